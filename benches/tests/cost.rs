@@ -324,6 +324,23 @@ fn ten_thousand_serf_members_take_less_than_five_megabytes() {
     assert!(with_list < 5_500_000, "{with_list} bytes with a list of members");
 }
 
+/// A full state of a large cluster queues one event for each member.
+#[test]
+fn drained_event_queue_frees_its_memory() {
+    let held_after = |burst: usize| {
+        let (before, now) = (held(), Instant::from_nanos(1 << 40));
+        let config = serfdom_proto::serf::Config::new(config());
+        let mut node = serfdom_proto::serf::Node::new(config, [1; 32], now).unwrap();
+        for i in 2..=5_000 {
+            node.handle(now, Input::Datagram { from: address(9), bytes: &mut alive(i, 1) });
+            while i % burst == 0 && !matches!(node.poll(), Output::Timeout(..)) {}
+        }
+        held() - before
+    };
+    let more = held_after(5_000) - held_after(1);
+    assert!(more < 100_000, "{more} bytes more after a burst");
+}
+
 /// Simulated nodes share the data that each member announced. This lets 10,000 nodes that each know 10,000
 /// members fit into one machine.
 #[test]

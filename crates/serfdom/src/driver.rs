@@ -170,7 +170,7 @@ impl<S: Service> Driver<S> {
         let Self { io, local, shared, .. } = self;
         shared.lock(|machine| step(io, local, machine));
         *shared.stats.lock().unwrap_or_else(PoisonError::into_inner) = io.stats;
-        io.notices.drain(..).for_each(|notice| log(&notice));
+        std::mem::take(&mut io.notices).iter().for_each(log);
         !local.is_finished
     }
 

@@ -10,7 +10,9 @@ use crate::serf::{
     Outcome, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, QueueKind, Record, Rejoin, Requester, Serf, Start,
     Stats, Status, Tags, Task, Vivaldi, tags,
 };
-use crate::swim::{CommandId, Gossip, Input, Instant, Machine, Name, Output, Reason, Rng, State};
+use crate::swim::{
+    CommandId, EVENTS_KEPT, Gossip, Input, Instant, Machine, Name, Output, Reason, Rng, State,
+};
 use crate::wire::encrypt;
 
 /// Version of the gossip protocol. All versions of the Serf protocol use this one.
@@ -392,6 +394,7 @@ impl Machine for Node {
             if let Some(event) = self.serf.outbox.events.pop_front() {
                 return Output::Event(event);
             }
+            self.serf.outbox.events.shrink_to(EVENTS_KEPT);
             if self.state() == NodeState::Shutdown {
                 return Output::Timeout(None, Reason::Idle);
             }

@@ -16,6 +16,9 @@ use alloc::vec::Vec;
 
 use crate::swim::{Address, Instant, Name, PeerCertificate};
 
+/// The capacity that a drained event queue keeps. A full state of a large cluster queues thousands of events at once.
+pub(crate) const EVENTS_KEPT: usize = 256;
+
 /// A state machine that a driver can run.
 pub trait Machine {
     /// The requests of the machine's owner.

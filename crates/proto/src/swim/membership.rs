@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::swim::{
-    Address, Backlog, Claim, Command, CommandId, Config, ConfigError, Delegate, Event, Gossip, Input,
-    Instant, Machine, Member, Notice, Notification, Outcome, Output, Recipient, Refusal,
+    Address, Backlog, Claim, Command, CommandId, Config, ConfigError, Delegate, EVENTS_KEPT, Event, Gossip,
+    Input, Instant, Machine, Member, Notice, Notification, Outcome, Output, Recipient, Refusal,
 };
 
 /// A gossip machine with its own delegate, ready for a driver. Everything that happens is reported as
@@ -169,6 +169,7 @@ impl Machine for Membership {
         if let Some(event) = self.above.events.pop_front() {
             return Output::Event(event);
         }
+        self.above.events.shrink_to(EVENTS_KEPT);
         match self.gossip.poll() {
             Output::Event(Event::Done { id, outcome }) => {
                 Output::Event(MembershipEvent::Done { id, outcome })

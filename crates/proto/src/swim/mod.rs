@@ -47,6 +47,7 @@ pub use gossip::{Gossip, push_pull_scale};
 pub use identity::{Address, Host, Identity, Interner, LoggedName, Name};
 pub use keyring::{Keyring, KeyringError};
 pub use limits::Quota;
+pub(crate) use machine::EVENTS_KEPT;
 pub use machine::{Input, Machine, Output, Reason, StreamAction, StreamEvent, StreamId, Transmit};
 pub use members::{Member, Members, Slot, State};
 pub use membership::{Membership, MembershipEvent};
