@@ -15,7 +15,6 @@ use tokio::task::JoinHandle;
 
 use crate::config::keyring::is_missing;
 use crate::config::{self, Config, Diagnostic, HostNames, Kind, Loaded, RELOADED, Sources};
-use crate::discovery;
 use crate::event_handlers::Handlers;
 use crate::hints;
 use crate::http::{self, Http};
@@ -25,6 +24,7 @@ use crate::logging::console::{self, Banner, rpc_addr_shown};
 use crate::logging::format::LogFormat;
 use crate::logging::stdout;
 use crate::logging::syslog::Syslog;
+use crate::mdns;
 use crate::rpc::encoded_members::MemberListCache;
 use crate::rpc::listener::{BoundListener, SocketFile};
 use crate::rpc::member_filter::MemberFilter;
@@ -167,7 +167,7 @@ impl Agent {
         }
         tokio::spawn(dump_metrics_on_signal(dumps, telemetry.clone()));
         let handlers = Handlers::start(&serf, &telemetry, events, config.event_handlers.clone());
-        discovery::start(&serf, &config).map_err(|e| format!("Error starting mDNS listener: {e}"))?;
+        mdns::start(&serf, &config).map_err(|e| format!("Error starting mDNS listener: {e}"))?;
         console::status("Starting Serf agent RPC...");
 
         let (leaving, left) = mpsc::channel(1);

@@ -7,7 +7,6 @@
 
 mod agent;
 pub mod config;
-mod discovery;
 mod event_handlers;
 pub mod events;
 mod files;
@@ -16,6 +15,7 @@ mod http;
 mod join;
 pub mod json;
 pub mod logging;
+mod mdns;
 pub mod members;
 mod open_files;
 mod reaper;

@@ -22,11 +22,11 @@ use super::keyring::{decode_base64, is_missing, load_keyring};
 use super::settings::{EMPTY, Settings, check};
 use super::values::{SECRETS, Values};
 use super::{Config, Profile, RpcAddress, Sources, interface, tags};
-use crate::discovery;
 use crate::events::{EventHandler, EventHandlers};
 use crate::files::{self, FileError};
 use crate::logging::parse_level;
 use crate::logging::syslog::{self, Syslog, SyslogError};
+use crate::mdns;
 use crate::text::{list, os_error};
 
 /// Minimum of `retry_interval` and `broadcast_timeout`.
@@ -226,7 +226,7 @@ impl Loader {
             return;
         }
         self.interface("mdns.interface", "Invalid mDNS network interface: ", mdns_interface);
-        if discovery::service_name(discover).is_none() {
+        if mdns::service_name(discover).is_none() {
             let remedy = "use a name of at most 57 bytes, without empty parts between dots";
             self.report(Kind::Value, "discover", format!("Invalid mDNS cluster name '{discover}'"), remedy);
         }
