@@ -13,6 +13,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
+use crate::catalog::LiveCatalog;
+use crate::checks::{Checks, all_failing};
 use crate::config::keyring::is_missing;
 use crate::config::{self, Config, Diagnostic, HostNames, Kind, Loaded, RELOADED, Sources};
 use crate::event_handlers::Handlers;
@@ -29,10 +31,11 @@ use crate::rpc::encoded_members::MemberListCache;
 use crate::rpc::listener::{BoundListener, SocketFile};
 use crate::rpc::member_filter::MemberFilter;
 use crate::rpc::service::{self, Service, serve};
-use crate::rpc::tag_store::TagStore;
+use crate::tag_store::{TagStore, with_failing};
 use crate::telemetry::{self, Collectors, Telemetry};
+use crate::templates::runner::TemplateRunner;
 use crate::text::os_error;
-use crate::{open_files, reaper, systemd};
+use crate::{dns, open_files, reaper, systemd};
 
 /// Exit code after an error, or after a signal that ended the agent without a leave.
 const FAILURE: u8 = 1;
@@ -79,6 +82,8 @@ struct Agent {
     service: Arc<Service>,
     /// The HTTP API, if it is enabled.
     http: Option<Http>,
+    checks: Checks,
+    templates: TemplateRunner,
     signals: Signals,
     /// Whether the service manager has been notified that the agent is ready.
     is_ready: bool,
@@ -145,16 +150,23 @@ impl Agent {
             }
         })?;
         let http = http::listen(&config).await?;
+        let dns = dns::listen(&config).await?;
         // Until here a signal ends the process at once, even during a name lookup.
         let signal_error = |error| format!("Error: cannot listen for signals: {error}");
         let signals = Signals::listen().map_err(signal_error)?;
         let dumps = signal(SignalKind::user_defined1()).map_err(signal_error)?;
         reaper::start().map_err(signal_error)?;
         let (telemetry, collectors) = telemetry::start(&config);
-        let settings = serfdom::Config { metrics: Some(telemetry.observer()), ..config.node.clone() };
+        let failing = all_failing(&config.checks);
+        let tags = with_failing(&config.node.tags, &failing);
+        let settings = serfdom::Config { tags, metrics: Some(telemetry.observer()), ..config.node.clone() };
         let http_connections = if http.is_some() { http::LIMITS.connections } else { 0 };
+        let dns_connections = if dns.is_some() { dns::LIMITS.connections } else { 0 };
         open_files::check_limit(
-            settings.gossip.limits.max_streams + service::LIMITS.connections + http_connections,
+            settings.gossip.limits.max_streams
+                + service::LIMITS.connections
+                + http_connections
+                + dns_connections,
         );
         let (serf, events) = Serf::start(settings).await.map_err(|e| start_error(&e))?;
         if config.node.advertise.is_none()
@@ -166,7 +178,9 @@ impl Agent {
             log::warn!(target: "agent", "{warning}");
         }
         tokio::spawn(dump_metrics_on_signal(dumps, telemetry.clone()));
-        let handlers = Handlers::start(&serf, &telemetry, events, config.event_handlers.clone());
+        let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, &config));
+        let dns_addr = dns.map(|listener| listener.start(&catalog, &telemetry));
+        let handlers = Handlers::start(&serf, &telemetry, &catalog, events, config.event_handlers.clone());
         mdns::start(&serf, &config).map_err(|e| format!("Error starting mDNS listener: {e}"))?;
         console::status("Starting Serf agent RPC...");
 
@@ -177,22 +191,28 @@ impl Agent {
             serf: serf.clone(),
             token: config.settings.rpc_auth.clone().into_bytes(),
             handlers,
-            tags: TagStore::new(tags_file, config.node.tags.clone()),
+            tags: TagStore::new(tags_file, config.node.tags.clone(), failing),
             telemetry,
             log: log.clone(),
             member_filter: MemberFilter::default(),
             member_list: MemberListCache::default(),
+            catalog,
+            templates: watch::Sender::default(),
             left: leaving,
         });
         let rpc_addr = rpc_addr_shown(&config.settings.rpc_addr, rpc_listener.port());
         let http_addr = http.as_ref().map(|it| it.local_addr()).transpose().map_err(|e| e.to_string())?;
-        console::print_banner(&Banner::new(&config, serf.local_addr(), &rpc_addr, http_addr));
+        console::print_banner(&Banner::new(&config, serf.local_addr(), &rpc_addr, http_addr, dns_addr));
         // Scripts that wait for the RPC port expect the banner in the output by then.
         let _ = tokio::task::spawn_blocking(stdout::flush).await;
         let (listener, _socket_file) = rpc_listener.open()?;
         tokio::spawn(serve(service.clone(), listener));
         let http = http.map(|listener| Http::start(service.clone(), listener));
+        let mut templates = TemplateRunner::default();
+        templates.replace(&service, config.templates.clone());
         Ok(Self {
+            checks: Checks::start(service.clone(), config.checks.clone()),
+            templates,
             sources: Sources { warnings: Vec::new(), ..sources.clone() },
             retry_join: watch::Sender::new(config.settings.retry_join.clone()),
             config,
@@ -225,6 +245,8 @@ impl Agent {
             Err(end) => end,
         };
         systemd::stopping().await;
+        self.checks.finish().await;
+        self.templates.replace(&self.service, Vec::new());
         let code = match end {
             Shutdown::Immediate(code) => code,
             Shutdown::Graceful => self.leave().await,
@@ -238,6 +260,7 @@ impl Agent {
             http.finish().await;
         }
         self.service.handlers.finish().await;
+        self.templates.finish().await;
         self.collectors.finish().await;
         log::info!(target: "agent", "shutdown complete");
         code
@@ -377,23 +400,18 @@ impl Agent {
         }
         self.config.settings.leave_on_terminate = config.settings.leave_on_terminate;
         self.config.settings.skip_leave_on_interrupt = config.settings.skip_leave_on_interrupt;
-        if !self.config.settings.tags_file.is_empty() || !config.settings.tags_file.is_empty() {
-            return;
-        }
-        let tags = config.node.tags;
+        let has_tags_file =
+            !self.config.settings.tags_file.is_empty() || !config.settings.tags_file.is_empty();
+        let (tags, check_names) = ((!has_tags_file).then_some(config.node.tags), all_failing(&config.checks));
         // In the background: the update may take a while to spread, and must not delay signals.
         let service = self.service.clone();
         tokio::spawn(async move {
-            let change = |current| {
-                if current != tags {
-                    log::info!(target: "agent", "applying the tags of the configuration");
-                }
-                tags
-            };
-            if let Err(error) = service.tags.set(&service.serf, change).await {
+            if let Err(error) = service.tags.reload(&service.serf, tags, check_names).await {
                 console::error(&format!("Failed to update tags: {error}"));
             }
         });
+        self.checks.replace(config.checks);
+        self.templates.replace(&self.service, config.templates);
     }
 
     /// Leaves the cluster. Gives up after a timeout, or at the next signal.

@@ -10,6 +10,7 @@ use serfdom_client::message::{EventRecord, MemberEventRecord, QueryEventRecord, 
 use thiserror::Error;
 use utoipa::ToSchema;
 
+use crate::event_handlers::conditions::Conditions;
 use crate::members::MemberDocument;
 use crate::rpc::service::member_record;
 use crate::text::nearest;
@@ -84,6 +85,7 @@ pub struct EventHandler {
     /// The command, for the shell. Handlers with the same command run one after another, even if their
     /// filters differ.
     pub script: Arc<str>,
+    pub(crate) conditions: Conditions,
 }
 
 /// The error for a handler whose filter has an unknown event type.
@@ -122,10 +124,21 @@ impl EventHandler {
     pub fn parse_list(text: &str) -> Result<Vec<Self>, InvalidHandler> {
         // Text before the first equals sign is always a filter, even if it was meant as part of the script.
         let (filters, script) = text.split_once('=').unwrap_or(("", text));
+        Self::for_filters(filters, script, &Conditions::default())
+    }
+
+    pub(crate) fn for_filters(
+        filters: &str,
+        script: &str,
+        conditions: &Conditions,
+    ) -> Result<Vec<Self>, InvalidHandler> {
         let filters = EventFilter::parse_list(filters)
             .map_err(|error| InvalidHandler { filter: error.0, script: script.to_owned() })?;
         let script: Arc<str> = script.into();
-        Ok(filters.into_iter().map(|filter| Self { filter, script: script.clone() }).collect())
+        Ok(filters
+            .into_iter()
+            .map(|filter| Self { filter, script: script.clone(), conditions: conditions.clone() })
+            .collect())
     }
 }
 

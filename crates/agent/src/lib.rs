@@ -3,10 +3,14 @@
 //! [`run()`] reads the configuration from [`config::Sources`], runs the agent and returns its exit code.
 //! [`config::load`] only reads and checks the configuration.
 //! [`logging`] is the agent's log, and [`logging::console`] prints the startup messages.
+//! [`catalog`] and [`templates`] also serve `serf inventory` and `serf render`.
 #![forbid(unsafe_code)]
 
 mod agent;
+pub mod catalog;
+mod checks;
 pub mod config;
+mod dns;
 mod event_handlers;
 pub mod events;
 mod files;
@@ -20,8 +24,11 @@ pub mod members;
 mod open_files;
 mod reaper;
 mod rpc;
+mod shell;
 mod systemd;
+mod tag_store;
 mod telemetry;
+pub mod templates;
 pub mod text;
 
 pub use agent::run;

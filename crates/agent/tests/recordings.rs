@@ -66,7 +66,7 @@ fn start(directory: &Directory, config_text: &str) -> (String, Option<Config>) {
         return (output + &format!("==> {}\n", error.startup_message()), None);
     }
     let config = loaded.config;
-    output += &Banner::new(&config, config.node.bind, &config.settings.rpc_addr, None).to_string();
+    output += &Banner::new(&config, config.node.bind, &config.settings.rpc_addr, None, None).to_string();
     (output, Some(config))
 }
 

@@ -10,6 +10,8 @@ use serfdom_proto::wire::host;
 pub const DEFAULT_GOSSIP_PORT: u16 = 7946;
 /// The default port for the HTTP API.
 pub const DEFAULT_HTTP_PORT: u16 = 7374;
+/// The default port for the DNS server.
+pub const DEFAULT_DNS_PORT: u16 = 8600;
 
 /// What happens to host names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,18 +57,21 @@ pub fn resolve(
     Ok((ip, port).into())
 }
 
-/// Resolves an address for the HTTP API. The default host is 127.0.0.1, the default port
-/// [`DEFAULT_HTTP_PORT`].
-pub fn resolve_http(address: &str, names: HostNames) -> Result<SocketAddr, AddressError> {
+/// Resolves an address for the HTTP API or the DNS server. The default host is 127.0.0.1.
+pub fn resolve_listener(
+    address: &str,
+    default_port: u16,
+    names: HostNames,
+) -> Result<SocketAddr, AddressError> {
     let address = match address.strip_prefix(':') {
         Some(port) if !port.contains(':') => format!("{}:{port}", Ipv4Addr::LOCALHOST),
         _ => address.to_owned(),
     };
     let address = match address.strip_suffix(':') {
-        Some(host) if !host.ends_with(':') => format!("{host}:{DEFAULT_HTTP_PORT}"),
+        Some(host) if !host.ends_with(':') => format!("{host}:{default_port}"),
         _ => address,
     };
-    resolve(&address, Some(DEFAULT_HTTP_PORT), names)
+    resolve(&address, Some(default_port), names)
 }
 
 #[cfg(test)]
@@ -107,10 +112,10 @@ mod tests {
             ("localhost", "127.0.0.1:7374"),
         ] {
             let expected = Ok(address.parse().expect("an address"));
-            assert_eq!(resolve_http(text, HostNames::Resolve), expected, "{text}");
+            assert_eq!(resolve_listener(text, DEFAULT_HTTP_PORT, HostNames::Resolve), expected, "{text}");
         }
         for text in ["8080", ":x", ":99999", "1:2:3"] {
-            resolve_http(text, HostNames::Resolve).expect_err(text);
+            resolve_listener(text, DEFAULT_HTTP_PORT, HostNames::Resolve).expect_err(text);
         }
     }
 

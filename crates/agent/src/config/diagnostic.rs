@@ -44,6 +44,8 @@ pub enum Kind {
     Rpc,
     /// The agent cannot serve the HTTP API.
     Http,
+    /// The agent cannot serve DNS.
+    Dns,
 }
 
 /// An error, a warning or a note about a configuration.
@@ -89,6 +91,7 @@ impl Diagnostic {
             Kind::Start => "Failed to start the Serf agent: Error creating Serf: ".into(),
             Kind::Rpc => "Error starting RPC listener: ".into(),
             Kind::Http => "Error starting HTTP listener: ".into(),
+            Kind::Dns => "Error starting DNS listener: ".into(),
         };
         let details = match (&self.location, self.remedy.as_str()) {
             // The message names the flag's value, and the file if it cannot be read.

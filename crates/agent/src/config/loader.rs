@@ -16,17 +16,23 @@ use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, USER_EVEN
 use serfdom::{ConfigError, Key};
 use serfdom_client::{Address, AddressError};
 
-use super::address::{DEFAULT_GOSSIP_PORT, HostNames, resolve, resolve_http};
+use super::address::{
+    DEFAULT_DNS_PORT, DEFAULT_GOSSIP_PORT, DEFAULT_HTTP_PORT, HostNames, resolve, resolve_listener,
+};
 use super::diagnostic::{Diagnostic, Kind, Location};
 use super::keyring::{decode_base64, is_missing, load_keyring};
 use super::settings::{EMPTY, Settings, check};
 use super::values::{SECRETS, Values};
 use super::{Config, Profile, RpcAddress, Sources, interface, tags};
-use crate::events::{EventHandler, EventHandlers};
+use crate::catalog::is_hostname;
+use crate::checks::{Check, all_failing};
+use crate::events::EventHandlers;
 use crate::files::{self, FileError};
 use crate::logging::parse_level;
 use crate::logging::syslog::{self, Syslog, SyslogError};
 use crate::mdns;
+use crate::tag_store::{fit, with_failing};
+use crate::templates::Template;
 use crate::text::{list, os_error};
 
 /// Minimum of `retry_interval` and `broadcast_timeout`.
@@ -162,19 +168,13 @@ impl Loader {
             self.report(Kind::Start, "snapshot_path", text, "create its directory, or set another file");
         }
         let rpc_addr = self.rpc_address(&settings.rpc_addr, names);
-        let http_addr = match settings.http_addr.as_str() {
-            "" => None,
-            text => {
-                let remedy = "write HOST:PORT, HOST, or :PORT for this machine only";
-                self.valid(Kind::Http, "http_addr", resolve_http(text, names), remedy)
-            }
-        };
-        if let (RpcAddress::Tcp(rpc), Some(http)) = (&rpc_addr, http_addr)
-            && overlap(*rpc, http)
-        {
-            let text = format!("{http} is already used by the RPC listener");
-            self.report(Kind::Http, "http_addr", text, "set another port");
+        let [http_addr, dns_addr] = self.listeners(&settings, &rpc_addr, names);
+        if !is_hostname(settings.dns_domain.strip_suffix('.').unwrap_or(&settings.dns_domain)) {
+            let text = format!("Invalid DNS domain {:?}", settings.dns_domain);
+            self.report(Kind::Value, "dns_domain", text, "set a short name such as serf or cluster.internal");
         }
+        let checks = self.checks(&settings, &node);
+        let templates = self.templates(&settings);
         Config {
             settings,
             node,
@@ -184,14 +184,96 @@ impl Loader {
             event_handlers,
             rpc_addr,
             http_addr,
+            dns_addr,
+            checks,
+            templates,
             values: self.values.clone(),
         }
     }
 
+    /// The addresses of the HTTP API and of the DNS server.
+    fn listeners(
+        &mut self,
+        settings: &Settings,
+        rpc: &RpcAddress,
+        names: HostNames,
+    ) -> [Option<SocketAddr>; 2] {
+        let mut taken = if let RpcAddress::Tcp(rpc) = rpc { vec![("RPC", *rpc)] } else { Vec::new() };
+        let listeners = [
+            ("HTTP", Kind::Http, "http_addr", &settings.http_addr, DEFAULT_HTTP_PORT),
+            ("DNS", Kind::Dns, "dns_addr", &settings.dns_addr, DEFAULT_DNS_PORT),
+        ];
+        listeners.map(|(name, kind, key, text, port)| {
+            let text = Some(text).filter(|text| !text.is_empty())?;
+            let remedy = "write HOST:PORT, HOST, or :PORT for this machine only";
+            let address = self.valid(kind, key, resolve_listener(text, port, names), remedy)?;
+            if let Some((other, _)) = taken.iter().find(|(_, other)| overlap(*other, address)) {
+                let text = format!("{address} is already used by the {other} listener");
+                self.report(kind, key, text, "set another port");
+            }
+            taken.push((name, address));
+            Some(address)
+        })
+    }
+
+    fn checks(&mut self, settings: &Settings, node: &serfdom::Config) -> Vec<Check> {
+        let mut checks: Vec<Check> = Vec::new();
+        for (n, check) in settings.checks.iter().enumerate() {
+            let problem = match check.validate() {
+                Ok(check) if checks.iter().any(|other| other.name == check.name) => {
+                    format!("another check has the name '{}'; rename one of them", check.name)
+                }
+                Ok(_) if node.protocol_version == PROTOCOL_VERSION_MIN => {
+                    "protocol 2 has no tags for its result; remove 'protocol'".to_owned()
+                }
+                Ok(check) => {
+                    checks.push(check);
+                    continue;
+                }
+                Err(problem) => problem,
+            };
+            self.report(Kind::Value, &format!("checks[{n}]"), format!("Invalid check: {problem}"), "");
+        }
+        if !checks.is_empty() && !fit(&with_failing(&node.tags, &all_failing(&checks))) {
+            let text = "The tags leave no room for the names of failing checks";
+            self.report(
+                Kind::Value,
+                "checks",
+                text,
+                "shorten tags or names: together they may have 512 bytes",
+            );
+        }
+        checks
+    }
+
+    fn templates(&mut self, settings: &Settings) -> Vec<Template> {
+        let mut templates = Vec::new();
+        for (n, template) in settings.templates.iter().enumerate() {
+            let (key, earlier, name) = (format!("templates[{n}]"), &settings.templates[..n], &template.name);
+            let loaded = if template.to.is_empty() && name.is_empty() {
+                Err("set 'to' to write a file, or 'name' to serve it over HTTP".to_owned())
+            } else if earlier.iter().any(|other| other.writes(&template.to)) {
+                Err(format!("another template writes {}; remove one of them", template.to))
+            } else if !name.is_empty() && earlier.iter().any(|other| other.name == *name) {
+                Err(format!("another template has the name '{name}'; rename one of them"))
+            } else {
+                template.clone().load()
+            };
+            let loaded = loaded.map_err(|problem| format!("Invalid template: {problem}"));
+            let Some(template) = self.valid(Kind::Value, &key, loaded, "") else { continue };
+            // Only a warning: a broken template must not keep the node out of its cluster.
+            if let Some(error) = template.source_error() {
+                self.warning(&key, format!("the template cannot be rendered: {error}"));
+            }
+            templates.push(template);
+        }
+        templates
+    }
+
     fn event_handlers(&mut self, settings: &Settings) -> EventHandlers {
         let mut list = Vec::new();
-        for (n, text) in settings.event_handlers.iter().enumerate() {
-            match EventHandler::parse_list(text) {
+        for (n, handler) in settings.event_handlers.iter().enumerate() {
+            match handler.parse() {
                 Ok(handlers) => list.extend(handlers),
                 Err(error) => {
                     let text = format!("Invalid event script: {error}");

@@ -30,11 +30,15 @@ pub use self::address::HostNames;
 pub use self::diagnostic::{Diagnostic, Kind, Location};
 use self::loader::Loader;
 pub use self::profile::{Profile, UnknownProfile};
-pub(crate) use self::settings::RELOADED;
 pub use self::settings::Settings;
+pub(crate) use self::settings::{RELOADED, duration_text};
 use self::values::Values;
+use crate::checks::Check;
+pub use crate::checks::CheckSettings;
+pub use crate::event_handlers::conditions::{HandlerObject, HandlerSettings};
 use crate::events::EventHandlers;
 use crate::logging::format::LogFormat;
+use crate::templates::Template;
 
 /// The configuration of an agent.
 #[derive(Clone, Debug)]
@@ -55,6 +59,10 @@ pub struct Config {
     pub rpc_addr: RpcAddress,
     /// The address of the HTTP listener. `None`: the API is disabled.
     pub http_addr: Option<SocketAddr>,
+    /// The address of the DNS server. `None`: the server is disabled.
+    pub dns_addr: Option<SocketAddr>,
+    pub(crate) checks: Vec<Check>,
+    pub(crate) templates: Vec<Template>,
     values: Values,
 }
 

@@ -8,6 +8,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Number, Value, json};
 use serfdom::duration::GoDuration;
 
+use super::{CheckSettings, HandlerSettings};
+use crate::templates::TemplateSettings;
+
 /// The settings that the agent evaluates. The library evaluates all others: see [`serfdom::Settings::keys`].
 ///
 /// An empty text and zero mean that a setting is not set. The descriptions are also the tables in the manual;
@@ -30,7 +33,7 @@ pub struct Settings {
     pub keyring_create: bool,
     pub profile: String,
     pub snapshot_path: String,
-    #[serde(with = "duration")]
+    #[serde(with = "duration_text")]
     pub broadcast_timeout: GoDuration,
     /// Lowest level to print: `trace`, `debug`, `info`, `warn`, `err`.
     pub log_level: String,
@@ -42,6 +45,14 @@ pub struct Settings {
     pub rpc_auth: String,
     /// Address of the [HTTP API](http-api.md); disabled if not set.
     pub http_addr: String,
+    /// Address of the [DNS server](guides/dns.md); disabled if not set.
+    pub dns_addr: String,
+    /// Domain that the DNS server answers for.
+    pub dns_domain: String,
+    /// [checks](checks.md) of the services on this node.
+    pub checks: Vec<CheckSettings>,
+    /// [templates](templates.md) for files that follow the cluster.
+    pub templates: Vec<TemplateSettings>,
     /// Deliver user events from before the join.
     pub replay_on_join: bool,
     /// Members to join at the start; the agent exits if none answers.
@@ -52,15 +63,15 @@ pub struct Settings {
     #[serde(deserialize_with = "whole_number")]
     pub retry_max_attempts: i64,
     /// Time between these retries, at least 1 s.
-    #[serde(with = "duration")]
+    #[serde(with = "duration_text")]
     pub retry_interval: GoDuration,
     /// Commands to run for events; see [event handlers](event-handlers.md).
-    pub event_handlers: Vec<String>,
+    pub event_handlers: Vec<HandlerSettings>,
     /// How long event handlers wait for one another; `0s`: they do not wait.
-    #[serde(with = "duration")]
+    #[serde(with = "duration_text")]
     pub event_handler_patience: GoDuration,
     /// The agent kills an event handler after this time.
-    #[serde(with = "duration")]
+    #[serde(with = "duration_text")]
     pub event_handler_timeout: GoDuration,
     /// Pass events to event handlers as JSON.
     pub event_handler_json: bool,
@@ -93,7 +104,8 @@ pub struct Settings {
 }
 
 /// The settings that have a default.
-pub(super) const DEFAULTS: [(&str, &str); 9] = [
+pub(super) const DEFAULTS: [(&str, &str); 10] = [
+    ("dns_domain", "serf"),
     ("bind", "0.0.0.0"),
     ("log_level", "INFO"),
     ("log_format", "text"),
@@ -108,7 +120,9 @@ pub(super) const DEFAULTS: [(&str, &str); 9] = [
 ];
 
 /// The settings whose changes a running agent applies.
-pub(crate) const RELOADED: [&str; 11] = [
+pub(crate) const RELOADED: [&str; 13] = [
+    "checks",
+    "templates",
     "role",
     "tags",
     "log_level",
@@ -153,16 +167,16 @@ fn whole_number<'de, D: Deserializer<'de>>(input: D) -> Result<i64, D::Error> {
 }
 
 /// Durations as texts, such as `1m30s`. An empty text is zero.
-mod duration {
+pub(crate) mod duration_text {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
     use serfdom::duration::GoDuration;
 
-    pub(super) fn serialize<S: Serializer>(time: &GoDuration, output: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(time: &GoDuration, output: S) -> Result<S::Ok, S::Error> {
         output.collect_str(time)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<GoDuration, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<GoDuration, D::Error> {
         match String::deserialize(input)?.as_str() {
             "" => Ok(GoDuration::default()),
             text => text.parse().map_err(D::Error::custom),

@@ -5,6 +5,7 @@
 //! configuration. Others stop waiting for a script that takes too long; see [`scheduler`]. Reading events
 //! never waits for a script.
 
+pub(crate) mod conditions;
 mod input;
 mod process;
 mod scheduler;
@@ -20,9 +21,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use self::conditions::confirm_majority;
 use self::input::{HandlerEvent, LocalNode};
 use self::process::{InputGuard, ScriptRun};
 use self::scheduler::Scheduler;
+use crate::catalog::LiveCatalog;
 use crate::events::{EventFilter, EventHandlers};
 use crate::logging::log_limiter::LogLimiter;
 use crate::telemetry::Telemetry;
@@ -40,12 +43,19 @@ pub(crate) struct Handlers {
 
 impl Handlers {
     /// Starts to log events, and to run scripts for them.
-    pub(crate) fn start(serf: &Serf, telemetry: &Telemetry, events: Events, handlers: EventHandlers) -> Self {
+    pub(crate) fn start(
+        serf: &Serf,
+        telemetry: &Telemetry,
+        catalog: &Arc<LiveCatalog>,
+        events: Events,
+        handlers: EventHandlers,
+    ) -> Self {
         let active = watch::Sender::new(Arc::new(handlers));
         let (input_guard, inputs_written) = mpsc::channel(1);
         let runner = Runner {
             serf: serf.clone(),
             telemetry: telemetry.clone(),
+            catalog: catalog.clone(),
             active: active.subscribe(),
             scheduler: Scheduler::new(),
             drops: LogLimiter::new("agent", log::Level::Warn),
@@ -105,12 +115,14 @@ pub(crate) fn program(script: &str) -> &str {
 struct Job {
     event: Arc<Event>,
     handlers: Arc<EventHandlers>,
+    needs_majority: bool,
 }
 
 /// The task that receives events and starts scripts.
 struct Runner {
     serf: Serf,
     telemetry: Telemetry,
+    catalog: Arc<LiveCatalog>,
     active: watch::Receiver<Arc<EventHandlers>>,
     scheduler: Scheduler<Job>,
     /// Limits the log lines about events that are dropped for slow scripts.
@@ -183,7 +195,11 @@ impl Runner {
         let of_members = !input.members.is_empty();
         let handlers = self.active.borrow().clone();
         for handler in handlers.list.iter().filter(|handler| handler.filter.admits(input.kind, &name)) {
-            let job = Job { event: event.clone(), handlers: handlers.clone() };
+            let Some(event) = handler.conditions.select(&event, || self.catalog.get()) else {
+                log::debug!(target: "agent", "skipped script '{}': 'where' or 'one_of' does not match", handler.script);
+                continue;
+            };
+            let job = Job { event, handlers: handlers.clone(), needs_majority: handler.conditions.majority };
             let dropped = self.scheduler.enqueue(&handler.script, of_members, size, job);
             if dropped > 0 {
                 self.telemetry.count(|agent| agent.dropped_handler_events += dropped);
@@ -210,7 +226,14 @@ impl Runner {
         };
         let (input_guard, telemetry, command) =
             (self.input_guard.clone(), self.telemetry.clone(), script.clone());
+        let majority = job.needs_majority.then(|| (self.serf.clone(), self.catalog.get()));
         let task = self.running.spawn(async move {
+            if let Some((serf, catalog)) = majority
+                && let Err(reason) = confirm_majority(&serf, &catalog).await
+            {
+                telemetry.count(|agent| agent.handler_runs_without_majority += 1);
+                return log::warn!(target: "agent", "skipped script '{command}', which needs a majority: {reason}");
+            }
             let start = Instant::now();
             let response = run.execute(input_guard).await;
             telemetry.record_script_run(&command, start.elapsed());

@@ -1,30 +1,24 @@
 //! One run of a script: starts it, writes its input, reads its output, and ends it after the timeout. Keeps
 //! only a limited part of the output.
 
-use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::future::pending;
 use std::io;
-use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use rustix::process::Signal;
+use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::process::{Child, ChildStdin};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::reaper::Reservation;
+use crate::shell::{self, OutputTail, exit_description, signal_group};
 use crate::text::{os_error, printable};
-use crate::{open_files, systemd};
 
-/// The shell that runs scripts.
-const SHELL: [&str; 2] = ["/bin/sh", "-c"];
-/// Sets the soft limit of open files to `$1`, and then runs the script in `$2` with the shell in `$0`.
-const WITH_FILE_LIMIT: &str = r#"ulimit -S -n "$1" 2>/dev/null; exec "$0" -c "$2""#;
 /// Maximum number of bytes of output to keep, as in HashiCorp's agent.
 const KEPT_MAX: usize = 8192;
 /// A run that takes longer is logged as a warning.
@@ -86,18 +80,10 @@ impl ScriptRun {
     async fn run_to_end(&self, input_guard: InputGuard) -> io::Result<RunResult> {
         let (mut child, mut output) = self.spawn()?;
         let _reservation = Reservation::of(child.id());
-        let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        let group = child.id();
         let input = self.write_input(child.stdin.take(), input_guard);
-        let (mut tail, mut total, mut timed_out) = (VecDeque::new(), 0, false);
-        let read = async {
-            let mut buffer = [0; 4096];
-            // Ends when all processes have closed the output.
-            while let Ok(len @ 1..) = output.read(&mut buffer).await {
-                total += len as u64;
-                tail.extend(&buffer[..len]);
-                tail.drain(..tail.len().saturating_sub(KEPT_MAX));
-            }
-        };
+        let (mut tail, mut timed_out) = (OutputTail::default(), false);
+        let read = tail.read(&mut output, KEPT_MAX);
         let end = async {
             if self.timeout.is_none() {
                 return tokio::join!(child.wait(), read).0;
@@ -116,9 +102,9 @@ impl ScriptRun {
             sleep(timeout).await;
             timed_out = true;
             log::error!(target: "agent", "script '{}' timed out, terminating it", self.script);
-            signal(group, Signal::TERM);
+            signal_group(group, Signal::TERM);
             sleep(TERMINATION_GRACE).await;
-            signal(group, Signal::KILL);
+            signal_group(group, Signal::KILL);
             sleep(KILL_GRACE).await;
         };
         let ended = tokio::select! {
@@ -130,31 +116,18 @@ impl ScriptRun {
             Some(status) => status,
             None => child.wait().await?,
         };
-        Ok(RunResult { status, output: tail.into(), total, timed_out })
+        Ok(RunResult { status, output: tail.bytes.into(), total: tail.total, timed_out })
     }
 
     fn spawn(&self) -> io::Result<(Child, pipe::Receiver)> {
-        // One pipe for standard output and standard error keeps their order.
-        let (output, printed) = io::pipe()?;
-        let output = pipe::Receiver::from_owned_fd(output.into())?;
-        let [shell, flag] = SHELL;
-        let mut command = Command::new(shell);
-        match open_files::inherited_limit() {
-            None => command.args([flag, &self.script]),
-            Some(limit) => command.args([flag, WITH_FILE_LIMIT, shell, &limit.to_string(), &self.script]),
-        };
-        command.envs(self.environment.iter().map(|(name, value)| (name, value)));
-        for variable in systemd::VARIABLES {
-            command.env_remove(variable);
-        }
-        command.stdin(Stdio::piped()).stdout(printed.try_clone()?).stderr(printed);
-        if self.timeout.is_some() {
-            // Allows to end all processes of the script. Without a timeout the script stays in the agent's
-            // process group, as scripts may expect: Ctrl-C in a terminal then interrupts both.
-            command.process_group(0);
-        }
-        // `command` holds the agent's copies of the write end. Drop them, or the output never ends.
-        Ok((command.spawn()?, output))
+        shell::spawn(&self.script, |command| {
+            command.envs(self.environment.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
+            if self.timeout.is_some() {
+                // Allows to end all processes of the script. Without a timeout the script stays in the agent's
+                // process group, as scripts may expect: Ctrl-C in a terminal then interrupts both.
+                command.process_group(0);
+            }
+        })
     }
 
     async fn write_input(&self, stdin: Option<ChildStdin>, _input_guard: InputGuard) {
@@ -168,11 +141,6 @@ impl ScriptRun {
     }
 }
 
-fn signal(group: Option<Pid>, signal: Signal) {
-    // The process group may have just ended.
-    let _ = group.map(|group| kill_process_group(group, signal));
-}
-
 /// Formats output for the log. Keeps newlines and tabs, and escapes other control characters.
 fn escape_for_log(output: &[u8]) -> String {
     let text = String::from_utf8_lossy(output);
@@ -181,29 +149,6 @@ fn escape_for_log(output: &[u8]) -> String {
         printable(rest) + &piece[rest.len()..]
     });
     pieces.collect()
-}
-
-/// Describes how a failed script ended, in the words of Go's `os` package.
-fn exit_description(status: ExitStatus) -> String {
-    let Some(signal) = status.signal() else {
-        return format!("exit status {}", status.code().unwrap_or_default());
-    };
-    let name = match signal {
-        1 => "hangup",
-        2 => "interrupt",
-        3 => "quit",
-        4 => "illegal instruction",
-        6 => "aborted",
-        8 => "floating point exception",
-        9 => "killed",
-        11 => "segmentation fault",
-        13 => "broken pipe",
-        14 => "alarm clock",
-        15 => "terminated",
-        other => return format!("signal: signal {other}"),
-    };
-    let core = if status.core_dumped() { " (core dumped)" } else { "" };
-    format!("signal: {name}{core}")
 }
 
 #[cfg(test)]

@@ -15,7 +15,9 @@ mod health;
 mod info;
 mod members;
 mod queries;
+mod render;
 mod routes;
+mod service_discovery;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -38,6 +40,8 @@ use tokio_io_timeout::TimeoutWriter;
 use tower_service::Service as _;
 
 use self::auth::Auth;
+use self::error::ApiError;
+use crate::catalog::Catalog;
 use crate::config::Config;
 use crate::logging::log_limiter::LogLimiter;
 use crate::rpc::connection_limit::{Admission, ConnectionLimit, Limits, Slot};
@@ -64,10 +68,19 @@ struct Api {
     auth: Auth,
     /// Has one permit; see [`expensive`](Self::expensive).
     expensive_responses: Semaphore,
+    /// Has one permit, so that clients cannot multiply the memory that a template takes.
+    renderings: Arc<Semaphore>,
     client_errors: ClientErrorLogs,
 }
 
 impl Api {
+    /// The catalog. While it is incomplete, the error makes clients keep the members that they have.
+    fn complete_catalog(&self) -> Result<Arc<Catalog>, ApiError> {
+        let catalog = Some(self.service.catalog.get()).filter(|catalog| !catalog.awaits_join);
+        catalog
+            .ok_or_else(|| ApiError::unavailable("the agent has not joined its cluster yet; try again later"))
+    }
+
     /// Builds a response that takes long in a large cluster. The node runs between two such responses.
     async fn expensive<T: IntoResponse>(&self, build: impl FnOnce() -> T) -> Response {
         let _permit = self.expensive_responses.acquire().await;
@@ -142,6 +155,7 @@ async fn serve(service: Arc<Service>, listener: TcpListener, connections: &Grace
         service,
         auth,
         expensive_responses: Semaphore::new(1),
+        renderings: Arc::new(Semaphore::new(1)),
         client_errors: ClientErrorLogs { limit: log(), auth: log(), protocol: log(), slow: log() },
     });
     let router = routes::router(&api);

@@ -22,7 +22,9 @@ use utoipa_axum::routes;
 
 use super::auth::AuthError;
 use super::error::{ApiError, ErrorDocument, error_document};
-use super::{Api, Client, body, coordinates, events, health, info, members, queries};
+use super::{
+    Api, Client, body, coordinates, events, health, info, members, queries, render, service_discovery,
+};
 use crate::rpc::session::WRONG_TOKEN_DELAY;
 use crate::telemetry;
 use crate::text::{printable, quote};
@@ -60,6 +62,9 @@ pub(super) fn router(api: &Arc<Api>) -> Router {
         .routes(routes!(coordinates::coordinates))
         .routes(routes!(coordinates::rtt))
         .routes(routes!(info::info))
+        .routes(routes!(service_discovery::prometheus_targets))
+        .routes(routes!(service_discovery::traefik_services))
+        .routes(routes!(render::render))
         .routes(routes!(scrape_metrics))
         .route_layer(from_fn_with_state(api.clone(), authorize))
         .routes(routes!(health::health))

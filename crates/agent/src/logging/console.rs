@@ -63,12 +63,18 @@ pub(crate) fn announce_log() {
 
 /// The facts about a started agent: label, key in JSON, and value. A fact that is not set is `null`.
 #[derive(Clone, Debug)]
-pub struct Banner([(&'static str, &'static str, Value); 10]);
+pub struct Banner([(&'static str, &'static str, Value); 11]);
 
 impl Banner {
     /// Lists the facts. The addresses have the actual ports.
     #[must_use]
-    pub fn new(config: &Config, bind: SocketAddr, rpc_addr: &str, http_addr: Option<SocketAddr>) -> Self {
+    pub fn new(
+        config: &Config,
+        bind: SocketAddr,
+        rpc_addr: &str,
+        http_addr: Option<SocketAddr>,
+        dns_addr: Option<SocketAddr>,
+    ) -> Self {
         let Config { settings, node, .. } = config;
         let advertise = node.advertise.zip(node.advertise_port).map(SocketAddr::from);
         let cluster = Some(&settings.discover).filter(|cluster| !cluster.is_empty());
@@ -79,6 +85,7 @@ impl Banner {
             ("    Advertise addr", "advertise_addr", json!(advertise)),
             ("                       RPC addr", "rpc_addr", json!(rpc_addr)),
             ("                      HTTP addr", "http_addr", json!(http_addr)),
+            ("                       DNS addr", "dns_addr", json!(dns_addr)),
             ("                      Encrypted", "encrypted", json!(!node.keys.is_empty())),
             ("                       Snapshot", "snapshot", json!(node.snapshot_path.is_some())),
             ("                        Profile", "profile", json!(config.profile.to_string())),
@@ -125,7 +132,7 @@ mod tests {
         let sources = Sources { flags: vec![("node", "node_name", "n1".into())], ..Sources::default() };
         let mut config = load(&sources, HostNames::Skip).config;
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let banner = Banner::new(&config, address(7946), "127.0.0.1:7373", None);
+        let banner = Banner::new(&config, address(7946), "127.0.0.1:7373", None, None);
         let short = "                      Node name: 'n1'
                       Bind addr: '127.0.0.1:7946'
                        RPC addr: '127.0.0.1:7373'
@@ -137,7 +144,7 @@ mod tests {
         assert_eq!(banner.to_string(), short);
         (config.node.advertise, config.node.advertise_port) = (Some([127, 0, 0, 5].into()), Some(17950));
         config.settings.discover = "prod".into();
-        let banner = Banner::new(&config, address(7946), "127.0.0.1:7373", Some(address(7374)));
+        let banner = Banner::new(&config, address(7946), "127.0.0.1:7373", Some(address(7374)), None);
         let long = banner.to_string();
         assert!(long.contains("\n    Advertise addr: '127.0.0.5:17950'\n                       RPC addr"));
         assert!(long.contains(

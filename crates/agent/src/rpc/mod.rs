@@ -11,4 +11,3 @@ pub(crate) mod member_filter;
 pub(crate) mod queries;
 pub(crate) mod service;
 pub(crate) mod session;
-pub(crate) mod tag_store;

@@ -21,7 +21,7 @@ const RECEIVED_MAX: usize = 1024;
 /// Name prefix of queries that nodes use internally.
 const INTERNAL: &[u8] = b"_serf_";
 /// The only internal query that clients may send. Nodes acknowledge it, and report no event.
-const PING: &[u8] = b"_serf_ping";
+pub(crate) const PING: &[u8] = b"_serf_ping";
 
 /// Sends a query and logs it.
 pub(crate) async fn send(serf: &Serf, query: Query) -> Result<QueryResponses, serfdom::Error> {

@@ -13,8 +13,9 @@ use serfdom_client::message::{
     MembersResponse, StatsResponse, TagsRequest,
 };
 use serfdom_client::{Pairs, Request, Text, reply, reply_with};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
+use crate::catalog::LiveCatalog;
 use crate::event_handlers::Handlers;
 use crate::join::join;
 use crate::logging::Log;
@@ -25,8 +26,9 @@ use crate::rpc::keys;
 use crate::rpc::listener::Listener;
 use crate::rpc::member_filter::{MemberFilter, raw_tags};
 use crate::rpc::session::Session;
-use crate::rpc::tag_store::TagStore;
+use crate::tag_store::TagStore;
 use crate::telemetry::Telemetry;
+use crate::templates::Template;
 use crate::text::{logged_name, logged_payload};
 
 /// Limits for all clients together, far above what tools need. The number of connections is well below the
@@ -49,6 +51,9 @@ pub(crate) struct Service {
     pub(crate) log: Log,
     pub(crate) member_filter: MemberFilter,
     pub(crate) member_list: MemberListCache,
+    pub(crate) catalog: Arc<LiveCatalog>,
+    /// The templates, as of the last reload.
+    pub(crate) templates: watch::Sender<Vec<Template>>,
     /// Notifies the agent that a client has made the node leave. The agent then ends.
     pub(crate) left: mpsc::Sender<()>,
 }

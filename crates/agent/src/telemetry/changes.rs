@@ -96,7 +96,7 @@ fn changes(before: &Reading, now: &Reading) -> Vec<Change> {
             Value::Counter(of) => (more(series.messages.unwrap_or(of)), more(of) as f64),
             Value::Gauge(of) => (u64::from(is_new_interval || of(before) != of(now)), of(now) as f64),
             Value::Histogram(of) => times(of(before), of(now)),
-            Value::Seconds(_) | Value::Counters(_) | Value::Histograms(_) => continue,
+            Value::Seconds(_) | Value::Counters(_) | Value::Gauges(_) | Value::Histograms(_) => continue,
         };
         add(kind, name.into(), count, sum);
     }

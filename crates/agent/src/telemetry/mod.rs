@@ -23,6 +23,7 @@ use self::changes::sanitize;
 pub(crate) use self::collector::Collectors;
 pub(crate) use self::prometheus::CONTENT_TYPE;
 use crate::config::Config;
+use crate::templates::Outcome;
 
 /// Maximum number of names of events for which there are separate metrics, and of names of queries and scripts.
 /// Peers choose these names, and collectors keep a file for each. Further names count as [`OTHER`].
@@ -106,6 +107,41 @@ pub(crate) struct AgentStats {
     pub(crate) dropped_handler_events: u64,
     /// Samples not sent to statsd or statsite because there were too many.
     dropped_samples: u64,
+    /// Runs of event handlers that were skipped because of `majority`.
+    pub(crate) handler_runs_without_majority: u64,
+    /// DNS responses by their code, which has four bits.
+    pub(crate) dns_responses: [u64; 16],
+    /// DNS responses with the truncation flag.
+    pub(crate) truncated_dns_responses: u64,
+    /// DNS queries over UDP from a client that has to use TCP.
+    pub(crate) limited_dns_responses: u64,
+    /// Malformed DNS queries.
+    pub(crate) invalid_dns_queries: u64,
+    /// DNS connections closed because of the limit.
+    pub(crate) dropped_dns_connections: u64,
+    /// Names and tags of live members that do not fit into a DNS name or a port.
+    pub(crate) unusable_member_values: u64,
+    /// Checks by name.
+    pub(crate) checks: BTreeMap<String, Attempts>,
+    /// Templates by the file that they write.
+    pub(crate) templates: BTreeMap<String, Attempts>,
+}
+
+/// The results of a check or a template.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Attempts {
+    failures: u64,
+    is_failing: bool,
+    /// Number of times that a template has changed its file.
+    updates: u64,
+}
+
+impl Attempts {
+    /// Records the result of one attempt, and the state after it.
+    pub(crate) fn record(&mut self, has_failed: bool, is_failing: bool) {
+        self.failures += u64::from(has_failed);
+        self.is_failing = is_failing;
+    }
 }
 
 /// Starts to record metrics, and to send them if a collector is configured.
@@ -136,6 +172,14 @@ impl Telemetry {
 
     pub(crate) fn record_script_run(&self, script: &str, took: Duration) {
         self.record(|reading| entry(&mut reading.scripts, script).record(took));
+    }
+
+    pub(crate) fn record_template(&self, file: &str, outcome: &Outcome) {
+        self.count(|agent| {
+            let attempts = agent.templates.entry(file.to_owned()).or_default();
+            attempts.record(outcome.is_err(), outcome.is_err());
+            attempts.updates += u64::from(*outcome == Ok(true));
+        });
     }
 
     /// Records the response to an HTTP request. `path` is the path of the route, or "other".

@@ -25,7 +25,7 @@ pub(super) fn page(reading: &Reading) -> String {
             Value::Counter(value) | Value::Gauge(value) => page.sample(name, &labels, value(reading)),
             Value::Seconds(value) => page.sample(name, &labels, value(reading).as_secs_f64()),
             Value::Histogram(value) => page.histogram(name, &labels, value(reading)),
-            Value::Counters(values) => {
+            Value::Counters(values) | Value::Gauges(values) => {
                 values(reading).iter().for_each(|(labels, value)| page.sample(name, labels, value));
             }
             Value::Histograms(values) => {
@@ -40,7 +40,7 @@ impl Value {
     fn kind(&self) -> &'static str {
         match self {
             Self::Counter(_) | Self::Seconds(_) | Self::Counters(_) => "counter",
-            Self::Gauge(_) => "gauge",
+            Self::Gauge(_) | Self::Gauges(_) => "gauge",
             Self::Histogram(_) | Self::Histograms(_) => "histogram",
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serfdom::proto::swim::Histogram;
 
 use super::Kind::{Counter, Gauge, Sample};
-use super::{Kind, Reading, process};
+use super::{Attempts, Kind, Reading, process};
 use crate::event_handlers::program;
 use crate::open_files;
 
@@ -33,6 +33,8 @@ pub(super) enum Value {
     Histogram(fn(&Reading) -> &Histogram),
     /// Counters with labels that are only known at run time.
     Counters(fn(&Reading) -> Vec<(Labels, u64)>),
+    /// Gauges with such labels.
+    Gauges(fn(&Reading) -> Vec<(Labels, u64)>),
     /// Histograms with such labels.
     Histograms(fn(&Reading) -> Vec<(Labels, Histogram)>),
 }
@@ -162,14 +164,35 @@ pub(super) static SERIES: &[Series] = &[
     Series::new("serf_handler_duration_seconds", "Duration of event handlers by program.",
         Value::Histograms(|r| by_program(&r.scripts))),
 
+    // Checks, templates and DNS
+    Series::new("serf_check_failing", "1 while a check of this node fails, otherwise 0.",
+        Value::Gauges(|r| attempts("check", &r.agent.checks, |it| it.is_failing.into()))),
+    Series::new("serf_check_failures_total", "Failed attempts of a check.",
+        Value::Counters(|r| attempts("check", &r.agent.checks, |it| it.failures))),
+    Series::new("serf_template_failing", "1 if the last update of a file failed, otherwise 0.",
+        Value::Gauges(|r| attempts("file", &r.agent.templates, |it| it.is_failing.into()))),
+    Series::new("serf_template_failures_total", "Failed updates of a file.",
+        Value::Counters(|r| attempts("file", &r.agent.templates, |it| it.failures))),
+    Series::new("serf_template_updates_total", "Successful updates that changed a file.",
+        Value::Counters(|r| attempts("file", &r.agent.templates, |it| it.updates))),
+    Series::new("serf_dns_responses_total", "DNS responses by code.", Value::Counters(dns_responses)),
+    counter("serf_dns_truncated_responses_total", "UDP responses that make the client use TCP.",
+        |r| r.agent.truncated_dns_responses),
+    gauge("serf_member_unusable_values", "Names and tags of live members that do not fit into a DNS name or a port.",
+        |r| r.agent.unusable_member_values),
+
     // Everything that was dropped
     dropped("coordinate", "invalid", |r| r.serf.rejected_coordinates).statsd(Counter, "serf.coordinate.rejected"),
     dropped("datagram", "full", |r| r.driver.datagrams_dropped),
     dropped("datagram", "invalid", |r| r.gossip.bad_packets),
+    dropped("dns_connection", "full", |r| r.agent.dropped_dns_connections),
+    dropped("dns_query", "invalid", |r| r.agent.invalid_dns_queries),
+    dropped("dns_query", "rate_limit", |r| r.agent.limited_dns_responses),
     dropped("event", "full", |r| r.serf.dropped_events),
     dropped("gossip_connection", "full", |r| r.gossip.dropped_streams),
     dropped("gossip_connection", "invalid", |r| r.gossip.bad_streams),
     dropped("gossip_connection", "timeout", |r| r.gossip.slow_streams),
+    dropped("handler", "no_majority", |r| r.agent.handler_runs_without_majority),
     dropped("handler", "slow", |r| r.agent.dropped_handler_events),
     dropped("http_connection", "full", |r| r.agent.dropped_http_connections),
     dropped("http_connection", "invalid", |r| r.agent.invalid_http_connections),
@@ -292,6 +315,19 @@ fn present(reading: &Reading) -> usize {
 
 fn by_name(values: &BTreeMap<String, u64>) -> Vec<(Labels, u64)> {
     values.iter().map(|(name, n)| (vec![("name", name.clone())], *n)).collect()
+}
+
+fn attempts(
+    label: &'static str,
+    all: &BTreeMap<String, Attempts>,
+    value: fn(&Attempts) -> u64,
+) -> Vec<(Labels, u64)> {
+    all.iter().map(|(name, attempts)| (vec![(label, name.clone())], value(attempts))).collect()
+}
+
+fn dns_responses(reading: &Reading) -> Vec<(Labels, u64)> {
+    let codes = ["NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED"];
+    codes.into_iter().map(|code| vec![("code", code.to_owned())]).zip(reading.agent.dns_responses).collect()
 }
 
 /// Combines scripts that run the same program. Arguments may contain secrets, so they are left out.

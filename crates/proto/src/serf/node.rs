@@ -207,6 +207,7 @@ impl Node {
             failed: table.count(Status::Failed),
             left: table.count(Status::Left),
             suspected: self.gossip.members().count(State::Suspect),
+            rejoining: self.rejoin.is_some(),
             health_score: self.gossip.health(),
             member_time: member_clock.time(),
             event_time: event_clock.time(),

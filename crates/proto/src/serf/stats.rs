@@ -112,6 +112,8 @@ pub struct Gauges {
     pub left: usize,
     /// Members that the gossip layer suspects.
     pub suspected: usize,
+    /// Whether the node still tries to rejoin the members of its snapshot.
+    pub rejoining: bool,
     /// Local health score of the gossip layer. 0 is healthy.
     pub health_score: u32,
     /// Lamport clock of join and leave intents.

@@ -1,0 +1,147 @@
+//! The catalog: the members as DNS, templates, service discovery and conditions of event handlers see them.
+
+mod live;
+mod selector;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serfdom_client::message::Member;
+
+pub(crate) use self::live::LiveCatalog;
+pub use self::selector::{InvalidSelector, Selector};
+
+/// The tag with the names of a member's failing checks, separated by commas. It is absent while all checks pass.
+pub const FAILING_TAG: &str = "failing";
+/// The tag that is `true` while a member is drained.
+pub const DRAINED_TAG: &str = "drained";
+/// Maximum length of a DNS label in bytes (RFC 1035, section 2.3.4).
+pub(crate) const LABEL_MAX: usize = 63;
+/// Maximum length of a host name in bytes. Two of them fit into one DNS name: a member's and the domain.
+const HOSTNAME_MAX: usize = 120;
+
+/// Estimated round-trip times from the local node, by member name.
+pub type RoundTrips = HashMap<String, Duration>;
+
+/// The members of a cluster at one time.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Catalog {
+    /// The name of the local node.
+    pub local: String,
+    /// All members that have an IP address, with any status, sorted by name.
+    pub entries: Vec<Entry>,
+    /// Whether the agent still has to join its cluster. The entries are then incomplete.
+    pub awaits_join: bool,
+}
+
+/// A member. Invalid UTF-8 in its name and tags is replaced by U+FFFD.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The node name.
+    pub name: String,
+    /// A name that is safe in DNS and in configuration files. It is the node name if that is a valid host name.
+    pub hostname: String,
+    /// The advertised address.
+    pub ip: IpAddr,
+    /// `alive`, `leaving`, `left` or `failed`.
+    pub status: String,
+    /// The tags.
+    pub tags: BTreeMap<String, String>,
+}
+
+impl Catalog {
+    /// Creates a catalog from the members that an agent lists.
+    pub fn new(local: String, members: impl IntoIterator<Item = Member>, awaits_join: bool) -> Self {
+        let mut entries: Vec<_> = members.into_iter().filter_map(|member| Entry::of(&member)).collect();
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        // Node names may differ only in case, but host names may not.
+        let mut taken = HashSet::new();
+        for entry in &mut entries {
+            while !is_hostname(&entry.hostname) || !taken.insert(entry.hostname.to_ascii_lowercase()) {
+                entry.hostname = derive_hostname(&entry.hostname);
+            }
+        }
+        Self { local, entries, awaits_join }
+    }
+
+    /// The [available](Entry::is_available) members that match the selector.
+    pub fn available<'a>(&'a self, selector: &'a Selector) -> impl Iterator<Item = &'a Entry> {
+        self.entries.iter().filter(|entry| entry.is_available() && selector.matches(&entry.tags))
+    }
+
+    /// The round-trip time to a member, if there is an estimate. It is zero for the local node.
+    pub(crate) fn round_trip(&self, name: &str, round_trips: &RoundTrips) -> Option<Duration> {
+        if name == self.local { Some(Duration::ZERO) } else { round_trips.get(name).copied() }
+    }
+}
+
+impl Entry {
+    fn of(member: &Member) -> Option<Self> {
+        Some(Self {
+            name: member.name.to_string(),
+            hostname: member.name.to_string(),
+            ip: member.ip()?.to_canonical(),
+            status: member.status.to_string(),
+            tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+        })
+    }
+
+    /// Whether the member is alive, passes its checks and is not drained.
+    #[must_use]
+    pub fn is_available(&self) -> bool {
+        self.status == "alive"
+            && self.tags.get(FAILING_TAG).is_none_or(String::is_empty)
+            && self.tags.get(DRAINED_TAG).is_none_or(|value| value != "true")
+    }
+
+    /// The port in the tag `port_SERVICE` or, without that tag, in `port`. The service matches in any case.
+    /// `None` if both tags are missing, or if the value is not a port.
+    #[must_use]
+    pub fn port(&self, service: &str) -> Option<u16> {
+        let is_wanted =
+            |key: &str| key.strip_prefix("port_").is_some_and(|it| it.eq_ignore_ascii_case(service));
+        let named = self.tags.iter().find_map(|(key, value)| is_wanted(key).then_some(value));
+        parse_port(named.or_else(|| self.tags.get("port"))?)
+    }
+}
+
+fn is_port_tag(key: &str) -> bool {
+    key == "port" || key.starts_with("port_")
+}
+
+/// Parses a number from 1 to 65535 that consists only of digits.
+pub(crate) fn parse_port(text: &str) -> Option<u16> {
+    text.parse().ok().filter(|port| *port != 0 && !text.starts_with('+'))
+}
+
+/// Whether the text is at most 120 bytes of DNS labels, each of letters, digits, `_` and inner `-`.
+pub(crate) fn is_hostname(text: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=LABEL_MAX).contains(&label.len())
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    text.len() <= HOSTNAME_MAX && text.split('.').all(is_label)
+}
+
+/// Makes a host name from any text: its first letters and digits, and a hash of all of it.
+fn derive_hostname(text: &str) -> String {
+    let readable: String = text.chars().filter(char::is_ascii_alphanumeric).take(40).collect();
+    let readable = if readable.is_empty() { "node" } else { &readable };
+    format!("{readable}-{:08x}", stable_hash(&[text.as_bytes()]) as u32)
+}
+
+/// Replaces all characters but ASCII letters and digits with `_`, for labels of Prometheus and groups of Ansible.
+#[must_use]
+pub fn identifier(text: &str) -> String {
+    text.replace(|character: char| !character.is_ascii_alphanumeric(), "_")
+}
+
+/// A hash that is the same on all agents and in all versions: XXH64 of each part, seeded with the previous hash.
+pub(crate) fn stable_hash(parts: &[&[u8]]) -> u64 {
+    parts.iter().fold(0, |seed, part| xxhash_rust::xxh64::xxh64(part, seed))
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

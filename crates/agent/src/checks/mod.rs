@@ -1,0 +1,153 @@
+//! Health checks of local services. The names of the failing checks are the value of the tag `failing`.
+
+mod attempt;
+mod config;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use self::attempt::attempt;
+pub(crate) use self::config::Check;
+pub use self::config::CheckSettings;
+use crate::rpc::service::Service;
+use crate::telemetry::Telemetry;
+
+/// Minimum time between two changes of the tag. Each change is gossiped to all members.
+const TAG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The state of each check, by name.
+type States = BTreeMap<String, State>;
+
+/// The running checks of an agent.
+pub(crate) struct Checks {
+    service: Arc<Service>,
+    checks: Vec<Check>,
+    states: watch::Sender<States>,
+    runners: JoinSet<()>,
+    /// The task that updates the tag. It starts with the first check.
+    publisher: Option<JoinHandle<()>>,
+}
+
+impl Checks {
+    /// Starts the checks. The node has started with all of them in its tag, so that it receives no traffic before
+    /// its services are ready.
+    pub(crate) fn start(service: Arc<Service>, checks: Vec<Check>) -> Self {
+        let states =
+            checks.iter().map(|check| (check.name.clone(), State { is_failing: true, ..State::default() }));
+        let states = watch::Sender::new(states.collect());
+        let mut this = Self { service, checks: Vec::new(), states, runners: JoinSet::new(), publisher: None };
+        this.replace(checks);
+        this
+    }
+
+    /// Replaces the checks. A check with a known name keeps its state. A new check passes until its first result.
+    pub(crate) fn replace(&mut self, checks: Vec<Check>) {
+        if checks == self.checks {
+            return;
+        }
+        self.publisher.get_or_insert_with(|| {
+            let (service, announced) = (self.service.clone(), failing(&self.states.borrow()));
+            tokio::spawn(publish(self.states.subscribe(), announced, move |failing| {
+                let service = service.clone();
+                async move { service.tags.set_failing(&service.serf, failing).await }
+            }))
+        });
+        self.states.send_modify(|states| {
+            let state =
+                |check: &Check| (check.name.clone(), states.get(&check.name).copied().unwrap_or_default());
+            *states = checks.iter().map(state).collect();
+        });
+        let telemetry = &self.service.telemetry;
+        telemetry.count(|agent| agent.checks.retain(|name, _| self.states.borrow().contains_key(name)));
+        self.runners =
+            checks.iter().map(|check| run(check.clone(), self.states.clone(), telemetry.clone())).collect();
+        self.checks = checks;
+    }
+
+    /// Stops the checks, and kills their commands.
+    pub(crate) async fn finish(&mut self) {
+        self.publisher.iter().for_each(JoinHandle::abort);
+        self.runners.shutdown().await;
+    }
+}
+
+/// The value of the tag if all checks fail.
+pub(crate) fn all_failing(checks: &[Check]) -> String {
+    let mut names: Vec<_> = checks.iter().map(|check| check.name.as_str()).collect();
+    names.sort_unstable();
+    names.join(",")
+}
+
+/// The current value of the tag.
+fn failing(states: &States) -> String {
+    let names = states.iter().filter(|(_, state)| state.is_failing).map(|(name, _)| name.as_str());
+    names.collect::<Vec<_>>().join(",")
+}
+
+#[derive(Clone, Copy, Default)]
+struct State {
+    is_failing: bool,
+    has_result: bool,
+    /// Number of results in a row that contradict `is_failing`.
+    streak: u32,
+}
+
+impl State {
+    /// Records the result of an attempt. Returns whether it is the first one or changes `is_failing`.
+    fn record(&mut self, check: &Check, has_failed: bool) -> bool {
+        self.streak = if has_failed == self.is_failing { 0 } else { self.streak + 1 };
+        let decides = !self.has_result || self.streak >= if has_failed { check.falls } else { check.rises };
+        if decides {
+            *self = Self { is_failing: has_failed, has_result: true, streak: 0 };
+        }
+        decides
+    }
+}
+
+async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry) {
+    let name = &check.name;
+    let mut ticks = interval(check.every);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let result = attempt(&check).await;
+        let has_changed = states.send_if_modified(|states| {
+            let Some(state) = states.get_mut(name) else { return false };
+            let has_changed = state.record(&check, result.is_err());
+            telemetry.count(|agent| {
+                agent.checks.entry(name.clone()).or_default().record(result.is_err(), state.is_failing);
+            });
+            has_changed
+        });
+        match result {
+            Ok(()) if has_changed => log::info!(target: "agent", "check '{name}' is passing"),
+            Ok(()) => {}
+            Err(reason) if has_changed => log::warn!(target: "agent", "check '{name}' is failing: {reason}"),
+            Err(reason) => log::debug!(target: "agent", "an attempt of check '{name}' failed: {reason}"),
+        }
+    }
+}
+
+/// Calls `set_tag` when the value of the tag differs from `announced`, at most once in [`TAG_INTERVAL`].
+async fn publish<F: Future<Output = Result<(), String>>>(
+    mut states: watch::Receiver<States>,
+    mut announced: String,
+    set_tag: impl Fn(String) -> F,
+) {
+    // The first results are announced together. Otherwise the first of them would delay the others.
+    let _ = states.wait_for(|states| states.values().all(|state| state.has_result)).await;
+    while let Ok(value) = states.wait_for(|it| failing(it) != announced).await.map(|it| failing(&it)) {
+        announced.clone_from(&value);
+        if let Err(error) = set_tag(value).await {
+            log::warn!(target: "agent", "the results of the checks have not reached other members yet: {error}");
+        }
+        sleep(TAG_INTERVAL).await;
+    }
+}

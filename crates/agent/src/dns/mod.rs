@@ -1,0 +1,226 @@
+//! The DNS server. It is off by default. This file has the sockets; [`zone`] defines the names, and [`response`]
+//! writes the messages.
+
+mod response;
+mod response_limit;
+#[cfg(test)]
+mod tests;
+mod zone;
+
+use std::fmt::Display;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use domain::base::iana::Rcode;
+use domain::base::{Header, Name};
+use serfdom_proto::swim::Rng;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::task::yield_now;
+use tokio::time::{sleep, timeout};
+
+use self::response::{InvalidQuery, QUERY_MAX, Transport, respond};
+use self::response_limit::ResponseLimit;
+use self::zone::Zone;
+use crate::catalog::LiveCatalog;
+use crate::config::Config;
+use crate::logging::log_limiter::LogLimiter;
+use crate::rpc::connection_limit::{Admission, ConnectionLimit, Limits};
+use crate::rpc::service::ACCEPT_PAUSE;
+use crate::telemetry::Telemetry;
+use crate::text::os_error;
+
+/// Limit for TCP clients. Resolvers use one connection each, and close it soon.
+pub(crate) const LIMITS: Limits = Limits { connections: 128, streams: 0, queries: 0 };
+/// Time in which a TCP client must send a query and read the response.
+const TCP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A zone is used at least this many times as long as it took to build. So a large cluster that changes all the
+/// time does not keep the agent busy.
+const ZONE_LIFETIME_FACTOR: u32 = 10;
+/// How long the order by round-trip time is used. Estimates change with each probe, about once a second.
+const DISTANCE_LIFETIME: Duration = Duration::from_secs(1);
+/// Attempts to find a port that is free for TCP and for UDP, if the configured port is 0.
+const BIND_ATTEMPTS: usize = 10;
+
+/// The sockets of a server that has not started yet.
+pub(crate) struct Listener {
+    address: SocketAddr,
+    apex: Name<Vec<u8>>,
+    udp: UdpSocket,
+    tcp: TcpListener,
+}
+
+/// Binds the sockets. Returns `None` if DNS is disabled. An error is a message for the operator.
+pub(crate) async fn listen(config: &Config) -> Result<Option<Listener>, String> {
+    let Some(address) = config.dns_addr else { return Ok(None) };
+    let bind = async || {
+        let apex = config.settings.dns_domain.to_ascii_lowercase().parse().map_err(io::Error::other)?;
+        let tcp = TcpListener::bind(address).await?;
+        let address = tcp.local_addr()?;
+        Ok(Listener { address, apex, udp: UdpSocket::bind(address).await?, tcp })
+    };
+    let mut listener: io::Result<_> = bind().await;
+    for _ in 1..BIND_ATTEMPTS {
+        if listener.is_err() && address.port() == 0 {
+            listener = bind().await;
+        }
+    }
+    listener.map(Some).map_err(|error| {
+        format!(
+            "Error starting DNS listener: listen {address}: bind: {}\n    (set another address with -dns-addr or \
+             'dns_addr'; ports below 1024 need privileges)",
+            os_error(&error)
+        )
+    })
+}
+
+impl Listener {
+    /// Starts the tasks that answer queries. Returns the address, with the actual port.
+    pub(crate) fn start(self, catalog: &Arc<LiveCatalog>, telemetry: &Telemetry) -> SocketAddr {
+        let random = RandomState::new();
+        let server = Arc::new(Server {
+            catalog: catalog.clone(),
+            telemetry: telemetry.clone(),
+            log: LogLimiter::new("agent.dns", log::Level::Warn),
+            state: Mutex::new(State {
+                zone: Zone::new(catalog.get(), self.apex),
+                rebuild_after: Instant::now(),
+                by_distance: None,
+                rng: Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8)),
+            }),
+        });
+        tokio::spawn(server.clone().serve_udp(self.udp));
+        tokio::spawn(server.serve_tcp(self.tcp));
+        self.address
+    }
+}
+
+struct Server {
+    catalog: Arc<LiveCatalog>,
+    telemetry: Telemetry,
+    log: LogLimiter,
+    state: Mutex<State>,
+}
+
+struct State {
+    zone: Zone,
+    rebuild_after: Instant,
+    /// The members of the zone by round-trip time, and when they were sorted.
+    by_distance: Option<(Vec<usize>, Instant)>,
+    rng: Rng,
+}
+
+impl Server {
+    async fn serve_udp(self: Arc<Self>, socket: UdpSocket) {
+        let mut limit = ResponseLimit::new(Instant::now());
+        let mut buffer = [0; QUERY_MAX];
+        loop {
+            let (len, from) = match socket.recv_from(&mut buffer).await {
+                Ok(received) => received,
+                Err(error) => {
+                    self.pause_after(&error).await;
+                    continue;
+                }
+            };
+            let allowed = limit.allowed(Instant::now(), from.ip());
+            if allowed == 0 {
+                self.telemetry.count(|agent| agent.limited_dns_responses += 1);
+            }
+            if let Some(response) = self.answer(&buffer[..len], Transport::Udp(allowed), from) {
+                limit.spend(from.ip(), response.len().saturating_sub(len));
+                if let Err(error) = socket.send_to(&response, from).await {
+                    self.log.log(format_args!("cannot send a response: {} to={from}", os_error(&error)));
+                }
+            }
+        }
+    }
+
+    async fn serve_tcp(self: Arc<Self>, listener: TcpListener) {
+        let limit = ConnectionLimit::new(LIMITS);
+        loop {
+            match listener.accept().await {
+                Ok((stream, from)) => {
+                    tokio::spawn(self.clone().serve_connection(stream, from, limit.admit(true)));
+                }
+                Err(error) => self.pause_after(&error).await,
+            }
+        }
+    }
+
+    async fn serve_connection(
+        self: Arc<Self>,
+        mut stream: TcpStream,
+        from: SocketAddr,
+        admission: Admission,
+    ) {
+        let _ = stream.set_nodelay(true);
+        let serve = async {
+            while let Ok(Some(())) = timeout(TCP_TIMEOUT, self.exchange(&mut stream, from)).await {
+                // At the limit, the connection that has been idle longest is closed.
+                drop(admission.slot.begin());
+                // Large responses take long. The node runs between two of them.
+                yield_now().await;
+            }
+        };
+        tokio::select! {
+            () = serve => {}
+            Ok(reached) = admission.closed => {
+                self.telemetry.count(|agent| agent.dropped_dns_connections += 1);
+                self.log.log(format_args!("{reached}: closing client {from}"));
+            }
+        }
+    }
+
+    /// Answers one query on a connection. Returns `None` if the connection has to be closed.
+    async fn exchange(&self, stream: &mut TcpStream, from: SocketAddr) -> Option<()> {
+        let mut buffer = [0; QUERY_MAX];
+        let Some(query) = buffer.get_mut(..stream.read_u16().await.ok()?.into()) else {
+            self.report_invalid(InvalidQuery::TooLong, from);
+            return None;
+        };
+        stream.read_exact(query).await.ok()?;
+        let response = self.answer(query, Transport::Tcp, from)?;
+        let len = u16::try_from(response.len()).ok()?.to_be_bytes();
+        stream.write_all(&[&len[..], &response].concat()).await.ok()
+    }
+
+    /// Returns the response to a message from the current zone, and counts it.
+    fn answer(&self, query: &[u8], transport: Transport, from: SocketAddr) -> Option<Vec<u8>> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let State { zone, rebuild_after, by_distance, rng } = &mut *state;
+        let now = Instant::now();
+        if now >= *rebuild_after
+            && let catalog = self.catalog.get()
+            && !Arc::ptr_eq(&catalog, &zone.catalog)
+        {
+            (*zone, *by_distance) = (Zone::new(catalog, zone.apex.clone()), None);
+            *rebuild_after = now + now.elapsed() * ZONE_LIFETIME_FACTOR;
+        }
+        by_distance.take_if(|(_, sorted)| now.duration_since(*sorted) >= DISTANCE_LIFETIME);
+        let sort = || (zone.by_distance(&self.catalog.round_trips()), now);
+        let response = respond(zone, query, transport, rng, || &by_distance.get_or_insert_with(sort).0);
+        let response = response.inspect_err(|error| self.report_invalid(error, from)).ok()?;
+        let header = Header::for_message_slice(&response);
+        if header.rcode() == Rcode::FORMERR {
+            self.report_invalid("it does not have exactly one valid question", from);
+        }
+        self.telemetry.count(|agent| {
+            agent.dns_responses[usize::from(header.rcode().to_int())] += 1;
+            agent.truncated_dns_responses += u64::from(header.tc());
+        });
+        Some(response)
+    }
+
+    fn report_invalid(&self, reason: impl Display, from: SocketAddr) {
+        self.telemetry.count(|agent| agent.invalid_dns_queries += 1);
+        self.log.log(format_args!("invalid query: {reason} from={from}"));
+    }
+
+    async fn pause_after(&self, error: &io::Error) {
+        self.log.log(format_args!("cannot receive queries: {}", os_error(error)));
+        sleep(ACCEPT_PAUSE).await;
+    }
+}

@@ -1,0 +1,269 @@
+//! Computes the response to a DNS query. This module has no I/O.
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+
+use domain::base::iana::{Class, Opcode, OptRcode};
+use domain::base::message_builder::{AnswerBuilder, PushError, RecordSectionBuilder};
+use domain::base::record::ComposeRecord;
+use domain::base::{Message, MessageBuilder, Name, Rtype, StaticCompressor, ToName, Ttl};
+use domain::rdata::{A, Aaaa, Ptr, Soa, Srv, Txt};
+use serfdom_proto::swim::Rng;
+
+use super::zone::{Lookup, Zone};
+
+/// Size of a UDP response that every client accepts, in bytes (RFC 1035, section 4.2.1).
+const UDP_MIN: usize = 512;
+/// Maximum size of a query in bytes. EDNS announces it. It fits into one packet on all IPv6 paths.
+pub(super) const QUERY_MAX: usize = 1232;
+/// Size of an OPT record without options, in bytes.
+const OPT_SIZE: usize = 11;
+/// Members change at any time, so clients must not cache records.
+const TTL: Ttl = Ttl::ZERO;
+
+type Buffer = StaticCompressor<Vec<u8>>;
+
+/// How a response reaches the client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transport {
+    /// A datagram of at most this many bytes. Header and question are sent even if they are longer.
+    Udp(usize),
+    Tcp,
+}
+
+/// Why a message gets no response.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum InvalidQuery {
+    #[error("it is shorter than a DNS header")]
+    TooShort,
+    #[error("it is longer than {QUERY_MAX} bytes")]
+    TooLong,
+    /// Two servers could otherwise answer each other forever.
+    #[error("it is a response")]
+    Response,
+}
+
+/// Answers a query. `by_distance` returns all members of the zone, the nearest first.
+pub(super) fn respond<'a>(
+    zone: &Zone,
+    query: &[u8],
+    transport: Transport,
+    rng: &mut Rng,
+    by_distance: impl FnOnce() -> &'a [usize],
+) -> Result<Vec<u8>, InvalidQuery> {
+    let query = Message::from_octets(query).map_err(|_| InvalidQuery::TooShort)?;
+    if query.header().qr() {
+        return Err(InvalidQuery::Response);
+    }
+    let mut response = Response::new(zone, &query, transport);
+    if query.header().opcode() != Opcode::QUERY {
+        return Ok(response.finish(OptRcode::NOTIMP));
+    }
+    let Some((name, rtype, class)) = response.question.clone() else {
+        return Ok(response.finish(OptRcode::FORMERR));
+    };
+    if response.edns_version.is_some_and(|version| version > 0) {
+        return Ok(response.finish(OptRcode::BADVERS));
+    }
+    if ![Class::IN, Class::ANY].contains(&class) || [Rtype::AXFR, Rtype::IXFR].contains(&rtype) {
+        return Ok(response.finish(OptRcode::REFUSED));
+    }
+    let lower_case: Name<Vec<u8>> = name.to_canonical_name();
+    let labels = lower_case.iter().filter(|label| !label.is_root());
+    let labels: Vec<_> = labels.map(|label| str::from_utf8(label.as_slice()).unwrap_or("\u{fffd}")).collect();
+    let written = match zone.lookup(&labels) {
+        // NXDOMAIN would make a proxy drop its servers while its agent restarts.
+        Lookup::Missing if zone.catalog.awaits_join => return Ok(response.finish(OptRcode::SERVFAIL)),
+        Lookup::Missing => return Ok(response.finish(OptRcode::NXDOMAIN)),
+        Lookup::Apex if [Rtype::SOA, Rtype::ANY].contains(&rtype) => response.answer.push(soa(zone)),
+        Lookup::Apex | Lookup::Parent => Ok(()),
+        Lookup::Reverse(hosts) if rtype == Rtype::PTR => hosts
+            .iter()
+            .try_for_each(|&host| response.answer.push((&name, TTL, Ptr::new(&zone.hosts[host].name)))),
+        Lookup::Reverse(_) | Lookup::Outside => return Ok(response.finish(OptRcode::REFUSED)),
+        Lookup::Members { mut hosts, service, nearest } => {
+            if [Rtype::A, Rtype::AAAA].contains(&rtype) {
+                hosts.retain(|&host| zone.hosts[host].ip.is_ipv4() == (rtype == Rtype::A));
+            }
+            let hosts: &mut dyn Iterator<Item = usize> =
+                if nearest { &mut in_order(&hosts, by_distance()) } else { &mut shuffled(hosts, rng) };
+            match rtype {
+                Rtype::SRV => response.push_services(&name, hosts, service, nearest),
+                Rtype::A | Rtype::AAAA | Rtype::ANY => response.push_addresses(&name, hosts),
+                Rtype::TXT => response.push_tags(&name, hosts),
+                _ => Ok(()),
+            }
+        }
+    };
+    // Over TCP the client cannot get more, so the records that fit are the answer.
+    response.answer.header_mut().set_tc(written.is_err() && transport != Transport::Tcp);
+    Ok(response.finish(OptRcode::NOERROR))
+}
+
+/// Yields members in random order. It costs time only for the members that are taken.
+fn shuffled(mut hosts: Vec<usize>, rng: &mut Rng) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || (!hosts.is_empty()).then(|| hosts.swap_remove(rng.below(hosts.len()))))
+}
+
+/// Yields members in the order that they have in `all`.
+fn in_order(hosts: &[usize], all: &[usize]) -> impl Iterator<Item = usize> {
+    let mut is_selected = vec![false; all.len()];
+    hosts.iter().for_each(|&host| is_selected[host] = true);
+    all.iter().copied().filter(move |&host| is_selected[host])
+}
+
+/// A response that is being written. A method that adds records fails at the first one that does not fit.
+struct Response<'a> {
+    zone: &'a Zone,
+    answer: AnswerBuilder<Buffer>,
+    /// `None` unless the query has exactly one valid question.
+    question: Option<(Name<Vec<u8>>, Rtype, Class)>,
+    /// `None` if the client does not use EDNS.
+    edns_version: Option<u8>,
+    /// The targets of SRV records. Their addresses go into the additional section.
+    targets: Vec<usize>,
+}
+
+impl<'a> Response<'a> {
+    fn new(zone: &'a Zone, query: &Message<&[u8]>, transport: Transport) -> Self {
+        let buffer = StaticCompressor::new(Vec::with_capacity(UDP_MIN));
+        let Ok(mut message) = MessageBuilder::from_target(buffer);
+        let header = message.header_mut();
+        header.set_id(query.header().id());
+        header.set_qr(true);
+        header.set_opcode(query.header().opcode());
+        header.set_rd(query.header().rd());
+        let mut message = message.question();
+        // A compressed question would make the response longer than the query.
+        let question = query.sole_question().ok().filter(|it| !it.qname().is_compressed());
+        let question = question.filter(|it| message.push(it).is_ok());
+        let opt = question.and_then(|_| query.opt());
+        let limit = match transport {
+            Transport::Udp(max) => {
+                opt.as_ref().map_or(0, |it| usize::from(it.udp_payload_size())).max(UDP_MIN).min(max)
+            }
+            Transport::Tcp => u16::MAX.into(),
+        };
+        // The limit of the builder is exclusive.
+        message.set_push_limit((limit + 1).saturating_sub(if opt.is_some() { OPT_SIZE } else { 0 }));
+        Self {
+            zone,
+            answer: message.answer(),
+            question: question.map(|it| (it.qname().to_name(), it.qtype(), it.qclass())),
+            edns_version: opt.map(|it| it.version()),
+            targets: Vec::new(),
+        }
+    }
+
+    fn push_addresses(
+        &mut self,
+        name: &Name<Vec<u8>>,
+        hosts: impl Iterator<Item = usize>,
+    ) -> Result<(), PushError> {
+        let mut shared = HashSet::new();
+        hosts
+            .map(|host| &self.zone.hosts[host])
+            .filter(|host| !host.shares_ip || shared.insert(host.ip))
+            .try_for_each(|host| push_address(&mut self.answer, name, host.ip))
+    }
+
+    /// Adds one SRV record for each member that has the port. With `ranked`, earlier members have priority.
+    fn push_services(
+        &mut self,
+        name: &Name<Vec<u8>>,
+        hosts: impl Iterator<Item = usize>,
+        service: &str,
+        ranked: bool,
+    ) -> Result<(), PushError> {
+        let zone = self.zone;
+        let mut services = hosts.filter_map(|host| Some((host, zone.entry(host).port(service)?)));
+        let mut chosen = Vec::new();
+        let room =
+            self.answer.push_limit().unwrap_or_default().saturating_sub(self.answer.as_slice().len() + 1);
+        let (mut size, mut with_addresses) = (0, 0);
+        let is_complete = services.all(|(host, port)| {
+            // A compressed owner, the fields of every record, priority, weight and port, and the target.
+            size += 2 + 10 + 6 + zone.hosts[host].name.len();
+            // The address record of a target is about as long as its SRV record.
+            with_addresses += usize::from(size <= room / 2);
+            chosen.push((host, port));
+            size <= room
+        });
+        if !is_complete {
+            // The client gets only some of the members. With their addresses, it needs no further queries.
+            chosen.truncate(with_addresses.max(1));
+        }
+        for (rank, (host, port)) in (1..).zip(chosen) {
+            let priority = if ranked { rank } else { 1 };
+            self.answer.push((name, TTL, Srv::new(priority, 1, port, &zone.hosts[host].name)))?;
+            self.targets.push(host);
+        }
+        if is_complete { Ok(()) } else { Err(PushError::LimitExceeded) }
+    }
+
+    /// Adds one TXT record for each member: the string `node=HOSTNAME`, and `KEY=VALUE` for each tag that fits into
+    /// a string.
+    fn push_tags(
+        &mut self,
+        name: &Name<Vec<u8>>,
+        mut hosts: impl Iterator<Item = usize>,
+    ) -> Result<(), PushError> {
+        hosts.try_for_each(|host| {
+            let entry = self.zone.entry(host);
+            let tags = entry.tags.iter().map(|(key, value)| (key.as_str(), value));
+            let mut strings = Vec::with_capacity(UDP_MIN);
+            for (key, value) in [("node", &entry.hostname)].into_iter().chain(tags) {
+                if let Ok(len) = u8::try_from(key.len() + 1 + value.len()) {
+                    for part in [&[len], key.as_bytes(), b"=", value.as_bytes()] {
+                        strings.extend_from_slice(part);
+                    }
+                }
+            }
+            Txt::from_octets(strings).map_or(Ok(()), |text| self.answer.push((name, TTL, text)))
+        })
+    }
+
+    /// Adds the authority section and the additional section, as far as they fit.
+    fn finish(mut self, code: OptRcode) -> Vec<u8> {
+        let is_authoritative = [OptRcode::NOERROR, OptRcode::NXDOMAIN].contains(&code);
+        let header = self.answer.header_mut();
+        header.set_rcode(code.rcode());
+        header.set_aa(is_authoritative);
+        let is_negative = is_authoritative && !header.tc() && self.answer.counts().ancount() == 0;
+        let mut authority = self.answer.authority();
+        if is_negative {
+            // Resolvers take the TTL of a negative answer from this record (RFC 2308, section 5).
+            let _ = authority.push(soa(self.zone));
+        }
+        let mut additional = authority.additional();
+        let mut targets = self.targets.iter().map(|&host| &self.zone.hosts[host]);
+        // Missing additional records are not a truncation (RFC 2181, section 9).
+        let _ = targets.try_for_each(|host| push_address(&mut additional, &host.name, host.ip));
+        if self.edns_version.is_some() {
+            // The limit has left room for this record.
+            additional.clear_push_limit();
+            let _ = additional.opt(|opt| {
+                opt.set_udp_payload_size(QUERY_MAX as u16);
+                opt.set_rcode(code);
+                Ok(())
+            });
+        }
+        additional.finish().into_target()
+    }
+}
+
+fn push_address(
+    section: &mut impl RecordSectionBuilder<Buffer>,
+    name: &Name<Vec<u8>>,
+    ip: IpAddr,
+) -> Result<(), PushError> {
+    match ip {
+        IpAddr::V4(ip) => section.push((name, TTL, A::new(ip))),
+        IpAddr::V6(ip) => section.push((name, TTL, Aaaa::new(ip))),
+    }
+}
+
+/// The zone has no secondary servers, so only the last field, the TTL of negative answers, has an effect.
+fn soa(zone: &Zone) -> impl ComposeRecord {
+    (&zone.apex, TTL, Soa::new(&zone.apex, &zone.apex, 1.into(), Ttl::HOUR, Ttl::MINUTE, Ttl::DAY, TTL))
+}

@@ -1,0 +1,155 @@
+//! The zone: finds the members that a DNS name stands for.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use domain::base::Name;
+
+use crate::catalog::{Catalog, Entry, RoundTrips};
+
+/// The available members of a catalog, with indexes. A member is identified by its position in `hosts`.
+pub(super) struct Zone {
+    pub(super) catalog: Arc<Catalog>,
+    /// The domain.
+    pub(super) apex: Name<Vec<u8>>,
+    pub(super) hosts: Vec<Host>,
+    /// Members by key and value of a tag, both in lower case. Each list is sorted.
+    by_tag: HashMap<String, HashMap<String, Vec<usize>>>,
+    /// Members by host name in lower case. The parents of a name with dots are present without a member.
+    by_name: HashMap<String, Option<usize>>,
+    by_ip: HashMap<IpAddr, Vec<usize>>,
+}
+
+/// An available member.
+pub(super) struct Host {
+    /// The position in the catalog.
+    entry: usize,
+    /// `HOSTNAME.node.DOMAIN`.
+    pub(super) name: Name<Vec<u8>>,
+    pub(super) ip: IpAddr,
+    /// Whether another member has the same address.
+    pub(super) shares_ip: bool,
+}
+
+/// What a name stands for.
+pub(super) enum Lookup<'a> {
+    /// The name is not in the zone.
+    Outside,
+    /// The name is in the zone, but does not exist.
+    Missing,
+    /// The name is the domain.
+    Apex,
+    /// The name has no records, but longer names may have some. Resolvers that ask label by label
+    /// (RFC 9156) would stop at NXDOMAIN.
+    Parent,
+    /// The members with the address of a reverse name.
+    Reverse(Vec<usize>),
+    /// At least one member. `service` is empty unless the name begins with `_SERVICE._tcp` or `_SERVICE._udp`.
+    Members { hosts: Vec<usize>, service: &'a str, nearest: bool },
+}
+
+impl Zone {
+    pub(super) fn new(catalog: Arc<Catalog>, apex: Name<Vec<u8>>) -> Self {
+        let (hosts, by_tag, by_name, by_ip) = Default::default();
+        let mut zone = Self { catalog: catalog.clone(), apex, hosts, by_tag, by_name, by_ip };
+        for (position, entry) in catalog.entries.iter().enumerate().filter(|(_, it)| it.is_available()) {
+            zone.insert(position, entry);
+        }
+        for host in &mut zone.hosts {
+            host.shares_ip = zone.by_ip[&host.ip].len() > 1;
+        }
+        zone
+    }
+
+    fn insert(&mut self, position: usize, entry: &Entry) {
+        let hostname = entry.hostname.to_ascii_lowercase();
+        let Ok(name) = format!("{hostname}.node.{}", self.apex).parse() else { return };
+        let host = self.hosts.len();
+        self.hosts.push(Host { entry: position, name, ip: entry.ip, shares_ip: false });
+        self.by_ip.entry(entry.ip).or_default().push(host);
+        for (dot, _) in hostname.match_indices('.') {
+            self.by_name.entry(hostname[dot + 1..].to_owned()).or_default();
+        }
+        self.by_name.insert(hostname, Some(host));
+        for (key, value) in &entry.tags {
+            let values = self.by_tag.entry(key.to_ascii_lowercase()).or_default();
+            let hosts = values.entry(value.to_ascii_lowercase()).or_default();
+            // Two tags of one member may differ only in case.
+            if hosts.last() != Some(&host) {
+                hosts.push(host);
+            }
+        }
+    }
+
+    pub(super) fn entry(&self, host: usize) -> &Entry {
+        &self.catalog.entries[self.hosts[host].entry]
+    }
+
+    /// All members, the nearest first. Members without an estimate are last.
+    pub(super) fn by_distance(&self, round_trips: &RoundTrips) -> Vec<usize> {
+        let mut hosts: Vec<_> = (0..self.hosts.len()).collect();
+        hosts.sort_by_cached_key(|&host| {
+            self.catalog.round_trip(&self.entry(host).name, round_trips).unwrap_or(Duration::MAX)
+        });
+        hosts
+    }
+
+    /// Finds a name by its labels in lower case, without the root label.
+    pub(super) fn lookup<'a>(&self, labels: &[&'a str]) -> Lookup<'a> {
+        let (labels_below, domain) =
+            labels.split_at(labels.len().saturating_sub(self.apex.label_count() - 1));
+        let apex = self.apex.iter().filter(|label| !label.is_root()).map(|label| label.as_slice());
+        if !apex.eq(domain.iter().map(|label| label.as_bytes())) {
+            let hosts = reverse_address(labels).and_then(|ip| self.by_ip.get(&ip));
+            return hosts.cloned().map_or(Lookup::Outside, Lookup::Reverse);
+        }
+        let (service, labels) = match labels_below {
+            [] => return Lookup::Apex,
+            ["_tcp" | "_udp", ..] => return Lookup::Parent,
+            [service, "_tcp" | "_udp", rest @ ..] if service.starts_with('_') => (&service[1..], rest),
+            labels => ("", labels),
+        };
+        let (hosts, nearest) = match labels {
+            [name @ .., "node"] if !name.is_empty() => match self.by_name.get(&name.join(".")) {
+                Some(Some(host)) => (vec![*host], false),
+                Some(None) => return Lookup::Parent,
+                None => return Lookup::Missing,
+            },
+            pairs if pairs.len() % 2 == 0 => (self.with_tags(pairs), false),
+            ["nearest", pairs @ ..] => (self.with_tags(pairs), true),
+            [key, ..] if *key == "node" || self.by_tag.contains_key(*key) => return Lookup::Parent,
+            _ => return Lookup::Missing,
+        };
+        if hosts.is_empty() { Lookup::Missing } else { Lookup::Members { hosts, service, nearest } }
+    }
+
+    /// The members that have all of these tags, each given as value and key.
+    fn with_tags(&self, pairs: &[&str]) -> Vec<usize> {
+        let mut lists = pairs.chunks_exact(2).map(|pair| {
+            self.by_tag.get(pair[1]).and_then(|values| values.get(pair[0])).map_or(&[][..], Vec::as_slice)
+        });
+        let mut hosts = lists.next().map_or_else(|| (0..self.hosts.len()).collect(), <[_]>::to_vec);
+        for list in lists {
+            let mut others = list.iter().peekable();
+            hosts.retain(|host| {
+                while others.next_if(|other| *other < host).is_some() {}
+                others.peek() == Some(&host)
+            });
+        }
+        hosts
+    }
+}
+
+/// The address of a name below `in-addr.arpa` or `ip6.arpa`.
+fn reverse_address(labels: &[&str]) -> Option<IpAddr> {
+    match labels {
+        [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse().ok().map(IpAddr::V4),
+        [digits @ .., "ip6", "arpa"] if digits.len() == 32 => {
+            let digits: String = digits.iter().rev().copied().collect();
+            u128::from_str_radix(&digits, 16).ok().map(|bits| IpAddr::V6(bits.into()))
+        }
+        _ => None,
+    }
+}

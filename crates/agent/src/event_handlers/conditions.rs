@@ -1,0 +1,141 @@
+//! The conditions of an event handler: `where`, `one_of` and `majority`.
+
+use std::sync::Arc;
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+use serfdom::{Event, MemberEvent, Query, QueryReply, Serf};
+
+use crate::catalog::{Catalog, Selector, stable_hash};
+use crate::events::{EventHandler, InvalidHandler};
+use crate::rpc::queries::PING;
+
+/// An item of `event_handlers`, as written.
+#[derive(Clone, Debug, Serialize)]
+#[serde(untagged)]
+pub enum HandlerSettings {
+    /// `[FILTER[,FILTER...]=]COMMAND`.
+    Text(String),
+    /// A handler with conditions.
+    Object(HandlerObject),
+}
+
+/// A handler that is written as an object.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, expecting = "a string, or an object with the keys on and run")]
+pub struct HandlerObject {
+    on: String,
+    run: String,
+    #[serde(rename = "where")]
+    subject: Option<Selector>,
+    one_of: Option<Selector>,
+    #[serde(default)]
+    majority: bool,
+}
+
+/// A derived implementation would not name the key that is wrong.
+impl<'de> Deserialize<'de> for HandlerSettings {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        match Value::deserialize(input)? {
+            Value::String(text) => Ok(Self::Text(text)),
+            value => HandlerObject::deserialize(value).map(Self::Object).map_err(D::Error::custom),
+        }
+    }
+}
+
+impl HandlerSettings {
+    /// Returns one handler for each event filter.
+    pub(crate) fn parse(&self) -> Result<Vec<EventHandler>, InvalidHandler> {
+        match self.clone() {
+            Self::Text(text) => EventHandler::parse_list(&text),
+            Self::Object(HandlerObject { on, run, subject, one_of, majority }) => {
+                EventHandler::for_filters(&on, &run, &Conditions { subject, one_of, majority })
+            }
+        }
+    }
+}
+
+/// When a handler runs for an event that passes its filter. By default it always does.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Conditions {
+    /// `where`: the tags of the member that the event is about. For user events and queries, that is the local node.
+    subject: Option<Selector>,
+    /// The members of which only one runs the handler.
+    one_of: Option<Selector>,
+    /// Whether the handler runs only after [`confirm_majority`].
+    pub(super) majority: bool,
+}
+
+impl Conditions {
+    /// Applies `where` and `one_of`. Returns the part of the event that the local node handles, if any.
+    pub(super) fn select(
+        &self,
+        event: &Arc<Event>,
+        catalog: impl FnOnce() -> Arc<Catalog>,
+    ) -> Option<Arc<Event>> {
+        if self.subject.is_none() && self.one_of.is_none() {
+            return Some(event.clone());
+        }
+        let catalog = catalog();
+        let matches = |tags: &_| self.subject.as_ref().is_none_or(|subject| subject.matches(tags));
+        let candidates: Option<Vec<_>> =
+            self.one_of.as_ref().map(|one_of| catalog.available(one_of).map(|it| it.name.as_str()).collect());
+        let is_candidate = |names: &Vec<_>| !catalog.awaits_join && names.contains(&catalog.local.as_str());
+        if !candidates.iter().all(is_candidate) {
+            return None;
+        }
+        let is_chosen =
+            |key: &[u8]| candidates.iter().all(|names| scores_highest(&catalog.local, names, key));
+        let (name, ltime) = match &**event {
+            Event::Member(MemberEvent { kind, members }) => {
+                // Each node groups members into events in its own way, so the choice is made for each member.
+                let members =
+                    members.iter().filter(|it| matches(&it.tags()) && is_chosen(it.name.as_bytes()));
+                let event = MemberEvent { kind: *kind, members: members.cloned().collect() };
+                return (!event.members.is_empty()).then(|| Arc::new(Event::Member(event)));
+            }
+            Event::User(event) => (&event.name, event.ltime),
+            Event::Query(query) => (&query.name, query.ltime),
+            _ => return None,
+        };
+        let local = catalog.entries.iter().find(|entry| entry.name == catalog.local)?;
+        (matches(&local.tags) && is_chosen(&[name.as_bytes(), &ltime.to_be_bytes()].concat()))
+            .then(|| event.clone())
+    }
+}
+
+/// Rendezvous hashing (Thaler and Ravishankar, 1996): the candidate with the highest hash of key and name is chosen.
+/// Nodes that disagree about other candidates still choose the same one.
+fn scores_highest(local: &str, candidates: &[&str], key: &[u8]) -> bool {
+    let score = |name: &str| stable_hash(&[key, name.as_bytes()]);
+    let own = (score(local), local);
+    candidates.iter().all(|name| (score(name), *name) <= own)
+}
+
+/// Confirms that more than half of the alive and failed members answer a ping. The error is the reason for the log.
+///
+/// The member list alone is not enough. A node that is cut off detects failures one by one, and still lists most
+/// members as alive when it reports the first.
+pub(super) async fn confirm_majority(serf: &Serf, catalog: &Catalog) -> Result<(), String> {
+    if catalog.awaits_join {
+        return Err("the agent has not joined its cluster yet".into());
+    }
+    let with_status = |status| catalog.entries.iter().filter(move |entry| entry.status == status);
+    let alive: Vec<_> = with_status("alive").map(|entry| &entry.name).collect();
+    let known = alive.len() + with_status("failed").count();
+    if alive.len() <= known / 2 {
+        return Err(format!("only {} of {known} members are alive", alive.len()));
+    }
+    let mut replies = serf.query(Query::new(PING).with_acks()).await.map_err(|error| error.to_string())?;
+    let mut answered = 0;
+    while let Some(reply) = replies.next().await {
+        answered += usize::from(
+            matches!(reply, QueryReply::Ack { from } if alive.binary_search(&&from.to_string()).is_ok()),
+        );
+        if answered > known / 2 {
+            return Ok(());
+        }
+    }
+    Err(format!("only {answered} of {known} members answered a ping"))
+}

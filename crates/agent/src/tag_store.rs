@@ -1,0 +1,102 @@
+//! The node's own tags, and the file that keeps them if `tags_file` is configured.
+
+use std::path::PathBuf;
+
+use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, TagsTooLong};
+use serfdom::{Serf, Tags};
+use serfdom_proto::wire::tags::encode_pairs;
+use tokio::sync::Mutex;
+
+use crate::catalog::{DRAINED_TAG, FAILING_TAG};
+use crate::config::tags;
+
+/// The current tags. All changes go through this store.
+#[derive(Debug)]
+pub(crate) struct TagStore {
+    path: Option<PathBuf>,
+    /// Locked during a whole change, so that the file and the announced tags agree.
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The tags of the operator. Only these are saved.
+    tags: Tags,
+    /// The names of the failing checks.
+    failing: String,
+    /// The names of all checks. The tags leave room for them.
+    reserved: String,
+}
+
+impl TagStore {
+    /// Creates a store with the tags that the node has at its start. `failing` names all checks.
+    #[must_use]
+    pub(crate) fn new(path: Option<PathBuf>, tags: Tags, failing: String) -> Self {
+        Self { path, state: Mutex::new(State { tags, reserved: failing.clone(), failing }) }
+    }
+
+    /// Changes the tags: checks their size, saves them to the file, then announces them.
+    ///
+    /// # Errors
+    /// The text for the operator. Tags that are too long or cannot be saved change nothing.
+    pub(crate) async fn set(&self, serf: &Serf, make: impl FnOnce(Tags) -> Tags) -> Result<(), String> {
+        let mut state = self.state.lock().await;
+        let tags = make(state.tags.clone());
+        if !fit(&tags) {
+            return Err(TagsTooLong.to_string());
+        }
+        if [&state.reserved, &state.failing].iter().any(|names| !fit(&with_failing(&tags, names))) {
+            return Err(format!("{TagsTooLong}, with the room for the names of failing checks"));
+        }
+        if let Some(path) = self.path.clone() {
+            let tags = tags.clone();
+            // On a blocking thread, so that a slow disk does not stop the node.
+            let saved = tokio::task::spawn_blocking(move || tags::save(&path, &tags)).await;
+            saved.map_err(|e| e.to_string())??;
+        }
+        state.tags = tags;
+        state.announce(serf).await
+    }
+
+    /// Applies a reloaded configuration: the names of all checks, and the tags unless a file stores them. A drained
+    /// node stays drained.
+    pub(crate) async fn reload(&self, serf: &Serf, tags: Option<Tags>, checks: String) -> Result<(), String> {
+        self.state.lock().await.reserved = checks;
+        let Some(mut tags) = tags else { return Ok(()) };
+        let change = |current: Tags| {
+            if let Some(value) = current.get(DRAINED_TAG) {
+                tags.entry(DRAINED_TAG.into()).or_insert_with(|| value.clone());
+            }
+            if current != tags {
+                log::info!(target: "agent", "applying the tags of the configuration");
+            }
+            tags
+        };
+        self.set(serf, change).await
+    }
+
+    /// Announces the names of the failing checks. It needs no disk, so it also works if the disk is full.
+    pub(crate) async fn set_failing(&self, serf: &Serf, failing: String) -> Result<(), String> {
+        let mut state = self.state.lock().await;
+        state.failing = failing;
+        state.announce(serf).await
+    }
+}
+
+impl State {
+    async fn announce(&self, serf: &Serf) -> Result<(), String> {
+        serf.set_tags(with_failing(&self.tags, &self.failing)).await.map_err(|e| e.to_string())
+    }
+}
+
+/// Adds the tag for failing checks, unless `failing` is empty.
+pub(crate) fn with_failing(tags: &Tags, failing: &str) -> Tags {
+    let mut tags = tags.clone();
+    tags.extend((!failing.is_empty()).then(|| (FAILING_TAG.to_owned(), failing.to_owned())));
+    tags
+}
+
+/// Whether the tags are within the size limit of the protocol.
+pub(crate) fn fit(tags: &Tags) -> bool {
+    encode_pairs(PROTOCOL_VERSION_MAX, tags.iter()).len() <= META_MAX
+}
