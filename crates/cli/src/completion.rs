@@ -82,7 +82,7 @@ pub(crate) fn candidates(line: &[String], members: impl FnOnce() -> Vec<String>)
         return Some(matching(current, "", flags));
     }
     let mut arguments = command.usage.split(|c: char| !c.is_ascii_uppercase());
-    let argument = arguments.find(|word| !word.is_empty()).unwrap_or("");
+    let argument = arguments.find(|word| !word.is_empty()).unwrap_or(command.name);
     let (name, placeholder) = flag.map_or(("", argument), |flag| (flag.name, flag.value));
     Some(matching(current, prefix, values(name, placeholder, members)?))
 }
@@ -107,9 +107,10 @@ fn values(flag: &str, placeholder: &str, members: impl FnOnce() -> Vec<String>) 
         (_, "LEVEL") => &["trace", "debug", "info", "warn", "err"],
         (_, "PROFILE") => &["lan", "wan", "local", "fast"],
         (_, "SHELL") => &["bash", "zsh", "fish"],
+        (_, "drain") => &["on", "off"],
         (_, "NODE") => return Some(members().into_iter().map(|name| (name, "")).collect()),
         (_, "COMMAND") => return Some(commands().collect()),
-        (_, "PATH" | "DIR") => return None,
+        (_, "PATH" | "DIR" | "FILE") => return None,
         _ => &[],
     };
     Some(words.iter().map(|&word| (word.to_owned(), "")).collect())

@@ -44,7 +44,10 @@ fn execute(command: &Command, arguments: &[OsString]) -> ExitCode {
 /// Runs a command and prints its error, if any.
 fn attempt(command: &Command, arguments: &[OsString], out: &mut Output) -> ExitCode {
     let prefix = command.prefix;
-    let flags = match flags::parse(command.flags(), arguments) {
+    let parsed = flags::parse(command.flags(), arguments);
+    let parsed =
+        if command.has_trailing_flags { parsed.and_then(flags::Flags::with_trailing) } else { parsed };
+    let flags = match parsed {
         Ok(flags) => flags,
         // These commands accept any arguments, as in HashiCorp's Serf.
         Err(_) if command.ignores_arguments => {

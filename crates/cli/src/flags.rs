@@ -172,6 +172,19 @@ fn check(flag: Flag, value: &str) -> Result<(), String> {
 }
 
 impl Flags {
+    /// Also parses the flags between and after the arguments.
+    pub(crate) fn with_trailing(mut self) -> Result<Self, String> {
+        let mut kept = 1;
+        while !self.ended && kept < self.arguments.len() {
+            let rest = parse(self.table.clone(), &self.arguments.split_off(kept))?;
+            self.given.extend(rest.given);
+            self.arguments.extend(rest.arguments);
+            self.ended = rest.ended;
+            kept += 1;
+        }
+        Ok(self)
+    }
+
     /// Whether a switch is on. A value from the environment that is not a boolean turns it on.
     pub(crate) fn is_on(&self, name: &str) -> bool {
         boolean(&self.value(name, Kind::Switch)).unwrap_or(true)

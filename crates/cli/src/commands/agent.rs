@@ -102,6 +102,10 @@ pub(crate) const COMMAND: Command = Command {
             "Serve the HTTP API and Prometheus metrics on this address. HOST defaults to 127.0.0.1, PORT \
              to 7374. Default: off.",
         ),
+        Flag::text("dns-addr", "HOST:PORT").help(
+            "Answer DNS queries for names such as web.role.serf on this address. HOST defaults to 127.0.0.1, \
+             PORT to 8600. Default: off.",
+        ),
         Flag::text("snapshot", "PATH").help(
             "Save members and event times to this file. After a restart, the agent rejoins its cluster \
              and delivers no event twice.",
@@ -141,7 +145,7 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 /// The flags that set a key of the configuration.
-const SETTINGS: [(&str, &str); 28] = [
+const SETTINGS: [(&str, &str); 29] = [
     ("node", "node_name"),
     ("role", "role"),
     ("tags-file", "tags_file"),
@@ -154,6 +158,7 @@ const SETTINGS: [(&str, &str); 28] = [
     ("log-format", "log_format"),
     ("rpc-addr", "rpc_addr"),
     ("http-addr", "http_addr"),
+    ("dns-addr", "dns_addr"),
     ("replay", "replay_on_join"),
     ("join", "start_join"),
     ("retry-join", "retry_join"),

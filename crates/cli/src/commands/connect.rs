@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 
 use serfdom_client::{Client, DialError, Error, Text};
 use tokio::runtime::Builder;
+use tokio::sync::OnceCell;
 
 use super::Failure;
 use super::token::token;
@@ -33,19 +34,40 @@ pub(super) fn with_agent<R>(
     flags: &Flags,
     task: impl AsyncFnOnce(Client) -> Result<R, Failure>,
 ) -> Result<R, Failure> {
-    let token = token(flags)?;
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(failed("Error preparing to connect"))?;
     runtime.block_on(async {
-        let address = flags.text("rpc-addr");
-        let client = Client::connect(&address, token).await.map_err(|error| {
+        let client = dial(flags).await?.map_err(|error| {
             if let Error::Dial(DialError::Connect { .. }) = &error {
                 note("`serf agent` starts an agent. For an agent at another address, set -rpc-addr.");
             }
-            Failure::Message(format!("Error connecting to Serf agent: {error}{}", hint(&error, &address)))
+            not_connected(flags, &error)
         })?;
         task(client).await
     })
+}
+
+/// Opens a further connection to the agent.
+pub(super) async fn connect(flags: &Flags) -> Result<Client, Failure> {
+    dial(flags).await?.map_err(|error| not_connected(flags, &error))
+}
+
+/// The outer error is about the token, the inner one about the connection.
+async fn dial(flags: &Flags) -> Result<Result<Client, Error>, Failure> {
+    // Read once, because the file of the token may be a pipe.
+    static TOKEN: OnceCell<String> = OnceCell::const_new();
+    let token = TOKEN.get_or_try_init(async || token(flags)).await?;
+    Ok(Client::connect(&flags.text("rpc-addr"), token.as_str()).await)
+}
+
+fn not_connected(flags: &Flags, error: &Error) -> Failure {
+    format!("Error connecting to Serf agent: {error}{}", hint(error, &flags.text("rpc-addr"))).into()
+}
+
+/// The name of the agent's node.
+pub(super) async fn node_name(agent: &Client) -> Result<Text, Failure> {
+    let stats = agent.stats().await.map_err(failed("Error querying agent"))?;
+    Ok(stats.get("agent").and_then(|section| section.get("name")).cloned().unwrap_or_default())
 }
 
 /// Suggests a remedy if the error message has none. Errors of TCP addresses stay unchanged: scripts match them.

@@ -3,9 +3,11 @@
 mod agent;
 mod completion;
 pub(crate) mod connect;
+mod drain;
 mod event;
 mod force_leave;
 mod info;
+mod inventory;
 mod join;
 mod keygen;
 mod keys;
@@ -16,6 +18,7 @@ mod monitor;
 mod payload;
 mod query;
 mod reachability;
+mod render;
 mod rtt;
 mod simulate;
 mod tags;
@@ -36,9 +39,11 @@ use crate::output::{Format, Output, error_line, note};
 pub(crate) const COMMANDS: &[&Command] = &[
     &agent::COMMAND,
     &completion::COMMAND,
+    &drain::COMMAND,
     &event::COMMAND,
     &force_leave::COMMAND,
     &info::COMMAND,
+    &inventory::COMMAND,
     &join::COMMAND,
     &keygen::COMMAND,
     &keys::COMMAND,
@@ -48,6 +53,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &monitor::COMMAND,
     &query::COMMAND,
     &reachability::COMMAND,
+    &render::COMMAND,
     &rtt::COMMAND,
     &simulate::COMMAND,
     &tags::COMMAND,
@@ -69,6 +75,8 @@ pub(crate) struct Command {
     pub(crate) connects: bool,
     /// Whether invalid arguments are ignored instead of rejected.
     pub(crate) ignores_arguments: bool,
+    /// Whether flags may follow arguments. The commands of HashiCorp's Serf do not allow that.
+    pub(crate) has_trailing_flags: bool,
     /// Text before error messages.
     pub(crate) prefix: &'static str,
     /// Text after a usage error, if it is not the command's help.
@@ -115,10 +123,7 @@ fn note_if_empty(what: &str, name: &Text) {
 fn disconnected(format: Format, message: &str) -> Failure {
     match format {
         Format::Text => message.into(),
-        Format::Json => {
-            error_line(message.trim_start());
-            Failure::Exit(1)
-        }
+        Format::Json => Failure::from(message.trim_start()).on_stderr(),
     }
 }
 
@@ -152,6 +157,15 @@ pub(crate) enum Failure {
     Exit(u8),
 }
 
+impl Failure {
+    /// Prints the message to standard error, for commands whose standard output is read by a program.
+    fn on_stderr(self) -> Self {
+        let Self::Message(message) = self else { return self };
+        error_line(&message);
+        Self::Exit(1)
+    }
+}
+
 impl<T: Into<String>> From<T> for Failure {
     fn from(message: T) -> Self {
         Self::Message(message.into())
@@ -168,6 +182,7 @@ impl Command {
         flags: &[],
         connects: true,
         ignores_arguments: false,
+        has_trailing_flags: false,
         prefix: "",
         usage_error: None,
         document: "",

@@ -1,9 +1,11 @@
 //! `serf query`: sends a query and prints the responses.
 
+mod rolling;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use serfdom_client::message::{MembersFilteredRequest, QueryRequest};
+use serfdom_client::message::{Member, MembersFilteredRequest, QueryRequest};
 use serfdom_client::{Client, Error, QueryReply, QueryResponses, Text};
 
 use super::connect::{failed, interruptible, with_agent};
@@ -31,6 +33,12 @@ pub(crate) const COMMAND: Command = Command {
         ),
         Flag::switch("early")
             .help("Exit as soon as every queried live member has responded, instead of at the timeout."),
+        Flag::integer("at-a-time", "N").help(
+            "Query the nodes in batches of N, in the order of their names. A node has failed if it does not \
+             respond within -timeout, which then defaults to 1m. Drained nodes are skipped unless -node names \
+             them.",
+        ),
+        Flag::switch("stop-on-failure").help("Start no further batch of -at-a-time after a node has failed."),
         payload::FLAG,
     ],
     document: r#"{"Acks": ["n1", "n2"], "Responses": {"n1": "0.42\n"}}"#,
@@ -39,12 +47,16 @@ pub(crate) const COMMAND: Command = Command {
          is printed at the end of the query. Acknowledgements are in the order of arrival, and `null` if \
          there are none.",
         "A query without responses is not an error.",
+        "With -at-a-time, each node gets one line when its result arrives. In JSON, the line has `node`, \
+         `status` (ok, failed or skipped), `seconds`, and `response` or `reason`.",
     ],
-    failure: "The query was rejected or interrupted, or the agent was not reached.",
+    failure: "The query was rejected or interrupted, or the agent was not reached. With -at-a-time, also if \
+              a node has failed or none was queried.",
     examples: &[
         ("serf query load", "Query all nodes."),
         ("serf query -tag role=web -timeout=2s uptime", "Query the web servers, with a short timeout."),
         ("serf query -early -node=db-1 load", "Query one node, and exit after its response."),
+("serf query -tag role=web -at-a-time=2 -stop-on-failure deploy v17", "Deploy to two web servers at a time."),
     ],
     run,
     ..Command::PLAIN
@@ -56,7 +68,13 @@ fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
     let early = flags.is_on("early");
     let format = Format::named(&flags.text("format"))
         .map_err(|_| format!("Invalid format: {}", flags.text("format")))?;
+    let batch_size = rolling::batch_size(flags)?;
     with_agent(flags, async |agent| {
+        if let Some(size) = batch_size {
+            let result =
+                interruptible(rolling::run(&agent, query, size, flags, format, out), Failure::Exit(1)).await;
+            return result.map_err(Failure::on_stderr);
+        }
         let print_replies = async {
             let (name, acks) = (query.name.clone(), query.request_ack);
             let pending = if early { Some(expected_replies(&agent, &query).await?) } else { None };
@@ -139,18 +157,26 @@ async fn collect(replies: &mut ReplyStream) -> Value {
     json!({"Acks": acks, "Responses": responses})
 }
 
-/// The replies to expect from live members: names of nodes, and whether the reply is an acknowledgement.
-async fn expected_replies(agent: &Client, query: &QueryRequest) -> Result<BTreeSet<(Text, bool)>, Failure> {
+/// The members that pass the filters of a query, and whose status matches an expression.
+async fn matching_members(
+    agent: &Client,
+    query: &QueryRequest,
+    status: &str,
+) -> Result<Vec<Member>, Failure> {
     // Agents anchor the expressions of a member filter, but those of a query match anywhere.
     let anywhere = |(tag, expression): &(Text, Text)| {
         (tag.clone(), Text::from([b"(?s).*(?:", expression.as_bytes(), b").*"].concat()))
     };
     let tags = query.filter_tags.as_ref().map(|tags| tags.iter().map(anywhere).collect());
-    let filter = MembersFilteredRequest { tags, status: "alive".into(), name: Text::default() };
+    let filter = MembersFilteredRequest { tags, status: status.into(), name: Text::default() };
     let members = agent.members_filtered(filter).await.map_err(failed("Error retrieving members"))?;
     let names = query.filter_nodes.as_ref();
-    let queried = members.into_iter().map(|member| member.name);
-    let queried = queried.filter(|name| names.is_none_or(|names| names.contains(name)));
+    Ok(members.into_iter().filter(|member| names.is_none_or(|names| names.contains(&member.name))).collect())
+}
+
+/// The replies to expect from live members: names of nodes, and whether the reply is an acknowledgement.
+async fn expected_replies(agent: &Client, query: &QueryRequest) -> Result<BTreeSet<(Text, bool)>, Failure> {
+    let queried = matching_members(agent, query, "alive").await?.into_iter().map(|member| member.name);
     let replies = queried.flat_map(|name| [(name.clone(), true), (name, false)]);
     Ok(replies.filter(|(_, is_ack)| query.request_ack || !is_ack).collect())
 }

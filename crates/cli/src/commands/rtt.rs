@@ -5,7 +5,7 @@ use serfdom_agent::text::quote;
 use serfdom_client::message::Coordinate;
 use serfdom_client::{Client, Text};
 
-use super::connect::{arguments, failed, with_agent};
+use super::connect::{arguments, failed, node_name, with_agent};
 use super::{Command, FORMAT, Failure, format};
 use crate::flags::Flags;
 use crate::output::Output;
@@ -53,10 +53,7 @@ fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
     let (other, rtt) = with_agent(flags, async |agent| {
         let other = match other {
             Some(name) => name,
-            None => {
-                let stats = agent.stats().await.map_err(failed("Error querying agent"))?;
-                stats.get("agent").and_then(|section| section.get("name")).cloned().unwrap_or_default()
-            }
+            None => node_name(&agent).await?,
         };
         let ours = coordinate(&agent, &one).await?;
         let theirs = coordinate(&agent, &other).await?;

@@ -1,0 +1,69 @@
+//! `serf inventory`: prints the members as a dynamic inventory for Ansible.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use serfdom_agent::catalog::{Catalog, Entry, identifier};
+
+use super::connect::{failed, with_agent};
+use super::{Command, Failure};
+use crate::flags::{Flag, Flags};
+use crate::output::{Format, Output};
+
+pub(crate) const COMMAND: Command = Command {
+    name: "inventory",
+    synopsis: "Print the members as an inventory for Ansible",
+    about: &[
+        "Print the members that are alive, pass their checks and are not drained, as a dynamic inventory \
+              for Ansible. Each member is in the group serf, and in tag_KEY_VALUE for each of its tags.",
+    ],
+    flags: &[
+        Flag::switch("list").help("Print all groups and hosts. This is the default."),
+        Flag::text("host", "NODE").help("Print only the variables of this host."),
+        Flag::switch("all").help("Also list live members that fail a check or are drained."),
+    ],
+    output: &[
+        "The output is JSON. Each host has the variables `ansible_host`, `serf_name` and `serf_tags`. \
+               Ansible does not evaluate templates in them.",
+    ],
+    examples: &[("serf inventory --list", "Print the inventory, as Ansible requests it.")],
+    run,
+    ..Command::PLAIN
+};
+
+fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
+    let members =
+        with_agent(flags, async |agent| agent.members().await.map_err(failed("Error retrieving members")));
+    // Ansible shows only the standard error of an inventory script.
+    let members = members.map_err(Failure::on_stderr)?;
+    let (catalog, all) = (Catalog::new(String::new(), members, false), flags.is_on("all"));
+    let mut hosts = catalog.entries.iter().filter(|it| it.is_available() || all && it.status == "alive");
+    let document = match flags.given_text("host") {
+        Some(name) => hosts.find(|host| host.hostname == name).map_or_else(|| json!({}), variables),
+        None => inventory(hosts),
+    };
+    out.report(Format::Json, "", &document);
+    Ok(())
+}
+
+fn inventory<'a>(hosts: impl Iterator<Item = &'a Entry> + Clone) -> Value {
+    let mut groups = BTreeMap::from([("serf".to_owned(), BTreeSet::new())]);
+    for host in hosts.clone() {
+        let by_tag = host.tags.iter().map(|(key, value)| identifier(&format!("tag_{key}_{value}")));
+        for group in by_tag.chain(["serf".to_owned()]) {
+            groups.entry(group).or_default().insert(&host.hostname);
+        }
+    }
+    let variables: Value = hosts.map(|host| (&host.hostname, variables(host))).collect();
+    let groups = groups.into_iter().map(|(name, hosts)| (name, json!({"hosts": hosts})));
+    groups.chain([("_meta".to_owned(), json!({"hostvars": variables}))]).collect()
+}
+
+fn variables(host: &Entry) -> Value {
+    // Ansible evaluates `{{ ... }}` in unmarked values. A member could then run commands on the control machine.
+    let literal = |text: &String| json!({"__ansible_unsafe": text});
+    let tags = host.tags.iter().map(|(key, value)| (identifier(key), literal(value)));
+    // Keys such as `__ansible_vault` change how Ansible reads the whole object.
+    let tags: Value = tags.filter(|(key, _)| !key.starts_with("__")).collect();
+    json!({"ansible_host": host.ip.to_string(), "serf_name": literal(&host.name), "serf_tags": tags})
+}

@@ -1,0 +1,210 @@
+//! `serf render`: renders a template from the members of an agent, once or after each change.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use chrono::Local;
+use serfdom_agent::catalog::{Catalog, RoundTrips};
+use serfdom_agent::templates::{Cluster, Template, TemplateSettings, follow, update};
+use serfdom_client::{Client, TIMEOUT};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::connect::{connect, failed, interruptible, node_name, with_agent};
+use super::{Command, Failure};
+use crate::flags::{Flag, Flags};
+use crate::output::{Output, error_line};
+
+pub(crate) const COMMAND: Command = Command {
+    name: "render",
+    synopsis: "Keep a file up to date from a template",
+    usage: "[options] FILE",
+    about: &[
+        "Render the Jinja template in FILE from the members of the cluster. Without -to, print the result. With \
+         -to, keep that file up to date until interrupted. The agent may also be one of HashiCorp's Serf.",
+        "The file is replaced atomically, and only if it has changed, -needs is met and -check accepts it. It \
+         stays as it is while the agent cannot be reached.",
+    ],
+    flags: &[
+        Flag::text("to", "PATH").help("Write the result to this file."),
+        Flag::list("needs", "TAGS:N")
+            .help("Keep the old file while fewer than N available members have these tags, as in role=web:2."),
+        Flag::text("check", "SCRIPT")
+            .help("Run this shell command on the new file, whose path is in $SERF_FILE. Keep the old file if it fails."),
+        Flag::text("then", "SCRIPT").help("Run this shell command after the file has changed. Repeat it if it fails."),
+        Flag::duration("wait", "DURATION").or("500ms").help("Update the file when the members have not changed for this long."),
+        Flag::duration("wait-max", "DURATION").or("5s").help("Delay an update for at most this long."),
+        Flag::duration("timeout", "DURATION").or("30s").help("Kill -check and -then after this time."),
+        Flag::switch("once").help("Update the file once and exit."),
+        Flag::switch("dry").help("Print the result and exit. Write no file and run no command."),
+    ],
+    has_trailing_flags: true,
+    output: &["With -to, the command prints one line for each update. Errors go to standard error."],
+    failure: "The template is invalid, a single update has failed, or the agent was not reached at the start.",
+    examples: &[
+        ("serf render haproxy.cfg.j2", "Print the result."),
+        (
+            "serf render hosts.j2 -to=/etc/hosts.serf -needs=role=web:1 -then='pkill -HUP dnsmasq'",
+            "Keep a file up to date, and reload its program.",
+        ),
+    ],
+    // Standard output may be redirected to the file that a program reads.
+    run: |flags, out| run(flags, out).map_err(Failure::on_stderr),
+    ..Command::PLAIN
+};
+
+/// Minimum time between two requests for the members. The event stream is no alternative: agents delay member
+/// events by up to 3 s, and omit a change that is undone in that time.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause after a request is this many times its duration, so that a large cluster does not keep the agent busy.
+const POLL_FACTOR: u32 = 20;
+
+fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
+    let template = settings(flags)?.load().map_err(failed("Error"))?;
+    template.source_error().map_or(Ok(()), Err).map_err(failed("Error"))?;
+    with_agent(flags, async |client| {
+        let catalog = Arc::new(request_catalog(&client).await?);
+        let agent = RemoteAgent(watch::Sender::new((client, catalog)));
+        if flags.is_on("dry") || flags.text("to").is_empty() {
+            out.text(template.render(&agent).await.map_err(failed("Error"))?);
+            return Ok(());
+        }
+        let code = u8::from(flags.is_on("once"));
+        let mut terminate = signal(SignalKind::terminate()).map_err(failed("Error waiting for signals"))?;
+        // A dropped update kills its command and removes its new file.
+        tokio::select! {
+            result = interruptible(write(template, &agent, flags, out), Failure::Exit(code)) => result,
+            _ = terminate.recv() => Err(Failure::Exit(code)),
+        }
+    })
+}
+
+async fn write(
+    template: Template,
+    agent: &RemoteAgent,
+    flags: &Flags,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let group = [template];
+    if flags.is_on("once") {
+        let outcome = update(&group, agent).await.remove(0);
+        let text = group[0].describe(&outcome);
+        return outcome.map(|_| out.line(&text)).map_err(|_| failed("Error")(text));
+    }
+    let (changed, changes) = watch::channel(());
+    let follow = follow(&group, agent, changes, |template, outcome, is_news| match outcome {
+        _ if !is_news => {}
+        Ok(_) => out.line(with_time(&template.describe(outcome))),
+        Err(_) => error_line(&with_time(&template.describe(outcome))),
+    });
+    tokio::join!(follow, agent.poll(flags, changed));
+    Ok(())
+}
+
+fn settings(flags: &Flags) -> Result<TemplateSettings, Failure> {
+    let [from] = flags.arguments.as_slice() else {
+        return Err(Failure::Usage("Name exactly one template file.".into()));
+    };
+    let needs = flags.list("needs").into_iter().map(|text| {
+        let parsed =
+            text.rsplit_once(':').and_then(|(tags, count)| Some((tags.to_owned(), count.parse().ok()?)));
+        parsed.ok_or_else(|| format!("Error: invalid -needs {text:?}; write TAGS:N, as in role=web:2"))
+    });
+    Ok(TemplateSettings {
+        name: String::new(),
+        from: from.to_str().ok_or("Error: the path of the template is not UTF-8")?.to_owned(),
+        to: flags.text("to"),
+        needs: needs.collect::<Result<_, _>>()?,
+        check: flags.text("check"),
+        then: flags.text("then"),
+        wait: flags.duration("wait"),
+        wait_max: flags.duration("wait-max"),
+        timeout: flags.duration("timeout"),
+    })
+}
+
+fn with_time(text: &str) -> String {
+    format!("{} {text}", Local::now().format("%Y/%m/%d %H:%M:%S"))
+}
+
+async fn request_catalog(client: &Client) -> Result<Catalog, Failure> {
+    let request = async {
+        let members = client.members().await.map_err(failed("Error retrieving members"))?;
+        Ok(Catalog::new(node_name(client).await?.to_string(), members, false))
+    };
+    timeout(TIMEOUT, request)
+        .await
+        .map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))?
+}
+
+/// The connection to an agent, and its latest members.
+struct RemoteAgent(watch::Sender<(Client, Arc<Catalog>)>);
+
+impl RemoteAgent {
+    /// Requests the members again and again, and reports each change. Reconnects after an error.
+    async fn poll(&self, flags: &Flags, changed: watch::Sender<()>) {
+        let mut pause = POLL_INTERVAL;
+        loop {
+            sleep(pause).await;
+            let ((mut client, old), start) = (self.0.borrow().clone(), Instant::now());
+            let (mut catalog, has_reconnected) = match request_catalog(&client).await {
+                Ok(catalog) => {
+                    pause = (start.elapsed() * POLL_FACTOR).clamp(POLL_INTERVAL, TIMEOUT);
+                    (catalog, false)
+                }
+                Err(_) => (reconnect(flags, &mut client).await, true),
+            };
+            // An agent that has restarted lists only itself until it has joined again.
+            let expects_others = old.awaits_join || has_reconnected && old.entries.len() > 1;
+            catalog.awaits_join = expects_others && catalog.entries.len() <= 1;
+            let has_changed = catalog != *old;
+            self.0.send_replace((client, Arc::new(catalog)));
+            changed.send_if_modified(|()| has_changed);
+        }
+    }
+}
+
+/// Replaces a lost connection. Returns the first members that the new one delivers.
+async fn reconnect(flags: &Flags, client: &mut Client) -> Catalog {
+    let mut reported = String::new();
+    loop {
+        let attempt = async {
+            *client = connect(flags).await?;
+            request_catalog(client).await
+        };
+        match attempt.await {
+            Ok(catalog) => {
+                error_line(&with_time("connected to the agent again"));
+                return catalog;
+            }
+            Err(Failure::Message(error)) if error != reported => {
+                error_line(&with_time(&format!("keeping the file until the agent returns: {error}")));
+                reported = error;
+            }
+            Err(_) => {}
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl Cluster for RemoteAgent {
+    fn catalog(&self) -> Arc<Catalog> {
+        self.0.borrow().1.clone()
+    }
+
+    async fn round_trips(&self) -> Result<RoundTrips, String> {
+        let (client, catalog) = self.0.borrow().clone();
+        let coordinate = |name: &str| timeout(TIMEOUT, client.coordinate(name.to_owned()));
+        let mut coordinates = Vec::new();
+        for entry in &catalog.entries {
+            let found = coordinate(&entry.name).await.map_err(|error| error.to_string())?;
+            coordinates.extend(found.map_err(|error| error.to_string())?.map(|found| (&entry.name, found)));
+        }
+        let local = coordinates.iter().find(|(name, _)| **name == catalog.local);
+        Ok(coordinates
+            .iter()
+            .filter_map(|(name, it)| Some(((*name).clone(), local?.1.distance_to(it)?)))
+            .collect())
+    }
+}
