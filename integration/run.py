@@ -1,0 +1,308 @@
+#!/usr/bin/env python3
+"""Runs the configurations in docs/guides with the real programs. See README.md."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+GUIDES = Path(__file__).resolve().parent.parent / "docs/guides"
+REQUIRED = "ansible caddy dig dnsmasq haproxy hey ip memcached nginx nutcracker prometheus unbound".split()
+# The configuration files of the agents.
+WEB_SERVER = "web cache deploy"
+LOAD_BALANCER = "haproxy nginx dns dnsmasq twemproxy hosts http failover"
+TIMEOUT = 60
+UNAVAILABLE = 77
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+# Stands in for systemd: it starts a program, or reloads it with the signal that Debian's unit uses.
+SYSTEMCTL = """#!/bin/sh
+pid=$(cat /run/$2.pid 2>/dev/null)
+case $2:$pid in
+    haproxy:) haproxy -W -D -f /etc/haproxy/haproxy.cfg -p /run/haproxy.pid ;;
+    haproxy:*) kill -USR2 $pid ;;
+    nginx:) nginx ;;
+    nutcracker:*)
+        while kill $pid 2>/dev/null; do sleep 0.02; done
+        nutcracker -d -c /etc/nutcracker/nutcracker.yml -p /run/nutcracker.pid ;;
+    *) kill -HUP $pid ;;
+esac
+"""
+
+
+def run(command):
+    return subprocess.run(command, shell=True, check=True, text=True, timeout=TIMEOUT, stdin=subprocess.DEVNULL,
+                          capture_output=True).stdout
+
+
+def start(name, command):
+    with open(f"{name}.log", "a") as log:
+        return subprocess.Popen(f"exec {command}", shell=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+
+def write(path, text):
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    Path(path).write_text(text)
+    Path(path).chmod(0o755 if text.startswith("#!") else 0o644)
+
+
+def block(label):
+    """The code block of a guide that follows this file name."""
+    pages = "".join(page.read_text() for page in GUIDES.glob("*.md"))
+    [text] = re.findall(rf"`{re.escape(label)}`:\n\n```\w+\n(.*?)```", pages, re.S)
+    # Retries would hide a stopped server that a proxy still lists.
+    text = text.replace("option redispatch 1", "retries 0").replace("lb_retries 3", "")
+    return text.replace("proxy_pass", "proxy_next_upstream off; proxy_pass").replace("}};", "}} max_fails=0;")
+
+
+def paste(path, old="", new=""):
+    write(path, block(path).replace(old, new))
+
+
+def until(what, probe, wanted):
+    """Polls until the probe returns the wanted value. Returns the time at which it did."""
+    deadline = time.monotonic() + TIMEOUT
+    while True:
+        try:
+            found = probe()
+        except (OSError, subprocess.CalledProcessError) as error:
+            found = error
+        if found == wanted:
+            return time.monotonic()
+        assert time.monotonic() < deadline, f"{what}: wanted {wanted}, found {found}"
+        time.sleep(0.1)
+
+
+def get(url):
+    with HTTP.open(url, timeout=3) as response:
+        return response.read().decode()
+
+
+class WebServer:
+    """A network namespace with an agent, a web server and memcached. Its address is 10.0.0.NUMBER."""
+
+    def __init__(self, number):
+        self.name = name = f"web-{number}"
+        self.inside = f"ip netns exec {name}"
+        run(f"ip netns add {name} && ip link add {name} type veth peer name eth0 netns {name}"
+            f" && ip link set {name} master switch up && ip -n {name} addr add 10.0.0.{number}/24 dev eth0"
+            f" && ip -n {name} link set eth0 up && ip -n {name} link set lo up")
+        write(f"/run/{name}.conf", f"daemon off; master_process off; pid /run/{name}.pid; events {{}}"
+              f" http {{ access_log off; server {{ listen 8080; return 200 {name}; }} }}")
+        self.cache = start(f"{name}-memcached", f"{self.inside} memcached -u root -t 1")
+        until(name, lambda: socket.create_connection((f"10.0.0.{number}", 11211)).close(), None)
+        self.start_service()
+        until(name, lambda: get(f"http://10.0.0.{number}:8080"), name)
+
+    def start_service(self):
+        self.service = start(f"{self.name}-service", f"{self.inside} nginx -c /run/{self.name}.conf")
+
+    def start_agent(self):
+        self.agent = start(self.name, f"{self.inside} {agent(self.name, WEB_SERVER)} -retry-join=10.0.0.100")
+
+    def serf(self, arguments):
+        run(f"{self.inside} serf {arguments}")
+
+    def crash(self):
+        for process in self.agent, self.service, self.cache:
+            process.kill()
+
+
+def agent(name, files):
+    flags = " ".join(f"-config-file=/etc/serf/{file}.json" for file in files.split())
+    return f"serf agent -node={name} -log-level=debug {flags}"
+
+
+def numbers(text):
+    """The web servers whose name or address is in the text."""
+    return {int(number) for number in re.findall(r"(?:web-|10\.0\.0\.)(\d)\b", text)}
+
+
+def printed_by(command):
+    return lambda: numbers(run(command))
+
+
+def behind_proxy(port):
+    return lambda: numbers(" ".join(get(f"http://127.0.0.1:{port}/") for _ in range(30)))
+
+
+def scraped_by(job):
+    def probe():
+        targets = json.loads(get("http://127.0.0.1:9090/api/v1/targets"))["data"]["activeTargets"]
+        return numbers(" ".join(target["scrapeUrl"] for target in targets if target["scrapePool"] == job))
+    return probe
+
+
+def behind_twemproxy():
+    with socket.create_connection(("127.0.0.1", 22121), timeout=3) as proxy:
+        proxy.sendall(b"set key 0 0 1\r\nx\r\n")
+        if proxy.recv(100) != b"STORED\r\n":
+            return None
+    with socket.create_connection(("127.0.0.1", 22222), timeout=3) as statistics:
+        return numbers(statistics.makefile().read())
+
+
+def start_programs():
+    """Starts the agent of the load balancer and all programs. Returns how to ask each for its web servers."""
+    for file in "haproxy.cfg.j2 dnsmasq.hosts.j2 nutcracker.yml.j2 hosts.j2 app.env.j2 takeover.sh".split():
+        paste(f"/etc/serf/{file}")
+    for file in "dnsmasq.d/serf.conf dnsmasq.d/hosts.conf traefik/routers.yml ansible/serf".split():
+        paste(f"/etc/{file}")
+    for file in f"{WEB_SERVER} {LOAD_BALANCER}".split():
+        paste(f"/etc/serf/{file}.json")
+    paste("/etc/serf/deploy.sh", "sleep 10", "sleep 0")
+    # All programs share one address here, so they need different ports.
+    paste("/etc/serf/nginx.conf.j2", "listen 80", "listen 81")
+    write("haproxy-dns.cfg", block("/etc/haproxy/haproxy.cfg").replace(":80", ":82"))
+    paste("/etc/caddy/Caddyfile", ":80", ":83")
+    paste("/etc/traefik/traefik.yml", ":80", ":84")
+    write("unbound.conf", block("/etc/unbound/unbound.conf.d/serf.conf") + "server:\n port: 54\n do-ip6: no\n")
+    write("prometheus.yml", block("/etc/prometheus/prometheus.yml") + block("scrape_configs"))
+
+    start("dnsmasq", "dnsmasq -k --no-resolv --no-hosts --conf-dir=/etc/dnsmasq.d --pid-file=/run/dnsmasq.pid")
+    start("lb", agent("lb", LOAD_BALANCER) + " -bind=10.0.0.100")
+    until("the agent", lambda: "lb" in run("serf members"), True)
+    start("haproxy-dns", "haproxy -f haproxy-dns.cfg")
+    start("caddy", "caddy run --config /etc/caddy/Caddyfile")
+    start("unbound", "unbound -d -c unbound.conf")
+    start("prometheus", "prometheus --config.file=prometheus.yml --storage.tsdb.path=data")
+    dig = "dig +short +time=1 @127.0.0.1"
+    programs = {
+        "dig": printed_by(f"{dig} -p 8600 web.role.serf"),
+        "dig +tcp": printed_by(f"{dig} -p 8600 +tcp _http._tcp.web.role.serf SRV"),
+        "dig +bufsize=512": printed_by(f"{dig} -p 8600 +bufsize=512 +dnssec nearest.web.role.serf"),
+        "dig +noedns": printed_by(f"{dig} -p 8600 +noedns pages.cache.web.role.serf TXT"),
+        "dnsmasq, forwarding": printed_by(f"{dig} web.role.serf"),
+        "Unbound, stub zone": printed_by(f"{dig} -p 54 _http._tcp.web.role.serf SRV"),
+        "dnsmasq, template": printed_by(f"{dig} www.example.internal"),
+        "HAProxy, template": behind_proxy(80),
+        "nginx, template": behind_proxy(81),
+        "twemproxy, template": behind_twemproxy,
+        "HAProxy, server-template": behind_proxy(82),
+        "Caddy, dynamic srv": behind_proxy(83),
+        "Prometheus, http_sd": scraped_by("web"),
+        "Prometheus, dns_sd": scraped_by("web-dns"),
+        "Ansible": printed_by("ansible -i /etc/ansible/serf tag_role_web --list-hosts"),
+    }
+    if shutil.which("traefik"):
+        start("traefik", "traefik")
+        programs["Traefik"] = behind_proxy(84)
+    else:
+        print("skipped: Traefik is not installed")
+    return programs
+
+
+def follow(programs, event, action, wanted):
+    """Returns the seconds from the action until each program has exactly the wanted web servers."""
+    print(f"{event}: waiting for web servers {sorted(wanted)}", flush=True)
+    begin = time.monotonic()
+    action()
+    with ThreadPoolExecutor(len(programs)) as pool:
+        return list(pool.map(lambda name: until(f"{name} after {event}", programs[name], wanted) - begin, programs))
+
+
+def drain_under_load(name, port, server):
+    """Drains and stops the third web server while the proxy serves 1,000 requests a second."""
+    until(name, behind_proxy(port), {1, 2, 3})
+    load = subprocess.Popen(f"exec hey -z 5m -c 20 -q 50 http://127.0.0.1:{port}/", shell=True, text=True,
+                            stdout=subprocess.PIPE)
+    server.serf("drain on")
+    until(name, behind_proxy(port), {1, 2})
+    server.service.terminate()
+    until("the check", lambda: "failing=web" in run("serf members"), True)
+    server.start_service()
+    server.serf("drain off")
+    until(name, behind_proxy(port), {1, 2, 3})
+    load.send_signal(signal.SIGINT)
+    report = load.communicate()[0]
+    statuses = dict(re.findall(r"\[(\d+)\]\s+(\d+) responses", report))
+    assert list(statuses) == ["200"] and "Error distribution" not in report, report
+    rate = re.search(r"Requests/sec:\s+(\d+)", report)[1]
+    print(f"{name}: {statuses['200']} requests at {rate} a second, none lost")
+
+
+def scenario():
+    programs = start_programs()
+    one, two, three = map(WebServer, [1, 2, 3])
+    follow(programs, "start", lambda: (one.start_agent(), two.start_agent()), {1, 2})
+    times = {"join": follow(programs, "join", three.start_agent, {1, 2, 3})}
+    drain_under_load("HAProxy", 80, three)
+    drain_under_load("nginx", 81, three)
+
+    output = run("serf query -tag 'role=^web$' -at-a-time=2 -stop-on-failure deploy v17")
+    assert output.count("running v17") == 3, output
+    one.serf("tags -set db=primary -set 'db_name={{ 6 * 7 }}; $(false)'")
+    until("app.env", lambda: run('eval "$(serf render /etc/serf/app.env.j2)"; echo "$DATABASE_NAME"'),
+          "{{ 6 * 7 }}; $(false)\n")
+    output = run("ansible -i /etc/ansible/serf web-1 -m debug -a 'msg={{serf_tags.db_name}}'")
+    assert "{{ 6 * 7 }}" in output, f"Ansible has evaluated a tag: {output}"
+    assert run("dig +short @127.0.0.1 -p 8600 -x 10.0.0.2") == "web-2.node.serf.\n"
+
+    follow(programs, "deploy", lambda: None, {1, 2, 3})
+    times["check"] = follow(programs, "check", two.service.kill, {1, 3})
+    follow(programs, "recovery", two.start_service, {1, 2, 3})
+    times["drain"] = follow(programs, "drain", lambda: one.serf("drain on"), {2, 3})
+    times["crash"] = follow(programs, "crash", three.crash, {2})
+    until("/etc/hosts", printed_by("getent -s files hosts"), {1, 2})
+    until("Prometheus with all=true", scraped_by("node"), {1, 2, 3})
+    until("failover", lambda: "lb takes over 10.0.0.3" in Path("lb.log").read_text(), True)
+
+    print(f"\n{'seconds until it follows':26}" + "".join(f"{event:>7}" for event in times))
+    for name, *row in zip(programs, *times.values()):
+        print(f"{name:26}" + "".join(f"{seconds:7.1f}" for seconds in row))
+
+
+def isolated(serf, directory):
+    """Runs in new namespaces. The files and the network of the machine do not change."""
+    run(f"mount -t tmpfs -o mode=755 none {directory}")
+    os.chdir(directory)
+    # /etc/hosts is a mount point, as in a container.
+    run("cp -a /etc etc && rm -rf etc/resolv.conf etc/dnsmasq.d && mount --bind etc /etc"
+        " && cp /etc/hosts hosts && mount --bind hosts /etc/hosts && mkdir -p /etc/nutcracker"
+        " && for d in /run /var/log/nginx /var/lib/nginx; do mount -t tmpfs -o mode=755 none $d; done"
+        " && ip link set lo up && ip link add switch address 02:00:00:00:00:01 type bridge"
+        " && ip addr add 10.0.0.100/24 dev switch && ip link set switch up")
+    write("/etc/resolv.conf", "nameserver 127.0.0.1\n")
+    write("bin/systemctl", SYSTEMCTL)
+    shutil.copy(serf, "bin/serf")
+    path = os.environ["PATH"]
+    os.environ.clear()
+    os.environ.update(PATH=f"{directory}/bin:{path}", HOME=directory, LC_ALL="C.UTF-8")
+    try:
+        scenario()
+    except Exception as error:
+        for log in sorted(Path().glob("*.log")):
+            lines = [line for line in log.read_text().splitlines() if "DEBUG" not in line and "agent.ipc" not in line]
+            print(f"---- {log}", *lines[-10:], sep="\n")
+        print(getattr(error, "stdout", ""), getattr(error, "stderr", ""))
+        raise
+
+
+def main():
+    if len(sys.argv) == 4 and sys.argv[1] == "--isolated" and os.getpid() == 2:
+        return isolated(*sys.argv[2:])
+    if len(sys.argv) != 2 or not os.access(sys.argv[1], os.X_OK):
+        return "usage: integration/run.py PATH/TO/serf"
+    if missing := [program for program in REQUIRED if not shutil.which(program)]:
+        return f"not installed: {' '.join(missing)}; see integration/README.md"
+    # The shell is process 1, and reaps daemons. Its end kills all processes of the test.
+    unshare = "unshare --net --mount --pid --mount-proc --kill-child sh -c".split() + ['"$@"; exit', "sh"]
+    if subprocess.run([*unshare, "true"]).returncode:
+        print("skipped: the test needs root, to create namespaces")
+        return UNAVAILABLE
+    with tempfile.TemporaryDirectory() as directory:
+        serf = os.path.abspath(sys.argv[1])
+        return subprocess.run([*unshare, sys.executable, __file__, "--isolated", serf, directory]).returncode
+
+
+if __name__ == "__main__":
+    sys.exit(main())
