@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 GUIDES = Path(__file__).resolve().parent.parent / "docs/guides"
-REQUIRED = "ansible caddy dig dnsmasq haproxy hey ip memcached nginx nutcracker prometheus unbound".split()
+REQUIRED = "ansible caddy curl dig dnsmasq haproxy hey ip memcached nginx nutcracker prometheus unbound".split()
 # The configuration files of the agents.
 WEB_SERVER = "web cache deploy"
 LOAD_BALANCER = "haproxy nginx dns dnsmasq twemproxy hosts http failover"

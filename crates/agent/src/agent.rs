@@ -208,10 +208,11 @@ impl Agent {
         let (listener, _socket_file) = rpc_listener.open()?;
         tokio::spawn(serve(service.clone(), listener));
         let http = http.map(|listener| Http::start(service.clone(), listener));
+        let checks = Checks::start(service.clone(), config.checks.clone());
         let mut templates = TemplateRunner::default();
-        templates.replace(&service, config.templates.clone());
+        templates.replace(&service, &checks, config.templates.clone());
         Ok(Self {
-            checks: Checks::start(service.clone(), config.checks.clone()),
+            checks,
             templates,
             sources: Sources { warnings: Vec::new(), ..sources.clone() },
             retry_join: watch::Sender::new(config.settings.retry_join.clone()),
@@ -246,7 +247,7 @@ impl Agent {
         };
         systemd::stopping().await;
         self.checks.finish().await;
-        self.templates.replace(&self.service, Vec::new());
+        self.templates.replace(&self.service, &self.checks, Vec::new());
         let code = match end {
             Shutdown::Immediate(code) => code,
             Shutdown::Graceful => self.leave().await,
@@ -411,7 +412,7 @@ impl Agent {
             }
         });
         self.checks.replace(config.checks);
-        self.templates.replace(&self.service, config.templates);
+        self.templates.replace(&self.service, &self.checks, config.templates);
     }
 
     /// Leaves the cluster. Gives up after a timeout, or at the next signal.

@@ -26,13 +26,16 @@ struct State {
     failing: String,
     /// The names of all checks. The tags leave room for them.
     reserved: String,
+    /// The tag `drained` in the configuration.
+    configured_drain: Option<String>,
 }
 
 impl TagStore {
     /// Creates a store with the tags that the node has at its start. `failing` names all checks.
     #[must_use]
     pub(crate) fn new(path: Option<PathBuf>, tags: Tags, failing: String) -> Self {
-        Self { path, state: Mutex::new(State { tags, reserved: failing.clone(), failing }) }
+        let configured_drain = tags.get(DRAINED_TAG).cloned();
+        Self { path, state: Mutex::new(State { tags, configured_drain, reserved: failing.clone(), failing }) }
     }
 
     /// Changes the tags: checks their size, saves them to the file, then announces them.
@@ -58,14 +61,19 @@ impl TagStore {
         state.announce(serf).await
     }
 
-    /// Applies a reloaded configuration: the names of all checks, and the tags unless a file stores them. A drained
-    /// node stays drained.
+    /// Applies a reloaded configuration: the names of all checks, and the tags unless a file stores them. The result
+    /// of `serf drain` stays, unless the configured value of its tag has changed.
     pub(crate) async fn reload(&self, serf: &Serf, tags: Option<Tags>, checks: String) -> Result<(), String> {
-        self.state.lock().await.reserved = checks;
+        let mut state = self.state.lock().await;
+        state.reserved = checks;
         let Some(mut tags) = tags else { return Ok(()) };
+        let configured = tags.get(DRAINED_TAG).cloned();
+        let keeps_drain = std::mem::replace(&mut state.configured_drain, configured.clone()) == configured;
+        drop(state);
         let change = |current: Tags| {
-            if let Some(value) = current.get(DRAINED_TAG) {
-                tags.entry(DRAINED_TAG.into()).or_insert_with(|| value.clone());
+            if keeps_drain {
+                tags.remove(DRAINED_TAG);
+                tags.extend(current.get(DRAINED_TAG).map(|value| (DRAINED_TAG.into(), value.clone())));
             }
             if current != tags {
                 log::info!(target: "agent", "applying the tags of the configuration");

@@ -12,6 +12,7 @@ mod table;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    serfdom_agent::templates::enable_workers();
     let args: Vec<_> = std::env::args_os().skip(1).collect();
     dispatch::run(&args)
 }

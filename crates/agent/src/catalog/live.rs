@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serfdom::{Member, Serf};
 
-use super::{Catalog, Entry, LABEL_MAX, RoundTrips, is_port_tag, parse_port, stable_hash};
+use super::{
+    Catalog, Entry, LABEL_MAX, RoundTrips, has_control_character, is_port_tag, parse_port, stable_hash,
+};
 use crate::config::Config;
 use crate::logging::log_limiter::LogLimiter;
 use crate::rpc::service::member_record;
@@ -95,6 +97,8 @@ impl LiveCatalog {
         let tags = entry.tags.iter().filter_map(|(key, value)| {
             let problem = if is_port_tag(key) && parse_port(value).is_none() {
                 format!("is {}, which is not a port; set a number from 1 to 65535", quote(value.as_bytes()))
+            } else if has_control_character(value) {
+                "has a line break or control character, which templates reject".to_owned()
             } else if self.serves_dns && key.len().max(value.len()) > LABEL_MAX {
                 format!("has no DNS name: its key or value is longer than {LABEL_MAX} bytes")
             } else {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use serfdom_client::message::Member;
 
 pub(crate) use self::live::LiveCatalog;
@@ -16,6 +17,8 @@ pub use self::selector::{InvalidSelector, Selector};
 pub const FAILING_TAG: &str = "failing";
 /// The tag that is `true` while a member is drained.
 pub const DRAINED_TAG: &str = "drained";
+/// The reason for the operator while [`Catalog::awaits_join`] is set.
+pub(crate) const AWAITS_JOIN: &str = "the agent has found no other member yet";
 /// Maximum length of a DNS label in bytes (RFC 1035, section 2.3.4).
 pub(crate) const LABEL_MAX: usize = 63;
 /// Maximum length of a host name in bytes. Two of them fit into one DNS name: a member's and the domain.
@@ -25,7 +28,7 @@ const HOSTNAME_MAX: usize = 120;
 pub type RoundTrips = HashMap<String, Duration>;
 
 /// The members of a cluster at one time.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Catalog {
     /// The name of the local node.
     pub local: String,
@@ -36,7 +39,7 @@ pub struct Catalog {
 }
 
 /// A member. Invalid UTF-8 in its name and tags is replaced by U+FFFD.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Entry {
     /// The node name.
     pub name: String,
@@ -54,20 +57,27 @@ impl Catalog {
     /// Creates a catalog from the members that an agent lists.
     pub fn new(local: String, members: impl IntoIterator<Item = Member>, awaits_join: bool) -> Self {
         let mut entries: Vec<_> = members.into_iter().filter_map(|member| Entry::of(&member)).collect();
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
-        // Node names may differ only in case, but host names may not.
+        // Node names may differ only in case, but host names may not. Live members and lower case have priority.
+        entries.sort_by(|a, b| (b.status == "alive", &b.hostname).cmp(&(a.status == "alive", &a.hostname)));
         let mut taken = HashSet::new();
         for entry in &mut entries {
-            while !is_hostname(&entry.hostname) || !taken.insert(entry.hostname.to_ascii_lowercase()) {
-                entry.hostname = derive_hostname(&entry.hostname);
+            while !taken.insert(entry.hostname.to_ascii_lowercase()) {
+                entry.hostname = derive_hostname(entry.hostname.as_bytes());
             }
         }
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
         Self { local, entries, awaits_join }
     }
 
     /// The [available](Entry::is_available) members that match the selector.
     pub fn available<'a>(&'a self, selector: &'a Selector) -> impl Iterator<Item = &'a Entry> {
         self.entries.iter().filter(|entry| entry.is_available() && selector.matches(&entry.tags))
+    }
+
+    /// The local node.
+    #[must_use]
+    pub fn local_entry(&self) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.name == self.local)
     }
 
     /// The round-trip time to a member, if there is an estimate. It is zero for the local node.
@@ -78,9 +88,10 @@ impl Catalog {
 
 impl Entry {
     fn of(member: &Member) -> Option<Self> {
+        let name = member.name.to_string();
         Some(Self {
-            name: member.name.to_string(),
-            hostname: member.name.to_string(),
+            hostname: if is_hostname(&name) { name.clone() } else { derive_hostname(member.name.as_bytes()) },
+            name,
             ip: member.ip()?.to_canonical(),
             status: member.status.to_string(),
             tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
@@ -106,6 +117,11 @@ impl Entry {
     }
 }
 
+/// Whether the text has a line break, or another control character than the tab.
+pub(crate) fn has_control_character(text: &str) -> bool {
+    text.contains(|c: char| c.is_control() && c != '\t' || matches!(c, '\u{2028}' | '\u{2029}'))
+}
+
 fn is_port_tag(key: &str) -> bool {
     key == "port" || key.starts_with("port_")
 }
@@ -125,11 +141,12 @@ pub(crate) fn is_hostname(text: &str) -> bool {
     text.len() <= HOSTNAME_MAX && text.split('.').all(is_label)
 }
 
-/// Makes a host name from any text: its first letters and digits, and a hash of all of it.
-fn derive_hostname(text: &str) -> String {
-    let readable: String = text.chars().filter(char::is_ascii_alphanumeric).take(40).collect();
+/// Makes a host name from any name: its first letters and digits, and a hash of all of it.
+fn derive_hostname(name: &[u8]) -> String {
+    let readable: String =
+        name.iter().copied().map(char::from).filter(char::is_ascii_alphanumeric).take(40).collect();
     let readable = if readable.is_empty() { "node" } else { &readable };
-    format!("{readable}-{:08x}", stable_hash(&[text.as_bytes()]) as u32)
+    format!("{readable}-{:08x}", stable_hash(&[name]) as u32)
 }
 
 /// Replaces all characters but ASCII letters and digits with `_`, for labels of Prometheus and groups of Ansible.

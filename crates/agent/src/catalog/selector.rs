@@ -6,10 +6,10 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{is_port_tag, parse_port};
+use super::{has_control_character, is_port_tag, parse_port};
 
-/// The tags that a member must have. The value `*` matches any value, but in a port tag only a valid port.
-/// An empty selector matches all members.
+/// The tags that a member must have. The value `*` matches any value without control characters, but in a port
+/// tag only a valid port. An empty selector matches all members.
 ///
 /// As text, it is `KEY=VALUE,KEY=VALUE`, or `*` if it is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -26,7 +26,8 @@ impl Selector {
     pub fn matches(&self, tags: &BTreeMap<String, String>) -> bool {
         self.0.iter().all(|(key, wanted)| match (tags.get(key), wanted.as_str()) {
             (None, _) => false,
-            (Some(value), "*") => !is_port_tag(key) || parse_port(value).is_some(),
+            (Some(value), "*") if is_port_tag(key) => parse_port(value).is_some(),
+            (Some(value), "*") => !has_control_character(value),
             (Some(value), wanted) => value == wanted,
         })
     }

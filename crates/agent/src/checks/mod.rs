@@ -47,7 +47,7 @@ impl Checks {
         this
     }
 
-    /// Replaces the checks. A check with a known name keeps its state. A new check passes until its first result.
+    /// Replaces the checks. A check with a known name keeps its state.
     pub(crate) fn replace(&mut self, checks: Vec<Check>) {
         if checks == self.checks {
             return;
@@ -60,8 +60,9 @@ impl Checks {
             }))
         });
         self.states.send_modify(|states| {
-            let state =
-                |check: &Check| (check.name.clone(), states.get(&check.name).copied().unwrap_or_default());
+            // Until its first result, a new check leaves the node as it is: in service or not.
+            let new = State { is_failing: !failing(states).is_empty(), ..State::default() };
+            let state = |check: &Check| (check.name.clone(), states.get(&check.name).copied().unwrap_or(new));
             *states = checks.iter().map(state).collect();
         });
         let telemetry = &self.service.telemetry;
@@ -69,6 +70,11 @@ impl Checks {
         self.runners =
             checks.iter().map(|check| run(check.clone(), self.states.clone(), telemetry.clone())).collect();
         self.checks = checks;
+    }
+
+    /// Waits until no check fails only for lack of a result.
+    pub(crate) fn first_results(&self) -> impl Future<Output = ()> + use<> {
+        first_results(self.states.subscribe())
     }
 
     /// Stops the checks, and kills their commands.
@@ -135,6 +141,11 @@ async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry) 
     }
 }
 
+async fn first_results(mut states: watch::Receiver<States>) {
+    let _ =
+        states.wait_for(|states| states.values().all(|state| state.has_result || !state.is_failing)).await;
+}
+
 /// Calls `set_tag` when the value of the tag differs from `announced`, at most once in [`TAG_INTERVAL`].
 async fn publish<F: Future<Output = Result<(), String>>>(
     mut states: watch::Receiver<States>,
@@ -142,7 +153,7 @@ async fn publish<F: Future<Output = Result<(), String>>>(
     set_tag: impl Fn(String) -> F,
 ) {
     // The first results are announced together. Otherwise the first of them would delay the others.
-    let _ = states.wait_for(|states| states.values().all(|state| state.has_result)).await;
+    first_results(states.clone()).await;
     while let Ok(value) = states.wait_for(|it| failing(it) != announced).await.map(|it| failing(&it)) {
         announced.clone_from(&value);
         if let Err(error) = set_tag(value).await {

@@ -1,1 +1,82 @@
+//! Attempts, thresholds, and the rate of tag changes.
 
+use std::sync::Mutex;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio::time::{Instant, sleep_until};
+
+use super::*;
+
+fn check(mut settings: Value) -> Check {
+    settings["name"] = "web".into();
+    serde_json::from_value::<CheckSettings>(settings).expect("known keys").validate().expect("valid")
+}
+
+#[test]
+fn first_result_decides_and_later_ones_need_a_streak() {
+    let (check, mut state) = (check(json!({"run": "true"})), State { is_failing: true, ..State::default() });
+    let record = |result| {
+        state.record(&check, result == '-');
+        if state.is_failing { '-' } else { '+' }
+    };
+    assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");
+}
+
+#[tokio::test(start_paused = true)]
+async fn tag_is_set_only_on_change_and_at_most_every_five_seconds() {
+    let (states, start, sent) = (watch::Sender::new(States::new()), Instant::now(), Mutex::new(Vec::new()));
+    let publisher = publish(states.subscribe(), String::new(), |value| {
+        sent.lock().expect("not poisoned").push(format!("{}:{value}", start.elapsed().as_secs()));
+        async { Ok(()) }
+    });
+    let flap = async move {
+        for (second, is_failing) in [(1, true), (2, false), (7, true), (8, false), (20, true), (30, true)] {
+            sleep_until(start + Duration::from_secs(second)).await;
+            states.send_replace([("web".into(), State { is_failing, has_result: true, streak: 0 })].into());
+        }
+    };
+    tokio::join!(publisher, flap);
+    assert_eq!(sent.into_inner().expect("not poisoned"), ["1:web", "6:", "20:web"]);
+}
+
+#[tokio::test]
+async fn http_check_passes_with_status_200_to_399() {
+    for (response, wanted) in [
+        ("HTTP/1.1 200 OK\r\nContent-Length: 999999999\r\n\r\n", "Ok"),
+        ("HTTP/1.0 302 Found\r\n\r\n", "Ok"),
+        ("HTTP/1.1 503 x\r\nContent-Length: 0\r\n\r\n", "HTTP status 503 Service Unavailable"),
+        ("SSH-2.0\r\n", "no valid HTTP response"),
+        ("", "no valid HTTP response"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("http://{}?full", listener.local_addr().expect("bound"));
+        let check = check(json!({"http": url, "timeout": "90s"}));
+        let serve = async {
+            let (mut stream, mut request) = (listener.accept().await.expect("a client").0, Vec::new());
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(stream.read_u8().await.expect("a request"));
+            }
+            assert!(request.starts_with(b"GET /?full HTTP/1.1\r\nhost: 127.0.0.1:"));
+            stream.write_all(response.as_bytes()).await.expect("written");
+        };
+        let result = tokio::join!(attempt(&check), serve).0;
+        assert!(format!("{result:?}").contains(wanted), "{response}: {result:?}");
+    }
+}
+
+#[tokio::test]
+async fn silent_server_passes_tcp_check_and_fails_http_check() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("bound");
+    assert_eq!(attempt(&check(json!({"tcp": address}))).await, Ok(()));
+    let http = check(json!({"http": format!("http://{address}"), "timeout": "50ms"}));
+    assert_eq!(attempt(&http).await, Err("timed out after 50ms".into()));
+}
+
+#[tokio::test]
+async fn failed_command_reports_its_output_on_one_line() {
+    let result = attempt(&check(json!({"run": "echo disk; echo full >&2; exit 3"}))).await;
+    assert_eq!(result, Err("exit status 3: disk full".into()));
+}

@@ -444,3 +444,33 @@ fn addresses_with_same_port_overlap() {
         assert_eq!(super::loader::overlap(addresses[0], addresses[1]), expected, "{one} {other}");
     }
 }
+
+#[test]
+fn invalid_checks_templates_and_handlers_are_reported_with_their_place() {
+    let (check, template) = (json!({"name": "a", "run": "x"}), json!({"from": "DIR/a.json", "to": "x"}));
+    for (settings, wanted) in [
+        (json!({"checks": [{"name": "a,b", "run": "x"}]}), "'checks[0]': Invalid check: 'name' is \"a,b\""),
+        (json!({"checks": [{"name": "a"}]}), "exactly one of"),
+        (json!({"checks": [{"name": "a", "http": "https://x"}]}), "use 'run' with curl"),
+        (json!({"checks": [{"name": "a", "tcp": "80"}]}), "write HOST:PORT"),
+        (json!({"checks": [{"name": "a", "run": "x", "every": "0s"}]}), "at least 100ms"),
+        (json!({"checks": [check, {"interval": "1s"}]}), "'checks[1]': unknown field `interval`"),
+        (json!({"checks": [check, check]}), "another check has the name 'a'"),
+        (json!({"checks": [check], "tags": {"a": "x".repeat(500)}}), "leave no room"),
+        (json!({"templates": [{"from": "x"}]}), "set 'to'"),
+        (json!({"templates": [{"from": "x", "to": "./x"}]}), "the template itself"),
+        (json!({"templates": [{"from": "x", "to": "y", "needs": {"web": 1}}]}), "invalid selector \"web\""),
+        (
+            json!({"templates": [template, template]}),
+            "'templates[1]': Invalid template: another template writes x",
+        ),
+        (json!({"templates": [{"from": "x", "to": "y"}]}), "warning: 'templates[0]': the template cannot"),
+        (json!({"event_handlers": [{"on": "member-faild", "run": "x"}]}), "did you mean 'member-failed'?"),
+        (json!({"event_handlers": [{"on": "*", "run": "x", "oneof": {}}]}), "unknown field `oneof`"),
+        (json!({"dns_domain": "a..b"}), "Invalid DNS domain"),
+        (json!({"dns_addr": ":7373"}), "already used by the RPC listener"),
+    ] {
+        let line = first_line(&settings.to_string());
+        assert!(line.starts_with("a.json:1:") && line.contains(wanted), "{line}");
+    }
+}

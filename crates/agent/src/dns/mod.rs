@@ -42,6 +42,8 @@ const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 const ZONE_LIFETIME_FACTOR: u32 = 10;
 /// How long the order by round-trip time is used. Estimates change with each probe, about once a second.
 const DISTANCE_LIFETIME: Duration = Duration::from_secs(1);
+/// After this many bytes of UDP responses, the node runs before the next query is read.
+const BURST_MAX: usize = 32 << 10;
 /// Attempts to find a port that is free for TCP and for UDP, if the configured port is 0.
 const BIND_ATTEMPTS: usize = 10;
 
@@ -116,7 +118,7 @@ struct State {
 impl Server {
     async fn serve_udp(self: Arc<Self>, socket: UdpSocket) {
         let mut limit = ResponseLimit::new(Instant::now());
-        let mut buffer = [0; QUERY_MAX];
+        let (mut buffer, mut sent) = ([0; QUERY_MAX], 0);
         loop {
             let (len, from) = match socket.recv_from(&mut buffer).await {
                 Ok(received) => received,
@@ -134,6 +136,11 @@ impl Server {
                 if let Err(error) = socket.send_to(&response, from).await {
                     self.log.log(format_args!("cannot send a response: {} to={from}", os_error(&error)));
                 }
+                sent += response.len();
+            }
+            if sent > BURST_MAX {
+                sent = 0;
+                yield_now().await;
             }
         }
     }

@@ -5,12 +5,14 @@ use std::net::IpAddr;
 
 use domain::base::iana::{Class, Opcode, OptRcode};
 use domain::base::message_builder::{AnswerBuilder, PushError, RecordSectionBuilder};
+use domain::base::rdata::ComposeRecordData;
 use domain::base::record::ComposeRecord;
-use domain::base::{Message, MessageBuilder, Name, Rtype, StaticCompressor, ToName, Ttl};
+use domain::base::wire::Composer;
+use domain::base::{Message, MessageBuilder, Name, Rtype, ToName, Ttl};
 use domain::rdata::{A, Aaaa, Ptr, Soa, Srv, Txt};
 use serfdom_proto::swim::Rng;
 
-use super::zone::{Lookup, Zone};
+use super::zone::{Host, Lookup, Zone};
 
 /// Size of a UDP response that every client accepts, in bytes (RFC 1035, section 4.2.1).
 const UDP_MIN: usize = 512;
@@ -20,8 +22,16 @@ pub(super) const QUERY_MAX: usize = 1232;
 const OPT_SIZE: usize = 11;
 /// Members change at any time, so clients must not cache records.
 const TTL: Ttl = Ttl::ZERO;
-
-type Buffer = StaticCompressor<Vec<u8>>;
+/// Size of the header in bytes. The question follows it.
+const HEADER_SIZE: usize = 12;
+/// Size of the type, class, TTL and length of a record, in bytes.
+const FIELDS_SIZE: usize = 10;
+/// Size of a compressed name in bytes.
+const POINTER_SIZE: usize = 2;
+/// The first position that a compressed name cannot refer to.
+const POINTER_LIMIT: usize = 1 << 14;
+/// The name of the question, compressed.
+const QUESTION: &[u8] = &pointer(HEADER_SIZE);
 
 /// How a response reaches the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,7 +69,7 @@ pub(super) fn respond<'a>(
     if query.header().opcode() != Opcode::QUERY {
         return Ok(response.finish(OptRcode::NOTIMP));
     }
-    let Some((name, rtype, class)) = response.question.clone() else {
+    let Some((name, rtype, class)) = response.question.take() else {
         return Ok(response.finish(OptRcode::FORMERR));
     };
     if response.edns_version.is_some_and(|version| version > 0) {
@@ -68,8 +78,7 @@ pub(super) fn respond<'a>(
     if ![Class::IN, Class::ANY].contains(&class) || [Rtype::AXFR, Rtype::IXFR].contains(&rtype) {
         return Ok(response.finish(OptRcode::REFUSED));
     }
-    let lower_case: Name<Vec<u8>> = name.to_canonical_name();
-    let labels = lower_case.iter().filter(|label| !label.is_root());
+    let labels = name.iter().filter(|label| !label.is_root());
     let labels: Vec<_> = labels.map(|label| str::from_utf8(label.as_slice()).unwrap_or("\u{fffd}")).collect();
     let written = match zone.lookup(&labels) {
         // NXDOMAIN would make a proxy drop its servers while its agent restarts.
@@ -79,18 +88,18 @@ pub(super) fn respond<'a>(
         Lookup::Apex | Lookup::Parent => Ok(()),
         Lookup::Reverse(hosts) if rtype == Rtype::PTR => hosts
             .iter()
-            .try_for_each(|&host| response.answer.push((&name, TTL, Ptr::new(&zone.hosts[host].name)))),
+            .try_for_each(|&host| response.answer.push(Record(QUESTION, Ptr::new(&zone.hosts[host].name)))),
         Lookup::Reverse(_) | Lookup::Outside => return Ok(response.finish(OptRcode::REFUSED)),
         Lookup::Members { mut hosts, service, nearest } => {
             if [Rtype::A, Rtype::AAAA].contains(&rtype) {
-                hosts.retain(|&host| zone.hosts[host].ip.is_ipv4() == (rtype == Rtype::A));
+                zone.retain_family(&mut hosts, rtype == Rtype::A);
             }
             let hosts: &mut dyn Iterator<Item = usize> =
                 if nearest { &mut in_order(&hosts, by_distance()) } else { &mut shuffled(hosts, rng) };
             match rtype {
-                Rtype::SRV => response.push_services(&name, hosts, service, nearest),
-                Rtype::A | Rtype::AAAA | Rtype::ANY => response.push_addresses(&name, hosts),
-                Rtype::TXT => response.push_tags(&name, hosts),
+                Rtype::SRV => response.push_services(hosts, service, nearest),
+                Rtype::A | Rtype::AAAA | Rtype::ANY => response.push_addresses(hosts),
+                Rtype::TXT => response.push_tags(hosts),
                 _ => Ok(()),
             }
         }
@@ -115,19 +124,18 @@ fn in_order(hosts: &[usize], all: &[usize]) -> impl Iterator<Item = usize> {
 /// A response that is being written. A method that adds records fails at the first one that does not fit.
 struct Response<'a> {
     zone: &'a Zone,
-    answer: AnswerBuilder<Buffer>,
-    /// `None` unless the query has exactly one valid question.
+    answer: AnswerBuilder<Vec<u8>>,
+    /// The question, with its name in lower case. `None` unless the query has exactly one valid question.
     question: Option<(Name<Vec<u8>>, Rtype, Class)>,
     /// `None` if the client does not use EDNS.
     edns_version: Option<u8>,
-    /// The targets of SRV records. Their addresses go into the additional section.
-    targets: Vec<usize>,
+    /// The targets of SRV records, with their positions. Their addresses go into the additional section.
+    targets: Vec<(&'a Host, usize)>,
 }
 
 impl<'a> Response<'a> {
     fn new(zone: &'a Zone, query: &Message<&[u8]>, transport: Transport) -> Self {
-        let buffer = StaticCompressor::new(Vec::with_capacity(UDP_MIN));
-        let Ok(mut message) = MessageBuilder::from_target(buffer);
+        let Ok(mut message) = MessageBuilder::from_target(Vec::with_capacity(2 * UDP_MIN));
         let header = message.header_mut();
         header.set_id(query.header().id());
         header.set_qr(true);
@@ -135,7 +143,10 @@ impl<'a> Response<'a> {
         header.set_rd(query.header().rd());
         let mut message = message.question();
         // A compressed question would make the response longer than the query.
-        let question = query.sole_question().ok().filter(|it| !it.qname().is_compressed());
+        let question = query
+            .sole_question()
+            .ok()
+            .filter(|it| !it.qname().is_compressed() && query.as_slice()[HEADER_SIZE] < 0xc0);
         let question = question.filter(|it| message.push(it).is_ok());
         let opt = question.and_then(|_| query.opt());
         let limit = match transport {
@@ -149,28 +160,23 @@ impl<'a> Response<'a> {
         Self {
             zone,
             answer: message.answer(),
-            question: question.map(|it| (it.qname().to_name(), it.qtype(), it.qclass())),
+            question: question.map(|it| (it.qname().to_canonical_name(), it.qtype(), it.qclass())),
             edns_version: opt.map(|it| it.version()),
             targets: Vec::new(),
         }
     }
 
-    fn push_addresses(
-        &mut self,
-        name: &Name<Vec<u8>>,
-        hosts: impl Iterator<Item = usize>,
-    ) -> Result<(), PushError> {
+    fn push_addresses(&mut self, hosts: impl Iterator<Item = usize>) -> Result<(), PushError> {
         let mut shared = HashSet::new();
         hosts
             .map(|host| &self.zone.hosts[host])
             .filter(|host| !host.shares_ip || shared.insert(host.ip))
-            .try_for_each(|host| push_address(&mut self.answer, name, host.ip))
+            .try_for_each(|host| push_address(&mut self.answer, QUESTION, host.ip))
     }
 
     /// Adds one SRV record for each member that has the port. With `ranked`, earlier members have priority.
     fn push_services(
         &mut self,
-        name: &Name<Vec<u8>>,
         hosts: impl Iterator<Item = usize>,
         service: &str,
         ranked: bool,
@@ -178,36 +184,34 @@ impl<'a> Response<'a> {
         let zone = self.zone;
         let mut services = hosts.filter_map(|host| Some((host, zone.entry(host).port(service)?)));
         let mut chosen = Vec::new();
-        let room =
-            self.answer.push_limit().unwrap_or_default().saturating_sub(self.answer.as_slice().len() + 1);
-        let (mut size, mut with_addresses) = (0, 0);
+        let (mut end, limit) = (self.answer.as_slice().len(), self.answer.push_limit().unwrap_or_default());
+        let (mut addresses, mut with_addresses) = (0, 0);
         let is_complete = services.all(|(host, port)| {
-            // A compressed owner, the fields of every record, priority, weight and port, and the target.
-            size += 2 + 10 + 6 + zone.hosts[host].name.len();
-            // The address record of a target is about as long as its SRV record.
-            with_addresses += usize::from(size <= room / 2);
-            chosen.push((host, port));
-            size <= room
+            let Host { name, ip, .. } = &zone.hosts[host];
+            // Priority, weight and port come before the target.
+            let target = end + POINTER_SIZE + FIELDS_SIZE + 6;
+            end = target + name.len();
+            addresses += if target < POINTER_LIMIT { POINTER_SIZE } else { name.len() };
+            addresses += FIELDS_SIZE + if ip.is_ipv4() { 4 } else { 16 };
+            with_addresses += usize::from(end + addresses < limit);
+            chosen.push((host, port, target));
+            end < limit
         });
         if !is_complete {
             // The client gets only some of the members. With their addresses, it needs no further queries.
             chosen.truncate(with_addresses.max(1));
         }
-        for (rank, (host, port)) in (1..).zip(chosen) {
+        for (rank, (host, port, target)) in (1..).zip(chosen) {
             let priority = if ranked { rank } else { 1 };
-            self.answer.push((name, TTL, Srv::new(priority, 1, port, &zone.hosts[host].name)))?;
-            self.targets.push(host);
+            self.answer.push(Record(QUESTION, Srv::new(priority, 1, port, &zone.hosts[host].name)))?;
+            self.targets.push((&zone.hosts[host], target));
         }
         if is_complete { Ok(()) } else { Err(PushError::LimitExceeded) }
     }
 
     /// Adds one TXT record for each member: the string `node=HOSTNAME`, and `KEY=VALUE` for each tag that fits into
     /// a string.
-    fn push_tags(
-        &mut self,
-        name: &Name<Vec<u8>>,
-        mut hosts: impl Iterator<Item = usize>,
-    ) -> Result<(), PushError> {
+    fn push_tags(&mut self, mut hosts: impl Iterator<Item = usize>) -> Result<(), PushError> {
         hosts.try_for_each(|host| {
             let entry = self.zone.entry(host);
             let tags = entry.tags.iter().map(|(key, value)| (key.as_str(), value));
@@ -219,7 +223,7 @@ impl<'a> Response<'a> {
                     }
                 }
             }
-            Txt::from_octets(strings).map_or(Ok(()), |text| self.answer.push((name, TTL, text)))
+            Txt::from_octets(strings).map_or(Ok(()), |text| self.answer.push(Record(QUESTION, text)))
         })
     }
 
@@ -236,9 +240,11 @@ impl<'a> Response<'a> {
             let _ = authority.push(soa(self.zone));
         }
         let mut additional = authority.additional();
-        let mut targets = self.targets.iter().map(|&host| &self.zone.hosts[host]);
         // Missing additional records are not a truncation (RFC 2181, section 9).
-        let _ = targets.try_for_each(|host| push_address(&mut additional, &host.name, host.ip));
+        let _ = self.targets.iter().try_for_each(|&(host, position)| {
+            let owner = if position < POINTER_LIMIT { &pointer(position) } else { host.name.as_slice() };
+            push_address(&mut additional, owner, host.ip)
+        });
         if self.edns_version.is_some() {
             // The limit has left room for this record.
             additional.clear_push_limit();
@@ -248,18 +254,37 @@ impl<'a> Response<'a> {
                 Ok(())
             });
         }
-        additional.finish().into_target()
+        additional.finish()
     }
 }
 
+/// A record with its owner in wire format, which is usually a [`pointer()`]. The positions of all names are known
+/// here. The compressors of `domain` search for them, which takes most of the time of a long response.
+struct Record<'a, D>(&'a [u8], D);
+
+impl<D: ComposeRecordData> ComposeRecord for Record<'_, D> {
+    fn compose_record<T: Composer + ?Sized>(&self, target: &mut T) -> Result<(), T::AppendError> {
+        target.append_slice(self.0)?;
+        self.1.rtype().compose(target)?;
+        Class::IN.compose(target)?;
+        TTL.compose(target)?;
+        self.1.compose_len_rdata(target)
+    }
+}
+
+/// Refers to the name at this position of the message (RFC 1035, section 4.1.4).
+const fn pointer(position: usize) -> [u8; POINTER_SIZE] {
+    (0xc000 | position as u16).to_be_bytes()
+}
+
 fn push_address(
-    section: &mut impl RecordSectionBuilder<Buffer>,
-    name: &Name<Vec<u8>>,
+    section: &mut impl RecordSectionBuilder<Vec<u8>>,
+    owner: &[u8],
     ip: IpAddr,
 ) -> Result<(), PushError> {
     match ip {
-        IpAddr::V4(ip) => section.push((name, TTL, A::new(ip))),
-        IpAddr::V6(ip) => section.push((name, TTL, Aaaa::new(ip))),
+        IpAddr::V4(ip) => section.push(Record(owner, A::new(ip))),
+        IpAddr::V6(ip) => section.push(Record(owner, Aaaa::new(ip))),
     }
 }
 

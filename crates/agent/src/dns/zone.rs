@@ -20,6 +20,8 @@ pub(super) struct Zone {
     /// Members by host name in lower case. The parents of a name with dots are present without a member.
     by_name: HashMap<String, Option<usize>>,
     by_ip: HashMap<IpAddr, Vec<usize>>,
+    /// Number of members with an IPv4 address.
+    ipv4_hosts: usize,
 }
 
 /// An available member.
@@ -53,7 +55,7 @@ pub(super) enum Lookup<'a> {
 impl Zone {
     pub(super) fn new(catalog: Arc<Catalog>, apex: Name<Vec<u8>>) -> Self {
         let (hosts, by_tag, by_name, by_ip) = Default::default();
-        let mut zone = Self { catalog: catalog.clone(), apex, hosts, by_tag, by_name, by_ip };
+        let mut zone = Self { catalog: catalog.clone(), apex, hosts, by_tag, by_name, by_ip, ipv4_hosts: 0 };
         for (position, entry) in catalog.entries.iter().enumerate().filter(|(_, it)| it.is_available()) {
             zone.insert(position, entry);
         }
@@ -68,6 +70,7 @@ impl Zone {
         let Ok(name) = format!("{hostname}.node.{}", self.apex).parse() else { return };
         let host = self.hosts.len();
         self.hosts.push(Host { entry: position, name, ip: entry.ip, shares_ip: false });
+        self.ipv4_hosts += usize::from(entry.ip.is_ipv4());
         self.by_ip.entry(entry.ip).or_default().push(host);
         for (dot, _) in hostname.match_indices('.') {
             self.by_name.entry(hostname[dot + 1..].to_owned()).or_default();
@@ -85,6 +88,16 @@ impl Zone {
 
     pub(super) fn entry(&self, host: usize) -> &Entry {
         &self.catalog.entries[self.hosts[host].entry]
+    }
+
+    /// Keeps the members with an IPv4 address, or those with an IPv6 address.
+    pub(super) fn retain_family(&self, hosts: &mut Vec<usize>, ipv4: bool) {
+        // Most clusters have one family, and need no look at each member.
+        match if ipv4 { self.ipv4_hosts } else { self.hosts.len() - self.ipv4_hosts } {
+            0 => hosts.clear(),
+            count if count == self.hosts.len() => {}
+            _ => hosts.retain(|&host| self.hosts[host].ip.is_ipv4() == ipv4),
+        }
     }
 
     /// All members, the nearest first. Members without an estimate are last.
@@ -117,6 +130,7 @@ impl Zone {
                 Some(None) => return Lookup::Parent,
                 None => return Lookup::Missing,
             },
+            _ if self.catalog.awaits_join => return Lookup::Missing,
             pairs if pairs.len() % 2 == 0 => (self.with_tags(pairs), false),
             ["nearest", pairs @ ..] => (self.with_tags(pairs), true),
             [key, ..] if *key == "node" || self.by_tag.contains_key(*key) => return Lookup::Parent,

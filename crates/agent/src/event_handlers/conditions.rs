@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use serfdom::{Event, MemberEvent, Query, QueryReply, Serf};
 
-use crate::catalog::{Catalog, Selector, stable_hash};
+use crate::catalog::{AWAITS_JOIN, Catalog, Selector, stable_hash};
 use crate::events::{EventHandler, InvalidHandler};
 use crate::rpc::queries::PING;
 
@@ -30,8 +30,16 @@ pub struct HandlerObject {
     #[serde(rename = "where")]
     subject: Option<Selector>,
     one_of: Option<Selector>,
-    #[serde(default)]
-    majority: bool,
+    majority: Option<Majority>,
+}
+
+/// The value of `majority`.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[serde(untagged, expecting = "'majority' must be true, false or a number of members")]
+enum Majority {
+    Required(bool),
+    /// A majority of at least this many members. A restarted agent does not list members that failed before.
+    AtLeast(usize),
 }
 
 /// A derived implementation would not name the key that is wrong.
@@ -50,6 +58,10 @@ impl HandlerSettings {
         match self.clone() {
             Self::Text(text) => EventHandler::parse_list(&text),
             Self::Object(HandlerObject { on, run, subject, one_of, majority }) => {
+                let majority = majority.and_then(|majority| match majority {
+                    Majority::Required(is_required) => is_required.then_some(1),
+                    Majority::AtLeast(members) => Some(members),
+                });
                 EventHandler::for_filters(&on, &run, &Conditions { subject, one_of, majority })
             }
         }
@@ -63,8 +75,8 @@ pub(crate) struct Conditions {
     subject: Option<Selector>,
     /// The members of which only one runs the handler.
     one_of: Option<Selector>,
-    /// Whether the handler runs only after [`confirm_majority`].
-    pub(super) majority: bool,
+    /// The minimum for [`confirm_majority`], if the handler needs a majority.
+    pub(super) majority: Option<usize>,
 }
 
 impl Conditions {
@@ -99,7 +111,7 @@ impl Conditions {
             Event::Query(query) => (&query.name, query.ltime),
             _ => return None,
         };
-        let local = catalog.entries.iter().find(|entry| entry.name == catalog.local)?;
+        let local = catalog.local_entry()?;
         (matches(&local.tags) && is_chosen(&[name.as_bytes(), &ltime.to_be_bytes()].concat()))
             .then(|| event.clone())
     }
@@ -113,19 +125,20 @@ fn scores_highest(local: &str, candidates: &[&str], key: &[u8]) -> bool {
     candidates.iter().all(|name| (score(name), *name) <= own)
 }
 
-/// Confirms that more than half of the alive and failed members answer a ping. The error is the reason for the log.
+/// Confirms that more than half of the alive and failed members answer a ping, and at least `minimum`. The error
+/// is the reason for the log.
 ///
 /// The member list alone is not enough. A node that is cut off detects failures one by one, and still lists most
 /// members as alive when it reports the first.
-pub(super) async fn confirm_majority(serf: &Serf, catalog: &Catalog) -> Result<(), String> {
+pub(super) async fn confirm_majority(serf: &Serf, catalog: &Catalog, minimum: usize) -> Result<(), String> {
     if catalog.awaits_join {
-        return Err("the agent has not joined its cluster yet".into());
+        return Err(AWAITS_JOIN.into());
     }
     let with_status = |status| catalog.entries.iter().filter(move |entry| entry.status == status);
     let alive: Vec<_> = with_status("alive").map(|entry| &entry.name).collect();
-    let known = alive.len() + with_status("failed").count();
-    if alive.len() <= known / 2 {
-        return Err(format!("only {} of {known} members are alive", alive.len()));
+    let needed = minimum.max((alive.len() + with_status("failed").count()) / 2 + 1);
+    if alive.len() < needed {
+        return Err(format!("too few members are alive: found {}, need {needed}", alive.len()));
     }
     let mut replies = serf.query(Query::new(PING).with_acks()).await.map_err(|error| error.to_string())?;
     let mut answered = 0;
@@ -133,9 +146,9 @@ pub(super) async fn confirm_majority(serf: &Serf, catalog: &Catalog) -> Result<(
         answered += usize::from(
             matches!(reply, QueryReply::Ack { from } if alive.binary_search(&&from.to_string()).is_ok()),
         );
-        if answered > known / 2 {
+        if answered >= needed {
             return Ok(());
         }
     }
-    Err(format!("only {answered} of {known} members answered a ping"))
+    Err(format!("too few members answered a ping: found {answered}, need {needed}"))
 }

@@ -115,7 +115,8 @@ pub(crate) fn program(script: &str) -> &str {
 struct Job {
     event: Arc<Event>,
     handlers: Arc<EventHandlers>,
-    needs_majority: bool,
+    /// The minimum size of the majority, if the run needs one.
+    majority: Option<usize>,
 }
 
 /// The task that receives events and starts scripts.
@@ -199,7 +200,7 @@ impl Runner {
                 log::debug!(target: "agent", "skipped script '{}': 'where' or 'one_of' does not match", handler.script);
                 continue;
             };
-            let job = Job { event, handlers: handlers.clone(), needs_majority: handler.conditions.majority };
+            let job = Job { event, handlers: handlers.clone(), majority: handler.conditions.majority };
             let dropped = self.scheduler.enqueue(&handler.script, of_members, size, job);
             if dropped > 0 {
                 self.telemetry.count(|agent| agent.dropped_handler_events += dropped);
@@ -226,10 +227,10 @@ impl Runner {
         };
         let (input_guard, telemetry, command) =
             (self.input_guard.clone(), self.telemetry.clone(), script.clone());
-        let majority = job.needs_majority.then(|| (self.serf.clone(), self.catalog.get()));
+        let majority = job.majority.map(|minimum| (self.serf.clone(), self.catalog.get(), minimum));
         let task = self.running.spawn(async move {
-            if let Some((serf, catalog)) = majority
-                && let Err(reason) = confirm_majority(&serf, &catalog).await
+            if let Some((serf, catalog, minimum)) = majority
+                && let Err(reason) = confirm_majority(&serf, &catalog, minimum).await
             {
                 telemetry.count(|agent| agent.handler_runs_without_majority += 1);
                 return log::warn!(target: "agent", "skipped script '{command}', which needs a majority: {reason}");

@@ -41,7 +41,7 @@ use tower_service::Service as _;
 
 use self::auth::Auth;
 use self::error::ApiError;
-use crate::catalog::Catalog;
+use crate::catalog::{AWAITS_JOIN, Catalog};
 use crate::config::Config;
 use crate::logging::log_limiter::LogLimiter;
 use crate::rpc::connection_limit::{Admission, ConnectionLimit, Limits, Slot};
@@ -77,8 +77,7 @@ impl Api {
     /// The catalog. While it is incomplete, the error makes clients keep the members that they have.
     fn complete_catalog(&self) -> Result<Arc<Catalog>, ApiError> {
         let catalog = Some(self.service.catalog.get()).filter(|catalog| !catalog.awaits_join);
-        catalog
-            .ok_or_else(|| ApiError::unavailable("the agent has not joined its cluster yet; try again later"))
+        catalog.ok_or_else(|| ApiError::unavailable(format!("{AWAITS_JOIN}; try again later")))
     }
 
     /// Builds a response that takes long in a large cluster. The node runs between two such responses.

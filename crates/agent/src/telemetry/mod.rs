@@ -119,7 +119,7 @@ pub(crate) struct AgentStats {
     pub(crate) invalid_dns_queries: u64,
     /// DNS connections closed because of the limit.
     pub(crate) dropped_dns_connections: u64,
-    /// Names and tags of live members that do not fit into a DNS name or a port.
+    /// Names and tags of live members that DNS or templates cannot use.
     pub(crate) unusable_member_values: u64,
     /// Checks by name.
     pub(crate) checks: BTreeMap<String, Attempts>,

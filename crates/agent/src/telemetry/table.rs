@@ -145,6 +145,8 @@ pub(super) static SERIES: &[Series] = &[
     counter("serf_member_policy_rejections_total", "Members and member lists rejected by a policy.",
         |r| r.serf.refused_claims),
     counter("serf_name_conflicts_total", "Messages with another address for a known name.", |r| r.gossip.conflicts),
+    gauge("serf_rejoining", "1 while the agent tries to rejoin the members of its snapshot, otherwise 0.",
+        |r| r.gauges.rejoining.into()),
     counter("serf_reconnects_total", "Attempts to reconnect to a failed member.", |r| r.serf.reconnects),
     refutation("failed", |r| r.gossip.refuted),
     refutation("left", |r| r.serf.refuted),
@@ -178,7 +180,7 @@ pub(super) static SERIES: &[Series] = &[
     Series::new("serf_dns_responses_total", "DNS responses by code.", Value::Counters(dns_responses)),
     counter("serf_dns_truncated_responses_total", "UDP responses that make the client use TCP.",
         |r| r.agent.truncated_dns_responses),
-    gauge("serf_member_unusable_values", "Names and tags of live members that do not fit into a DNS name or a port.",
+    gauge("serf_member_unusable_values", "Names and tags of live members that DNS or templates cannot use.",
         |r| r.agent.unusable_member_values),
 
     // Everything that was dropped

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Enumerator, Kwargs, Object};
+use minijinja::value::{Enumerator, Kwargs, Object, ValueKind};
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, Output, State, UndefinedBehavior, Value};
+use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, Entry, RoundTrips, Selector, parse_port};
+use super::worker;
+use crate::catalog::{Catalog, Entry, RoundTrips, Selector, has_control_character, parse_port};
 use crate::files;
 use crate::text::{logged_name, printable};
 
 /// The work that one rendering may do. An instruction costs 1, and so do 64 bytes of data. This allows for several
-/// lines about each of 10,000 members, and limits the memory to 128 MB.
+/// lines about each of 10,000 members.
 const FUEL: u64 = 2_000_000;
 /// Maximum size of the result in bytes.
 const OUTPUT_MAX: usize = 16 << 20;
@@ -23,8 +25,7 @@ const RECURSION_MAX: usize = 100;
 /// The text of a template with valid syntax.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
-    path: String,
-    text: String,
+    job: Job,
     /// Whether the result depends on round-trip times.
     pub(super) uses_round_trips: bool,
 }
@@ -37,22 +38,44 @@ impl Source {
         if text.trim().is_empty() {
             return Err(format!("{path} is empty"));
         }
-        let names = environment()
-            .and_then(|engine| Ok(engine.template_from_named_str(path, text)?.undeclared_variables(false)))
-            .map_err(|error| describe(path, &error))?;
-        let uses_round_trips = names.contains("rtt") || names.contains("nearest");
-        Ok(Self { path: path.to_owned(), text: text.to_owned(), uses_round_trips })
+        let job = Job { path: path.to_owned(), text: text.to_owned(), cluster: None };
+        Ok(Self { uses_round_trips: worker::run(job.clone())?.uses_round_trips, job })
     }
 
     /// Renders the template. The error has the file and the line.
-    pub(super) fn render(&self, catalog: &Arc<Catalog>, round_trips: RoundTrips) -> Result<String, String> {
-        let text = environment()
-            .and_then(|engine| engine.render_named_str(&self.path, &self.text, context(catalog, round_trips)))
-            .map_err(|error| describe(&self.path, &error))?;
+    pub(super) fn render(self, catalog: Arc<Catalog>, round_trips: RoundTrips) -> Result<String, String> {
+        Ok(worker::run(Job { cluster: Some((catalog, round_trips)), ..self.job })?.text)
+    }
+}
+
+/// The input of the engine.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(super) struct Job {
+    pub(super) path: String,
+    text: String,
+    /// `None`: only the syntax is checked.
+    cluster: Option<(Arc<Catalog>, RoundTrips)>,
+}
+
+/// The output of the engine.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Rendered {
+    text: String,
+    uses_round_trips: bool,
+}
+
+impl Job {
+    pub(super) fn run(self) -> Result<Rendered, String> {
+        let describe = |error| describe(&self.path, &error);
+        let engine = environment().map_err(describe)?;
+        let template = engine.template_from_named_str(&self.path, &self.text).map_err(describe)?;
+        let text = self.cluster.map(|(catalog, round_trips)| template.render(context(&catalog, round_trips)));
+        let text = text.transpose().map_err(describe)?.unwrap_or_default();
         if text.len() > OUTPUT_MAX {
             return Err(format!("{}: the result is larger than {} MiB", self.path, OUTPUT_MAX >> 20));
         }
-        Ok(text)
+        let names = template.undeclared_variables(false);
+        Ok(Rendered { text, uses_round_trips: names.contains("rtt") || names.contains("nearest") })
     }
 }
 
@@ -95,8 +118,7 @@ fn environment<'a>() -> Result<Environment<'a>, Error> {
 
 /// Prints a value. Other members choose names and tags, and a line break would let them add lines to the file.
 fn print_on_one_line(out: &mut Output<'_>, _: &mut State<'_, '_>, value: &Value) -> Result<(), Error> {
-    let is_refused = |c: char| c.is_control() && c != '\t' || matches!(c, '\u{2028}' | '\u{2029}');
-    if let Some(text) = value.as_str().filter(|text| !value.is_safe() && text.contains(is_refused)) {
+    if let Some(text) = value.as_str().filter(|text| !value.is_safe() && has_control_character(text)) {
         let message = format!(
             "the value '{}' has a line break or control character; correct it, or allow it with the filter \
              'multiline'",
@@ -115,6 +137,8 @@ fn context(catalog: &Arc<Catalog>, round_trips: RoundTrips) -> Value {
             state.consume_fuel(catalog.entries.len() as u64 / 4)?;
             let pairs = tags.args().map(|key| match tags.get::<Value>(key)? {
                 value if value.is_undefined() => Err(ErrorKind::UndefinedError.into()),
+                // Jinja would print `True`.
+                value if value.kind() == ValueKind::Bool => Ok((key.to_owned(), value.is_true().to_string())),
                 value => Ok((key.to_owned(), value.to_string())),
             });
             let selector = Selector(pairs.collect::<Result<_, Error>>()?);

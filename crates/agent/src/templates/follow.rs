@@ -1,6 +1,5 @@
 //! Keeps a group of files up to date: collects changes, runs the `then` command, and repeats what has failed.
 
-use std::mem::discriminant;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
@@ -9,6 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::target::PendingMarker;
 use super::{Cluster, Outcome, Template, TemplateError};
+use crate::shell;
 
 /// Pause before a failed update is repeated. It doubles up to [`REFRESH_INTERVAL`].
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -28,7 +28,9 @@ pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> 
             continue;
         }
         if command_result.is_none() {
-            command_result = Some(template.run(&template.settings.then, template.settings.to.as_ref()).await);
+            let file = Some(template.settings.to.as_ref()).filter(|_| group.len() == 1);
+            let limit = group.iter().map(|it| it.settings.timeout.to_std()).max().unwrap_or_default();
+            command_result = Some(shell::run(&template.settings.then, file, limit).await);
         }
         let finished = match &command_result {
             Some(Err(error)) => Err(TemplateError::Then(error.clone())),
@@ -80,9 +82,10 @@ pub async fn follow(
 fn is_news(previous: &Outcome, outcome: &Outcome) -> bool {
     match (previous, outcome) {
         (Ok(_), Ok(has_changed)) => *has_changed,
-        // The output of a command often has a time or a process ID, so it differs in each run.
+        // The output of a command often has a time or a process ID, which differs in each run.
         (Err(old), Err(new @ (TemplateError::Check(_) | TemplateError::Then(_)))) => {
-            discriminant(old) != discriminant(new)
+            let [old, new] = [old, new].map(|error| error.to_string().replace(char::is_numeric, ""));
+            old != new
         }
         _ => previous != outcome,
     }

@@ -8,6 +8,7 @@ pub(crate) mod runner;
 mod target;
 #[cfg(test)]
 mod tests;
+mod worker;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +17,8 @@ pub use self::config::TemplateSettings;
 use self::engine::Source;
 pub use self::follow::{follow, update};
 use self::target::{Candidate, PendingMarker};
-use crate::catalog::{Catalog, RoundTrips, Selector};
+pub use self::worker::enable_workers;
+use crate::catalog::{AWAITS_JOIN, Catalog, RoundTrips, Selector};
 use crate::files::FileError;
 use crate::shell;
 
@@ -41,7 +43,7 @@ pub struct Template {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
     /// The member list is incomplete.
-    #[error("the agent has not joined its cluster yet")]
+    #[error("{AWAITS_JOIN}")]
     AwaitsJoin,
     /// Too few members are available: the selector, the number found and the number needed.
     #[error("too few available members match {0}: found {1}, 'needs' requires {2}")]
@@ -87,7 +89,7 @@ impl Template {
                 return Err(TemplateError::Needs(selector.clone(), found, *needed));
             }
         }
-        let rendered = tokio::task::spawn_blocking(move || source.render(&catalog, round_trips)).await;
+        let rendered = tokio::task::spawn_blocking(move || source.render(catalog, round_trips)).await;
         rendered.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TemplateError::Render)
     }
 
@@ -113,7 +115,10 @@ impl Template {
         let Some(candidate) = self.with_target(move |to| Candidate::write(to, text.as_bytes())).await? else {
             return Ok(false);
         };
-        self.run(&self.settings.check, &candidate.path).await.map_err(TemplateError::Check)?;
+        let TemplateSettings { check, timeout, .. } = &self.settings;
+        if !check.is_empty() {
+            shell::run(check, Some(&candidate.path), timeout.to_std()).await.map_err(TemplateError::Check)?;
+        }
         let has_command = !self.settings.then.is_empty();
         self.with_target(move |to| {
             let marker = Some(PendingMarker::of(to)).filter(|marker| has_command && !marker.exists());
@@ -122,14 +127,6 @@ impl Template {
             Ok(true)
         })
         .await
-    }
-
-    async fn run(&self, command: &str, file: &Path) -> Result<(), String> {
-        if command.is_empty() {
-            Ok(())
-        } else {
-            shell::run(command, Some(file), self.settings.timeout.to_std()).await
-        }
     }
 
     /// Works on the file on a blocking thread, so that a slow disk does not stop the node.

@@ -6,18 +6,19 @@ use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join_all};
 use log::Level;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::{Cluster, Outcome, Template, TemplateError, follow};
 use crate::catalog::{Catalog, LiveCatalog, RoundTrips};
+use crate::checks::Checks;
 use crate::rpc::service::Service;
 
 /// Minimum time between two notifications of a change. Each of them rebuilds the member list.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
-/// How long an agent that stops waits for updates that have begun.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an agent that stops waits for updates that have begun. The systemd unit allows 30 s for the whole stop.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Cluster for LiveCatalog {
     fn catalog(&self) -> Arc<Catalog> {
@@ -31,32 +32,56 @@ impl Cluster for LiveCatalog {
 
 /// The task that writes the files of [`Service::templates`].
 #[derive(Default)]
-pub(crate) struct TemplateRunner(Option<JoinHandle<()>>);
+pub(crate) struct TemplateRunner {
+    task: Option<JoinHandle<()>>,
+    locks: FileLocks,
+}
+
+/// One lock for each file. After a reload, a template waits only for the last update of its own file.
+type FileLocks = BTreeMap<String, Arc<Mutex<()>>>;
 
 impl TemplateRunner {
-    /// Replaces the templates. The new ones start when the old ones have completed their updates.
-    pub(crate) fn replace(&mut self, service: &Arc<Service>, templates: Vec<Template>) {
-        if templates.is_empty() && self.0.is_none() {
+    /// Replaces the templates. Updates that have begun are completed.
+    pub(crate) fn replace(&mut self, service: &Arc<Service>, checks: &Checks, templates: Vec<Template>) {
+        if templates.is_empty() && self.task.is_none() {
             return;
         }
         service.templates.send_replace(templates.clone());
-        let (service, previous, replaced) = (service.clone(), self.0.take(), service.templates.subscribe());
-        self.0 = Some(tokio::spawn(async move {
-            OptionFuture::from(previous).await;
-            run(&service, templates, replaced).await;
-        }));
+        service.telemetry.count(|agent| {
+            agent.templates.retain(|file, _| templates.iter().any(|it| it.settings.to == *file))
+        });
+        self.locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        let files = templates.iter().map(|template| &template.settings.to);
+        let locks =
+            files.map(|file| (file.clone(), self.locks.entry(file.clone()).or_default().clone())).collect();
+        let (service, mut replaced) = (service.clone(), service.templates.subscribe());
+        let (previous, first_results) = (self.task.take(), checks.first_results());
+        let current = async move {
+            tokio::select! {
+                // Until then the local node counts as failing, and would be removed from its own files.
+                () = first_results, if !templates.is_empty() => run(&service, templates, &locks, replaced).await,
+                _ = replaced.changed(), if !templates.is_empty() => {}
+                else => {}
+            }
+        };
+        self.task = Some(tokio::spawn(async { tokio::join!(current, OptionFuture::from(previous)).0 }));
     }
 
     /// Waits for updates that have begun. Call it after all templates have been removed.
     pub(crate) async fn finish(self) {
-        let _ = timeout(SHUTDOWN_TIMEOUT, OptionFuture::from(self.0)).await;
+        if timeout(SHUTDOWN_TIMEOUT, OptionFuture::from(self.task)).await.is_err() {
+            log::warn!(target: "agent.template", "shutting down: killed an unfinished update; the next start repeats it");
+        }
     }
 }
 
 /// Follows the cluster until the templates are replaced.
-async fn run(service: &Service, templates: Vec<Template>, mut replaced: watch::Receiver<Vec<Template>>) {
-    let is_configured = |label: &str| templates.iter().any(|it| it.settings.to == label);
-    service.telemetry.count(|agent| agent.templates.retain(|label, _| is_configured(label)));
+async fn run(
+    service: &Service,
+    templates: Vec<Template>,
+    locks: &FileLocks,
+    mut replaced: watch::Receiver<Vec<Template>>,
+) {
     // Templates with the same command are one group, so that the command runs once for all of them.
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (n, template) in templates.into_iter().enumerate().filter(|(_, it)| !it.settings.to.is_empty()) {
@@ -92,7 +117,18 @@ async fn run(service: &Service, templates: Vec<Template>, mut replaced: watch::R
         };
         log::log!(target: "agent.template", level, "{}", template.describe(outcome));
     };
-    let followers: Vec<_> =
-        groups.values().map(|group| follow(group, &*service.catalog, changes.clone(), report)).collect();
+    let followers = groups.into_values().map(|group| {
+        let changes = changes.clone();
+        async move {
+            // All groups take their locks in the same order, so they cannot deadlock.
+            let mut held = Vec::new();
+            for (file, lock) in locks {
+                if group.iter().any(|template| template.settings.to == *file) {
+                    held.push(lock.lock().await);
+                }
+            }
+            follow(&group, &*service.catalog, changes, report).await;
+        }
+    });
     tokio::join!(notify_until_replaced, join_all(followers));
 }

@@ -1,1 +1,245 @@
+//! The template language, and each way in which a good file could be lost.
 
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::*;
+use crate::catalog::tests::{catalog, member};
+use crate::files::testing::Directory;
+
+const NAMES: &str = "{% for m in members(role='web') %}{{ m.name }}{% endfor %}";
+
+impl Cluster for Arc<Catalog> {
+    fn catalog(&self) -> Self {
+        self.clone()
+    }
+
+    async fn round_trips(&self) -> Result<RoundTrips, String> {
+        Ok([("c".into(), Duration::from_millis(2))].into())
+    }
+}
+
+fn cluster() -> Arc<Catalog> {
+    catalog(&[
+        "b fd00::2 alive role=web port=80 port_admin=81",
+        "a 10.0.0.1 alive role=web port=x note=1\n2 text=it's\"x\"",
+        "c 10.0.0.3 failed role=web port=80",
+    ])
+}
+
+/// A template whose file has the content `old`. In its settings, `DIR` stands for the directory.
+struct Fixture {
+    directory: Directory,
+    group: Vec<Template>,
+}
+
+impl Fixture {
+    fn new(text: &str, mut settings: Value) -> Self {
+        let directory = Directory::new();
+        settings["from"] = json!(directory.write("in", text));
+        settings["to"] = json!(directory.write("out", "old"));
+        let settings = settings.to_string().replace("DIR", &directory.path().to_string_lossy());
+        let settings: TemplateSettings = serde_json::from_str(&settings).expect("known keys");
+        Self { directory, group: vec![settings.load().expect("valid")] }
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        self.directory.path().join(file)
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.path(file)).unwrap_or_default()
+    }
+
+    async fn update(&self) -> Outcome {
+        update(&self.group, &cluster()).await.remove(0)
+    }
+}
+
+/// Asserts that an update fails with this message, runs no command and leaves the directory unchanged.
+async fn assert_file_is_kept(text: &str, mut settings: Value, cluster: Arc<Catalog>, message: &str) {
+    settings["then"] = "touch DIR/reloaded".into();
+    let fixture = Fixture::new(text, settings);
+    let error = update(&fixture.group, &cluster).await.remove(0).expect_err(text).to_string();
+    assert!(error.contains(message) && !error.contains('\n'), "{text}: {error}");
+    assert_eq!(fixture.read("out"), "old");
+    assert_eq!(fs::read_dir(fixture.path("")).expect("a directory").count(), 2);
+}
+
+#[tokio::test]
+async fn functions_fields_and_filters_render() {
+    for (text, wanted) in [
+        (
+            "  {% for m in members() %}\n{{ m.hostname }} {{ m.addr }}\n{% endfor %}\n",
+            "a 10.0.0.1\nb fd00::2\n",
+        ),
+        (
+            "{% for m in members(port=80) %}{{ m.endpoint }} {{ m.endpoint_admin }}{% endfor %}",
+            "[fd00::2]:80 [fd00::2]:81",
+        ),
+        (
+            "{% for m in nearest(all_members()) %}{{ m.name }}{{ rtt(m) | default('?') }} {% endfor %}",
+            "a0.0 c2.0 b? ",
+        ),
+        ("{{ node.tags.text | quote }} {{ node.tags.text | shell_quote }}", r#""it's\"x\"" 'it'\''s"x"'"#),
+        ("{{ node.tags.note | multiline }} {{ node.tags.note | tojson }}", "1\n2 \"1\\n2\""),
+        ("{% macro lines(m) %}{{ m.name }}\nx{% endmacro %}{{ lines(node) }}", "a\nx"),
+    ] {
+        assert_eq!(Fixture::new(text, json!({})).group[0].render(&cluster()).await.as_deref(), Ok(wanted));
+    }
+}
+
+#[tokio::test]
+async fn file_is_kept_if_the_cluster_has_lost_its_members() {
+    assert_file_is_kept(NAMES, json!({"needs": {"role=web": 1}}), catalog(&["a 10.0.0.1 alive"]), "found 0")
+        .await;
+}
+
+#[tokio::test]
+async fn file_is_kept_if_all_servers_fail_their_checks_or_are_drained() {
+    let cluster =
+        catalog(&["a 10.0.0.1 alive role=web failing=web", "b 10.0.0.2 alive role=web drained=true"]);
+    assert_file_is_kept(NAMES, json!({"needs": {"role=web": 1}}), cluster, "found 0").await;
+}
+
+#[tokio::test]
+async fn file_is_kept_if_one_of_several_minimums_is_not_met() {
+    let needs = json!({"needs": {"*": 2, "role=web,port=*": 2}});
+    assert_file_is_kept(NAMES, needs, cluster(), "port=*,role=web: found 1, 'needs' requires 2").await;
+}
+
+#[tokio::test]
+async fn file_is_kept_before_a_restarted_agent_has_joined() {
+    let alone = Arc::new(Catalog::new("a".into(), [member("a 10.0.0.1 alive role=web")], true));
+    assert_file_is_kept(NAMES, json!({}), alone.clone(), "no other member").await;
+    let fixture = Fixture::new(NAMES, json!({}));
+    fs::remove_file(fixture.path("out")).expect("removed");
+    assert_eq!(update(&fixture.group, &alone).await, [Ok(true)], "a missing file is created");
+}
+
+#[tokio::test]
+async fn file_is_kept_if_the_check_fails_or_hangs() {
+    let check = json!({"check": "cat \"$SERF_FILE\" DIR/out; exit 1"});
+    assert_file_is_kept(NAMES, check, cluster(), "exit status 1: abold").await;
+    assert_file_is_kept(NAMES, json!({"check": "yes", "timeout": "50ms"}), cluster(), "timed out").await;
+}
+
+#[tokio::test]
+async fn file_is_kept_if_the_template_has_an_error() {
+    for (text, message) in [
+        ("", "is empty"),
+        ("\n{% for %}", "in:2: syntax error"),
+        ("{{ node.tags.missing }}", "in:1: undefined value"),
+        ("{{ node.tags.missing | quote }}", "undefined value"),
+        ("{{ node.endpoint }}", "undefined value"),
+        ("{{ members(role=typo) }}", "undefined value"),
+    ] {
+        assert_file_is_kept(text, json!({}), cluster(), message).await;
+    }
+}
+
+#[tokio::test]
+async fn file_is_kept_if_the_template_is_endless_or_huge() {
+    for (text, message) in [
+        ("{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}", "too many steps"),
+        (
+            "{% set n = namespace(s='x') %}{% for a in range(99) %}{% set n.s = n.s ~ n.s %}{% endfor %}",
+            "too much",
+        ),
+        ("{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}", "recursion"),
+        ("{{ ('x' * 17000000) | multiline }}", "larger than 16 MiB"),
+    ] {
+        assert_file_is_kept(text, json!({}), cluster(), message).await;
+    }
+}
+
+#[tokio::test]
+async fn file_is_kept_if_a_tag_would_add_a_line() {
+    for value in ["note", "note | quote", "note | e", "[note] | join(',' | safe)", "note ~ ('' | safe)"] {
+        let text = format!("{{% set note = node.tags.note %}}{{{{ {value} }}}}");
+        assert_file_is_kept(&text, json!({}), cluster(), "line break").await;
+    }
+}
+
+#[tokio::test]
+async fn unwritable_target_is_an_error() {
+    let mut fixture = Fixture::new(NAMES, json!({}));
+    for (to, message) in [("missing/out", "cannot create"), ("", "not a regular file")] {
+        fixture.group[0].settings.to = fixture.path(to).display().to_string();
+        assert!(fixture.update().await.expect_err(to).to_string().contains(message));
+    }
+}
+
+#[tokio::test]
+async fn replacement_is_atomic_and_keeps_link_owner_and_mode() {
+    let fixture = Fixture::new(NAMES, json!({}));
+    let real = fixture.path("real");
+    fs::rename(fixture.path("out"), &real)
+        .and_then(|()| symlink(&real, fixture.path("out")))
+        .expect("linked");
+    fs::set_permissions(&real, fs::Permissions::from_mode(0o640)).expect("changed");
+    // Only root can change the owner.
+    let _ = chown(&real, Some(4321), Some(1234));
+    let access = || fs::metadata(&real).map(|it| (it.uid(), it.gid(), it.mode())).expect("it exists");
+    let (before, reader) = (access(), fs::File::open(&real).expect("it exists"));
+    assert_eq!(fixture.update().await, Ok(true));
+    assert_eq!((fixture.read("real").as_str(), access()), ("ab", before));
+    assert_eq!(std::io::read_to_string(reader).expect("read"), "old");
+}
+
+#[tokio::test]
+async fn command_runs_once_for_a_group_and_only_after_a_change() {
+    let mut fixture = Fixture::new(NAMES, json!({"then": "cat DIR/out DIR/second >>DIR/runs"}));
+    fixture.group.push(fixture.group[0].clone());
+    fixture.group[1].settings.to = fixture.path("second").display().to_string();
+    assert_eq!([fixture.update().await, fixture.update().await], [Ok(true), Ok(false)]);
+    assert_eq!(fixture.read("runs"), "abab");
+}
+
+#[tokio::test]
+async fn failed_command_is_repeated_although_the_file_is_unchanged() {
+    let fixture = Fixture::new(NAMES, json!({"then": "test -e DIR/ready"}));
+    assert_eq!(fixture.update().await, Err(TemplateError::Then("exit status 1".into())));
+    fixture.directory.write("ready", "");
+    assert_eq!([fixture.update().await, fixture.update().await], [Ok(true), Ok(false)]);
+}
+
+/// Reports a change every 300 ms of virtual time. Returns the time of each update in ms, and whether it is logged.
+async fn updates(settings: Value, changes: usize) -> Vec<(u128, bool)> {
+    let (fixture, cluster, start) = (Fixture::new(NAMES, settings), cluster(), Instant::now());
+    let ((changed, receiver), mut updates) = (watch::channel(()), Vec::new());
+    let change = async move {
+        for _ in 0..changes {
+            sleep(Duration::from_millis(300)).await;
+            changed.send_replace(());
+        }
+        sleep(Duration::from_secs(6)).await;
+    };
+    let report = |_: &Template, _: &Outcome, is_news| updates.push((start.elapsed().as_millis(), is_news));
+    tokio::join!(follow(&fixture.group, &cluster, receiver, report), change);
+    updates
+}
+
+#[tokio::test(start_paused = true)]
+async fn ten_changes_cause_one_update_unless_wait_max_expires() {
+    assert_eq!(updates(json!({}), 10).await, [(3500, true)]);
+    assert_eq!(updates(json!({"wait_max": "2s"}), 10).await, [(2000, true), (3500, false)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_update_is_repeated_with_growing_pauses_and_logged_once() {
+    assert_eq!(updates(json!({"needs": {"*": 9}}), 0).await, [(500, true), (2000, false), (4500, false)]);
+}
+
+#[tokio::test]
+async fn ten_thousand_members_are_within_the_limits() {
+    let lines: Vec<_> = (0..10_000).map(|n| format!("m{n} 10.0.0.1 alive role=web port=80")).collect();
+    let text = "{% for m in members(role='web') %}{{ m.hostname }} {{ m.endpoint }} {{ m.tags.role | quote }}\n{% endfor %}";
+    let result = Fixture::new(&text.repeat(4), json!({})).group[0].render(&catalog(&lines)).await;
+    assert_eq!(result.map(|text| text.lines().count()), Ok(40_000));
+}

@@ -36,7 +36,10 @@ fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
         with_agent(flags, async |agent| agent.members().await.map_err(failed("Error retrieving members")));
     // Ansible shows only the standard error of an inventory script.
     let members = members.map_err(Failure::on_stderr)?;
-    let (catalog, all) = (Catalog::new(String::new(), members, false), flags.is_on("all"));
+    let (mut catalog, all) = (Catalog::new(String::new(), members, false), flags.is_on("all"));
+    for entry in catalog.entries.iter_mut().filter(|entry| is_reserved(&entry.hostname)) {
+        entry.hostname += ".node";
+    }
     let mut hosts = catalog.entries.iter().filter(|it| it.is_available() || all && it.status == "alive");
     let document = match flags.given_text("host") {
         Some(name) => hosts.find(|host| host.hostname == name).map_or_else(|| json!({}), variables),
@@ -44,6 +47,13 @@ fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
     };
     out.report(Format::Json, "", &document);
     Ok(())
+}
+
+/// Whether Ansible would prefer a host with this name to a group, or to the control machine. A name that already
+/// has the suffix for such hosts gets another one, so that all names stay unique.
+fn is_reserved(name: &str) -> bool {
+    let name = name.trim_end_matches(".node");
+    name.starts_with("tag_") || ["all", "ungrouped", "serf", "localhost", "127.0.0.1"].contains(&name)
 }
 
 fn inventory<'a>(hosts: impl Iterator<Item = &'a Entry> + Clone) -> Value {

@@ -71,8 +71,10 @@ fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
     let batch_size = rolling::batch_size(flags)?;
     with_agent(flags, async |agent| {
         if let Some(size) = batch_size {
+            let interrupted = "Interrupted. The nodes of the current batch continue; no others are queried.";
             let result =
-                interruptible(rolling::run(&agent, query, size, flags, format, out), Failure::Exit(1)).await;
+                interruptible(rolling::run(&agent, query, size, flags, format, out), interrupted.into())
+                    .await;
             return result.map_err(Failure::on_stderr);
         }
         let print_replies = async {

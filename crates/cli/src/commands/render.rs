@@ -24,7 +24,7 @@ pub(crate) const COMMAND: Command = Command {
         "Render the Jinja template in FILE from the members of the cluster. Without -to, print the result. With \
          -to, keep that file up to date until interrupted. The agent may also be one of HashiCorp's Serf.",
         "The file is replaced atomically, and only if it has changed, -needs is met and -check accepts it. It \
-         stays as it is while the agent cannot be reached.",
+         stays as it is while the agent cannot be reached. SIGHUP makes the command read FILE again.",
     ],
     flags: &[
         Flag::text("to", "PATH").help("Write the result to this file."),
@@ -45,7 +45,7 @@ pub(crate) const COMMAND: Command = Command {
     examples: &[
         ("serf render haproxy.cfg.j2", "Print the result."),
         (
-            "serf render hosts.j2 -to=/etc/hosts.serf -needs=role=web:1 -then='pkill -HUP dnsmasq'",
+            "serf render hosts.j2 -to=/etc/hosts.serf -then='pkill -HUP dnsmasq'",
             "Keep a file up to date, and reload its program.",
         ),
     ],
@@ -61,8 +61,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_FACTOR: u32 = 20;
 
 fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
-    let template = settings(flags)?.load().map_err(failed("Error"))?;
-    template.source_error().map_or(Ok(()), Err).map_err(failed("Error"))?;
+    let template = load(flags)?;
     with_agent(flags, async |client| {
         let catalog = Arc::new(request_catalog(&client).await?);
         let agent = RemoteAgent(watch::Sender::new((client, catalog)));
@@ -86,20 +85,40 @@ async fn write(
     flags: &Flags,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let group = [template];
+    let mut group = [template];
     if flags.is_on("once") {
         let outcome = update(&group, agent).await.remove(0);
         let text = group[0].describe(&outcome);
         return outcome.map(|_| out.line(&text)).map_err(|_| failed("Error")(text));
     }
-    let (changed, changes) = watch::channel(());
-    let follow = follow(&group, agent, changes, |template, outcome, is_news| match outcome {
-        _ if !is_news => {}
-        Ok(_) => out.line(with_time(&template.describe(outcome))),
-        Err(_) => error_line(&with_time(&template.describe(outcome))),
-    });
-    tokio::join!(follow, agent.poll(flags, changed));
-    Ok(())
+    let mut hangup = signal(SignalKind::hangup()).map_err(failed("Error waiting for signals"))?;
+    loop {
+        let (changed, changes) = watch::channel(());
+        let follow = follow(&group, agent, changes, |template, outcome, is_news| match outcome {
+            _ if !is_news => {}
+            Ok(_) => out.line(with_time(&template.describe(outcome))),
+            Err(_) => error_line(&with_time(&template.describe(outcome))),
+        });
+        let poll_until_hangup = async {
+            tokio::select! {
+                () = agent.poll(flags, changed) => {}
+                _ = hangup.recv() => {}
+            }
+        };
+        tokio::join!(follow, poll_until_hangup);
+        match load(flags) {
+            Err(Failure::Message(error)) => {
+                error_line(&with_time(&format!("{error}; keeping the old template")))
+            }
+            template => group = [template?],
+        }
+    }
+}
+
+fn load(flags: &Flags) -> Result<Template, Failure> {
+    let template = settings(flags)?.load().map_err(failed("Error"))?;
+    template.source_error().map_or(Ok(()), Err).map_err(failed("Error"))?;
+    Ok(template)
 }
 
 fn settings(flags: &Flags) -> Result<TemplateSettings, Failure> {
@@ -155,6 +174,10 @@ impl RemoteAgent {
                 }
                 Err(_) => (reconnect(flags, &mut client).await, true),
             };
+            // An agent that leaves must not remove its node from the file.
+            if catalog.local_entry().is_some_and(|local| local.status != "alive") {
+                continue;
+            }
             // An agent that has restarted lists only itself until it has joined again.
             let expects_others = old.awaits_join || has_reconnected && old.entries.len() > 1;
             catalog.awaits_join = expects_others && catalog.entries.len() <= 1;

@@ -34,14 +34,14 @@ fn connect(address: &str) -> TcpStream {
 
 /// A response. `header` is in lower case.
 #[derive(Debug)]
-struct Reply {
-    status: u16,
+pub(crate) struct Reply {
+    pub(crate) status: u16,
     header: String,
-    body: String,
+    pub(crate) body: String,
 }
 
 impl Reply {
-    fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
@@ -73,7 +73,7 @@ fn send(address: &str, request: &str, headers: &[&str], body: &str) -> Reply {
     Reply { status, header: head.to_lowercase(), body: body.to_owned() }
 }
 
-fn get(address: &str, url: &str) -> Reply {
+pub(crate) fn get(address: &str, url: &str) -> Reply {
     send(address, &format!("GET {url}"), &[], "")
 }
 

@@ -14,4 +14,5 @@ mod mixed_clusters;
 mod output_formats;
 mod process;
 mod rpc_client;
+mod service_discovery;
 mod startup;

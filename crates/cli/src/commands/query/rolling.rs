@@ -61,48 +61,56 @@ pub(super) async fn run(
         return Err(format!("Error: no live member matches -node={name}; no query was sent").into());
     }
     let mut report = Report { out, format, total: members.len(), statuses: Vec::new() };
-    members.retain(|member| {
-        let reason = skip_reason(member).filter(|_| query.filter_nodes.is_none());
-        reason.inspect(|reason| report.node(&member.name, Status::Skipped, reason, Duration::ZERO)).is_none()
-    });
-    if members.is_empty() {
-        return Err("Error: there is no member to query; see `serf members`".into());
-    }
-    for batch in members.chunks(batch_size) {
-        if flags.is_on("stop-on-failure") && report.count(Status::Failed) > 0 {
-            let reason = "an earlier node has failed";
-            batch
-                .iter()
-                .for_each(|member| report.node(&member.name, Status::Skipped, reason, Duration::ZERO));
-        } else {
-            // The agent keeps each query until its timeout, or until the connection closes.
-            query_batch(&connect(flags).await?, &query, batch, &mut report).await?;
+    let mut remaining = members.iter().map(|member| &member.name).peekable();
+    while remaining.peek().is_some() && !(flags.is_on("stop-on-failure") && report.count(Status::Failed) > 0)
+    {
+        // The agent keeps each query until its timeout, or until the connection closes.
+        let agent = connect(flags).await?;
+        // An operator may have drained a node during the previous batch.
+        let current = matching_members(&agent, &query, "alive").await?;
+        let mut batch = Vec::new();
+        while batch.len() < batch_size
+            && let Some(name) = remaining.next()
+        {
+            let reason = match current.iter().find(|member| member.name == *name) {
+                _ if query.filter_nodes.is_some() => None,
+                None => Some("the member is not alive, or no longer matches"),
+                Some(member) => is_drained(member).then_some("the member is drained"),
+            };
+            match reason {
+                Some(reason) => report.node(name, Status::Skipped, reason, Duration::ZERO),
+                None => batch.push(name.clone()),
+            }
         }
+        query_batch(&agent, &query, batch, &mut report).await?;
     }
+    remaining
+        .for_each(|name| report.node(name, Status::Skipped, "an earlier node has failed", Duration::ZERO));
     let [ok, failed, skipped] = [Status::Ok, Status::Failed, Status::Skipped].map(|it| report.count(it));
     if format == Format::Text {
         out.line(format!("{ok} ok, {failed} failed, {skipped} skipped"));
     }
-    if failed == 0 { Ok(()) } else { Err(Failure::Exit(1)) }
+    match (ok, failed) {
+        (0, 0) => Err("Error: there is no member to query; see `serf members`".into()),
+        (_, 0) => Ok(()),
+        _ => Err(Failure::Exit(1)),
+    }
 }
 
-fn skip_reason(member: &Member) -> Option<&'static str> {
-    if member.status != "alive" {
-        return Some("the member is not alive");
-    }
-    member.tags.get(DRAINED_TAG).is_some_and(|value| *value == "true").then_some("the member is drained")
+fn is_drained(member: &Member) -> bool {
+    member.tags.get(DRAINED_TAG).is_some_and(|value| *value == "true")
 }
 
 async fn query_batch(
     agent: &Client,
     query: &QueryRequest,
-    batch: &[Member],
+    batch: Vec<Text>,
     report: &mut Report<'_>,
 ) -> Result<(), Failure> {
     let start = Instant::now();
     let mut pending = JoinSet::new();
-    for member in batch {
-        let (agent, query, node) = (agent.clone(), query.clone(), member.name.clone());
+    for node in batch {
+        let (agent, query) = (agent.clone(), query.clone());
         pending.spawn(async move { (response(&agent, query, &node).await, node) });
     }
     while let Some(done) = pending.join_next().await {
@@ -128,8 +136,7 @@ async fn response(agent: &Client, query: QueryRequest, node: &Text) -> Result<St
                     return Ok(Text::from(payload).to_string());
                 }
                 QueryReply::Ack { from } if from == *node => {
-                    cause =
-                        "the handler failed, still runs, or printed nothing or too much; see the node's log";
+                    cause = "the handler is missing, has failed, still runs, or printed nothing or too much";
                 }
                 _ => {}
             }

@@ -1,0 +1,72 @@
+//! Runs the template engine in a child process. The engine limits loops and strings, but some templates still
+//! overflow its stack or fill the memory, such as one that prints a list that contains itself.
+
+use std::io::{self, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use rustix::process::{Resource, Rlimit, setrlimit};
+
+use super::engine::{Job, Rendered};
+use crate::text::os_error;
+
+/// The argument that makes the program a worker.
+const ARGUMENT: &str = "-template-worker";
+/// Maximum CPU time of a worker, in seconds.
+const CPU_MAX: u64 = 5;
+/// Maximum memory of a worker, in MiB.
+const MEMORY_MAX: u64 = 512;
+
+/// Whether this program can be started as a worker.
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+
+/// Makes templates run in child processes of this program. Call it first in `main`: in such a child process, it
+/// renders one template and exits. Without this call, a faulty template can end the program.
+pub fn enable_workers() {
+    if std::env::args_os().nth(1).is_some_and(|argument| argument == ARGUMENT) {
+        std::process::exit(serve().is_err().into());
+    }
+    IS_ENABLED.store(true, Relaxed);
+}
+
+fn serve() -> io::Result<()> {
+    for (resource, limit) in
+        [(Resource::Cpu, CPU_MAX), (Resource::Data, MEMORY_MAX << 20), (Resource::Core, 0)]
+    {
+        // It fails if the limit is lower already.
+        let _ = setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) });
+    }
+    let job: Job = serde_json::from_str(&io::read_to_string(io::stdin())?)?;
+    let mut output = io::stdout();
+    output.write_all(&serde_json::to_vec(&job.run())?)?;
+    output.flush()
+}
+
+/// Runs a job, and blocks until it has ended.
+pub(super) fn run(job: Job) -> Result<Rendered, String> {
+    if !IS_ENABLED.load(Relaxed) {
+        return job.run();
+    }
+    let path = &job.path;
+    let output =
+        exchange(&job).map_err(|error| format!("{path}: cannot start a process: {}", os_error(&error)))?;
+    serde_json::from_slice(&output).map_err(|_| {
+        format!("{path}: the template has crashed, or needs more than {CPU_MAX} s or {MEMORY_MAX} MiB; simplify it")
+    })?
+}
+
+fn exchange(job: &Job) -> io::Result<Vec<u8>> {
+    // This link still leads to the running version after a package upgrade.
+    let program = Some(PathBuf::from("/proc/self/exe")).filter(|link| link.exists());
+    let mut command = Command::new(program.map_or_else(std::env::current_exe, Ok)?);
+    command.arg0("serf").arg(ARGUMENT).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let (input, mut output) = (serde_json::to_vec(job)?, Vec::new());
+    let mut child = command.spawn()?;
+    // Each failure shows as incomplete output. The exit status may be gone if the agent is process 1.
+    let _ = child.stdin.take().map(|mut pipe| pipe.write_all(&input));
+    let _ = child.stdout.take().map(|mut pipe| pipe.read_to_end(&mut output));
+    let _ = child.wait();
+    Ok(output)
+}
