@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Measures the CPU time that an agent spends on one DNS answer over UDP, including the kernel's share.
+"""Measures the CPU time that an agent spends on one DNS answer over UDP: in its own code + in the kernel.
 
 Usage: benches/dns.py PATH/TO/serf [MEMBERS]      needs dnsperf, dig, and msgpack from PyPI
 """
 
 import json
+import os
 import re
 import socket
 import subprocess
@@ -44,14 +45,15 @@ def records(query, option):
 
 
 def microseconds(agent, query, option):
-    def cpu_time():
-        return sum(int(task.read_text().split()[0]) for task in Path(f"/proc/{agent.pid}/task").glob("*/schedstat"))
+    def ticks():
+        return [int(field) for field in Path(f"/proc/{agent.pid}/stat").read_text().split()[13:15]]
 
     with tempfile.NamedTemporaryFile("w") as file:
         print(query, file=file, flush=True)
-        before = cpu_time()
-        report = run(f"dnsperf -s {HOST} -p 8600 -l 1 -q 16 -d {file.name} {option}")
-    return (cpu_time() - before) / 1000 / int(re.search(r"Queries completed: +(\d+)", report)[1])
+        before = ticks()
+        report = run(f"dnsperf -s {HOST} -p 8600 -l 3 -q 16 -d {file.name} {option}")
+    tick = 1e6 / os.sysconf("SC_CLK_TCK") / int(re.search(r"Queries completed: +(\d+)", report)[1])
+    return " + ".join(f"{(end - start) * tick:4.1f}" for start, end in zip(before, ticks()))
 
 
 def main(serf, members="1000"):
@@ -65,9 +67,9 @@ def main(serf, members="1000"):
             while socket.socket().connect_ex((HOST, 17373)) and agent.poll() is None:
                 time.sleep(0.05)
             gossip.push_pull(HOST, 17946, map(member, range(int(members))))
-            print(f"{members + ' members':30} {'512 bytes':>22} {'4096 bytes':>22} {'TCP':>13}")
+            print(f"{members + ' members':30} {'512 bytes':>29} {'4096 bytes':>29} {'TCP':>13}")
             for query in QUERIES:
-                cells = [f"{microseconds(agent, query, edns):6.1f} µs {records(query, size):>4} records"
+                cells = [f"{microseconds(agent, query, edns):>13} µs {records(query, size):>4} records"
                          for edns, size in [("", "+noedns"), ("-e", "+bufsize=4096")]]
                 print(f"{query:30}", *cells, f"{records(query, '+tcp'):>5} records", flush=True)
         finally:

@@ -182,7 +182,7 @@ impl<'a> Response<'a> {
         ranked: bool,
     ) -> Result<(), PushError> {
         let zone = self.zone;
-        let mut services = hosts.filter_map(|host| Some((host, zone.entry(host).port(service)?)));
+        let mut services = hosts.filter_map(|host| Some((host, zone.port(host, service)?)));
         let mut chosen = Vec::new();
         let (mut end, limit) = (self.answer.as_slice().len(), self.answer.push_limit().unwrap_or_default());
         let (mut addresses, mut with_addresses) = (0, 0);

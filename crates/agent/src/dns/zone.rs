@@ -33,6 +33,8 @@ pub(super) struct Host {
     pub(super) ip: IpAddr,
     /// Whether another member has the same address.
     pub(super) shares_ip: bool,
+    /// The port for all services, if the member has no named ports. It saves a search of the tags for each record.
+    only_port: Option<u16>,
 }
 
 /// What a name stands for.
@@ -69,7 +71,8 @@ impl Zone {
         let hostname = entry.hostname.to_ascii_lowercase();
         let Ok(name) = format!("{hostname}.node.{}", self.apex).parse() else { return };
         let host = self.hosts.len();
-        self.hosts.push(Host { entry: position, name, ip: entry.ip, shares_ip: false });
+        let only_port = entry.port("").filter(|_| !entry.tags.keys().any(|key| key.starts_with("port_")));
+        self.hosts.push(Host { entry: position, name, ip: entry.ip, shares_ip: false, only_port });
         self.ipv4_hosts += usize::from(entry.ip.is_ipv4());
         self.by_ip.entry(entry.ip).or_default().push(host);
         for (dot, _) in hostname.match_indices('.') {
@@ -88,6 +91,10 @@ impl Zone {
 
     pub(super) fn entry(&self, host: usize) -> &Entry {
         &self.catalog.entries[self.hosts[host].entry]
+    }
+
+    pub(super) fn port(&self, host: usize, service: &str) -> Option<u16> {
+        self.hosts[host].only_port.or_else(|| self.entry(host).port(service))
     }
 
     /// Keeps the members with an IPv4 address, or those with an IPv6 address.
