@@ -57,11 +57,13 @@ impl TemplateRunner {
         let (service, mut replaced) = (service.clone(), service.templates.subscribe());
         let (previous, first_results) = (self.task.take(), checks.first_results());
         let current = async move {
+            if templates.is_empty() {
+                return;
+            }
             tokio::select! {
                 // Until then the local node counts as failing, and would be removed from its own files.
-                () = first_results, if !templates.is_empty() => run(&service, templates, &locks, replaced).await,
-                _ = replaced.changed(), if !templates.is_empty() => {}
-                else => {}
+                () = first_results => run(&service, templates, &locks, replaced).await,
+                _ = replaced.changed() => {}
             }
         };
         self.task = Some(tokio::spawn(async { tokio::join!(current, OptionFuture::from(previous)).0 }));
@@ -70,7 +72,10 @@ impl TemplateRunner {
     /// Waits for updates that have begun. Call it after all templates have been removed.
     pub(crate) async fn finish(self) {
         if timeout(SHUTDOWN_TIMEOUT, OptionFuture::from(self.task)).await.is_err() {
-            log::warn!(target: "agent.template", "shutting down: killed an unfinished update; the next start repeats it");
+            log::warn!(
+                target: "agent.template",
+                "shutting down: killed an unfinished update; the next start repeats it"
+            );
         }
     }
 }

@@ -28,12 +28,18 @@ pub(crate) const COMMAND: Command = Command {
     ],
     flags: &[
         Flag::text("to", "PATH").help("Write the result to this file."),
-        Flag::list("needs", "TAGS:N")
-            .help("Keep the old file while fewer than N available members have these tags, as in role=web:2."),
-        Flag::text("check", "SCRIPT")
-            .help("Run this shell command on the new file, whose path is in $SERF_FILE. Keep the old file if it fails."),
-        Flag::text("then", "SCRIPT").help("Run this shell command after the file has changed. Repeat it if it fails."),
-        Flag::duration("wait", "DURATION").or("500ms").help("Update the file when the members have not changed for this long."),
+        Flag::list("needs", "TAGS:N").help(
+            "Keep the old file while fewer than N available members have these tags, as in role=web:2.",
+        ),
+        Flag::text("check", "SCRIPT").help(
+            "Run this shell command on the new file, whose path is in $SERF_FILE. Keep the old file \
+             if it fails.",
+        ),
+        Flag::text("then", "SCRIPT")
+            .help("Run this shell command after the file has changed. Repeat it if it fails."),
+        Flag::duration("wait", "DURATION")
+            .or("500ms")
+            .help("Update the file when the members have not changed for this long."),
         Flag::duration("wait-max", "DURATION").or("5s").help("Delay an update for at most this long."),
         Flag::duration("timeout", "DURATION").or("30s").help("Kill -check and -then after this time."),
         Flag::switch("once").help("Update the file once and exit."),
