@@ -144,12 +144,14 @@ mod tests {
         assert_eq!(banner.to_string(), short);
         (config.node.advertise, config.node.advertise_port) = (Some([127, 0, 0, 5].into()), Some(17950));
         config.settings.discover = "prod".into();
-        let banner = Banner::new(&config, address(7946), "127.0.0.1:7373", Some(address(7374)), None);
+        let banner =
+            Banner::new(&config, address(7946), "127.0.0.1:7373", Some(address(7374)), Some(address(8600)));
         let long = banner.to_string();
         assert!(long.contains("\n    Advertise addr: '127.0.0.5:17950'\n                       RPC addr"));
-        assert!(long.contains(
-            "RPC addr: '127.0.0.1:7373'\n                      HTTP addr: '127.0.0.1:7374'\n                      Enc"
-        ));
+        assert!(
+            long.contains("RPC addr: '127.0.0.1:7373'\n                      HTTP addr: '127.0.0.1:7374'\n")
+        );
+        assert!(long.contains("7374'\n                       DNS addr: '127.0.0.1:8600'\n"));
         assert!(long.ends_with(": true\n                   mDNS cluster: prod\n"));
         let facts = banner.json().as_object().expect("an object").len();
         assert_eq!(facts, long.lines().count());
