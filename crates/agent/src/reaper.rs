@@ -11,14 +11,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rustix::process::{Pid, WaitOptions, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Process ids of event handlers whose exit status has yet to be read.
-static HANDLERS: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
+/// Process ids of shell commands whose exit status has yet to be read.
+static RESERVED: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
-fn handlers() -> MutexGuard<'static, BTreeSet<u32>> {
-    HANDLERS.lock().unwrap_or_else(PoisonError::into_inner)
+fn reserved() -> MutexGuard<'static, BTreeSet<u32>> {
+    RESERVED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Keeps the exit status of an event handler for the task that runs it. Drop this after reading it.
+/// Keeps the exit status of a shell command for the task that runs it. Drop this after reading it.
 #[derive(Debug)]
 pub(crate) struct Reservation(Option<u32>);
 
@@ -26,7 +26,7 @@ impl Reservation {
     /// Reserves the exit status of a process. Call it before the task that spawned the process yields: the
     /// reaper runs on the same thread.
     pub(crate) fn of(process: Option<u32>) -> Self {
-        handlers().extend(process);
+        reserved().extend(process);
         Self(process)
     }
 }
@@ -34,7 +34,7 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         if let Some(process) = self.0 {
-            handlers().remove(&process);
+            reserved().remove(&process);
         }
     }
 }
@@ -48,7 +48,7 @@ pub(crate) fn start() -> io::Result<()> {
     tokio::spawn(async move {
         // Another program may have run as process 1 before, and left children.
         loop {
-            for orphan in zombies().filter(|zombie| !handlers().contains(zombie)) {
+            for orphan in zombies().filter(|zombie| !reserved().contains(zombie)) {
                 let orphan = i32::try_from(orphan).ok().and_then(Pid::from_raw);
                 // An error means that the orphan has already been reaped.
                 let _ = orphan.map(|orphan| waitpid(Some(orphan), WaitOptions::NOHANG));

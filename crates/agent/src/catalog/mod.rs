@@ -43,7 +43,7 @@ pub struct Catalog {
 pub struct Entry {
     /// The node name.
     pub name: String,
-    /// A name that is safe in DNS and in configuration files. It is the node name if that is a valid host name.
+    /// A name that is safe in DNS and in configuration files. It is the node name if that is valid and unique.
     pub hostname: String,
     /// The advertised address.
     pub ip: IpAddr,
@@ -59,10 +59,17 @@ impl Catalog {
         let mut entries: Vec<_> = members.into_iter().filter_map(|member| Entry::of(&member)).collect();
         // Node names may differ only in case, but host names may not. Live members and lower case have priority.
         entries.sort_by(|a, b| (b.status == "alive", &b.hostname).cmp(&(a.status == "alive", &a.hostname)));
-        let mut taken = HashSet::new();
+        let (mut taken, mut conflicts) = (HashSet::new(), 0_u64);
         for entry in &mut entries {
+            if taken.insert(entry.hostname.to_ascii_lowercase()) {
+                continue;
+            }
+            let derived = derive_hostname(entry.hostname.as_bytes());
+            entry.hostname.clone_from(&derived);
+            // A member can choose a name that derives to itself, so only a counter is sure to end this loop.
             while !taken.insert(entry.hostname.to_ascii_lowercase()) {
-                entry.hostname = derive_hostname(entry.hostname.as_bytes());
+                conflicts += 1;
+                entry.hostname = format!("{derived}-{conflicts}");
             }
         }
         entries.sort_by(|a, b| a.name.cmp(&b.name));

@@ -44,9 +44,10 @@ fn named_port_takes_precedence_even_if_it_is_invalid() {
 }
 
 #[test]
-fn wildcard_does_not_match_an_invalid_port() {
+fn wildcard_does_not_match_invalid_ports_or_control_characters() {
     let selector: Selector = "role=*, port=*".parse().expect("valid");
     assert!(selector.matches(&entry("alive role=web port=65535").tags));
+    assert!(!selector.matches(&entry("alive role=web\r port=80").tags));
     for port in ["", "0", "65536", "+80", "-1", "80;", "80\n"] {
         assert!(!selector.matches(&entry(&format!("alive role=web port={port}")).tags), "{port}");
     }
@@ -75,6 +76,14 @@ fn every_name_gets_a_valid_and_unique_hostname() {
 #[test]
 fn live_member_keeps_its_hostname_against_one_that_has_left() {
     assert_eq!(catalog(&["Web 10.0.0.1 left", "web 10.0.0.2 alive"]).entries[1].hostname, "web");
+}
+
+#[test]
+fn name_that_derives_to_itself_gets_a_unique_hostname() {
+    let name = "EEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEE-1e5d11fa";
+    assert_eq!(derive_hostname(name.as_bytes()), name);
+    let catalog = catalog(&[name.to_owned(), name.to_lowercase()].map(|it| it + " 10.0.0.1 alive"));
+    assert_eq!(catalog.entries[0].hostname, format!("{name}-1"));
 }
 
 /// Agents of different versions must choose the same member. The value is the test vector of XXH64.

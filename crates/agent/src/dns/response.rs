@@ -142,7 +142,8 @@ impl<'a> Response<'a> {
         header.set_opcode(query.header().opcode());
         header.set_rd(query.header().rd());
         let mut message = message.question();
-        // A compressed question would make the response longer than the query.
+        // A compressed question would make the response longer than the query. `is_compressed` misses a name that
+        // begins with a pointer.
         let question = query
             .sole_question()
             .ok()

@@ -156,6 +156,9 @@ fn ten_thousand_members_give_a_sample_with_addresses_over_tcp() {
     let services = BTreeSet::from_iter(records(response.answer().expect("a section")));
     assert!(services.len() > 700 && !response.header().tc() && response.as_slice().len() < 1 << 16);
     assert_eq!(records(response.additional().expect("a section")).len(), services.len());
+    let addresses = response.additional().expect("a section").map(|record| record.expect("a valid record"));
+    let owners: BTreeSet<_> = addresses.map(|record| format!("1 1 80 {}", record.owner())).collect();
+    assert_eq!(owners, services);
 }
 
 #[test]

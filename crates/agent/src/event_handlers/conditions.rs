@@ -94,11 +94,11 @@ impl Conditions {
         let candidates: Option<Vec<_>> =
             self.one_of.as_ref().map(|one_of| catalog.available(one_of).map(|it| it.name.as_str()).collect());
         let is_candidate = |names: &Vec<_>| !catalog.awaits_join && names.contains(&catalog.local.as_str());
-        if !candidates.iter().all(is_candidate) {
+        if !candidates.as_ref().is_none_or(is_candidate) {
             return None;
         }
         let is_chosen =
-            |key: &[u8]| candidates.iter().all(|names| scores_highest(&catalog.local, names, key));
+            |key: &[u8]| candidates.as_ref().is_none_or(|names| scores_highest(&catalog.local, names, key));
         let (name, ltime) = match &**event {
             Event::Member(MemberEvent { kind, members }) => {
                 // Each node groups members into events in its own way, so the choice is made for each member.

@@ -151,7 +151,11 @@ mod tests {
         assert!(
             long.contains("RPC addr: '127.0.0.1:7373'\n                      HTTP addr: '127.0.0.1:7374'\n")
         );
-        assert!(long.contains("7374'\n                       DNS addr: '127.0.0.1:8600'\n"));
+        assert!(
+            long.contains(
+                "7374'\n                       DNS addr: '127.0.0.1:8600'\n                      Enc"
+            )
+        );
         assert!(long.ends_with(": true\n                   mDNS cluster: prod\n"));
         let facts = banner.json().as_object().expect("an object").len();
         assert_eq!(facts, long.lines().count());

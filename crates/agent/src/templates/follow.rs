@@ -24,7 +24,9 @@ pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> 
     }
     let mut command_result = None;
     for (template, outcome) in group.iter().zip(&mut outcomes) {
-        if template.with_target(|to| Ok(PendingMarker::of(to).exists())).await != Ok(true) {
+        if template.settings.then.is_empty()
+            || template.with_target(|to| Ok(PendingMarker::of(to).exists())).await != Ok(true)
+        {
             continue;
         }
         if command_result.is_none() {

@@ -77,12 +77,19 @@ impl Template {
     /// # Errors
     /// Too few members are available, or the template has an error or exceeds its limits.
     pub async fn render(&self, cluster: &impl Cluster) -> Result<String, TemplateError> {
+        self.render_catalog(cluster.catalog(), cluster).await
+    }
+
+    async fn render_catalog(
+        &self,
+        catalog: Arc<Catalog>,
+        cluster: &impl Cluster,
+    ) -> Result<String, TemplateError> {
         let source = self.source.clone()?;
         let round_trips =
             if source.uses_round_trips { cluster.round_trips().await } else { Ok(RoundTrips::new()) };
         let round_trips = round_trips
             .map_err(|error| TemplateError::Render(format!("cannot read round-trip times: {error}")))?;
-        let catalog = cluster.catalog();
         for (selector, needed) in &self.needs {
             let found = catalog.available(selector).count();
             if found < *needed {
@@ -107,11 +114,12 @@ impl Template {
 
     /// Renders the template, checks the result and replaces the file. Does not run the `then` command.
     async fn write(&self, cluster: &impl Cluster) -> Outcome {
-        // A missing file is created even so, because its program may need it to start.
-        if cluster.catalog().awaits_join && self.with_target(|to| Ok(to.exists())).await? {
+        let catalog = cluster.catalog();
+        // A missing file is created before the join, because its program may need it to start.
+        if catalog.awaits_join && self.with_target(|to| Ok(to.exists())).await? {
             return Err(TemplateError::AwaitsJoin);
         }
-        let text = self.render(cluster).await?;
+        let text = self.render_catalog(catalog, cluster).await?;
         let Some(candidate) = self.with_target(move |to| Candidate::write(to, text.as_bytes())).await? else {
             return Ok(false);
         };

@@ -88,6 +88,7 @@ async fn functions_fields_and_filters_render() {
         ),
         ("{{ node.tags.text | quote }} {{ node.tags.text | shell_quote }}", r#""it's\"x\"" 'it'\''s"x"'"#),
         ("{{ node.tags.note | multiline }} {{ node.tags.note | tojson }}", "1\n2 \"1\\n2\""),
+        (r"{{ ['a', 'b'] | join('\n' | multiline) }}", "a\nb"),
         ("{% macro lines(m) %}{{ m.name }}\nx{% endmacro %}{{ lines(node) }}", "a\nx"),
     ] {
         assert_eq!(Fixture::new(text, json!({})).group[0].render(&cluster()).await.as_deref(), Ok(wanted));
@@ -207,6 +208,37 @@ async fn failed_command_is_repeated_although_the_file_is_unchanged() {
     assert_eq!(fixture.update().await, Err(TemplateError::Then("exit status 1".into())));
     fixture.directory.write("ready", "");
     assert_eq!([fixture.update().await, fixture.update().await], [Ok(true), Ok(false)]);
+}
+
+#[tokio::test]
+async fn update_without_a_command_leaves_a_failed_command_pending() {
+    let fixture = Fixture::new(NAMES, json!({"then": "false"}));
+    let failed = fixture.update().await;
+    let mut without_command = fixture.group.clone();
+    without_command[0].settings.then.clear();
+    assert_eq!(update(&without_command, &cluster()).await, [Ok(false)]);
+    assert_eq!(fixture.update().await, failed);
+}
+
+/// An agent that restarts while a client reads its round-trip times.
+struct RestartingAgent(watch::Sender<Arc<Catalog>>);
+
+impl Cluster for RestartingAgent {
+    fn catalog(&self) -> Arc<Catalog> {
+        self.0.borrow().clone()
+    }
+
+    async fn round_trips(&self) -> Result<RoundTrips, String> {
+        self.0.send_replace(Arc::new(Catalog::new("a".into(), [member("a 10.0.0.1 alive")], true)));
+        Ok(RoundTrips::new())
+    }
+}
+
+#[tokio::test]
+async fn restart_during_an_update_does_not_remove_members() {
+    let fixture = Fixture::new("{{ nearest(members()) | length }}", json!({}));
+    update(&fixture.group, &RestartingAgent(watch::Sender::new(cluster()))).await;
+    assert_eq!(fixture.read("out"), "2");
 }
 
 /// Reports a change every 300 ms of virtual time. Returns the time of each update in ms, and whether it is logged.

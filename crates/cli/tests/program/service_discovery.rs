@@ -320,5 +320,6 @@ fn rolling_query_stops_after_the_batch_with_a_failure() {
     let (is_ok, text) = run(&a, "query", "-at-a-time=1 -node=b -node=d -format=json deploy 2");
     assert!(is_ok && text.matches(r#""response":"done\n""#).count() == 2, "{text}");
     assert!(!run(&b, "query", "-at-a-time=1 -node=a -node=typo deploy 3").0);
+    assert!(run(&b, "query", "-at-a-time=1 -timeout=-1s deploy 4").1.contains("-timeout is negative"));
     assert_eq!([&a, &b, &c, &d].map(|it| it.read("deployed")), ["1\n", "2\n", "1\n", "2\n"]);
 }

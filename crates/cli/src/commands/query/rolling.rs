@@ -50,6 +50,10 @@ pub(super) async fn run(
     format: Format,
     out: &mut Output,
 ) -> Result<(), Failure> {
+    // Each query would end at once, so all nodes would run their handlers at the same time.
+    if query.timeout < 0 {
+        return Err("Error: -timeout is negative; set the time that one node may take".into());
+    }
     if query.timeout == 0 {
         query.timeout = GoDuration::from(DEFAULT_TIMEOUT).as_nanos();
     }
