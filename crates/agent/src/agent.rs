@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use serfdom::transport::{Transport, UdpTcp, advertise};
 use serfdom::{Serf, StartError};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -17,6 +16,7 @@ use crate::catalog::LiveCatalog;
 use crate::checks::{Checks, all_failing};
 use crate::config::keyring::is_missing;
 use crate::config::{self, Config, Diagnostic, HostNames, Kind, Loaded, RELOADED, Sources};
+use crate::dns;
 use crate::event_handlers::Handlers;
 use crate::hints;
 use crate::http::{self, Http};
@@ -27,15 +27,16 @@ use crate::logging::format::LogFormat;
 use crate::logging::stdout;
 use crate::logging::syslog::Syslog;
 use crate::mdns;
+use crate::platform::socket::SocketFile;
+use crate::platform::{Signal, SignalKind, open_files, reaper, systemd};
 use crate::rpc::encoded_members::MemberListCache;
-use crate::rpc::listener::{BoundListener, SocketFile};
+use crate::rpc::listener::BoundListener;
 use crate::rpc::member_filter::MemberFilter;
 use crate::rpc::service::{self, Service, serve};
 use crate::tag_store::{TagStore, with_failing};
 use crate::telemetry::{self, Collectors, Telemetry};
 use crate::templates::runner::TemplateRunner;
 use crate::text::os_error;
-use crate::{dns, open_files, reaper, systemd};
 
 /// Exit code after an error, or after a signal that ended the agent without a leave.
 const FAILURE: u8 = 1;
@@ -154,7 +155,7 @@ impl Agent {
         // Until here a signal ends the process at once, even during a name lookup.
         let signal_error = |error| format!("Error: cannot listen for signals: {error}");
         let signals = Signals::listen().map_err(signal_error)?;
-        let dumps = signal(SignalKind::user_defined1()).map_err(signal_error)?;
+        let dumps = Signal::listen(SignalKind::DumpMetrics).map_err(signal_error)?;
         reaper::start().map_err(signal_error)?;
         let (telemetry, collectors) = telemetry::start(&config);
         let failing = all_failing(&config.checks);
@@ -495,21 +496,15 @@ struct Signals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
-    /// SIGUSR2 and SIGXFSZ, which would otherwise end the agent. SIGXFSZ reports that a file has reached its
-    /// size limit; the failed write reports that as well.
-    _ignored: [Signal; 2],
 }
 
 impl Signals {
     fn listen() -> io::Result<Self> {
+        Signal::ignore_unused()?;
         Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hangup: signal(SignalKind::hangup())?,
-            _ignored: [
-                signal(SignalKind::user_defined2())?,
-                signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?,
-            ],
+            interrupt: Signal::listen(SignalKind::Interrupt)?,
+            terminate: Signal::listen(SignalKind::Terminate)?,
+            hangup: Signal::listen(SignalKind::Hangup)?,
         })
     }
 }

@@ -1,12 +1,12 @@
 //! Reading of files with a size limit, and temporary directories for tests.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use crate::platform::files::is_public;
 use crate::text::os_error;
 
 /// Maximum size of a file, in bytes. It is far above any configuration, and also ends the reading of an
@@ -45,12 +45,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
 /// Returns a warning if all users of this machine can read the file. Meant for files with secrets.
 #[must_use]
 pub fn exposure_warning(path: &Path) -> Option<String> {
-    let allows =
-        |path: &Path, right: u32| fs::metadata(path).is_ok_and(|it| it.permissions().mode() & right != 0);
-    let file = fs::canonicalize(path).ok()?;
-    // The modes of the file and of all its parent directories must allow it.
-    let is_exposed = allows(&file, 0o004) && file.ancestors().skip(1).all(|parent| allows(parent, 0o001));
-    is_exposed.then(|| {
+    is_public(path).then(|| {
         let path = path.display();
         format!("all users of this machine can read {path}; let only the agent's user or group read it (`chmod o=`)")
     })
@@ -58,6 +53,9 @@ pub fn exposure_warning(path: &Path) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
     use crate::files::testing::Directory;
 

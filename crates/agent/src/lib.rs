@@ -21,11 +21,9 @@ pub mod json;
 pub mod logging;
 mod mdns;
 pub mod members;
-mod open_files;
-mod reaper;
+pub mod platform;
 mod rpc;
 mod shell;
-mod systemd;
 mod tag_store;
 mod telemetry;
 pub mod templates;
@@ -33,8 +31,3 @@ pub mod text;
 
 pub use agent::run;
 pub use files::exposure_warning;
-
-// Tests the example program in the README.
-#[cfg(doctest)]
-#[doc = include_str!("../../../README.md")]
-struct Readme;

@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use log::Level;
-use rustix::fs::{Access, access};
 use serde::Deserialize;
 use serde_json::Value;
 use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, USER_EVENT_MAX};
@@ -31,6 +29,8 @@ use crate::files::{self, FileError};
 use crate::logging::parse_level;
 use crate::logging::syslog::{self, Syslog, SyslogError};
 use crate::mdns;
+use crate::platform::files::{check_directory_access, check_file_access};
+use crate::platform::socket;
 use crate::tag_store::{fit, with_failing};
 use crate::templates::Template;
 use crate::text::{list, os_error};
@@ -496,7 +496,7 @@ impl Loader {
                 Ok(address) => return RpcAddress::Tcp(address),
                 Err(error) => format!("listen tcp: {error}"),
             },
-            Ok(Address::Unix(path)) => match check_socket(path) {
+            Ok(Address::Unix(path)) => match socket::check_path(path).and_then(|()| check_directory(path)) {
                 Ok(()) => return RpcAddress::Unix(path.to_owned()),
                 Err(error) => format!("listen unix {}: bind: {}", path.display(), os_error(&error)),
             },
@@ -524,7 +524,7 @@ fn check_file(path: &Path) -> io::Result<()> {
     match path.metadata() {
         Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
         Ok(found) if !found.is_file() => Err(io::Error::other("not a regular file")),
-        Ok(_) => Ok(access(path, Access::READ_OK | Access::WRITE_OK)?),
+        Ok(_) => check_file_access(path),
         Err(_) => check_directory(path),
     }
 }
@@ -535,19 +535,11 @@ pub(super) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() == other.port() && one.port() != 0 && (one.ip() == other.ip() || everywhere)
 }
 
-/// Checks that the agent can create a socket at this path, or replace the one that is there.
-fn check_socket(path: &Path) -> io::Result<()> {
-    match path.metadata() {
-        Ok(found) if !found.file_type().is_socket() => Err(io::ErrorKind::AddrInUse.into()),
-        _ => check_directory(path),
-    }
-}
-
 /// Checks that the agent can create a file at this path, unless it exists.
 fn check_directory(path: &Path) -> io::Result<()> {
     if path.exists() {
         return Ok(());
     }
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    Ok(access(parent.unwrap_or_else(|| Path::new(".")), Access::WRITE_OK | Access::EXEC_OK)?)
+    check_directory_access(parent.unwrap_or_else(|| Path::new(".")))
 }

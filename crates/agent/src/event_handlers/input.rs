@@ -1,7 +1,6 @@
 //! The input of an event handler: environment variables, and the event on standard input as text or JSON.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::slice;
 
 use serde::Serialize;
@@ -10,6 +9,7 @@ use serfdom::{Event, Member};
 use serfdom_proto::wire::tags::{self, Tags};
 
 use crate::events::EventDocument;
+use crate::platform::process::{environment_text, shell_safe};
 
 /// An event that handlers can receive.
 #[derive(Debug, Clone, Copy, Default)]
@@ -75,11 +75,11 @@ impl LocalNode {
         let ltime = event.ltime.to_string();
         match event.kind {
             "user" => {
-                set("SERF_USER_EVENT", event.name);
+                set("SERF_USER_EVENT", &shell_safe(event.name));
                 set("SERF_USER_LTIME", ltime.as_bytes());
             }
             "query" => {
-                set("SERF_QUERY_NAME", event.name);
+                set("SERF_QUERY_NAME", &shell_safe(event.name));
                 set("SERF_QUERY_LTIME", ltime.as_bytes());
             }
             _ => {}
@@ -91,7 +91,7 @@ impl LocalNode {
             variables.push(([b"SERF_TAG_", &*variable(name)].concat(), value.clone()));
         }
         // The environment cannot contain zero bytes: with one, no script would start.
-        let text = |bytes: Vec<u8>| OsString::from_vec(bytes.into_iter().filter(|byte| *byte != 0).collect());
+        let text = |bytes: Vec<u8>| environment_text(bytes.into_iter().filter(|byte| *byte != 0).collect());
         variables.into_iter().map(|(name, value)| (text(name), text(value))).collect()
     }
 

@@ -8,15 +8,14 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::Signal;
 use tokio::io::AsyncWriteExt;
-use tokio::net::unix::pipe;
-use tokio::process::{Child, ChildStdin};
+use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use crate::reaper::Reservation;
-use crate::shell::{self, OutputTail, exit_description, signal_group};
+use crate::platform::process::ProcessTree;
+use crate::platform::reaper::Reservation;
+use crate::shell::{self, OutputTail, exit_description};
 use crate::text::{os_error, printable};
 
 /// Maximum number of bytes of output to keep, as in HashiCorp's agent.
@@ -80,7 +79,7 @@ impl ScriptRun {
     async fn run_to_end(&self, input_guard: InputGuard) -> io::Result<RunResult> {
         let (mut child, mut output) = self.spawn()?;
         let _reservation = Reservation::of(child.id());
-        let group = child.id();
+        let limit = self.timeout.map(|timeout| (timeout, ProcessTree::of(&child)));
         let input = self.write_input(child.stdin.take(), input_guard);
         let (mut tail, mut timed_out) = (OutputTail::default(), false);
         let read = tail.read(&mut output, KEPT_MAX);
@@ -98,13 +97,13 @@ impl ScriptRun {
             log::warn!(target: "agent", "Script '{}' slow, execution exceeding {SLOW_AFTER:?}", self.script);
         };
         let terminate = async {
-            let Some(timeout) = self.timeout else { return pending().await };
+            let Some((timeout, mut tree)) = limit else { return pending().await };
             sleep(timeout).await;
             timed_out = true;
             log::error!(target: "agent", "script '{}' timed out, terminating it", self.script);
-            signal_group(group, Signal::TERM);
+            tree.terminate();
             sleep(TERMINATION_GRACE).await;
-            signal_group(group, Signal::KILL);
+            tree.kill();
             sleep(KILL_GRACE).await;
         };
         let ended = tokio::select! {
@@ -119,13 +118,13 @@ impl ScriptRun {
         Ok(RunResult { status, output: tail.bytes.into(), total: tail.total, timed_out })
     }
 
-    fn spawn(&self) -> io::Result<(Child, pipe::Receiver)> {
+    fn spawn(&self) -> io::Result<(Child, ChildStdout)> {
         shell::spawn(&self.script, |command| {
             command.envs(self.environment.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
             if self.timeout.is_some() {
                 // Allows to end all processes of the script. Without a timeout the script stays in the agent's
                 // process group, as scripts may expect: Ctrl-C in a terminal then interrupts both.
-                command.process_group(0);
+                ProcessTree::prepare(command);
             }
         })
     }

@@ -4,11 +4,11 @@
 //! of the daemon, the connection is restored.
 
 use std::io;
-use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 
 use chrono::NaiveDateTime;
 use log::Level;
+use socket2::{Domain, SockAddr, Socket, Type};
 use thiserror::Error;
 
 use crate::text::printable;
@@ -43,7 +43,7 @@ pub struct Syslog {
     facility: u8,
     paths: Vec<PathBuf>,
     /// `None` while no daemon listens.
-    socket: Option<UnixDatagram>,
+    socket: Option<Socket>,
     dropped: u64,
 }
 
@@ -86,7 +86,7 @@ impl Syslog {
     }
 
     fn deliver(&mut self, line: &str) -> bool {
-        let send = |socket: &UnixDatagram| socket.send(line.as_bytes()).map(drop);
+        let send = |socket: &Socket| socket.send(line.as_bytes()).map(drop);
         match self.socket.as_ref().map_or_else(|| Err(io::ErrorKind::NotConnected.into()), send) {
             Ok(()) => return true,
             // The daemon is there, but slow.
@@ -99,11 +99,11 @@ impl Syslog {
     }
 }
 
-fn connect_any(paths: &[PathBuf]) -> Option<UnixDatagram> {
+fn connect_any(paths: &[PathBuf]) -> Option<Socket> {
     paths.iter().find_map(|path| {
-        let socket = UnixDatagram::unbound().ok()?;
+        let socket = Socket::new(Domain::UNIX, Type::DGRAM, None).ok()?;
         socket.set_nonblocking(true).ok()?;
-        socket.connect(path).ok()?;
+        socket.connect(&SockAddr::unix(path).ok()?).ok()?;
         Some(socket)
     })
 }
@@ -126,6 +126,7 @@ fn severity(level: Level) -> u8 {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::os::unix::net::UnixDatagram;
     use std::path::Path;
 
     use super::*;

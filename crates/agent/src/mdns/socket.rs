@@ -19,7 +19,9 @@ const TTL: u32 = 255;
 pub(super) fn listen_v4(interface: Option<&Interface>) -> io::Result<UdpSocket> {
     let socket = shared(Domain::IPV4)?;
     // Bound to the group, the socket does not take packets that are meant for other programs on this machine.
-    socket.bind(&SocketAddr::from((GROUP_V4, PORT)).into())?;
+    // Windows does not allow that.
+    let group = if cfg!(windows) { Ipv4Addr::UNSPECIFIED } else { GROUP_V4 };
+    socket.bind(&SocketAddr::from((group, PORT)).into())?;
     socket.join_multicast_v4(&GROUP_V4, &address_v4(interface)?.unwrap_or(Ipv4Addr::UNSPECIFIED))?;
     UdpSocket::from_std(socket.into())
 }
@@ -30,8 +32,9 @@ pub(super) fn listen_v6(interface: Option<&Interface>) -> io::Result<UdpSocket> 
     socket.set_only_v6(true)?;
     let index = index(interface)?;
     // The group address exists once per link, so binding to it requires a known interface.
-    let group = if index == 0 { Ipv6Addr::UNSPECIFIED } else { GROUP_V6 };
-    socket.bind(&SocketAddr::from(SocketAddrV6::new(group, PORT, 0, index)).into())?;
+    let (group, scope) =
+        if index == 0 || cfg!(windows) { (Ipv6Addr::UNSPECIFIED, 0) } else { (GROUP_V6, index) };
+    socket.bind(&SocketAddr::from(SocketAddrV6::new(group, PORT, 0, scope)).into())?;
     socket.join_multicast_v6(&GROUP_V6, index)?;
     UdpSocket::from_std(socket.into())
 }

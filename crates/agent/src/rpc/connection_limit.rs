@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-use crate::open_files;
+use crate::platform::open_files;
 
 /// Connections that have not authenticated have one slot in this many, so they cannot displace the others. Each
 /// client needs such a slot until it has sent its token.

@@ -9,7 +9,7 @@ use serfdom::proto::swim::Histogram;
 use super::Kind::{Counter, Gauge, Sample};
 use super::{Attempts, Kind, Reading, process};
 use crate::event_handlers::program;
-use crate::open_files;
+use crate::platform::open_files;
 
 /// A metric with one set of labels. Series with the same name follow one another in [`SERIES`].
 pub(super) struct Series {

@@ -1,14 +1,11 @@
 //! The file that a template writes. All functions block.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs;
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use crate::files::{self, FileError};
-
-/// Mode of a new file. The program that reads it often runs as another user.
-const NEW_MODE: u32 = 0o644;
+use crate::platform::files::{copy_owner, create_private, make_public};
 
 /// A new file beside its target. Dropping it removes the new file.
 pub(super) struct Candidate {
@@ -38,13 +35,16 @@ impl Candidate {
         let path = &candidate.path;
         // A crash of a process with the same ID may have left this file.
         let _ = fs::remove_file(path);
-        let mut file = create(path).map_err(FileError::of("create", path))?;
+        let mut file = create_private(path).map_err(FileError::of("create", path))?;
         if let Some(old) = &old {
-            let changed = fchown(&file, Some(old.uid()), Some(old.gid()));
-            changed.map_err(FileError::of("keep the owner and group of", &candidate.target))?;
+            copy_owner(&file, old)
+                .map_err(FileError::of("keep the owner and group of", &candidate.target))?;
         }
-        let mode = old.map_or_else(|| Permissions::from_mode(NEW_MODE), |old| old.permissions());
-        let written = file.write_all(content).and_then(|()| file.set_permissions(mode));
+        let written = file.write_all(content).and_then(|()| match old {
+            Some(old) => file.set_permissions(old.permissions()),
+            // The program that reads the file often runs as another user.
+            None => make_public(&file),
+        });
         written.and_then(|()| file.sync_all()).map_err(FileError::of("write", path))?;
         Ok(Some(candidate))
     }
@@ -81,7 +81,7 @@ impl PendingMarker {
     }
 
     pub(super) fn create(&self) -> Result<(), FileError> {
-        create(&self.0).map(drop).map_err(FileError::of("create", &self.0))
+        create_private(&self.0).map(drop).map_err(FileError::of("create", &self.0))
     }
 
     pub(super) fn remove(&self) -> Result<(), FileError> {
@@ -96,9 +96,4 @@ impl PendingMarker {
 /// A path in the directory of the target. The leading dot hides it from patterns such as `include conf.d/*`.
 fn beside(target: &Path, suffix: &str) -> PathBuf {
     target.with_file_name(format!(".{}.serf-{suffix}", target.file_name().unwrap_or_default().display()))
-}
-
-/// Creates a private file. It never follows a link, which another user may have placed there.
-fn create(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }

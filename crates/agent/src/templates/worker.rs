@@ -2,14 +2,11 @@
 //! overflow its stack or fill the memory, such as one that prints a list that contains itself.
 
 use std::io::{self, Read, Write};
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use rustix::process::{Resource, Rlimit, setrlimit};
-
 use super::engine::{Job, Rendered};
+use crate::platform::process::{limit_this_process, this_program};
 use crate::text::os_error;
 
 /// The argument that makes the program a worker.
@@ -32,12 +29,7 @@ pub fn enable_workers() {
 }
 
 fn serve() -> io::Result<()> {
-    for (resource, limit) in
-        [(Resource::Cpu, CPU_MAX), (Resource::Data, MEMORY_MAX << 20), (Resource::Core, 0)]
-    {
-        // It fails if the limit is lower already.
-        let _ = setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) });
-    }
+    limit_this_process(CPU_MAX, MEMORY_MAX << 20);
     let job: Job = serde_json::from_str(&io::read_to_string(io::stdin())?)?;
     let mut output = io::stdout();
     output.write_all(&serde_json::to_vec(&job.run())?)?;
@@ -58,10 +50,8 @@ pub(super) fn run(job: Job) -> Result<Rendered, String> {
 }
 
 fn exchange(job: &Job) -> io::Result<Vec<u8>> {
-    // This link still leads to the running version after a package upgrade.
-    let program = Some(PathBuf::from("/proc/self/exe")).filter(|link| link.exists());
-    let mut command = Command::new(program.map_or_else(std::env::current_exe, Ok)?);
-    command.arg0("serf").arg(ARGUMENT).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut command = this_program()?;
+    command.arg(ARGUMENT).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let (input, mut output) = (serde_json::to_vec(job)?, Vec::new());
     let mut child = command.spawn()?;
     // Each failure shows as incomplete output. The exit status may be gone if the agent is process 1.

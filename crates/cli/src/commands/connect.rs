@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use serfdom_client::{Client, DialError, Error, Text};
 use tokio::runtime::Builder;
@@ -29,14 +30,25 @@ pub(crate) const FLAGS: [Flag; 4] = [
 pub(crate) const ERRORS_TO_STDERR: Flag =
     Flag::switch("errors-stderr").env("SERF_ERRORS_STDERR").help("Print errors to standard error.");
 
+/// How long a command waits for its blocked threads before it exits. On Windows, a thread reads the output of a
+/// script, which a background process can keep open.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs the asynchronous part of a command.
+pub(super) fn block_on<R>(task: impl Future<Output = Result<R, Failure>>) -> Result<R, Failure> {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(failed("Error preparing to connect"))?;
+    let result = runtime.block_on(task);
+    runtime.shutdown_timeout(EXIT_TIMEOUT);
+    result
+}
+
 /// Connects to the agent and runs `task` with the client.
 pub(super) fn with_agent<R>(
     flags: &Flags,
     task: impl AsyncFnOnce(Client) -> Result<R, Failure>,
 ) -> Result<R, Failure> {
-    let runtime = Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(failed("Error preparing to connect"))?;
-    runtime.block_on(async {
+    block_on(async {
         let client = dial(flags).await?.map_err(|error| {
             if let Error::Dial(DialError::Connect { .. }) = &error {
                 note("`serf agent` starts an agent. For an agent at another address, set -rpc-addr.");

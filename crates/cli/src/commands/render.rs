@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use chrono::Local;
 use serfdom_agent::catalog::{Catalog, RoundTrips};
+use serfdom_agent::platform::{Signal, SignalKind};
 use serfdom_agent::templates::{Cluster, Template, TemplateSettings, follow, update};
 use serfdom_client::{Client, TIMEOUT};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -76,7 +76,8 @@ fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
             return Ok(());
         }
         let code = u8::from(flags.is_on("once"));
-        let mut terminate = signal(SignalKind::terminate()).map_err(failed("Error waiting for signals"))?;
+        let mut terminate =
+            Signal::listen(SignalKind::Terminate).map_err(failed("Error waiting for signals"))?;
         // A dropped update kills its command and removes its new file.
         tokio::select! {
             result = interruptible(write(template, &agent, flags, out), Failure::Exit(code)) => result,
@@ -97,7 +98,7 @@ async fn write(
         let text = group[0].describe(&outcome);
         return outcome.map(|_| out.line(&text)).map_err(|_| failed("Error")(text));
     }
-    let mut hangup = signal(SignalKind::hangup()).map_err(failed("Error waiting for signals"))?;
+    let mut hangup = Signal::listen(SignalKind::Hangup).map_err(failed("Error waiting for signals"))?;
     loop {
         let (changed, changes) = watch::channel(());
         let follow = follow(&group, agent, changes, |template, outcome, is_news| match outcome {

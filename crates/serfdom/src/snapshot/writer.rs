@@ -144,7 +144,14 @@ impl<D: Disk> Writer<D> {
             .and_then(|()| disk.sync(&mut new).map_err(at("sync")))
             .and_then(|()| {
                 disk.claim(&new);
-                disk.rename(temporary, path).map_err(at("rename"))
+                let mut renamed = disk.rename(temporary, path);
+                if cfg!(windows) && renamed.is_err() {
+                    // FAT and network drives cannot replace an open file. This closes it for a second attempt.
+                    *file = disk.open(temporary).map_err(at("open"))?;
+                    renamed = disk.rename(temporary, path);
+                    *file = disk.open(path).map_err(at("open"))?;
+                }
+                renamed.map_err(at("rename"))
             });
         if let Err(why) = written {
             let _ = disk.remove(temporary);

@@ -1,0 +1,41 @@
+//! Owners and permissions of files.
+
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::Path;
+
+use rustix::fs::{Access, access};
+
+/// Whether all users of this machine can read the file. All its parent directories must allow it, too.
+pub(crate) fn is_public(path: &Path) -> bool {
+    let allows = |path: &Path, right: u32| fs::metadata(path).is_ok_and(|it| it.mode() & right != 0);
+    fs::canonicalize(path).is_ok_and(|file| {
+        allows(&file, 0o004) && file.ancestors().skip(1).all(|parent| allows(parent, 0o001))
+    })
+}
+
+/// Checks that this process can read and write an existing file.
+pub(crate) fn check_file_access(path: &Path) -> io::Result<()> {
+    Ok(access(path, Access::READ_OK | Access::WRITE_OK)?)
+}
+
+/// Checks that this process can create files in a directory.
+pub(crate) fn check_directory_access(path: &Path) -> io::Result<()> {
+    Ok(access(path, Access::WRITE_OK | Access::EXEC_OK)?)
+}
+
+/// Creates a private file. It never follows a link, which another user may have placed there.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Lets all users read the file.
+pub(crate) fn make_public(file: &File) -> io::Result<()> {
+    file.set_permissions(Permissions::from_mode(0o644))
+}
+
+/// Gives a file the owner and group of another one.
+pub(crate) fn copy_owner(file: &File, other: &Metadata) -> io::Result<()> {
+    fchown(file, Some(other.uid()), Some(other.gid()))
+}

@@ -1,0 +1,126 @@
+//! The shell, the processes of a script, and the resources of this process.
+
+use std::ffi::OsString;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::PathBuf;
+use std::process::ExitStatus;
+use std::time::Duration;
+use std::{fs, io};
+
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, setrlimit};
+use rustix::time::{ClockId, clock_gettime};
+use tokio::process::{Child, Command};
+
+use super::{open_files, systemd};
+
+/// The shell that runs scripts.
+pub(crate) const SHELL: &str = "/bin/sh";
+/// Sets the soft limit of open files to `$1`, and then runs the script in `$2` with the shell in `$0`.
+const WITH_FILE_LIMIT: &str = r#"ulimit -S -n "$1" 2>/dev/null; exec "$0" -c "$2""#;
+
+/// One end of a pipe.
+pub(crate) type OwnedPipe = OwnedFd;
+
+/// Creates the command that runs a script.
+pub(crate) fn shell(script: &str) -> Command {
+    let mut command = Command::new(SHELL);
+    match open_files::inherited_limit() {
+        None => command.args(["-c", script]),
+        Some(limit) => command.args(["-c", WITH_FILE_LIMIT, SHELL, &limit.to_string(), script]),
+    };
+    for variable in systemd::VARIABLES {
+        command.env_remove(variable);
+    }
+    command
+}
+
+/// Converts the name or value of an environment variable.
+pub(crate) fn environment_text(bytes: Vec<u8>) -> OsString {
+    OsString::from_vec(bytes)
+}
+
+/// Makes a name from a peer safe as the value of a variable. This shell never runs a value that it expands.
+pub(crate) fn shell_safe(name: &[u8]) -> Vec<u8> {
+    name.to_vec()
+}
+
+/// All processes of a script: a process group.
+pub(crate) struct ProcessTree(Option<Pid>);
+
+impl ProcessTree {
+    /// Makes the command the leader of a new tree.
+    pub(crate) fn prepare(command: &mut Command) {
+        command.process_group(0);
+    }
+
+    /// The tree of a prepared command. It is valid until the leader's exit status has been read.
+    pub(crate) fn of(leader: &Child) -> Self {
+        Self(leader.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)))
+    }
+
+    /// Asks all processes to end.
+    pub(crate) fn terminate(&mut self) {
+        self.signal(Signal::TERM);
+    }
+
+    /// Ends all processes at once.
+    pub(crate) fn kill(&mut self) {
+        self.signal(Signal::KILL);
+    }
+
+    fn signal(&self, signal: Signal) {
+        // The process group may have just ended.
+        let _ = self.0.map(|group| kill_process_group(group, signal));
+    }
+}
+
+/// Describes the signal that has ended a process, in the words of Go's `os` package.
+pub(crate) fn signal_description(status: ExitStatus) -> Option<String> {
+    let name = match status.signal()? {
+        1 => "hangup",
+        2 => "interrupt",
+        3 => "quit",
+        4 => "illegal instruction",
+        6 => "aborted",
+        8 => "floating point exception",
+        9 => "killed",
+        11 => "segmentation fault",
+        13 => "broken pipe",
+        14 => "alarm clock",
+        15 => "terminated",
+        other => return Some(format!("signal: signal {other}")),
+    };
+    let core = if status.core_dumped() { " (core dumped)" } else { "" };
+    Some(format!("signal: {name}{core}"))
+}
+
+/// Creates the command that starts this program again.
+pub(crate) fn this_program() -> io::Result<std::process::Command> {
+    // This link still leads to the running version after a package upgrade.
+    let program = Some(PathBuf::from("/proc/self/exe")).filter(|link| link.exists());
+    let mut command = std::process::Command::new(program.map_or_else(std::env::current_exe, Ok)?);
+    command.arg0("serf");
+    Ok(command)
+}
+
+/// Ends this process when it exceeds this CPU time or memory.
+pub(crate) fn limit_this_process(seconds: u64, bytes: u64) {
+    for (resource, limit) in [(Resource::Cpu, seconds), (Resource::Data, bytes), (Resource::Core, 0)] {
+        // It fails if the limit is lower already.
+        let _ = setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) });
+    }
+}
+
+/// The CPU time that this process has used.
+pub(crate) fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+}
+
+/// The resident memory of this process. It is 0 on systems without `/proc`.
+pub(crate) fn resident_bytes() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+    kib.and_then(|kib| kib.trim().parse::<u64>().ok()).map_or(0, |kib| kib << 10)
+}

@@ -1,0 +1,267 @@
+//! The RPC socket in the file system.
+
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use socket2::{Domain, SockAddr, Socket, Type};
+pub(crate) use tokio::net::UnixListener;
+
+use crate::rpc::listener::{BACKLOG, ClientStream, Peer};
+use crate::text::os_error;
+
+/// Mode of the socket file: only its owner can connect.
+const MODE: u32 = 0o600;
+/// How long to wait while another agent holds the lock of the directory.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause between two attempts to take the lock.
+const LOCK_POLL: Duration = Duration::from_millis(10);
+
+/// Formats the error for a Unix socket. `remedy` is an alternative to another path.
+fn unix_error(path: &Path, problem: &str, remedy: &str) -> String {
+    format!(
+        "Error starting RPC listener: listen unix {}: bind: {problem}\n    \
+         ({remedy}set another path with -rpc-addr or 'rpc_addr')",
+        path.display()
+    )
+}
+
+/// Formats an error of the system for a Unix socket.
+fn unix_os_error(path: &Path, error: &io::Error) -> String {
+    let remedy = match error.kind() {
+        io::ErrorKind::NotFound => "create its directory, or ",
+        io::ErrorKind::PermissionDenied => "allow the agent's user to write to its directory, or ",
+        _ => "",
+    };
+    unix_error(path, &os_error(error), remedy)
+}
+
+/// Checks that a path is free, or belongs to a socket.
+pub(crate) fn check_path(path: &Path) -> io::Result<()> {
+    match path.metadata() {
+        Ok(found) if !found.file_type().is_socket() => Err(io::ErrorKind::AddrInUse.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Waits for the next client.
+pub(crate) async fn accept(listener: &UnixListener) -> io::Result<ClientStream> {
+    let (stream, _) = listener.accept().await?;
+    let from = Peer::Unix(stream.peer_cred().ok().map(|process| (process.uid(), process.pid())));
+    let (reader, writer) = stream.into_split();
+    Ok(ClientStream { reader: Box::new(reader), writer: Box::new(writer), from })
+}
+
+/// The file of a Unix socket of this agent. Dropping this removes the file, unless another file has replaced
+/// it.
+#[derive(Debug)]
+pub(crate) struct SocketFile {
+    path: PathBuf,
+    /// Device and inode number.
+    identity: (u64, u64),
+}
+
+impl Drop for SocketFile {
+    fn drop(&mut self) {
+        let found = fs::symlink_metadata(&self.path);
+        if found.is_ok_and(|found| (found.dev(), found.ino()) == self.identity) {
+            // If this fails, the next agent finds the socket dead and replaces it.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+/// Creates a socket at a path. Replaces a dead socket, which has no listener any more.
+pub(crate) fn bind(path: &Path) -> Result<(UnixListener, SocketFile), String> {
+    // Two agents that find the same dead socket must not remove each other's new socket.
+    let _lock = lock_directory(path);
+    let made = match make_socket(path) {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+            remove_stale_socket(path)?;
+            make_socket(path)
+        }
+        made => made,
+    };
+    made.map_err(|error| unix_os_error(path, &error))
+}
+
+/// Removes a dead socket. Fails if the path belongs to a live socket or to another kind of file.
+fn remove_stale_socket(path: &Path) -> Result<(), String> {
+    let error = |error| unix_os_error(path, &error);
+    let found = match fs::symlink_metadata(path) {
+        Err(source) if source.kind() == io::ErrorKind::NotFound => return Ok(()),
+        found => found.map_err(error)?,
+    };
+    if !found.file_type().is_socket() {
+        return Err(unix_error(path, "file exists", "the file is not a socket: remove it, or "));
+    }
+    match probe(path).map_err(|error| error.kind()) {
+        Err(io::ErrorKind::ConnectionRefused) => fs::remove_file(path).map_err(error),
+        Err(io::ErrorKind::NotFound) => Ok(()),
+        Err(io::ErrorKind::PermissionDenied) => {
+            let remedy = "another user's agent may listen there: stop it, or ";
+            Err(unix_error(path, "permission denied", remedy))
+        }
+        _ => Err(unix_error(path, "address already in use", "another agent listens there: stop it, or ")),
+    }
+}
+
+/// Creates a socket to which only its owner can connect, at any moment. On Linux, the file is created with
+/// the mode of the socket. Elsewhere, the mode is set before the socket listens, and until then all
+/// connections are refused.
+fn make_socket(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
+    let socket = File::from(OwnedFd::from(Socket::new(Domain::UNIX, Type::STREAM, None)?));
+    let _ = socket.set_permissions(Permissions::from_mode(MODE));
+    let socket = Socket::from(OwnedFd::from(socket));
+    socket.bind(&SockAddr::unix(path)?)?;
+    let made = fs::symlink_metadata(path)?;
+    let file = SocketFile { path: path.to_owned(), identity: (made.dev(), made.ino()) };
+    if made.permissions().mode() & 0o777 != MODE {
+        fs::set_permissions(path, Permissions::from_mode(MODE))?;
+    }
+    socket.listen(BACKLOG.cast_signed())?;
+    socket.set_nonblocking(true)?;
+    Ok((UnixListener::from_std(OwnedFd::from(socket).into())?, file))
+}
+
+/// Connects to the socket, to check whether an agent listens there.
+fn probe(path: &Path) -> io::Result<()> {
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    // Non-blocking, so that a live socket with a full queue does not block this agent.
+    socket.set_nonblocking(true)?;
+    socket.connect(&SockAddr::unix(path)?)
+}
+
+/// Locks the directory of the socket, so that other agents do not replace dead sockets there at the same
+/// time. Continues without the lock if locking fails, or takes longer than [`LOCK_TIMEOUT`]. The lock only
+/// matters if two agents start at the same moment with the same path, which is a configuration error.
+fn lock_directory(path: &Path) -> Option<File> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let directory = File::open(parent.unwrap_or_else(|| Path::new("."))).ok()?;
+    let end = Instant::now() + LOCK_TIMEOUT;
+    loop {
+        match directory.try_lock() {
+            Ok(()) => return Some(directory),
+            Err(TryLockError::WouldBlock) if Instant::now() < end => std::thread::sleep(LOCK_POLL),
+            Err(_) => return None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+    use std::sync::{Arc, Barrier};
+
+    use super::*;
+    use crate::config::RpcAddress;
+    use crate::files::testing::Directory;
+    use crate::rpc::listener::BoundListener;
+
+    fn bind(path: &Path) -> Result<BoundListener, String> {
+        BoundListener::bind(&RpcAddress::Unix(path.to_owned()))
+    }
+
+    fn bind_error(path: &Path) -> String {
+        let text = bind(path).expect_err("it cannot be bound");
+        let start = format!("Error starting RPC listener: listen unix {}: bind: ", path.display());
+        let text = text.strip_prefix(&start).expect("it names the path").to_owned();
+        assert!(text.contains("\n    (") && text.ends_with(')'), "{text}: a remedy");
+        text
+    }
+
+    #[tokio::test]
+    async fn socket_file_is_private_and_removed_on_drop() {
+        let directory = Directory::new();
+        let path = directory.path().join("rpc.sock");
+        let (_, file) = bind(&path).expect("a free path").open().expect("it opens");
+        let mode = fs::metadata(&path).expect("it is there").permissions().mode();
+        assert_eq!(mode & 0o777, MODE);
+        drop(file);
+        assert!(!path.exists());
+    }
+
+    #[tokio::test]
+    async fn dead_socket_is_replaced_and_live_socket_is_not() {
+        let directory = Directory::new();
+        let path = directory.path().join("rpc.sock");
+        let live = bind(&path).expect("a free path");
+        assert!(bind_error(&path).starts_with("address already in use\n    (another agent listens there"));
+        // A killed agent does not remove its socket file.
+        let BoundListener::Unix(listener, file) = live else { panic!("a path") };
+        std::mem::forget(file);
+        drop(listener);
+        assert!(path.exists());
+        let next = bind(&path).expect("a dead socket");
+        assert!(bind_error(&path).starts_with("address already in use"));
+        drop(next);
+        assert!(!path.exists());
+    }
+
+    #[tokio::test]
+    async fn file_that_is_no_socket_is_not_replaced() {
+        let directory = Directory::new();
+        let file = directory.write("file", "precious");
+        let link = directory.path().join("link");
+        symlink(directory.path().join("nowhere"), &link).expect("a link");
+        for path in [&file, &link, &directory.path().to_owned()] {
+            assert!(bind_error(path).starts_with("file exists\n    (the file is not a socket"));
+        }
+        assert_eq!(fs::read(&file).expect("it is there"), b"precious");
+        assert!(fs::symlink_metadata(&link).expect("it is there").is_symlink());
+    }
+
+    #[tokio::test]
+    async fn socket_of_another_agent_is_not_removed_on_drop() {
+        let directory = Directory::new();
+        let path = directory.path().join("rpc.sock");
+        let ours = bind(&path).expect("a free path");
+        fs::remove_file(&path).expect("it is there");
+        let theirs = bind(&path).expect("a free path");
+        drop(ours);
+        assert!(path.exists());
+        drop(theirs);
+        assert!(!path.exists());
+    }
+
+    #[tokio::test]
+    async fn missing_directory_is_reported() {
+        let directory = Directory::new();
+        let text = bind_error(&directory.path().join("none/rpc.sock"));
+        assert_eq!(
+            text,
+            "no such file or directory\n    \
+             (create its directory, or set another path with -rpc-addr or 'rpc_addr')"
+        );
+    }
+
+    #[test]
+    fn dead_socket_is_replaced_by_only_one_of_many_agents() {
+        const AGENTS: usize = 8;
+        let directory = Directory::new();
+        for round in 0..20 {
+            let path = directory.path().join(format!("{round}.sock"));
+            drop(std::os::unix::net::UnixListener::bind(&path).expect("a dead socket"));
+            let start = Arc::new(Barrier::new(AGENTS));
+            let agents: Vec<_> = (0..AGENTS)
+                .map(|_| {
+                    let (path, start) = (path.clone(), start.clone());
+                    std::thread::spawn(move || {
+                        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
+                        let runtime = runtime.expect("a runtime");
+                        let _inside = runtime.enter();
+                        start.wait();
+                        let bound = bind(&path);
+                        start.wait();
+                        bound.is_ok()
+                    })
+                })
+                .collect();
+            let bound = agents.into_iter().filter_map(|agent| agent.join().ok()).filter(|&bound| bound);
+            assert_eq!(bound.count(), 1);
+        }
+    }
+}
