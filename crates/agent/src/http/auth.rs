@@ -66,6 +66,15 @@ impl Auth {
         self.token.is_empty() && !self.is_loopback
     }
 
+    /// What a client without a token may do, in the words that the web page expects.
+    pub(super) fn access(&self) -> &'static str {
+        match (self.token.is_empty(), self.is_loopback) {
+            (false, _) => "token",
+            (true, true) => "full",
+            (true, false) => "read-only",
+        }
+    }
+
     /// Checks a request. `is_read_only` is false for requests that fire an event or send a query.
     pub(super) fn check(&self, headers: &HeaderMap, is_read_only: bool) -> Result<(), AuthError> {
         if !self.token.is_empty() {

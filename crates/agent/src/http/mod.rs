@@ -14,6 +14,7 @@ mod events;
 mod health;
 mod info;
 mod members;
+mod page;
 mod queries;
 mod render;
 mod routes;

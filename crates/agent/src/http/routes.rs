@@ -23,7 +23,7 @@ use utoipa_axum::routes;
 use super::auth::AuthError;
 use super::error::{ApiError, ErrorDocument, error_document};
 use super::{
-    Api, Client, body, coordinates, events, health, info, members, queries, render, service_discovery,
+    Api, Client, body, coordinates, events, health, info, members, page, queries, render, service_discovery,
 };
 use crate::rpc::session::WRONG_TOKEN_DELAY;
 use crate::telemetry;
@@ -83,6 +83,7 @@ pub(super) fn router(api: &Arc<Api>) -> Router {
     let document = document.to_json().expect("the document has string keys");
     let document = move || async move { ([(CONTENT_TYPE, "application/json")], document) };
     router
+        .route("/", get(page::page))
         .route("/v1/openapi.json", get(document))
         .layer(from_fn_with_state(api.clone(), complete))
         .with_state(api.clone())
