@@ -9,6 +9,8 @@ use std::sync::Arc;
 pub enum Location {
     /// A file, with line and column if known, counted from 1.
     File(Arc<Path>, Option<(usize, usize)>),
+    /// An environment variable.
+    Variable(String),
     /// A command-line flag, without its dash.
     Flag(&'static str),
 }
@@ -18,6 +20,7 @@ impl fmt::Display for Location {
         match self {
             Self::File(path, None) => write!(f, "{}", path.display()),
             Self::File(path, Some((line, column))) => write!(f, "{}:{line}:{column}", path.display()),
+            Self::Variable(name) => f.write_str(name),
             Self::Flag(name) => write!(f, "-{name}"),
         }
     }

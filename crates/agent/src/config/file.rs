@@ -267,7 +267,7 @@ fn invalid_item(key: &str, value: &Value) -> Option<(usize, String)> {
 }
 
 /// All keys with their parents: those of the agent, then those of the library.
-fn all_keys() -> impl Iterator<Item = &'static str> {
+pub(super) fn all_keys() -> impl Iterator<Item = &'static str> {
     let node = serfdom::Settings::keys().iter().map(|setting| setting.key);
     EMPTY.keys().map(String::as_str).chain(node)
 }

@@ -56,6 +56,7 @@ impl Loader {
             loader.warning("", warning);
         }
         sources.files.iter().for_each(|path| loader.read(path));
+        sources.environment.iter().for_each(|(name, value)| loader.variable(name, value));
         for (flag, key, value) in &sources.flags {
             let locations = vec![Location::Flag(flag); value.as_array().map_or(1, Vec::len)];
             match check(key, value) {
@@ -359,7 +360,7 @@ impl Loader {
         }
         let in_files = SECRETS.into_iter().filter_map(|key| match self.values.location(key)? {
             Location::File(path, _) => Some((key, path.to_path_buf())),
-            Location::Flag(_) => None,
+            Location::Variable(_) | Location::Flag(_) => None,
         });
         let secrets: Vec<_> =
             in_files.chain([("keyring_file", PathBuf::from(&settings.keyring_file))]).collect();

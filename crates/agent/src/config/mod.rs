@@ -1,10 +1,11 @@
-//! The agent's configuration: reads files and flags, and evaluates them.
+//! The agent's configuration: reads files, environment variables and flags, and evaluates them.
 //!
 //! [`load`] does all of it, for the start of an agent, for a reload and for `serf agent -check-config`. It
 //! collects all errors and warnings as [`Diagnostic`]s. An agent starts only without errors.
 
 pub mod address;
 mod diagnostic;
+mod environment;
 mod file;
 pub(crate) mod interface;
 pub mod keyring;
@@ -19,6 +20,7 @@ mod tests;
 mod values;
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -90,13 +92,15 @@ impl Config {
 pub struct Sources {
     /// Configuration files and directories. Later ones override earlier ones.
     pub files: Vec<PathBuf>,
-    /// The settings of the command line, as flag, key and value. They override all files.
+    /// Environment variables, as name and value. They override all files.
+    pub environment: Vec<(OsString, OsString)>,
+    /// The settings of the command line, as flag, key and value. They override files and variables.
     pub flags: Vec<(&'static str, &'static str, Value)>,
     /// Warnings about the command line.
     pub warnings: Vec<String>,
 }
 
-/// Shows no flags: some have secret values.
+/// Shows no flags or variables: some have secret values.
 impl fmt::Debug for Sources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sources").field("files", &self.files).finish_non_exhaustive()

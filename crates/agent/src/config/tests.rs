@@ -19,7 +19,7 @@ fn flag(
 }
 
 fn sources(files: &[&Path], flags: Vec<(&'static str, &'static str, Value)>) -> Sources {
-    Sources { files: files.iter().map(|path| path.to_path_buf()).collect(), flags, warnings: Vec::new() }
+    Sources { files: files.iter().map(|path| path.to_path_buf()).collect(), flags, ..Sources::default() }
 }
 
 /// Loads a configuration of these files. Returns the lines of `-check-config`, with paths relative to the

@@ -20,6 +20,11 @@ pub(super) const CONFIG_FLAGS: [Flag; 2] = [
     ),
 ];
 
+/// Optional, because HashiCorp's agent ignores variables such as `SERF_RPC_ADDR` that are set for commands.
+pub(super) const CONFIG_ENV: Flag = Flag::switch("config-env")
+    .env("SERF_CONFIG_ENV")
+    .help("Read settings from environment variables, such as SERF_NODE_NAME for 'node_name'.");
+
 pub(crate) const COMMAND: Command = Command {
     name: "agent",
     synopsis: "Runs a Serf agent",
@@ -28,7 +33,8 @@ pub(crate) const COMMAND: Command = Command {
          `serf leave` or a signal.",
         "SIGINT makes the agent leave the cluster and exit. SIGTERM makes it exit without a leave, so the \
          other members report it as failed. SIGHUP makes it reload its configuration.",
-        "Settings come from configuration files, in the given order, and from flags. Flags override files.",
+        "Settings come from configuration files, in the given order, then from the environment if \
+         -config-env is set, then from flags. Later sources override earlier ones.",
         "An event handler is a shell command that runs for events: COMMAND for all events, TYPE=COMMAND \
          for one type, TYPE,TYPE=COMMAND for several. Types are member-join, member-leave, member-failed, \
          member-update, member-reap, user, user:NAME, query, query:NAME and *.",
@@ -45,6 +51,7 @@ pub(crate) const COMMAND: Command = Command {
             .help("Announce this address to other members. Default: the bound address."),
         CONFIG_FLAGS[0],
         CONFIG_FLAGS[1],
+        CONFIG_ENV,
         Flag::switch("check-config").help(
             "Validate the configuration and exit. Prints every error with its file and line, or all \
              settings if there is none. Exits with 1 if the configuration is invalid. Needs no network and \
@@ -200,13 +207,19 @@ fn sources(flags: &Flags) -> Result<Sources, Failure> {
         warnings.extend(serfdom_agent::exposure_warning(path.as_ref()));
         settings.push(("encrypt-file", "encrypt_key", json!(read_secret("key", path)?)));
     }
-    // One list keeps the order of both flags. Directories are detected when the paths are read.
-    let files = flags.lists(&["config-file", "config-dir"]).into_iter().map(PathBuf::from).collect();
     // Flags after this argument were not parsed, which is rarely intended.
     let ignored = flags.arguments.first();
     warnings
         .extend(ignored.map(|word| format!("ignoring '{}' and everything after it", word.to_string_lossy())));
-    Ok(Sources { files, flags: settings, warnings })
+    Ok(Sources { flags: settings, warnings, ..config_sources(flags) })
+}
+
+/// The files of [`CONFIG_FLAGS`], and the variables if [`CONFIG_ENV`] is set.
+pub(super) fn config_sources(flags: &Flags) -> Sources {
+    // One list keeps the order of both flags. Directories are detected when the paths are read.
+    let files = flags.lists(&["config-file", "config-dir"]).into_iter().map(PathBuf::from).collect();
+    let environment = if flags.is_on("config-env") { std::env::vars_os().collect() } else { Vec::new() };
+    Sources { files, environment, ..Sources::default() }
 }
 
 #[cfg(test)]

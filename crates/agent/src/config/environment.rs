@@ -1,0 +1,138 @@
+//! Settings from environment variables, such as `SERF_NODE_NAME` for `node_name`.
+
+use std::ffi::OsStr;
+
+use serde_json::{Value, json};
+
+use super::diagnostic::{Diagnostic, Kind, Location};
+use super::file::all_keys;
+use super::settings::check;
+use super::{Loader, tags};
+use crate::text::nearest;
+
+const PREFIX: &str = "SERF_";
+
+impl Loader {
+    /// Reads one variable. An empty one is not set. An unknown one is no error, because commands, event handlers
+    /// and Kubernetes use the same prefix.
+    pub(super) fn variable(&mut self, variable: &OsStr, text: &OsStr) {
+        let Some(name) = variable.to_str().and_then(|name| name.strip_prefix(PREFIX)) else { return };
+        let location = Location::Variable(format!("{PREFIX}{name}"));
+        let (kind, key, text) = match all_keys().find(|key| variable_name(key) == name) {
+            _ if text.is_empty() => return,
+            Some(key) => match decode(key, text) {
+                Ok((value, is_set)) => {
+                    let locations = vec![location; value.as_array().map_or(1, Vec::len)];
+                    return self.values.insert(key, value, is_set, locations);
+                }
+                Err(error) => (Kind::Value, key, format!("Invalid environment variable: {error}")),
+            },
+            // Commands read this one. An operator may expect that it also protects the agent.
+            None if name == "RPC_AUTH_FILE" => (
+                Kind::Warning,
+                "",
+                "the agent does not read this file; it uses SERF_RPC_AUTH or 'rpc_auth'".into(),
+            ),
+            None => {
+                let names: Vec<_> = all_keys().map(variable_name).collect();
+                let Some(meant) = suggestion(name, &names) else { return };
+                (Kind::Warning, "", format!("unknown environment variable; did you mean {PREFIX}{meant}?"))
+            }
+        };
+        let (location, key) = (Some(location), key.to_owned());
+        self.diagnostics.push(Diagnostic { kind, location, key, text, remedy: String::new() });
+    }
+}
+
+/// The name of the variable for a key, without the prefix.
+fn variable_name(key: &str) -> String {
+    key.to_uppercase().replace('.', "_")
+}
+
+/// Finds the name that an operator may have meant: a similar one, or the full form of a flag such as `ENCRYPT`.
+fn suggestion<'a>(name: &str, names: &'a [String]) -> Option<&'a str> {
+    let mut names = names.iter().map(String::as_str);
+    nearest(name, names.clone()).or_else(|| names.find(|full| full.split('_').any(|word| word == name)))
+}
+
+/// Converts a text to the type of its key. Also returns whether the value sets the key.
+fn decode(key: &str, text: &OsStr) -> Result<(Value, bool), String> {
+    let text = text.to_str().ok_or("the value is not UTF-8")?;
+    let accepts = |value: Value| check(key, &value).is_ok();
+    let items = || text.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty());
+    // A list of addresses may begin with the bracket of an IPv6 address.
+    let is_json = text.starts_with('{')
+        || text.strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['"', '{', ']']));
+    let value = if accepts(json!(text)) {
+        json!(text)
+    } else if is_json {
+        serde_json::from_str(text).map_err(|error| error.to_string())?
+    } else if key == "tags" {
+        json!(tags::parse_all(items().collect::<Vec<_>>()).map_err(|error| error.to_string())?)
+    } else if key == "event_handlers" {
+        // Filters and commands contain commas.
+        json!([text])
+    } else if accepts(json!([])) {
+        items().collect()
+    } else {
+        serde_json::from_str(text).unwrap_or_else(|_| json!(text))
+    };
+    check(key, &value).map(|is_set| (value, is_set))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{HostNames, Sources, load};
+    use crate::files::testing::Directory;
+
+    fn sources(variables: &[(&str, &str)]) -> Sources {
+        let environment = variables.iter().map(|(name, value)| (name.into(), value.into())).collect();
+        Sources { environment, ..Sources::default() }
+    }
+
+    #[test]
+    fn text_gets_the_type_of_its_key() {
+        for (key, text, value) in [
+            ("node_name", "17", json!("17")),
+            ("rpc_auth", "{x", json!("{x")),
+            ("leave_on_terminate", "true", json!(true)),
+            ("retry_max_attempts", "3", json!(3)),
+            ("retry_join", "[::1]:7946, b", json!(["[::1]:7946", "b"])),
+            ("retry_join", r#"["a,b"]"#, json!(["a,b"])),
+            ("tags", "role=web,dc=a=b", json!({"role": "web", "dc": "a=b"})),
+            ("tags", r#"{"ports": "1,2"}"#, json!({"ports": "1,2"})),
+            ("event_handlers", "user,query=cat", json!(["user,query=cat"])),
+            ("gossip.probe_interval", "2s", json!("2s")),
+            ("gossip.gossip_nodes", "4", json!(4)),
+            ("gossip.cidrs_allowed", "10.0.0.0/8", json!(["10.0.0.0/8"])),
+        ] {
+            assert_eq!(decode(key, text.as_ref()), Ok((value, true)), "{key}");
+        }
+    }
+
+    #[test]
+    fn variables_override_files_and_flags_override_variables() {
+        let directory = Directory::new();
+        let file =
+            directory.write("a.json", r#"{"node_name": "file", "profile": "wan", "log_level": "warn"}"#);
+        let variables =
+            sources(&[("SERF_NODE_NAME", "variable"), ("SERF_PROFILE", "fast"), ("SERF_LOG_LEVEL", "")]);
+        let all =
+            Sources { files: vec![file], flags: vec![("node", "node_name", json!("flag"))], ..variables };
+        let settings = load(&all, HostNames::Skip).config.settings;
+        assert_eq!([settings.node_name, settings.profile, settings.log_level], ["flag", "fast", "warn"]);
+    }
+
+    #[test]
+    fn invalid_and_misspelt_variables_are_named() {
+        let variables =
+            [("SERF_ENCRYPT", "secret"), ("SERF_SERVICE_HOST", "a"), ("SERF_REPLAY_ON_JOIN", "yes")];
+        assert_eq!(
+            load(&sources(&variables), HostNames::Skip).to_string(),
+            "SERF_ENCRYPT: warning: unknown environment variable; did you mean SERF_ENCRYPT_KEY?\n\
+             SERF_REPLAY_ON_JOIN: 'replay_on_join': Invalid environment variable: invalid type: string \"yes\", \
+             expected a boolean\nConfiguration is not valid: 1 problem\n"
+        );
+    }
+}
