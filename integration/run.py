@@ -9,20 +9,17 @@ import signal
 import socket
 import subprocess
 import sys
-import tempfile
 import time
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+
+from harness import get, isolate, run, start, until, write
 
 GUIDES = Path(__file__).resolve().parent.parent / "docs/guides"
 REQUIRED = "ansible caddy curl dig dnsmasq haproxy hey ip memcached nginx nutcracker prometheus unbound".split()
 # The configuration files of the agents.
 WEB_SERVER = "web cache deploy"
 LOAD_BALANCER = "haproxy nginx dns dnsmasq twemproxy hosts http failover"
-TIMEOUT = 60
-UNAVAILABLE = 77
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 # Stands in for systemd: it starts a program, or reloads it with the signal that Debian's unit uses.
 SYSTEMCTL = """#!/bin/sh
@@ -39,22 +36,6 @@ esac
 """
 
 
-def run(command):
-    return subprocess.run(command, shell=True, check=True, text=True, timeout=TIMEOUT, stdin=subprocess.DEVNULL,
-                          capture_output=True).stdout
-
-
-def start(name, command):
-    with open(f"{name}.log", "a") as log:
-        return subprocess.Popen(f"exec {command}", shell=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-
-def write(path, text):
-    Path(path).parent.mkdir(parents=True, exist_ok=True)
-    Path(path).write_text(text)
-    Path(path).chmod(0o755 if text.startswith("#!") else 0o644)
-
-
 def block(label):
     """The code block of a guide that follows this file name."""
     pages = "".join(page.read_text() for page in GUIDES.glob("*.md"))
@@ -66,25 +47,6 @@ def block(label):
 
 def paste(path, old="", new=""):
     write(path, block(path).replace(old, new))
-
-
-def until(what, probe, wanted):
-    """Polls until the probe returns the wanted value. Returns the time at which it did."""
-    deadline = time.monotonic() + TIMEOUT
-    while True:
-        try:
-            found = probe()
-        except (OSError, subprocess.CalledProcessError) as error:
-            found = error
-        if found == wanted:
-            return time.monotonic()
-        assert time.monotonic() < deadline, f"{what}: wanted {wanted}, found {found}"
-        time.sleep(0.1)
-
-
-def get(url):
-    with HTTP.open(url, timeout=3) as response:
-        return response.read().decode()
 
 
 class WebServer:
@@ -261,15 +223,14 @@ def scenario():
         print(f"{name:26}" + "".join(f"{seconds:7.1f}" for seconds in row))
 
 
-def isolated(serf, directory):
+def isolated(serf):
     """Runs in new namespaces. The files and the network of the machine do not change."""
-    run(f"mount -t tmpfs -o mode=755 none {directory}")
-    os.chdir(directory)
+    directory = os.getcwd()
     # /etc/hosts is a mount point, as in a container.
     run("cp -a /etc etc && rm -rf etc/resolv.conf etc/dnsmasq.d && mount --bind etc /etc"
         " && cp /etc/hosts hosts && mount --bind hosts /etc/hosts && mkdir -p /etc/nutcracker"
         " && for d in /run /var/log/nginx /var/lib/nginx; do mount -t tmpfs -o mode=755 none $d; done"
-        " && ip link set lo up && ip link add switch address 02:00:00:00:00:01 type bridge"
+        " && ip link add switch address 02:00:00:00:00:01 type bridge"
         " && ip addr add 10.0.0.100/24 dev switch && ip link set switch up")
     write("/etc/resolv.conf", "nameserver 127.0.0.1\n")
     write("bin/systemctl", SYSTEMCTL)
@@ -277,32 +238,8 @@ def isolated(serf, directory):
     path = os.environ["PATH"]
     os.environ.clear()
     os.environ.update(PATH=f"{directory}/bin:{path}", HOME=directory, LC_ALL="C.UTF-8")
-    try:
-        scenario()
-    except Exception as error:
-        for log in sorted(Path().glob("*.log")):
-            lines = [line for line in log.read_text().splitlines() if "DEBUG" not in line and "agent.ipc" not in line]
-            print(f"---- {log}", *lines[-10:], sep="\n")
-        print(getattr(error, "stdout", ""), getattr(error, "stderr", ""))
-        raise
-
-
-def main():
-    if len(sys.argv) == 4 and sys.argv[1] == "--isolated" and os.getpid() == 2:
-        return isolated(*sys.argv[2:])
-    if len(sys.argv) != 2 or not os.access(sys.argv[1], os.X_OK):
-        return "usage: integration/run.py PATH/TO/serf"
-    if missing := [program for program in REQUIRED if not shutil.which(program)]:
-        return f"not installed: {' '.join(missing)}; see integration/README.md"
-    # The shell is process 1, and reaps daemons. Its end kills all processes of the test.
-    unshare = "unshare --net --mount --pid --mount-proc --kill-child sh -c".split() + ['"$@"; exit', "sh"]
-    if subprocess.run([*unshare, "true"]).returncode:
-        print("skipped: the test needs root, to create namespaces")
-        return UNAVAILABLE
-    with tempfile.TemporaryDirectory() as directory:
-        serf = os.path.abspath(sys.argv[1])
-        return subprocess.run([*unshare, sys.executable, __file__, "--isolated", serf, directory]).returncode
+    scenario()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(isolate(isolated, "PATH/TO/serf", REQUIRED))

@@ -17,6 +17,7 @@ use crate::checks::{Checks, all_failing};
 use crate::config::keyring::is_missing;
 use crate::config::{self, Config, Diagnostic, HostNames, Kind, Loaded, RELOADED, Sources};
 use crate::dns;
+use crate::doctor::Doctor;
 use crate::event_handlers::Handlers;
 use crate::hints;
 use crate::http::{self, Http};
@@ -198,6 +199,7 @@ impl Agent {
             member_filter: MemberFilter::default(),
             member_list: MemberListCache::default(),
             catalog,
+            doctor: Doctor::new(&config).into(),
             templates: watch::Sender::default(),
             left: leaving,
         });

@@ -3,7 +3,7 @@
 //! [`run()`] reads the configuration from [`config::Sources`], runs the agent and returns its exit code.
 //! [`config::load`] only reads and checks the configuration.
 //! [`logging`] is the agent's log, and [`logging::console`] prints the startup messages.
-//! [`catalog`] and [`templates`] also serve `serf inventory` and `serf render`.
+//! [`catalog`], [`templates`] and [`doctor`] also serve `serf inventory`, `serf render` and `serf doctor`.
 #![forbid(unsafe_code)]
 
 mod agent;
@@ -11,6 +11,7 @@ pub mod catalog;
 mod checks;
 pub mod config;
 mod dns;
+pub mod doctor;
 mod event_handlers;
 pub mod events;
 mod files;

@@ -18,10 +18,10 @@ use crate::connection::VERSION;
 use crate::dial::{DialError, Stream, dial};
 use crate::frame::FrameDecoder;
 use crate::message::{
-    AuthRequest, Coordinate, EventRecord, EventRequest, ForceLeaveRequest, GetCoordinateRequest,
-    GetCoordinateResponse, HandshakeRequest, JoinRequest, JoinResponse, KeyRequest, KeyResponse, LogRecord,
-    Member, MembersFilteredRequest, MembersResponse, MonitorRequest, QueryRecord, QueryRequest,
-    RespondRequest, ResponseHeader, StatsResponse, StopRequest, StreamRequest, TagsRequest,
+    AuthRequest, Coordinate, DoctorRequest, DoctorResponse, EventRecord, EventRequest, ForceLeaveRequest,
+    GetCoordinateRequest, GetCoordinateResponse, HandshakeRequest, JoinRequest, JoinResponse, KeyRequest,
+    KeyResponse, LogRecord, Member, MembersFilteredRequest, MembersResponse, MonitorRequest, QueryRecord,
+    QueryRequest, RespondRequest, ResponseHeader, StatsResponse, StopRequest, StreamRequest, TagsRequest,
 };
 use crate::request::{Command, Request, ResponseBody};
 use crate::value::{Pairs, Text, Value};
@@ -451,6 +451,14 @@ impl Client {
     /// As for [`members`](Self::members).
     pub async fn stats(&self) -> Result<StatsResponse, Error> {
         self.call(Request::Stats).await?.body()
+    }
+
+    /// Makes the agent probe the node at a gossip address, or its members if the address is empty.
+    ///
+    /// # Errors
+    /// As for [`members`](Self::members). HashiCorp's agent reports `Unsupported command` and disconnects.
+    pub async fn doctor(&self, address: impl Into<Text>) -> Result<DoctorResponse, Error> {
+        self.call(Request::Doctor(DoctorRequest { address: address.into() })).await?.body()
     }
 
     /// Sends `handshake` or `auth`, whose responses have a timeout.

@@ -91,6 +91,36 @@ records! {
         members: Vec<Member> = "Members",
     }
 
+    /// The body of `doctor`.
+    DoctorRequest {
+        /// The gossip address or the live member to examine. Empty: the members.
+        address: Text = "Address",
+    }
+
+    /// The response to `doctor`.
+    DoctorResponse {
+        /// Number of peers that were probed.
+        examined: u64 = "Examined",
+        /// The faults. Empty if all is well.
+        findings: Vec<Finding> = "Findings",
+        /// Number of peers that were not probed, because there are too many.
+        skipped: u64 = "Skipped",
+    }
+
+    /// A fault that `doctor` has found.
+    Finding {
+        /// The address of the affected node.
+        address: Text = "Address",
+        /// The kind of fault, such as `udp-blocked`.
+        code: Text = "Code",
+        /// The name of the affected node. Empty if it is unknown.
+        node: Text = "Node",
+        /// What is wrong, as a sentence about that node.
+        problem: Text = "Problem",
+        /// What the operator can do.
+        remedy: Text = "Remedy",
+    }
+
     /// A member of the cluster, as the agent sees it.
     Member {
         /// The name of the member.

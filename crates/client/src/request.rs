@@ -4,9 +4,9 @@ use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::{Dialect, Reader, Writer};
 
 use crate::message::{
-    AuthRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest, HandshakeRequest, JoinRequest,
-    KeyRequest, MembersFilteredRequest, MonitorRequest, QueryRequest, RequestHeader, RespondRequest,
-    ResponseHeader, StopRequest, StreamRequest, TagsRequest,
+    AuthRequest, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest, HandshakeRequest,
+    JoinRequest, KeyRequest, MembersFilteredRequest, MonitorRequest, QueryRequest, RequestHeader,
+    RespondRequest, ResponseHeader, StopRequest, StreamRequest, TagsRequest,
 };
 use crate::value::{Text, Value};
 
@@ -121,6 +121,8 @@ commands! {
     Stats = "stats", Body;
     /// Returns the network coordinate of a member.
     GetCoordinate(GetCoordinateRequest) = "get-coordinate", Body;
+    /// Probes peers for faults. HashiCorp's agent does not have this command.
+    Doctor(DoctorRequest) = "doctor", Body;
 }
 
 impl Request {

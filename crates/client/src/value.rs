@@ -228,7 +228,7 @@ macro_rules! lists {
     )*};
 }
 
-lists!(Text, f64, crate::message::Member);
+lists!(Text, f64, crate::message::Member, crate::message::Finding);
 
 /// Defines message structs. Fields are listed in the order of the array encoding, each with its name on the wire.
 macro_rules! records {

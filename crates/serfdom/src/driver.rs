@@ -35,6 +35,8 @@ use crate::transport::Sockets;
 const INPUTS_PER_TURN: usize = 64;
 /// A driver that is this late for a deadline reads more datagrams than usual first.
 const LATE: Duration = Duration::from_millis(100);
+/// A driver that is this late for its alarm counts a stall. Peers wait this long for an ack by default.
+const STALL: Duration = Duration::from_millis(500);
 /// How many times [`INPUTS_PER_TURN`] datagrams a late driver reads. The socket buffer holds about this many gossip
 /// datagrams. Reading them takes a few dozen milliseconds.
 const CATCH_UP_BURSTS: usize = 64;
@@ -68,6 +70,8 @@ async fn yield_now() {
 pub struct DriverStats {
     /// Number of wake-ups.
     pub wakes: u64,
+    /// Wake-ups more than 500 ms after their time. The machine was overloaded, or a task blocked the thread.
+    pub stalls: u64,
     /// Datagrams rejected by the kernel, for example because there is no route or they are too long.
     pub send_errors: u64,
     /// Datagrams dropped because too many were waiting for the kernel.
@@ -103,6 +107,8 @@ struct Io {
     /// The machine's deadline, and what is due then.
     due: Option<Instant>,
     reason: Reason,
+    /// The start of the latest iteration.
+    woke_at: Instant,
     /// After a failed receive, the socket is not read until this time.
     receive_retry_at: Option<Instant>,
     receive_pause: Duration,
@@ -132,6 +138,7 @@ impl<S: Service> Driver<S> {
             alarm_at: None,
             due: None,
             reason: Reason::Idle,
+            woke_at: now(),
             receive_retry_at: None,
             receive_pause: PAUSE_MIN,
             log_limiter: LogLimiter::default(),
@@ -184,8 +191,11 @@ impl<S: Service> Driver<S> {
             })
             .await;
         self.io.stats.wakes += 1;
-        let is_late = self.io.due.is_some_and(|due| due + LATE <= now());
-        let mut bursts = if is_late { CATCH_UP_BURSTS } else { 1 };
+        let (now, due) = (now(), self.io.due);
+        // A deadline can lie in the past when the machine sets it. That is no stall.
+        let previous = std::mem::replace(&mut self.io.woke_at, now);
+        self.io.stats.stalls += u64::from(due.is_some_and(|due| due.max(previous) + STALL < now));
+        let mut bursts = if due.is_some_and(|due| due + LATE <= now) { CATCH_UP_BURSTS } else { 1 };
         loop {
             bursts -= 1;
             let goes_on = self.step(|io, local, machine| {

@@ -16,6 +16,7 @@ use serfdom_client::{Pairs, Request, Text, reply, reply_with};
 use tokio::sync::{mpsc, watch};
 
 use crate::catalog::LiveCatalog;
+use crate::doctor::{self, Doctor};
 use crate::event_handlers::Handlers;
 use crate::join::join;
 use crate::logging::Log;
@@ -52,6 +53,7 @@ pub(crate) struct Service {
     pub(crate) member_filter: MemberFilter,
     pub(crate) member_list: MemberListCache,
     pub(crate) catalog: Arc<LiveCatalog>,
+    pub(crate) doctor: tokio::sync::Mutex<Doctor>,
     /// The templates, as of the last reload.
     pub(crate) templates: watch::Sender<Vec<Template>>,
     /// Notifies the agent that a client has made the node leave. The agent then ends.
@@ -125,6 +127,10 @@ pub(crate) async fn dispatch(service: &Service, seq: u64, request: Request) -> V
             keys::execute(&service.serf, seq, &request).await
         }
         Request::Stats => reply_with(seq, "", &stats(service)),
+        Request::Doctor(request) => {
+            // Boxed, because each session would otherwise reserve the memory for all probes.
+            reply_with(seq, "", &Box::pin(doctor::examine(service, &request.address.to_string())).await)
+        }
         Request::GetCoordinate(request) => {
             let found = service.serf.cached_coordinate(request.node.as_bytes());
             let response = found.map(|serfdom::Coordinate { vec, error, adjustment, height }| {

@@ -23,6 +23,7 @@ use self::changes::sanitize;
 pub(crate) use self::collector::Collectors;
 pub(crate) use self::prometheus::CONTENT_TYPE;
 use crate::config::Config;
+use crate::doctor::history::History;
 use crate::templates::Outcome;
 
 /// Maximum number of names of events for which there are separate metrics, and of names of queries and scripts.
@@ -58,6 +59,7 @@ struct State {
     history: VecDeque<Reading>,
     /// The host name, which becomes part of the names of gauges. `None` if no collector is configured.
     host: Option<String>,
+    faults: History,
 }
 
 /// The statistics of the node and the agent at one time.
@@ -157,13 +159,29 @@ impl Telemetry {
     /// `host` is the host name if a collector is configured.
     pub(crate) fn new(host: Option<&str>) -> Self {
         let now = Reading { started: since_1970().as_secs(), ..Reading::default() };
-        Self(watch::Sender::new(State { now, history: VecDeque::new(), host: host.map(sanitize) }))
+        Self(watch::Sender::new(State {
+            now,
+            history: VecDeque::new(),
+            host: host.map(sanitize),
+            faults: History::default(),
+        }))
     }
 
     /// Creates the observer that records the statistics of the node.
     pub(crate) fn observer(&self) -> MetricsObserver {
         let this = self.clone();
-        MetricsObserver::new(move |snapshot| this.record(|reading| reading.observe(snapshot)))
+        MetricsObserver::new(move |snapshot| {
+            this.0.send_modify(|state| {
+                state.record(since_1970(), |reading| reading.observe(snapshot));
+                state.faults.record(snapshot.stats);
+            })
+        })
+    }
+
+    /// The recent faults of the node, up to these statistics.
+    pub(crate) fn fault_history(&self, stats: &serfdom::Stats) -> History {
+        self.0.send_modify(|state| state.faults.record(stats));
+        self.0.borrow().faults.clone()
     }
 
     pub(crate) fn count(&self, count: impl FnOnce(&mut AgentStats)) {

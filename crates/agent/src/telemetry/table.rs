@@ -251,6 +251,7 @@ pub(super) static SERIES: &[Series] = &[
         |r| r.gossip.degraded_probes).statsd(Counter, "memberlist.degraded.probe"),
     counter("serf_gossip_unconfirmed_failures_total", "Failures declared with fewer confirmations than expected.",
         |r| r.gossip.degraded_timeouts).statsd(Counter, "memberlist.degraded.timeout"),
+    counter("serf_gossip_stalls_total", "Times that this node was more than 500 ms late for a timer.", |r| r.driver.stalls),
     report("alive", |r| r.gossip.alive).statsd(Counter, "memberlist.msg.alive"),
     report("dead", |r| r.gossip.dead).statsd(Counter, "memberlist.msg.dead"),
     report("suspect", |r| r.gossip.suspect).statsd(Counter, "memberlist.msg.suspect"),

@@ -65,7 +65,7 @@ pub(super) async fn connect(flags: &Flags) -> Result<Client, Failure> {
 }
 
 /// The outer error is about the token, the inner one about the connection.
-async fn dial(flags: &Flags) -> Result<Result<Client, Error>, Failure> {
+pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>, Failure> {
     // Read once, because the file of the token may be a pipe.
     static TOKEN: OnceCell<String> = OnceCell::const_new();
     let token = TOKEN.get_or_try_init(async || token(flags)).await?;

@@ -3,6 +3,7 @@
 mod agent;
 mod completion;
 pub(crate) mod connect;
+mod doctor;
 mod drain;
 mod event;
 mod force_leave;
@@ -39,6 +40,7 @@ use crate::output::{Format, Output, error_line, note};
 pub(crate) const COMMANDS: &[&Command] = &[
     &agent::COMMAND,
     &completion::COMMAND,
+    &doctor::COMMAND,
     &drain::COMMAND,
     &event::COMMAND,
     &force_leave::COMMAND,

@@ -1,0 +1,85 @@
+//! Recent faults of the local node that no probe can find later. The history is updated when the node wakes up,
+//! so it needs no timer.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use super::fault::Fault;
+
+/// How long a fault is reported.
+const RETENTION: Duration = Duration::from_secs(300);
+/// A smaller step of the system clock is not reported, in seconds.
+const JUMP_MIN: f64 = 2.0;
+/// The clocks are not compared if reading them takes longer: the process was interrupted in between.
+const READ_MAX: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Default)]
+pub(crate) struct History {
+    /// The last reading of the monotonic clock, and of the system clock in seconds since 1970.
+    clocks: Option<(Instant, f64)>,
+    /// When the system clock last jumped, and by how many seconds.
+    jump: Option<(Instant, i64)>,
+    stalls: Counter,
+    conflicts: Counter,
+}
+
+/// A counter with the time of its last change.
+#[derive(Clone, Default)]
+struct Counter {
+    value: u64,
+    changed: Option<Instant>,
+}
+
+impl Counter {
+    fn set(&mut self, now: Instant, value: u64) {
+        if value != self.value {
+            *self = Self { value, changed: Some(now) };
+        }
+    }
+}
+
+impl History {
+    pub(crate) fn record(&mut self, stats: &serfdom::Stats) {
+        let (now, system) = (Instant::now(), SystemTime::now());
+        if now.elapsed() < READ_MAX {
+            self.compare_clocks(now, system.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64());
+        }
+        self.stalls.set(now, stats.driver.stalls);
+        self.conflicts.set(now, stats.gossip.conflicts);
+    }
+
+    fn compare_clocks(&mut self, now: Instant, system: f64) {
+        if let Some((before, system_before)) = self.clocks.replace((now, system)) {
+            let jump = system - system_before - (now - before).as_secs_f64();
+            if jump.abs() >= JUMP_MIN {
+                self.jump = Some((now, jump.round() as i64));
+            }
+        }
+    }
+
+    pub(super) fn faults(&self, now: Instant) -> Vec<Fault> {
+        let ago = |at: Instant| (now - at < RETENTION).then(|| (now - at).as_secs());
+        let faults = [
+            self.jump.and_then(|(at, seconds)| Some(Fault::ClockJumped { ago: ago(at)?, seconds })),
+            self.stalls.changed.and_then(ago).map(|ago| Fault::Stalled { ago }),
+            self.conflicts.changed.and_then(ago).map(|ago| Fault::NameClaimed { ago }),
+        ];
+        faults.into_iter().flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clock_jump_is_reported_until_the_retention_ends() {
+        let (mut history, start) = (History::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        history.compare_clocks(at(0), 1000.0);
+        history.compare_clocks(at(500), 1501.0);
+        assert_eq!(history.faults(at(500)), []);
+        history.compare_clocks(at(501), 1442.0);
+        assert_eq!(history.faults(at(503)), [Fault::ClockJumped { ago: 2, seconds: -60 }]);
+        assert_eq!(history.faults(at(501) + RETENTION), []);
+    }
+}
