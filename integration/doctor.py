@@ -10,9 +10,8 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import TIMEOUT, isolate, run, start, until, write
+from harness import HASHICORP, TIMEOUT, isolate, run, start, until, write
 
-HASHICORP = "/usr/bin/serf"
 KEY, OTHER_KEY = "MDEyMzQ1Njc4OWFiY2RlZg==", "ZmVkY2JhOTg3NjU0MzIxMA=="
 NUMBERS = itertools.count()
 CASES = []
@@ -89,9 +88,28 @@ def healthy_cluster_has_no_finding_after_key_rotation(a, b):
         a.run(f"./serf keys {step}")
     for host in [a, b]:
         host.firewall("iif lo accept; ct state established accept; th dport 7946 accept; drop")
-    for arguments in ["", "b", "10.0.0.2"]:
+    for arguments in ["", "b", "10.0.0.2", "127.0.0.1"]:
         assert a.doctor(arguments).endswith("Examined 1 peer.")
     b.doctor(f"{b.configure(encrypt_key=OTHER_KEY)} 10.0.0.1")
+
+
+@case_without_hashicorp
+def strict_settings_and_stateless_firewall_are_no_finding(a, b):
+    b.start(gossip={"require_node_names": True, "max_relays": 0})
+    a.start()
+    a.doctor("10.0.0.2")
+    a.run("./serf join b/10.0.0.2")
+    a.doctor("")
+    a.firewall("udp dport != 7946 drop")
+    a.doctor("")
+
+
+@case_without_hashicorp
+def peer_does_not_admit_the_local_node(a, b):
+    b.start(gossip={"cidrs_allowed": ["10.0.0.2/32"]})
+    a.start()
+    a.run("./serf join 10.0.0.2")
+    a.doctor("", "not-listed: b (10.0.0.2:7946)")
 
 
 @case
@@ -107,6 +125,7 @@ def udp_blocked_at_the_peer(a, b):
     cluster(a, b)
     b.firewall("udp dport 7946 drop")
     a.doctor("", "udp-blocked: b (10.0.0.2:7946): It answers TCP, but not UDP.")
+    b.doctor(b.configure(), "udp-blocked: a (10.0.0.1:7946): Its UDP packets do not reach this node.")
 
 
 @case
@@ -153,10 +172,10 @@ def labels_differ(a, b):
 @case
 def two_nodes_have_one_name(a, b):
     b.start(node_name="a")
-    a.start()
-    finding = "duplicate-name: 10.0.0.2:7946: It knows 'a' at 10.0.0.2:7946"
-    a.doctor("10.0.0.2", finding)
+    finding = "duplicate-name: 10.0.0.2:7946: It knows another node with the name of this node"
     a.doctor(f"{a.configure()} 10.0.0.2", finding)
+    a.start()
+    a.doctor("10.0.0.2", finding)
     a.run("./serf join 10.0.0.2 || true")
     a.doctor("", "duplicate-name: a (10.0.0.1:7946): It saw a second address")
 

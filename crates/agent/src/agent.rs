@@ -189,6 +189,7 @@ impl Agent {
         let (leaving, left) = mpsc::channel(1);
         let tags_file =
             Some(config.settings.tags_file.as_str()).filter(|path| !path.is_empty()).map(PathBuf::from);
+        let retry_join = watch::Sender::new(config.settings.retry_join.clone());
         let service = Arc::new(Service {
             serf: serf.clone(),
             token: config.settings.rpc_auth.clone().into_bytes(),
@@ -199,7 +200,7 @@ impl Agent {
             member_filter: MemberFilter::default(),
             member_list: MemberListCache::default(),
             catalog,
-            doctor: Doctor::new(&config).into(),
+            doctor: Doctor::new(&config, retry_join.subscribe()).into(),
             templates: watch::Sender::default(),
             left: leaving,
         });
@@ -218,7 +219,7 @@ impl Agent {
             checks,
             templates,
             sources: Sources { warnings: Vec::new(), ..sources.clone() },
-            retry_join: watch::Sender::new(config.settings.retry_join.clone()),
+            retry_join,
             config,
             serf,
             service,

@@ -25,6 +25,8 @@ pub(crate) fn spawn(script: &str, configure: impl FnOnce(&mut Command)) -> io::R
     let (output, printed) = io::pipe()?;
     let output = ChildStdout::from_std(OwnedPipe::from(output).into())?;
     let mut command = shell(script);
+    // The output of a script can reach the log and other members.
+    command.env_remove("SERF_ENCRYPT_KEY");
     configure(command.stdout(printed.try_clone()?).stderr(printed));
     // `command` holds the agent's copies of the write end. Drop them, or the output never ends.
     Ok((command.spawn()?, output))

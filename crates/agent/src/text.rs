@@ -31,12 +31,14 @@ pub fn quote(bytes: &[u8]) -> String {
     out
 }
 
-/// Escapes control characters and characters that reorder text, so that a terminal does not interpret them.
+/// Escapes control characters, line separators and characters that reorder text, so that a terminal does not
+/// interpret them.
 #[must_use]
 pub fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
-        if character.is_control() || reorders_text(character) {
+        if character.is_control() || reorders_text(character) || matches!(character, '\u{2028}' | '\u{2029}')
+        {
             out.push_str(&escaped(character));
         } else {
             out.push(character);
@@ -127,6 +129,7 @@ mod tests {
 
     #[test]
     fn control_characters_are_escaped_for_a_terminal() {
+        assert_eq!(printable("a\u{2028}b"), r"a\u2028b");
         assert_eq!(printable("n1\u{1b}[31m\t\u{9b}\u{202e}\u{e9} x"), r"n1\x1b[31m\t\u009b\u202eé x");
     }
 

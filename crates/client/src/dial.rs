@@ -1,7 +1,7 @@
 //! Connects to agents. Error texts match those of Go's dialer, because operators and scripts search for them.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -111,7 +111,12 @@ async fn resolve(host: &str, port: u16, deadline: Instant) -> Result<Vec<SocketA
         return Ok(vec![SocketAddr::from((Ipv4Addr::LOCALHOST, port))]);
     }
     if let Some(ip) = host::parse(host).map_err(AddressError::from)? {
-        return Ok(vec![SocketAddr::from((ip, port))]);
+        // Unix systems take the wildcard for this machine. Windows rejects it.
+        let loopback = if ip.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
+        return Ok(vec![SocketAddr::new(
+            if cfg!(windows) && ip.is_unspecified() { loopback } else { ip },
+            port,
+        )]);
     }
     match timeout_at(deadline, lookup_host((host, port))).await {
         Ok(Ok(found)) => Ok(found.collect()),

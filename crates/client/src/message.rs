@@ -93,7 +93,7 @@ records! {
 
     /// The body of `doctor`.
     DoctorRequest {
-        /// The gossip address or the live member to examine. Empty: the members.
+        /// The gossip address or the member to examine. Empty: the members.
         address: Text = "Address",
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom_proto::serf::{Command, Coordinate, Gauges, Member, Node, NodeState, Outcome, Query, Tags};
-use serfdom_proto::swim::{Address, Name};
+use serfdom_proto::swim::{Address, Name, Peer};
 use tokio::sync::{RwLock, watch};
 
 use crate::config::{self, Config, Place};
@@ -456,6 +456,18 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     pub async fn force_leave_and_prune(&self, name: impl Into<I>) -> Result<(), Error> {
         let name = name.into().to_name();
         self.handle.command(|id| Command::ForceLeave { id, name, prune: true }).await.map(drop)
+    }
+
+    /// Sends one ping from the gossip socket, and returns the round-trip time. The ping carries gossip, so a node
+    /// of another cluster may join this one.
+    ///
+    /// # Errors
+    /// No ack arrived within the probe timeout. The peer does not become suspect because of that.
+    pub async fn ping(&self, peer: Peer) -> Result<Duration, Error> {
+        match self.handle.command(|id| Command::Ping { id, peer }).await? {
+            Outcome::Pong(time) => Ok(time),
+            _ => Err(Closed.into()),
+        }
     }
 
     /// Subscribes to all events from now on. Each subscription has its own queue of [`Config::event_queue`]

@@ -1,13 +1,16 @@
 //! Settings from environment variables, such as `SERF_NODE_NAME` for `node_name`.
 
 use std::ffi::OsStr;
+use std::path::Path;
 
 use serde_json::{Value, json};
 
 use super::diagnostic::{Diagnostic, Kind, Location};
 use super::file::all_keys;
 use super::settings::check;
+use super::values::SECRETS;
 use super::{Loader, tags};
+use crate::files;
 use crate::text::nearest;
 
 const PREFIX: &str = "SERF_";
@@ -18,20 +21,21 @@ impl Loader {
     pub(super) fn variable(&mut self, variable: &OsStr, text: &OsStr) {
         let Some(name) = variable.to_str().and_then(|name| name.strip_prefix(PREFIX)) else { return };
         let location = Location::Variable(format!("{PREFIX}{name}"));
-        let (kind, key, text) = match all_keys().find(|key| variable_name(key) == name) {
+        let secret = SECRETS.into_iter().find(|key| variable_name(key) + "_FILE" == name);
+        let (kind, key, text) = match secret.or_else(|| all_keys().find(|key| variable_name(key) == name)) {
             _ if text.is_empty() => return,
-            Some(key) => match decode(key, text) {
+            Some(key) => match secret.map_or_else(|| decode(key, text), |_| read_secret(text.as_ref())) {
                 Ok((value, is_set)) => {
                     let locations = vec![location; value.as_array().map_or(1, Vec::len)];
                     return self.values.insert(key, value, is_set, locations);
                 }
                 Err(error) => (Kind::Value, key, format!("Invalid environment variable: {error}")),
             },
-            // Commands read this one. An operator may expect that it also protects the agent.
-            None if name == "RPC_AUTH_FILE" => (
-                Kind::Warning,
+            // Such a mistake would leave the cluster open.
+            None if name.starts_with("ENCRYPT") => (
+                Kind::Value,
                 "",
-                "the agent does not read this file; it uses SERF_RPC_AUTH or 'rpc_auth'".into(),
+                "Unknown environment variable; use SERF_ENCRYPT_KEY or SERF_ENCRYPT_KEY_FILE".into(),
             ),
             None => {
                 let names: Vec<_> = all_keys().map(variable_name).collect();
@@ -49,10 +53,19 @@ fn variable_name(key: &str) -> String {
     key.to_uppercase().replace('.', "_")
 }
 
-/// Finds the name that an operator may have meant: a similar one, or the full form of a flag such as `ENCRYPT`.
+/// Finds the name that an operator may have meant: a similar one, or the full form of a flag such as `NODE`.
 fn suggestion<'a>(name: &str, names: &'a [String]) -> Option<&'a str> {
-    let mut names = names.iter().map(String::as_str);
-    nearest(name, names.clone()).or_else(|| names.find(|full| full.split('_').any(|word| word == name)))
+    let names = names.iter().map(String::as_str);
+    names.clone().find(|full| full.split('_').any(|word| word == name)).or_else(|| nearest(name, names))
+}
+
+/// Reads a secret from a file, as Docker and Kubernetes provide it.
+fn read_secret(path: &Path) -> Result<(Value, bool), String> {
+    let content = files::read(path).map_err(|error| error.to_string())?;
+    match String::from_utf8_lossy(&content).trim_end_matches(['\r', '\n']) {
+        "" => Err(format!("{} is empty", path.display())),
+        secret => Ok((json!(secret), true)),
+    }
 }
 
 /// Converts a text to the type of its key. Also returns whether the value sets the key.
@@ -65,13 +78,13 @@ fn decode(key: &str, text: &OsStr) -> Result<(Value, bool), String> {
         || text.strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['"', '{', ']']));
     let value = if accepts(json!(text)) {
         json!(text)
+    } else if key == "event_handlers" && !text.starts_with("[\"") && !text.starts_with("[{") {
+        // A command may contain commas, and begin with a bracket.
+        serde_json::from_str(text).map_or_else(|_| json!([text]), Value::Array)
     } else if is_json {
         serde_json::from_str(text).map_err(|error| error.to_string())?
     } else if key == "tags" {
         json!(tags::parse_all(items().collect::<Vec<_>>()).map_err(|error| error.to_string())?)
-    } else if key == "event_handlers" {
-        // Filters and commands contain commas.
-        json!([text])
     } else if accepts(json!([])) {
         items().collect()
     } else {
@@ -103,6 +116,7 @@ mod tests {
             ("tags", "role=web,dc=a=b", json!({"role": "web", "dc": "a=b"})),
             ("tags", r#"{"ports": "1,2"}"#, json!({"ports": "1,2"})),
             ("event_handlers", "user,query=cat", json!(["user,query=cat"])),
+            ("event_handlers", r#"[ "$A" ] && x"#, json!([r#"[ "$A" ] && x"#])),
             ("gossip.probe_interval", "2s", json!("2s")),
             ("gossip.gossip_nodes", "4", json!(4)),
             ("gossip.cidrs_allowed", "10.0.0.0/8", json!(["10.0.0.0/8"])),
@@ -125,12 +139,23 @@ mod tests {
     }
 
     #[test]
+    fn secret_is_read_from_its_file_or_is_an_error() {
+        let directory = Directory::new();
+        let with = |variable, content| {
+            let path = directory.write("secret", content).display().to_string();
+            load(&sources(&[(variable, &path)]), HostNames::Skip)
+        };
+        assert_eq!(with("SERF_RPC_AUTH_FILE", "token\n").config.settings.rpc_auth, "token");
+        assert!(with("SERF_ENCRYPT_KEY_FILE", "\n").error().is_some());
+        assert!(with("SERF_ENCRYPT_FILE", "MDEyMzQ1Njc4OWFiY2RlZg==").error().is_some());
+    }
+
+    #[test]
     fn invalid_and_misspelt_variables_are_named() {
-        let variables =
-            [("SERF_ENCRYPT", "secret"), ("SERF_SERVICE_HOST", "a"), ("SERF_REPLAY_ON_JOIN", "yes")];
+        let variables = [("SERF_NODE", "a"), ("SERF_SERVICE_HOST", "a"), ("SERF_REPLAY_ON_JOIN", "yes")];
         assert_eq!(
             load(&sources(&variables), HostNames::Skip).to_string(),
-            "SERF_ENCRYPT: warning: unknown environment variable; did you mean SERF_ENCRYPT_KEY?\n\
+            "SERF_NODE: warning: unknown environment variable; did you mean SERF_NODE_NAME?\n\
              SERF_REPLAY_ON_JOIN: 'replay_on_join': Invalid environment variable: invalid type: string \"yes\", \
              expected a boolean\nConfiguration is not valid: 1 problem\n"
         );

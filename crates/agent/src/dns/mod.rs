@@ -28,6 +28,7 @@ use self::zone::Zone;
 use crate::catalog::LiveCatalog;
 use crate::config::Config;
 use crate::logging::log_limiter::LogLimiter;
+use crate::platform::concerns_one_datagram;
 use crate::rpc::connection_limit::{Admission, ConnectionLimit, Limits};
 use crate::rpc::service::ACCEPT_PAUSE;
 use crate::telemetry::Telemetry;
@@ -122,6 +123,7 @@ impl Server {
         loop {
             let (len, from) = match socket.recv_from(&mut buffer).await {
                 Ok(received) => received,
+                Err(error) if concerns_one_datagram(&error) => continue,
                 Err(error) => {
                     self.pause_after(&error).await;
                     continue;

@@ -26,6 +26,9 @@ pub(super) enum Fault {
     SizeLimit { full: usize, limit: usize },
     DuplicateName { name: String, here: SocketAddr, there: SocketAddr },
     OtherNodeAnswers,
+    Replaced,
+    LocalNameTaken(SocketAddr),
+    NotListed,
     PeerAdvertisesUnreachable(SocketAddr),
     LocalAdvertisesUnreachable(SocketAddr),
     BehindNat,
@@ -78,7 +81,7 @@ impl Fault {
             Self::UdpBlocked => texts!(
                 "udp-blocked",
                 "It answers TCP, but not UDP.",
-                "Allow UDP to this port in all firewalls on the way."
+                "Allow UDP to and from this port in all firewalls on the way."
             ),
             Self::InboundUdpBlocked { port } => texts!(
                 "udp-blocked",
@@ -130,6 +133,21 @@ impl Fault {
                 "duplicate-name",
                 "It knows '{name}' at {there}, but this node knows that name at {here}.",
                 "Give one of the two nodes another name with -node."
+            ),
+            Self::LocalNameTaken(address) => texts!(
+                "duplicate-name",
+                "It knows another node with the name of this node, at {address}.",
+                "Give one of the two nodes another name with -node."
+            ),
+            Self::NotListed => texts!(
+                "not-listed",
+                "It answers, but does not list this node as alive.",
+                "Check its 'gossip.cidrs_allowed' and 'gossip.max_members', and read its log."
+            ),
+            Self::Replaced => texts!(
+                "unreachable",
+                "It has failed, and another member has its address now.",
+                "Remove it with `serf force-leave`."
             ),
             Self::OtherNodeAnswers => texts!(
                 "wrong-advertise",

@@ -10,14 +10,15 @@ mod probe;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use serfdom::Status;
+use serfdom::{Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
-use serfdom_proto::swim::Address;
+use serfdom_proto::swim::{Address, Name, Peer};
 use serfdom_proto::wire::Malformed;
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use self::fault::Fault;
@@ -32,8 +33,9 @@ use crate::text::logged_name;
 const PEERS_MAX: usize = 32;
 /// Number of peers whose member lists are compared with the local one. A list can have megabytes.
 const LISTS_MAX: usize = 3;
-/// Minimum time that a probe waits. TCP repeats a lost handshake after one second.
-const TIMEOUT_MIN: Duration = Duration::from_millis(1500);
+/// Minimum time that a probe waits. TCP repeats a lost handshake after one second. Windows reports a
+/// refused connection only after two.
+const TIMEOUT_MIN: Duration = Duration::from_millis(if cfg!(windows) { 3000 } else { 1500 });
 /// Maximum time that a probe waits.
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// A peer that needs this long for a ping is overloaded. It is the probe timeout of the profile `lan`.
@@ -68,38 +70,46 @@ pub(crate) struct Doctor {
     /// Whether the local node answers pings.
     is_running: bool,
     packet_size: usize,
-    join_addresses: Vec<String>,
+    start_join: Vec<String>,
+    /// A reload changes these.
+    retry_join: watch::Receiver<Vec<String>>,
     /// The addresses of the other live members by name.
     members: BTreeMap<Vec<u8>, SocketAddr>,
+    failed: Vec<Node>,
+    /// The local node, if it runs in this process.
+    serf: Option<Serf>,
 }
 
-/// Examines one address, or the join addresses of the configuration if it is empty.
+/// Examines one address. If it is empty, examines the members of the node that runs with this configuration, or
+/// else its join addresses.
 pub async fn examine_without_agent(config: &Config, address: &str) -> DoctorResponse {
-    let mut doctor = Doctor::new(config);
+    let mut doctor = Doctor::new(config, watch::channel(config.settings.retry_join.clone()).1);
+    let mut own = config.node.bind;
+    if own.ip().is_unspecified() {
+        own.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
     // HashiCorp's agent may run with this configuration.
-    doctor.is_running = doctor.prober.tcp_ping(config.node.bind, &doctor.local.name).await.is_ok();
-    doctor.examine(address, Vec::new()).await
+    doctor.is_running = doctor.prober.tcp_ping(own, &doctor.local.name).await.is_ok();
+    if doctor.is_running {
+        doctor.set_members(doctor.prober.members(own).await);
+    }
+    doctor.examine(address).await
 }
 
 /// Examines one address, or the members if it is empty. Also reports recent faults of the local node.
 pub(crate) async fn examine(service: &Service, address: &str) -> DoctorResponse {
     // The lock allows one run at a time, which limits the number of sockets.
-    let configured = service.doctor.lock().await;
-    let (mut doctor, serf) = (configured.clone(), &service.serf);
-    doctor.prober.keys = serf.keys().local();
-    doctor.port = serf.local_addr().port();
-    doctor.local = Node::new(serf.name().as_bytes(), serf.advertise_addr()).unwrap_or(doctor.local);
+    let (configured, serf) = (service.doctor.lock().await, &service.serf);
     let members = serf.members();
     let [live, failed] = [Status::Alive, Status::Failed].map(|status| {
-        let others = members.iter().filter(|member| member.status == status && member.name != *serf.name());
-        others.filter_map(|member| Node::new(member.name.as_bytes(), &member.addr)).collect::<Vec<_>>()
+        let members = members.iter().filter(|member| member.status == status);
+        members.filter_map(|member| Node::new(member.name.as_bytes(), &member.addr)).collect()
     });
-    doctor.members = live.iter().map(|node| (node.name.clone(), node.address)).collect();
-    let skipped = live.len().saturating_sub(PEERS_MAX) + failed.len().saturating_sub(PEERS_MAX);
-    let mut report = doctor.examine(address, [sample(live), sample(failed)].concat()).await;
-    if address.is_empty() {
-        report.skipped += skipped as u64;
-    }
+    let mut doctor =
+        Doctor { port: serf.local_addr().port(), failed, serf: Some(serf.clone()), ..configured.clone() };
+    doctor.prober.keys = serf.keys().local();
+    doctor.set_members(live);
+    let mut report = doctor.examine(address).await;
     let faults = service.telemetry.fault_history(&serf.stats()).faults(Instant::now());
     report.findings.splice(0..0, faults.iter().map(|fault| doctor.local.finding(fault)));
     report
@@ -114,7 +124,7 @@ fn sample(mut nodes: Vec<Node>) -> Vec<Node> {
 }
 
 impl Doctor {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, retry_join: watch::Receiver<Vec<String>>) -> Self {
         let (node, gossip) = (&config.node, &config.node.gossip);
         let (ip, port) = (node.bind.ip(), node.bind.port());
         let address = (node.advertise.unwrap_or(ip), node.advertise_port.unwrap_or(port)).into();
@@ -131,24 +141,44 @@ impl Doctor {
             port,
             is_running: true,
             packet_size: gossip.packet_size,
-            join_addresses: [&config.settings.start_join[..], &config.settings.retry_join].concat(),
+            start_join: config.settings.start_join.clone(),
+            retry_join,
             members: BTreeMap::new(),
+            failed: Vec::new(),
+            serf: None,
         }
     }
 
-    async fn examine(&self, address: &str, members: Vec<Node>) -> DoctorResponse {
-        let (addresses, mut peers) = match address {
-            "" if self.members.is_empty() => (self.join_addresses.clone(), members),
-            "" => (Vec::new(), members),
-            address => (vec![address.to_owned()], Vec::new()),
+    /// Takes the live members, among them the local node with its advertised address.
+    fn set_members(&mut self, live: Vec<Node>) {
+        self.members = live.into_iter().map(|node| (node.name, node.address)).collect();
+        self.local.address = self.members.remove(&self.local.name).unwrap_or(self.local.address);
+    }
+
+    fn live(&self) -> impl Iterator<Item = Node> {
+        self.members.iter().map(|(name, &address)| Node { name: name.clone(), address })
+    }
+
+    async fn examine(&self, address: &str) -> DoctorResponse {
+        let addresses = match address {
+            "" if self.members.is_empty() => [&self.start_join[..], &self.retry_join.borrow()].concat(),
+            "" => Vec::new(),
+            address => vec![address.to_owned()],
         };
-        let skipped = addresses.len().saturating_sub(PEERS_MAX) as u64;
+        let (mut peers, mut skipped) = (Vec::new(), 0);
+        if address.is_empty() {
+            peers = [self.live().collect(), self.failed.clone()].map(sample).concat();
+            let counts = [self.members.len(), self.failed.len(), addresses.len()];
+            skipped = counts.iter().map(|count| count.saturating_sub(PEERS_MAX) as u64).sum();
+        }
         let mut findings = Vec::new();
         for found in join_all(addresses.into_iter().take(PEERS_MAX).map(|text| self.resolve(text))).await {
             match found {
                 Ok(peer) if peers.iter().any(|known| known.address == peer.address) => {}
                 // All nodes may have the same join addresses, their own among them.
-                Ok(peer) if address.is_empty() && self.is_local(peer.address) => {}
+                Ok(peer)
+                    if address.is_empty()
+                        && (self.is_advertised(peer.address) || self.is_bound(peer.address)) => {}
                 Ok(peer) => peers.push(peer),
                 Err(finding) => findings.push(finding),
             }
@@ -158,7 +188,7 @@ impl Doctor {
         for (peer, result) in peers.iter().zip(results) {
             let faults = match result {
                 Err(fault) => vec![fault],
-                Ok(faults) if lists == LISTS_MAX => faults,
+                Ok(faults) if lists == LISTS_MAX || self.is_bound(peer.address) => faults,
                 Ok(faults) => {
                     lists += 1;
                     [faults, self.examine_member_list(peer).await].concat()
@@ -170,25 +200,41 @@ impl Doctor {
         DoctorResponse { examined: peers.len() as u64, findings, skipped }
     }
 
-    /// Finds the peer for the name of a live member, or for `[NAME/]HOST[:PORT]`.
+    /// Finds the peer for the name of a member, or for `[NAME/]HOST[:PORT]`.
     async fn resolve(&self, text: String) -> Result<Node, Finding> {
-        if let Some(&address) = self.members.get(text.as_bytes()) {
-            return Ok(Node { name: text.into(), address });
+        let mut known = self.live().chain(self.failed.iter().chain([&self.local]).cloned());
+        if let Some(member) = known.find(|member| member.name == text.as_bytes()) {
+            return Ok(member);
         }
         let (host, port) = (text.rsplit('/').next().unwrap_or_default().to_owned(), self.port);
         let found = spawn_blocking(move || resolve(&host, Some(port), HostNames::Resolve)).await;
         let found =
             found.map_err(|error| error.to_string()).and_then(|it| it.map_err(|error| error.to_string()));
         let address = found.map_err(|error| Fault::InvalidAddress(error).finding(b"", &text))?;
-        let member = self.members.iter().find(|(_, known)| **known == address);
-        Ok(Node { name: member.map(|(name, _)| name.clone()).unwrap_or_default(), address })
+        Ok(self.live().find(|member| member.address == address).unwrap_or(Node { name: Vec::new(), address }))
     }
 
     /// Whether the local node advertises this address, or would do so after its start.
-    fn is_local(&self, address: SocketAddr) -> bool {
-        let own = self.local.address;
-        let is_on_this_machine = || std::net::UdpSocket::bind((address.ip(), 0)).is_ok();
-        address == own || own.ip().is_unspecified() && own.port() == address.port() && is_on_this_machine()
+    fn is_advertised(&self, address: SocketAddr) -> bool {
+        address == self.local.address || self.local.address.ip().is_unspecified() && self.is_bound(address)
+    }
+
+    /// Whether the local node listens on this address.
+    fn is_bound(&self, address: SocketAddr) -> bool {
+        let (bind, ip) = (self.prober.bind, address.ip());
+        address.port() == self.port
+            && (bind == ip || bind.is_unspecified() && UdpSocket::bind((ip, 0)).is_ok())
+    }
+
+    /// Whether a live member answers a ping from the gossip socket. A firewall may allow that, and still drop
+    /// the answers to probes, which use temporary ports.
+    async fn has_gossip_with(&self, member: &Node) -> bool {
+        let Some(serf) = self.serf.as_ref().filter(|_| self.members.contains_key(&member.name)) else {
+            return false;
+        };
+        let ping =
+            || serf.ping(Peer { addr: member.address.into(), name: Some(Name::from(&member.name[..])) });
+        ping().await.is_ok() || ping().await.is_ok()
     }
 
     /// Returns the faults of a peer that answers over TCP, or the reason why it does not.
@@ -199,6 +245,7 @@ impl Doctor {
             Err(failure) => Err(self.explain(peer, failure, has_udp).await),
             // Further probes would time out, and report faults of the network that do not exist.
             Ok(time) if time >= SLOW => Err(Fault::PeerSlow(time)),
+            Ok(_) if self.is_bound(to) || !has_udp && self.has_gossip_with(peer).await => Ok(Vec::new()),
             Ok(_) => {
                 let faults = if has_udp { self.examine_udp(peer).await } else { vec![Fault::UdpBlocked] };
                 // All these faults follow from silence, which has another cause if the peer has stalled since.
@@ -220,7 +267,9 @@ impl Doctor {
         };
         match failure {
             TcpFailure::Closed if !peer.name.is_empty() && prober.tcp_ping(to, b"").await.is_ok() => {
-                Fault::OtherNodeAnswers
+                let is_replaced =
+                    self.failed.contains(peer) && self.live().any(|member| member.address == to);
+                if is_replaced { Fault::Replaced } else { Fault::OtherNodeAnswers }
             }
             TcpFailure::Connect(_) | TcpFailure::Closed if has_udp => Fault::TcpBlocked,
             TcpFailure::Connect(error) if error.kind() == ErrorKind::ConnectionRefused => Fault::Refused,
@@ -262,7 +311,7 @@ impl Doctor {
         // Only a member is asked to ping this node. HashiCorp's agent adds its gossip to that ping, which would
         // merge two clusters.
         let is_member = !peer.name.is_empty();
-        if is_member && prober.indirect_ping(to, &self.local).await {
+        if is_member && (prober.indirect_ping(to, &self.local).await || self.has_gossip_with(peer).await) {
             return None;
         }
         let source = SocketAddr::new(prober.source_ip(to).await?, self.port);
@@ -285,14 +334,17 @@ impl Doctor {
     async fn examine_member_list(&self, peer: &Node) -> Vec<Fault> {
         let theirs = self.prober.members(peer.address).await;
         let duplicates = theirs.iter().filter_map(|node| {
-            let here = if node.name == self.local.name {
-                Some(self.local.address).filter(|_| !self.is_local(node.address))
-            } else {
-                self.members.get(&node.name).copied().filter(|here| *here != node.address)
-            };
-            Some(Fault::DuplicateName { here: here?, name: logged_name(&node.name), there: node.address })
+            if node.name == self.local.name {
+                return (!self.is_advertised(node.address)).then_some(Fault::LocalNameTaken(node.address));
+            }
+            let here = self.members.get(&node.name).copied().filter(|here| *here != node.address)?;
+            Some(Fault::DuplicateName { here, name: logged_name(&node.name), there: node.address })
         });
         let mut faults: Vec<_> = duplicates.take(PEERS_MAX).collect();
+        let is_listed = theirs.is_empty() || theirs.iter().any(|node| node.name == self.local.name);
+        if !is_listed && self.members.contains_key(&peer.name) {
+            faults.push(Fault::NotListed);
+        }
         if theirs.iter().all(|node| node.address != peer.address) {
             // The list does not say which member the peer is, but the peer answers only pings for its own name.
             let is_peer =

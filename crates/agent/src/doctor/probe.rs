@@ -1,6 +1,7 @@
 //! The probes of `serf doctor`. They use sockets of their own and ordinary gossip messages, which HashiCorp's
 //! agent answers too.
 
+use std::borrow::Cow;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -25,6 +26,10 @@ use super::Node;
 const ATTEMPTS: u32 = 6;
 /// Each probe has its own socket, so one sequence number serves all.
 const SEQ: u32 = 1;
+/// Without an address, peers answer the sending socket. Peers with `require_node_names` need some name.
+const SOURCE: Source<'static> = Source { addr: Cow::Borrowed(&[]), port: 0, node: b"serf doctor" };
+/// Members with a longer name are skipped. Such a name would not fit into a datagram.
+const NAME_MAX: usize = 1 << 10;
 /// Maximum size of a received datagram.
 const DATAGRAM_MAX: usize = 64 << 10;
 /// Maximum size of the reply to a TCP ping.
@@ -67,7 +72,7 @@ impl Prober {
     /// that the peer's process needed, without the round trip.
     pub(super) async fn tcp_ping(&self, to: SocketAddr, name: &[u8]) -> Result<Duration, TcpFailure> {
         let is_ack = |reply: StreamMessage<'_>| matches!(reply, StreamMessage::Ack(_)).then_some(());
-        Ok(self.exchange(to, &ping(name, Source::default()), ACK_MAX, is_ack).await?.1)
+        Ok(self.exchange(to, &ping(name, SOURCE), ACK_MAX, is_ack).await?.1)
     }
 
     /// The live members that a peer knows: a push/pull with an empty state. Empty if the exchange fails.
@@ -75,7 +80,10 @@ impl Prober {
         let request = message(Kind::PushPull, |w| PushPullHeader::default().write(w));
         let read = |reply: StreamMessage<'_>| {
             let StreamMessage::PushPull(state) = reply else { return None };
-            let live = state.nodes().flatten().filter(|node| node.state == State::Alive as i64);
+            let live = state
+                .nodes()
+                .flatten()
+                .filter(|node| node.state <= State::Suspect as i64 && node.name.len() <= NAME_MAX);
             let nodes = live.filter_map(|node| Node::new(node.name, &Address::new(&node.addr, node.port)));
             Some(nodes.take(MEMBERS_MAX).collect())
         };
@@ -89,7 +97,7 @@ impl Prober {
 
     /// Whether a peer answers a ping that is padded to `size` bytes.
     pub(super) async fn udp_ping(&self, to: SocketAddr, size: usize) -> bool {
-        self.is_acknowledged(to, size, |_| ping(b"", Source::default())).await
+        self.is_acknowledged(to, size, |_| ping(b"", SOURCE)).await
     }
 
     /// The largest tested size of a datagram that reaches the peer, if datagrams of `full` size do not. It is 0
@@ -107,7 +115,7 @@ impl Prober {
     pub(super) async fn indirect_ping(&self, via: SocketAddr, target: &Node) -> bool {
         let (host, port) = (octets(target.address.ip()).into(), target.address.port());
         let request =
-            IndirectPing { seq: SEQ, target: host, port, node: &target.name, ..IndirectPing::default() };
+            IndirectPing { seq: SEQ, target: host, port, node: &target.name, nack: false, source: SOURCE };
         self.is_acknowledged(via, 0, |_| message(Kind::IndirectPing, |w| request.write(w))).await
     }
 
@@ -116,7 +124,7 @@ impl Prober {
     pub(super) async fn is_behind_nat(&self, to: SocketAddr) -> bool {
         let Some(ip) = self.source_ip(to).await else { return false };
         !self
-            .is_acknowledged(to, 0, |port| ping(b"", Source { addr: octets(ip).into(), port, node: b"" }))
+            .is_acknowledged(to, 0, |port| ping(b"", Source { addr: octets(ip).into(), port, ..SOURCE }))
             .await
     }
 

@@ -27,6 +27,7 @@ use crate::config::Config;
 use crate::config::interface::{self, Interface};
 use crate::join::{join, on_one_line};
 use crate::logging::log_limiter::LogLimiter;
+use crate::platform::concerns_one_datagram;
 use crate::text::os_error;
 
 /// Maximum number of members taken from all answers to one question. One contact is enough, and joining many
@@ -114,6 +115,7 @@ async fn respond(socket: UdpSocket, service: Arc<Service>) {
     loop {
         let (n, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
+            Err(error) if concerns_one_datagram(&error) => continue,
             Err(error) => {
                 log::debug!(target: "agent.mdns", "failed to receive queries: {}", os_error(&error));
                 sleep(SOCKET_RETRY_INTERVAL).await;
@@ -171,7 +173,8 @@ impl QuerySockets {
             for (socket, _) in &self.0 {
                 match socket.try_recv_from(buffer) {
                     Ok((n, _)) => return Ok(n),
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                    Err(error)
+                        if error.kind() == io::ErrorKind::WouldBlock || concerns_one_datagram(&error) => {}
                     Err(error) => return Err(error),
                 }
             }

@@ -1,5 +1,5 @@
 //! Everything that differs between Unix and Windows. Both implementations export the same names, so the rest of
-//! the agent has no conditional code. `docs/platforms.md` lists the differences for operators.
+//! the agent needs hardly any conditional code. `docs/platforms.md` lists the differences for operators.
 
 #[cfg(unix)]
 mod unix;
@@ -25,4 +25,11 @@ pub enum SignalKind {
     Hangup,
     /// SIGUSR1. On Windows: Ctrl-Break.
     DumpMetrics,
+}
+
+/// Whether a failed receive concerns only one datagram, so that the next can be read at once. Windows reports
+/// datagrams that are too long in this way, and sent ones that were refused.
+pub(crate) fn concerns_one_datagram(error: &std::io::Error) -> bool {
+    const WSAEMSGSIZE: i32 = 10040;
+    error.kind() == std::io::ErrorKind::ConnectionReset || error.raw_os_error() == Some(WSAEMSGSIZE)
 }

@@ -22,11 +22,12 @@ pub(crate) const COMMAND: Command = Command {
     usage: "[options] [ADDRESS]",
     about: &[
         "Probe the members, and print one line for each fault with its remedy. With ADDRESS, probe only the node \
-         at this gossip address, or the live member with this name. The command joins no cluster.",
+         at this gossip address, or the member with this name. The command joins no cluster.",
         "It finds blocked UDP and TCP, wrong keys, labels and ports, duplicate names, unreachable advertised \
-         addresses, lost large packets, overloaded nodes, and jumps of the local clock.",
+         addresses, lost large packets, overloaded nodes, and jumps of the local clock. It tests TCP and \
+         large packets only in the direction of the peer, so run it on both nodes.",
         "The local agent sends the probes. If it does not run, or is one of HashiCorp's Serf, pass its \
-         configuration. The command then probes ADDRESS, or the join addresses, by itself.",
+         configuration. The command then sends the probes by itself.",
     ],
     flags: &[CONFIG_FLAGS[0], CONFIG_FLAGS[1], CONFIG_ENV, FORMAT],
     has_trailing_flags: true,
@@ -34,7 +35,7 @@ pub(crate) const COMMAND: Command = Command {
   "healthy": false, "examined": 2, "skipped": 0,
   "findings": [{
     "code": "udp-blocked", "node": "n2", "address": "10.0.0.2:7946", "problem": "It answers TCP, but not UDP.",
-    "remedy": "Allow UDP to this port in all firewalls on the way."
+    "remedy": "Allow UDP to and from this port in all firewalls on the way."
   }]
 }"#,
     output: &[
@@ -148,7 +149,7 @@ fn text(report: &DoctorResponse) -> String {
         if groups.is_empty() { "Nothing to report".into() } else { count(groups.len() as u64, "finding") };
     text + &match (report.examined, report.skipped) {
         (0, _) if groups.is_empty() => {
-            format!("{found}. This node has no peers; test one with `serf doctor ADDRESS`.")
+            format!("{found}. There are no members or join addresses; run `serf doctor ADDRESS`.")
         }
         (examined, 0) => format!("{found}. Examined {}.", count(examined, "peer")),
         (examined, skipped) => format!("{found}. Examined {examined} peers, and skipped {skipped}."),
@@ -180,7 +181,7 @@ mod tests {
             node: (*node).into(),
             address: "10.0.0.2:7946".into(),
             problem: "It answers TCP, but not UDP.".into(),
-            remedy: "Allow UDP to this port in all firewalls on the way.".into(),
+            remedy: "Allow UDP to and from this port in all firewalls on the way.".into(),
         };
         DoctorResponse { examined: 2, findings: nodes.iter().map(finding).collect(), skipped: 0 }
     }

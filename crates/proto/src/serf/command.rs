@@ -50,6 +50,13 @@ pub enum Command {
         /// The new tags.
         tags: Tags,
     },
+    /// Send one UDP ping. Ends with [`Outcome::Pong`], or with [`Failure::Gossip`] after the probe timeout.
+    Ping {
+        /// The id of this command.
+        id: CommandId,
+        /// The node to ping.
+        peer: Peer,
+    },
     /// Answers [`crate::serf::Event::KeysChanged`]: whether the keys were stored. The node forwards the result to
     /// the node that sent the key query. There is no [`crate::serf::Event::Done`].
     KeysKept {
@@ -124,6 +131,8 @@ pub enum Outcome {
         /// entries.
         failed: Vec<(Address, String)>,
     },
+    /// A ping was answered after this time.
+    Pong(Duration),
     /// A query was queued for sending.
     QueryStarted {
         /// Lamport time of the query clock.

@@ -249,6 +249,7 @@ impl Node {
             Command::CloseQuery { id } => self.serf.close_query(id),
             Command::ForceLeave { id, .. }
             | Command::SetTags { id, .. }
+            | Command::Ping { id, .. }
             | Command::UserEvent { id, .. }
             | Command::Query { id, .. }
             | Command::Respond { id, .. }
@@ -258,6 +259,7 @@ impl Node {
             }
             Command::ForceLeave { id, name, prune } => self.force_leave(id, &name, prune),
             Command::SetTags { id, tags } => self.set_tags(id, tags),
+            Command::Ping { id, peer } => self.ping(id, peer),
             Command::UserEvent { id, name, payload, coalesce } => {
                 let fired = self.serf.fire_event(&name, &payload, coalesce);
                 self.finish_command(id, fired.map_err(Into::into));

@@ -32,6 +32,7 @@ pub(crate) enum Task {
     GossipLeave,
     ForceLeave(CommandId),
     SetTags(CommandId),
+    Ping(CommandId),
 }
 
 // Start of the commands.
@@ -134,6 +135,10 @@ impl Node {
         }
     }
 
+    pub(crate) fn ping(&mut self, id: CommandId, peer: Peer) {
+        self.gossip_command(Task::Ping(id), |id| gossip::Command::Ping { id, peer });
+    }
+
     pub(crate) fn shutdown(&mut self, id: CommandId) {
         if self.state() < NodeState::Left {
             self.serf.line(Severity::Warn, format_args!("Shutdown without a Leave"));
@@ -150,7 +155,7 @@ impl Node {
         self.serf.close_queries();
         let mut waiting = Vec::new();
         for (task, _) in core::mem::take(&mut self.tasks).into_values() {
-            if let Task::Join(id) | Task::ForceLeave(id) | Task::SetTags(id) = task {
+            if let Task::Join(id) | Task::ForceLeave(id) | Task::SetTags(id) | Task::Ping(id) = task {
                 waiting.push(id);
             }
         }
@@ -229,7 +234,10 @@ impl Node {
             (Task::SetTags(id), gossip::Outcome::Failed(gossip::Failure::Timeout)) => {
                 self.fail(id, Failure::TagsTimeout);
             }
-            (Task::SetTags(id), gossip::Outcome::Failed(why)) => self.fail(id, Failure::Gossip(why)),
+            (Task::Ping(id), gossip::Outcome::Pong(time)) => self.done(id, Outcome::Pong(time)),
+            (Task::SetTags(id) | Task::Ping(id), gossip::Outcome::Failed(why)) => {
+                self.fail(id, Failure::Gossip(why))
+            }
             (Task::SetTags(id), _) => self.done(id, Outcome::Ok),
             _ => {}
         }

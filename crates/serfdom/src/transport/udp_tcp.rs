@@ -57,6 +57,10 @@ fn bind(addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindErr
 pub(super) fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, BindError> {
     let udp = open(addr, Type::DGRAM).map_err(|source| BindError::Udp { addr, source })?;
     widen(RECEIVE_BUFFER, |bytes| udp.set_recv_buffer_size(bytes)).map_err(BindError::ReceiveBuffer)?;
+    if cfg!(target_os = "macos") {
+        // By default, macOS sends no datagram above 9216 bytes.
+        let _ = udp.set_send_buffer_size(128 << 10);
+    }
     Ok(udp.into())
 }
 

@@ -6,6 +6,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Open files besides incoming connections: listeners, pipes of event handlers, outgoing connections, files.
 const RESERVED: usize = 128;
+/// `OPEN_MAX` of macOS, which may reject a higher soft limit although it has no hard limit.
+const MACOS_MAX: u64 = 10240;
 
 /// The soft limit that the agent was started with, if it has been raised.
 static INHERITED: OnceLock<u64> = OnceLock::new();
@@ -15,8 +17,8 @@ pub(crate) fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     // `None` means that there is no limit.
     let Some(soft) = current.filter(|&soft| maximum.is_none_or(|hard| soft < hard)) else { return };
-    // Some systems reject a soft limit as high as the hard one. The limit then stays as it is.
-    if setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok() {
+    let set = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum }).is_ok();
+    if set(maximum) || soft < MACOS_MAX && set(Some(MACOS_MAX)) {
         let _ = INHERITED.set(soft);
     }
 }
