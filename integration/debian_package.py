@@ -1,0 +1,255 @@
+#!/usr/bin/env python3
+"""Installs, upgrades and removes the Debian package in containers with systemd. Prints a transcript of the upgrade.
+
+Usage, as root: debian_package.py PACKAGE.deb
+
+Needs the packages debootstrap, docker.io and serf. The first run builds a Debian 12 system in target/debian-base.
+"""
+
+import itertools
+import json
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from harness import TIMEOUT, UNAVAILABLE
+
+BASE = Path(__file__).resolve().parent.parent / "target/debian-base"
+# The name of the image and the network, and the prefix of the containers.
+NAME = f"serfdom-debian-{os.getpid()}"
+KEY = "pQGwGlFAbqpQrsPNnTbVz5FNR0cjxOIBH3V9VFOySEg="
+INSTALL = "apt install -y ./serfdom.deb"
+DROP_INS = "/etc/systemd/system/serf.service.d"
+AGENT_USER = "ps -o user= -p $(systemctl show -P MainPID serf)"
+
+# The container is not privileged: /proc/sys and /sys are read-only. SYS_ADMIN lets systemd apply the restrictions of the unit.
+SYSTEMD_OPTIONS = "--cap-add SYS_ADMIN --security-opt apparmor=unconfined --cgroupns private --tmpfs /run -e container=docker"
+BOOT = """set -e
+systemctl -q mask systemd-sysctl systemd-binfmt systemd-modules-load systemd-pstore systemd-random-seed getty.target \
+    timers.target proc-sys-fs-binfmt_misc.automount proc-sys-fs-binfmt_misc.mount
+echo 'Dpkg::Use-Pty false;' >/etc/apt/apt.conf.d/no-progress
+umount -R /sys/fs/cgroup
+mount -t cgroup2 none /sys/fs/cgroup
+mount --make-rshared /
+exec /lib/systemd/systemd
+"""
+# Records the permissions of an event handler.
+HANDLER = """#!/bin/sh
+{ id; umask; readlink /proc/self/ns/mnt; grep -E '^(Cap|NoNewPrivs|Seccomp)' /proc/self/status; } >>/etc/$SERF_USER_EVENT
+"""
+
+
+def run(command, stdin="", timeout=TIMEOUT):
+    result = subprocess.run(command, shell=True, text=True, timeout=timeout, input=stdin, stdout=subprocess.PIPE,
+                            stderr=subprocess.STDOUT)
+    assert result.returncode == 0, f"{command}: exit code {result.returncode}\n{result.stdout}"
+    return result.stdout.strip()
+
+
+class Container:
+    numbers = itertools.count()
+
+    def __init__(self, name):
+        self.name = f"{NAME}-{name}-{next(self.numbers)}"
+
+    def run(self, command, stdin=""):
+        return run(f"docker exec -i -w /mnt {self.name} sh -ec {shlex.quote(command)}", stdin)
+
+    def show(self, command):
+        print(f"# {command}\n{self.run(command)}", flush=True)
+
+    def write(self, path, content, mode="600"):
+        text = content if isinstance(content, str) else json.dumps(content)
+        self.run(f"mkdir -p {Path(path).parent}; cat >{path}; chmod {mode} {path}", text)
+
+    def expect(self, command, wanted=""):
+        """Polls until the command succeeds and prints the wanted words."""
+        deadline = time.monotonic() + TIMEOUT
+        while True:
+            try:
+                found = self.run(command).split()
+            except AssertionError as error:
+                found = error
+            if found == wanted.split():
+                return
+            assert time.monotonic() < deadline, f"{command}: wanted {wanted!r}, found {found}"
+            time.sleep(0.2)
+
+
+@contextmanager
+def container(name, options, command):
+    created = Container(name)
+    try:
+        run(f"docker run -d --name {created.name} --hostname {name} --network {NAME} {options} {NAME} {command}")
+        yield created
+    finally:
+        run(f"docker rm -f {created.name}")
+
+
+@contextmanager
+def machine(package):
+    mounts = " ".join(f"-v {shlex.quote(str(path))}:/mnt/{name}.deb:ro"
+                      for path, name in [(package, "serfdom"), (BASE / "serf.deb", "serf")])
+    with container("machine", f"{SYSTEMD_OPTIONS} {mounts}", f"sh -c {shlex.quote(BOOT)}") as node:
+        node.expect("systemctl is-active multi-user.target", "active")
+        try:
+            yield node
+        except AssertionError:
+            node.show("journalctl -n 40 -u 'serf*'")
+            raise
+
+
+def build_base():
+    BASE.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=BASE) as directory:
+        # The mounts of debootstrap end with its namespace.
+        run(f"""set -e; cd {shlex.quote(directory)}
+            unshare --mount debootstrap --variant=minbase --include=systemd-sysv,dbus,adduser,procps bookworm root
+            chroot root sh -c 'apt-get update && apt-get download serf'
+            mv root/serf_*.deb ../serf.deb
+            rm -r root/var/cache/apt/archives/*.deb root/var/lib/apt/lists/* root/usr/share/locale/* root/usr/share/doc/*
+            tar -C root -cf root.tar .
+            mv root.tar ..""", timeout=1800)
+
+
+def expect_cluster(node, peer, name):
+    for member in node, peer:
+        member.expect(f"serf members -status=alive -name='(peer|{name})' | cut -d' ' -f1 | sort", f"peer {name}")
+
+
+def fresh_installation_is_local_and_purge_keeps_only_edits(node, peer):
+    node.run(INSTALL)
+    node.expect("runuser -u daemon serf members", "machine 127.0.0.1:7946 alive")
+    # The addresses of all sockets on the ports 7946 and 7373.
+    node.expect("cat /proc/net/tcp* /proc/net/udp* | awk '$2 ~ /:(1F0A|1CCD)/ {print $2}' | cut -d: -f1 | uniq", "0100007F")
+    node.expect(f"{AGENT_USER}; systemctl is-enabled serf", "serf enabled")
+    node.expect("findmnt -N $(systemctl show -P MainPID serf) -no VFS-OPTIONS / | cut -d, -f1", "ro")
+    node.run("cd /usr/share; ls man/man1/serf-agent.1.gz bash-completion/completions/serf zsh/*/_serf fish/*/serf.fish")
+
+    node.write("/etc/serf/names.j2", "{% for member in members() %}{{ member.name }}{% endfor %}")
+    node.write("/etc/serf/names.env", """TO=/etc/names\nCHECK='test -s "$SERF_FILE"'\nTHEN='cp /etc/names /etc/copy'\n""")
+    node.run("systemctl enable --now serf-render@names")
+    node.expect("cat /etc/copy", "machine")
+    node.run("rm /etc/serf/names.*; apt purge -y serfdom")
+    node.expect("! pgrep -x serf; find /etc /run/serf* /var/lib -name '*serf*' 2>/dev/null | cat")
+
+    node.run(INSTALL)
+    node.run(f"""sed -i 's/"bind": "127.0.0.1"/"node_name": "web-0", "encrypt_key": "{KEY}"/' /etc/serf/agent.json""")
+    node.run(f"systemctl restart serf; systemctl reload serf; serf join {peer.name}; apt remove -y serfdom")
+    peer.expect("serf members -name=web-0 | awk '{print $3}'", "left")
+    node.run(INSTALL)
+    expect_cluster(node, peer, "web-0")
+    node.run(f"systemctl stop serf; {INSTALL} --reinstall")
+    node.expect("systemctl show -P ActiveState serf", "inactive")
+    node.run("apt purge -y serfdom; grep web-0 /etc/serf/agent.json")
+
+
+def upgrade_from_debian_keeps_cluster_and_permissions(node, peer):
+    # Only root can read the files. Only the snapshot has the address of the peer.
+    node.write("/etc/serf/agent.json", {"node_name": "web-1", "tags": {"role": "web"}, "event_handlers": ["user=/root/handler"],
+                                        "snapshot_path": "/var/lib/serf/snapshot", "keyring_file": "/etc/serf/keyring"})
+    node.write("/etc/serf/keyring", [KEY])
+    node.write("/root/handler", HANDLER, "700")
+    checksums = node.run("sha256sum /etc/serf/*")
+    node.run("mkdir /var/lib/serf; apt install -y ./serf.deb")
+    node.expect(f"serf join {peer.name} >/dev/null")
+    peer.run("serf event -coalesce=false before")
+    node.expect("grep -q Seccomp /etc/before")
+
+    for command in "serf version", "serf members", INSTALL:
+        node.show(command)
+    expect_cluster(node, peer, "web-1")
+    for command in "serf version", "serf members":
+        node.show(command)
+    peer.run("serf event -coalesce=false after")
+    node.expect("diff /etc/before /etc/after")
+    node.run("apt purge -y serf")
+    node.expect("systemctl is-enabled serf; systemctl is-active serf", "enabled active")
+
+    # An upgrade of serfdom restarts the agent only if its configuration is valid.
+    pid = node.run("pgrep -x serf")
+    node.run(f"echo broken >/etc/serf/broken.json; {INSTALL} --reinstall; rm /etc/serf/broken.json; kill -0 {pid}")
+    node.run(f"{INSTALL} --reinstall; ! kill -0 {pid}")
+    expect_cluster(node, peer, "web-1")
+
+    # The way back.
+    node.run("apt install -y ./serf.deb")
+    node.expect(f"serf join {peer.name} >/dev/null")
+    node.run(f"apt purge -y serfdom; test -s /var/lib/serf/snapshot; test ! -e {DROP_INS}")
+    node.expect("systemctl is-enabled serf; systemctl is-active serf", "enabled active")
+    node.run("sha256sum -c", checksums)
+
+    # The steps of "Switch to the user serf" in docs/debian.md.
+    node.run(f"""{INSTALL}; systemctl stop serf
+        mv /etc/serf/keyring /var/lib/serf/
+        sed -i 's|/etc/serf/keyring"|/var/lib/serf/keyring", "retry_join": ["{peer.name}"]|' /etc/serf/agent.json
+        chown -R serf: /var/lib/serf; chgrp -R serf /etc/serf; chmod -R g+rX /etc/serf
+        rm {DROP_INS}/00-run-as-root.conf; systemctl daemon-reload; systemctl start serf""")
+    expect_cluster(node, peer, "web-1")
+    node.expect(AGENT_USER, "serf")
+
+
+def upgrade_with_dpkg_keeps_user_and_flags_of_a_drop_in(node, peer):
+    node.write(f"{DROP_INS}/override.conf", "[Service]\nUser=_serf\nExecStartPre=\nExecStart=\n"
+               f"ExecStart=/usr/bin/serf agent -node=web-2 -encrypt={KEY} -snapshot /var/tmp/snapshot\n", "644")
+    node.run("dpkg -i serf.deb")
+    node.expect(f"serf join {peer.name} >/dev/null")
+    node.run("dpkg -i serfdom.deb; test ! -e /etc/serf/agent.json")
+    expect_cluster(node, peer, "web-2")
+    node.expect(AGENT_USER, "_serf")
+    node.run("dpkg --purge serfdom")
+    node.expect(f"ls {DROP_INS}", "override.conf")
+
+
+def disabled_service_stays_disabled(node, _peer):
+    node.run(f"dpkg -i serf.deb; systemctl disable --now serf; {INSTALL}")
+    node.expect("systemctl show -P UnitFileState serf; systemctl show -P ActiveState serf", "disabled inactive")
+    # The old agent had no configuration, so the new one has the defaults of a fresh installation.
+    node.run("systemctl enable --now serf")
+    node.expect(f"{AGENT_USER}; serf members", "serf machine 127.0.0.1:7946 alive")
+
+
+def run_test(test, package):
+    started = time.monotonic()
+    with container("peer", "-v /usr/bin/serf:/usr/bin/serf:ro", f"serf agent -encrypt={KEY}") as peer, machine(package) as node:
+        test(node, peer)
+    return f"ok {test.__name__} ({time.monotonic() - started:.0f} s)"
+
+
+def main():
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    package = Path(sys.argv[1]).resolve(strict=True)
+    try:
+        assert os.geteuid() == 0, "the test needs root"
+        for program in "debootstrap", "docker", "/usr/bin/serf":
+            assert shutil.which(program), f"{program} is not installed"
+        run("docker info")
+    except AssertionError as error:
+        print(f"skipped: {error}")
+        sys.exit(UNAVAILABLE)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    if not (BASE / "root.tar").exists():
+        build_base()
+
+    with ExitStack() as cleanup:
+        run(f"docker import {shlex.quote(str(BASE / 'root.tar'))} {NAME}", timeout=300)
+        cleanup.callback(run, f"docker rmi {NAME}")
+        run(f"docker network create --internal {NAME}")
+        cleanup.callback(run, f"docker network rm {NAME}")
+        tests = [upgrade_from_debian_keeps_cluster_and_permissions, fresh_installation_is_local_and_purge_keeps_only_edits,
+                 upgrade_with_dpkg_keeps_user_and_flags_of_a_drop_in, disabled_service_stays_disabled]
+        with ThreadPoolExecutor(len(tests)) as pool:
+            print(*pool.map(lambda test: run_test(test, package), tests), sep="\n")
+
+
+if __name__ == "__main__":
+    main()
