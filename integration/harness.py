@@ -1,5 +1,6 @@
 """What the integration tests share: commands, polling, and namespaces of their own."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -9,6 +10,7 @@ import time
 import urllib.request
 from pathlib import Path
 
+HASHICORP = "/usr/bin/serf"
 TIMEOUT = 60
 UNAVAILABLE = 77
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -30,7 +32,7 @@ def write(path, text):
     Path(path).chmod(0o755 if text.startswith("#!") else 0o644)
 
 
-def until(what, probe, wanted):
+def until(what, probe, wanted=True):
     """Polls until the probe returns the wanted value. Returns the time at which it did."""
     deadline = time.monotonic() + TIMEOUT
     while True:
@@ -47,6 +49,12 @@ def until(what, probe, wanted):
 def get(url):
     with HTTP.open(url, timeout=3) as response:
         return response.read().decode()
+
+
+def statuses(serf, flags=""):
+    """The status of each member by name."""
+    members = json.loads(run(f"{serf} members -format=json {flags}"))["members"]
+    return {member["name"]: member["status"] for member in members or []}
 
 
 def isolate(test, usage, required):

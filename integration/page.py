@@ -18,6 +18,8 @@ import urllib.request
 from contextlib import ExitStack, chdir
 from pathlib import Path
 
+from harness import TIMEOUT, UNAVAILABLE, until
+
 try:
     from selenium import webdriver
     from selenium.webdriver import ActionChains, Keys
@@ -25,28 +27,12 @@ try:
 except ImportError:
     webdriver = None
 
-TIMEOUT = 60
-UNAVAILABLE = 77
 # Random, so that two runs can share a machine.
 NETWORK = f"127.77.{random.randrange(1, 255)}"
 MARKUP = "<img src=x onerror=window.attacked=1></script><script>window.attacked=1</script>"
 HOSTILE = MARKUP + "\u202e\u2028\x1b"
 ESCAPED = MARKUP + r"\u{202e}\u{2028}\u{1b}"
 CLEANUP = ExitStack()
-
-
-def until(what, probe, wanted=True):
-    """Polls until the probe returns the wanted value."""
-    deadline = time.monotonic() + TIMEOUT
-    while True:
-        try:
-            found = probe()
-        except OSError as error:
-            found = error
-        if found == wanted:
-            return
-        assert time.monotonic() < deadline, f"{what}: wanted {wanted!r}, found {found!r}"
-        time.sleep(0.1)
 
 
 class Agent:

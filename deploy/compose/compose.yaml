@@ -1,7 +1,7 @@
 # Three agents that join each other by the names of their services, in any order. README.md shows what to try.
 x-serf: &serf
-  # `docker build` makes this image. No registry has it.
-  image: ${SERF_IMAGE:-localhost/serf}
+  # `release/build` makes this image. No registry has it.
+  image: ${SERF_IMAGE:-localhost/serfdom}
   pull_policy: never
   # Docker restarts the agent after a crash, after `serf leave`, and after a restart of the machine, but not after
   # `docker compose stop`.

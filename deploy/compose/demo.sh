@@ -42,7 +42,7 @@ quietly() { "$@" >"$scratch/output" 2>&1 </dev/null || fail "$*: $(cat "$scratch
 
 has_docker() { command -v docker >/dev/null && docker info >/dev/null 2>&1; }
 make_image() {
-    mkdir "$scratch/image" && cp "$here/Dockerfile" "$scratch/image/" && cp "$program" "$scratch/image/serf" || exit 1
+    mkdir -p "$scratch/image/state" && cp "$here/../../release/Dockerfile" "$scratch/image/" && cp "$program" "$scratch/image/serf" || exit 1
     quietly docker build -q -t "$name" "$scratch/image"
     has_image=yes
     # A program that is not static fails here, because the image has no loader.
