@@ -131,6 +131,8 @@ def udp_blocked_at_the_peer(a, b):
 @case
 def udp_blocked_at_the_local_node(a, b):
     cluster(a, b)
+    # Load balancers often have this setting. It must not make the peer's address look like a local one.
+    a.run("sh -c 'echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind'")
     a.firewall("udp dport 7946 drop")
     a.doctor("", "udp-blocked: b (10.0.0.2:7946): Its UDP packets do not reach this node.")
 

@@ -31,7 +31,7 @@ def test(archive, cleanup):
 
     run(f"docker load -i {archive} && docker network create --internal {NAME} && docker volume create {NAME}")
     cleanup.callback(run, f"docker network rm {NAME} && docker volume rm {NAME}")
-    size = inspect(IMAGE)["Size"]
+    size = sum(map(int, run(f"docker history --human=false --format '{{{{.Size}}}}' {IMAGE}").split()))
     print(f"the image has {size / 1e6:.2f} MB")
     assert size < 10e6
 

@@ -15,7 +15,7 @@ jobs:
       - name: Check that the tag names the version
         if: github.ref_type == 'tag'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: rustup update stable
+      - run: rustup default 1.95
       - run: sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "CARGO_HOME=$HOME/.cargo" .ci/release
       - uses: actions/upload-artifact@v4
         with: { name: linux, path: target/artifacts/serfdom-* }
@@ -24,7 +24,7 @@ jobs:
     runs-on: macos-latest
     steps:
       - uses: actions/checkout@v5
-      - run: rustup update stable
+      - run: rustup default 1.95
       - run: release/build macos-arm64 macos-x86_64
       - uses: actions/upload-artifact@v4
         with: { name: macos, path: target/artifacts/serfdom-* }
@@ -44,8 +44,8 @@ jobs:
         id: pages
       - run: cargo install --locked mdbook lychee && site/build "$URL"
         env: { URL: "${{ steps.pages.outputs.base_url }}" }
-      - run: gh release create "$GITHUB_REF_NAME" --notes-file CHANGELOG.md target/artifacts/*
-        env: { GH_TOKEN: "${{ github.token }}" }
       - uses: actions/upload-pages-artifact@v4
         with: { path: target/site }
       - uses: actions/deploy-pages@v4
+      - run: gh release create "$GITHUB_REF_NAME" --notes-file CHANGELOG.md target/artifacts/*
+        env: { GH_TOKEN: "${{ github.token }}" }

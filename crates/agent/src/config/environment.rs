@@ -56,7 +56,8 @@ fn variable_name(key: &str) -> String {
 /// Finds the name that an operator may have meant: a similar one, or the full form of a flag such as `NODE`.
 fn suggestion<'a>(name: &str, names: &'a [String]) -> Option<&'a str> {
     let names = names.iter().map(String::as_str);
-    names.clone().find(|full| full.split('_').any(|word| word == name)).or_else(|| nearest(name, names))
+    let longer = names.clone().filter(|full| full.split('_').any(|word| word == name));
+    longer.min_by_key(|full| full.len()).or_else(|| nearest(name, names))
 }
 
 /// Reads a secret from a file, as Docker and Kubernetes provide it.

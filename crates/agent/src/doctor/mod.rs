@@ -10,10 +10,11 @@ mod probe;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use serfdom::transport::advertise::interfaces;
 use serfdom::{Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
 use serfdom_proto::swim::{Address, Name, Peer};
@@ -189,9 +190,10 @@ impl Doctor {
             let faults = match result {
                 Err(fault) => vec![fault],
                 Ok(faults) if lists == LISTS_MAX || self.is_bound(peer.address) => faults,
-                Ok(faults) => {
+                Ok(mut faults) => {
                     lists += 1;
-                    [faults, self.examine_member_list(peer).await].concat()
+                    self.examine_member_list(peer, &mut faults).await;
+                    faults
                 }
             };
             findings.extend(faults.iter().map(|fault| peer.finding(fault)));
@@ -222,8 +224,8 @@ impl Doctor {
     /// Whether the local node listens on this address.
     fn is_bound(&self, address: SocketAddr) -> bool {
         let (bind, ip) = (self.prober.bind, address.ip());
-        address.port() == self.port
-            && (bind == ip || bind.is_unspecified() && UdpSocket::bind((ip, 0)).is_ok())
+        let is_own = || ip.is_loopback() || interfaces().is_ok_and(|all| all.iter().any(|it| it.ip == ip));
+        address.port() == self.port && (bind == ip || bind.is_unspecified() && is_own())
     }
 
     /// Whether a live member answers a ping from the gossip socket. A firewall may allow that, and still drop
@@ -331,7 +333,7 @@ impl Doctor {
     }
 
     /// Compares the member list of a peer with the local one, and checks the address that the peer advertises.
-    async fn examine_member_list(&self, peer: &Node) -> Vec<Fault> {
+    async fn examine_member_list(&self, peer: &Node, faults: &mut Vec<Fault>) {
         let theirs = self.prober.members(peer.address).await;
         let duplicates = theirs.iter().filter_map(|node| {
             if node.name == self.local.name {
@@ -340,9 +342,10 @@ impl Doctor {
             let here = self.members.get(&node.name).copied().filter(|here| *here != node.address)?;
             Some(Fault::DuplicateName { here, name: logged_name(&node.name), there: node.address })
         });
-        let mut faults: Vec<_> = duplicates.take(PEERS_MAX).collect();
+        faults.extend(duplicates.take(PEERS_MAX));
         let is_listed = theirs.is_empty() || theirs.iter().any(|node| node.name == self.local.name);
-        if !is_listed && self.members.contains_key(&peer.name) {
+        // Any other fault explains it better.
+        if !is_listed && faults.is_empty() && self.members.contains_key(&peer.name) {
             faults.push(Fault::NotListed);
         }
         if theirs.iter().all(|node| node.address != peer.address) {
@@ -356,6 +359,5 @@ impl Doctor {
                 faults.push(Fault::PeerAdvertisesUnreachable(node.address));
             }
         }
-        faults
     }
 }

@@ -54,7 +54,7 @@ pub(crate) const COMMAND: Command = Command {
 
 /// An agent that does not accept a command in this time is overloaded.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this time, the command says that it is still at work.
+/// After this time, the command reports that it is still at work.
 const NOTE_AFTER: Duration = Duration::from_secs(2);
 /// Maximum number of nodes that one line names.
 const NAMED_MAX: usize = 3;

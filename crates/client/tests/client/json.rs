@@ -159,6 +159,7 @@ impl ToJson for Request {
             Self::Respond(body) => body.json(),
             Self::InstallKey(body) | Self::UseKey(body) | Self::RemoveKey(body) => body.json(),
             Self::GetCoordinate(body) => body.json(),
+            Self::Doctor(_) => panic!("HashiCorp's Serf has no such command"),
             Self::Members | Self::Leave | Self::ListKeys | Self::Stats => Json::Null,
         }
     }

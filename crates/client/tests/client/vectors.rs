@@ -96,6 +96,7 @@ fn request_body(command: Command, bytes: &[u8], dialect: Dialect) -> (Json, Vec<
         Command::Respond => again::<RespondRequest>(bytes, dialect),
         Command::InstallKey | Command::UseKey | Command::RemoveKey => again::<KeyRequest>(bytes, dialect),
         Command::GetCoordinate => again::<GetCoordinateRequest>(bytes, dialect),
+        Command::Doctor => panic!("HashiCorp's Serf has no such command"),
         Command::Members | Command::Leave | Command::ListKeys | Command::Stats => panic!("has no body"),
     }
 }
