@@ -57,16 +57,18 @@ def statuses(serf, flags=""):
     return {member["name"]: member["status"] for member in members or []}
 
 
-def isolate(test, usage, required):
+def isolate(test, usage, required, optional=()):
     """Runs the test in new namespaces and an empty directory, with the path from the command line.
 
-    Returns the exit code. It is UNAVAILABLE without root, or if a required program is missing.
+    Returns the exit code. It is UNAVAILABLE without root, or without an optional program.
     """
     if len(sys.argv) == 4 and sys.argv[1] == "--isolated" and os.getpid() == 2:
         return run_isolated(test, *sys.argv[2:])
     if len(sys.argv) != 2 or not os.path.exists(sys.argv[1]):
         return f"usage: {sys.argv[0]} {usage}"
     if missing := [program for program in required if not shutil.which(program)]:
+        return f"not installed: {' '.join(missing)}; see integration/README.md"
+    if missing := [program for program in optional if not shutil.which(program)]:
         print(f"skipped: not installed: {' '.join(missing)}; see integration/README.md")
         return UNAVAILABLE
     # The shell is process 1, and reaps daemons. Its end kills all processes of the test.

@@ -49,9 +49,11 @@ def test(archive, cleanup):
     assert inspect(f"{NAME}-web")["State"]["ExitCode"] == 0
     until("the leave", lambda: statuses(peer)["web"], "left")
 
-    print("the agent reaps orphans")
-    serf = container("shell", mounts("/bin/sh", "/bin/sh") + " -e 'SERF_EVENT_HANDLERS=query=serf members &'")
+    print("the agent reaps orphans, and hides its key from scripts")
+    serf = container("shell", mounts("/bin/sh", "/bin/sh") + f" -e SERF_ENCRYPT_KEY={key}"
+                     " -e 'SERF_EVENT_HANDLERS=query=echo $SERF_ENCRYPT_KEY; serf members &'")
     until("the event handler", lambda: "alive" in run(f"{serf} query -early orphan"), True)
+    assert key not in run(f"{serf} query -early orphan")
     until("the children", lambda: run(f"pgrep -P {inspect(f'{NAME}-shell')['State']['Pid']} || true"), "")
 
 

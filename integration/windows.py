@@ -107,4 +107,4 @@ def main(program):
 
 
 if __name__ == "__main__":
-    sys.exit(isolate(main, "PATH/TO/serf.exe", ["wine", "x86_64-w64-mingw32-gcc", "dig", "ip", HASHICORP]))
+    sys.exit(isolate(main, "PATH/TO/serf.exe", ["dig", "ip", HASHICORP], ["wine", "x86_64-w64-mingw32-gcc"]))
