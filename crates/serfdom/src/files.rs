@@ -118,7 +118,7 @@ fn write_new(temporary: &Path, path: &Path, content: &[u8], revoked: u32) -> io:
 
 /// Keeps the owner of the old file, so that the same users can read the new one.
 #[cfg(unix)]
-pub(crate) fn keep_owner(file: &File, old: &fs::Metadata) -> io::Result<()> {
+pub fn keep_owner(file: &File, old: &fs::Metadata) -> io::Result<()> {
     let new = file.metadata()?;
     if (new.uid(), new.gid()) == (old.uid(), old.gid()) {
         return Ok(());
@@ -127,7 +127,7 @@ pub(crate) fn keep_owner(file: &File, old: &fs::Metadata) -> io::Result<()> {
 }
 
 #[cfg(not(unix))]
-pub(crate) fn keep_owner(_: &File, _: &fs::Metadata) -> io::Result<()> {
+pub fn keep_owner(_: &File, _: &fs::Metadata) -> io::Result<()> {
     Ok(())
 }
 
@@ -151,7 +151,7 @@ fn overwrite(path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
 }
 
 /// Creates a file to append to, which only its owner can access.
-pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+pub fn create_private(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     // Never follow an existing link, which another user may have placed here.
     options.append(true).create_new(true);

@@ -16,14 +16,18 @@ use crate::text::nearest;
 const PREFIX: &str = "SERF_";
 
 impl Loader {
-    /// Reads one variable. An empty one is not set. An unknown one is no error, because commands, event handlers
-    /// and Kubernetes use the same prefix.
+    /// Reads one variable. An empty one is not set. Most unknown ones are ignored, because commands, event
+    /// handlers and Kubernetes use the same prefix.
     pub(super) fn variable(&mut self, variable: &OsStr, text: &OsStr) {
         let Some(name) = variable.to_str().and_then(|name| name.strip_prefix(PREFIX)) else { return };
         let location = Location::Variable(format!("{PREFIX}{name}"));
         let secret = SECRETS.into_iter().find(|key| variable_name(key) + "_FILE" == name);
         let (kind, key, text) = match secret.or_else(|| all_keys().find(|key| variable_name(key) == name)) {
             _ if text.is_empty() => return,
+            // The order of variables is arbitrary, so neither form of a secret may override the other.
+            Some(key) if matches!(self.values.location(key), Some(Location::Variable(_))) => {
+                (Kind::Value, key, "Two environment variables set this key; remove one".into())
+            }
             Some(key) => match secret.map_or_else(|| decode(key, text), |_| read_secret(text.as_ref())) {
                 Ok((value, is_set)) => {
                     let locations = vec![location; value.as_array().map_or(1, Vec::len)];
@@ -63,7 +67,8 @@ fn suggestion<'a>(name: &str, names: &'a [String]) -> Option<&'a str> {
 /// Reads a secret from a file, as Docker and Kubernetes provide it.
 fn read_secret(path: &Path) -> Result<(Value, bool), String> {
     let content = files::read(path).map_err(|error| error.to_string())?;
-    match String::from_utf8_lossy(&content).trim_end_matches(['\r', '\n']) {
+    let text = String::from_utf8(content).map_err(|_| format!("{} is not UTF-8", path.display()))?;
+    match text.trim_end_matches(['\r', '\n']) {
         "" => Err(format!("{} is empty", path.display())),
         secret => Ok((json!(secret), true)),
     }
@@ -149,6 +154,17 @@ mod tests {
         assert_eq!(with("SERF_RPC_AUTH_FILE", "token\n").config.settings.rpc_auth, "token");
         assert!(with("SERF_ENCRYPT_KEY_FILE", "\n").error().is_some());
         assert!(with("SERF_ENCRYPT_FILE", "MDEyMzQ1Njc4OWFiY2RlZg==").error().is_some());
+    }
+
+    #[test]
+    fn repeated_or_binary_secret_is_an_error() {
+        let directory = Directory::new();
+        let path = directory.write("secret", "token").display().to_string();
+        let (direct, file) = (("SERF_RPC_AUTH", "other"), ("SERF_RPC_AUTH_FILE", path.as_str()));
+        let is_error = |variables: &[_]| load(&sources(variables), HostNames::Skip).error().is_some();
+        assert!(is_error(&[direct, file]) && is_error(&[file, direct]) && !is_error(&[file]));
+        std::fs::write(&path, b"\xff\xfe").expect("it is ours");
+        assert!(is_error(&[file]));
     }
 
     #[test]

@@ -60,7 +60,7 @@ impl Node {
     }
 }
 
-/// What the examination knows about the local node.
+/// The settings and members of the local node.
 #[derive(Clone)]
 pub(crate) struct Doctor {
     prober: Prober,
@@ -302,13 +302,13 @@ impl Doctor {
     /// Examines both directions of the path to a peer that answers small datagrams.
     async fn examine_udp(&self, peer: &Node) -> Vec<Fault> {
         let full = self.packet_size;
-        let (limit, way_back) =
-            tokio::join!(self.prober.size_limit(peer.address, full), self.examine_way_back(peer));
-        limit.map(|limit| Fault::SizeLimit { full, limit }).into_iter().chain(way_back).collect()
+        let (limit, return_path) =
+            tokio::join!(self.prober.size_limit(peer.address, full), self.examine_return_path(peer));
+        limit.map(|limit| Fault::SizeLimit { full, limit }).into_iter().chain(return_path).collect()
     }
 
     /// Checks that a peer reaches the local node at its advertised address.
-    async fn examine_way_back(&self, peer: &Node) -> Option<Fault> {
+    async fn examine_return_path(&self, peer: &Node) -> Option<Fault> {
         let (prober, to, advertised) = (&self.prober, peer.address, self.local.address);
         // Only a member is asked to ping this node. HashiCorp's agent adds its gossip to that ping, which would
         // merge two clusters.

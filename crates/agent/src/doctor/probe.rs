@@ -75,15 +75,14 @@ impl Prober {
         Ok(self.exchange(to, &ping(name, SOURCE), ACK_MAX, is_ack).await?.1)
     }
 
-    /// The live members that a peer knows: a push/pull with an empty state. Empty if the exchange fails.
+    /// The live members that a peer lists: a push/pull with an empty state. Empty if the exchange fails.
     pub(super) async fn members(&self, to: SocketAddr) -> Vec<Node> {
         let request = message(Kind::PushPull, |w| PushPullHeader::default().write(w));
         let read = |reply: StreamMessage<'_>| {
             let StreamMessage::PushPull(state) = reply else { return None };
-            let live = state
-                .nodes()
-                .flatten()
-                .filter(|node| node.state <= State::Suspect as i64 && node.name.len() <= NAME_MAX);
+            let live = state.nodes().flatten().filter(|node| {
+                (0..=State::Suspect as i64).contains(&node.state) && node.name.len() <= NAME_MAX
+            });
             let nodes = live.filter_map(|node| Node::new(node.name, &Address::new(&node.addr, node.port)));
             Some(nodes.take(MEMBERS_MAX).collect())
         };

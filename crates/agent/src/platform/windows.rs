@@ -146,7 +146,7 @@ pub(crate) mod process {
 
 /// New files inherit the access control list of their directory. The agent neither reads nor changes these lists.
 pub(crate) mod files {
-    use std::fs::{File, Metadata};
+    use std::fs::File;
     use std::io;
     use std::path::Path;
 
@@ -162,15 +162,7 @@ pub(crate) mod files {
         path.metadata().map(drop)
     }
 
-    pub(crate) fn create_private(path: &Path) -> io::Result<File> {
-        File::create_new(path)
-    }
-
     pub(crate) fn make_public(_: &File) -> io::Result<()> {
-        Ok(())
-    }
-
-    pub(crate) fn copy_owner(_: &File, _: &Metadata) -> io::Result<()> {
         Ok(())
     }
 }

@@ -4,8 +4,10 @@ use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use serfdom::files::{create_private, keep_owner};
+
 use crate::files::{self, FileError};
-use crate::platform::files::{copy_owner, create_private, make_public};
+use crate::platform::files::make_public;
 
 /// A new file beside its target. Dropping it removes the new file.
 pub(super) struct Candidate {
@@ -37,7 +39,7 @@ impl Candidate {
         let _ = fs::remove_file(path);
         let mut file = create_private(path).map_err(FileError::of("create", path))?;
         if let Some(old) = &old {
-            copy_owner(&file, old)
+            keep_owner(&file, old)
                 .map_err(FileError::of("keep the owner and group of", &candidate.target))?;
         }
         let written = file.write_all(content).and_then(|()| match old {

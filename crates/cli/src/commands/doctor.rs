@@ -54,6 +54,8 @@ pub(crate) const COMMAND: Command = Command {
 
 /// An agent that does not accept a command in this time is overloaded.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time for the report. It exceeds the timeouts of all probes of one run together.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 /// After this time, the command reports that it is still at work.
 const NOTE_AFTER: Duration = Duration::from_secs(2);
 /// Maximum number of nodes that one line names.
@@ -105,7 +107,14 @@ async fn examine(flags: &Flags, address: &str) -> Result<DoctorResponse, Failure
             return agent_finding("wrong-port", "This port does not accept commands.", remedy);
         }
     };
-    agent.doctor(address).await.map_err(|error| match error {
+    let Ok(report) = timeout(REPORT_TIMEOUT, agent.doctor(address)).await else {
+        return agent_finding(
+            "overloaded",
+            "The agent has sent no report.",
+            "Check the load of its machine.",
+        );
+    };
+    report.map_err(|error| match error {
         Error::Agent(text) if text == "Unsupported command" => {
             "Error: this agent cannot send the probes; pass its configuration with -config-dir".into()
         }

@@ -1,8 +1,8 @@
-//! Owners and permissions of files.
+//! Permissions of files.
 
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use rustix::fs::{Access, access};
@@ -25,17 +25,7 @@ pub(crate) fn check_directory_access(path: &Path) -> io::Result<()> {
     Ok(access(path, Access::WRITE_OK | Access::EXEC_OK)?)
 }
 
-/// Creates a private file. It never follows a link, which another user may have placed there.
-pub(crate) fn create_private(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
-}
-
 /// Lets all users read the file.
 pub(crate) fn make_public(file: &File) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(0o644))
-}
-
-/// Gives a file the owner and group of another one.
-pub(crate) fn copy_owner(file: &File, other: &Metadata) -> io::Result<()> {
-    fchown(file, Some(other.uid()), Some(other.gid()))
 }
