@@ -35,6 +35,11 @@ def words(path):
     return Path(path).read_text().split()
 
 
+def start_wine():
+    # Wine's services must not inherit the pipes of a later command.
+    start("wine", "sh -c 'mkdir -p wine && wineserver -p && wine wineboot'").wait(5 * TIMEOUT)
+
+
 def start_agent():
     agent = start("windows", f"{SERF} agent -config-file=agent.json")
     until("the agent", lambda: "alive" in get("http://127.0.0.1:7374/healthz"), True)
@@ -46,8 +51,7 @@ def main(program):
     shutil.copy(program, "serf.exe")
     write("random.c", RANDOM_DLL)
     run("x86_64-w64-mingw32-gcc -shared -o bcryptprimitives.dll random.c -ladvapi32")
-    # Wine's services must not inherit the pipes of a later command.
-    start("wine", "sh -c 'mkdir wine && wineserver -p && wine wineboot'").wait(5 * TIMEOUT)
+    start_wine()
     key, new_key = (run(f"{SERF} keygen").strip() for _ in range(2))
     write("agent.json", json.dumps(SETTINGS | {"encrypt_key": key}))
     write("members.j2", "{% for member in members() %}{{ member.name }} {% endfor %}")
@@ -90,6 +94,9 @@ def main(program):
     until("the rewritten snapshot", lambda: "peer" in words("snapshot")[:100], True)
     agent.kill()
     until("the failure", lambda: statuses(HASHICORP, PEER)["windows"], "failed")
+    # Wine 8 keeps the UDP socket of a program that is killed while it sends.
+    run("wineserver -k && wineserver -w")
+    start_wine()
     agent = start_agent()
     until("the return", lambda: statuses(HASHICORP, f"{PEER} -tag role=web"), {"windows": "alive"})
     assert f"{new_key}  [2/2]" in run(f"{SERF} keys -list")
