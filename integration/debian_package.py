@@ -147,6 +147,13 @@ def fresh_installation_is_local_and_purge_keeps_only_edits(node, peer):
     peer.expect("serf members -name=web-0 | awk '{print $3}'", "left")
     node.run(INSTALL)
     expect_cluster(node, peer, "web-0")
+    # The socket of docs/debian.md hides the keys from other users. The error of a command leads root to it.
+    socket = "SERF_RPC_ADDR=unix:/run/serf/rpc.sock"
+    node.write("/etc/serf/socket.json", {"rpc_addr": "unix:/run/serf/rpc.sock"}, "644")
+    node.run("systemctl restart serf")
+    assert socket in node.run("! script -qec 'serf members' /dev/null")
+    node.expect(f"{socket} serf keys -list | grep -cF {KEY}", "1")
+    assert "permission denied" in node.run(f"! {socket} runuser -u daemon -- serf keys -list")
     node.run(f"systemctl stop serf; {INSTALL} --reinstall")
     node.expect("systemctl show -P ActiveState serf", "inactive")
     node.run("apt purge -y serfdom; grep web-0 /etc/serf/agent.json")

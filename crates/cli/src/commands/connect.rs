@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::ErrorKind;
+use std::path::Path;
 use std::time::Duration;
 
 use serfdom_client::{Client, DialError, Error, Text};
@@ -51,12 +52,22 @@ pub(super) fn with_agent<R>(
     block_on(async {
         let client = dial(flags).await?.map_err(|error| {
             if let Error::Dial(DialError::Connect { .. }) = &error {
-                note("`serf agent` starts an agent. For an agent at another address, set -rpc-addr.");
+                note(no_agent_note());
             }
             not_connected(flags, &error)
         })?;
         task(client).await
     })
+}
+
+/// The remedy for an address without an agent. It only names the socket of the service. A silent fallback could
+/// send a `leave` that is meant for a test agent to the service.
+fn no_agent_note() -> &'static str {
+    if Path::new("/run/serf/rpc.sock").exists() {
+        "the service listens on a socket. Run `export SERF_RPC_ADDR=unix:/run/serf/rpc.sock`."
+    } else {
+        "`serf agent` starts an agent. For an agent at another address, set -rpc-addr."
+    }
 }
 
 /// Opens a further connection to the agent.
