@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serfdom_bench::held;
-use serfdom_proto::serf::Status;
+use serfdom_proto::serf::{Pattern, Status};
 use serfdom_proto::swim::{Address, Config, Gossip, Input, Instant, Machine, Output, State};
 use serfdom_proto::wire::checksum::Checksum;
 use serfdom_proto::wire::compress::{Compression, Compressor};
@@ -391,4 +391,15 @@ fn removed_members_free_their_memory() {
     }
     assert!(after[5] - after[1] < 2000, "{after:?}");
     assert_eq!(node.gossip.local().state, State::Alive);
+}
+
+#[test]
+fn capture_groups_take_no_memory_for_matching() {
+    let named: String = (0..300).map(|i| format!("(?P<n{i}>)")).collect();
+    for groups in ["()".repeat(2000), named] {
+        let before = held();
+        let pattern = Pattern::new(&format!("{groups}w{{1,200}}")).unwrap();
+        assert!(pattern.matches(b"web"));
+        assert!(held() - before < 1 << 20, "{} bytes", held() - before);
+    }
 }

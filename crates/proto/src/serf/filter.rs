@@ -15,7 +15,7 @@ const FILTERS_MAX: usize = 64;
 /// Compiled size in bytes of ordinary regular expressions. The slowest one costs a millisecond.
 const SMALL: usize = 16 << 10;
 /// Largest compiled size in bytes of a regular expression: enough for a few Unicode classes, or repetitions
-/// of up to some hundreds. The slowest one costs several milliseconds, so fewer of them are evaluated.
+/// of up to some hundreds. The slowest one costs about 25 ms, so fewer of them are evaluated.
 const LARGE: usize = 256 << 10;
 
 /// Encodes the filters of a query: one for all node names, if there are any, then one for each tag.

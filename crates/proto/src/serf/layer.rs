@@ -28,9 +28,8 @@ const RELAY_QUOTA: u32 = 1024;
 /// Most bytes of query responses sent per second to all addresses that belong to no known member. A query
 /// carries the address for its responses, so an attacker can enter the address of a third party.
 const UNPROVEN_BYTES: u32 = 4 << 10;
-/// Most tag expressions evaluated per second in queries of members, and as many in queries of others. Even a
-/// flood of the most expensive expressions then uses at most half of a CPU core. This node ignores queries
-/// beyond the limit.
+/// Most tag expressions evaluated per second in queries of members, and as many in queries of others. This
+/// node ignores queries beyond the limit, which bounds the CPU time that a flood takes.
 const PATTERN_QUOTA: u32 = 256;
 /// Like [`PATTERN_QUOTA`], for large expressions.
 const LARGE_PATTERN_QUOTA: u32 = 16;

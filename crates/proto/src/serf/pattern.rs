@@ -2,15 +2,29 @@
 //! of HashiCorp's Serf (RE2). As there, `\d`, `\w`, `\s` and `\b` only match ASCII characters.
 
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
+use core::convert::Infallible;
+use core::fmt::Display;
 
-use regex::bytes::{Regex, RegexBuilder};
+use regex_automata::meta::Regex;
+use regex_automata::nfa::thompson::WhichCaptures;
+use regex_syntax::ast::parse::Parser;
+use regex_syntax::ast::{self, Ast, ClassSetBinaryOp, ClassSetItem, Flag};
+use regex_syntax::hir::translate::TranslatorBuilder;
 
 /// Longest accepted expression, in bytes.
 pub const PATTERN_MAX: usize = 4096;
 /// Largest compiled expression, in bytes. A list of 300 host names fits. Matching one tag takes at most a few
 /// dozen milliseconds.
 const COMPILED_MAX: usize = 256 << 10;
+/// The number of Unicode code points. Case folding of a class with all of them takes about 10 ms.
+const CODE_POINTS: u64 = char::MAX as u64 + 1;
+/// The [`ClassCost`] that is allowed for each byte of the size limit. [`COMPILED_MAX`] allows two classes
+/// with all code points.
+const COST_PER_BYTE: u64 = 9;
+/// The size limit divided by this is the maximum length of a translated expression, which limits the time for
+/// parsing.
+const SIZE_PER_TEXT_BYTE: usize = 16;
 
 /// A compiled regular expression.
 #[derive(Debug, Clone)]
@@ -28,7 +42,7 @@ impl Pattern {
     /// The expression is invalid or too large.
     pub fn new(expression: &str) -> Result<Self, PatternError> {
         Self::within(COMPILED_MAX, expression)?.ok_or_else(|| {
-            PatternError(format!("expression needs more than {COMPILED_MAX} bytes when compiled"))
+            PatternError("expression is too complex: use fewer repetitions and Unicode classes".into())
         })
     }
 
@@ -42,7 +56,7 @@ impl Pattern {
     }
 
     /// Compiles an expression from a peer, which can be invalid UTF-8 or expensive. Returns None if it needs
-    /// more than `compiled_max` bytes when compiled.
+    /// more than `compiled_max` bytes when compiled, or too much time for that size.
     pub(crate) fn of_peer(compiled_max: usize, expression: &[u8]) -> Result<Option<Self>, PatternError> {
         let text = core::str::from_utf8(expression).map_err(|_| PatternError("invalid UTF-8".into()))?;
         Self::within(compiled_max, text)
@@ -52,15 +66,27 @@ impl Pattern {
         if expression.len() > PATTERN_MAX {
             return Err(PatternError(format!("expression is longer than {PATTERN_MAX} bytes")));
         }
-        match RegexBuilder::new(&translate(expression)?).size_limit(compiled_max).build() {
+        let invalid = |cause: &dyn Display| PatternError(format!("{cause}: `{expression}`"));
+        let text = translate(expression)?;
+        if text.len() > compiled_max / SIZE_PER_TEXT_BYTE {
+            return Ok(None);
+        }
+        let tree = Parser::new().parse(&text).map_err(|error| invalid(error.kind()))?;
+        let Ok(cost) = ast::visit(&tree, ClassCost::default());
+        if cost > compiled_max as u64 * COST_PER_BYTE {
+            return Ok(None);
+        }
+        let mut translator = TranslatorBuilder::new().utf8(false).build();
+        let hir = translator.translate(&text, &tree).map_err(|error| invalid(error.kind()))?;
+        // With captures, matching needs memory for each group in each state: up to hundreds of megabytes.
+        let config = Regex::config()
+            .which_captures(WhichCaptures::Implicit)
+            .nfa_size_limit(Some(compiled_max))
+            .utf8_empty(false);
+        match Regex::builder().configure(config).build_from_hir(&hir) {
             Ok(regex) => Ok(Some(Self(regex))),
-            Err(regex::Error::CompiledTooBig(_)) => Ok(None),
-            Err(why) => {
-                // Only the last line contains the cause.
-                let why = why.to_string();
-                let cause = why.lines().last().unwrap_or_default().trim_start_matches("error: ");
-                Err(PatternError(format!("{cause}: `{expression}`")))
-            }
+            Err(error) if error.size_limit().is_some() => Ok(None),
+            Err(error) => Err(invalid(&error)),
         }
     }
 
@@ -68,6 +94,74 @@ impl Pattern {
     #[must_use]
     pub fn matches(&self, text: &[u8]) -> bool {
         self.0.is_match(text)
+    }
+}
+
+/// Estimates the work of building the character classes of an expression, in code points. With the flag `i`,
+/// the compiler visits each code point of a class before it checks the size limit. That can take seconds.
+#[derive(Default)]
+struct ClassCost {
+    /// Whether the flag `i` has occurred. The estimate ignores where its scope ends.
+    folds_case: bool,
+    /// The number of enclosing classes and set operations. Each of them folds its content again.
+    depth: u64,
+    total: u64,
+}
+
+impl ClassCost {
+    fn fold(&mut self, code_points: u64) {
+        if self.folds_case {
+            self.total += code_points * self.depth.max(1);
+        }
+    }
+
+    /// Adds a class such as `\pL`. Copying its table also takes time without case folding.
+    fn unicode_class(&mut self) {
+        self.total += CODE_POINTS / 32;
+        self.fold(CODE_POINTS);
+    }
+}
+
+impl ast::Visitor for ClassCost {
+    type Output = u64;
+    type Err = Infallible;
+
+    fn finish(self) -> Result<u64, Infallible> {
+        Ok(self.total)
+    }
+
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
+        let folds_case = |flags: &ast::Flags| flags.flag_state(Flag::CaseInsensitive) == Some(true);
+        self.depth = u64::from(matches!(node, Ast::ClassBracketed(_)));
+        match node {
+            Ast::Flags(set) => self.folds_case |= folds_case(&set.flags),
+            Ast::Group(group) => self.folds_case |= group.flags().is_some_and(folds_case),
+            Ast::ClassUnicode(_) => self.unicode_class(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Infallible> {
+        match item {
+            ClassSetItem::Range(range) => self.fold(u64::from(range.end.c) - u64::from(range.start.c)),
+            ClassSetItem::Unicode(_) | ClassSetItem::Perl(_) => self.unicode_class(),
+            ClassSetItem::Ascii(class) if class.negated => self.fold(CODE_POINTS),
+            ClassSetItem::Bracketed(class) if class.negated => self.fold(CODE_POINTS),
+            _ => {}
+        }
+        self.depth += u64::from(matches!(item, ClassSetItem::Bracketed(_)));
+        Ok(())
+    }
+
+    fn visit_class_set_item_post(&mut self, item: &ClassSetItem) -> Result<(), Infallible> {
+        self.depth -= u64::from(matches!(item, ClassSetItem::Bracketed(_)));
+        Ok(())
+    }
+
+    fn visit_class_set_binary_op_pre(&mut self, _: &ClassSetBinaryOp) -> Result<(), Infallible> {
+        self.depth += 1;
+        Ok(())
     }
 }
 
@@ -127,7 +221,7 @@ fn translate(expression: &str) -> Result<String, PatternError> {
             Some(c @ ('<' | '>')) => out.push(c),
             Some('Q') => {
                 let (text, rest) = chars.as_str().split_once("\\E").unwrap_or((chars.as_str(), ""));
-                out += &regex::escape(text);
+                out += &regex_syntax::escape(text);
                 chars = rest.chars();
             }
             Some(c @ ('u' | 'U')) => {
@@ -144,6 +238,8 @@ fn translate(expression: &str) -> Result<String, PatternError> {
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString;
+
     use super::*;
 
     fn is_match(expression: &str, text: &str) -> bool {
@@ -175,6 +271,7 @@ mod tests {
             (r"\pL", "é", true),
             (r"[\PL]", "é", false),
             ("(?i)S1", "s1", true),
+            (r"(?i)^\pL+[\s\S]é$", "ab-É", true),
             ("(?P<n>a)b", "ab", true),
             (r"\x{e9}", "é", true),
             (r"\_\-\/\.", "_-/.", true),
@@ -211,6 +308,24 @@ mod tests {
         }
         let error = Pattern::new("(").unwrap_err().to_string();
         assert_eq!(error, "error parsing regexp: unclosed group: `(`");
+    }
+
+    #[test]
+    fn expressions_that_are_slow_to_compile_are_rejected() {
+        for class in [r"\p{Any}", r"\P{Any}", r"[\Wa]", "[[:^alpha:]a]", r"[!-\x{10ffff}]"] {
+            let classes = class.repeat(3);
+            assert!(Pattern::new(&classes).is_ok(), "{classes}");
+            assert!(Pattern::new(&format!("(?i){class}")).is_ok(), "{class}");
+            for expression in [format!("(?i){classes}"), format!("(?si:{classes})")] {
+                assert!(Pattern::new(&expression).is_err(), "{expression}");
+            }
+        }
+        // The comments hide the nested classes from `translate`.
+        let nested = format!("(?xi){}!-\u{10ffff}{}", "[a#]\n".repeat(5), "]".repeat(5));
+        assert!(Pattern::new(&nested).is_err());
+        assert!(Pattern::new(&format!("[{}]", r"\W".repeat(2000))).is_err());
+        assert!(Pattern::new(&format!("[{}]", r"\pL".repeat(200))).is_err());
+        assert!(Pattern::new(&r"(?i)[a-zа-я\d]\W[^a]".repeat(20)).is_ok());
     }
 
     #[test]
