@@ -4,12 +4,14 @@
 //! therefore run one at a time, in short turns. The node runs between two turns.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serfdom::Member;
 use serfdom::proto::serf::Pattern;
 use serfdom_client::message::MembersFilteredRequest;
 use serfdom_client::{Pairs, Text};
+use serfdom_proto::wire::tags;
 use thiserror::Error;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::yield_now;
@@ -41,7 +43,7 @@ pub(crate) enum MatchError {
 #[derive(Debug, Default)]
 pub(crate) struct MemberFilter {
     /// The expressions compiled last. A filter holds the lock during its turn.
-    compiled: Mutex<VecDeque<(Text, Pattern)>>,
+    compiled: Mutex<VecDeque<(Text, Arc<Pattern>)>>,
 }
 
 impl MemberFilter {
@@ -74,15 +76,16 @@ impl MemberFilter {
             compiled.push((property, turn.compile(expression)?));
             turn = turn.pause_if_over().await?;
         }
-        let has_tags = request.tags.as_ref().is_some_and(|tags| !tags.is_empty());
         let mut selected = Vec::new();
         'members: for (position, member) in members.iter().enumerate() {
-            let tags = if has_tags { raw_tags(member) } else { Pairs::default() };
             for (property, condition) in &compiled {
                 let text = match property {
                     Property::Name => member.name.as_bytes(),
                     Property::Status => member.status.as_str().as_bytes(),
-                    Property::Tag(key) => tags.get(key).map_or(&[][..], Text::as_bytes),
+                    Property::Tag(key) => {
+                        turn.unchecked += member.meta.len();
+                        tags::find(&member.meta, key.as_bytes()).unwrap_or_default()
+                    }
                 };
                 let is_met = match condition {
                     Condition::Is(word) => *word == text,
@@ -113,7 +116,8 @@ enum Property<'a> {
 /// A plain word, or an expression that must match the whole text.
 enum Condition<'a> {
     Is(&'a [u8]),
-    Matches(Pattern),
+    /// Shared, because a clone of a pattern allocates its memory for matching again.
+    Matches(Arc<Pattern>),
 }
 
 /// Whether an expression matches itself and nothing else.
@@ -124,7 +128,7 @@ fn is_plain(expression: &[u8]) -> bool {
 /// The time in which a filter runs, and no other one.
 struct Turn<'a> {
     filter: &'a MemberFilter,
-    compiled: MutexGuard<'a, VecDeque<(Text, Pattern)>>,
+    compiled: MutexGuard<'a, VecDeque<(Text, Arc<Pattern>)>>,
     begin: Instant,
     /// Number of bytes that were matched since the clock was read.
     unchecked: usize,
@@ -163,6 +167,7 @@ impl<'a> Turn<'a> {
         let text = std::str::from_utf8(expression.as_bytes())
             .map_err(|_| MatchError::Expression("error parsing regexp: invalid UTF-8".into()))?;
         let pattern = Pattern::anchored(text).map_err(|error| MatchError::Expression(error.to_string()))?;
+        let pattern = Arc::new(pattern);
         self.compiled.truncate(EXPRESSIONS_KEPT - 1);
         self.compiled.push_front((expression.clone(), pattern.clone()));
         Ok(Condition::Matches(pattern))
@@ -171,7 +176,7 @@ impl<'a> Turn<'a> {
 
 /// The member's tags as received, byte for byte.
 pub(crate) fn raw_tags(m: &Member) -> Pairs<Text> {
-    serfdom_proto::wire::tags::decode(&m.meta).0.into_iter().collect()
+    tags::decode(&m.meta).0.into_iter().collect()
 }
 
 #[cfg(test)]

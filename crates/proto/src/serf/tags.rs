@@ -35,7 +35,7 @@ pub(crate) fn decode(meta: &[u8]) -> Tags {
 
 /// Returns the decoding error of a member's tags, if there is one.
 pub(crate) fn fault(meta: &[u8]) -> Option<Malformed> {
-    wire::decode(meta).1
+    wire::for_each(meta, |_, _| {}).err()
 }
 
 #[cfg(test)]

@@ -50,15 +50,28 @@ pub fn encode_pairs<T: AsRef<[u8]>>(
 /// even if it is empty.
 pub fn decode(meta: &[u8]) -> (Tags, Option<Malformed>) {
     let mut tags = Tags::new();
-    let Some((&MAGIC, map)) = meta.split_first() else {
-        tags.insert(ROLE.to_vec(), meta.to_vec());
-        return (tags, None);
-    };
-    let error = decode_map(map, &mut tags).err();
+    let error = for_each(meta, |name, value| drop(tags.insert(name.to_vec(), value.to_vec()))).err();
     (tags, error)
 }
 
-fn decode_map(map: &[u8], tags: &mut Tags) -> Result<(), Malformed> {
+/// Returns the value that [`decode`] has for a name, without an allocation.
+#[must_use]
+pub fn find<'a>(meta: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
+    let mut found = None;
+    // The tags before an error are valid.
+    let _ = for_each(meta, |key, value| found = (key == name).then_some(value).or(found));
+    found
+}
+
+/// Passes each name and value to `visit`, up to the first error.
+pub(crate) fn for_each<'a>(
+    meta: &'a [u8],
+    mut visit: impl FnMut(&'a [u8], &'a [u8]),
+) -> Result<(), Malformed> {
+    let Some((&MAGIC, map)) = meta.split_first() else {
+        visit(ROLE, meta);
+        return Ok(());
+    };
     let mut r = Reader::new(map);
     let pairs = match r.map() {
         // Go reads an array of n values as n pairs, and fails when the input ends.
@@ -69,9 +82,7 @@ fn decode_map(map: &[u8], tags: &mut Tags) -> Result<(), Malformed> {
         pairs => pairs?,
     };
     for _ in 0..pairs.unwrap_or(0) {
-        let name = r.str()?;
-        let value = r.str()?;
-        tags.insert(name.to_vec(), value.to_vec());
+        visit(r.str()?, r.str()?);
     }
     Ok(())
 }

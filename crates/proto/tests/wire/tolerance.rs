@@ -84,6 +84,9 @@ impl Entry {
     /// Tags are returned even if there is an error.
     fn tags(&self) -> Result<(), Malformed> {
         let (is, error) = tags::decode(self.bytes);
+        for name in is.keys().chain([&b"missing".to_vec()]) {
+            assert_eq!(tags::find(self.bytes, name), is.get(name).map(Vec::as_slice), "{}", self.name);
+        }
         if self.name == "tags/invalid-utf8-role" {
             assert_eq!(is.into_values().collect::<Vec<_>>(), [self.bytes]);
         } else {
