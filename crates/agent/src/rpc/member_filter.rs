@@ -190,7 +190,7 @@ mod tests {
         Member {
             name: name.into(),
             addr: Address::new(&[127, 0, 0, 1], 7946),
-            meta: serfdom_proto::wire::tags::encode_pairs(5, tags).into(),
+            meta: tags::encode_pairs(5, tags).into(),
             status: Status::Alive,
             versions: [1, 5, 2, 2, 5, 5].into(),
         }
