@@ -52,7 +52,7 @@ pub(super) fn with_agent<R>(
     block_on(async {
         let client = dial(flags).await?.map_err(|error| {
             if let Error::Dial(DialError::Connect { .. }) = &error {
-                note(no_agent_note());
+                note(no_agent_note(flags));
             }
             not_connected(flags, &error)
         })?;
@@ -62,8 +62,8 @@ pub(super) fn with_agent<R>(
 
 /// The remedy for an address without an agent. It only names the socket of the service. A silent fallback could
 /// send a `leave` that is meant for a test agent to the service.
-fn no_agent_note() -> &'static str {
-    if Path::new("/run/serf/rpc.sock").exists() {
+fn no_agent_note(flags: &Flags) -> &'static str {
+    if flags.given_text("rpc-addr").is_none() && Path::new("/run/serf/rpc.sock").exists() {
         "the service listens on a socket. Run `export SERF_RPC_ADDR=unix:/run/serf/rpc.sock`."
     } else {
         "`serf agent` starts an agent. For an agent at another address, set -rpc-addr."

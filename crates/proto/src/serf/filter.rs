@@ -15,7 +15,7 @@ const FILTERS_MAX: usize = 64;
 /// Compiled size in bytes of ordinary regular expressions. The slowest one costs a millisecond.
 const SMALL: usize = 16 << 10;
 /// Largest compiled size in bytes of a regular expression: enough for a few Unicode classes, or repetitions
-/// of up to some hundreds. The slowest one costs about 25 ms, so fewer of them are evaluated.
+/// of up to some hundreds. The slowest one costs tens of milliseconds, so fewer of them are evaluated.
 const LARGE: usize = 256 << 10;
 
 /// Encodes the filters of a query: one for all node names, if there are any, then one for each tag.
@@ -52,10 +52,11 @@ impl Serf {
     }
 
     fn tag_matches(&mut self, tag: &[u8], expr: &[u8], by_member: bool) -> bool {
-        let [small, large] = &mut self.patterns[usize::from(by_member)];
-        let pattern = if small.take(self.now) { Pattern::of_peer(SMALL, expr) } else { Ok(None) };
+        let [small, large, cost] = &mut self.patterns[usize::from(by_member)];
+        let mut compile = |size| Pattern::of_peer(size, expr, &mut |amount| cost.take_many(self.now, amount));
+        let pattern = if small.take(self.now) { compile(SMALL) } else { Ok(None) };
         let pattern = match pattern {
-            Ok(None) if large.take(self.now) => Pattern::of_peer(LARGE, expr),
+            Ok(None) if large.take(self.now) => compile(LARGE),
             other => other,
         };
         match pattern {
@@ -83,7 +84,7 @@ impl Serf {
         let nodes: BTreeSet<&Name> = query.nodes.iter().collect();
         let mut tags: Vec<(&String, Pattern)> = Vec::new();
         for (tag, expr) in &query.tags {
-            tags.push((tag, Pattern::of_peer(LARGE, expr.as_bytes()).ok()??));
+            tags.push((tag, Pattern::of_peer(LARGE, expr.as_bytes(), &mut |_| true).ok()??));
         }
         let meets = |record: &&Record| {
             if !record.status().is_present() || (!nodes.is_empty() && !nodes.contains(&record.name)) {

@@ -29,10 +29,13 @@ const RELAY_QUOTA: u32 = 1024;
 /// carries the address for its responses, so an attacker can enter the address of a third party.
 const UNPROVEN_BYTES: u32 = 4 << 10;
 /// Most tag expressions evaluated per second in queries of members, and as many in queries of others. This
-/// node ignores queries beyond the limit, which bounds the CPU time that a flood takes.
+/// node ignores queries beyond the limit. Matching is not charged: with a long tag, a flood can still fill a core.
 const PATTERN_QUOTA: u32 = 256;
 /// Like [`PATTERN_QUOTA`], for large expressions.
 const LARGE_PATTERN_QUOTA: u32 = 16;
+/// Like [`PATTERN_QUOTA`], for the estimated cost of parsing and case folding, in code points. It allows about
+/// 50 ms, or 256 expressions of 130 bytes.
+const PATTERN_COST_QUOTA: u32 = 5_000_000;
 /// Largest query or response accepted. Both are sent in datagrams, so no valid one is longer.
 const DATAGRAM_MAX: usize = 64 << 10;
 
@@ -73,8 +76,9 @@ pub(crate) struct Serf {
     pub(crate) relays: Quota,
     /// Bytes for addresses that belong to no known member.
     pub(crate) unproven: Quota,
-    /// Quotas for all and for large tag expressions: first for queries of others, then for those of members.
-    pub(crate) patterns: [[Quota; 2]; 2],
+    /// Quotas for all tag expressions, for large ones, and for their cost. The first three apply to queries of
+    /// others, the rest to queries of members.
+    pub(crate) patterns: [[Quota; 3]; 2],
     pub(crate) rng: Rng,
     pub(crate) queues: Queues,
     /// Whether the running join of this node ignores older events. None if no join is running.
@@ -125,7 +129,8 @@ impl Serf {
             acks: Quota::new(ACK_QUOTA),
             relays: Quota::new(RELAY_QUOTA),
             unproven: Quota::new(UNPROVEN_BYTES),
-            patterns: [(); 2].map(|()| [PATTERN_QUOTA, LARGE_PATTERN_QUOTA].map(Quota::new)),
+            patterns: [(); 2]
+                .map(|()| [PATTERN_QUOTA, LARGE_PATTERN_QUOTA, PATTERN_COST_QUOTA].map(Quota::new)),
             rng,
             queues: Queues::default(),
             join_ignores_old: None,

@@ -22,9 +22,8 @@ const CODE_POINTS: u64 = char::MAX as u64 + 1;
 /// The [`ClassCost`] that is allowed for each byte of the size limit. [`COMPILED_MAX`] allows two classes
 /// with all code points.
 const COST_PER_BYTE: u64 = 9;
-/// The size limit divided by this is the maximum length of a translated expression, which limits the time for
-/// parsing.
-const SIZE_PER_TEXT_BYTE: usize = 16;
+/// The cost of parsing one byte of a translated expression, in the unit of [`ClassCost`].
+const PARSE_COST: u64 = 144;
 
 /// A compiled regular expression.
 #[derive(Debug, Clone)]
@@ -41,7 +40,7 @@ impl Pattern {
     /// # Errors
     /// The expression is invalid or too large.
     pub fn new(expression: &str) -> Result<Self, PatternError> {
-        Self::within(COMPILED_MAX, expression)?.ok_or_else(|| {
+        Self::within(COMPILED_MAX, expression, &mut |_| true)?.ok_or_else(|| {
             PatternError("expression is too complex: use fewer repetitions and Unicode classes".into())
         })
     }
@@ -57,23 +56,34 @@ impl Pattern {
 
     /// Compiles an expression from a peer, which can be invalid UTF-8 or expensive. Returns None if it needs
     /// more than `compiled_max` bytes when compiled, or too much time for that size.
-    pub(crate) fn of_peer(compiled_max: usize, expression: &[u8]) -> Result<Option<Self>, PatternError> {
+    ///
+    /// `charge` receives the estimated cost of each step, in code points. If it returns false, the result is None.
+    pub(crate) fn of_peer(
+        compiled_max: usize,
+        expression: &[u8],
+        charge: &mut dyn FnMut(usize) -> bool,
+    ) -> Result<Option<Self>, PatternError> {
         let text = core::str::from_utf8(expression).map_err(|_| PatternError("invalid UTF-8".into()))?;
-        Self::within(compiled_max, text)
+        Self::within(compiled_max, text, charge)
     }
 
-    fn within(compiled_max: usize, expression: &str) -> Result<Option<Self>, PatternError> {
+    fn within(
+        compiled_max: usize,
+        expression: &str,
+        charge: &mut dyn FnMut(usize) -> bool,
+    ) -> Result<Option<Self>, PatternError> {
         if expression.len() > PATTERN_MAX {
             return Err(PatternError(format!("expression is longer than {PATTERN_MAX} bytes")));
         }
         let invalid = |cause: &dyn Display| PatternError(format!("{cause}: `{expression}`"));
+        let mut is_allowed = |cost| cost <= compiled_max as u64 * COST_PER_BYTE && charge(cost as usize);
         let text = translate(expression)?;
-        if text.len() > compiled_max / SIZE_PER_TEXT_BYTE {
+        if !is_allowed(text.len() as u64 * PARSE_COST) {
             return Ok(None);
         }
         let tree = Parser::new().parse(&text).map_err(|error| invalid(error.kind()))?;
         let Ok(cost) = ast::visit(&tree, ClassCost::default());
-        if cost > compiled_max as u64 * COST_PER_BYTE {
+        if !is_allowed(cost) {
             return Ok(None);
         }
         let mut translator = TranslatorBuilder::new().utf8(false).build();
@@ -312,19 +322,21 @@ mod tests {
 
     #[test]
     fn expressions_that_are_slow_to_compile_are_rejected() {
+        let is_too_complex =
+            |text: &str| Pattern::new(text).is_err_and(|error| error.0.contains("too complex"));
         for class in [r"\p{Any}", r"\P{Any}", r"[\Wa]", "[[:^alpha:]a]", r"[!-\x{10ffff}]"] {
             let classes = class.repeat(3);
             assert!(Pattern::new(&classes).is_ok(), "{classes}");
             assert!(Pattern::new(&format!("(?i){class}")).is_ok(), "{class}");
             for expression in [format!("(?i){classes}"), format!("(?si:{classes})")] {
-                assert!(Pattern::new(&expression).is_err(), "{expression}");
+                assert!(is_too_complex(&expression), "{expression}");
             }
         }
         // The comments hide the nested classes from `translate`.
         let nested = format!("(?xi){}!-\u{10ffff}{}", "[a#]\n".repeat(5), "]".repeat(5));
-        assert!(Pattern::new(&nested).is_err());
-        assert!(Pattern::new(&format!("[{}]", r"\W".repeat(2000))).is_err());
-        assert!(Pattern::new(&format!("[{}]", r"\pL".repeat(200))).is_err());
+        assert!(is_too_complex(&nested));
+        assert!(is_too_complex(&format!("[{}]", r"\W".repeat(2000))));
+        assert!(is_too_complex(&format!("[{}]", r"\pL".repeat(200))));
         assert!(Pattern::new(&r"(?i)[a-zа-я\d]\W[^a]".repeat(20)).is_ok());
     }
 

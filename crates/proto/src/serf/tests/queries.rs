@@ -514,6 +514,18 @@ fn large_regex_filters_have_lower_rate_limit() {
 }
 
 #[test]
+fn regex_filters_that_are_slow_to_compile_have_lowest_rate_limit() {
+    for expression in [r"(?i)\p{Any}?\p{Any}?".into(), alloc::format!("[{}]?", r"\W".repeat(1200))] {
+        let mut bench = Bench::of_three();
+        let slow = [tag("role", &expression)];
+        let matched = (0..20).filter(|_| is_for_us(&mut bench, &slow)).count();
+        assert_eq!(matched, 2, "{expression}");
+        bench.wait(SECOND);
+        assert!(is_for_us(&mut bench, &slow));
+    }
+}
+
+#[test]
 fn acks_and_responses_are_sent_to_address_in_query() {
     let mut bench = Bench::of_three();
     bench.message(&encode(&serf::Query { flags: FLAG_ACK, ..wire(5) }));
