@@ -254,7 +254,7 @@ impl Config {
     /// Converts to the settings of [`serfdom_proto::serf::Node`], for programs that run it without sockets, such as a
     /// simulator. The address is a placeholder, because it is only known once the sockets are bound.
     #[must_use]
-    pub fn into_core(self) -> CoreConfig {
+    pub fn into_protocol(self) -> CoreConfig {
         let gossip = serfdom_proto::swim::Config {
             name: self.node_name,
             // Keys in the gossip settings count too. Otherwise such a cluster would be unencrypted.
@@ -264,7 +264,7 @@ impl Config {
         };
         with_common_fields!(
             self,
-            CoreConfig { gossip, keep_keys: self.keyring_file.is_some(), snapshot: None }
+            CoreConfig { gossip, store_keys: self.keyring_file.is_some(), snapshot: None }
         )
     }
 }
@@ -355,7 +355,7 @@ fn placeholder() -> Address {
 
 /// The name and addresses of a running node.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Addresses {
     pub(crate) name: Name,
     /// The bound address.
     pub(crate) local: SocketAddr,
@@ -364,16 +364,16 @@ pub(crate) struct Place {
 }
 
 /// Determines the advertised address and writes it, and the bound port, into the gossip settings.
-pub(crate) fn settle(
+pub(crate) fn advertise_in(
     local: SocketAddr,
     ip: Option<IpAddr>,
     port: Option<u16>,
     gossip: &mut serfdom_proto::swim::Config,
-) -> Result<Place, StartError> {
+) -> Result<Addresses, StartError> {
     let advertise = advertise::choose(ip, port, local, advertise::interfaces)?;
     gossip.advertise = advertise.clone();
     gossip.bind_port = local.port();
-    Ok(Place { name: gossip.name.clone(), local, advertise })
+    Ok(Addresses { name: gossip.name.clone(), local, advertise })
 }
 
 /// A random seed for a state machine.
@@ -394,9 +394,9 @@ mod tests {
         let mut config = Config::lan("a");
         config.gossip.keys = vec![key(1)];
         config.gossip.label = b"blue".to_vec();
-        let core = config.clone().into_core();
+        let core = config.clone().into_protocol();
         assert_eq!((core.gossip.keys, &core.gossip.label[..]), (vec![key(1)], &b"blue"[..]));
         config.keys = vec![key(2)];
-        assert_eq!(config.into_core().gossip.keys, [key(2)]);
+        assert_eq!(config.into_protocol().gossip.keys, [key(2)]);
     }
 }

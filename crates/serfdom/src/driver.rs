@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 
 use crate::fault;
 use crate::handle::{Effect, Local, Request, Service, Shared};
-use crate::net::{Datagrams, would_wait};
+use crate::net::{Datagrams, would_block};
 use crate::runtime::{Alarm, Runtime};
 use crate::streams::{Report, Streams};
 use crate::transport::Sockets;
@@ -198,7 +198,7 @@ impl<S: Service> Driver<S> {
         let mut bursts = if due.is_some_and(|due| due + LATE <= now) { CATCH_UP_BURSTS } else { 1 };
         loop {
             bursts -= 1;
-            let goes_on = self.step(|io, local, machine| {
+            let keeps_running = self.step(|io, local, machine| {
                 requests.drain(..).for_each(|request| request(local, machine));
                 io.reports(machine, report.take());
                 let may_have_more = io.receive(machine);
@@ -208,8 +208,8 @@ impl<S: Service> Driver<S> {
                 bursts = 0;
                 io.finish_turn(local, machine);
             });
-            if !goes_on || bursts == 0 {
-                return goes_on;
+            if !keeps_running || bursts == 0 {
+                return keeps_running;
             }
             yield_now().await;
         }
@@ -276,10 +276,10 @@ impl Io {
                     };
                     machine.handle(now(), input);
                 }
-                Err(error) if would_wait(&error) => return false,
+                Err(error) if would_block(&error) => return false,
                 // Some systems report here that an earlier datagram could not be delivered. The socket still
                 // works.
-                Err(error) if is_about_a_sent_one(&error) => {}
+                Err(error) if is_delivery_error(&error) => {}
                 Err(error) => {
                     self.stats.receive_errors += 1;
                     self.log_error(format!("Error reading UDP packet: {}", fault::call("recvfrom", &error)));
@@ -364,7 +364,7 @@ impl Io {
             let Transmit { to, node, bytes } = &transmit;
             match self.datagrams.try_send(to, node.as_ref(), bytes) {
                 Ok(()) => {}
-                Err(error) if would_wait(&error) => return self.unsent.push_front(transmit),
+                Err(error) if would_block(&error) => return self.unsent.push_front(transmit),
                 // The machine's probes detect unreachable members.
                 Err(error) => {
                     self.stats.send_errors += 1;
@@ -384,7 +384,7 @@ impl Io {
     }
 }
 
-pub(crate) fn is_about_a_sent_one(error: &io::Error) -> bool {
+pub(crate) fn is_delivery_error(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::ConnectionRefused)
 }
 

@@ -76,7 +76,7 @@ fn write(path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
     let replaced = write_new(temporary, &path, content, revoked).and_then(|()| fs::rename(temporary, &path));
     if let Err(error) = replaced {
         drop(fs::remove_file(temporary));
-        return if is_about_the_place(&error) { overwrite(&path, content, revoked) } else { Err(error) };
+        return if allows_overwrite(&error) { overwrite(&path, content, revoked) } else { Err(error) };
     }
     // Even if this fails, the file has its old or its new content after a power failure.
     let _ = sync_directory(&path);
@@ -94,7 +94,7 @@ fn revoke(old: fs::Permissions, revoked: u32) -> fs::Permissions {
 
 /// Whether the file may still be writable in place. That is the case if its directory or owner belongs to
 /// another user, no file can be created beside it, or it is a mount point, as in containers.
-fn is_about_the_place(error: &io::Error) -> bool {
+fn allows_overwrite(error: &io::Error) -> bool {
     use io::ErrorKind::{
         CrossesDevices, InvalidFilename, PermissionDenied, ReadOnlyFilesystem, ResourceBusy,
     };
@@ -245,9 +245,9 @@ mod tests {
         assert_eq!(fs::read(&path).expect("read"), b"new");
         assert_eq!(fs::metadata(&path).expect("it exists").ino(), before);
         for kind in [io::ErrorKind::ResourceBusy, io::ErrorKind::ReadOnlyFilesystem] {
-            assert!(is_about_the_place(&kind.into()), "{kind}");
+            assert!(allows_overwrite(&kind.into()), "{kind}");
         }
-        assert!(!is_about_the_place(&io::ErrorKind::StorageFull.into()));
+        assert!(!allows_overwrite(&io::ErrorKind::StorageFull.into()));
     }
 
     #[test]

@@ -125,7 +125,7 @@ impl<S: Service> RequestSender<S> {
     }
 
     /// Runs a command that has no outcome.
-    pub(crate) fn order(&self, command: Command<S>) -> Result<(), Closed> {
+    pub(crate) fn send_command(&self, command: Command<S>) -> Result<(), Closed> {
         self.request(|_, machine| machine.handle(driver::now(), Input::Command(command)))
     }
 

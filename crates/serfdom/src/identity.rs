@@ -235,7 +235,7 @@ impl RejectedByType {
         self.0.fetch_add(1, Relaxed);
     }
 
-    pub(crate) fn so_far(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.0.load(Relaxed)
     }
 }
@@ -490,7 +490,7 @@ mod tests {
         let refused = |text: &str| Err(text.to_owned());
         assert_eq!(asked(b"1", &here), Ok(()));
         assert_eq!(asked(b"3", &here), refused("not three"));
-        assert_eq!(types.rejected.so_far(), 0);
+        assert_eq!(types.rejected.total(), 0);
         assert_eq!(
             asked(b"web-1", &here),
             refused("member 'web-1' has an invalid name: invalid digit found in string")
@@ -504,9 +504,9 @@ mod tests {
         );
         let long = asked(&[b'x'; 60_000], &here).unwrap_err();
         assert!(long.len() < 300, "{}", long.len());
-        assert_eq!(types.rejected.so_far(), 3);
+        assert_eq!(types.rejected.total(), 3);
         assert!(types.accept(&"1".into()) && !types.accept(&"01".into()) && !types.accept(&"".into()));
-        assert_eq!(types.rejected.so_far(), 5);
+        assert_eq!(types.rejected.total(), 5);
     }
 
     #[test]

@@ -74,12 +74,12 @@ impl fmt::Display for JoinFailures {
 impl std::error::Error for JoinFailures {}
 
 /// The addresses of a join and the peers they resolve to.
-pub(crate) struct Plan {
+pub(crate) struct JoinTargets {
     texts: Vec<String>,
     resolved: Vec<Result<Vec<Peer>, ResolveError>>,
 }
 
-impl Plan {
+impl JoinTargets {
     pub(crate) async fn make<S: AsRef<str>>(
         addresses: impl IntoIterator<Item = S>,
         port: u16,
@@ -99,7 +99,7 @@ impl Plan {
             peers.retain(|Peer { addr, .. }| match fits(addr) {
                 Ok(()) => true,
                 Err(why) => {
-                    fault.get_or_insert_with(|| ResolveError::Unfit { address: addr.clone(), why });
+                    fault.get_or_insert_with(|| ResolveError::Conversion { address: addr.clone(), why });
                     false
                 }
             });
@@ -149,10 +149,10 @@ mod tests {
         (Address::new(&[127, 0, 0, 1], port), "refused".to_owned())
     }
 
-    async fn plan(texts: &[&str]) -> Plan {
+    async fn plan(texts: &[&str]) -> JoinTargets {
         let runtime = crate::runtime::current().unwrap();
         let resolver: Arc<dyn Resolver> = Arc::new(SocketResolver);
-        Plan::make(texts, 7946, &resolver, &runtime).await
+        JoinTargets::make(texts, 7946, &resolver, &runtime).await
     }
 
     #[tokio::test]

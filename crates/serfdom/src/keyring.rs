@@ -78,7 +78,7 @@ impl KeyringWriter {
                     None => Err("Failed to write keyring file: interrupted".to_owned()),
                 };
                 // After the node has shut down, the remaining changes are written nevertheless.
-                let _ = node.order(Command::KeysKept { key, result });
+                let _ = node.send_command(Command::KeysStored { key, result });
             }
             drop(ending);
         }));

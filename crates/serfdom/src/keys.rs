@@ -206,8 +206,8 @@ impl<'a, I: Identity, A: NodeAddress> KeyManager<'a, I, A> {
     /// # Errors
     /// See [`KeyManager::install`].
     pub async fn list(&self) -> Result<KeyReport<I>, Error> {
-        let _turn = self.serf.shared.key_lock.read().await;
-        self.ask("_serf_list-keys", b"").await
+        let _lock = self.serf.shared.key_lock.read().await;
+        self.query("_serf_list-keys", b"").await
     }
 
     /// The keys of this node. It encrypts with the first one. Empty if encryption is disabled.
@@ -228,11 +228,11 @@ impl<'a, I: Identity, A: NodeAddress> KeyManager<'a, I, A> {
     }
 
     async fn change(&self, name: &str, key: &[u8]) -> Result<KeyReport<I>, Error> {
-        let _turn = self.serf.shared.key_lock.write().await;
-        self.ask(name, key).await
+        let _lock = self.serf.shared.key_lock.write().await;
+        self.query(name, key).await
     }
 
-    async fn ask(&self, name: &str, key: &[u8]) -> Result<KeyReport<I>, Error> {
+    async fn query(&self, name: &str, key: &[u8]) -> Result<KeyReport<I>, Error> {
         let mut payload = Vec::new();
         let request = KeyRequest { key: Some(key.into()) };
         serf::put(&mut payload, MessageKind::KeyRequest, |w| request.write(w));

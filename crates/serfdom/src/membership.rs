@@ -12,12 +12,12 @@ use serfdom_proto::swim::{
 
 use tokio::sync::oneshot;
 
-use crate::config::{self, MembershipConfig, Place};
+use crate::config::{self, Addresses, MembershipConfig};
 use crate::driver::{self, DriverStats};
 use crate::error::{MembershipError, StartError};
 use crate::events::{self, EventSender, Events};
 use crate::handle::{Closed, Effect, Handle, Service};
-use crate::join::{Joined, Plan};
+use crate::join::{JoinTargets, Joined};
 use crate::resolve::Resolver;
 use crate::runtime;
 
@@ -43,7 +43,7 @@ use crate::runtime;
 #[derive(Clone)]
 pub struct Membership {
     handle: Arc<Handle<Subscribers>>,
-    place: Arc<Place>,
+    bound: Arc<Addresses>,
     resolver: Arc<dyn Resolver>,
     event_queue: usize,
     /// The member list, cached until its version changes.
@@ -104,13 +104,13 @@ impl Membership {
         let runtime = runtime.map_or_else(runtime::current, Ok)?;
         gossip.verify_names = transport.verifies_names();
         let sockets = transport.bind(bind, &runtime)?;
-        let place = config::settle(sockets.local, advertise, advertise_port, &mut gossip)?;
+        let bound = config::advertise_in(sockets.local, advertise, advertise_port, &mut gossip)?;
         let machine =
             Machine::new(gossip, config::seed()?, driver::now(), delegate).map_err(ConfigError::Gossip)?;
         let (subscriber, events) = subscription(event_queue);
         let handle = Arc::new(Handle::start(sockets, runtime, machine, |_| Subscribers(vec![subscriber])));
         let members = Arc::default();
-        Ok((Self { handle, place: Arc::new(place), resolver, event_queue, members }, events))
+        Ok((Self { handle, bound: Arc::new(bound), resolver, event_queue, members }, events))
     }
 
     /// Joins a pool by a push/pull with each of these members. An address has the form `[name/]host[:port]`,
@@ -123,8 +123,8 @@ impl Membership {
         &self,
         addresses: impl IntoIterator<Item = S>,
     ) -> Result<Joined, MembershipError> {
-        let Self { handle, place, resolver, .. } = self;
-        let plan = Plan::make(addresses, place.local.port(), resolver, &handle.runtime).await;
+        let Self { handle, bound, resolver, .. } = self;
+        let plan = JoinTargets::make(addresses, bound.local.port(), resolver, &handle.runtime).await;
         let peers = plan.peers();
         let outcome = handle.command(|id| Command::Join { id, peers }).await?;
         let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
@@ -204,7 +204,7 @@ impl Membership {
     /// # Errors
     /// The member has shut down.
     pub async fn send(&self, to: Peer, message: impl Into<Vec<u8>>) -> Result<(), Closed> {
-        self.order(Command::Send { to, bytes: message.into() }).await
+        self.send_command(Command::Send { to, bytes: message.into() }).await
     }
 
     /// Sends a message of up to 20 MiB over a stream, and waits until it has been handed to the network.
@@ -230,7 +230,7 @@ impl Membership {
     ///
     /// [`TransmitQueue`]: crate::proto::swim::TransmitQueue
     pub async fn wake(&self) -> Result<(), Closed> {
-        self.order(Command::Wake).await
+        self.send_command(Command::Wake).await
     }
 
     /// Subscribes to all events from now on. Each subscription has its own queue of
@@ -260,24 +260,24 @@ impl Membership {
     /// The name of this member.
     #[must_use]
     pub fn name(&self) -> &Name {
-        &self.place.name
+        &self.bound.name
     }
 
     /// The bound address. If the configured port was 0, it has the port that the system chose.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
-        self.place.local
+        self.bound.local
     }
 
     /// The address that peers use to reach this member.
     #[must_use]
     pub fn advertise_addr(&self) -> &Address {
-        &self.place.advertise
+        &self.bound.advertise
     }
 
     /// Runs a command without an outcome. Waits until the driver has run it, so that callers cannot fill the
     /// memory.
-    async fn order(&self, command: Command) -> Result<(), Closed> {
+    async fn send_command(&self, command: Command) -> Result<(), Closed> {
         let (done, is_done) = oneshot::channel();
         self.handle.request(move |_, machine| {
             machine.handle(driver::now(), Input::Command(command));
@@ -289,7 +289,7 @@ impl Membership {
 
 impl std::fmt::Debug for Membership {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Membership").field("place", &self.place).finish_non_exhaustive()
+        f.debug_struct("Membership").field("place", &self.bound).finish_non_exhaustive()
     }
 }
 

@@ -68,6 +68,6 @@ impl fmt::Debug for MetricsObserver {
 impl Stats {
     pub(crate) fn of(node: &Node, driver: DriverStats, rejected: &RejectedByType) -> Self {
         let (serf, gossip) = (*node.stats(), *node.gossip().stats());
-        Self { gauges: node.gauges(), serf, gossip, driver, rejected_by_type: rejected.so_far() }
+        Self { gauges: node.gauges(), serf, gossip, driver, rejected_by_type: rejected.total() }
     }
 }

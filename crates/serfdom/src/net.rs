@@ -127,7 +127,7 @@ impl fmt::Debug for dyn Dialer {
     }
 }
 
-pub(crate) fn would_wait(error: &io::Error) -> bool {
+pub(crate) fn would_block(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 

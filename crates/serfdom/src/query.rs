@@ -45,7 +45,7 @@ struct RunningQuery {
 
 impl Drop for RunningQuery {
     fn drop(&mut self) {
-        let _ = self.node.order(Command::CloseQuery { id: self.id });
+        let _ = self.node.send_command(Command::CloseQuery { id: self.id });
     }
 }
 

@@ -9,7 +9,7 @@ use serfdom_proto::serf::{Command, Coordinate, Gauges, Member, Node, NodeState, 
 use serfdom_proto::swim::{Address, Name, Peer};
 use tokio::sync::{RwLock, watch};
 
-use crate::config::{self, Config, Place};
+use crate::config::{self, Addresses, Config};
 use crate::driver::{self, DriverStats};
 use crate::error::{Error, StartError};
 use crate::event::Event;
@@ -17,7 +17,7 @@ use crate::events::{self, Events};
 use crate::files::Flushed;
 use crate::handle::{self, Closed, Handle};
 use crate::identity::{self, Identity, MemberList, NodeAddress, NodeTypes, RejectedByType};
-use crate::join::{Joined, Plan};
+use crate::join::{JoinTargets, Joined};
 use crate::keyring::KeyringWriter;
 use crate::keys::KeyManager;
 use crate::node::{NodeService, Subscriber};
@@ -55,7 +55,7 @@ pub struct Serf<I = Name, A = Address> {
 
 /// What all handles of a node share and never change.
 pub(crate) struct Shared<I, A> {
-    place: Place,
+    bound: Addresses,
     name: I,
     advertise: A,
     members: MemberList<I, A>,
@@ -156,7 +156,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let runtime = config.runtime.clone().map_or_else(runtime::current, Ok)?;
         let (keyring_file, metrics) = (config.keyring_file.clone(), config.metrics.clone());
         let (snapshot_path, rejoin) = (config.snapshot_path.clone(), config.rejoin_after_leave);
-        let mut core = config.into_core();
+        let mut core = config.into_protocol();
         // Checked before the sockets are bound, so that an invalid setting is not reported as a network
         // error.
         core.check()?;
@@ -169,9 +169,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         }
         core.gossip.verify_names = transport.verifies_names();
         let sockets = transport.bind(bind, &runtime)?;
-        let place = config::settle(sockets.local, advertise, advertise_port, &mut core.gossip)?;
-        let address = |why| StartError::Address { address: place.advertise.clone(), why };
-        let advertise = A::from_address(&place.advertise).map_err(address)?;
+        let bound = config::advertise_in(sockets.local, advertise, advertise_port, &mut core.gossip)?;
+        let address = |why| StartError::Address { address: bound.advertise.clone(), why };
+        let advertise = A::from_address(&bound.advertise).map_err(address)?;
         let node = Node::new(core, config::seed()?, driver::now())?;
         let (subscriber, events) = subscription(event_queue);
         let (versions, changes) = watch::channel(0);
@@ -193,7 +193,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let key_lock = RwLock::default();
         let members = MemberList::new();
         let shared = Shared {
-            place,
+            bound,
             name,
             advertise,
             members,
@@ -239,8 +239,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         addresses: impl IntoIterator<Item = S>,
         ignore_old: bool,
     ) -> Result<Joined<A>, Error> {
-        let Shared { place, resolver, .. } = &*self.shared;
-        let plan = Plan::make(addresses, place.local.port(), resolver, &self.handle.runtime).await;
+        let Shared { bound, resolver, .. } = &*self.shared;
+        let plan = JoinTargets::make(addresses, bound.local.port(), resolver, &self.handle.runtime).await;
         let plan = plan.only(|address| A::from_address(address).map(drop));
         let peers = plan.peers();
         let outcome = self.handle.command(|id| Command::Join { id, peers, ignore_old }).await?;
@@ -512,7 +512,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// The bound address. If the configured port was 0, it has the port that the system chose.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
-        self.shared.place.local
+        self.shared.bound.local
     }
 
     /// The address that peers use to reach this node.
@@ -539,12 +539,12 @@ impl<I, A> Clone for Serf<I, A> {
 
 impl<I, A> std::fmt::Debug for MemberWatch<I, A> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("MemberWatch").field("place", &self.shared.place).finish_non_exhaustive()
+        f.debug_struct("MemberWatch").field("place", &self.shared.bound).finish_non_exhaustive()
     }
 }
 
 impl<I, A> std::fmt::Debug for Serf<I, A> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Serf").field("place", &self.shared.place).finish_non_exhaustive()
+        f.debug_struct("Serf").field("place", &self.shared.bound).finish_non_exhaustive()
     }
 }

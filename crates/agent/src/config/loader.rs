@@ -461,7 +461,7 @@ impl Loader {
 
     /// Reports the settings that the library rejects.
     fn limits(&mut self, node: &serfdom::Config) {
-        let mut node = node.clone().into_core();
+        let mut node = node.clone().into_protocol();
         // The check returns one error, so each is corrected to find the next.
         while let Err(error) = node.check() {
             let (key, text, remedy) = match error {

@@ -289,7 +289,7 @@ impl Doctor {
             _ if answers_without_label().await => Fault::PeerHasNoLabel,
             TcpFailure::Closed => Fault::LabelsDiffer,
             TcpFailure::Unreadable(Malformed::EncryptionNotConfigured) => Fault::LocalNodeHasNoKey,
-            TcpFailure::Unreadable(Malformed::NoKeyFits) => Fault::KeysDiffer,
+            TcpFailure::Unreadable(Malformed::NoMatchingKey) => Fault::KeysDiffer,
             TcpFailure::Unreadable(Malformed::EncryptionRequired)
                 if Prober { keys: Vec::new(), ..prober.clone() }.tcp_ping(to, b"").await.is_ok() =>
             {

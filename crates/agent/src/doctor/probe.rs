@@ -164,7 +164,7 @@ impl Prober {
                 if let Some(reply) = pushed.map_err(|error| TcpFailure::Unreadable(error.what))? {
                     // A peer sends a readable error if this node has the peer's key, but encrypts with another.
                     let is_error = matches!(reply, StreamMessage::Err(_));
-                    let why = if is_error { Malformed::NoKeyFits } else { Malformed::Truncated };
+                    let why = if is_error { Malformed::NoMatchingKey } else { Malformed::Truncated };
                     return read(reply).ok_or(TcpFailure::Unreadable(why));
                 }
             }

@@ -59,7 +59,7 @@ pub enum Command {
     },
     /// Answers [`crate::serf::Event::KeysChanged`]: whether the keys were stored. The node forwards the result to
     /// the node that sent the key query. There is no [`crate::serf::Event::Done`].
-    KeysKept {
+    KeysStored {
         /// The key from the event.
         key: QueryKey,
         /// The error message if the keys were not stored.

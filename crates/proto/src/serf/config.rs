@@ -93,7 +93,7 @@ pub struct Config {
     pub query_response_size_limit: usize,
     /// Whether the driver stores the keys for the next start. If so, it receives each change as
     /// [`crate::serf::Event::KeysChanged`], and the node answers the key query after the keys are stored.
-    pub keep_keys: bool,
+    pub store_keys: bool,
     /// Whether to query the cluster when another node claims the name of this node. If the majority knows the
     /// other node by that name, this node shuts down. On by default.
     pub enable_name_conflict_resolution: bool,
@@ -143,7 +143,7 @@ impl Config {
             query_timeout_mult: 16,
             query_size_limit: 1024,
             query_response_size_limit: 1024,
-            keep_keys: false,
+            store_keys: false,
             enable_name_conflict_resolution: true,
             validate_node_names: false,
             disable_coordinates: false,

@@ -43,7 +43,7 @@ pub const DIMENSIONS: usize = 8;
 /// One bad coordinate moves this node by up to a quarter of its distance. Beyond 45,000 s from the origin,
 /// gravity would push the node away instead of pulling it back. This limit keeps peers from moving it that
 /// far.
-pub const REACH_MAX: f64 = 10_000.0;
+pub const COMPONENT_MAX: f64 = 10_000.0;
 
 /// Shortest vector that has a direction, in seconds.
 pub(crate) const TINY: f64 = 1.0e-6;
@@ -138,8 +138,8 @@ impl<const D: usize> Coordinate<D> {
         vec.iter_mut().zip(it.vec.iter()).for_each(|(to, from)| *to = from);
         let it = Self { vec, error: it.error, adjustment: it.adjustment, height: it.height };
         it.check()?;
-        if it.parts().any(|part| part.abs() > REACH_MAX) {
-            return Err(BadCoordinate::Absurd);
+        if it.parts().any(|part| part.abs() > COMPONENT_MAX) {
+            return Err(BadCoordinate::OutOfRange);
         }
         Ok(Some(it))
     }
@@ -187,9 +187,9 @@ pub enum BadCoordinate {
     /// The error or the height is negative.
     #[error("the error or the height is negative")]
     Negative,
-    /// The absolute value of a component exceeds [`REACH_MAX`].
-    #[error("the absolute value of a component exceeds {REACH_MAX} s")]
-    Absurd,
+    /// The absolute value of a component exceeds [`COMPONENT_MAX`].
+    #[error("the absolute value of a component exceeds {COMPONENT_MAX} s")]
+    OutOfRange,
     /// The round-trip time exceeds [`RTT_MAX`].
     #[error("round-trip time {0:?} exceeds the limit of {RTT_MAX:?}")]
     RoundTrip(Duration),
@@ -249,7 +249,7 @@ impl Serf {
     }
 
     /// A peer acknowledged a ping of this node directly and in time.
-    pub(crate) fn measured(&mut self, member: &crate::swim::Member, rtt: Duration, payload: &[u8]) {
+    pub(crate) fn ping_completed(&mut self, member: &crate::swim::Member, rtt: Duration, payload: &[u8]) {
         if let Some(policy) = &self.config.policies.ping
             && let Some(at) = self.table.find(member.name.as_bytes())
         {

@@ -32,8 +32,8 @@ pub enum Event {
         /// The reason.
         why: QueryOutcome,
     },
-    /// A key query changed the keyring, and [`crate::serf::Config::keep_keys`] is set. The driver must store the
-    /// keys and answer with [`crate::serf::Command::KeysKept`], in the order of these events.
+    /// A key query changed the keyring, and [`crate::serf::Config::store_keys`] is set. The driver must store the
+    /// keys and answer with [`crate::serf::Command::KeysStored`], in the order of these events.
     KeysChanged {
         /// Identifies the key query in the answer.
         key: QueryKey,

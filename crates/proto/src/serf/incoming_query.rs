@@ -14,7 +14,7 @@ use crate::wire::serf::{MessageKind, QueryResponse, RelayHeader, UdpAddr};
 /// Most queries held for answers: this many from members, and as many from other addresses. At 100 queries a
 /// second they last longer than the default timeout in large clusters. At the limit the oldest query is
 /// dropped.
-const HELD_MAX: usize = 4096;
+const RECEIVED_MAX: usize = 4096;
 /// First gossip protocol version whose members can relay.
 const RELAYS_SINCE: u8 = 5;
 /// In smaller clusters all candidates are collected. Random draws could miss some of them.
@@ -79,7 +79,7 @@ impl ReceivedQueries {
         {
             first.remove();
         }
-        if queries.len() >= HELD_MAX {
+        if queries.len() >= RECEIVED_MAX {
             queries.pop_first();
         }
         self.last += 1;
@@ -285,14 +285,14 @@ mod tests {
         assert!(held.members.contains_key(&short), "at its deadline it may be answered");
         held.hold(at(2), origin(4), true, Duration::ZERO);
         assert!(!held.members.contains_key(&short) && held.members.contains_key(&long));
-        for id in 0..2 * HELD_MAX as u32 {
+        for id in 0..2 * RECEIVED_MAX as u32 {
             held.hold(at(3), origin(id), false, Duration::MAX);
         }
         assert!(held.members.contains_key(&long), "others do not displace the queries of members");
-        for id in 0..2 * HELD_MAX as u32 {
+        for id in 0..2 * RECEIVED_MAX as u32 {
             held.hold(at(3), origin(id), true, Duration::MAX);
         }
         assert!(!held.members.contains_key(&long));
-        assert_eq!((held.members.len(), held.others.len()), (HELD_MAX, HELD_MAX));
+        assert_eq!((held.members.len(), held.others.len()), (RECEIVED_MAX, RECEIVED_MAX));
     }
 }

@@ -3,7 +3,7 @@
 //! Intents identify a member only by its name; the wire format has nothing else. An intent from an impostor
 //! therefore applies to the real member too.
 //!
-//! Later intents replace earlier ones. Peers choose the Lamport times, so all times from [`OPEN`] on count as
+//! Later intents replace earlier ones. Peers choose the Lamport times, so all times from [`TRUSTED_MAX`] on count as
 //! one last time. Otherwise a peer could send a leave that its subject cannot refute with a later join. At
 //! the last time the order of intents is unknown, and the gossip layer decides. A live member is then not
 //! leaving, and a failed one may be declared to have left.
@@ -12,7 +12,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::serf::{MemberEventKind, NodeState, OPEN, QueueKind, Serf, Status, encode_message};
+use crate::serf::{MemberEventKind, NodeState, QueueKind, Serf, Status, TRUSTED_MAX, encode_message};
 use crate::swim::{Instant, Name, Origin, Severity, Topic};
 use crate::wire::serf::{Join, Leave, MessageKind};
 
@@ -70,7 +70,7 @@ impl IntentBuffer {
         let name = match self.by_name.get_key_value(name) {
             Some((name, known)) => {
                 // At the last time the order is unknown, and a join wins.
-                let holds = if known.ltime == OPEN && intent.ltime == OPEN {
+                let holds = if known.ltime == TRUSTED_MAX && intent.ltime == TRUSTED_MAX {
                     known.kind == IntentKind::Leave && intent.kind == IntentKind::Join
                 } else {
                     intent.supersedes(known.ltime, known.from_push_pull)
@@ -125,7 +125,7 @@ impl Serf {
     /// derived from a push/pull.
     pub(crate) fn leave_intent(&mut self, leave: &Leave<'_>, from_push_pull: bool) -> bool {
         let Leave { ltime, node, prune } = *leave;
-        let ltime = ltime.min(OPEN);
+        let ltime = ltime.min(TRUSTED_MAX);
         self.member_clock.witness(ltime);
         let intent = Intent { kind: IntentKind::Leave, ltime, from_push_pull, at: self.now };
         let Some(at) = self.table.find(node) else {
@@ -142,7 +142,7 @@ impl Serf {
             }
             return false;
         }
-        let holds = if ltime == OPEN && record.status_ltime == OPEN {
+        let holds = if ltime == TRUSTED_MAX && record.status_ltime == TRUSTED_MAX {
             record.status() == Status::Failed || (prune && !is_me && record.status() == Status::Left)
         } else {
             intent.supersedes(record.status_ltime, record.from_push_pull)
@@ -183,7 +183,7 @@ impl Serf {
     /// Applies a join intent. `from_push_pull` is true if it was derived from a push/pull.
     pub(crate) fn join_intent(&mut self, join: &Join<'_>, from_push_pull: bool) -> bool {
         let Join { ltime, node } = *join;
-        let ltime = ltime.min(OPEN);
+        let ltime = ltime.min(TRUSTED_MAX);
         self.member_clock.witness(ltime);
         let intent = Intent { kind: IntentKind::Join, ltime, from_push_pull, at: self.now };
         let Some(at) = self.table.find(node) else { return self.buffer_intent(node, intent) };
@@ -191,7 +191,7 @@ impl Serf {
         // A leave known only from a push/pull may really have been this join. If it was a leave, the member
         // will soon be gone, and the leave is reported again.
         let may_be_same = ltime == record.status_ltime
-            && (record.from_push_pull || ltime == OPEN)
+            && (record.from_push_pull || ltime == TRUSTED_MAX)
             && record.status() == Status::Leaving;
         if !may_be_same && !intent.supersedes(record.status_ltime, record.from_push_pull) {
             return false;
@@ -224,7 +224,7 @@ impl Serf {
         // With its name as the subject, it replaces an older one that is still queued. Otherwise a peer that
         // repeats false leave intents would fill the queues of the whole cluster with refutations.
         let pushed = self.queues.push_from(QueueKind::Own, &message, Some(me), Origin::UNKNOWN, None);
-        self.note_pushed(QueueKind::Own, &message, pushed);
+        self.count_pushed(QueueKind::Own, &message, pushed);
         ltime
     }
 
@@ -331,7 +331,7 @@ mod tests {
             (IntentKind::Leave, false),
             (IntentKind::Join, false),
         ] {
-            assert_eq!(buffer.upsert(b"foo", intent(kind, OPEN)), want);
+            assert_eq!(buffer.upsert(b"foo", intent(kind, TRUSTED_MAX)), want);
         }
     }
 }

@@ -73,7 +73,7 @@ impl Node {
             return self.list_keys(query);
         }
         match self.change_keyring(operation, payload) {
-            Ok(()) if self.serf.config.keep_keys => {
+            Ok(()) if self.serf.config.store_keys => {
                 let keys = self.gossip.keyring().keys().to_vec();
                 self.serf.outbox.push(Event::KeysChanged { key: query, keys });
             }
@@ -125,7 +125,7 @@ impl Node {
             let response = KeyResponse { result: true, message: message.as_bytes(), keys, primary_key };
             sent = self.serf.send_key_response(query, &response);
             if sent.is_ok() && is_truncated {
-                self.serf.line(Severity::Warn, format_args!("{message}"));
+                self.serf.log(Severity::Warn, format_args!("{message}"));
             }
             if !matches!(sent, Err(RespondError::TooLong(_))) {
                 break;

@@ -1,14 +1,14 @@
 //! Lamport clocks.
 //!
 //! Peers send Lamport times, and a node cannot verify them. A clock that followed every time could be moved
-//! to the last one, where it stops. So a clock follows any time up to [`OPEN`], and beyond it only in steps
+//! to the last one, where it stops. So a clock follows any time up to [`TRUSTED_MAX`], and beyond it only in steps
 //! of at most [`STEP`].
 //!
 //! No message is rejected for its time. The detection of repeated messages does not depend on clocks.
 
 /// A clock follows any time up to this one, as in other implementations.
-pub(crate) const OPEN: u64 = 1 << 63;
-/// Beyond [`OPEN`], a clock follows the time of a message only if it is at most this far ahead. The range has
+pub(crate) const TRUSTED_MAX: u64 = 1 << 63;
+/// Beyond [`TRUSTED_MAX`], a clock follows the time of a message only if it is at most this far ahead. The range has
 /// room for 2⁴⁷ such steps.
 const STEP: u64 = 1 << 16;
 /// Like [`STEP`], for the clocks in a snapshot file and in a push/pull that this node began. It is larger
@@ -38,14 +38,14 @@ impl LamportClock {
     }
 
     /// Advances the clock to the clock of a peer, which shows a time that no message has used yet. `catch_up`
-    /// allows it to pass [`OPEN`].
+    /// allows it to pass [`TRUSTED_MAX`].
     pub(crate) fn witness_clock(&mut self, shown: u64, catch_up: bool) {
-        let limit = if catch_up { self.limit(CATCH_UP) } else { OPEN };
+        let limit = if catch_up { self.limit(CATCH_UP) } else { TRUSTED_MAX };
         self.0 = self.0.max(shown.min(limit));
     }
 
     fn limit(self, step: u64) -> u64 {
-        self.0.max(OPEN).saturating_add(step)
+        self.0.max(TRUSTED_MAX).saturating_add(step)
     }
 }
 
@@ -59,7 +59,7 @@ mod tests {
         assert_eq!(clock.time(), 0);
         assert_eq!(clock.increment(), 1);
         assert_eq!(clock.time(), 1);
-        for (used, time) in [(41, 42), (41, 42), (30, 42), (42, 43), (OPEN, OPEN + 1)] {
+        for (used, time) in [(41, 42), (41, 42), (30, 42), (42, 43), (TRUSTED_MAX, TRUSTED_MAX + 1)] {
             clock.witness(used);
             assert_eq!(clock.time(), time);
         }
@@ -67,16 +67,16 @@ mod tests {
 
     #[test]
     fn clock_does_not_follow_a_time_far_beyond_the_open_range() {
-        for far in [u64::MAX, u64::MAX - 1, OPEN + STEP + 1] {
+        for far in [u64::MAX, u64::MAX - 1, TRUSTED_MAX + STEP + 1] {
             let mut clock = LamportClock(7);
             clock.witness(far);
             assert_eq!(clock.time(), 7, "{far}");
         }
         let mut clock = LamportClock(7);
-        clock.witness(OPEN + STEP);
-        assert_eq!(clock.time(), OPEN + STEP + 1);
-        clock.witness(OPEN + 2 * STEP + 1);
-        assert_eq!(clock.time(), OPEN + 2 * STEP + 2);
+        clock.witness(TRUSTED_MAX + STEP);
+        assert_eq!(clock.time(), TRUSTED_MAX + STEP + 1);
+        clock.witness(TRUSTED_MAX + 2 * STEP + 1);
+        assert_eq!(clock.time(), TRUSTED_MAX + 2 * STEP + 2);
     }
 
     #[test]
@@ -84,9 +84,9 @@ mod tests {
         for (shown, catch_up, want) in [
             (9, false, 9),
             (3, true, 7),
-            (u64::MAX, false, OPEN),
-            (OPEN + 5, true, OPEN + 5),
-            (u64::MAX, true, OPEN + CATCH_UP),
+            (u64::MAX, false, TRUSTED_MAX),
+            (TRUSTED_MAX + 5, true, TRUSTED_MAX + 5),
+            (u64::MAX, true, TRUSTED_MAX + CATCH_UP),
         ] {
             let mut clock = LamportClock(7);
             clock.witness_clock(shown, catch_up);

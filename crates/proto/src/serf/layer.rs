@@ -7,13 +7,13 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::serf::{
-    Config, EarlyMessages, Event, EventBuffer, IntentBuffer, KeyQuery, LamportClock, Missing, NameCounts,
-    NodeState, Outbox, PendingQueries, QueueKind, Queues, ReceivedQueries, Recorder, SeenCache, Snapshot,
-    Spread, Start, Stats, Table, TooLong, Tuning, Vivaldi, Votes, check_length,
+    Config, Cutoff, Delivery, EarlyMessages, Event, EventBuffer, IntentBuffer, KeyQuery, LamportClock,
+    MissingMembers, NameCounts, NodeState, Outbox, PendingQueries, QueueKind, Queues, ReceivedQueries,
+    Recorder, SeenCache, Snapshot, Stats, Table, TooLong, Tuning, Vivaldi, Votes, check_length,
 };
 use crate::swim::{
-    Address, Backlog, Claim, Delegate, Instant, Limiter, Name, Notice, Notification, Origin, Others, Peer,
-    PeerCertificate, Quota, Recipient, Refusal, Rng, Severity, Topic, retransmit_limit,
+    Address, Backlog, Claim, Delegate, Instant, Name, Notice, Notification, Origin, Peer, PeerCertificate,
+    Quota, Recipient, Refusal, Rng, Severity, Suppressed, Topic, TopicLimiter, retransmit_limit,
 };
 use crate::wire::Malformed;
 use crate::wire::msgpack::{Reader, Writer};
@@ -55,7 +55,7 @@ pub(crate) struct Serf {
     pub(crate) seen_events: SeenCache,
     pub(crate) seen_queries: SeenCache,
     /// Whether the first accepted Lamport times of user events and queries are fixed.
-    pub(crate) start: Start,
+    pub(crate) cutoff: Cutoff,
     /// User events and queries held until the first full state of a peer arrives.
     pub(crate) early: EarlyMessages,
     /// Received queries that can still be answered.
@@ -84,7 +84,7 @@ pub(crate) struct Serf {
     /// Whether the running join of this node ignores older events. None if no join is running.
     pub(crate) join_ignores_old: Option<bool>,
     /// Members that were reaped or not found again, and are still called.
-    pub(crate) missing: Missing,
+    pub(crate) missing: MissingMembers,
     /// The latest call of [`Serf::reap`].
     pub(crate) last_reap: Instant,
     /// Network coordinate of this node. None if coordinates are disabled.
@@ -94,8 +94,8 @@ pub(crate) struct Serf {
     pub(crate) event_names: NameCounts,
     pub(crate) query_names: NameCounts,
     pub(crate) outbox: Outbox,
-    pub(crate) member_lines: crate::swim::Allowance,
-    limiter: Limiter,
+    pub(crate) member_lines: crate::swim::LogLimiter,
+    limiter: TopicLimiter,
 }
 
 impl Serf {
@@ -117,7 +117,7 @@ impl Serf {
             events: EventBuffer::new(config.event_buffer),
             seen_events: SeenCache::new(config.event_buffer, hash_seed),
             seen_queries: SeenCache::new(config.query_buffer, hash_seed),
-            start: if config.replay_events { Start::Chosen } else { Start::Open },
+            cutoff: if config.replay_events { Cutoff::Final } else { Cutoff::Undecided },
             early: EarlyMessages::default(),
             received_queries: ReceivedQueries::default(),
             pending_queries: PendingQueries::default(),
@@ -134,7 +134,7 @@ impl Serf {
             rng,
             queues: Queues::default(),
             join_ignores_old: None,
-            missing: Missing::default(),
+            missing: MissingMembers::default(),
             last_reap: Instant::ZERO,
             vivaldi,
             recorder: Recorder::new(config.gossip.name.clone(), None),
@@ -142,8 +142,8 @@ impl Serf {
             event_names: NameCounts::default(),
             query_names: NameCounts::default(),
             outbox: Outbox::new(&config),
-            member_lines: crate::swim::Allowance::default(),
-            limiter: Limiter::default(),
+            member_lines: crate::swim::LogLimiter::default(),
+            limiter: TopicLimiter::default(),
             config,
         };
         if let Some(snapshot) = snapshot {
@@ -188,8 +188,8 @@ impl Serf {
         }
         // A message that does not fit in a datagram cannot be gossiped. An intent of that size is rejected:
         // its subject could not refute it.
-        let spread = if bytes.len() > self.queues.room { Spread::Private } else { Spread::Gossiped };
-        if spread == Spread::Private && matches!(kind, MessageKind::Leave | MessageKind::Join) {
+        let delivery = if bytes.len() > self.queues.room { Delivery::Direct } else { Delivery::Gossiped };
+        if delivery == Delivery::Direct && matches!(kind, MessageKind::Leave | MessageKind::Join) {
             return Err(Malformed::TooLong(bytes.len()));
         }
         let r = &mut Reader::new(body);
@@ -199,12 +199,12 @@ impl Serf {
             MessageKind::UserEvent => {
                 let event = UserEvent::read(r)?;
                 check_length(&event)?;
-                (QueueKind::Event, !self.hold_early(from, bytes) && self.user_event(&event, spread))
+                (QueueKind::Event, !self.hold_early(from, bytes) && self.user_event(&event, delivery))
             }
             MessageKind::Query => {
                 let query = Query::read(r)?;
                 let is_held = self.hold_early(from, bytes);
-                (QueueKind::Query, !is_held && self.receive_query(Some(from), &query, spread))
+                (QueueKind::Query, !is_held && self.receive_query(Some(from), &query, delivery))
             }
             MessageKind::QueryResponse => {
                 self.receive_answer(certificate, Some(from), &QueryResponse::read(r)?);
@@ -216,15 +216,15 @@ impl Serf {
         };
         if is_news {
             let pushed = self.queues.push_from(queue, bytes, None, Origin::at(from), None);
-            self.note_pushed(queue, bytes, pushed);
+            self.count_pushed(queue, bytes, pushed);
         }
         Ok(())
     }
 
     /// Counts and logs messages that were dropped from a queue or not queued.
-    pub(crate) fn note_pushed(&mut self, queue: QueueKind, bytes: &[u8], pushed: Result<usize, TooLong>) {
+    pub(crate) fn count_pushed(&mut self, queue: QueueKind, bytes: &[u8], pushed: Result<usize, TooLong>) {
         match pushed {
-            Ok(dropped) => self.note_dropped(queue, dropped),
+            Ok(dropped) => self.count_dropped(queue, dropped),
             Err(TooLong) => {
                 self.stats.dropped_broadcasts += 1;
                 let (len, kind) = (bytes.len(), queue.as_str());
@@ -235,7 +235,7 @@ impl Serf {
         }
     }
 
-    pub(crate) fn note_dropped(&mut self, queue: QueueKind, dropped: usize) {
+    pub(crate) fn count_dropped(&mut self, queue: QueueKind, dropped: usize) {
         if dropped > 0 {
             self.stats.dropped_broadcasts += dropped as u64;
             let text = format_args!("{} queue is full, dropped messages: {dropped}", queue.as_str());
@@ -259,8 +259,8 @@ impl Serf {
     }
 
     /// Logs a line without a rate limit. Only for events that peers cannot trigger at will.
-    pub(crate) fn line(&mut self, severity: Severity, text: fmt::Arguments<'_>) {
-        let notice = Notice::new(severity, Topic::Serf, alloc::fmt::format(text), Others::default());
+    pub(crate) fn log(&mut self, severity: Severity, text: fmt::Arguments<'_>) {
+        let notice = Notice::new(severity, Topic::Serf, alloc::fmt::format(text), Suppressed::default());
         self.outbox.push(Event::Notice(notice));
     }
 }
@@ -298,7 +298,7 @@ impl Delegate for Serf {
             Notification::RemoteState { bytes, join, initiated } => {
                 self.merge_remote_state(bytes, join, initiated);
             }
-            Notification::PingCompleted { member, rtt, payload } => self.measured(member, rtt, payload),
+            Notification::PingCompleted { member, rtt, payload } => self.ping_completed(member, rtt, payload),
         }
     }
 

@@ -13,7 +13,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::serf::{NodeState, OPEN, Serf, Spread, Status, check_length, expect_kind};
+use crate::serf::{Delivery, NodeState, Serf, Status, TRUSTED_MAX, check_length, expect_kind};
 use crate::swim::{Address, Instant};
 use crate::wire::list::List;
 use crate::wire::serf::{self, Event, Join, Leave, MessageKind, PushPull, UserEvent, UserEvents};
@@ -32,13 +32,13 @@ const EARLY_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// Whether the first accepted Lamport times of user events and queries are decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Start {
+pub(crate) enum Cutoff {
     /// Undecided. The first push/pull decides.
-    Open,
+    Undecided,
     /// Decided by a push/pull that a peer began. The first join of this node may replace it.
-    ChosenByPeer,
+    Provisional,
     /// Final.
-    Chosen,
+    Final,
 }
 
 /// User events and queries that arrived before the first push/pull.
@@ -65,14 +65,14 @@ impl Serf {
         let mut events = vec![None; size];
         let mut displaced = Vec::new();
         for (ltime, items) in &stored {
-            let moment = UserEvents { ltime: *ltime, events: List::of(items) };
+            let slot_events = UserEvents { ltime: *ltime, events: List::of(items) };
             match &mut events[(ltime % size as u64) as usize] {
-                slot @ None => *slot = Some(moment),
-                Some(_) => displaced.push(moment),
+                slot @ None => *slot = Some(slot_events),
+                Some(_) => displaced.push(slot_events),
             }
         }
-        for (slot, moment) in events.iter_mut().filter(|slot| slot.is_none()).zip(displaced) {
-            *slot = Some(moment);
+        for (slot, slot_events) in events.iter_mut().filter(|slot| slot.is_none()).zip(displaced) {
+            *slot = Some(slot_events);
         }
         let state = PushPull {
             ltime: self.member_clock.time(),
@@ -118,21 +118,21 @@ impl Serf {
         }
         for (node, ltime) in state.status_ltimes.iter() {
             if !left.contains_key(node) {
-                self.merge_time(node, ltime);
+                self.merge_intent_time(node, ltime);
             }
         }
 
-        self.choose_start(state, own_join);
+        self.choose_cutoff(state, own_join);
         // The slots of a ring buffer are not in the order of time after it has wrapped.
-        let mut moments = state.events.iter().flatten();
+        let mut slots = state.events.iter().flatten();
         loop {
-            let mut some: Vec<UserEvents<'_>> = moments.by_ref().take(SORTED_MAX).collect();
-            if some.is_empty() {
+            let mut batch: Vec<UserEvents<'_>> = slots.by_ref().take(SORTED_MAX).collect();
+            if batch.is_empty() {
                 break;
             }
-            some.sort_by_key(|moment| moment.ltime);
-            for moment in some {
-                self.replay(&moment);
+            batch.sort_by_key(|slot_events| slot_events.ltime);
+            for slot_events in batch {
+                self.replay(&slot_events);
             }
         }
     }
@@ -143,29 +143,29 @@ impl Serf {
     /// A node that starts for the first time accepts nothing from before, regardless of which side begins the
     /// first exchange. An unknown node can begin one with an invented state, so the first join of this node
     /// replaces that decision.
-    fn choose_start(&mut self, state: &PushPull<'_>, own_join: bool) {
+    fn choose_cutoff(&mut self, state: &PushPull<'_>, own_join: bool) {
         let events = state.event_ltime.min(self.event_clock.time());
         let queries = state.query_ltime.min(self.query_clock.time());
-        match self.start {
-            Start::Chosen if own_join && self.join_ignores_old == Some(true) => {
+        match self.cutoff {
+            Cutoff::Final if own_join && self.join_ignores_old == Some(true) => {
                 self.seen_events.start = self.seen_events.start.max(events);
                 return;
             }
-            Start::Chosen => return,
-            Start::ChosenByPeer if !own_join => return,
-            Start::Open | Start::ChosenByPeer => {}
+            Cutoff::Final => return,
+            Cutoff::Provisional if !own_join => return,
+            Cutoff::Undecided | Cutoff::Provisional => {}
         }
         // While a join that asks for old events is running, they are accepted even if another node began this
         // exchange.
         let from_now = self.join_ignores_old != Some(false);
         self.seen_events.start = if from_now { events } else { 0 };
         self.seen_queries.start = if from_now { queries } else { 0 };
-        self.start = if own_join { Start::Chosen } else { Start::ChosenByPeer };
+        self.cutoff = if own_join { Cutoff::Final } else { Cutoff::Provisional };
     }
 
     /// Holds a user event or a query of another node if this node has yet to join. Returns whether it did.
     pub(crate) fn hold_early(&mut self, from: &Address, message: &[u8]) -> bool {
-        if !self.config.awaits_join || self.start != Start::Open {
+        if !self.config.awaits_join || self.cutoff != Cutoff::Undecided {
             return false;
         }
         let early = &mut self.early;
@@ -191,20 +191,20 @@ impl Serf {
 
     /// A peer without Serf state has joined. Messages that arrive from now on are new.
     pub(crate) fn joined_without_state(&mut self) {
-        if self.start == Start::Open {
-            self.start = Start::ChosenByPeer;
+        if self.cutoff == Cutoff::Undecided {
+            self.cutoff = Cutoff::Provisional;
         }
         self.release_early();
     }
 
-    fn replay(&mut self, moment: &UserEvents<'_>) {
-        for Event { name, payload } in moment.events.iter() {
-            let event = UserEvent { ltime: moment.ltime, name, payload, coalesce: false };
+    fn replay(&mut self, slot_events: &UserEvents<'_>) {
+        for Event { name, payload } in slot_events.events.iter() {
+            let event = UserEvent { ltime: slot_events.ltime, name, payload, coalesce: false };
             if let Err(why) = check_length(&event) {
                 self.unreadable(format_args!("user event in a remote state"), &why);
                 continue;
             }
-            self.user_event(&event, Spread::Private);
+            self.user_event(&event, Delivery::Direct);
         }
     }
 
@@ -213,8 +213,8 @@ impl Serf {
     /// A later time than the known one for this node itself has two possible causes: a leave that this node
     /// did not receive, or a join from before a restart. Peers that received such a leave show this node as
     /// leaving until it refutes.
-    fn merge_time(&mut self, node: &[u8], ltime: u64) {
-        let ltime = ltime.min(OPEN);
+    fn merge_intent_time(&mut self, node: &[u8], ltime: u64) {
+        let ltime = ltime.min(TRUSTED_MAX);
         let missed = self.is_me(node)
             && self.state == NodeState::Alive
             && self.table.get(node).is_some_and(|record| ltime > record.status_ltime);
@@ -233,7 +233,7 @@ impl Serf {
     /// not done here for other members: a leave with a time that is too late would hide that the member has
     /// returned.
     fn merge_left(&mut self, node: &[u8], ltime: u64) {
-        let ltime = ltime.min(OPEN);
+        let ltime = ltime.min(TRUSTED_MAX);
         let mut leave = Leave { ltime, node, prune: false };
         let Some(at) = self.table.find(node).filter(|_| !self.is_me(node)) else {
             if self.is_me(node) && self.state == NodeState::Alive {
@@ -262,7 +262,7 @@ impl Serf {
             // counts only if the peer received a later intent than this node. Adding one to the time could
             // show a returned member as leaving permanently, because it would not receive the leave and
             // could not refute it. If the member is really gone, a later exchange reports it again.
-            Status::Alive | Status::Leaving if ltime > record.status_ltime && ltime < OPEN => {
+            Status::Alive | Status::Leaving if ltime > record.status_ltime && ltime < TRUSTED_MAX => {
                 self.leave_intent(&leave, true);
             }
             Status::None | Status::Alive | Status::Leaving | Status::Failed => {}

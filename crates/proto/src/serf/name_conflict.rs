@@ -102,7 +102,7 @@ impl Serf {
         let Some(Votes { all, ours }) = self.votes.take() else { return };
         if all == 0 || ours > all / 2 {
             return self
-                .line(Severity::Info, format_args!("majority in name conflict resolution [{ours} / {all}]"));
+                .log(Severity::Info, format_args!("majority in name conflict resolution [{ours} / {all}]"));
         }
         let me = usize::from(self.is_present(self.name().as_bytes()));
         let others = self.table.present() - me;
@@ -116,10 +116,10 @@ impl Serf {
                 "name conflict is not resolved: {theirs} of {voters} members report another owner of this \
                  name; this node shuts down only if more than half do"
             );
-            return self.line(Severity::Warn, text);
+            return self.log(Severity::Warn, text);
         }
         let text = format_args!("minority in name conflict resolution, quitting [{ours} / {all}]");
-        self.line(Severity::Warn, text);
+        self.log(Severity::Warn, text);
         self.outbox.flush();
         self.outbox.push(Event::NameLost { ours, all });
         self.lost_name = true;

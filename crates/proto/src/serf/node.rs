@@ -6,9 +6,9 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::serf::{
-    Command, Config, ConfigError, Coordinate, Event, Failure, Gauges, JoinRequest, Member, NodeState,
-    Outcome, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, QueueKind, Record, Rejoin, Requester, Serf, Start,
-    Stats, Status, Tags, Task, Vivaldi, tags,
+    Command, Config, ConfigError, Coordinate, Cutoff, Event, Failure, Gauges, JoinRequest, Member, NodeState,
+    Outcome, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, QueueKind, Record, Rejoin, Requester, Serf, Stats,
+    Status, Tags, Task, Vivaldi, tags,
 };
 use crate::swim::{
     CommandId, EVENTS_KEPT, Gossip, Input, Instant, Machine, Name, Output, Reason, Rng, State,
@@ -32,7 +32,7 @@ pub struct Node {
     /// Joins that wait until the running one ends.
     pub(crate) joins: VecDeque<JoinRequest>,
     /// Leave commands that are completed when this node has left.
-    pub(crate) leavers: Vec<CommandId>,
+    pub(crate) leave_commands: Vec<CommandId>,
     /// When the propagation delay of the leave is over.
     pub(crate) leave_at: Option<Instant>,
     /// Calls to the members of the snapshot, while they last.
@@ -72,7 +72,7 @@ impl Node {
             tasks: BTreeMap::new(),
             last_task: 0,
             joins: VecDeque::new(),
-            leavers: Vec::new(),
+            leave_commands: Vec::new(),
             leave_at: None,
             rejoin: None,
             reconnect_at: None,
@@ -88,7 +88,7 @@ impl Node {
     pub fn add_members(&mut self, now: Instant, members: &[crate::swim::Member]) {
         self.serf.now = now;
         // The node counts as joined, so no push/pull decides which events are new.
-        self.serf.start = Start::Chosen;
+        self.serf.cutoff = Cutoff::Final;
         self.gossip.add_members(members);
         self.serf.table.reserve(members.len());
         for member in members {
@@ -96,7 +96,7 @@ impl Node {
                 self.serf.table.insert(Record::new(member.identity.clone(), Status::Alive));
             }
         }
-        self.settle();
+        self.after_input();
     }
 
     /// All known members, whatever their status, sorted by name.
@@ -265,7 +265,7 @@ impl Node {
                 self.finish_command(id, fired.map_err(Into::into));
             }
             Command::Query { id, query } => {
-                if let Err(why) = self.serf.start_query(Requester::Owner(id), &query) {
+                if let Err(why) = self.serf.start_query(Requester::Caller(id), &query) {
                     self.fail(id, why);
                 }
             }
@@ -273,12 +273,12 @@ impl Node {
                 let sent = self.serf.respond(key, &payload);
                 self.finish_command(id, sent.map_err(Into::into));
             }
-            Command::KeysKept { key, result: Ok(()) } => self.serf.respond_to_key_query(key, Ok(())),
-            Command::KeysKept { key, result: Err(why) } => {
+            Command::KeysStored { key, result: Ok(()) } => self.serf.respond_to_key_query(key, Ok(())),
+            Command::KeysStored { key, result: Err(why) } => {
                 self.serf.refuse_key_query(key, "store keys", &why)
             }
             Command::SnapshotWritten { done } => {
-                self.serf.recorder.answered(self.serf.now, done, &mut self.serf.stats);
+                self.serf.recorder.write_ended(self.serf.now, done, &mut self.serf.stats);
             }
         }
     }
@@ -325,7 +325,7 @@ impl Node {
 
     /// Runs after each input: completes finished broadcasts, sends queued datagrams, updates the deadlines,
     /// and lets the gossip layer check for new broadcasts.
-    fn settle(&mut self) {
+    fn after_input(&mut self) {
         if self.state() == NodeState::Shutdown {
             return;
         }
@@ -373,7 +373,7 @@ impl Machine for Node {
         let input = match input {
             Input::Command(command) => {
                 self.command(command);
-                return self.settle();
+                return self.after_input();
             }
             Input::Timeout => Input::Timeout,
             Input::Datagram { from, bytes } => Input::Datagram { from, bytes },
@@ -389,7 +389,7 @@ impl Machine for Node {
         if is_timeout {
             self.handle_deadlines();
         }
-        self.settle();
+        self.after_input();
     }
 
     fn poll(&mut self) -> Output<Event> {
@@ -404,7 +404,7 @@ impl Machine for Node {
             match self.gossip.poll() {
                 Output::Event(crate::swim::Event::Done { id, outcome }) => {
                     self.gossip_command_ended(id, outcome);
-                    self.settle();
+                    self.after_input();
                 }
                 Output::Event(crate::swim::Event::Notice(notice)) => {
                     return Output::Event(Event::Notice(notice));

@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::serf::{Event, Failure, Outcome, Query, QueueKind, Serf, Spread, filter};
+use crate::serf::{Delivery, Event, Failure, Outcome, Query, QueueKind, Serf, filter};
 use crate::swim::{
     Address, CommandId, Instant, LoggedName, Name, PeerCertificate, Severity, Topic, retransmit_limit,
 };
@@ -61,7 +61,7 @@ pub enum QueryOutcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Requester {
     /// A [`crate::serf::Command::Query`] with this id.
-    Owner(CommandId),
+    Caller(CommandId),
     /// The resolution of a conflict about this node's name.
     NameConflict,
 }
@@ -198,14 +198,14 @@ impl Serf {
         let key = (ltime, id);
         self.pending_queries.queries.insert(key, query);
         self.pending_queries.deadlines.insert((deadline, key));
-        if let Requester::Owner(id) = requester {
+        if let Requester::Caller(id) = requester {
             let outcome = Outcome::QueryStarted { ltime, timeout, present };
             self.outbox.push(Event::Done { id, outcome });
         }
         let pushed = self.queues.push(QueueKind::OwnQuery, &message, None);
-        self.note_pushed(QueueKind::OwnQuery, &message, pushed);
+        self.count_pushed(QueueKind::OwnQuery, &message, pushed);
         // This comes last, because the local node may be the only recipient and answer immediately.
-        self.receive_query(None, &wire, Spread::Gossiped);
+        self.receive_query(None, &wire, Delivery::Gossiped);
         self.end_if_complete(key);
         Ok(())
     }
@@ -257,10 +257,10 @@ impl Serf {
         match requester {
             _ if query.bytes > BYTES_MAX => self.stats.dropped_answers += 1,
             Requester::NameConflict => self.vote(&from, payload),
-            Requester::Owner(id) if is_ack => {
+            Requester::Caller(id) if is_ack => {
                 self.outbox.push(Event::QueryReply { id, answer: QueryReply::Ack { from } });
             }
-            Requester::Owner(id) => {
+            Requester::Caller(id) => {
                 let answer = QueryReply::Response { from, payload: payload.to_vec() };
                 self.outbox.push(Event::QueryReply { id, answer });
             }
@@ -297,7 +297,7 @@ impl Serf {
     /// Ends the query that was started by this command.
     pub(crate) fn close_query(&mut self, id: CommandId) {
         let mut queries = self.pending_queries.queries.iter();
-        if let Some((&key, _)) = queries.find(|(_, query)| query.requester == Requester::Owner(id)) {
+        if let Some((&key, _)) = queries.find(|(_, query)| query.requester == Requester::Caller(id)) {
             self.end(key, QueryOutcome::Closed);
         }
     }
@@ -320,7 +320,7 @@ impl Serf {
         self.pending_queries.deadlines.remove(&(query.deadline, key));
         self.pending_queries.names -= query.cost();
         match query.requester {
-            Requester::Owner(id) => self.outbox.push(Event::QueryEnded { id, why }),
+            Requester::Caller(id) => self.outbox.push(Event::QueryEnded { id, why }),
             Requester::NameConflict if why == QueryOutcome::TimedOut => self.count_votes(),
             Requester::NameConflict => {}
         }

@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::serf::{Clock, Event, KeyOperation, KeyQuery, QueryOrigin, Serf, Spread};
+use crate::serf::{Clock, Delivery, Event, KeyOperation, KeyQuery, QueryOrigin, Serf};
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
 use crate::wire::serf::{self, FLAG_ACK, FLAG_NO_BROADCAST};
 
@@ -131,18 +131,18 @@ impl Serf {
         &mut self,
         from: Option<&Address>,
         query: &serf::Query<'_>,
-        spread: Spread,
+        delivery: Delivery,
     ) -> bool {
         let &serf::Query { ltime, id, flags, .. } = query;
-        let spread = if flags & FLAG_NO_BROADCAST == 0 { spread } else { Spread::Private };
-        let Some(is_near) = self.admit(Clock::Query, ltime, id, spread) else { return false };
+        let delivery = if flags & FLAG_NO_BROADCAST == 0 { delivery } else { Delivery::Direct };
+        let Some(is_plausible) = self.admit(Clock::Query, ltime, id, delivery) else { return false };
         self.stats.queries += 1;
         self.query_names.count(query.name);
         let by_member = self.is_member_at(&Address::new(&query.addr, query.port), query.source_node);
         if self.is_recipient(query.filters, by_member) {
             self.handle_query(from, query, by_member);
         }
-        is_near && flags & FLAG_NO_BROADCAST == 0
+        is_plausible && flags & FLAG_NO_BROADCAST == 0
     }
 
     /// Handles a new query that is for this node. `by_member` is true if it names a member as its sender.

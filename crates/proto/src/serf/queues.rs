@@ -167,10 +167,10 @@ impl Serf {
         for queue in QueueKind::LIMITED {
             let depth = self.queues.len(queue);
             if depth >= queue_depth_warning {
-                self.line(Severity::Warn, format_args!("{} queue depth: {depth}", queue.as_str()));
+                self.log(Severity::Warn, format_args!("{} queue depth: {depth}", queue.as_str()));
             }
             let dropped = self.queues.prune(queue, max);
-            self.note_dropped(queue, dropped);
+            self.count_dropped(queue, dropped);
         }
     }
 }

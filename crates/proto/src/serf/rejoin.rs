@@ -48,9 +48,9 @@ pub(crate) struct Rejoin {
 
 /// Members that are no longer listed and are not known to have left. The newest entry is the last.
 #[derive(Debug, Default)]
-pub(crate) struct Missing(VecDeque<(Name, Address)>);
+pub(crate) struct MissingMembers(VecDeque<(Name, Address)>);
 
-impl Missing {
+impl MissingMembers {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -112,7 +112,7 @@ impl Node {
         let Some((severity, name, addr)) = self.serf.lost_member() else { return };
         self.serf.stats.reconnects += 1;
         let logged = LoggedName(name.as_bytes());
-        self.serf.line(severity, format_args!("attempting reconnect to {logged} {addr}"));
+        self.serf.log(severity, format_args!("attempting reconnect to {logged} {addr}"));
         self.gossip_join(Task::Reconnect, vec![Peer::new(addr, name)]);
     }
 
@@ -148,20 +148,20 @@ impl Node {
             let severity = if rejoin.pause == PAUSE_MIN { Severity::Info } else { Severity::Debug };
             let logged = LoggedName(name.as_bytes());
             let text = format_args!("Attempting re-join to previously known node: {logged}: {addr}");
-            self.serf.line(severity, text);
+            self.serf.log(severity, text);
             return self.gossip_join(Task::Rejoin, vec![Peer::new(addr, name)]);
         }
         let pause = rejoin.pause / 2 + self.serf.rng.duration(rejoin.pause / 2);
         let next_round = self.serf.now + pause;
         if next_round > rejoin.until {
             self.rejoin = None;
-            self.serf.line(Severity::Warn, format_args!("Failed to re-join any previously known node"));
+            self.serf.log(Severity::Warn, format_args!("Failed to re-join any previously known node"));
             return;
         }
         rejoin.pause = (rejoin.pause * 2).min(PAUSE_MAX);
         rejoin.next_round = Some(next_round);
         let text = format_args!("Failed to re-join any previously known node, trying again in {pause:.1?}");
-        self.serf.line(Severity::Warn, text);
+        self.serf.log(Severity::Warn, text);
     }
 
     /// Handles the end of a call to a member of the snapshot.
@@ -174,7 +174,7 @@ impl Node {
         if let Some((name, addr)) = rejoin.known.get(rejoin.next - 1) {
             let name = LoggedName(name.as_bytes());
             let text = format_args!("Re-joined to previously known node: {name}: {addr}");
-            self.serf.line(Severity::Info, text);
+            self.serf.log(Severity::Info, text);
         }
         self.end_rejoin();
     }
@@ -200,8 +200,8 @@ mod tests {
 
     use super::*;
 
-    fn missing(n: usize) -> Missing {
-        let mut missing = Missing::default();
+    fn missing(n: usize) -> MissingMembers {
+        let mut missing = MissingMembers::default();
         for i in 0..n {
             missing.insert(&format!("n{i}").as_str().into(), &Address::new(&[10, 0, 0, 1], i as u16));
         }
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn oversized_and_empty_names_are_not_remembered() {
-        let mut missing = Missing::default();
+        let mut missing = MissingMembers::default();
         for name in [&[b'n'; MISSING_LEN_MAX][..], b""] {
             missing.insert(&name.into(), &Address::new(&[10, 0, 0, 1], 1));
         }

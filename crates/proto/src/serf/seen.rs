@@ -25,15 +25,15 @@ const WINDOW_STEP: u64 = 1 << 32;
 
 /// How a message is distributed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Spread {
+pub(crate) enum Delivery {
     /// By gossip, so other nodes receive it too.
     Gossiped,
     /// Other nodes may never receive it.
-    Private,
+    Direct,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Lookup {
     /// The message is new, and is now cached.
     New,
     /// The message was received before, or is older than [`SeenCache::start`].
@@ -54,7 +54,7 @@ pub(crate) struct SeenCache {
     known: HashTable<u64>,
     /// Hashes and Lamport times, in the order of arrival.
     gossiped: VecDeque<(u64, u64)>,
-    private: VecDeque<(u64, u64)>,
+    direct: VecDeque<(u64, u64)>,
     /// Messages before this time are rejected.
     pub(crate) start: u64,
     /// Messages before this time are old: they may already be dropped from the cache.
@@ -72,7 +72,7 @@ impl SeenCache {
             hasher: foldhash::fast::FixedState::with_seed(seed),
             known: HashTable::new(),
             gossiped: VecDeque::new(),
-            private: VecDeque::new(),
+            direct: VecDeque::new(),
             start: 0,
             old: 0,
             moved: None,
@@ -86,21 +86,21 @@ impl SeenCache {
         clock: u64,
         ltime: u64,
         content: impl Hash,
-        spread: Spread,
-    ) -> Verdict {
+        delivery: Delivery,
+    ) -> Lookup {
         if ltime < self.start {
-            return Verdict::Known;
+            return Lookup::Known;
         }
         let hash = self.hasher.hash_one((ltime, content));
         if self.known.find(hash, |known| *known == hash).is_some() {
-            return Verdict::Known;
+            return Lookup::Known;
         }
         if ltime < self.old {
-            return Verdict::Old;
+            return Lookup::Old;
         }
-        let messages = match spread {
-            Spread::Gossiped => &mut self.gossiped,
-            Spread::Private => &mut self.private,
+        let messages = match delivery {
+            Delivery::Gossiped => &mut self.gossiped,
+            Delivery::Direct => &mut self.direct,
         };
         if messages.len() >= self.times.saturating_mul(PER_TIME)
             && let Some((oldest, time)) = messages.pop_front()
@@ -109,21 +109,21 @@ impl SeenCache {
                 entry.remove();
             }
             // A time that the clock did not follow is not a valid measure for other messages.
-            if spread == Spread::Gossiped && time < clock {
+            if delivery == Delivery::Gossiped && time < clock {
                 self.old = self.old.max(time.saturating_add(1));
             }
         }
         messages.push_back((hash, ltime));
         self.known.insert_unique(hash, hash, |known| *known);
-        if spread == Spread::Gossiped && ltime < clock {
+        if delivery == Delivery::Gossiped && ltime < clock {
             self.move_window(now, ltime.saturating_sub(self.times as u64));
         }
-        Verdict::New
+        Lookup::New
     }
 
     fn move_window(&mut self, now: Instant, old: u64) {
-        let rests = self.moved.is_some_and(|at| now.since(at) < WINDOW_PAUSE);
-        if old > self.old && old - self.old <= WINDOW_STEP && !rests {
+        let is_paused = self.moved.is_some_and(|at| now.since(at) < WINDOW_PAUSE);
+        if old > self.old && old - self.old <= WINDOW_STEP && !is_paused {
             self.old = old;
             self.moved = Some(now);
         }
@@ -140,24 +140,24 @@ impl Serf {
         kind: Clock,
         ltime: u64,
         content: impl Hash,
-        spread: Spread,
+        delivery: Delivery,
     ) -> Option<bool> {
         let (clock, seen, what) = match kind {
             Clock::Query => (&mut self.query_clock, &mut self.seen_queries, "query"),
             Clock::Event | Clock::Member => (&mut self.event_clock, &mut self.seen_events, "event"),
         };
-        match spread {
-            Spread::Gossiped => clock.witness(ltime),
+        match delivery {
+            Delivery::Gossiped => clock.witness(ltime),
             // Other nodes may never receive this message, so their clocks would not follow.
-            Spread::Private => clock.witness_clock(ltime.saturating_add(1), false),
+            Delivery::Direct => clock.witness_clock(ltime.saturating_add(1), false),
         }
         let clock = clock.time();
-        match seen.admit(self.now, clock, ltime, content, spread) {
-            Verdict::New if ltime < clock => {
+        match seen.admit(self.now, clock, ltime, content, delivery) {
+            Lookup::New if ltime < clock => {
                 self.recorder.advance(kind, ltime);
                 Some(true)
             }
-            Verdict::New => {
+            Lookup::New => {
                 self.stats.dropped_broadcasts += 1;
                 let text = format_args!(
                     "{what} of time {ltime} is too far ahead of the local time {clock}, not forwarded"
@@ -165,12 +165,12 @@ impl Serf {
                 self.notice(Severity::Warn, Topic::Limit, text);
                 Some(false)
             }
-            Verdict::Old => {
+            Lookup::Old => {
                 let text = format_args!("received old {what} of time {ltime} (current: {clock})");
                 self.notice(Severity::Warn, Topic::Serf, text);
                 None
             }
-            Verdict::Known => None,
+            Lookup::Known => None,
         }
     }
 }
@@ -178,7 +178,7 @@ impl Serf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Spread::{Gossiped, Private};
+    use Delivery::{Direct, Gossiped};
 
     const NOW: Instant = Instant::ZERO;
 
@@ -186,11 +186,11 @@ mod tests {
     fn messages_with_equal_time_are_distinguished_by_content() {
         let mut cache = SeenCache::new(8, 1);
         for (ltime, content, want) in [
-            (3, "a", Verdict::New),
-            (3, "b", Verdict::New),
-            (3, "a", Verdict::Known),
-            (4, "a", Verdict::New),
-            (3, "b", Verdict::Known),
+            (3, "a", Lookup::New),
+            (3, "b", Lookup::New),
+            (3, "a", Lookup::Known),
+            (4, "a", Lookup::New),
+            (3, "b", Lookup::Known),
         ] {
             assert_eq!(cache.admit(NOW, 5, ltime, content, Gossiped), want);
         }
@@ -201,10 +201,10 @@ mod tests {
         let mut cache = SeenCache::new(1, 1);
         let times = PER_TIME as u64 + 10;
         for ltime in 1..=times {
-            assert_eq!(cache.admit(NOW, ltime + 1, ltime, "a", Gossiped), Verdict::New);
+            assert_eq!(cache.admit(NOW, ltime + 1, ltime, "a", Gossiped), Lookup::New);
         }
         for ltime in 1..=times {
-            let want = if ltime <= 10 { Verdict::Old } else { Verdict::Known };
+            let want = if ltime <= 10 { Lookup::Old } else { Lookup::Known };
             assert_eq!(cache.admit(NOW, times + 1, ltime, "a", Gossiped), want, "{ltime}");
         }
         assert_eq!((cache.known.len(), cache.gossiped.len()), (PER_TIME, PER_TIME));
@@ -213,12 +213,12 @@ mod tests {
     #[test]
     fn private_messages_do_not_displace_gossiped_ones_or_make_times_old() {
         let mut cache = SeenCache::new(1, 1);
-        assert_eq!(cache.admit(NOW, 6, 5, "a", Gossiped), Verdict::New);
+        assert_eq!(cache.admit(NOW, 6, 5, "a", Gossiped), Lookup::New);
         for ltime in 1000..2000 {
-            assert_eq!(cache.admit(NOW, ltime + 1, ltime, "flood", Private), Verdict::New);
+            assert_eq!(cache.admit(NOW, ltime + 1, ltime, "flood", Direct), Lookup::New);
         }
-        assert_eq!(cache.admit(NOW, 2000, 5, "a", Gossiped), Verdict::Known);
-        assert_eq!(cache.admit(NOW, 2000, 6, "b", Gossiped), Verdict::New);
+        assert_eq!(cache.admit(NOW, 2000, 5, "a", Gossiped), Lookup::Known);
+        assert_eq!(cache.admit(NOW, 2000, 6, "b", Gossiped), Lookup::New);
         assert_eq!(cache.known.len(), PER_TIME + 2);
     }
 
@@ -226,33 +226,33 @@ mod tests {
     fn times_ahead_of_the_clock_do_not_make_other_messages_old() {
         let mut cache = SeenCache::new(1, 1);
         for n in 0..1000 {
-            assert_eq!(cache.admit(NOW, 5, u64::MAX - n, "flood", Gossiped), Verdict::New);
+            assert_eq!(cache.admit(NOW, 5, u64::MAX - n, "flood", Gossiped), Lookup::New);
         }
-        assert_eq!(cache.admit(NOW, 6, 5, "a", Gossiped), Verdict::New);
+        assert_eq!(cache.admit(NOW, 6, 5, "a", Gossiped), Lookup::New);
     }
 
     #[test]
     fn messages_before_the_start_are_rejected() {
         let mut cache = SeenCache::new(8, 1);
         cache.start = 9;
-        assert_eq!(cache.admit(NOW, 9, 8, "a", Gossiped), Verdict::Known);
-        assert_eq!(cache.admit(NOW, 9, 9, "a", Gossiped), Verdict::New);
+        assert_eq!(cache.admit(NOW, 9, 8, "a", Gossiped), Lookup::Known);
+        assert_eq!(cache.admit(NOW, 9, 9, "a", Gossiped), Lookup::New);
     }
 
     #[test]
     fn messages_far_behind_the_latest_are_old() {
         let mut cache = SeenCache::new(512, 1);
-        assert_eq!(cache.admit(NOW, 5001, 5000, "a", Gossiped), Verdict::New);
-        assert_eq!(cache.admit(NOW, 5001, 4487, "a", Gossiped), Verdict::Old);
-        assert_eq!(cache.admit(NOW, 5001, 4488, "a", Gossiped), Verdict::New);
+        assert_eq!(cache.admit(NOW, 5001, 5000, "a", Gossiped), Lookup::New);
+        assert_eq!(cache.admit(NOW, 5001, 4487, "a", Gossiped), Lookup::Old);
+        assert_eq!(cache.admit(NOW, 5001, 4488, "a", Gossiped), Lookup::New);
         // The limit does not move again yet: other members may still send earlier times.
-        assert_eq!(cache.admit(NOW, 9001, 9000, "a", Gossiped), Verdict::New);
-        assert_eq!(cache.admit(NOW, 9001, 5001, "a", Gossiped), Verdict::New);
+        assert_eq!(cache.admit(NOW, 9001, 9000, "a", Gossiped), Lookup::New);
+        assert_eq!(cache.admit(NOW, 9001, 5001, "a", Gossiped), Lookup::New);
         let later = NOW + WINDOW_PAUSE;
-        assert_eq!(cache.admit(later, 9002, 9001, "a", Gossiped), Verdict::New);
-        assert_eq!(cache.admit(later, 9002, 5002, "a", Gossiped), Verdict::Old);
+        assert_eq!(cache.admit(later, 9002, 9001, "a", Gossiped), Lookup::New);
+        assert_eq!(cache.admit(later, 9002, 5002, "a", Gossiped), Lookup::Old);
         let later = later + WINDOW_PAUSE;
-        assert_eq!(cache.admit(later, 1 << 50, 1 << 49, "a", Gossiped), Verdict::New);
-        assert_eq!(cache.admit(later, 1 << 50, 9002, "a", Gossiped), Verdict::New);
+        assert_eq!(cache.admit(later, 1 << 50, 1 << 49, "a", Gossiped), Lookup::New);
+        assert_eq!(cache.admit(later, 1 << 50, 9002, "a", Gossiped), Lookup::New);
     }
 }

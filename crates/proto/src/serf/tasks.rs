@@ -66,9 +66,9 @@ impl Node {
         match self.state() {
             NodeState::Left => self.done(id, Outcome::Ok),
             NodeState::Shutdown => self.fail(id, Failure::CannotLeave),
-            NodeState::Leaving => self.leavers.push(id),
+            NodeState::Leaving => self.leave_commands.push(id),
             NodeState::Alive => {
-                self.leavers.push(id);
+                self.leave_commands.push(id);
                 self.serf.state = NodeState::Leaving;
                 self.rejoin = None;
                 self.serf.record_leave();
@@ -94,13 +94,13 @@ impl Node {
             if self.serf.now < at + self.serf.config.broadcast_timeout {
                 return;
             }
-            self.serf.line(Severity::Warn, format_args!("timeout while recording the leave in the snapshot"));
+            self.serf.log(Severity::Warn, format_args!("timeout while recording the leave in the snapshot"));
         }
         self.leave_at = None;
         self.serf.state = NodeState::Left;
         // A caller may stop reading events once the leave is complete, so report coalesced events first.
         self.serf.outbox.flush();
-        for id in core::mem::take(&mut self.leavers) {
+        for id in core::mem::take(&mut self.leave_commands) {
             self.done(id, Outcome::Ok);
         }
     }
@@ -141,7 +141,7 @@ impl Node {
 
     pub(crate) fn shutdown(&mut self, id: CommandId) {
         if self.state() < NodeState::Left {
-            self.serf.line(Severity::Warn, format_args!("Shutdown without a Leave"));
+            self.serf.log(Severity::Warn, format_args!("Shutdown without a Leave"));
         }
         self.stop();
         self.done(id, Outcome::Ok);
@@ -160,7 +160,7 @@ impl Node {
             }
         }
         waiting.extend(self.joins.drain(..).map(|join| join.id));
-        waiting.append(&mut self.leavers);
+        waiting.append(&mut self.leave_commands);
         for id in waiting {
             self.fail(id, Failure::Shutdown);
         }
@@ -185,7 +185,7 @@ impl Node {
     fn broadcast(&mut self, message: &[u8], task: Task) -> Result<(), TooLong> {
         let id = self.next_task_id();
         let dropped = self.serf.queues.push(QueueKind::Own, message, Some(id))?;
-        self.serf.note_dropped(QueueKind::Own, dropped);
+        self.serf.count_dropped(QueueKind::Own, dropped);
         self.tasks.insert(id, (task, Some(self.serf.now + self.serf.config.broadcast_timeout)));
         Ok(())
     }
@@ -206,7 +206,7 @@ impl Node {
             Some((Task::ForceLeave(id), _)) => self.fail(id, Failure::ForceLeaveTimeout),
             Some((Task::LeaveIntent, _)) => {
                 if !in_time {
-                    self.serf.line(Severity::Warn, format_args!("timeout while waiting for graceful leave"));
+                    self.serf.log(Severity::Warn, format_args!("timeout while waiting for graceful leave"));
                 }
                 self.gossip_leave();
             }

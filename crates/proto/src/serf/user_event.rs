@@ -4,7 +4,7 @@ use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 
-use crate::serf::{Clock, QueueKind, Serf, Spread, TooLong, encode_message, event};
+use crate::serf::{Clock, Delivery, QueueKind, Serf, TooLong, encode_message, event};
 use crate::swim::{Name, Severity, Topic};
 use crate::wire::Malformed;
 use crate::wire::serf::{self, MessageKind, UserEvent};
@@ -104,9 +104,9 @@ impl Serf {
             return Err(EventTooLong::EncodedConfigured(limit));
         }
         // The event is always new, because the clock is later than all times that it has witnessed.
-        self.user_event(&event, Spread::Gossiped);
+        self.user_event(&event, Delivery::Gossiped);
         match self.queues.push(QueueKind::OwnEvent, &message, None) {
-            Ok(dropped) => self.note_dropped(QueueKind::OwnEvent, dropped),
+            Ok(dropped) => self.count_dropped(QueueKind::OwnEvent, dropped),
             // The event is not queued, because it would stay in the queue forever. It is not rejected either:
             // full states still distribute it, which configurations with a high limit rely on. The warning
             // explains the delay.
@@ -124,10 +124,12 @@ impl Serf {
     }
 
     /// Handles a user event, and reports it if it is new. Returns whether to forward it.
-    pub(crate) fn user_event(&mut self, event: &UserEvent<'_>, spread: Spread) -> bool {
+    pub(crate) fn user_event(&mut self, event: &UserEvent<'_>, delivery: Delivery) -> bool {
         let &UserEvent { ltime, name, ref payload, coalesce } = event;
         let plain = payload.as_deref().unwrap_or_default();
-        let Some(is_near) = self.admit(Clock::Event, ltime, (name, plain), spread) else { return false };
+        let Some(is_plausible) = self.admit(Clock::Event, ltime, (name, plain), delivery) else {
+            return false;
+        };
         self.stats.events += 1;
         self.event_names.count(name);
         let bytes = name.len() + plain.len() + OVERHEAD_BYTES;
@@ -137,10 +139,10 @@ impl Serf {
         self.events.push(ltime, bytes, StoredEvent { name: name.clone(), payload });
         // Coalescing keeps only the latest events by Lamport time. An event whose time other nodes may not
         // follow is reported at once, so that it does not displace theirs.
-        let coalesce = coalesce && is_near && spread == Spread::Gossiped;
+        let coalesce = coalesce && is_plausible && delivery == Delivery::Gossiped;
         let event = event::UserEvent { ltime, name, payload: shared, coalesce };
         self.outbox.user_event(self.now, event);
-        is_near
+        is_plausible
     }
 }
 

@@ -82,10 +82,10 @@ impl<const N: usize> Latencies<N> {
 #[derive(Debug, Clone)]
 pub struct Vivaldi<const D: usize = DIMENSIONS> {
     tuning: Tuning,
-    place: Coordinate<D>,
+    coordinate: Coordinate<D>,
     origin: Coordinate<D>,
     /// Deviations of the latest measurements, in seconds, each from the coordinate at that time.
-    off: Vec<f64>,
+    deviations: Vec<f64>,
     next: usize,
     resets: u64,
     /// For a random direction, if two coordinates are equal.
@@ -97,24 +97,24 @@ impl<const D: usize> Vivaldi<D> {
     #[must_use]
     pub fn new(tuning: Tuning, rng: Rng) -> Self {
         const { assert!(D > 0, "the number of dimensions must not be 0") }
-        let place = Coordinate::new(&tuning);
-        let off = vec![0.0; tuning.adjustment_window];
-        Self { tuning, place, origin: place, off, next: 0, resets: 0, rng }
+        let coordinate = Coordinate::new(&tuning);
+        let deviations = vec![0.0; tuning.adjustment_window];
+        Self { tuning, coordinate, origin: coordinate, deviations, next: 0, resets: 0, rng }
     }
 
     /// The current coordinate.
     #[must_use]
     pub fn coordinate(&self) -> &Coordinate<D> {
-        &self.place
+        &self.coordinate
     }
 
     /// Sets the coordinate.
     ///
     /// # Errors
     /// See [`Coordinate::check`]. The coordinate is then not changed.
-    pub fn set_coordinate(&mut self, place: Coordinate<D>) -> Result<(), BadCoordinate> {
-        place.check()?;
-        self.place = place;
+    pub fn set_coordinate(&mut self, coordinate: Coordinate<D>) -> Result<(), BadCoordinate> {
+        coordinate.check()?;
+        self.coordinate = coordinate;
         Ok(())
     }
 
@@ -124,7 +124,7 @@ impl<const D: usize> Vivaldi<D> {
         self.resets
     }
 
-    /// Updates the coordinate with the round trip time to a peer at the coordinate `there`. Returns the new
+    /// Updates the coordinate with the round trip time to a peer at the coordinate `peer`. Returns the new
     /// coordinate.
     ///
     /// # Errors
@@ -133,53 +133,55 @@ impl<const D: usize> Vivaldi<D> {
     pub fn update<const N: usize>(
         &mut self,
         latencies: &mut Latencies<N>,
-        there: &Coordinate<D>,
+        peer: &Coordinate<D>,
         rtt: Duration,
     ) -> Result<&Coordinate<D>, BadCoordinate> {
-        there.check()?;
+        peer.check()?;
         if rtt > RTT_MAX {
             return Err(BadCoordinate::RoundTrip(rtt));
         }
         let rtt = latencies.push(rtt);
-        self.pull(there, rtt);
-        self.adjust(there, rtt);
-        self.fall();
-        if self.place.check().is_err() {
+        self.pull(peer, rtt);
+        self.adjust(peer, rtt);
+        self.apply_gravity();
+        if self.coordinate.check().is_err() {
             self.resets += 1;
-            self.place = self.origin;
+            self.coordinate = self.origin;
             // Clear the deviations too. An invalid one would cause another reset until it leaves the window.
-            self.off.fill(0.0);
+            self.deviations.fill(0.0);
         }
-        Ok(&self.place)
+        Ok(&self.coordinate)
     }
 
     /// Applies the force of the spring, which moves the node towards the peer or away from it.
-    fn pull(&mut self, there: &Coordinate<D>, rtt: f64) {
+    fn pull(&mut self, peer: &Coordinate<D>, rtt: f64) {
         let Tuning { error_max, error_gain, force_gain, .. } = self.tuning;
-        let distance = self.place.distance_to(there).as_secs_f64();
+        let distance = self.coordinate.distance_to(peer).as_secs_f64();
         let rtt = rtt.max(TINY);
-        let wrong = (distance - rtt).abs() / rtt;
+        let relative_error = (distance - rtt).abs() / rtt;
         // The node with the larger error moves more.
-        let weight = self.place.error / (self.place.error + there.error).max(TINY);
-        let error = error_gain * weight * wrong + self.place.error * (1.0 - error_gain * weight);
-        self.place.error = if error > error_max { error_max } else { error };
+        let weight = self.coordinate.error / (self.coordinate.error + peer.error).max(TINY);
+        let error =
+            error_gain * weight * relative_error + self.coordinate.error * (1.0 - error_gain * weight);
+        self.coordinate.error = if error > error_max { error_max } else { error };
         let force = force_gain * weight * (rtt - distance);
-        self.place = self.place.apply_force(&self.tuning, force, there, &mut self.rng);
+        self.coordinate = self.coordinate.apply_force(&self.tuning, force, peer, &mut self.rng);
     }
 
     /// Updates the adjustment with the remaining deviation of the measurement.
-    fn adjust(&mut self, there: &Coordinate<D>, rtt: f64) {
-        let window = self.off.len();
-        let Some(off) = self.off.get_mut(self.next) else { return };
-        *off = rtt - self.place.raw_distance_to(there);
+    fn adjust(&mut self, peer: &Coordinate<D>, rtt: f64) {
+        let window = self.deviations.len();
+        let Some(deviations) = self.deviations.get_mut(self.next) else { return };
+        *deviations = rtt - self.coordinate.raw_distance_to(peer);
         self.next = (self.next + 1) % window;
-        self.place.adjustment = self.off.iter().sum::<f64>() / (2.0 * window as f64);
+        self.coordinate.adjustment = self.deviations.iter().sum::<f64>() / (2.0 * window as f64);
     }
 
     /// Applies gravity, which prevents all nodes from drifting away together.
-    fn fall(&mut self) {
-        let pull = self.origin.distance_to(&self.place).as_secs_f64() / self.tuning.gravity_rho;
-        self.place = self.place.apply_force(&self.tuning, -(pull * pull), &self.origin, &mut self.rng);
+    fn apply_gravity(&mut self) {
+        let pull = self.origin.distance_to(&self.coordinate).as_secs_f64() / self.tuning.gravity_rho;
+        self.coordinate =
+            self.coordinate.apply_force(&self.tuning, -(pull * pull), &self.origin, &mut self.rng);
     }
 }
 
@@ -211,15 +213,15 @@ mod tests {
         for poison in [f64::NAN, f64::INFINITY] {
             for part in 0..3 {
                 let mut me = vivaldi();
-                let place = &mut me.place;
-                *[&mut place.vec[3], &mut place.error, &mut place.height][part] = poison;
+                let coordinate = &mut me.coordinate;
+                *[&mut coordinate.vec[3], &mut coordinate.error, &mut coordinate.height][part] = poison;
                 let mut latencies = Latencies::<3>::default();
-                let there = Coordinate { vec: [0.1; 8], ..Coordinate::default() };
-                assert_eq!(me.update(&mut latencies, &there, MS), Ok(&Coordinate::default()));
+                let peer = Coordinate { vec: [0.1; 8], ..Coordinate::default() };
+                assert_eq!(me.update(&mut latencies, &peer, MS), Ok(&Coordinate::default()));
                 assert_eq!(me.resets(), 1);
                 // The deviations were cleared too, so there is no further reset.
                 for _ in 0..30 {
-                    assert!(me.update(&mut latencies, &there, MS).unwrap().check().is_ok());
+                    assert!(me.update(&mut latencies, &peer, MS).unwrap().check().is_ok());
                 }
                 assert_eq!(me.resets(), 1);
             }

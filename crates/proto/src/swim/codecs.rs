@@ -22,13 +22,13 @@ const CHECKSUM_SINCE: u8 = 5;
 
 /// The encoding of datagrams to a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Wrap {
+pub(crate) struct Encoding {
     /// The compression, if it makes the datagram smaller.
     pub(crate) algorithm: Compression,
     pub(crate) checksum: Option<Checksum>,
 }
 
-impl Wrap {
+impl Encoding {
     /// The encoding that every member reads. HashiCorp's Serf sends no checksum either if it does not have
     /// the member's record, and no receiver requires one.
     pub(crate) const COMMON: Self = Self { algorithm: Compression::Lzw, checksum: None };
@@ -41,21 +41,21 @@ impl Wrap {
 
 impl Gossip {
     /// The encoding for failure detection, which does not depend on the member's codecs.
-    pub(crate) fn common_wrap(&self, slot: Slot) -> Wrap {
+    pub(crate) fn common_encoding(&self, slot: Slot) -> Encoding {
         let checks = self.members[slot].protocol_max() >= CHECKSUM_SINCE;
-        Wrap { checksum: checks.then_some(Checksum::Crc32), ..Wrap::COMMON }
+        Encoding { checksum: checks.then_some(Checksum::Crc32), ..Encoding::COMMON }
     }
 
     /// The encoding for gossip. Suspected members and members that are gone get the common encoding: they
     /// must be able to read the claim to refute it.
-    pub(crate) fn wrap(&self, slot: Slot) -> Wrap {
-        let common = self.common_wrap(slot);
+    pub(crate) fn encoding(&self, slot: Slot) -> Encoding {
+        let common = self.common_encoding(slot);
         let member = &self.members[slot];
         let codecs = if member.state == State::Alive { member.codecs } else { Codecs::NONE };
         let checksum = common
             .checksum
             .map(|crc| self.config.checksums.iter().copied().find(|&c| codecs.check(c)).unwrap_or(crc));
-        Wrap { algorithm: self.algorithm(codecs), checksum }
+        Encoding { algorithm: self.algorithm(codecs), checksum }
     }
 
     /// The codecs to announce to a peer that announced `theirs`. None if it announced none.
@@ -76,7 +76,7 @@ impl Gossip {
 
     /// Stores the codecs from a member's reply. Ignores replies from other addresses.
     pub(crate) fn set_codecs(&mut self, slot: Slot, from: &Address, codecs: Codecs) {
-        if self.lives_at(slot, from) {
+        if self.has_address(slot, from) {
             self.members[slot].codecs = codecs;
         }
     }
@@ -85,14 +85,14 @@ impl Gossip {
     /// effect but the use of the common encoding.
     pub(crate) fn restrict_codecs(&mut self, name: &[u8], from: &Address, codecs: Codecs) {
         if let Some(slot) = self.members.find(name)
-            && self.lives_at(slot, from)
+            && self.has_address(slot, from)
         {
             let member = &mut self.members[slot];
             member.codecs = member.codecs.and(codecs);
         }
     }
 
-    fn lives_at(&self, slot: Slot, from: &Address) -> bool {
+    fn has_address(&self, slot: Slot, from: &Address) -> bool {
         let addr = &self.members[slot].addr;
         addr.port == from.port && addr.same_host(from)
     }

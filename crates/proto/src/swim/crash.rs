@@ -162,7 +162,7 @@ impl Gossip {
             && probe.seq == seq
         {
             let target = probe.target;
-            self.ask_others(cx, true);
+            self.ping_indirectly(cx, true);
             self.check(cx, target);
             return;
         }

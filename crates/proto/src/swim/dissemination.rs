@@ -10,7 +10,7 @@ use crate::wire::msgpack::Writer;
 use crate::wire::packet::{MAX_PARTS, Outbound, pack_compound, seal_packet};
 use crate::wire::swim::{self, Kind};
 
-use crate::swim::codecs::Wrap;
+use crate::swim::codecs::Encoding;
 use crate::swim::gossip::{Cx, Gossip};
 use crate::swim::{
     Address, CommandId, Instant, Member, Name, Origin, Output, Peer, Phase, Recipient, Slot, State, Transmit,
@@ -86,7 +86,7 @@ impl Gossip {
             let recipient = Recipient { piggybacked: true, counts: true, ..recipient };
             self.add_broadcasts(cx, recipient, self.config.packet_size.saturating_sub(taken));
         }
-        self.send_parts(to, Wrap::COMMON);
+        self.send_parts(to, Encoding::COMMON);
     }
 
     /// Returns the member with the name and the address of this peer.
@@ -150,8 +150,8 @@ impl Gossip {
             if self.queue.is_empty() && !cx.delegate.has_broadcasts() {
                 break;
             }
-            let wrap = self.wrap(target);
-            let taken = COMPOUND_OVERHEAD + self.envelope(!self.keyring.is_empty()) + wrap.overhead();
+            let encoding = self.encoding(target);
+            let taken = COMPOUND_OVERHEAD + self.envelope(!self.keyring.is_empty()) + encoding.overhead();
             let to = self.members[target].peer();
             let recipient = self.recipient(&to.addr, Some(target));
             let recipient = Recipient { phase: (!sends_all).then_some(phase), ..recipient };
@@ -161,7 +161,7 @@ impl Gossip {
                 // All queued messages may have come from this member. The next one may still need them.
                 continue;
             }
-            self.send_parts(&to, wrap);
+            self.send_parts(&to, encoding);
         }
         if phase == Phase::Urgent {
             self.pacer.sent(now, self.stats.packets_sent - sent_before, self.config.gossip_interval);
@@ -206,32 +206,32 @@ impl Gossip {
         });
     }
 
-    fn send_parts(&mut self, to: &Peer, wrap: Wrap) {
+    fn send_parts(&mut self, to: &Peer, encoding: Encoding) {
         let parts = core::mem::take(&mut self.parts);
         if parts.ends.len() == 1 {
-            self.transmit(to, &parts.bytes, wrap);
+            self.transmit(to, &parts.bytes, encoding);
         } else {
-            self.send_messages(to, &parts.iter().collect::<Vec<_>>(), wrap);
+            self.send_messages(to, &parts.iter().collect::<Vec<_>>(), encoding);
         }
         self.parts = parts;
     }
 
     /// Sends messages in one datagram, or in several if there are more than [`MAX_PARTS`].
-    pub(crate) fn send_messages(&mut self, to: &Peer, messages: &[&[u8]], wrap: Wrap) {
+    pub(crate) fn send_messages(&mut self, to: &Peer, messages: &[&[u8]], encoding: Encoding) {
         let mut packed = core::mem::take(&mut self.packed);
         for messages in messages.chunks(MAX_PARTS) {
             if let [message] = messages {
-                self.transmit(to, message, wrap);
+                self.transmit(to, message, encoding);
             } else {
                 packed.clear();
                 pack_compound(messages, &mut packed);
-                self.transmit(to, &packed, wrap);
+                self.transmit(to, &packed, encoding);
             }
         }
         self.packed = packed;
     }
 
-    fn transmit(&mut self, to: &Peer, payload: &[u8], wrap: Wrap) {
+    fn transmit(&mut self, to: &Peer, payload: &[u8], encoding: Encoding) {
         if self.config.require_node_names && to.is_nameless() {
             self.stats.bad_messages += 1;
             return;
@@ -241,8 +241,9 @@ impl Gossip {
         let rules = Outbound {
             label: &self.config.label,
             key: if self.config.verify_outgoing { self.keyring.primary() } else { None },
-            compress: (self.config.compression && payload.len() >= COMPRESS_MIN).then_some(wrap.algorithm),
-            checksum: wrap.checksum,
+            compress: (self.config.compression && payload.len() >= COMPRESS_MIN)
+                .then_some(encoding.algorithm),
+            checksum: encoding.checksum,
         };
         seal_packet(payload, &rules, &nonce, &mut self.compressor, &mut bytes);
         if bytes.len() > DATAGRAM_MAX {
@@ -261,8 +262,8 @@ impl Gossip {
     pub(crate) fn send_user(&mut self, to: &Peer, message: &[u8]) {
         // Use the encoding that every member reads: a message that cannot be read would be lost without
         // notice.
-        let wrap = self.find_at(to).map_or(Wrap::COMMON, |slot| self.common_wrap(slot));
-        self.send_messages(to, &[&[&[Kind::User as u8], message].concat()], wrap);
+        let encoding = self.find_at(to).map_or(Encoding::COMMON, |slot| self.common_encoding(slot));
+        self.send_messages(to, &[&[&[Kind::User as u8], message].concat()], encoding);
     }
 }
 

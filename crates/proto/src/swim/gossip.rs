@@ -18,13 +18,13 @@ use crate::swim::dissemination::{PART_OVERHEAD, Parts, gets_gossip};
 use crate::swim::limits::{Departed, INCARNATION_RAISES, Quota, REFUTATIONS_ASKED, UNPROVEN_BYTES};
 use crate::swim::pacing::Pacer;
 use crate::swim::peer_certificate::{PeerCertificate, Unverified};
-use crate::swim::probe::{Answer, Probe, Relay};
+use crate::swim::probe::{AckBatch, Probe, Relay};
 use crate::swim::stream::{Exchange, JoinTask};
 use crate::swim::timer::{Timer, Timers};
 use crate::swim::{
     Address, Claim, Config, ConfigError, Delegate, FairScheduler, Identity, Input, Instant, Keyring,
-    KeyringError, Limiter, META_MAX, Member, Members, Name, Notice, Origin, Output, Phase, Rng, Severity,
-    Slot, Stats, StreamId, Topic, TransmitQueue, retransmit_limit,
+    KeyringError, META_MAX, Member, Members, Name, Notice, Origin, Output, Phase, Rng, Severity, Slot, Stats,
+    StreamId, Topic, TopicLimiter, TransmitQueue, retransmit_limit,
 };
 
 /// The gossip layer of one node. See [`crate::swim::machine`] for how to run it.
@@ -35,7 +35,7 @@ pub struct Gossip {
     pub(crate) members: Members,
     pub(crate) departed: Departed,
     pub(crate) me: Slot,
-    /// Claims that may raise an incarnation above [`INCARNATION_OPEN`](crate::swim::limits::INCARNATION_OPEN).
+    /// Claims that may raise an incarnation above [`INCARNATION_TRUSTED`](crate::swim::limits::INCARNATION_TRUSTED).
     pub(crate) incarnation_raises: Quota,
     /// The same for claims about this node, so that claims about others cannot prevent a refutation.
     pub(crate) own_incarnation_raises: Quota,
@@ -66,13 +66,13 @@ pub struct Gossip {
     broadcasting: BTreeSet<CommandId>,
     pub(crate) outputs: VecDeque<Output<Event>>,
     pub(crate) stats: Stats,
-    pub(crate) limiter: Limiter,
+    pub(crate) limiter: TopicLimiter,
     pub(crate) nonce: NonceSource,
     pub(crate) compressor: Compressor,
     /// Limits the bytes sent to addresses without a known member, beyond the bytes received from them.
     pub(crate) unproven: Quota,
     pub(crate) refutations_asked: Quota,
-    pub(crate) answer: Answer,
+    pub(crate) acks: AckBatch,
     unpacker: Unpacker,
     // Buffers that are kept to reuse their memory.
     pub(crate) parts: Parts,
@@ -198,13 +198,13 @@ impl Gossip {
             broadcasting: BTreeSet::new(),
             outputs: VecDeque::new(),
             stats: Stats::default(),
-            limiter: Limiter::default(),
+            limiter: TopicLimiter::default(),
             nonce: NonceSource { prefix: rng.next_u64(), count: 0 },
             compressor: Compressor::default(),
             departed: Departed::default(),
             unproven: Quota::new(UNPROVEN_BYTES),
             refutations_asked: Quota::new(REFUTATIONS_ASKED),
-            answer: Answer::default(),
+            acks: AckBatch::default(),
             unpacker: Unpacker::default(),
             parts: Parts::default(),
             packed: Vec::new(),
@@ -217,7 +217,7 @@ impl Gossip {
         machine.warn_of_exposure(now);
         // If the node's own policy rejects it, it is not listed. A notice has reported this.
         let _ = machine.announce(&mut cx, None);
-        machine.settle(&mut cx);
+        machine.after_input(&mut cx);
         Ok(machine)
     }
 
@@ -238,7 +238,7 @@ impl Gossip {
             Input::Stream { id, event } => self.stream_event(&mut cx, id, event),
             Input::Command(command) => self.command(&mut cx, command),
         }
-        self.settle(&mut cx);
+        self.after_input(&mut cx);
     }
 
     /// Returns the next action for the driver. [`Output::Timeout`] means that there is none until the next
@@ -252,7 +252,7 @@ impl Gossip {
 
     /// Schedules broadcasts that the delegate queued outside of [`Gossip::handle`].
     pub fn wake(&mut self, now: Instant, delegate: &mut dyn Delegate) {
-        self.settle(&mut Cx::new(now, delegate));
+        self.after_input(&mut Cx::new(now, delegate));
     }
 
     /// Adds members that the owner knows from elsewhere, without gossip and without notifying the delegate.
@@ -433,7 +433,7 @@ impl Gossip {
         match timer {
             Timer::ProbeTick => self.probe_tick(cx),
             Timer::ProbeUnanswered => self.probe_unanswered(cx),
-            Timer::ProbeTimeout => self.ask_others(cx, false),
+            Timer::ProbeTimeout => self.ping_indirectly(cx, false),
             Timer::ProbeDeadline => self.probe_ended(cx),
             Timer::Relay(seq) => self.relay_timed_out(cx, seq),
             Timer::Check(seq) => self.check_timed_out(cx, seq),
@@ -459,7 +459,7 @@ impl Gossip {
 
     /// Runs after every call. Completes commands whose broadcast is finished, and sets or cancels the
     /// recurring timers.
-    fn settle(&mut self, cx: &mut Cx<'_>) {
+    fn after_input(&mut self, cx: &mut Cx<'_>) {
         let finished: Vec<CommandId> = self.queue.finished().collect();
         for id in finished {
             if self.broadcasting.remove(&id) {
@@ -576,7 +576,7 @@ impl Gossip {
         let authentic = opened.encrypted;
         // Acks to unknown addresses may use three quarters of the received bytes. The rest covers overhead
         // that is not counted.
-        (self.answer.unanswered, self.answer.relays) = (received * 3 / 4, false);
+        (self.acks.allowance, self.acks.relays) = (received * 3 / 4, false);
         cx.origin = Origin::at(from);
         let mut unpacker = core::mem::take(&mut self.unpacker);
         let most = self.config.limits.max_inflated_packet;
@@ -592,7 +592,7 @@ impl Gossip {
             }
         });
         self.unpacker = unpacker;
-        self.send_answer(cx);
+        self.send_acks(cx);
     }
 
     /// Emits a notice, unless the rate limit of its topic is exceeded.

@@ -7,13 +7,13 @@ use core::time::Duration;
 use crate::swim::{Instant, Name};
 
 /// Incarnations up to this value are accepted as claimed. Members exceed it only through false claims.
-pub(crate) const INCARNATION_OPEN: u32 = 1 << 31;
+pub(crate) const INCARNATION_TRUSTED: u32 = 1 << 31;
 
-/// Above [`INCARNATION_OPEN`], one claim raises an incarnation by at most this much. Otherwise one message
+/// Above [`INCARNATION_TRUSTED`], one claim raises an incarnation by at most this much. Otherwise one message
 /// could use up the incarnations that a member needs to refute false claims and to announce new tags.
 pub(crate) const INCARNATION_STEP: u32 = 16;
 
-/// Number of claims per second that may raise an incarnation above [`INCARNATION_OPEN`]. With this limit and
+/// Number of claims per second that may raise an incarnation above [`INCARNATION_TRUSTED`]. With this limit and
 /// [`INCARNATION_STEP`], a flood of false claims needs more than a year to reach the last incarnation.
 pub(crate) const INCARNATION_RAISES: u32 = 4;
 

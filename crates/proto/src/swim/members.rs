@@ -271,7 +271,7 @@ impl Members {
     /// Sorts the ring after calls of [`Members::append`].
     pub(crate) fn sort(&mut self) {
         let mut ring = core::mem::take(&mut self.ring);
-        ring.sort_by_cached_key(|slot| self.place(*slot));
+        ring.sort_by_cached_key(|slot| self.ring_key(*slot));
         self.ring = ring;
     }
 
@@ -315,8 +315,8 @@ impl Members {
     /// `after` is true, else backwards.
     pub(crate) fn neighbours(&self, from: Slot, after: bool) -> impl Iterator<Item = Slot> {
         let (n, at) = (self.ring.len(), self.position(from));
-        let places = (1..n).map(move |distance| if after { at + distance } else { at + n - distance });
-        places.map(move |at| self.ring[at % n]).filter(|slot| !self[*slot].state.is_gone())
+        let positions = (1..n).map(move |distance| if after { at + distance } else { at + n - distance });
+        positions.map(move |at| self.ring[at % n]).filter(|slot| !self[*slot].state.is_gone())
     }
 
     /// Returns up to `k` members for which `fit` returns true. They come from a fixed sequence that has every
@@ -363,13 +363,13 @@ impl Members {
         self.walk(from, &mut cursor, k, fit)
     }
 
-    fn place(&self, slot: Slot) -> (u32, Slot) {
+    fn ring_key(&self, slot: Slot) -> (u32, Slot) {
         (ring_hash(self[slot].name.as_bytes()), slot)
     }
 
     fn position(&self, slot: Slot) -> usize {
-        let place = self.place(slot);
-        self.ring.partition_point(|other| self.place(*other) < place)
+        let ring_key = self.ring_key(slot);
+        self.ring.partition_point(|other| self.ring_key(*other) < ring_key)
     }
 }
 

@@ -51,7 +51,7 @@ pub(crate) use machine::EVENTS_KEPT;
 pub use machine::{Input, Machine, Output, Reason, StreamAction, StreamEvent, StreamId, Transmit};
 pub use members::{Member, Members, Slot, State};
 pub use membership::{Membership, MembershipEvent};
-pub use notice::{Allowance, Limiter, Notice, Others, Severity, Topic};
+pub use notice::{LogLimiter, Notice, Severity, Suppressed, Topic, TopicLimiter};
 pub use origin::{Origin, Recipient};
 pub use peer_certificate::PeerCertificate;
 pub use queue::{Order, Phase, TransmitQueue, retransmit_limit, urgent_transmissions};

@@ -70,16 +70,16 @@ const WINDOW: Duration = Duration::from_secs(10);
 
 /// Limits the number of log lines within 10 seconds, and counts the suppressed ones.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Allowance {
+pub struct LogLimiter {
     began: Instant,
     used: u32,
     suppressed: u64,
 }
 
-impl Allowance {
+impl LogLimiter {
     /// Allows at most `max` lines within 10 seconds. Returns what the line must report about suppressed ones,
     /// or `None` if it is suppressed itself.
-    pub fn admit(&mut self, now: Instant, max: u32) -> Option<Others> {
+    pub fn admit(&mut self, now: Instant, max: u32) -> Option<Suppressed> {
         if now.since(self.began) >= WINDOW {
             self.began = now;
             self.used = 0;
@@ -89,13 +89,13 @@ impl Allowance {
             return None;
         }
         self.used += 1;
-        Some(Others { suppressed: core::mem::take(&mut self.suppressed), last: self.used == max })
+        Some(Suppressed { suppressed: core::mem::take(&mut self.suppressed), last: self.used == max })
     }
 }
 
 /// What a log line reports about similar lines that are suppressed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Others {
+pub struct Suppressed {
     /// Number of lines that were suppressed before this one.
     pub suppressed: u64,
     /// Whether the next lines will be suppressed. The line announces this, so that silence is not mistaken
@@ -103,7 +103,7 @@ pub struct Others {
     pub last: bool,
 }
 
-impl fmt::Display for Others {
+impl fmt::Display for Suppressed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.suppressed > 0 {
             write!(f, " ({} similar lines suppressed)", self.suppressed)?;
@@ -117,12 +117,12 @@ impl fmt::Display for Others {
 
 /// Limits the notices of each topic.
 #[derive(Debug, Clone, Default)]
-pub struct Limiter([Allowance; TOPICS]);
+pub struct TopicLimiter([LogLimiter; TOPICS]);
 
-impl Limiter {
+impl TopicLimiter {
     /// Allows a line of the topic. Returns what it must report about suppressed ones, or `None` if it is
     /// suppressed itself.
-    pub fn admit(&mut self, now: Instant, topic: Topic) -> Option<Others> {
+    pub fn admit(&mut self, now: Instant, topic: Topic) -> Option<Suppressed> {
         self.0[topic as usize].admit(now, BURST)
     }
 }
@@ -131,7 +131,7 @@ impl Notice {
     /// Creates a notice, and appends the remark about suppressed lines. Control characters are escaped,
     /// because peers may put them into names: one notice must be one line.
     #[must_use]
-    pub fn new(severity: Severity, topic: Topic, mut text: String, others: Others) -> Self {
+    pub fn new(severity: Severity, topic: Topic, mut text: String, others: Suppressed) -> Self {
         if text.contains(char::is_control) {
             text = text.chars().fold(String::with_capacity(text.len() + 16), |mut out, c| {
                 if c.is_control() {
@@ -155,18 +155,18 @@ mod tests {
 
     #[test]
     fn excess_lines_of_a_topic_are_suppressed_and_counted() {
-        let mut l = Limiter::default();
+        let mut l = TopicLimiter::default();
         let told = (0..100).filter(|_| l.admit(Instant::ZERO, Topic::BadPacket).is_some()).count();
         assert_eq!(told, BURST as usize);
-        assert_eq!(l.admit(Instant::ZERO, Topic::BadStream), Some(Others::default()));
+        assert_eq!(l.admit(Instant::ZERO, Topic::BadStream), Some(Suppressed::default()));
         let others = l.admit(Instant::ZERO + WINDOW, Topic::BadPacket).unwrap();
         assert_eq!(others.to_string(), " (90 similar lines suppressed)");
-        assert_eq!(l.admit(Instant::ZERO + WINDOW, Topic::BadPacket), Some(Others::default()));
+        assert_eq!(l.admit(Instant::ZERO + WINDOW, Topic::BadPacket), Some(Suppressed::default()));
     }
 
     #[test]
     fn last_line_before_suppression_announces_it() {
-        let mut l = Limiter::default();
+        let mut l = TopicLimiter::default();
         let told: Vec<String> = (0..100)
             .filter_map(|_| l.admit(Instant::ZERO, Topic::BadPacket))
             .map(|others| others.to_string())

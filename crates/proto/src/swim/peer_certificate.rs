@@ -58,9 +58,9 @@ pub(crate) struct Unverified {
     /// Number of calls in progress.
     calls: usize,
     /// When the places of failed calls become free, in ascending order.
-    cooling: VecDeque<Instant>,
+    reserved_until: VecDeque<Instant>,
     /// The number of claims of each peer.
-    held: BTreeMap<u32, usize>,
+    per_peer: BTreeMap<u32, usize>,
     /// Number of claims so far.
     count: u64,
 }
@@ -82,9 +82,9 @@ struct UnverifiedClaim {
 
 impl Unverified {
     fn insert(&mut self, subject: Subject, identity: Identity, incarnation: u32, origin: Origin) {
-        let held = self.held.entry(origin.0).or_default();
-        let rank = (*held, self.count);
-        *held += 1;
+        let per_peer = self.per_peer.entry(origin.0).or_default();
+        let rank = (*per_peer, self.count);
+        *per_peer += 1;
         self.count += 1;
         let claim = UnverifiedClaim { identity, incarnation, origin, rank, failures: 0, resumes: None };
         self.claims.insert(subject.clone(), claim);
@@ -97,10 +97,10 @@ impl Unverified {
             Some(at) => self.paused.remove(&(at, subject.clone())),
             None => self.waiting.remove(&(claim.rank, subject.clone())),
         };
-        if let Some(held) = self.held.get_mut(&claim.origin.0) {
-            *held -= 1;
-            if *held == 0 {
-                self.held.remove(&claim.origin.0);
+        if let Some(per_peer) = self.per_peer.get_mut(&claim.origin.0) {
+            *per_peer -= 1;
+            if *per_peer == 0 {
+                self.per_peer.remove(&claim.origin.0);
             }
         }
         Some(claim)
@@ -128,8 +128,8 @@ impl Unverified {
                 self.waiting.insert((claim.rank, subject));
             }
         }
-        while self.cooling.pop_front_if(|until| *until <= now).is_some() {}
-        if self.calls + self.cooling.len() >= CALLS_MAX {
+        while self.reserved_until.pop_front_if(|until| *until <= now).is_some() {}
+        if self.calls + self.reserved_until.len() >= CALLS_MAX {
             return None;
         }
         self.waiting.pop_first().map(|(_, subject)| subject)
@@ -137,7 +137,7 @@ impl Unverified {
 
     /// Returns the time of the next call that cannot start now.
     fn due(&self) -> Option<Instant> {
-        let place = self.cooling.front().filter(|_| !self.waiting.is_empty());
+        let place = self.reserved_until.front().filter(|_| !self.waiting.is_empty());
         place.copied().into_iter().chain(self.paused.first().map(|(at, _)| *at)).min()
     }
 
@@ -234,7 +234,7 @@ impl Gossip {
             claim.failures += 1;
             let interval = self.config.probe_interval.min(self.config.stream_timeout).max(RETRY_MIN);
             let pause = interval.saturating_mul(1 << claim.failures);
-            self.unverified.cooling.push_back(cx.now + interval);
+            self.unverified.reserved_until.push_back(cx.now + interval);
             if claim.failures < ATTEMPTS_MAX {
                 self.unverified.pause(subject, cx.now + pause);
             } else {

@@ -66,7 +66,7 @@ pub(crate) struct Probe {
 
 /// The response to the datagram being processed: the acks to all its pings, in one datagram to one address.
 #[derive(Debug, Default)]
-pub(crate) struct Answer {
+pub(crate) struct AckBatch {
     to: Option<Peer>,
     /// Whether broadcasts are piggybacked.
     piggyback: bool,
@@ -75,7 +75,7 @@ pub(crate) struct Answer {
     payload: Vec<u8>,
     /// Bytes that acks to an address without a known member may still use. Starts at three quarters of the
     /// received datagram's size.
-    pub(crate) unanswered: usize,
+    pub(crate) allowance: usize,
     /// Whether the datagram has caused an indirect ping already. It may cause only one.
     pub(crate) relays: bool,
 }
@@ -145,9 +145,9 @@ impl Gossip {
         self.ping_member(cx, target, seq);
         let direct_ends = cx.now + self.config.probe_timeout;
         let deadline = cx.now + interval;
-        let unanswered = cx.now + self.first_wait();
-        if unanswered < direct_ends.min(deadline) && self.answers_streams(target) {
-            self.timers.set(Timer::ProbeUnanswered, unanswered);
+        let allowance = cx.now + self.first_wait();
+        if allowance < direct_ends.min(deadline) && self.answers_streams(target) {
+            self.timers.set(Timer::ProbeUnanswered, allowance);
         }
         if direct_ends < deadline {
             self.timers.set(Timer::ProbeTimeout, direct_ends);
@@ -186,7 +186,7 @@ impl Gossip {
         } else {
             let (node, me) = (self.members[target].name.as_bytes(), self.members[self.me].name.as_bytes());
             let suspect = accusation(Kind::Suspect, incarnation, node, me);
-            self.send_messages(&to, &[&ping, &suspect], self.common_wrap(target));
+            self.send_messages(&to, &[&ping, &suspect], self.common_encoding(target));
         }
     }
 
@@ -202,7 +202,7 @@ impl Gossip {
 
     /// Asks other members to ping the target, once per probe: its observers if `observers` is true, else
     /// random members.
-    pub(crate) fn ask_others(&mut self, cx: &mut Cx<'_>, observers: bool) {
+    pub(crate) fn ping_indirectly(&mut self, cx: &mut Cx<'_>, observers: bool) {
         let Some(mut probe) = self.probe.take_if(|probe| probe.is_direct) else { return };
         self.timers.cancel(Timer::ProbeTimeout);
         probe.is_direct = false;
@@ -360,13 +360,13 @@ impl Gossip {
         let source = cx.source(&ping.source);
         self.restrict_codecs(source.node, from, ping.codecs);
         let Some((to, is_member)) = self.answer_address(from, source) else { return };
-        let is_full = self.answer.parts.len() >= ACKS_MAX;
-        if is_full || self.answer.to.as_ref().is_some_and(|first| first.addr != to) {
+        let is_full = self.acks.parts.len() >= ACKS_MAX;
+        if is_full || self.acks.to.as_ref().is_some_and(|first| first.addr != to) {
             self.stats.dropped_answers += 1;
             return;
         }
         let is_proven = is_member || authentic;
-        let mut payload = core::mem::take(&mut self.answer.payload);
+        let mut payload = core::mem::take(&mut self.acks.payload);
         payload.clear();
         let has_payload = cx.delegate.ack_payload(&mut payload);
         let ack = Ack {
@@ -374,47 +374,47 @@ impl Gossip {
             payload: has_payload.then(|| payload.as_slice().into()),
             codecs: self.codecs_for(ping.codecs),
         };
-        let len = self.answer.parts.write(Kind::Ack, |w| ack.write(w));
-        self.answer.payload = payload;
-        let is_first = self.answer.to.is_none();
+        let len = self.acks.parts.write(Kind::Ack, |w| ack.write(w));
+        self.acks.payload = payload;
+        let is_first = self.acks.to.is_none();
         if !(is_proven || is_first && self.may_answer(cx.now, from, &to, len, true)) {
             // Fall back to the shortest possible ack: the sequence number alone, encoded like a nack.
-            self.answer.parts.pop();
-            let len = self.answer.parts.write(Kind::Ack, |w| Nack { seq: ping.seq }.write(w));
+            self.acks.parts.pop();
+            let len = self.acks.parts.write(Kind::Ack, |w| Nack { seq: ping.seq }.write(w));
             if !self.may_answer(cx.now, from, &to, len, false) {
-                self.answer.parts.pop();
+                self.acks.parts.pop();
                 self.stats.dropped_answers += 1;
                 return;
             }
         }
         if is_first {
-            self.answer.to = Some(Peer { addr: to, name: self.shared_name(source.node) });
-            self.answer.piggyback = is_proven;
+            self.acks.to = Some(Peer { addr: to, name: self.shared_name(source.node) });
+            self.acks.piggyback = is_proven;
         }
     }
 
     /// Whether an ack of `len` bytes may be sent to an address without a known member. An ack to the sender
-    /// is free while `Answer::unanswered` bytes are left. Beyond that only the first ack is sent, if it is a
+    /// is free while `AckBatch::allowance` bytes are left. Beyond that only the first ack is sent, if it is a
     /// full one (`payload`) or goes to another address. It uses a small quota per second that all such
     /// addresses share.
     fn may_answer(&mut self, now: Instant, from: &Address, to: &Address, len: usize, payload: bool) -> bool {
         let len = len + PART_OVERHEAD;
-        if from == to && len <= self.answer.unanswered {
-            self.answer.unanswered -= len;
+        if from == to && len <= self.acks.allowance {
+            self.acks.allowance -= len;
             return true;
         }
-        let is_first = self.answer.to.is_none();
+        let is_first = self.acks.to.is_none();
         is_first && (payload || from != to) && self.unproven.take_many(now, len)
     }
 
     /// Sends the acks to all pings of one datagram together.
-    pub(crate) fn send_answer(&mut self, cx: &mut Cx<'_>) {
-        let Some(to) = self.answer.to.take() else { return };
-        let piggyback = self.answer.piggyback;
-        core::mem::swap(&mut self.parts, &mut self.answer.parts);
+    pub(crate) fn send_acks(&mut self, cx: &mut Cx<'_>) {
+        let Some(to) = self.acks.to.take() else { return };
+        let piggyback = self.acks.piggyback;
+        core::mem::swap(&mut self.parts, &mut self.acks.parts);
         self.send_with_broadcasts(cx, &to, piggyback);
-        core::mem::swap(&mut self.parts, &mut self.answer.parts);
-        self.answer.parts.clear();
+        core::mem::swap(&mut self.parts, &mut self.acks.parts);
+        self.acks.parts.clear();
     }
 
     /// Returns a received name. Allocates only if no member has the name. `None` if it is empty or longer
@@ -458,22 +458,22 @@ impl Gossip {
         let port = if request.port == 0 { self.config.bind_port } else { request.port };
         let target = Address::new(&request.target, port);
         // No member has such a long name, or a non-IP address in an IP network.
-        let strange = matches!(target.host, Host::Other(_)) && !matches!(from.host, Host::Other(_));
-        if request.node.len() > CLAIM_MAX || strange {
+        let is_invalid = matches!(target.host, Host::Other(_)) && !matches!(from.host, Host::Other(_));
+        if request.node.len() > CLAIM_MAX || is_invalid {
             self.stats.bad_messages += 1;
             return;
         }
         let source = cx.source(&request.source);
-        let Some((to, asker_is_member)) = self.answer_address(from, source) else { return };
+        let Some((to, sender_is_member)) = self.answer_address(from, source) else { return };
         let seq = self.next_seq();
         let ping = self.ping_message(seq, request.node);
         // Each datagram causes one indirect ping at most. Bytes sent to addresses without a known member
         // count towards their shared quota.
-        let ack_len = if asker_is_member || to == *from { 0 } else { RELAYED_ACK_LEN };
+        let ack_len = if sender_is_member || to == *from { 0 } else { RELAYED_ACK_LEN };
         let ping_len = if self.is_member_at(request.node, &target) { 0 } else { ping.len() };
         let unproven = ack_len + ping_len;
         let max = self.config.limits.max_relays;
-        if core::mem::replace(&mut self.answer.relays, true)
+        if core::mem::replace(&mut self.acks.relays, true)
             || max == 0
             || (unproven > 0 && !self.unproven.take_many(cx.now, unproven))
         {
@@ -495,7 +495,7 @@ impl Gossip {
         // Piggyback no broadcasts: the target is probably down, and they would be lost.
         self.send_direct(cx, &target, &ping, false);
         if let Some(subject) = self.members.find(request.node)
-            && asker_is_member
+            && sender_is_member
         {
             self.check(cx, subject);
         }

@@ -19,12 +19,12 @@ use core::time::Duration;
 use crate::wire::codecs::Codecs;
 use crate::wire::swim::{self, Accusation, Kind};
 
-use crate::swim::codecs::Wrap;
+use crate::swim::codecs::Encoding;
 use crate::swim::dissemination::encode;
 use crate::swim::gossip::{Cx, Gossip};
 use crate::swim::identity::LoggedName;
 use crate::swim::limits::{
-    ACCUSER_MAX, CLAIM_MAX, INCARNATION_OPEN, INCARNATION_STEP, OVERSIZED_MAX, USUAL_CLAIM_MAX,
+    ACCUSER_MAX, CLAIM_MAX, INCARNATION_STEP, INCARNATION_TRUSTED, OVERSIZED_MAX, USUAL_CLAIM_MAX,
 };
 use crate::swim::suspicion::{Suspicion, confirmations_wanted, shortest};
 use crate::swim::timer::Timer;
@@ -105,7 +105,7 @@ impl Gossip {
             // be outdated, and would cause refutations without end.
             let known = member.incarnation;
             let is_ignored = claim.incarnation < known || *claim.meta != *member.meta;
-            if known > INCARNATION_OPEN && is_ignored && cx.origin == Origin::at(&member.addr) {
+            if known > INCARNATION_TRUSTED && is_ignored && cx.origin == Origin::at(&member.addr) {
                 self.ask_to_refute(cx, claim, known);
             }
         }
@@ -193,7 +193,7 @@ impl Gossip {
         claimed: u32,
         known: u32,
     ) -> Option<u32> {
-        let free = known.max(INCARNATION_OPEN);
+        let free = known.max(INCARNATION_TRUSTED);
         let is_me = slot == Some(self.me);
         let raises = if is_me { &mut self.own_incarnation_raises } else { &mut self.incarnation_raises };
         if claimed > free && !raises.take(cx.now) {
@@ -237,7 +237,7 @@ impl Gossip {
         let me = self.my_name();
         let suspect = accusation(Kind::Suspect, known, claim.name, me.as_bytes());
         let to = Peer { addr: to, name: Some(claim.name.into()) };
-        self.send_messages(&to, &[&suspect], Wrap::COMMON);
+        self.send_messages(&to, &[&suspect], Encoding::COMMON);
     }
 
     pub(crate) fn refuse(&mut self, cx: &Cx<'_>, claim: &Claim<'_>, why: &str) {
@@ -396,7 +396,7 @@ impl Gossip {
         }
         let me = self.local();
         let alive = alive_message(&Claim::alive(&me.identity, me.incarnation));
-        self.send_messages(&Peer { addr: from.clone(), name: None }, &[&alive], Wrap::COMMON);
+        self.send_messages(&Peer { addr: from.clone(), name: None }, &[&alive], Encoding::COMMON);
     }
 
     /// Refutes a wrong claim about this node with a higher incarnation. `claimed` is the incarnation of the

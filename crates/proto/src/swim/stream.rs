@@ -178,7 +178,7 @@ impl Gossip {
         let id = StreamId(self.next_stream);
         self.next_stream += 2;
         self.timers.set(Timer::Stream(id), due);
-        self.act(id, StreamAction::Dial { to: peer.addr.clone(), node: peer.name.clone() });
+        self.stream_action(id, StreamAction::Dial { to: peer.addr.clone(), node: peer.name.clone() });
         let (role, reader) = (Role::Dialling(purpose, request), StreamReader::new(false));
         self.streams.insert(id, Exchange { role, reader, peer, began, certificate: None });
         id
@@ -209,7 +209,7 @@ impl Gossip {
                 Some(exchange)
             }
             StreamEvent::Ended => {
-                self.act(id, StreamAction::Close);
+                self.stream_action(id, StreamAction::Close);
                 self.broken(cx, id, &exchange, "EOF");
                 None
             }
@@ -234,7 +234,7 @@ impl Gossip {
             return;
         }
         if id.0.is_multiple_of(2) {
-            return self.act(id, StreamAction::Abort);
+            return self.stream_action(id, StreamAction::Abort);
         }
         self.restart_timeout(cx, id);
         let (role, peer) = (Role::Serving, Peer { addr: from, name: None });
@@ -264,7 +264,7 @@ impl Gossip {
         let Some(id) = stream_to_close(streams, |peer| self.members.has_host(peer)) else { return false };
         let Some(exchange) = self.streams.remove(&id) else { return false };
         self.timers.cancel(Timer::Stream(id));
-        self.act(id, StreamAction::Abort);
+        self.stream_action(id, StreamAction::Abort);
         self.stats.dropped_streams += 1;
         let text = format_args!("stream closed: {why} from={}", exchange.peer.addr);
         self.notice(cx.now, Severity::Warn, Topic::Limit, text);
@@ -304,7 +304,7 @@ impl Gossip {
             self.restart_timeout(cx, id);
         }
         if request.len() > MESSAGE_MAX {
-            self.act(id, StreamAction::Abort);
+            self.stream_action(id, StreamAction::Abort);
             let why = "the local state is larger than peers accept".to_string();
             self.ended(cx, id, &exchange, Err(why));
             return None;
@@ -323,11 +323,11 @@ impl Gossip {
     fn written(&mut self, cx: &mut Cx<'_>, id: StreamId, exchange: Exchange) -> Option<Exchange> {
         match exchange.role {
             Role::Replying => {
-                self.act(id, StreamAction::Close);
+                self.stream_action(id, StreamAction::Close);
                 return None;
             }
             Role::Requesting(Purpose::User(_)) => {
-                self.act(id, StreamAction::Close);
+                self.stream_action(id, StreamAction::Close);
                 self.ended(cx, id, &exchange, Ok(()));
                 return None;
             }
@@ -377,7 +377,7 @@ impl Gossip {
             }
             Ok(Some(message)) if is_serving => self.serve(cx, id, exchange, message),
             Ok(Some(message)) => {
-                self.act(id, StreamAction::Close);
+                self.stream_action(id, StreamAction::Close);
                 self.replied(cx, id, exchange, message);
                 None
             }
@@ -388,7 +388,7 @@ impl Gossip {
                     self.bad_stream(cx, &why, &exchange);
                     return Some(self.reply(cx, id, exchange, &error_reply(&why), Codecs::NONE));
                 }
-                self.act(id, StreamAction::Abort);
+                self.stream_action(id, StreamAction::Abort);
                 self.broken(cx, id, &exchange, &why);
                 None
             }
@@ -451,7 +451,7 @@ impl Gossip {
             }
         };
         let Some(reply) = reply else {
-            self.act(id, StreamAction::Close);
+            self.stream_action(id, StreamAction::Close);
             return None;
         };
         Some(self.reply(cx, id, exchange, &reply, theirs))
@@ -535,7 +535,7 @@ impl Gossip {
     pub(crate) fn stream_timed_out(&mut self, cx: &mut Cx<'_>, id: StreamId) {
         let Some(exchange) = self.streams.remove(&id) else { return };
         self.stats.slow_streams += 1;
-        self.act(id, StreamAction::Abort);
+        self.stream_action(id, StreamAction::Abort);
         let why = match exchange.role {
             Role::Dialling(..) => alloc::format!("dial tcp {}: i/o timeout", exchange.peer.addr),
             _ => "i/o timeout".to_string(),
@@ -589,7 +589,7 @@ impl Gossip {
         self.stats.additional_codec_sent +=
             u64::from(self.config.compression && algorithm != Compression::Lzw);
         self.stats.stream_sent += out.len() as u64;
-        self.act(id, StreamAction::Write(out));
+        self.stream_action(id, StreamAction::Write(out));
     }
 
     /// Encodes a message for the wire. Does not compress it if the result would be longer than `most` bytes.
@@ -613,11 +613,11 @@ impl Gossip {
     pub(crate) fn abort(&mut self, id: StreamId) {
         if self.streams.remove(&id).is_some() {
             self.timers.cancel(Timer::Stream(id));
-            self.act(id, StreamAction::Abort);
+            self.stream_action(id, StreamAction::Abort);
         }
     }
 
-    fn act(&mut self, id: StreamId, action: StreamAction) {
+    fn stream_action(&mut self, id: StreamId, action: StreamAction) {
         self.outputs.push_back(Output::Stream { id, action });
     }
 }

@@ -132,7 +132,7 @@ pub(crate) fn finish(key: &Key, nonce: &[u8; NONCE_BYTES], aad: &[u8], out: &mut
 ///
 /// # Errors
 /// In this order: [`Malformed::EncryptedEmpty`], [`Malformed::EncryptionVersion`],
-/// [`Malformed::EncryptedTooShort`], [`Malformed::NoKeyFits`].
+/// [`Malformed::EncryptedTooShort`], [`Malformed::NoMatchingKey`].
 pub fn open(keys: &[Key], aad: &[u8], sealed: &mut [u8]) -> Result<Range<usize>, Malformed> {
     match sealed.first() {
         None => return Err(Malformed::EncryptedEmpty),
@@ -144,7 +144,7 @@ pub fn open(keys: &[Key], aad: &[u8], sealed: &mut [u8]) -> Result<Range<usize>,
     let (text, tag) = rest.split_last_chunk_mut::<TAG_BYTES>().ok_or(too_short)?;
     let tag = Tag::from(*tag);
     if !keys.iter().any(|key| key.decrypt(nonce, aad, text, &tag)) {
-        return Err(Malformed::NoKeyFits);
+        return Err(Malformed::NoMatchingKey);
     }
     Ok(HEADER_BYTES..HEADER_BYTES + text.len())
 }

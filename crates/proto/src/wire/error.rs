@@ -48,7 +48,7 @@ pub enum Malformed {
     EncryptionVersion(u8),
     /// No key authenticates the message. The key or the label differs, or the bytes were changed.
     #[error("no installed keys could decrypt the message")]
-    NoKeyFits,
+    NoMatchingKey,
     #[error("decrypted message is empty")]
     DecryptedEmpty,
     #[error("remote state is encrypted and encryption is not configured")]

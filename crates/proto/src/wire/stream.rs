@@ -139,9 +139,9 @@ impl StreamReader {
         let mut body = loop {
             let is_done = match self.stage {
                 Stage::Outer => self.outer(rules)?,
-                Stage::Inner(at) => self.inner(at).map_err(silent)?,
+                Stage::Inner(at) => self.inner(at).map_err(without_reply)?,
                 Stage::Compressed(start, scan) => {
-                    self.compressed(start, scan, compressor).map_err(answered)?
+                    self.compressed(start, scan, compressor).map_err(with_reply)?
                 }
                 Stage::Body(body) => break body,
             };
@@ -149,11 +149,11 @@ impl StreamReader {
                 return Ok(None);
             }
         };
-        if body.advance(&self.bytes).map_err(silent)? {
-            return body.message(&self.bytes).map(Some).map_err(silent);
+        if body.advance(&self.bytes).map_err(without_reply)? {
+            return body.message(&self.bytes).map(Some).map_err(without_reply);
         }
         self.stage = Stage::Body(body);
-        if self.layer == Layer::Received { Ok(None) } else { Err(silent(Malformed::Truncated)) }
+        if self.layer == Layer::Received { Ok(None) } else { Err(without_reply(Malformed::Truncated)) }
     }
 
     /// Number of bytes buffered.
@@ -167,9 +167,9 @@ impl StreamReader {
         let at = match check_label(&self.bytes, rules.label) {
             _ if !self.has_label_header || self.bytes.is_empty() => 0,
             Err(Malformed::LabelTruncated) => return Ok(false),
-            label_header => label_header.map_err(silent)?,
+            label_header => label_header.map_err(without_reply)?,
         };
-        self.encrypted(at, rules).map_err(answered)
+        self.encrypted(at, rules).map_err(with_reply)
     }
 
     fn encrypted(&mut self, at: usize, rules: &Inbound<'_>) -> Result<bool, Malformed> {
@@ -319,12 +319,12 @@ fn within(announced: i64, limit: usize) -> Option<usize> {
     usize::try_from(announced).ok().filter(|&announced| announced <= limit)
 }
 
-fn silent(what: Malformed) -> StreamError {
+fn without_reply(what: Malformed) -> StreamError {
     StreamError { what, reply: false }
 }
 
 /// An error in an outer layer. The peer gets an error reply, unless its message was truncated.
-fn answered(what: Malformed) -> StreamError {
+fn with_reply(what: Malformed) -> StreamError {
     StreamError { what, reply: what != Malformed::Truncated }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serfdom_proto::serf::coordinate::{
-    BadCoordinate, Coordinate, Latencies, REACH_MAX, RTT_MAX, Tuning, Vivaldi,
+    BadCoordinate, COMPONENT_MAX, Coordinate, Latencies, RTT_MAX, Tuning, Vivaldi,
 };
 use serfdom_proto::swim::Rng;
 
@@ -142,7 +142,7 @@ fn distance_of_invalid_coordinates_is_a_valid_duration() {
     assert_eq!(at([1e300; 3]).distance_to(&at([0.0; 3])), Duration::from_nanos(u64::MAX));
 }
 
-/// The reason for [`REACH_MAX`]: lying peers within it can move a node, but not so far that gravity
+/// The reason for [`COMPONENT_MAX`]: lying peers within it can move a node, but not so far that gravity
 /// makes its coordinate invalid, which resets it. After they are gone, the estimates recover.
 #[test]
 fn lying_peers_cannot_cause_reset() {
@@ -151,10 +151,10 @@ fn lying_peers_cannot_cause_reset() {
         let mut me: Vivaldi = Vivaldi::new(Tuning::default(), Rng::from_seed(draws.seed()));
         for _ in 0..300 {
             let mut part = || match draws.below(4) {
-                0 => REACH_MAX,
-                1 => -REACH_MAX,
+                0 => COMPONENT_MAX,
+                1 => -COMPONENT_MAX,
                 2 => 0.0,
-                _ => (2.0 * draws.unit() - 1.0) * REACH_MAX,
+                _ => (2.0 * draws.unit() - 1.0) * COMPONENT_MAX,
             };
             let lie: Coordinate = if story % 2 == 0 {
                 let vec = core::array::from_fn(|_| part());
@@ -162,8 +162,8 @@ fn lying_peers_cannot_cause_reset() {
             } else {
                 // Always one second further in the same direction, with the largest height.
                 let mut vec = me.coordinate().vec;
-                vec[0] = (vec[0] + 1.0).min(REACH_MAX);
-                Coordinate { vec, error: 0.0, adjustment: 0.0, height: REACH_MAX }
+                vec[0] = (vec[0] + 1.0).min(COMPONENT_MAX);
+                Coordinate { vec, error: 0.0, adjustment: 0.0, height: COMPONENT_MAX }
             };
             let rtt = draws.duration(RTT_MAX);
             me.update(&mut Latencies::<3>::default(), &lie, rtt).unwrap();

@@ -28,7 +28,7 @@ impl Target {
         gossip.keys = vec![Key::new(&[1; 16]).expect("a good length")];
         gossip.verify_incoming = false;
         let mut config = Config::new(gossip);
-        config.keep_keys = true;
+        config.store_keys = true;
         config.tags = [("role".to_owned(), "web".to_owned())].into();
         let now = Instant::from_nanos(1);
         let node = Node::new(config, [7; 32], now).expect("a good configuration");
@@ -70,7 +70,7 @@ impl Target {
             self.node.handle(self.now, Input::Timeout);
         }
         for key in kept {
-            self.node.handle(self.now, Input::Command(Command::KeysKept { key, result: Ok(()) }));
+            self.node.handle(self.now, Input::Command(Command::KeysStored { key, result: Ok(()) }));
             self.poll(&mut Vec::new());
         }
     }

@@ -83,7 +83,7 @@ fn list_query_returns_keys_of_all_nodes() {
 
 #[test]
 fn node_responds_after_its_driver_has_stored_the_keys() {
-    let mut c = cluster(3, 2, |_| key(1), |config| config.keep_keys = config.gossip.name == "b");
+    let mut c = cluster(3, 2, |_| key(1), |config| config.store_keys = config.gossip.name == "b");
     let mut payload = Vec::new();
     serf::put(&mut payload, MessageKind::KeyRequest, |w| {
         KeyRequest { key: Some([2; 32][..].into()) }.write(w)
@@ -100,7 +100,7 @@ fn node_responds_after_its_driver_has_stored_the_keys() {
     assert_eq!((c.end(0, id), c.answers(0, id).1.len()), (None, 1));
     let (change, keys) = kept(&c).unwrap();
     assert_eq!(keys, [key(1), key(2)]);
-    c.order(1, |_| Command::KeysKept { key: change, result: Ok(()) });
+    c.order(1, |_| Command::KeysStored { key: change, result: Ok(()) });
     c.until("it ends", |c| c.end(0, id).is_some());
     assert_eq!(c.answers(0, id).1.len(), 2);
 }

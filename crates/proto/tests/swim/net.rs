@@ -290,7 +290,7 @@ impl Net {
                 let is_expected = |i: &usize| {
                     !self.has_certificates || expected.is_none_or(|expected| expected == name(*i))
                 };
-                let there = self.lives_at(&to).filter(|i| !self.nodes[*i].down).filter(is_expected);
+                let there = self.has_address(&to).filter(|i| !self.nodes[*i].down).filter(is_expected);
                 match there.filter(|there| !self.cut.contains(&(node, *there))) {
                     None => self.send_piece(
                         node,
@@ -362,9 +362,9 @@ impl Net {
     fn deliver(&mut self, parcel: Parcel) {
         match parcel {
             Parcel::Datagram { to, from, mut bytes } => {
-                self.for_make(self.lives_at(&to), &mut bytes);
-                let there = self.lives_at(&to).filter(|i| !self.nodes[*i].down);
-                let here = self.lives_at(&from);
+                self.for_make(self.has_address(&to), &mut bytes);
+                let there = self.has_address(&to).filter(|i| !self.nodes[*i].down);
+                let here = self.has_address(&from);
                 let lost = self.loss > 0.0 && self.chance.unit() < self.loss;
                 self.lost += usize::from(lost);
                 (self.now, there, lost, &bytes).hash(&mut self.digest);
@@ -412,7 +412,7 @@ impl Net {
         }
     }
 
-    fn lives_at(&self, addr: &Address) -> Option<usize> {
+    fn has_address(&self, addr: &Address) -> Option<usize> {
         self.by_addr.get(&addr.socket_addr()).copied()
     }
 

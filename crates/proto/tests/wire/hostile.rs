@@ -69,7 +69,7 @@ fn plaintext_is_rejected_only_if_encryption_is_required() {
         assert_eq!(open(&sealed, &PLAIN), Ok((sealed.clone(), false)), "without keys it is taken as it is");
     }
     let sealed = sealed_nack(&key(3));
-    assert_eq!(open(&sealed, &demanding), Err(Malformed::NoKeyFits));
+    assert_eq!(open(&sealed, &demanding), Err(Malformed::NoMatchingKey));
     assert_eq!(open(&sealed, &migrating), Ok((sealed, false)));
     assert_eq!(open(&nack(), &demanding), Err(Malformed::EncryptionVersion(11)));
     assert_eq!(open(&nack(), &migrating), Ok((nack(), false)));
@@ -251,7 +251,7 @@ fn invalid_encrypted_streams_are_rejected() {
     let keys = [key(1)];
     let rules = Inbound { keys: &keys, ..PLAIN };
     assert_eq!(refused(&framed(&[], &keys[0]), &rules), Some((Malformed::DecryptedEmpty, true)));
-    assert_eq!(refused(&framed(&[8, 0x80], &key(2)), &rules), Some((Malformed::NoKeyFits, true)));
+    assert_eq!(refused(&framed(&[8, 0x80], &key(2)), &rules), Some((Malformed::NoMatchingKey, true)));
     assert_eq!(refused(hex("0a00000000"), &rules), Some((Malformed::EncryptedEmpty, true)));
     assert_eq!(refused(hex("0a0000000302ffff"), &rules), Some((Malformed::EncryptionVersion(2), true)));
     assert_eq!(refused(hex("0a0000000301ffff"), &rules), Some((Malformed::EncryptedTooShort(3), true)));

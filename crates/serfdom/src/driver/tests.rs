@@ -179,7 +179,7 @@ impl Node {
     }
 
     fn ask(&self, ask: Ask) {
-        self.handle.order(ask).unwrap();
+        self.handle.send_command(ask).unwrap();
     }
 
     /// Returns the number of received datagrams. The output of all earlier commands is handled by then.
@@ -535,7 +535,7 @@ fn panic_in_machine_closes_the_driver() {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         socket.send_to(b"panic", node.addr).await.unwrap();
         within(node.handle.closed()).await;
-        assert_eq!(node.handle.order(Ask::Finish), Err(Closed));
+        assert_eq!(node.handle.send_command(Ask::Finish), Err(Closed));
         within(node.handle.shutdown()).await;
         freed(node.addr).await;
         assert_eq!(node.handle.read(|echo| echo.datagrams), 0);

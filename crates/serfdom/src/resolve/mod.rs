@@ -93,7 +93,7 @@ pub enum ResolveError {
     Name(String),
     /// The address cannot be converted to the node's [address type](crate::NodeAddress).
     #[error("address {address}: {why}")]
-    Unfit {
+    Conversion {
         /// The address.
         address: Address,
         /// The reason.

@@ -77,16 +77,16 @@ pub fn current() -> Result<Arc<dyn Runtime>, NoRuntime> {
     Err(NoRuntime)
 }
 
-/// Waits for a future for at most `patience`. After that it drops the future and returns `None`.
+/// Waits for a future for at most `limit`. After that it drops the future and returns `None`.
 pub(crate) async fn timeout<F: Future>(
     runtime: &dyn Runtime,
-    patience: Duration,
+    limit: Duration,
     future: F,
 ) -> Option<F::Output> {
     ::tokio::select! {
         biased;
         output = future => Some(output),
-        () = sleep(runtime, patience) => None,
+        () = sleep(runtime, limit) => None,
     }
 }
 

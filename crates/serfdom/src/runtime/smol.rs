@@ -13,7 +13,7 @@ use smol::{Async, Timer};
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
 use super::{Alarm, Runtime};
-use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket, would_wait};
+use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket, would_block};
 
 /// The global executor of [smol](https://docs.rs/smol). It has its own threads: `SMOL_THREADS` sets their
 /// number, which defaults to 1.
@@ -44,7 +44,7 @@ impl Runtime for Smol {
     }
 
     fn alarm(&self, at: Instant) -> Pin<Box<dyn Alarm>> {
-        Box::pin(Ring(Timer::at(at)))
+        Box::pin(SmolTimer(Timer::at(at)))
     }
 
     fn udp(&self, socket: UdpSocket) -> io::Result<Box<dyn Datagrams>> {
@@ -69,9 +69,9 @@ fn connection(stream: TcpStream) -> Connection {
     Connection { ends, ..Connection::new(stream.compat()) }
 }
 
-struct Ring(Timer);
+struct SmolTimer(Timer);
 
-impl Future for Ring {
+impl Future for SmolTimer {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -79,7 +79,7 @@ impl Future for Ring {
     }
 }
 
-impl Alarm for Ring {
+impl Alarm for SmolTimer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
         self.0.set_at(at);
     }
@@ -116,7 +116,7 @@ impl Listener for Async<TcpListener> {
                     let connected = Async::new(stream).map(|stream| connection(stream.into()));
                     return Poll::Ready(Ok((Box::pin(ready(connected)), from.into())));
                 }
-                Err(e) if would_wait(&e) => ready!(Self::poll_readable(self, cx))?,
+                Err(e) if would_block(&e) => ready!(Self::poll_readable(self, cx))?,
                 Err(e) => return Poll::Ready(Err(e)),
             }
         }

@@ -249,7 +249,7 @@ impl Settings {
                 if variable.starts_with("SERF_GOSSIP_") {
                     return Err(SettingsError::new(variable, UNKNOWN));
                 }
-                if let Some((_, remedy)) = REFUSED.iter().find(|(key, _)| variable_of(key) == variable)
+                if let Some((_, remedy)) = REJECTED_KEYS.iter().find(|(key, _)| variable_of(key) == variable)
                     && value != Ok(String::new())
                 {
                     return Err(SettingsError::new(variable, only_in_agent(remedy)));
@@ -273,11 +273,11 @@ impl Settings {
             if let Some(value) = setting.check(value).map_err(|why| SettingsError::new(&place, why))? {
                 self.insert(setting.key, place, value);
             }
-        } else if let Some((_, remedy)) = REFUSED.iter().find(|(known, _)| is(known)) {
+        } else if let Some((_, remedy)) = REJECTED_KEYS.iter().find(|(known, _)| is(known)) {
             if !value.is_null() && value != "" {
                 return Err(SettingsError::new(place, only_in_agent(remedy)));
             }
-        } else if !PASSED_OVER.iter().any(is) {
+        } else if !IGNORED_KEYS.iter().any(is) {
             return Err(SettingsError::new(place, UNKNOWN));
         }
         Ok(())
@@ -366,7 +366,7 @@ impl Config {
 }
 
 /// Keys that only the agent supports, but that would change the node. They are rejected with a remedy.
-const REFUSED: &[(&str, &str)] =
+const REJECTED_KEYS: &[(&str, &str)] =
     &[("interface", "set 'bind' to the address"), ("tags_file", "copy its content to 'tags'")];
 
 fn only_in_agent(remedy: &str) -> String {
@@ -374,7 +374,7 @@ fn only_in_agent(remedy: &str) -> String {
 }
 
 /// Keys that only concern the agent. They are ignored.
-const PASSED_OVER: &[&str] = &[
+const IGNORED_KEYS: &[&str] = &[
     "log_level",
     "log_format",
     "rpc_addr",

@@ -15,7 +15,7 @@ pub(crate) trait Disk {
     /// Resolves symbolic links.
     fn target(&mut self, path: &Path) -> PathBuf;
     /// Whether the path exists.
-    fn is_there(&mut self, path: &Path) -> bool;
+    fn exists(&mut self, path: &Path) -> bool;
     /// Opens a file for reading from the start and appending at the end. Creates it if it is missing.
     fn open(&mut self, path: &Path) -> io::Result<Self::File>;
     /// Creates a file to append to, with the permissions of `like` and, if possible, its owner. Fails if the
@@ -36,21 +36,21 @@ pub(crate) trait Disk {
     /// Waits until the name of a file is on the disk.
     fn sync_name(&mut self, path: &Path) -> io::Result<()>;
     /// Locks a file for this process. Returns false if another process is known to have locked it.
-    fn claim(&mut self, file: &Self::File) -> bool;
+    fn try_lock(&mut self, file: &Self::File) -> bool;
 }
 
 /// The real file system.
 #[derive(Debug)]
-pub(crate) struct Real;
+pub(crate) struct FileSystem;
 
-impl Disk for Real {
+impl Disk for FileSystem {
     type File = File;
 
     fn target(&mut self, path: &Path) -> PathBuf {
         fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
     }
 
-    fn is_there(&mut self, path: &Path) -> bool {
+    fn exists(&mut self, path: &Path) -> bool {
         fs::symlink_metadata(path).is_ok()
     }
 
@@ -109,7 +109,7 @@ impl Disk for Real {
         files::sync_directory(path)
     }
 
-    fn claim(&mut self, file: &File) -> bool {
+    fn try_lock(&mut self, file: &File) -> bool {
         // On other systems than Unix, a lock would also prevent other processes from reading.
         !cfg!(unix) || !matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock))
     }

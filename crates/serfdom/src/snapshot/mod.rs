@@ -19,7 +19,7 @@ use serfdom_proto::serf::Command;
 use serfdom_proto::serf::snapshot::{Snapshot, Write};
 use tokio::sync::{oneshot, watch};
 
-use self::disk::Real;
+use self::disk::FileSystem;
 use self::writer::{Failed, Found, Writer};
 use crate::fault;
 use crate::files::Flushed;
@@ -59,18 +59,18 @@ pub(crate) async fn open(
     path: PathBuf,
     rejoin_after_leave: bool,
 ) -> Result<(SnapshotWriter, Flushed, Snapshot), SnapshotError> {
-    let (writes, asked) = mpsc::channel();
+    let (writes, writes_received) = mpsc::channel();
     let (opening, opened) = oneshot::channel();
     let (ending, ended) = watch::channel(());
     let file = path.clone();
     let work = move || {
         // Dropped last, which notifies [`Flushed`].
         let _ending = ending;
-        match Writer::open(Real, &file, rejoin_after_leave) {
+        match Writer::open(FileSystem, &file, rejoin_after_leave) {
             Ok((writer, found)) => {
-                tell(&file, &found, writer.is_shared());
+                log_content(&file, &found, writer.is_shared());
                 if opening.send(Ok(found.snapshot)).is_ok() {
-                    keep(writer, &asked);
+                    run_writer(writer, &writes_received);
                 }
             }
             Err(failed) => drop(opening.send(Err(failed))),
@@ -86,15 +86,15 @@ pub(crate) async fn open(
 }
 
 /// Writes until all senders are dropped.
-fn keep(mut writer: Writer<Real>, asked: &mpsc::Receiver<(Write, Handler)>) {
+fn run_writer(mut writer: Writer<FileSystem>, writes_received: &mpsc::Receiver<(Write, Handler)>) {
     let mut log = FailureLog::default();
-    while let Ok((write, node)) = asked.recv() {
+    while let Ok((write, node)) = writes_received.recv() {
         let result = writer.write(&write);
         if log.admit(&result, Instant::now()) {
-            note(writer.path(), &result);
+            log_result(writer.path(), &result);
         }
         // After the node has shut down, the file is written nevertheless.
-        let _ = node.order(Command::SnapshotWritten { done: result.is_ok() });
+        let _ = node.send_command(Command::SnapshotWritten { done: result.is_ok() });
     }
 }
 
@@ -122,7 +122,7 @@ impl FailureLog {
     }
 }
 
-fn tell(path: &Path, found: &Found, is_shared: bool) {
+fn log_content(path: &Path, found: &Found, is_shared: bool) {
     let Found { snapshot, is_recovered } = found;
     let path = path.display();
     if *is_recovered {
@@ -169,7 +169,7 @@ impl SnapshotWriter {
 }
 
 /// Logs a failed write, or the first success after one.
-fn note(path: &Path, result: &Result<(), Failed>) {
+fn log_result(path: &Path, result: &Result<(), Failed>) {
     let path = path.display();
     match result {
         Ok(()) => log::info!(target: "serf", "snapshot {path} is writable again"),

@@ -13,7 +13,7 @@ use super::disk::Disk;
 /// after a crash there may be only the rewritten one.
 const SUFFIX: &str = ".compact";
 /// Size of the read buffer, in bytes.
-const PIECE: usize = 64 << 10;
+const READ_BUFFER: usize = 64 << 10;
 
 /// The snapshot file, open for writing.
 #[derive(Debug)]
@@ -55,8 +55,8 @@ impl<D: Disk> Writer<D> {
         let mut path = disk.target(path);
         let temporary = temporary(&path);
         let mut is_recovered = false;
-        if disk.is_there(&temporary) {
-            if disk.is_there(&path) {
+        if disk.exists(&temporary) {
+            if disk.exists(&path) {
                 // An unfinished rewrite. The old file still has all its content.
                 let _ = disk.remove(&temporary);
             } else {
@@ -64,7 +64,7 @@ impl<D: Disk> Writer<D> {
                 is_recovered = disk.rename(&temporary, &path).is_ok();
             }
         }
-        let is_new = !disk.is_there(&path);
+        let is_new = !disk.exists(&path);
         let mut file = disk.open(&path).map_err(at("open"))?;
         path = disk.target(&path);
         if is_new {
@@ -72,7 +72,7 @@ impl<D: Disk> Writer<D> {
             let _ = disk.sync_name(&path);
         }
         let mut replay = Replay::new(rejoin_after_leave);
-        let mut buffer = vec![0; PIECE];
+        let mut buffer = vec![0; READ_BUFFER];
         loop {
             match disk.read(&mut file, &mut buffer).map_err(at("read"))? {
                 0 => break,
@@ -80,13 +80,13 @@ impl<D: Disk> Writer<D> {
             }
         }
         let snapshot = replay.finish();
-        let is_shared = !disk.claim(&file);
+        let is_shared = !disk.try_lock(&file);
         let temporary = self::temporary(&path);
         let whole = (!is_shared).then_some(snapshot.whole);
         let mut writer = Self { disk, file, path, temporary, whole, is_torn: false, is_shared };
         // Remove the incomplete line instead of terminating it, because a part of a line may look like a
         // complete one.
-        writer.is_torn = snapshot.torn > 0 && !writer.cut();
+        writer.is_torn = snapshot.torn > 0 && !writer.truncate_torn_line();
         Ok((writer, Found { snapshot, is_recovered }))
     }
 
@@ -115,7 +115,7 @@ impl<D: Disk> Writer<D> {
         if lines.is_empty() {
             return Ok(());
         }
-        if self.is_torn && !self.cut() {
+        if self.is_torn && !self.truncate_torn_line() {
             // Terminate the incomplete line. The blank at its end marks it as invalid for readers.
             self.disk.append(&mut self.file, b" \n")?;
             self.whole = None;
@@ -124,12 +124,12 @@ impl<D: Disk> Writer<D> {
         if done.is_ok() {
             self.whole = self.whole.map(|len| len + lines.len() as u64);
         }
-        self.is_torn = done.is_err() && !self.cut();
+        self.is_torn = done.is_err() && !self.truncate_torn_line();
         done
     }
 
     /// Removes an incomplete last line. Returns false if that is not possible.
-    fn cut(&mut self) -> bool {
+    fn truncate_torn_line(&mut self) -> bool {
         self.whole.is_some_and(|len| self.disk.truncate(&mut self.file, len).is_ok())
     }
 
@@ -143,7 +143,7 @@ impl<D: Disk> Writer<D> {
             .map_err(at("write"))
             .and_then(|()| disk.sync(&mut new).map_err(at("sync")))
             .and_then(|()| {
-                disk.claim(&new);
+                disk.try_lock(&new);
                 let mut renamed = disk.rename(temporary, path);
                 if cfg!(windows) && renamed.is_err() {
                     // FAT and network drives cannot replace an open file. This closes it for a second attempt.

@@ -274,7 +274,10 @@ impl Credentials {
     }
 
     /// The certificate of a peer for the driver, if names are bound.
-    pub(super) fn shown(&self, peer: impl Into<Arc<PeerChain>>) -> Option<Arc<dyn PeerCertificate>> {
+    pub(super) fn peer_certificate(
+        &self,
+        peer: impl Into<Arc<PeerChain>>,
+    ) -> Option<Arc<dyn PeerCertificate>> {
         self.binds_names.then(|| peer.into() as Arc<dyn PeerCertificate>)
     }
 

@@ -93,7 +93,7 @@ impl Transport for Memory {
             local,
             datagrams: Box::new(Socket { network: self.clone(), local, received, next: None }),
             listener: Box::new(accepted),
-            dialer: Arc::new(Dials { network: self.clone(), local }),
+            dialer: Arc::new(MemoryDialer { network: self.clone(), local }),
         })
     }
 }
@@ -138,12 +138,12 @@ impl Listener for mpsc::Receiver<(DuplexStream, Address)> {
     }
 }
 
-struct Dials {
+struct MemoryDialer {
     network: Memory,
     local: SocketAddr,
 }
 
-impl Dialer for Dials {
+impl Dialer for MemoryDialer {
     fn dial(&self, to: Address, _node: Option<Name>) -> Connecting {
         let (near, far) = duplex(WINDOW);
         // A full queue refuses connections too.

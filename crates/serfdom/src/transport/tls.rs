@@ -121,7 +121,11 @@ impl Tls {
             }
             let peer = PeerChain(stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec());
             self.credentials.admit(&peer, node)?;
-            Ok(Connection { stream: Box::new(stream), certificate: self.credentials.shown(peer), ends })
+            Ok(Connection {
+                stream: Box::new(stream),
+                certificate: self.credentials.peer_certificate(peer),
+                ends,
+            })
         });
         if checked.is_err() {
             self.refusals.fetch_add(1, Relaxed);

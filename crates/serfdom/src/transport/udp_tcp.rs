@@ -56,7 +56,8 @@ fn bind(addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindErr
 /// Binds a UDP socket with a large receive buffer.
 pub(super) fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, BindError> {
     let udp = open(addr, Type::DGRAM).map_err(|source| BindError::Udp { addr, source })?;
-    widen(RECEIVE_BUFFER, |bytes| udp.set_recv_buffer_size(bytes)).map_err(BindError::ReceiveBuffer)?;
+    negotiate_size(RECEIVE_BUFFER, |bytes| udp.set_recv_buffer_size(bytes))
+        .map_err(BindError::ReceiveBuffer)?;
     if cfg!(target_os = "macos") {
         // By default, macOS sends no datagram above 9216 bytes.
         let _ = udp.set_send_buffer_size(128 << 10);
@@ -108,7 +109,7 @@ fn open_one(addr: SocketAddr, kind: Type, is_dual: bool) -> io::Result<Socket> {
 }
 
 /// Requests a buffer size, and halves it until the request is granted.
-fn widen(mut bytes: usize, mut request: impl FnMut(usize) -> io::Result<()>) -> io::Result<()> {
+fn negotiate_size(mut bytes: usize, mut request: impl FnMut(usize) -> io::Result<()>) -> io::Result<()> {
     while let Err(error) = request(bytes) {
         if bytes <= 1 {
             return Err(error);
@@ -129,13 +130,13 @@ mod tests {
     #[test]
     fn buffer_size_is_halved_until_granted() {
         let mut asked = Vec::new();
-        widen(RECEIVE_BUFFER, |bytes| {
+        negotiate_size(RECEIVE_BUFFER, |bytes| {
             asked.push(bytes);
             if bytes > 400_000 { Err(io::Error::other("too large")) } else { Ok(()) }
         })
         .unwrap();
         assert_eq!(asked, [2_097_152, 1_048_576, 524_288, 262_144]);
-        assert!(widen(RECEIVE_BUFFER, |_| Err(io::Error::other("never"))).is_err());
+        assert!(negotiate_size(RECEIVE_BUFFER, |_| Err(io::Error::other("never"))).is_err());
     }
 
     // These tests use separate loopback addresses, so that no other test can take the port.

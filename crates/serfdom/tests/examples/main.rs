@@ -24,8 +24,8 @@ fn example(name: &str) -> Command {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
     let sources = [folder.join(name).join("main.rs"), folder.join(format!("{name}.rs"))];
     let written = sources.iter().find_map(|source| source.metadata().ok()?.modified().ok());
-    let is_there = built.is_ok_and(|built| written.is_none_or(|written| written < built));
-    assert!(is_there, "{} is missing or old: cargo build -p serfdom --examples", path.display());
+    let exists = built.is_ok_and(|built| written.is_none_or(|written| written < built));
+    assert!(exists, "{} is missing or old: cargo build -p serfdom --examples", path.display());
     Command::new(path)
 }
 

@@ -74,7 +74,7 @@ impl Transport for Faulty {
             local,
             datagrams: Box::new(Part::new(&faults, datagrams)),
             listener: Box::new(Part::new(&faults, listener)),
-            dialer: Arc::new(Dials { faults, dialer }),
+            dialer: Arc::new(MemoryDialer { faults, dialer }),
         })
     }
 }
@@ -115,12 +115,12 @@ fn wrap(connecting: Connecting, faults: &Faults) -> Connecting {
     })
 }
 
-struct Dials {
+struct MemoryDialer {
     faults: Faults,
     dialer: Arc<dyn Dialer>,
 }
 
-impl Dialer for Dials {
+impl Dialer for MemoryDialer {
     fn dial(&self, to: Address, node: Option<Name>) -> Connecting {
         match self.faults.next() {
             Ok(()) => wrap(self.dialer.dial(to, node), &self.faults),

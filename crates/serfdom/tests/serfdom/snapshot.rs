@@ -11,9 +11,9 @@ use crate::cluster::{addr, becomes, config, start};
 use crate::{on_both, within};
 
 /// The path of a snapshot in a temporary directory, which is removed when dropped.
-struct Place(PathBuf);
+struct Addresses(PathBuf);
 
-impl Place {
+impl Addresses {
     fn new() -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("serf-snapshot-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
@@ -35,20 +35,20 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Addresses {
     fn drop(&mut self) {
         drop(std::fs::remove_dir_all(self.0.parent().unwrap()));
     }
 }
 
-fn recording(name: &str, bind: &str, place: &Place) -> Config {
+fn recording(name: &str, bind: &str, place: &Addresses) -> Config {
     Config { snapshot_path: Some(place.0.clone()), ..config(name, bind) }
 }
 
 #[test]
 fn restarted_node_rejoins_without_repeated_events() {
     on_both(async || {
-        let place = Place::new();
+        let place = Addresses::new();
         let (a, _) = Serf::start(recording("a", "127.0.71.1:0", &place)).await.unwrap();
         let b = start("b", "127.0.71.2:0").await;
         within(a.join([addr(&b)])).await.unwrap();
@@ -89,7 +89,7 @@ fn restarted_node_rejoins_without_repeated_events() {
 fn leave_is_recorded_and_prevents_rejoin_unless_configured() {
     on_both(async || {
         for rejoin in [false, true] {
-            let place = Place::new();
+            let place = Addresses::new();
             let settings = |bind: &str| Config {
                 rejoin_after_leave: rejoin,
                 leave_propagate_delay: Duration::ZERO,
@@ -121,7 +121,7 @@ fn leave_is_recorded_and_prevents_rejoin_unless_configured() {
 #[test]
 fn dropped_node_completes_its_snapshot() {
     on_both(async || {
-        let place = Place::new();
+        let place = Addresses::new();
         let (a, _) = Serf::start(recording("a", "127.0.73.1:0", &place)).await.unwrap();
         for _ in 0..50 {
             a.user_event("e", b"", false).await.unwrap();
@@ -159,7 +159,7 @@ fn invalid_snapshot_path_is_reported_like_hashicorp_serf() {
 #[test]
 fn two_nodes_restarted_together_rejoin() {
     on_both(async || {
-        let places = [Place::new(), Place::new()];
+        let places = [Addresses::new(), Addresses::new()];
         let (a, _) = Serf::start(recording("a", "127.0.75.1:0", &places[0])).await.unwrap();
         let (b, _) = Serf::start(recording("b", "127.0.75.2:0", &places[1])).await.unwrap();
         within(a.join([addr(&b)])).await.unwrap();

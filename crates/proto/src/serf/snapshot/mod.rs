@@ -11,12 +11,12 @@ mod replay;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use crate::serf::{Event, MemberEventKind, Serf, Start, Status};
+use crate::serf::{Cutoff, Event, MemberEventKind, Serf, Status};
 use crate::swim::{LoggedName, Severity, Topic};
 use recorder::KEPT_MAX;
 
 pub(crate) use record::Clock;
-pub use record::Fault;
+pub use record::LineError;
 pub(crate) use recorder::Recorder;
 pub use recorder::Write;
 pub use replay::{Replay, Skipped, Snapshot};
@@ -25,7 +25,7 @@ impl Serf {
     /// Restores the clocks. Messages from before the restart are not reported again.
     pub(crate) fn restore_from(&mut self, mut snapshot: Snapshot) {
         if snapshot.ignored_leaves > 0 {
-            self.line(Severity::Info, format_args!("Ignoring previous leave in snapshot"));
+            self.log(Severity::Info, format_args!("Ignoring previous leave in snapshot"));
         }
         for (clock, recorded) in [
             (&mut self.member_clock, &mut snapshot.member_clock),
@@ -44,7 +44,7 @@ impl Serf {
         // A file without other members and without messages belongs to a node that is new, or that has left.
         let knows_others = snapshot.known.iter().any(|(name, _)| name != self.name());
         if knows_others || snapshot.event_clock > 0 || snapshot.query_clock > 0 {
-            self.start = Start::Chosen;
+            self.cutoff = Cutoff::Final;
         }
         self.recorder = Recorder::new(self.name().clone(), Some(snapshot));
     }
@@ -91,7 +91,7 @@ impl Serf {
     /// Requests the next write, if one is due.
     pub(crate) fn record(&mut self) {
         self.record_member_clock();
-        self.outbox.events.extend(self.recorder.turn(self.now).map(Event::Snapshot));
+        self.outbox.events.extend(self.recorder.poll_write(self.now).map(Event::Snapshot));
         self.stats.snapshot_lines = self.recorder.line_count;
     }
 

@@ -43,7 +43,7 @@ impl Clock {
 /// Why a line was skipped. The messages are those of HashiCorp's Serf, where it has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Fault {
+pub enum LineError {
     /// The line is not a valid record.
     #[error("Unrecognized snapshot line")]
     Unrecognized,
@@ -73,24 +73,24 @@ pub enum Fault {
 
 impl<'a> Record<'a> {
     /// Parses a line without its line end.
-    pub(super) fn read(line: &'a [u8]) -> Result<Self, Fault> {
+    pub(super) fn read(line: &'a [u8]) -> Result<Self, LineError> {
         if line.contains(&0) {
-            return Err(Fault::Damaged);
+            return Err(LineError::Damaged);
         }
         if let Some(rest) = line.strip_prefix(b"alive: ") {
             // Names may contain spaces, addresses do not.
-            let space = rest.iter().rposition(|b| *b == b' ').ok_or(Fault::Address)?;
+            let space = rest.iter().rposition(|b| *b == b' ').ok_or(LineError::Address)?;
             let addr = core::str::from_utf8(&rest[space + 1..]).ok().and_then(|text| text.parse().ok());
-            let addr: SocketAddr = addr.ok_or(Fault::Address)?;
+            let addr: SocketAddr = addr.ok_or(LineError::Address)?;
             return Ok(Self::Alive { name: &rest[..space], addr: addr.into() });
         }
         if let Some(name) = line.strip_prefix(b"not-alive: ") {
             return Ok(Self::NotAlive(name));
         }
         for (clock, fault) in [
-            (Clock::Member, Fault::MemberClock),
-            (Clock::Event, Fault::EventClock),
-            (Clock::Query, Fault::QueryClock),
+            (Clock::Member, LineError::MemberClock),
+            (Clock::Event, LineError::EventClock),
+            (Clock::Query, LineError::QueryClock),
         ] {
             if let Some(digits) = line.strip_prefix(clock.prefix().as_bytes()) {
                 return number(digits).map(|time| Self::Clock(clock, time)).ok_or(fault);
@@ -101,7 +101,7 @@ impl<'a> Record<'a> {
         } else if line.starts_with(b"#") || line.starts_with(b"coordinate: ") {
             Ok(Self::Nothing)
         } else {
-            Err(Fault::Unrecognized)
+            Err(LineError::Unrecognized)
         }
     }
 
@@ -173,19 +173,19 @@ mod tests {
     #[test]
     fn invalid_lines_return_their_fault() {
         for (line, fault) in [
-            (&b""[..], Fault::Unrecognized),
-            (b"leave ", Fault::Unrecognized),
-            (b"alive:a 1.2.3.4:5", Fault::Unrecognized),
-            (b"alive: a", Fault::Address),
-            (b"alive: a 1.2.3.4", Fault::Address),
-            (b"alive: a 1.2.3.4:5\r", Fault::Address),
-            (b"alive: a example.com:5", Fault::Address),
-            (b"clock: +5", Fault::MemberClock),
-            (b"clock: ", Fault::MemberClock),
-            (b"event-clock: 18446744073709551616", Fault::EventClock),
-            (b"query-clock: 1.5", Fault::QueryClock),
-            (b"\0\0clock: 5", Fault::Damaged),
-            (b"clock: 5\0", Fault::Damaged),
+            (&b""[..], LineError::Unrecognized),
+            (b"leave ", LineError::Unrecognized),
+            (b"alive:a 1.2.3.4:5", LineError::Unrecognized),
+            (b"alive: a", LineError::Address),
+            (b"alive: a 1.2.3.4", LineError::Address),
+            (b"alive: a 1.2.3.4:5\r", LineError::Address),
+            (b"alive: a example.com:5", LineError::Address),
+            (b"clock: +5", LineError::MemberClock),
+            (b"clock: ", LineError::MemberClock),
+            (b"event-clock: 18446744073709551616", LineError::EventClock),
+            (b"query-clock: 1.5", LineError::QueryClock),
+            (b"\0\0clock: 5", LineError::Damaged),
+            (b"clock: 5\0", LineError::Damaged),
         ] {
             assert_eq!(Record::read(line), Err(fault), "{}", line.escape_ascii());
         }

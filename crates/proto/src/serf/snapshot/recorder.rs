@@ -72,7 +72,7 @@ pub(crate) struct Recorder {
     overflowed: bool,
     /// Whether the next write must be synced to disk.
     sync: bool,
-    under_way: Option<Job>,
+    running: Option<Job>,
     last_write: Option<Instant>,
     /// After a failure: the kind of the next write.
     retry: Option<Kind>,
@@ -121,7 +121,7 @@ impl Recorder {
             line_count: 0,
             overflowed: false,
             sync: false,
-            under_way: None,
+            running: None,
             last_write: None,
             retry: None,
             rewrite_after: Instant::ZERO,
@@ -199,7 +199,7 @@ impl Recorder {
 
     /// Whether the leave is not on disk yet.
     pub(crate) fn is_leaving(&self) -> bool {
-        self.left.is_some() && (self.sync || self.under_way.as_ref().is_some_and(|job| job.sync))
+        self.left.is_some() && (self.sync || self.running.as_ref().is_some_and(|job| job.sync))
     }
 
     /// Returns the last write. It does not wait for the running write, but repeats its lines in case that
@@ -209,17 +209,17 @@ impl Recorder {
             return None;
         }
         self.closed = true;
-        if let Some(job) = self.under_way.take() {
+        if let Some(job) = self.running.take() {
             self.restore(&job);
         }
         let kind = if self.overflowed { Kind::Replace } else { self.retry.unwrap_or(Kind::Append) };
         let write = self.begin(Instant::ZERO, kind, true);
-        self.under_way = None;
+        self.running = None;
         Some(write)
     }
 
     /// Returns the next write, if one is due.
-    pub(crate) fn turn(&mut self, now: Instant) -> Option<Write> {
+    pub(crate) fn poll_write(&mut self, now: Instant) -> Option<Write> {
         if self.due().is_none_or(|due| due > now) {
             return None;
         }
@@ -230,9 +230,9 @@ impl Recorder {
         Some(self.begin(now, self.retry.unwrap_or(kind), sync))
     }
 
-    /// When [`Recorder::turn`] returns the next write. None while nothing waits.
+    /// When [`Recorder::poll_write`] returns the next write. None while nothing waits.
     pub(crate) fn due(&self) -> Option<Instant> {
-        if self.under_way.is_some() || self.closed {
+        if self.running.is_some() || self.closed {
             return None;
         }
         if self.sync || self.retry == Some(Kind::Append) {
@@ -248,8 +248,8 @@ impl Recorder {
     }
 
     /// Handles the result of the running write.
-    pub(crate) fn answered(&mut self, now: Instant, done: bool, stats: &mut Stats) {
-        let Some(job) = self.under_way.take() else { return };
+    pub(crate) fn write_ended(&mut self, now: Instant, done: bool, stats: &mut Stats) {
+        let Some(job) = self.running.take() else { return };
         if !done {
             stats.snapshot_failures += 1;
             self.restore(&job);
@@ -309,7 +309,7 @@ impl Recorder {
                 Write::Replace { content }
             }
         };
-        self.under_way = Some(job);
+        self.running = Some(job);
         write
     }
 
@@ -404,8 +404,8 @@ mod tests {
         }
 
         /// Starts the next write, if one is due.
-        fn turn(&mut self) -> Option<Write> {
-            self.asked = self.recorder.turn(self.now);
+        fn poll_write(&mut self) -> Option<Write> {
+            self.asked = self.recorder.poll_write(self.now);
             self.asked.clone()
         }
 
@@ -415,12 +415,12 @@ mod tests {
                 Some(Write::Replace { content }) if done => self.file = content.to_vec(),
                 _ => {}
             }
-            self.recorder.answered(self.now, done, &mut self.stats);
+            self.recorder.write_ended(self.now, done, &mut self.stats);
         }
 
         /// Completes all writes that are due.
         fn write(&mut self) {
-            while self.turn().is_some() {
+            while self.poll_write().is_some() {
                 self.answer(true);
             }
         }
@@ -462,11 +462,11 @@ mod tests {
         assert_eq!((rig.text(), rig.recorder.due()), ("alive: me 127.0.0.1:1\n".into(), None));
         rig.recorder.advance(Clock::Event, 1);
         let due = rig.now + FLUSH_INTERVAL;
-        assert_eq!((rig.turn(), rig.recorder.due()), (None, Some(due)));
+        assert_eq!((rig.poll_write(), rig.recorder.due()), (None, Some(due)));
         rig.recorder.advance(Clock::Query, 3);
         rig.now = due;
         let lines = Arc::from(&b"event-clock: 1\nquery-clock: 3\n"[..]);
-        assert_eq!(rig.turn(), Some(Write::Append { lines, sync: false }));
+        assert_eq!(rig.poll_write(), Some(Write::Append { lines, sync: false }));
         // New records wait until the write has a result.
         rig.recorder.advance(Clock::Event, 2);
         assert_eq!(rig.recorder.due(), None);
@@ -530,15 +530,15 @@ mod tests {
         for time in 1..10 {
             rig.recorder.advance(Clock::Event, time);
         }
-        assert!(is_append(rig.turn()));
+        assert!(is_append(rig.poll_write()));
         rig.answer(true);
         rig.recorder.advance(Clock::Event, 10);
         let due = rig.now;
-        assert!(is_replace(rig.turn()));
+        assert!(is_replace(rig.poll_write()));
         rig.answer(false);
         assert_eq!(rig.recorder.due(), Some(due + FLUSH_INTERVAL));
         rig.now += FLUSH_INTERVAL;
-        assert!(is_append(rig.turn()));
+        assert!(is_append(rig.poll_write()));
         rig.answer(true);
         // The rewrite is tried again later.
         assert_eq!(rig.recorder.due(), Some(due + RETRY_INTERVAL));
@@ -565,7 +565,7 @@ mod tests {
             assert!(rig.recorder.due().unwrap() <= at);
             rig.now = rig.now.max(rig.recorder.due().unwrap());
             assert_eq!(rig.now, at);
-            assert_eq!(is_append(rig.turn()), kind == Kind::Append);
+            assert_eq!(is_append(rig.poll_write()), kind == Kind::Append);
             // Records during a write are not lost.
             rig.joined("b", 2);
             rig.answer(false);
@@ -579,7 +579,7 @@ mod tests {
     fn unresponsive_disk_loses_no_record_and_uses_bounded_memory() {
         let mut rig = Rig::new("", false);
         rig.joined("me", 1);
-        assert!(is_append(rig.turn()));
+        assert!(is_append(rig.poll_write()));
         for time in 1..200_000 {
             rig.recorder.advance(Clock::Event, time);
             assert!(rig.recorder.lines.len() <= WAITING_MAX);
@@ -588,7 +588,7 @@ mod tests {
         rig.joined("late", 2);
         rig.answer(true);
         rig.now = rig.recorder.due().unwrap();
-        assert!(is_replace(rig.turn()));
+        assert!(is_replace(rig.poll_write()));
         // A failed rewrite loses no record either.
         rig.answer(false);
         rig.recorder.advance(Clock::Event, 200_000);
@@ -610,7 +610,7 @@ mod tests {
             rig.recorder.leave();
             assert!(rig.recorder.is_leaving());
             let lines = Arc::from(&b"leave\n"[..]);
-            assert_eq!(rig.turn(), Some(Write::Append { lines, sync: true }));
+            assert_eq!(rig.poll_write(), Some(Write::Append { lines, sync: true }));
             assert!(rig.recorder.is_leaving());
             rig.answer(true);
             assert!(!rig.recorder.is_leaving());
@@ -642,16 +642,16 @@ mod tests {
     fn leave_is_retried_but_not_waited_for_after_a_failed_write() {
         let mut rig = Rig::new("", false);
         rig.joined("a", 1);
-        rig.turn();
+        rig.poll_write();
         rig.answer(false);
-        rig.turn();
+        rig.poll_write();
         rig.answer(false);
-        rig.turn();
+        rig.poll_write();
         rig.answer(false);
-        assert!(rig.turn().is_none());
+        assert!(rig.poll_write().is_none());
         rig.recorder.leave();
         assert!(rig.recorder.is_leaving());
-        assert!(is_replace(rig.turn()));
+        assert!(is_replace(rig.poll_write()));
         rig.answer(false);
         assert!(!rig.recorder.is_leaving());
         rig.rest();
@@ -663,15 +663,15 @@ mod tests {
     fn last_write_contains_all_waiting_records_without_a_delay() {
         let mut rig = Rig::new("", false);
         rig.joined("a", 1);
-        assert!(is_append(rig.turn()));
+        assert!(is_append(rig.poll_write()));
         rig.recorder.advance(Clock::Event, 7);
         rig.recorder.advance(Clock::Member, 2);
         let lines = Arc::from(&b"alive: a 127.0.0.1:1\nevent-clock: 7\nclock: 2\n"[..]);
         assert_eq!(rig.recorder.close(), Some(Write::Append { lines, sync: true }));
         assert_eq!(rig.recorder.close(), None);
         rig.joined("b", 1);
-        rig.recorder.answered(rig.now, false, &mut rig.stats);
-        assert_eq!((rig.recorder.due(), rig.turn()), (None, None));
+        rig.recorder.write_ended(rig.now, false, &mut rig.stats);
+        assert_eq!((rig.recorder.due(), rig.poll_write()), (None, None));
     }
 
     #[test]
@@ -736,7 +736,7 @@ mod tests {
                     6 => rig.now += Duration::from_millis(rng.below(2000) as u64),
                     _ if rig.asked.is_some() => rig.answer(rng.below(3) > 0),
                     _ => {
-                        rig.turn();
+                        rig.poll_write();
                     }
                 }
             }

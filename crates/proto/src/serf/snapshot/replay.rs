@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::{self, Write as _};
 
-use super::record::{Clock, Fault, LINE_MAX, Record};
+use super::record::{Clock, LINE_MAX, LineError, Record};
 use crate::swim::{Address, Name};
 
 /// Most bytes used for the members of a file: their names, and [`MEMBER_BYTES`] for each. About half a
@@ -51,7 +51,7 @@ pub struct Skipped {
     /// Line number, from 1.
     pub line: u64,
     /// Why the line was skipped.
-    pub why: Fault,
+    pub why: LineError,
     excerpt: Vec<u8>,
 }
 
@@ -83,7 +83,7 @@ pub struct Replay {
     /// Full length of that line. Only the first [`LINE_MAX`] + 1 bytes are stored.
     line_len: u64,
     lines: u64,
-    so_far: Snapshot,
+    snapshot: Snapshot,
 }
 
 impl Replay {
@@ -96,7 +96,7 @@ impl Replay {
             line: Vec::new(),
             line_len: 0,
             lines: 0,
-            so_far: Snapshot { rejoin_after_leave, ..Snapshot::default() },
+            snapshot: Snapshot { rejoin_after_leave, ..Snapshot::default() },
         }
     }
 
@@ -108,7 +108,7 @@ impl Replay {
             self.take(&line);
             line.clear();
             self.line = line;
-            self.so_far.whole += self.line_len + 1;
+            self.snapshot.whole += self.line_len + 1;
             self.line_len = 0;
             bytes = &bytes[end + 1..];
         }
@@ -118,7 +118,7 @@ impl Replay {
     /// Returns the result at the end of the file.
     #[must_use]
     pub fn finish(self) -> Snapshot {
-        Snapshot { known: self.known.into_iter().collect(), torn: self.line_len, ..self.so_far }
+        Snapshot { known: self.known.into_iter().collect(), torn: self.line_len, ..self.snapshot }
     }
 
     fn keep(&mut self, bytes: &[u8]) {
@@ -130,16 +130,16 @@ impl Replay {
     /// Parses a line. Of an overlong line, only the start is passed.
     fn take(&mut self, line: &[u8]) {
         self.lines += 1;
-        let record = if line.len() > LINE_MAX { Err(Fault::TooLong) } else { Record::read(line) };
+        let record = if line.len() > LINE_MAX { Err(LineError::TooLong) } else { Record::read(line) };
         let Err(why) = record.and_then(|record| self.apply(record)) else { return };
-        self.so_far.skipped_lines += 1;
-        if self.so_far.skipped.len() < SKIPPED_MAX {
+        self.snapshot.skipped_lines += 1;
+        if self.snapshot.skipped.len() < SKIPPED_MAX {
             let excerpt = line[..line.len().min(EXCERPT_MAX)].to_vec();
-            self.so_far.skipped.push(Skipped { line: self.lines, why, excerpt });
+            self.snapshot.skipped.push(Skipped { line: self.lines, why, excerpt });
         }
     }
 
-    fn apply(&mut self, record: Record<'_>) -> Result<(), Fault> {
+    fn apply(&mut self, record: Record<'_>) -> Result<(), LineError> {
         match record {
             Record::Alive { name, addr } => {
                 if let Some(known) = self.known.get_mut(name) {
@@ -148,7 +148,7 @@ impl Replay {
                 }
                 let bytes = self.known_bytes + name.len() + MEMBER_BYTES;
                 if bytes > KNOWN_BYTES_MAX {
-                    return Err(Fault::TooMany);
+                    return Err(LineError::TooMany);
                 }
                 self.known_bytes = bytes;
                 self.known.insert(name.into(), addr);
@@ -158,16 +158,16 @@ impl Replay {
                     self.known_bytes -= name.len() + MEMBER_BYTES;
                 }
             }
-            Record::Clock(Clock::Member, time) => self.so_far.member_clock = time,
-            Record::Clock(Clock::Event, time) => self.so_far.event_clock = time,
-            Record::Clock(Clock::Query, time) => self.so_far.query_clock = time,
-            Record::Leave if self.so_far.rejoin_after_leave => self.so_far.ignored_leaves += 1,
+            Record::Clock(Clock::Member, time) => self.snapshot.member_clock = time,
+            Record::Clock(Clock::Event, time) => self.snapshot.event_clock = time,
+            Record::Clock(Clock::Query, time) => self.snapshot.query_clock = time,
+            Record::Leave if self.snapshot.rejoin_after_leave => self.snapshot.ignored_leaves += 1,
             Record::Leave => {
                 self.known.clear();
                 self.known_bytes = 0;
-                self.so_far.member_clock = 0;
-                self.so_far.event_clock = 0;
-                self.so_far.query_clock = 0;
+                self.snapshot.member_clock = 0;
+                self.snapshot.event_clock = 0;
+                self.snapshot.query_clock = 0;
             }
             Record::Nothing => {}
         }
@@ -273,7 +273,7 @@ mod tests {
         replay.feed(alloc::format!("alive: {name}99999 1.2.3.4:7\n").as_bytes());
         let got = replay.finish();
         assert_eq!((got.known.len(), got.skipped_lines), (fit, 3));
-        assert_eq!(got.skipped[0].why, Fault::TooMany);
+        assert_eq!(got.skipped[0].why, LineError::TooMany);
         assert_eq!((got.known[0].1.port, got.known[fit - 1].1.port), (6, 7));
     }
 }

@@ -12,7 +12,7 @@ use crate::wire::coordinate as wire;
 use crate::wire::list::List;
 
 use super::*;
-use crate::serf::coordinate::{REACH_MAX, RTT_MAX};
+use crate::serf::coordinate::{COMPONENT_MAX, RTT_MAX};
 use crate::serf::{Coordinate, Member, PING_PAYLOAD_MAX, PingPolicy};
 
 const RTT: Duration = Duration::from_millis(20);
@@ -82,7 +82,9 @@ fn received_coordinate_is_cached_unchanged() {
 fn invalid_coordinates_are_rejected_and_change_nothing() {
     let good = place(0.01);
     let mut bad: Vec<(Vec<u8>, Duration)> = Vec::new();
-    for poison in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, 1.01 * REACH_MAX, -1.01 * REACH_MAX, 1e200] {
+    for poison in
+        [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, 1.01 * COMPONENT_MAX, -1.01 * COMPONENT_MAX, 1e200]
+    {
         let mut vec = good.vec;
         vec[7] = poison;
         bad.push((payload(&Coordinate { vec, ..good }), RTT));
@@ -136,7 +138,8 @@ fn invalid_coordinates_are_rejected_and_change_nothing() {
 fn farthest_valid_coordinate_is_accepted() {
     let mut bench = Bench::new();
     bench.alive("a");
-    let far = Coordinate { vec: [-REACH_MAX; 8], error: 1.5, adjustment: REACH_MAX, height: REACH_MAX };
+    let far =
+        Coordinate { vec: [-COMPONENT_MAX; 8], error: 1.5, adjustment: COMPONENT_MAX, height: COMPONENT_MAX };
     bench.pong("a", RTT_MAX, &payload(&far));
     assert_eq!(bench.node.cached_coordinate(b"a"), Some(far));
     assert_eq!(bench.node.gauges().coordinate_resets, Some(0));

@@ -195,16 +195,16 @@ fn key_list_is_truncated_to_response_size_limit() {
 
 #[test]
 fn key_change_is_confirmed_after_driver_has_stored_it() {
-    let mut bench = Bench::with_keys(vec![key(1)], |config| config.keep_keys = true);
+    let mut bench = Bench::with_keys(vec![key(1)], |config| config.store_keys = true);
     assert_eq!(bench.key_query("_serf_install-key", &request(&[2; 32])), None);
     assert_eq!(bench.key_query("_serf_use-key", &request(&[2; 32])), None);
     let changes = bench.keeps();
     let keys: Vec<Vec<Key>> = changes.iter().map(|(_, keys)| keys.clone()).collect();
     assert_eq!(keys, [[key(1), key(2)], [key(2), key(1)]]);
-    bench.command(Command::KeysKept { key: changes[0].0, result: Ok(()) });
+    bench.command(Command::KeysStored { key: changes[0].0, result: Ok(()) });
     assert_eq!(bench.said(), Some(done()));
     let why = "Failed to write keyring file: open /x: permission denied";
-    bench.command(Command::KeysKept { key: changes[1].0, result: Err(why.into()) });
+    bench.command(Command::KeysStored { key: changes[1].0, result: Err(why.into()) });
     assert_eq!(bench.said(), Some(refused(why)));
     assert_eq!(bench.keyring(), [key(2), key(1)], "the change stays");
     // Requests that fail or change nothing are answered immediately.
@@ -214,16 +214,16 @@ fn key_change_is_confirmed_after_driver_has_stored_it() {
 
 #[test]
 fn late_duplicate_or_long_store_results_are_harmless() {
-    let mut bench = Bench::with_keys(vec![key(1)], |config| config.keep_keys = true);
+    let mut bench = Bench::with_keys(vec![key(1)], |config| config.store_keys = true);
     bench.key_query("_serf_install-key", &request(&[2; 32]));
     let change = bench.keeps().remove(0).0;
     for _ in 0..2 {
-        bench.command(Command::KeysKept { key: change, result: Err("é".repeat(9999)) });
+        bench.command(Command::KeysStored { key: change, result: Err("é".repeat(9999)) });
     }
     assert_eq!(bench.said().unwrap().message, "é".repeat(128));
     bench.key_query("_serf_install-key", &request(&[3; 32]));
     let change = bench.keeps().remove(0).0;
     bench.wait(SECOND * 2);
-    bench.command(Command::KeysKept { key: change, result: Ok(()) });
+    bench.command(Command::KeysStored { key: change, result: Ok(()) });
     assert_eq!(bench.said(), None);
 }

@@ -18,7 +18,7 @@ use super::disputes::known;
 use super::queries::{answer_to, encode, read_query, wire};
 use super::{Bench, config, event, message, query};
 use crate::serf::MemberEventKind::{self, Failed, Join, Leave, Reap, Update};
-use crate::serf::lamport::OPEN;
+use crate::serf::lamport::TRUSTED_MAX;
 use crate::serf::{Command, Event, NodeState, Outcome, Query, QueryKey, QueryReply, Status};
 
 /// Few names and times, so that messages affect each other.
@@ -66,7 +66,7 @@ const EXPRESSIONS: [&str; 4] = ["", "^$", "x", "("];
 
 fn happening() -> impl Strategy<Value = Happening> {
     let name = || 0..NAMES.len();
-    let time = || prop_oneof![8 => 0..12_u64, 1 => Just(u64::MAX), 1 => Just(OPEN)];
+    let time = || prop_oneof![8 => 0..12_u64, 1 => Just(u64::MAX), 1 => Just(TRUSTED_MAX)];
     prop_oneof![
         4 => name().prop_map(Happening::Alive),
         3 => (name(), name()).prop_map(|(name, from)| Happening::Dead(name, from)),
@@ -147,7 +147,7 @@ impl Talk {
             }
             Event::KeysChanged { key, keys } => {
                 assert_eq!(bench.node.gossip().keyring().keys().len(), keys.len());
-                bench.command(Command::KeysKept { key: *key, result: Ok(()) });
+                bench.command(Command::KeysStored { key: *key, result: Ok(()) });
             }
             _ => {}
         }
@@ -286,7 +286,7 @@ fn play(happenings: &[Happening]) {
     config.gossip.keys = vec![Key::new(&[1; 16]).unwrap()];
     config.gossip.verify_incoming = false;
     config.gossip.verify_outgoing = false;
-    config.keep_keys = happenings.len().is_multiple_of(2);
+    config.store_keys = happenings.len().is_multiple_of(2);
     let mut bench = Bench::with(config);
     let mut believed = BTreeMap::new();
     let mut talk = Talk::default();

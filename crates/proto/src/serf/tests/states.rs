@@ -9,7 +9,7 @@ use crate::wire::serf::{Event, MessageKind, PushPull, UserEvents};
 
 use super::{Bench, event, join, message, query};
 use crate::serf::IntentKind;
-use crate::serf::lamport::OPEN;
+use crate::serf::lamport::TRUSTED_MAX;
 use crate::serf::{MemberEventKind, Status};
 
 impl Bench {
@@ -328,7 +328,7 @@ fn ignore_old_applies_to_joins_only() {
 // A clock at the maximum could not advance any more.
 #[test]
 fn extreme_times_in_full_state_do_not_block_clocks() {
-    for end in [u64::MAX, u64::MAX - 1, OPEN + 1] {
+    for end in [u64::MAX, u64::MAX - 1, TRUSTED_MAX + 1] {
         let mut bench = Bench::new();
         bench.alive("foo");
         for join in [false, true] {
@@ -339,34 +339,34 @@ fn extreme_times_in_full_state_do_not_block_clocks() {
             bench.merge_left("foo", end);
         }
         let time = bench.node.gauges().event_time;
-        assert!((OPEN..u64::MAX - (1 << 60)).contains(&time), "{time}");
+        assert!((TRUSTED_MAX..u64::MAX - (1 << 60)).contains(&time), "{time}");
         assert!(bench.message(&event(time, "next", None)) && bench.message(&event(time + 1, "next", None)));
         assert!(bench.message(&event(100, "from one who knows nothing of it", None)));
-        assert_eq!((bench.status("foo"), bench.status_time("foo")), (Status::Alive, OPEN));
+        assert_eq!((bench.status("foo"), bench.status_time("foo")), (Status::Alive, TRUSTED_MAX));
     }
 }
 
-// Times from `OPEN` on count as equal. Whatever was claimed, a live member is not leaving, and one that
+// Times from `TRUSTED_MAX` on count as equal. Whatever was claimed, a live member is not leaving, and one that
 // announces its own death has left.
 #[test]
 fn at_last_time_gossip_layer_decides_which_members_left() {
-    for claimed in [u64::MAX, OPEN] {
+    for claimed in [u64::MAX, TRUSTED_MAX] {
         let mut bench = Bench::new();
         bench.alive("foo");
         assert!(bench.leave("foo", claimed) && !bench.leave("foo", u64::MAX));
         assert_eq!(bench.status("foo"), Status::Leaving);
         // A refutation from a member whose clock is behind.
-        assert!(bench.join("foo", OPEN + 1) && !bench.join("foo", OPEN + 1));
+        assert!(bench.join("foo", TRUSTED_MAX + 1) && !bench.join("foo", TRUSTED_MAX + 1));
         assert!(!bench.leave("foo", claimed));
         assert_eq!(bench.status("foo"), Status::Alive);
         bench.dead("foo", "me");
         assert_eq!(bench.status("foo"), Status::Failed);
-        assert!(bench.leave("foo", OPEN + 2) && !bench.leave("foo", OPEN + 2));
+        assert!(bench.leave("foo", TRUSTED_MAX + 2) && !bench.leave("foo", TRUSTED_MAX + 2));
         assert_eq!(bench.status("foo"), Status::Left);
         bench.alive("foo");
         bench.dead("foo", "foo");
         assert_eq!(bench.status("foo"), Status::Left);
-        assert!(bench.prune("foo", OPEN + 3));
+        assert!(bench.prune("foo", TRUSTED_MAX + 3));
         assert_eq!(bench.status("foo"), Status::None);
     }
 }
@@ -385,13 +385,13 @@ fn member_that_announces_its_death_has_left_despite_invented_time() {
 #[test]
 fn leave_about_local_node_at_last_time_is_refuted() {
     let mut bench = Bench::new();
-    for time in [u64::MAX, OPEN, u64::MAX] {
+    for time in [u64::MAX, TRUSTED_MAX, u64::MAX] {
         bench.leave("me", time);
         let mut peer = Bench::new();
         peer.alive("them");
         peer.leave("them", time);
         let answer = bench.node.gauges().member_time - 1;
-        assert!(answer >= OPEN && peer.join("them", answer), "{answer}");
+        assert!(answer >= TRUSTED_MAX && peer.join("them", answer), "{answer}");
         assert_eq!(peer.status("them"), Status::Alive);
     }
 }

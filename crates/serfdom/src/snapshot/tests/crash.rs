@@ -27,7 +27,7 @@ const BEGIN: &str = "alive: me 127.0.0.1:1\nclock: 5\n";
 
 /// A sequence of writes of every kind. An empty entry is a rewrite of the file.
 fn story() -> Vec<Write> {
-    let mut so_far = BEGIN.to_owned();
+    let mut total = BEGIN.to_owned();
     let mut writes = Vec::new();
     for (lines, sync) in [
         ("alive: a 127.0.0.2:7946\n", false),
@@ -43,13 +43,13 @@ fn story() -> Vec<Write> {
         ("", true),
     ] {
         if lines.is_empty() && !sync {
-            let (known, [member, event, query]) = says(&read(&so_far));
+            let (known, [member, event, query]) = says(&read(&total));
             let alive: String = known.iter().map(|(name, addr)| format!("alive: {name} {addr}\n")).collect();
             writes.push(replace(&format!(
                 "{alive}clock: {member}\nevent-clock: {event}\nquery-clock: {query}\n"
             )));
         } else {
-            so_far += lines;
+            total += lines;
             writes.push(append(lines, sync));
         }
     }

@@ -5,12 +5,12 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 
 use super::{append, replace};
-use crate::snapshot::disk::Real;
+use crate::snapshot::disk::FileSystem;
 use crate::snapshot::writer::Writer;
 use crate::testing::Directory;
 
-fn open(path: &Path) -> Writer<Real> {
-    Writer::open(Real, path, false).expect("it opens").0
+fn open(path: &Path) -> Writer<FileSystem> {
+    Writer::open(FileSystem, path, false).expect("it opens").0
 }
 
 fn mode(path: &Path) -> u32 {
@@ -98,7 +98,7 @@ fn path_that_is_not_a_regular_file_is_rejected() {
         (directory.path().to_owned(), "Is a directory"),
         ("/dev/null".into(), "not a regular file"),
     ] {
-        let failed = Writer::open(Real, &path, false).unwrap_err();
+        let failed = Writer::open(FileSystem, &path, false).unwrap_err();
         assert_eq!(failed.step, "open");
         assert!(failed.error.to_string().starts_with(why), "{}", failed.error);
     }

@@ -178,7 +178,7 @@ impl Disk for World {
         path.to_owned()
     }
 
-    fn is_there(&mut self, path: &Path) -> bool {
+    fn exists(&mut self, path: &Path) -> bool {
         self.0.borrow().names.contains_key(path)
     }
 
@@ -269,7 +269,7 @@ impl Disk for World {
         Ok(())
     }
 
-    fn claim(&mut self, _file: &Open) -> bool {
+    fn try_lock(&mut self, _file: &Open) -> bool {
         !self.0.borrow().is_shared
     }
 }

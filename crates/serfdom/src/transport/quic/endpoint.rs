@@ -32,9 +32,9 @@ use crate::transport::{BindError, udp_tcp};
 const CONNECTIONS_MAX: usize = 1024;
 /// Maximum number of incoming connections in the handshake. A further one closes the oldest one of the host
 /// that has most of them.
-const ARRIVING_MAX: usize = 256;
+const HANDSHAKES_MAX: usize = 256;
 /// With this many incoming handshakes, new clients must first prove that they receive at their address.
-const ARRIVING_TRUSTED: usize = 32;
+const HANDSHAKES_UNVALIDATED: usize = 32;
 /// Timeout of the handshake. Equal to the stream timeout of the LAN profile.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Time that a peer has to answer on a new stream. After it, an older connection is replaced by a new one.
@@ -74,7 +74,7 @@ struct State {
     /// Established connections, oldest first.
     links: BTreeMap<u64, Arc<Link>>,
     /// Incoming connections in the handshake, oldest first. Removing one closes it.
-    arriving: BTreeMap<u64, (IpAddr, Outcome)>,
+    handshakes: BTreeMap<u64, (IpAddr, Outcome)>,
 }
 
 /// The newest connection to an address.
@@ -176,14 +176,14 @@ impl Endpoint {
     /// Accepts connections until the endpoint closes.
     pub(super) async fn accept(self: Arc<Self>) {
         while let Some(incoming) = self.quinn.accept().await {
-            self.arrive(incoming);
+            self.begin_handshake(incoming);
         }
     }
 
-    fn arrive(self: &Arc<Self>, incoming: Incoming) {
+    fn begin_handshake(self: &Arc<Self>, incoming: Incoming) {
         let peer = canonical(incoming.remote_address());
         let mut state = self.state();
-        if state.arriving.len() >= ARRIVING_TRUSTED && !incoming.remote_address_validated() {
+        if state.handshakes.len() >= HANDSHAKES_UNVALIDATED && !incoming.remote_address_validated() {
             // This fails only if the address was validated.
             let _ = incoming.retry();
             return;
@@ -199,9 +199,9 @@ impl Endpoint {
         };
         let (done, outcome) = watch::channel(None);
         let id = self.next.fetch_add(1, Relaxed);
-        state.arriving.insert(id, (network(peer.ip()), outcome));
-        if state.arriving.len() > ARRIVING_MAX {
-            self.close_arriving(&mut state);
+        state.handshakes.insert(id, (network(peer.ip()), outcome));
+        if state.handshakes.len() > HANDSHAKES_MAX {
+            self.close_handshake(&mut state);
         }
         drop(state);
         self.runtime.spawn(Box::pin(self.clone().run(id, peer, connecting, done)));
@@ -209,14 +209,14 @@ impl Endpoint {
 
     /// Closes the oldest incoming handshake of the host that has most of them. So new peers can connect while
     /// an attacker starts many handshakes and completes none.
-    fn close_arriving(&self, state: &mut State) {
+    fn close_handshake(&self, state: &mut State) {
         let mut hosts: BTreeMap<IpAddr, (usize, u64)> = BTreeMap::new();
-        for (id, (host, _)) in &state.arriving {
+        for (id, (host, _)) in &state.handshakes {
             hosts.entry(*host).or_insert((0, *id)).0 += 1;
         }
         let busiest = hosts.into_iter().max_by_key(|(_, (count, id))| (*count, Reverse(*id)));
         if let Some((host, (_, id))) = busiest {
-            state.arriving.remove(&id);
+            state.handshakes.remove(&id);
             self.quic.count(|stats| stats.refused += 1);
             self.socket.warn(format_args!("Too many incoming QUIC handshakes, closed one from={host}"));
         }
@@ -256,7 +256,7 @@ impl Endpoint {
             }
             () = done.closed() => Err(ConnectionError::LocallyClosed),
         };
-        self.state().arriving.remove(&id);
+        self.state().handshakes.remove(&id);
         let why = match result {
             Ok(connection) => {
                 let link = self.established(id, peer, connection, &done);
@@ -384,7 +384,7 @@ impl Endpoint {
 
     /// The certificate of the peer, if names are bound.
     pub(super) fn certificate(&self, link: &Link) -> Option<Arc<dyn PeerCertificate>> {
-        self.quic.credentials.shown(link.certificate.clone())
+        self.quic.credentials.peer_certificate(link.certificate.clone())
     }
 
     /// Checks that the peer's certificate carries the expected name. If not, the connection stays open for

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, UdpPoller};
 
-use crate::driver::{self, LogLimiter, is_about_a_sent_one};
-use crate::net::{Datagrams, for_socket, would_wait};
+use crate::driver::{self, LogLimiter, is_delivery_error};
+use crate::net::{Datagrams, for_socket, would_block};
 use crate::runtime::{Alarm, Runtime};
 
 /// Pause after an error of the socket while receiving.
@@ -105,7 +105,7 @@ impl AsyncUdpSocket for Socket {
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let Some(udp) = &mut self.lock().udp else { return Ok(()) };
         match udp.try_send(&transmit.destination.into(), None, transmit.contents) {
-            Err(error) if would_wait(&error) => Err(error),
+            Err(error) if would_block(&error) => Err(error),
             // Any other error would end the connection. QUIC treats the packet as lost instead.
             _ => Ok(()),
         }
@@ -129,13 +129,13 @@ impl AsyncUdpSocket for Socket {
                     meta[0] = RecvMeta { addr, len, stride: len, ecn: None, dst_ip: None };
                     return Poll::Ready(Ok(1));
                 }
-                Err(error) if would_wait(&error) => match ready!(udp.poll_readable(cx)) {
+                Err(error) if would_block(&error) => match ready!(udp.poll_readable(cx)) {
                     Ok(()) => continue,
                     Err(error) => error,
                 },
                 Err(error) => error,
             };
-            if !is_about_a_sent_one(&error) {
+            if !is_delivery_error(&error) {
                 // Returning the error would end the endpoint.
                 let why = crate::fault::call("recvfrom", &error);
                 self.warn(format_args!("Error reading QUIC packet: {why}"));

@@ -210,7 +210,7 @@ fn reason(result: Result<serfdom::Joined, Error>) -> String {
 }
 
 /// Checks that another node can still join and leave.
-async fn goes_on(a: &Serf, transport: Arc<dyn Transport>) {
+async fn keeps_running(a: &Serf, transport: Arc<dyn Transport>) {
     let (friend, _) = start("friend", "127.0.2.9:0", transport, &runtime::current().unwrap()).await;
     within(friend.join([format!("{}/{}", a.name(), addr(a))])).await.unwrap();
     becomes(a, "friend", Some(Status::Alive)).await;

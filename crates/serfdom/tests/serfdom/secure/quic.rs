@@ -61,8 +61,8 @@ async fn node(name: &str, bind: &str, credentials: &Credentials) -> (Serf, Quic)
 }
 
 /// Checks that another node can still join and leave.
-async fn goes_on(a: &Serf, authority: &Authority) {
-    super::goes_on(a, Arc::new(Quic::new(&authority.node("friend")))).await;
+async fn keeps_running(a: &Serf, authority: &Authority) {
+    super::keeps_running(a, Arc::new(Quic::new(&authority.node("friend")))).await;
 }
 
 /// Binds sockets without a node.
@@ -95,7 +95,7 @@ fn peers_of_other_authority_are_rejected_and_cluster_continues() {
         assert_eq!(a.members().len(), 1);
         assert_eq!(stranger.members().len(), 1);
         assert_eq!(quic.stats().accepted, 0);
-        goes_on(&a, &ours).await;
+        keeps_running(&a, &ours).await;
     });
 }
 
@@ -111,7 +111,7 @@ fn join_rejects_peer_whose_certificate_lacks_the_name() {
         let why = reason(within(a.join([format!("b b/{}", addr(&impostor))])).await);
         assert!(why.contains("\"b b\" cannot be in a certificate"), "{why}");
         assert_eq!(a.members().len(), 1);
-        goes_on(&a, &authority).await;
+        keeps_running(&a, &authority).await;
 
         let (c, _) = node("c", "127.0.2.3:0", &authority.node("c").bind_names(false)).await;
         within(c.join([format!("b/{}", addr(&impostor))])).await.unwrap();
@@ -130,7 +130,7 @@ fn name_that_the_certificate_does_not_carry_cannot_be_claimed() {
         within(impostor.join([addr(&a)])).await.unwrap();
         // The node calls the address and finds another name in the certificate there.
         until(|| quic.stats().refusals > 0).await;
-        goes_on(&a, &authority).await;
+        keeps_running(&a, &authority).await;
         for node in [&a, &b] {
             becomes(node, "b", Some(Status::Alive)).await;
             becomes(node, "web", None).await;
@@ -158,7 +158,7 @@ fn new_credentials_take_effect_while_the_node_runs() {
         let before = quic.stats().refusals;
         assert!(within(c.join([addr(&a)])).await.is_err());
         until(|| quic.stats().refusals > before).await;
-        goes_on(&a, &new).await;
+        keeps_running(&a, &new).await;
         assert_eq!(a.members().iter().filter(|member| member.name == "c").count(), 0);
     });
 }
@@ -336,7 +336,7 @@ fn peers_with_bad_certificates_are_refused_when_they_connect() {
         let config = client(&ours, Some(&ours.sign("b", |_| {})));
         let lost = within(blocking(move || Raw::client(address, config, b"h3").lost())).await;
         assert_eq!(alert_of(&lost), Some(120));
-        goes_on(&a, &ours).await;
+        keeps_running(&a, &ours).await;
     });
 }
 
@@ -357,7 +357,7 @@ fn peers_with_bad_certificates_are_refused_when_dialled() {
             assert!(said.contains(why), "{said}");
             assert!(alert_of(&within(lost).await).is_some());
         }
-        goes_on(&a, &ours).await;
+        keeps_running(&a, &ours).await;
     });
 }
 
@@ -397,7 +397,7 @@ fn node_survives_garbage_and_half_open_connections() {
             });
             knocking.extend(within(more).await);
         }
-        goes_on(&a, &authority).await;
+        keeps_running(&a, &authority).await;
         drop(knocking);
         assert_eq!(a.members().len(), 2, "the friend, and nobody else");
     });
@@ -444,11 +444,11 @@ fn peer_can_open_only_64_streams_at_a_time() {
             }
         });
         until(|| held.load(SeqCst) > 0).await;
-        goes_on(&a, &authority).await;
+        keeps_running(&a, &authority).await;
         assert_eq!(held.load(SeqCst), 64);
         go.store(true, SeqCst);
         within(peer).await;
-        goes_on(&a, &authority).await;
+        keeps_running(&a, &authority).await;
         assert_eq!(quic.stats().refusals, 0);
     });
 }

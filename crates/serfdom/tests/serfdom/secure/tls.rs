@@ -36,8 +36,8 @@ async fn node(name: &str, bind: &str, credentials: &Credentials) -> (Serf, Tls) 
 }
 
 /// Checks that another node can still join and leave.
-async fn goes_on(a: &Serf, authority: &Authority) {
-    super::goes_on(a, Arc::new(Tls::new(&authority.node("friend")))).await;
+async fn keeps_running(a: &Serf, authority: &Authority) {
+    super::keeps_running(a, Arc::new(Tls::new(&authority.node("friend")))).await;
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn peers_of_other_authority_are_rejected_and_cluster_continues() {
         until(|| tls.refusals() >= 2 && their_tls.refusals() >= 2).await;
         assert_eq!(a.members().len(), 1);
         assert_eq!(stranger.members().len(), 1);
-        goes_on(&a, &ours).await;
+        keeps_running(&a, &ours).await;
     });
 }
 
@@ -73,7 +73,7 @@ fn join_rejects_peer_whose_certificate_lacks_the_name() {
         let why = reason(within(a.join([format!("b b/{}", addr(&impostor))])).await);
         assert!(why.contains("\"b b\" cannot be in a certificate"), "{why}");
         assert_eq!(a.members().len(), 1);
-        goes_on(&a, &authority).await;
+        keeps_running(&a, &authority).await;
 
         // Without bound names, any certificate of the authority is accepted.
         let (c, _) = node("c", "127.0.2.3:0", &authority.node("c").bind_names(false)).await;
@@ -93,7 +93,7 @@ fn name_that_the_certificate_does_not_carry_cannot_be_claimed() {
         within(impostor.join([addr(&a)])).await.unwrap();
         // The node calls the address and finds another name in the certificate there.
         until(|| tls.refusals() > 0).await;
-        goes_on(&a, &authority).await;
+        keeps_running(&a, &authority).await;
         for node in [&a, &b] {
             becomes(node, "b", Some(Status::Alive)).await;
             becomes(node, "web", None).await;
@@ -121,7 +121,7 @@ fn new_credentials_take_effect_while_the_node_runs() {
         let before = tls.refusals();
         assert!(within(c.join([addr(&a)])).await.is_err());
         until(|| tls.refusals() > before).await;
-        goes_on(&a, &new).await;
+        keeps_running(&a, &new).await;
         assert_eq!(a.members().iter().filter(|member| member.name == "c").count(), 0);
     });
 }
@@ -155,7 +155,7 @@ fn peers_with_bad_certificates_are_refused_when_they_connect() {
         let config = client(&ours, Some(&ours.sign("b", |_| {})));
         let _ = within(blocking(move || talk_to(address, config))).await;
         until(|| tls.refusals() == refusals + 2).await;
-        goes_on(&a, &ours).await;
+        keeps_running(&a, &ours).await;
     });
 }
 
@@ -181,7 +181,7 @@ fn peers_with_bad_certificates_are_refused_when_dialled() {
             assert!(said.contains(why), "{said}");
             within(served).await.unwrap_err();
         }
-        goes_on(&a, &ours).await;
+        keeps_running(&a, &ours).await;
     });
 }
 
@@ -221,7 +221,7 @@ fn peers_without_tls_are_refused() {
             "{why}"
         );
         assert_eq!(a.members().len(), 1);
-        goes_on(&a, &authority).await;
+        keeps_running(&a, &authority).await;
     });
 }
 
@@ -231,7 +231,7 @@ async fn silent_connections_delay_no_peer_and_time_out() {
     let (a, _) = node("a", "127.0.2.1:0", &authority.node("a")).await;
     let address = a.local_addr();
     let silent: Vec<TcpStream> = (0..20).map(|_| TcpStream::connect(address).unwrap()).collect();
-    goes_on(&a, &authority).await;
+    keeps_running(&a, &authority).await;
     for mut tcp in silent {
         within(blocking(move || assert!(matches!(tcp.read(&mut [0]), Ok(0) | Err(_))))).await;
     }
