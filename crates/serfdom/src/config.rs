@@ -10,10 +10,10 @@ use serfdom_proto::swim::{Address, Name};
 use serfdom_proto::wire::encrypt::Key;
 
 use crate::error::StartError;
-use crate::events::EVENT_QUEUE;
 use crate::metrics::MetricsObserver;
 use crate::resolve::{Resolver, SystemResolver};
 use crate::runtime::Runtime;
+use crate::subscription::EVENT_QUEUE;
 use crate::transport::{Transport, UdpTcp, advertise};
 
 /// The default port for gossip.

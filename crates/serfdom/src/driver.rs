@@ -23,7 +23,7 @@ use serfdom_proto::swim::{
 };
 use tokio::sync::mpsc;
 
-use crate::fault;
+use crate::error_text;
 use crate::handle::{Effect, Local, Request, Service, Shared};
 use crate::net::{Datagrams, would_block};
 use crate::runtime::{Alarm, Runtime};
@@ -282,7 +282,10 @@ impl Io {
                 Err(error) if is_delivery_error(&error) => {}
                 Err(error) => {
                     self.stats.receive_errors += 1;
-                    self.log_error(format!("Error reading UDP packet: {}", fault::call("recvfrom", &error)));
+                    self.log_error(format!(
+                        "Error reading UDP packet: {}",
+                        error_text::call("recvfrom", &error)
+                    ));
                     self.receive_retry_at = Some(now() + self.receive_pause);
                     self.receive_pause = (self.receive_pause * 2).min(PAUSE_MAX);
                     return false;
@@ -368,7 +371,7 @@ impl Io {
                 // The machine's probes detect unreachable members.
                 Err(error) => {
                     self.stats.send_errors += 1;
-                    let why = fault::call("sendto", &error);
+                    let why = error_text::call("sendto", &error);
                     self.log_error(format!("Failed to send UDP packet to {to}: {why}"));
                 }
             }

@@ -67,28 +67,28 @@ mod driver;
 #[doc(hidden)]
 pub mod duration;
 mod error;
+mod error_text;
 mod event;
-mod events;
-mod fault;
 #[doc(hidden)]
 pub mod files;
 mod handle;
 mod identity;
 mod join;
-mod keyring;
-mod keys;
+mod key_manager;
+mod keyring_file;
 mod membership;
 mod metrics;
 pub mod net;
-mod node;
 mod query;
 mod resolve;
 pub mod runtime;
 mod serf;
+mod service;
 #[cfg(feature = "config")]
 mod settings;
 mod snapshot;
 mod streams;
+mod subscription;
 #[cfg(test)]
 mod testing;
 pub mod transport;
@@ -97,13 +97,12 @@ pub use config::{Config, DEFAULT_PORT, MembershipConfig};
 pub use driver::DriverStats;
 pub use error::{Error, MembershipError, StartError};
 pub use event::Event;
-pub use events::Events;
 pub use handle::Closed;
 pub use identity::{Identity, InvalidAddress, InvalidIdentity, NodeAddress};
 pub use join::{JoinFailure, JoinFailures, Joined};
+pub use key_manager::{KeyError, KeyManager, KeyReport};
 #[doc(hidden)]
-pub use keyring::write_keyring;
-pub use keys::{KeyError, KeyManager, KeyReport};
+pub use keyring_file::write_keyring;
 pub use membership::Membership;
 pub use metrics::{MetricsObserver, MetricsSnapshot};
 pub use query::{QueryEvent, QueryResponses};
@@ -112,6 +111,7 @@ pub use serf::{MemberWatch, Serf, Stats};
 #[cfg(feature = "config")]
 pub use settings::{InvalidValue, Setting, Settings, SettingsError};
 pub use snapshot::SnapshotError;
+pub use subscription::Events;
 
 // The types of the protocol that most programs need.
 #[doc(inline)]

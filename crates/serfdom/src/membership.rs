@@ -15,11 +15,11 @@ use tokio::sync::oneshot;
 use crate::config::{self, Addresses, MembershipConfig};
 use crate::driver::{self, DriverStats};
 use crate::error::{MembershipError, StartError};
-use crate::events::{self, EventSender, Events};
 use crate::handle::{Closed, Effect, Handle, Service};
 use crate::join::{JoinTargets, Joined};
 use crate::resolve::Resolver;
 use crate::runtime;
+use crate::subscription::{self, EventSender, Events};
 
 /// A member of a gossip pool: the member list, failure detection, and messages between members. For tags,
 /// user events and queries use [`crate::Serf`].
@@ -294,7 +294,7 @@ impl std::fmt::Debug for Membership {
 }
 
 fn subscription(capacity: usize) -> (EventSender<MembershipEvent>, Events<MembershipEvent>) {
-    events::queue(capacity, |_| false, |_| None)
+    subscription::queue(capacity, |_| false, |_| None)
 }
 
 impl Service for Subscribers {

@@ -12,10 +12,10 @@ use serfdom_proto::serf::{Command, Outcome, QueryKey, QueryOutcome, QueryReply};
 use serfdom_proto::swim::{CommandId, Name};
 
 use crate::error::Error;
-use crate::events::{self, Events};
 use crate::handle::{Closed, RequestSender};
 use crate::identity::{self, Identity};
-use crate::node::NodeService;
+use crate::service::NodeService;
+use crate::subscription::{self, Events};
 
 /// A result of a running query.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl<I: Identity> QueryResponses<I> {
         node: RequestSender<NodeService>,
         query: serfdom_proto::serf::Query,
     ) -> Result<Self, Error> {
-        let (mut sender, results) = events::queue(0, |_| false, |_| None);
+        let (mut sender, results) = subscription::queue(0, |_| false, |_| None);
         let mut running = None;
         let start = |id| {
             running = Some(RunningQuery { id, node: node.clone() });

@@ -13,18 +13,18 @@ use crate::config::{self, Addresses, Config};
 use crate::driver::{self, DriverStats};
 use crate::error::{Error, StartError};
 use crate::event::Event;
-use crate::events::{self, Events};
 use crate::files::Flushed;
 use crate::handle::{self, Closed, Handle};
 use crate::identity::{self, Identity, MemberList, NodeAddress, NodeTypes, RejectedByType};
 use crate::join::{JoinTargets, Joined};
-use crate::keyring::KeyringWriter;
-use crate::keys::KeyManager;
-use crate::node::{NodeService, Subscriber};
+use crate::key_manager::KeyManager;
+use crate::keyring_file::KeyringWriter;
 use crate::query::QueryResponses;
 use crate::resolve::Resolver;
 use crate::runtime;
+use crate::service::{NodeService, Subscriber};
 use crate::snapshot;
+use crate::subscription::{self, Events};
 
 /// A node of a Serf cluster: members with tags, user events and queries, on top of the gossip of
 /// [`crate::Membership`].
@@ -526,7 +526,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 fn subscription<I: Identity, A: NodeAddress>(capacity: usize) -> (Subscriber, Events<Event<I, A>>) {
     // A full queue drops these events before member events.
     let is_minor = |event: &Event<I, A>| matches!(event, Event::User(_) | Event::Query(_));
-    let (sender, events) = events::queue(capacity, is_minor, |count| Some(Event::Lagged(count)));
+    let (sender, events) = subscription::queue(capacity, is_minor, |count| Some(Event::Lagged(count)));
     let send = move |event: &Event| identity::event(event).is_none_or(|event| sender.send(event));
     (Box::new(send), events)
 }

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::driver::{PAUSE_MAX, PAUSE_MIN};
-use crate::fault;
+use crate::error_text;
 use crate::net::{Connecting, Connection, Dialer, Listener, Stream};
 use crate::runtime::{Runtime, sleep, timeout};
 
@@ -108,7 +108,7 @@ impl Streams {
             let _slot = slot;
             match connecting.await {
                 Ok(connection) => driver.serve(connection).await,
-                Err(error) => driver.report(StreamEvent::Failed(fault::call("accept", &error))).await,
+                Err(error) => driver.report(StreamEvent::Failed(error_text::call("accept", &error))).await,
             }
         });
         id
@@ -125,7 +125,7 @@ impl Streams {
                         driver.serve(connection).await;
                     }
                     Err(error) => {
-                        let why = fault::dial(&to, &error);
+                        let why = error_text::dial(&to, &error);
                         let is_refused = error.kind() == ErrorKind::ConnectionRefused;
                         let event = if is_refused { StreamEvent::Refused } else { StreamEvent::Failed };
                         driver.report(event(why)).await;
@@ -209,7 +209,7 @@ async fn accept(mut listener: Box<dyn Listener>, reports: mpsc::Sender<Report>, 
             }
             Err(error) => {
                 // These lines need no limit: the pauses limit repeated failures, and single ones are rare.
-                log::error!(target: "memberlist", "Error accepting TCP connection: {}", fault::call("accept", &error));
+                log::error!(target: "memberlist", "Error accepting TCP connection: {}", error_text::call("accept", &error));
                 let _ = reports.send(Report::AcceptFailed).await;
                 sleep(&*runtime, pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
@@ -255,7 +255,7 @@ impl DriverLink {
                 }) => {
                     let is_broken = report.is_err();
                     let report = report.unwrap_or_else(|(call, error)| {
-                        Report::Event(self.id, StreamEvent::Failed(fault::broken(call, ends, &error)))
+                        Report::Event(self.id, StreamEvent::Failed(error_text::broken(call, ends, &error)))
                     });
                     if let Ok(place) = place {
                         place.send(report);

@@ -20,14 +20,16 @@ mod tasks;
 mod intents;
 mod member;
 mod membership;
-mod merge;
 mod name_conflict;
 pub mod names;
-mod rejoin;
+mod push_pull;
+mod reconnect;
 mod table;
 mod tags;
 
 // Events and queries
+mod broadcast;
+mod duplicates;
 mod filter;
 mod incoming_query;
 mod keys;
@@ -36,8 +38,6 @@ mod outbox;
 mod outgoing_query;
 mod pattern;
 mod query;
-mod queues;
-mod seen;
 mod user_event;
 
 pub mod coordinate;
@@ -67,20 +67,20 @@ pub use tags::{META_MAX, Tags, TagsTooLong};
 pub use user_event::{EventTooLong, USER_EVENT_MAX};
 
 // Internal names, for the other modules.
+use broadcast::{QueueKind, Queues, TooLong};
 use coordinate::{BadCoordinate, CachedCoordinate, DIMENSIONS, TINY, Tuning, Vivaldi};
+use duplicates::{Delivery, SeenCache};
 use incoming_query::{QueryOrigin, ReceivedQueries};
 use intents::{IntentBuffer, IntentKind};
 use keys::{KeyOperation, KeyQuery};
 use lamport::{LamportClock, TRUSTED_MAX};
 use layer::{Serf, encode_message, expect_kind};
-use merge::{Cutoff, EarlyMessages};
 use name_conflict::Votes;
 use names::NameError;
 use outbox::Outbox;
 use outgoing_query::{PendingQueries, Requester};
-use queues::{QueueKind, Queues, TooLong};
-use rejoin::{MissingMembers, Rejoin};
-use seen::{Delivery, SeenCache};
+use push_pull::{Cutoff, EarlyMessages};
+use reconnect::{MissingMembers, Rejoin};
 use snapshot::{Clock, Recorder, Snapshot, Write};
 use stats::NameCounts;
 use table::{Record, Table};

@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use crate::wire::encrypt::Key;
 
-use crate::swim::notice::Notice;
+use crate::swim::log::Notice;
 use crate::swim::{Address, Name};
 
 /// The number of a command. The owner chooses it.

@@ -10,16 +10,17 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::wire::compress::Compressor;
-use crate::wire::packet::{Inbound, PacketMessage, Unpacker, open_packet};
+use crate::wire::packet::Unpacker;
 
 use crate::swim::command::{Command, CommandId, Event, Failure, KeyChange, Outcome};
 use crate::swim::crash::Check;
 use crate::swim::dissemination::{PART_OVERHEAD, Parts, gets_gossip};
+use crate::swim::join::JoinTask;
 use crate::swim::limits::{Departed, INCARNATION_RAISES, Quota, REFUTATIONS_ASKED, UNPROVEN_BYTES};
 use crate::swim::pacing::Pacer;
 use crate::swim::peer_certificate::{PeerCertificate, Unverified};
 use crate::swim::probe::{AckBatch, Probe, Relay};
-use crate::swim::stream::{Exchange, JoinTask};
+use crate::swim::stream::Exchange;
 use crate::swim::timer::{Timer, Timers};
 use crate::swim::{
     Address, Claim, Config, ConfigError, Delegate, FairScheduler, Identity, Input, Instant, Keyring,
@@ -73,7 +74,7 @@ pub struct Gossip {
     pub(crate) unproven: Quota,
     pub(crate) refutations_asked: Quota,
     pub(crate) acks: AckBatch,
-    unpacker: Unpacker,
+    pub(crate) unpacker: Unpacker,
     // Buffers that are kept to reuse their memory.
     pub(crate) parts: Parts,
     pub(crate) packed: Vec<u8>,
@@ -551,48 +552,6 @@ impl Gossip {
         }
         let (me, keep) = (self.local(), self.config.gossip_to_the_dead);
         self.has_peers() || self.members.iter().any(|m| m.name != me.name && gets_gossip(now, m, keep))
-    }
-
-    fn datagram(&mut self, cx: &mut Cx<'_>, from: &Address, bytes: &mut [u8]) {
-        self.stats.packets_received += 1;
-        let received = bytes.len();
-        self.stats.udp_received += received as u64;
-        let rules = Inbound {
-            label: &self.config.label,
-            keys: self.keyring.keys(),
-            verify_incoming: self.config.verify_incoming,
-        };
-        let opened = match open_packet(bytes, &rules) {
-            Ok(opened) => opened,
-            Err(what) => {
-                self.stats.bad_packets += 1;
-                let text = format_args!("packet refused: {what} from={from}");
-                return self.notice(cx.now, Severity::Error, Topic::BadPacket, text);
-            }
-        };
-        if !opened.encrypted && !self.keyring.is_empty() {
-            self.stats.plaintext += 1;
-        }
-        let authentic = opened.encrypted;
-        // Acks to unknown addresses may use three quarters of the received bytes. The rest covers overhead
-        // that is not counted.
-        (self.acks.allowance, self.acks.relays) = (received * 3 / 4, false);
-        cx.origin = Origin::at(from);
-        let mut unpacker = core::mem::take(&mut self.unpacker);
-        let most = self.config.limits.max_inflated_packet;
-        unpacker.for_each_message(opened.payload, most, &mut |message| {
-            let result = match message {
-                PacketMessage::Message(kind, body) => self.message(cx, from, authentic, kind, body),
-                PacketMessage::Malformed(what) => Err(what),
-            };
-            if let Err(what) = result {
-                self.stats.bad_messages += 1;
-                let text = format_args!("message refused: {what} from={from}");
-                self.notice(cx.now, Severity::Error, Topic::BadPacket, text);
-            }
-        });
-        self.unpacker = unpacker;
-        self.send_acks(cx);
     }
 
     /// Emits a notice, unless the rate limit of its topic is exceeded.

@@ -20,9 +20,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::wire::Malformed;
-use crate::wire::msgpack::Reader;
-use crate::wire::swim::{self, Ack, IndirectPing, Kind, Nack, Ping, Source};
+use crate::wire::swim::{Ack, IndirectPing, Kind, Nack, Ping, Source};
 
 use crate::swim::dissemination::{PART_OVERHEAD, Parts, encode};
 use crate::swim::gossip::{Cx, Gossip};
@@ -32,8 +30,8 @@ use crate::swim::state::accusation;
 use crate::swim::stream::Purpose;
 use crate::swim::timer::Timer;
 use crate::swim::{
-    Address, Claim, CommandId, Host, Instant, Member, Name, Notification, Outcome, Peer, Severity, Slot,
-    State, StreamId, Topic,
+    Address, CommandId, Host, Instant, Member, Name, Notification, Outcome, Peer, Severity, Slot, State,
+    StreamId, Topic,
 };
 
 /// Most acks to one datagram: as many as one compound message can hold pings. Nested compound messages could
@@ -298,62 +296,7 @@ impl Gossip {
         self.health = self.health.saturating_add_signed(delta).min(max);
     }
 
-    pub(crate) fn message(
-        &mut self,
-        cx: &mut Cx<'_>,
-        from: &Address,
-        authentic: bool,
-        kind: Kind,
-        body: &[u8],
-    ) -> Result<(), Malformed> {
-        let r = &mut Reader::new(body);
-        match kind {
-            Kind::Ping => self.on_ping(cx, from, authentic, &Ping::read(r)?),
-            Kind::IndirectPing => self.on_indirect_ping(cx, from, &IndirectPing::read(r)?),
-            Kind::Ack => self.on_ack(cx, from, &Ack::read(r)?),
-            Kind::Nack => self.on_nack(from, Nack::read(r)?.seq),
-            Kind::Suspect => {
-                let a = swim::Accusation::read(r)?;
-                self.suspect(cx, a.incarnation, a.node, a.from);
-                self.answer_accusation(cx, a.node, from);
-            }
-            Kind::Dead => {
-                let a = swim::Accusation::read(r)?;
-                self.dead(cx, a.incarnation, a.node, a.from, None);
-                self.answer_accusation(cx, a.node, from);
-            }
-            Kind::Alive => {
-                let a = swim::Alive::read(r)?;
-                if !self.config.allows(from.host.ip()) {
-                    self.stats.refused_claims += 1;
-                    return Ok(());
-                }
-                let claim = Claim {
-                    name: a.node,
-                    host: &a.addr,
-                    port: self.port_or_ours(a.port),
-                    meta: a.meta.as_deref().unwrap_or_default(),
-                    versions: a.vsn.as_deref().unwrap_or_default(),
-                    state: State::Alive,
-                    incarnation: a.incarnation,
-                };
-                self.alive(cx, &claim);
-            }
-            Kind::User => {
-                let certificate = cx.certificate.as_deref();
-                cx.delegate.notify(cx.now, Notification::Message { from, certificate, bytes: body });
-            }
-            _ => return Err(Malformed::UnexpectedKind(kind)),
-        }
-        Ok(())
-    }
-
-    /// Returns `port`, or the bind port of this node if `port` is 0 or this node speaks protocol version 1.
-    pub(crate) fn port_or_ours(&self, port: u16) -> u16 {
-        if port == 0 || self.config.protocol_version < 2 { self.config.bind_port } else { port }
-    }
-
-    fn on_ping(&mut self, cx: &mut Cx<'_>, from: &Address, authentic: bool, ping: &Ping<'_>) {
+    pub(crate) fn on_ping(&mut self, cx: &mut Cx<'_>, from: &Address, authentic: bool, ping: &Ping<'_>) {
         if !ping.node.is_empty() && ping.node != self.config.name.as_bytes() {
             return self.wrong_ping_target(cx, ping.node, from);
         }
@@ -454,7 +397,7 @@ impl Gossip {
             && self.members.get(name).is_some_and(|m| !m.state.is_gone() && m.addr.same_host(addr))
     }
 
-    fn on_indirect_ping(&mut self, cx: &mut Cx<'_>, from: &Address, request: &IndirectPing<'_>) {
+    pub(crate) fn on_indirect_ping(&mut self, cx: &mut Cx<'_>, from: &Address, request: &IndirectPing<'_>) {
         let port = if request.port == 0 { self.config.bind_port } else { request.port };
         let target = Address::new(&request.target, port);
         // No member has such a long name, or a non-IP address in an IP network.
@@ -501,7 +444,7 @@ impl Gossip {
         }
     }
 
-    fn on_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>) {
+    pub(crate) fn on_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>) {
         let seq = ack.seq;
         if let Some(mut probe) = self.probe.take_if(|probe| probe.seq == seq) {
             if !cx.may_claim_for(self.members[probe.target].name.as_bytes()) {
@@ -546,7 +489,7 @@ impl Gossip {
         self.send_direct(cx, to, message, piggyback);
     }
 
-    fn on_nack(&mut self, from: &Address, seq: u32) {
+    pub(crate) fn on_nack(&mut self, from: &Address, seq: u32) {
         if let Some(probe) = self.probe.as_mut().filter(|p| p.seq == seq && !p.is_direct) {
             // Each relay counts once. Otherwise a malicious peer could improve this node's health score with
             // repeated nacks.

@@ -4,7 +4,6 @@
 //! A stream is removed from the table while an event is handled, and inserted again only if the handler
 //! returns it. So no code path can leave a finished stream in the table.
 
-use alloc::collections::VecDeque;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -33,8 +32,6 @@ use crate::swim::{
 const MESSAGE_MAX: usize = (20 << 20) - 64;
 /// Longest error text accepted from a peer, in bytes.
 const ERROR_TEXT_MAX: usize = 512;
-/// Peers that one join contacts at the same time, so that an unreachable address delays the others little.
-const JOIN_WIDTH: usize = 8;
 /// Push/pull replies written at the same time, as in memberlist.
 const REPLIES_MAX: usize = 127;
 /// Sequence number of a ping that only verifies a peer's name. Not random, as the ack arrives on the same
@@ -82,59 +79,7 @@ pub(crate) enum Purpose {
     User(CommandId),
 }
 
-/// A join in progress.
-#[derive(Debug, Default)]
-pub(crate) struct JoinTask {
-    waiting: VecDeque<Peer>,
-    active: usize,
-    /// The peer of the second state exchange, and the start of its first exchange. See
-    /// [`Gossip::join_again`].
-    second: Option<(Peer, Instant)>,
-    contacted: Vec<Address>,
-    failed: Vec<(Address, String)>,
-}
-
 impl Gossip {
-    pub(crate) fn join(&mut self, cx: &mut Cx<'_>, id: CommandId, peers: Vec<Peer>) {
-        self.joins.insert(id, JoinTask { waiting: peers.into(), ..JoinTask::default() });
-        self.continue_join(cx, id);
-    }
-
-    /// Contacts the next peers of a join, or ends it if none is left.
-    fn continue_join(&mut self, cx: &mut Cx<'_>, id: CommandId) {
-        while let Some(task) = self.joins.get_mut(&id)
-            && task.active < JOIN_WIDTH
-            && let Some(peer) = task.waiting.pop_front()
-        {
-            if self.config.require_node_names && peer.is_nameless() {
-                task.failed.push((peer.addr, Failure::NameRequired.to_string()));
-                continue;
-            }
-            task.active += 1;
-            if peer.is_nameless() || self.config.disable_stream_pings {
-                self.push_pull(cx, peer, Purpose::Join(id), cx.now);
-            } else {
-                self.stats.streams_dialled += 1;
-                let due = cx.now + self.config.stream_timeout;
-                self.stream_ping(cx.now, peer, Purpose::Identify(id), due);
-            }
-        }
-        if self.joins.get(&id).is_some_and(|task| task.active == 0)
-            && let Some(JoinTask { contacted, failed, .. }) = self.joins.remove(&id)
-        {
-            self.done(id, Outcome::Joined { contacted, failed });
-        }
-    }
-
-    /// Exchanges states with a peer a second time. After a long partition, each side has recorded the other's
-    /// members as dead and asks them to refute that. The first exchange ends before the refutations arrive,
-    /// so it adds no members.
-    pub(crate) fn join_again(&mut self, cx: &mut Cx<'_>, id: CommandId) {
-        if let Some((peer, began)) = self.joins.get(&id).and_then(|task| task.second.clone()) {
-            self.push_pull(cx, peer, Purpose::Join(id), began);
-        }
-    }
-
     /// Dials a peer for a push/pull. The request is built after the stream connects, so that it is current.
     pub(crate) fn push_pull(&mut self, cx: &Cx<'_>, peer: Peer, purpose: Purpose, began: Instant) {
         self.stats.streams_dialled += 1;

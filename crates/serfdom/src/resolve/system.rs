@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serfdom_proto::swim::Peer;
 
 use super::{ADDRESSES_MAX, Found, JoinAddress, ResolveError, Resolver};
-use crate::fault;
+use crate::error_text;
 use crate::net::Boxed;
 use crate::runtime::{Runtime, unblock};
 
@@ -77,7 +77,7 @@ async fn look_up(address: JoinAddress, port: u16, runtime: &dyn Runtime) -> Foun
         Some(Ok(found)) => {
             Ok(found.into_iter().map(|addr| Peer { addr: addr.into(), name: name.clone() }).collect())
         }
-        Some(Err(error)) => Err(ResolveError::lookup(host, fault::lookup(&error))),
+        Some(Err(error)) => Err(ResolveError::lookup(host, error_text::lookup(&error))),
         None => Err(ResolveError::lookup(host, "interrupted")),
     }
 }

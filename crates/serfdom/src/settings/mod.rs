@@ -17,7 +17,7 @@ use self::table::SETTINGS;
 pub use self::table::{InvalidValue, Setting};
 use crate::config::Config;
 use crate::duration::GoDuration;
-use crate::keyring::write_keyring;
+use crate::keyring_file::write_keyring;
 
 /// Limit for the size of a settings file, in bytes. Real files are far smaller.
 const FILE_MAX: u64 = 1 << 20;

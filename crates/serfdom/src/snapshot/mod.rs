@@ -21,10 +21,10 @@ use tokio::sync::{oneshot, watch};
 
 use self::disk::FileSystem;
 use self::writer::{Failed, Found, Writer};
-use crate::fault;
+use crate::error_text;
 use crate::files::Flushed;
 use crate::handle::RequestSender;
-use crate::node::NodeService;
+use crate::service::NodeService;
 
 /// Failures of the same kind are logged at most once in this time. It is shorter than the pause between two
 /// attempts to recover.
@@ -32,7 +32,7 @@ const FAILURE_WINDOW: Duration = Duration::from_secs(20);
 
 /// The snapshot file cannot be opened or read. It was not changed.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to {step} snapshot: {step} {}: {}", .path.display(), fault::errno(.error))]
+#[error("failed to {step} snapshot: {step} {}: {}", .path.display(), error_text::errno(.error))]
 pub struct SnapshotError {
     path: PathBuf,
     step: &'static str,
@@ -176,7 +176,7 @@ fn log_result(path: &Path, result: &Result<(), Failed>) {
         Err(Failed { step, error }) => log::error!(
             target: "serf",
             "failed to {step} snapshot {path}: {}; {}. The node retries; data is lost only if it stops first",
-            fault::errno(error),
+            error_text::errno(error),
             remedy(error)
         ),
     }

@@ -25,7 +25,7 @@ pub use self::quic::{Quic, QuicStats};
 #[cfg(feature = "tls")]
 pub use self::tls::Tls;
 pub use self::udp_tcp::UdpTcp;
-use crate::fault;
+use crate::error_text;
 use crate::net::{Datagrams, Dialer, Listener};
 use crate::runtime::Runtime;
 
@@ -62,7 +62,7 @@ pub struct Sockets {
 #[non_exhaustive]
 pub enum BindError {
     /// The TCP listener could not be opened.
-    #[error("failed to start TCP listener on {:?} port {}: listen tcp {addr}: {}", addr.ip().to_string(), addr.port(), fault::call("bind", source))]
+    #[error("failed to start TCP listener on {:?} port {}: listen tcp {addr}: {}", addr.ip().to_string(), addr.port(), error_text::call("bind", source))]
     Tcp {
         /// The requested address.
         addr: SocketAddr,
@@ -70,7 +70,7 @@ pub enum BindError {
         source: io::Error,
     },
     /// The UDP socket could not be opened.
-    #[error("failed to start UDP listener on {:?} port {}: listen udp {addr}: {}", addr.ip().to_string(), addr.port(), fault::call("bind", source))]
+    #[error("failed to start UDP listener on {:?} port {}: listen udp {addr}: {}", addr.ip().to_string(), addr.port(), error_text::call("bind", source))]
     Udp {
         /// The requested address, with the port of the TCP listener.
         addr: SocketAddr,
@@ -78,7 +78,7 @@ pub enum BindError {
         source: io::Error,
     },
     /// The operating system rejected every size of the receive buffer.
-    #[error("failed to resize UDP buffer: {}", fault::call("setsockopt", .0))]
+    #[error("failed to resize UDP buffer: {}", error_text::call("setsockopt", .0))]
     ReceiveBuffer(io::Error),
     /// The transport could not be set up for a reason other than its sockets.
     #[error("failed to start the transport on {addr}: {source}")]

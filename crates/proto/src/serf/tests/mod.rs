@@ -11,20 +11,20 @@ use crate::wire::swim::{self, Accusation, Alive, Kind};
 
 use crate::serf::{Command, Config, Event, MemberEventKind, Node, Outcome, Status};
 
+mod before_join;
 mod coalescing;
 mod coordinates;
-mod disputes;
-mod early;
 mod events;
 mod intents;
 mod keys;
 mod members;
 mod messages;
+mod name_conflicts;
+mod push_pull;
 mod queries;
 mod random;
 mod relays;
 mod snapshot;
-mod states;
 
 /// Drives a single node. The node is called `me`.
 pub(crate) struct Bench {

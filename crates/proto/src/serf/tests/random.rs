@@ -14,7 +14,7 @@ use proptest::collection::vec as many;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::disputes::known;
+use super::name_conflicts::known;
 use super::queries::{answer_to, encode, read_query, wire};
 use super::{Bench, config, event, message, query};
 use crate::serf::MemberEventKind::{self, Failed, Join, Leave, Reap, Update};

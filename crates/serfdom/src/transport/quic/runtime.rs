@@ -137,7 +137,7 @@ impl AsyncUdpSocket for Socket {
             };
             if !is_delivery_error(&error) {
                 // Returning the error would end the endpoint.
-                let why = crate::fault::call("recvfrom", &error);
+                let why = crate::error_text::call("recvfrom", &error);
                 self.warn(format_args!("Error reading QUIC packet: {why}"));
                 *pause = Some(self.runtime.alarm(Instant::now() + RETRY_PAUSE));
             }

@@ -13,9 +13,9 @@ use zeroize::Zeroizing;
 
 use crate::files::Flushed;
 use crate::handle::RequestSender;
-use crate::node::NodeService;
 use crate::runtime::{Runtime, unblock};
-use crate::{fault, files};
+use crate::service::NodeService;
+use crate::{error_text, files};
 
 /// Limit for the changes that wait for the disk. Further changes are not written, and their key queries get
 /// no response. Key changes are rare, so this is never reached in normal use.
@@ -71,7 +71,7 @@ impl KeyringWriter {
                 let result = match unblock(&*files, move || write_keyring(&file, &keys)).await {
                     Some(Ok(())) => Ok(()),
                     Some(Err(error)) => {
-                        let why = fault::call("open", &error);
+                        let why = error_text::call("open", &error);
                         let why = why.strip_prefix("open: ").unwrap_or(&why);
                         Err(format!("Failed to write keyring file: open {}: {why}", path.display()))
                     }

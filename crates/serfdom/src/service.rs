@@ -9,13 +9,13 @@ use tokio::sync::watch;
 use crate::driver::DriverStats;
 use crate::error::Error;
 use crate::event::Event;
-use crate::events::EventSender;
 use crate::handle::{Effect, RequestSender, Service};
 use crate::identity::NodeTypes;
-use crate::keyring::KeyringWriter;
+use crate::keyring_file::KeyringWriter;
 use crate::metrics::MetricsObserver;
 use crate::query::{QueryEvent, QueryPart};
 use crate::snapshot::SnapshotWriter;
+use crate::subscription::EventSender;
 
 /// Sends an event to a subscriber. Returns false if the subscriber is gone.
 pub(crate) type Subscriber = Box<dyn Fn(&Event) -> bool + Send>;
