@@ -17,6 +17,7 @@
 
 extern crate alloc;
 
+mod prelude;
 pub mod serf;
 pub mod swim;
 pub mod wire;

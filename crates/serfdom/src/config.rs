@@ -5,16 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_proto::serf::{Config as CoreConfig, Policies, Tags};
-use serfdom_proto::swim::{Address, Name};
-use serfdom_proto::wire::encrypt::Key;
+use serfdom_proto::serf::Config as CoreConfig;
 
-use crate::error::StartError;
-use crate::metrics::MetricsObserver;
-use crate::resolve::{Resolver, SystemResolver};
 use crate::runtime::Runtime;
 use crate::subscription::EVENT_QUEUE;
 use crate::transport::{Transport, UdpTcp, advertise};
+use crate::{Address, Key, MetricsObserver, Name, Policies, Resolver, StartError, SystemResolver, Tags};
 
 /// The default port for gossip.
 pub const DEFAULT_PORT: u16 = 7946;
@@ -198,19 +194,16 @@ macro_rules! with_common_fields {
 
 impl Config {
     /// For nodes in one network: failures are detected within seconds, with five gossip rounds a second.
-    #[must_use]
     pub fn lan(node_name: impl Into<Name>) -> Self {
         Self::over(serfdom_proto::swim::Config::lan(node_name.into(), placeholder()))
     }
 
     /// For nodes connected over a wide area network: longer timeouts and intervals.
-    #[must_use]
     pub fn wan(node_name: impl Into<Name>) -> Self {
         Self::over(serfdom_proto::swim::Config::wan(node_name.into(), placeholder()))
     }
 
     /// For nodes on one machine: short timeouts and intervals.
-    #[must_use]
     pub fn local(node_name: impl Into<Name>) -> Self {
         Self::over(serfdom_proto::swim::Config::local(node_name.into(), placeholder()))
     }
@@ -218,7 +211,6 @@ impl Config {
     /// For nodes in one rack. A failure is detected within a second, at ten times the idle traffic of
     /// [`Self::lan`]. A node that is unreachable for a second is declared failed, too. Use it on all members
     /// of a cluster, because the node with the shortest timeouts decides for the others.
-    #[must_use]
     pub fn fast(node_name: impl Into<Name>) -> Self {
         let config = Self::over(serfdom_proto::swim::Config::fast(node_name.into(), placeholder()));
         // The query timeout counts gossip intervals. These are four times shorter here, but responders are
@@ -307,19 +299,16 @@ pub struct MembershipConfig {
 
 impl MembershipConfig {
     /// For members in one network: failures are detected within seconds, with five gossip rounds a second.
-    #[must_use]
     pub fn lan(name: impl Into<Name>) -> Self {
         Self::over(serfdom_proto::swim::Config::lan(name.into(), placeholder()))
     }
 
     /// For members connected over a wide area network: longer timeouts and intervals.
-    #[must_use]
     pub fn wan(name: impl Into<Name>) -> Self {
         Self::over(serfdom_proto::swim::Config::wan(name.into(), placeholder()))
     }
 
     /// For members on one machine: short timeouts and intervals.
-    #[must_use]
     pub fn local(name: impl Into<Name>) -> Self {
         Self::over(serfdom_proto::swim::Config::local(name.into(), placeholder()))
     }
@@ -327,7 +316,6 @@ impl MembershipConfig {
     /// For members in one rack. A failure is detected within a second, at ten times the idle traffic of
     /// [`Self::lan`]. A member that is unreachable for a second is declared failed, too. Use it on all
     /// members, because the one with the shortest timeouts decides for the others.
-    #[must_use]
     pub fn fast(name: impl Into<Name>) -> Self {
         Self::over(serfdom_proto::swim::Config::fast(name.into(), placeholder()))
     }

@@ -23,12 +23,12 @@ use serfdom_proto::swim::{
 };
 use tokio::sync::mpsc;
 
-use crate::error_text;
-use crate::handle::{Effect, Local, Request, Service, Shared};
+use crate::handle::{Local, Request, Shared};
 use crate::net::{Datagrams, would_block};
 use crate::runtime::{Alarm, Runtime};
 use crate::streams::{Report, Streams};
 use crate::transport::Sockets;
+use crate::{Effect, Service, error_text};
 
 /// Limit for the requests, the stream reports and the datagrams that one iteration handles, for each of them.
 /// Reading several datagrams saves wake-ups under load. The limit keeps an iteration to about a millisecond.

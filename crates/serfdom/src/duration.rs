@@ -26,7 +26,6 @@ const HOUR: u64 = 60 * MINUTE;
 
 impl GoDuration {
     /// Creates a duration from nanoseconds.
-    #[must_use]
     pub const fn from_nanos(nanos: i64) -> Self {
         Self(nanos)
     }

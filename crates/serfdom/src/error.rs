@@ -1,14 +1,9 @@
 //! Error types.
 
-use serfdom_proto::swim::{Address, Name};
-
-use crate::handle::Closed;
-use crate::identity::{InvalidAddress, InvalidIdentity};
-use crate::join::JoinFailures;
 use crate::runtime::NoRuntime;
-use crate::snapshot::SnapshotError;
 use crate::transport::BindError;
 use crate::transport::advertise::AdvertiseError;
+use crate::{Address, Closed, InvalidAddress, InvalidIdentity, JoinFailures, Name, SnapshotError};
 
 /// Why a node did not start. Nothing keeps running after this error.
 #[derive(Debug, thiserror::Error)]

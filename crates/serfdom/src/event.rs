@@ -2,10 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use serfdom_proto::serf::{MemberEvent, UserEvent};
-use serfdom_proto::swim::{Address, Name};
-
-use crate::query::QueryEvent;
+use crate::{Address, MemberEvent, Name, QueryEvent, UserEvent};
 
 /// Something that happened in the cluster.
 #[derive(Debug, Clone, PartialEq)]

@@ -6,15 +6,17 @@
 
 use std::collections::HashMap;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 
 use serfdom_proto::swim::{CommandId, Input, Machine, Notice};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::driver::{self, Driver, DriverStats};
+use crate::driver::Driver;
 use crate::runtime::Runtime;
 use crate::transport::Sockets;
+use crate::{DriverStats, driver};
 
 /// Handles the events of a state machine. Dropped when the driver stops.
 pub(crate) trait Service: Sized + Send + 'static {

@@ -5,14 +5,17 @@ use std::fmt;
 use std::hash::Hash;
 use std::marker::PhantomData;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use serfdom_proto::serf::{IdentityPolicy, Member, MemberEvent, Node, Policies, QueryReply};
-use serfdom_proto::swim::{Address, Claim, Host, Name, Refusal};
+use serfdom_proto::serf::Node;
+use serfdom_proto::swim::Host;
 
-use crate::event::Event;
 use crate::handle::Shared;
+use crate::{
+    Address, Claim, Event, IdentityPolicy, Member, MemberEvent, Name, Policies, QueryReply, Refusal,
+};
 
 /// Limit for the bytes of a rejected name in a message.
 const SHOWN_MAX: usize = 128;

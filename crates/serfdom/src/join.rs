@@ -3,11 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use serfdom_proto::swim::{Address, Peer};
-
-use crate::identity::InvalidAddress;
-use crate::resolve::{ResolveError, Resolver, resolve_all};
+use crate::resolve::resolve_all;
 use crate::runtime::Runtime;
+use crate::{Address, InvalidAddress, Peer, ResolveError, Resolver};
 
 /// The result of a join that contacted at least one node, or that had no addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,15 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use serfdom_proto::serf::{Query, QueryReply};
-use serfdom_proto::swim::{Address, Name};
-use serfdom_proto::wire::encrypt::Key;
 use serfdom_proto::wire::msgpack::Reader;
 use serfdom_proto::wire::serf::{self, KeyRequest, KeyResponse, MessageKind};
 
-use crate::error::Error;
-use crate::identity::{Identity, NodeAddress};
-use crate::serf::Serf;
+use crate::{Address, Error, Identity, Key, Name, NodeAddress, Query, QueryReply, Serf};
 
 /// Limit for the number of different keys in a report. Nodes have a handful; more come from a faulty node.
 const KEYS_MAX: usize = 4096;
@@ -222,7 +217,6 @@ impl<'a, I: Identity, A: NodeAddress> KeyManager<'a, I, A> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
-    #[must_use]
     pub fn local(&self) -> Vec<Key> {
         self.serf.handle.read(|node| node.gossip().keyring().keys().to_vec())
     }

@@ -7,15 +7,11 @@ use std::sync::Arc;
 
 use base64ct::{Base64, Encoding};
 use serfdom_proto::serf::{Command, QueryKey};
-use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::{mpsc, watch};
 use zeroize::Zeroizing;
 
-use crate::files::Flushed;
-use crate::handle::RequestSender;
 use crate::runtime::{Runtime, unblock};
-use crate::service::NodeService;
-use crate::{error_text, files};
+use crate::{Flushed, Key, NodeService, RequestSender, error_text, files};
 
 /// Limit for the changes that wait for the disk. Further changes are not written, and their key queries get
 /// no response. Key changes are rare, so this is never reached in normal use.

@@ -125,6 +125,14 @@ pub use serfdom_proto::swim::{Address, Claim, Delegate, MembershipEvent, Name, P
 #[doc(inline)]
 pub use serfdom_proto::wire::encrypt::Key;
 
+// Internal names, for the other modules.
+use config::Addresses;
+use files::Flushed;
+use handle::{Effect, Handle, RequestSender, Service};
+use join::JoinTargets;
+use service::NodeService;
+use subscription::EventSender;
+
 /// The protocol without I/O: settings of the gossip layer, limits, network coordinates, message formats.
 pub use serfdom_proto as proto;
 

@@ -4,22 +4,16 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use serfdom_proto::serf::ConfigError;
 use serfdom_proto::swim::{
-    Address, Command, Delegate, Gossip, Input, Machine as _, Member, Membership as Machine, MembershipEvent,
-    Name, Outcome, Peer, Stats,
+    Command, Gossip, Input, Machine as _, Member, Membership as Machine, Outcome, Stats,
 };
-
 use tokio::sync::oneshot;
 
-use crate::config::{self, Addresses, MembershipConfig};
-use crate::driver::{self, DriverStats};
-use crate::error::{MembershipError, StartError};
-use crate::handle::{Closed, Effect, Handle, Service};
-use crate::join::{JoinTargets, Joined};
-use crate::resolve::Resolver;
-use crate::runtime;
-use crate::subscription::{self, EventSender, Events};
+use crate::{
+    Address, Addresses, Closed, ConfigError, Delegate, DriverStats, Effect, EventSender, Events, Handle,
+    JoinTargets, Joined, MembershipConfig, MembershipError, MembershipEvent, Name, Peer, Resolver, Service,
+    StartError, config, driver, runtime, subscription,
+};
 
 /// A member of a gossip pool: the member list, failure detection, and messages between members. For tags,
 /// user events and queries use [`crate::Serf`].
@@ -153,7 +147,6 @@ impl Membership {
 
     /// All members that are alive or suspected, sorted by name. The list is shared between callers and only
     /// rebuilt after a change.
-    #[must_use]
     pub fn members(&self) -> Arc<[Member]> {
         self.handle.read(|machine| {
             let gossip = machine.gossip();
@@ -169,7 +162,6 @@ impl Membership {
     }
 
     /// The local member.
-    #[must_use]
     pub fn local(&self) -> Member {
         self.handle.read(|machine| machine.gossip().local().clone())
     }
@@ -237,7 +229,6 @@ impl Membership {
     /// [`MembershipConfig::event_queue`] events. Results of commands and log lines are not part of it.
     ///
     /// After the member has stopped, the subscription ends at once.
-    #[must_use]
     pub fn subscribe(&self) -> Events<MembershipEvent> {
         let (subscriber, events) = subscription(self.event_queue);
         // Without a member, the subscriber is dropped, which ends the subscription.
@@ -246,31 +237,26 @@ impl Membership {
     }
 
     /// The gossip counters, and the health score, where 0 is healthy.
-    #[must_use]
     pub fn stats(&self) -> (Stats, u32) {
         self.handle.read(|machine| (*machine.gossip().stats(), machine.gossip().health()))
     }
 
     /// The driver's counters.
-    #[must_use]
     pub fn driver_stats(&self) -> DriverStats {
         self.handle.driver_stats()
     }
 
     /// The name of this member.
-    #[must_use]
     pub fn name(&self) -> &Name {
         &self.bound.name
     }
 
     /// The bound address. If the configured port was 0, it has the port that the system chose.
-    #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.bound.local
     }
 
     /// The address that peers use to reach this member.
-    #[must_use]
     pub fn advertise_addr(&self) -> &Address {
         &self.bound.advertise
     }

@@ -4,11 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use serfdom_proto::serf::Node;
-use serfdom_proto::swim::Name;
 
-use crate::driver::DriverStats;
 use crate::identity::RejectedByType;
-use crate::serf::Stats;
+use crate::{DriverStats, Name, Stats};
 
 /// Called after every iteration of the driver loop with the current statistics. Runs on the driver task: do
 /// not block, and do not read the state of the node. Statistics only change during an iteration, so all changes since the last call have just

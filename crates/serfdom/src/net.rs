@@ -1,14 +1,15 @@
 //! Network interface of the driver: datagrams, and incoming and outgoing connections.
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::{fmt, io};
 
-use serfdom_proto::swim::{Address, Name, PeerCertificate};
+use serfdom_proto::swim::PeerCertificate;
 use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::{Address, Name};
 
 /// A boxed future, as dyn-compatible traits return it.
 pub type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;

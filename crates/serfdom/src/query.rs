@@ -8,14 +8,13 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use futures_core::Stream;
-use serfdom_proto::serf::{Command, Outcome, QueryKey, QueryOutcome, QueryReply};
-use serfdom_proto::swim::{CommandId, Name};
+use serfdom_proto::serf::{Command, Outcome, QueryKey};
+use serfdom_proto::swim::CommandId;
 
-use crate::error::Error;
-use crate::handle::{Closed, RequestSender};
-use crate::identity::{self, Identity};
-use crate::service::NodeService;
-use crate::subscription::{self, Events};
+use crate::{
+    Closed, Error, Events, Identity, Name, NodeService, QueryOutcome, QueryReply, RequestSender, identity,
+    subscription,
+};
 
 /// A result of a running query.
 #[derive(Debug)]
@@ -83,26 +82,22 @@ impl<I> QueryResponses<I> {
 
     /// Why the query ended, once [`QueryResponses::next`] has returned None. None before that, or if the node
     /// has shut down.
-    #[must_use]
     pub fn end(&self) -> Option<QueryOutcome> {
         self.end
     }
 
     /// The Lamport time of the query.
-    #[must_use]
     pub fn ltime(&self) -> u64 {
         self.ltime
     }
 
     /// When the query ends. Later responses are dropped.
-    #[must_use]
     pub fn deadline(&self) -> Instant {
         self.deadline
     }
 
     /// Number of members when the query began, including this node. An unfiltered query can expect this many
     /// responses.
-    #[must_use]
     pub fn present(&self) -> usize {
         self.present
     }

@@ -5,26 +5,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_proto::serf::{Command, Coordinate, Gauges, Member, Node, NodeState, Outcome, Query, Tags};
-use serfdom_proto::swim::{Address, Name, Peer};
+use serfdom_proto::serf::{Command, Gauges, Node, Outcome};
 use tokio::sync::{RwLock, watch};
 
-use crate::config::{self, Addresses, Config};
-use crate::driver::{self, DriverStats};
-use crate::error::{Error, StartError};
-use crate::event::Event;
-use crate::files::Flushed;
-use crate::handle::{self, Closed, Handle};
-use crate::identity::{self, Identity, MemberList, NodeAddress, NodeTypes, RejectedByType};
-use crate::join::{JoinTargets, Joined};
-use crate::key_manager::KeyManager;
+use crate::identity::{MemberList, NodeTypes, RejectedByType};
 use crate::keyring_file::KeyringWriter;
-use crate::query::QueryResponses;
-use crate::resolve::Resolver;
-use crate::runtime;
-use crate::service::{NodeService, Subscriber};
-use crate::snapshot;
-use crate::subscription::{self, Events};
+use crate::service::Subscriber;
+use crate::{
+    Address, Addresses, Closed, Config, Coordinate, DriverStats, Error, Event, Events, Flushed, Handle,
+    Identity, JoinTargets, Joined, KeyManager, Member, Name, NodeAddress, NodeService, NodeState, Peer,
+    Query, QueryResponses, Resolver, StartError, Tags, config, driver, handle, identity, runtime, snapshot,
+    subscription,
+};
 
 /// A node of a Serf cluster: members with tags, user events and queries, on top of the gossip of
 /// [`crate::Membership`].
@@ -278,7 +270,6 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// All known members with any status, sorted by name. The list is shared between callers and only rebuilt
     /// after a change.
-    #[must_use]
     pub fn members(&self) -> Arc<[Member<I, A>]> {
         self.shared.members.get(&self.handle.shared)
     }
@@ -297,7 +288,6 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
-    #[must_use]
     pub fn watch_members(&self) -> MemberWatch<I, A> {
         let mut changes = self.shared.changes.clone();
         changes.mark_unchanged();
@@ -305,21 +295,18 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     /// The member with this name, if it is known.
-    #[must_use]
     pub fn member(&self, name: impl Into<I>) -> Option<Member<I, A>> {
         let name = name.into().to_name();
         self.handle.read(|node| node.member(name.as_bytes())).as_ref().and_then(identity::member)
     }
 
     /// The local node as a member. None if this node's own merge policy rejected it.
-    #[must_use]
     pub fn local_member(&self) -> Option<Member<I, A>> {
         self.handle.read(|node| node.local_member()).as_ref().and_then(identity::member)
     }
 
     /// This node's network coordinate, estimated from the round-trip times of its probes; see
     /// [`crate::proto::serf::coordinate`]. None if coordinates are disabled.
-    #[must_use]
     pub fn coordinate(&self) -> Option<Coordinate> {
         self.handle.read(|node| node.coordinate())
     }
@@ -330,14 +317,12 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// None if the member has not been probed yet, which takes one [`serfdom_proto::swim::Config::probe_interval`]
     /// per member. Also None if coordinates are disabled on either node. The coordinate is dropped together
     /// with the member.
-    #[must_use]
     pub fn cached_coordinate(&self, name: impl Into<I>) -> Option<Coordinate> {
         let name = name.into().to_name();
         self.handle.read(|node| node.cached_coordinate(name.as_bytes()))
     }
 
     /// The coordinates of all members that have a [cached one](Serf::cached_coordinate), sorted by name.
-    #[must_use]
     pub fn coordinates(&self) -> Vec<(I, Coordinate)> {
         self.handle.read(|node| {
             let coordinate = |m: Member| {
@@ -350,7 +335,6 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// The round-trip time between two members, estimated from their coordinates without sending anything.
     /// None if one of the coordinates is [not known](Serf::cached_coordinate).
-    #[must_use]
     pub fn rtt(&self, a: impl Into<I>, b: impl Into<I>) -> Option<Duration> {
         Some(self.cached_coordinate(a)?.distance_to(&self.cached_coordinate(b)?))
     }
@@ -437,7 +421,6 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     /// The default timeout of a [query](Serf::query). It grows with the number of members.
-    #[must_use]
     pub fn default_query_timeout(&self) -> Duration {
         self.handle.read(|node| node.default_query_timeout())
     }
@@ -473,7 +456,6 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Subscribes to all events from now on. Each subscription has its own queue of [`Config::event_queue`]
     /// events. Results of commands and log lines are not part of it. After the node has stopped, the
     /// subscription ends at once.
-    #[must_use]
     pub fn subscribe(&self) -> Events<Event<I, A>> {
         let (subscriber, events) = subscription(self.shared.event_queue);
         // Without a node, the subscriber is dropped, which ends the subscription.
@@ -482,14 +464,12 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     /// The current statistics.
-    #[must_use]
     pub fn stats(&self) -> Stats {
         let driver = self.handle.driver_stats();
         self.handle.read(|node| Stats::of(node, driver, &self.shared.rejected))
     }
 
     /// The node's state: alive, leaving, left or shut down.
-    #[must_use]
     pub fn state(&self) -> NodeState {
         if self.handle.is_closed() {
             return NodeState::Shutdown;
@@ -498,25 +478,21 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     /// Lists and changes the encryption keys of the whole cluster.
-    #[must_use]
     pub fn keys(&self) -> KeyManager<'_, I, A> {
         KeyManager::new(self)
     }
 
     /// The name of this node.
-    #[must_use]
     pub fn name(&self) -> &I {
         &self.shared.name
     }
 
     /// The bound address. If the configured port was 0, it has the port that the system chose.
-    #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.shared.bound.local
     }
 
     /// The address that peers use to reach this node.
-    #[must_use]
     pub fn advertise_addr(&self) -> &A {
         &self.shared.advertise
     }

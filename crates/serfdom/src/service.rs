@@ -2,20 +2,18 @@
 
 use std::collections::HashMap;
 
-use serfdom_proto::serf::{Event as NodeEvent, Node, Outcome, QueryReply};
+use serfdom_proto::serf::{Event as NodeEvent, Node, Outcome};
 use serfdom_proto::swim::CommandId;
 use tokio::sync::watch;
 
-use crate::driver::DriverStats;
-use crate::error::Error;
-use crate::event::Event;
-use crate::handle::{Effect, RequestSender, Service};
 use crate::identity::NodeTypes;
 use crate::keyring_file::KeyringWriter;
-use crate::metrics::MetricsObserver;
-use crate::query::{QueryEvent, QueryPart};
+use crate::query::QueryPart;
 use crate::snapshot::SnapshotWriter;
-use crate::subscription::EventSender;
+use crate::{
+    DriverStats, Effect, Error, Event, EventSender, MetricsObserver, QueryEvent, QueryReply, RequestSender,
+    Service,
+};
 
 /// Sends an event to a subscriber. Returns false if the subscriber is gone.
 pub(crate) type Subscriber = Box<dyn Fn(&Event) -> bool + Send>;

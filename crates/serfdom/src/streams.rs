@@ -13,14 +13,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use serfdom_proto::swim::{Address, StreamAction, StreamEvent, StreamId};
+use serfdom_proto::swim::{StreamAction, StreamEvent, StreamId};
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::driver::{PAUSE_MAX, PAUSE_MIN};
-use crate::error_text;
 use crate::net::{Connecting, Connection, Dialer, Listener, Stream};
 use crate::runtime::{Runtime, sleep, timeout};
+use crate::{Address, error_text};
 
 /// Capacity of the queue to the driver. With [`READ_MAX`] this limits the waiting bytes to 1 MiB.
 const REPORTS_MAX: usize = 64;

@@ -117,7 +117,6 @@ impl<E> Events<E> {
 
     /// Number of events dropped so far because the queue was full. It also counts those that no
     /// [`crate::Event::Lagged`] has reported yet.
-    #[must_use]
     pub fn dropped(&self) -> u64 {
         self.0.state().dropped
     }

@@ -1,9 +1,7 @@
 //! The broadcast queues of the Serf layer, and how they share a datagram. This node's own messages have
 //! separate queues, so that a flood of forwarded messages does not displace them.
 
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-
+use crate::prelude::*;
 use crate::serf::{Config, Serf};
 use crate::swim::{
     Backlog, CommandId, FairScheduler, Name, Order, Origin, Recipient, Severity, TransmitQueue,

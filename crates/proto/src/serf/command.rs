@@ -1,10 +1,7 @@
 //! Commands from the driver to a node, and their results. The driver chooses the id of each command, and the
 //! [`crate::serf::Event::Done`] that ends the command carries it.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{EventTooLong, Query, QueryKey, RespondError, Tags, TagsTooLong};
 use crate::swim::{Address, CommandId, Name, Peer};
 

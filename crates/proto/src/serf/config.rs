@@ -1,7 +1,6 @@
 //! Configuration of the Serf layer. The defaults are those of HashiCorp's Serf.
 
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{NameError, Policies, Snapshot, Tags, TagsTooLong, USER_EVENT_MAX, tags};
 
 /// The oldest supported Serf protocol version. It has a role instead of tags.
@@ -113,7 +112,6 @@ pub struct Config {
 
 impl Config {
     /// The defaults of HashiCorp's Serf, with this configuration of the gossip layer.
-    #[must_use]
     pub fn new(gossip: crate::swim::Config) -> Self {
         Self {
             gossip,

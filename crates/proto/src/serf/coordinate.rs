@@ -24,13 +24,10 @@
 //! All computations use double precision in a fixed order. The same measurements give the same bits on every
 //! platform, and in HashiCorp's Serf.
 
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{PING_PAYLOAD_MAX, Serf};
 use crate::swim::{LoggedName, Rng, Severity, Topic};
-use crate::wire::Malformed;
-use crate::wire::coordinate as wire;
+use crate::wire::{Malformed, coordinate as wire};
 
 pub use crate::serf::vivaldi::{Latencies, RTT_MAX, Tuning, Vivaldi};
 
@@ -63,7 +60,6 @@ pub struct Coordinate<const D: usize = DIMENSIONS> {
 
 impl<const D: usize> Coordinate<D> {
     /// The coordinate of a node without measurements: the origin, with the largest error.
-    #[must_use]
     pub fn new(tuning: &Tuning) -> Self {
         Self { vec: [0.0; D], error: tuning.error_max, adjustment: 0.0, height: tuning.height_min }
     }
@@ -78,7 +74,6 @@ impl<const D: usize> Coordinate<D> {
     /// let b = Coordinate { vec: [0.0, 0.0], error: 1.0, adjustment: -0.002, height: 0.001 };
     /// assert_eq!(a.distance_to(&b).as_micros(), 5000);
     /// ```
-    #[must_use]
     pub fn distance_to(&self, other: &Self) -> Duration {
         let raw = self.raw_distance_to(other);
         let adjusted = raw + self.adjustment + other.adjustment;
@@ -95,7 +90,6 @@ impl<const D: usize> Coordinate<D> {
     /// Returns this coordinate, moved `force` seconds away from `other`, or towards it if `force` is
     /// negative. The direction is random if both positions are the same. The height does not fall below
     /// [`Tuning::height_min`].
-    #[must_use]
     pub fn apply_force(&self, tuning: &Tuning, force: f64, other: &Self, rng: &mut Rng) -> Self {
         let (direction, length) = direction(&self.vec, &other.vec, rng);
         let mut moved = *self;
@@ -323,7 +317,7 @@ mod tests {
     #[test]
     fn coordinate_survives_encoding_and_wrong_dimensions_are_rejected() {
         let it = Coordinate::<8> { vec: [0.5; 8], error: 0.25, adjustment: -0.125, height: 0.75 };
-        let mut payload = alloc::vec![];
+        let mut payload = vec![];
         it.as_wire().write_payload(&mut payload);
         assert_eq!(payload.len(), 130);
         assert_eq!(Coordinate::from_peer(&payload), Ok(Some(it)));

@@ -4,13 +4,13 @@
 //! a peer can move the clock of one node to any time, and that node must still accept the messages of all
 //! others.
 
-use alloc::collections::VecDeque;
 use core::hash::{BuildHasher, Hash};
-use core::time::Duration;
 
+use hashbrown::HashTable;
+
+use crate::prelude::*;
 use crate::serf::{Clock, Serf};
 use crate::swim::{Instant, Severity, Topic};
-use hashbrown::HashTable;
 
 /// Cached messages per Lamport time of [`crate::serf::Config::event_buffer`] or [`crate::serf::Config::query_buffer`].
 const PER_TIME: usize = 32;

@@ -1,12 +1,9 @@
 //! Events that a node reports to its driver.
 
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::fmt;
-
+use crate::prelude::*;
 use crate::serf::{Member, Outcome, QueryEvent, QueryKey, QueryOutcome, QueryReply, Write};
 use crate::swim::{Address, CommandId, Name, Notice};
-use crate::wire::encrypt::Key;
+use crate::wire::Key;
 
 /// An event for the driver.
 #[derive(Debug, Clone)]

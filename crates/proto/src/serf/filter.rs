@@ -1,13 +1,9 @@
 //! Query filters: conditions that are sent with a query, and that each node evaluates for itself.
 
-use alloc::borrow::Cow;
-use alloc::collections::BTreeSet;
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use crate::prelude::*;
 use crate::serf::{Pattern, Query, Record, Serf, Tags, tags};
 use crate::swim::{Name, Severity, Topic};
-use crate::wire::list::List;
+use crate::wire::List;
 use crate::wire::serf::Filter;
 
 /// Most filters evaluated for one query. Real queries have far fewer, but a datagram could hold thousands.
@@ -73,7 +69,7 @@ impl Serf {
         false
     }
 
-    fn bad_filter(&mut self, why: core::fmt::Arguments<'_>) {
+    fn bad_filter(&mut self, why: fmt::Arguments<'_>) {
         self.stats.bad_filters += 1;
         self.notice(Severity::Warn, Topic::Serf, format_args!("{why}; query not answered"));
     }

@@ -1,15 +1,11 @@
 //! Queries of other nodes: which ones can still be answered, and how acks and responses are sent. Other
 //! members relay a copy of a response if the query asks for it, in case the direct datagram is lost.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{QueryKey, Serf, Status, encode_message, expect_kind};
 use crate::swim::{Address, Host, Instant, LoggedName, Name, Peer, PeerCertificate, Severity, Topic};
-use crate::wire::Malformed;
-use crate::wire::msgpack::Reader;
-use crate::wire::serf::{MessageKind, QueryResponse, RelayHeader, UdpAddr};
+use crate::wire::serf::{QueryResponse, RelayHeader, UdpAddr};
+use crate::wire::{Malformed, MessageKind, Reader};
 
 /// Most queries held for answers: this many from members, and as many from other addresses. At 100 queries a
 /// second they last longer than the default timeout in large clusters. At the limit the oldest query is

@@ -8,13 +8,11 @@
 //! the last time the order of intents is unknown, and the gossip layer decides. A live member is then not
 //! leaving, and a failed one may be declared to have left.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{MemberEventKind, NodeState, QueueKind, Serf, Status, TRUSTED_MAX, encode_message};
 use crate::swim::{Instant, Name, Origin, Severity, Topic};
-use crate::wire::serf::{Join, Leave, MessageKind};
+use crate::wire::MessageKind;
+use crate::wire::serf::{Join, Leave};
 
 /// Memory limit of [`IntentBuffer`] in bytes. Each intent costs its name and [`ENTRY_BYTES`], so about 40,000
 /// intents with ordinary names fit, several times the size of the largest clusters. At the limit the oldest

@@ -1,18 +1,14 @@
 //! Key management for the whole cluster. A key query makes each node change its own keyring, store the keys
 //! if configured, and respond with the result.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
-use crate::serf::{Event, Node, QueryKey, RespondError, Serf, encode_message};
-use crate::swim::{KeyChange, KeyringError, Severity, Topic};
-use crate::wire::encrypt::Key;
-use crate::wire::list::List;
-use crate::wire::msgpack::Reader;
-use crate::wire::serf::{KeyRequest, KeyResponse, MessageKind};
 use base64ct::{Base64, Encoding};
 use zeroize::Zeroizing;
+
+use crate::prelude::*;
+use crate::serf::{Event, Node, QueryKey, RespondError, Serf, encode_message};
+use crate::swim::{KeyChange, KeyringError, Severity, Topic};
+use crate::wire::serf::{KeyRequest, KeyResponse};
+use crate::wire::{Key, List, MessageKind, Reader};
 
 /// The shortest listed key in bytes: 16 bytes in Base64, with a header. Limits how many keys are tried in a
 /// response.

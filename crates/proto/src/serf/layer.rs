@@ -3,9 +3,7 @@
 //! The delegate cannot call back into the gossip layer. It puts events into `outbox` and broadcasts into
 //! `queues`. [`crate::serf::Node`] handles deadlines and commands.
 
-use alloc::vec::Vec;
-use core::fmt;
-
+use crate::prelude::*;
 use crate::serf::{
     Config, Cutoff, Delivery, EarlyMessages, Event, EventBuffer, IntentBuffer, KeyQuery, LamportClock,
     MissingMembers, NameCounts, NodeState, Outbox, PendingQueries, QueueKind, Queues, ReceivedQueries,
@@ -15,9 +13,8 @@ use crate::swim::{
     Address, Backlog, Claim, Delegate, Instant, Name, Notice, Notification, Origin, Peer, PeerCertificate,
     Quota, Recipient, Refusal, Rng, Severity, Suppressed, Topic, TopicLimiter, retransmit_limit,
 };
-use crate::wire::Malformed;
-use crate::wire::msgpack::{Reader, Writer};
-use crate::wire::serf::{self, Join, Leave, MessageKind, Query, QueryResponse, UserEvent};
+use crate::wire::serf::{Join, Leave, Query, QueryResponse, UserEvent};
+use crate::wire::{Malformed, MessageKind, Reader, Writer, serf};
 
 /// Most acks sent to members per second. The limit is far above the usual number of queries. It stops one
 /// datagram with ten thousand queries from causing as many acks.

@@ -1,8 +1,6 @@
 //! Members as reported to the driver, and the state of the local node.
 
-use alloc::sync::Arc;
-use core::fmt;
-
+use crate::prelude::*;
 use crate::serf::{Tags, tags};
 use crate::swim::{Address, Identity, Name};
 
@@ -122,7 +120,6 @@ fn serialize_tags<S: serde::Serializer>(meta: &Arc<[u8]>, serializer: S) -> Resu
 impl<I, A> Member<I, A> {
     /// Decodes the tags on each call. If the encoding is damaged, only the tags before the damage are
     /// returned.
-    #[must_use]
     pub fn tags(&self) -> Tags {
         tags::decode(&self.meta)
     }

@@ -13,10 +13,7 @@
 //! A member that is gone has left if a leave intent or the member itself announced it. Otherwise it has
 //! failed.
 
-use alloc::format;
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{Event, IntentKind, MemberEventKind, Record, Serf, Status, tags};
 use crate::swim::{Address, Instant, LoggedName, Name, Notice, Severity, State, Topic};
 

@@ -5,13 +5,11 @@
 //! Half of the responses would not be enough, because the only one could come from an invented member. Each
 //! member has one vote, which counts only if it comes from the member's own address.
 
-use alloc::vec::Vec;
-
+use crate::prelude::*;
 use crate::serf::{Event, NodeState, Query, QueryKey, Requester, Serf, encode_message, expect_kind};
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
-use crate::wire::list::List;
-use crate::wire::serf::{self, ConflictResponse, MessageKind};
-use crate::wire::value::Value;
+use crate::wire::serf::ConflictResponse;
+use crate::wire::{List, MessageKind, Value, serf};
 
 /// The internal query for the address of a name.
 const QUERY: &str = "_serf_conflict";

@@ -1,10 +1,6 @@
 //! [`Node`]: the gossip machine with the Serf layer on top, its two calls and its deadlines.
 
-use alloc::collections::{BTreeMap, VecDeque};
-use alloc::vec::Vec;
-use core::fmt;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{
     Command, Config, ConfigError, Coordinate, Cutoff, Event, Failure, Gauges, JoinRequest, Member, NodeState,
     Outcome, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, QueueKind, Record, Rejoin, Requester, Serf, Stats,
@@ -59,7 +55,7 @@ impl Node {
         config.gossip.delegate_versions =
             [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, config.protocol_version];
         // The gossip layer's keyring holds the only copy of the keys.
-        let keys = core::mem::take(&mut config.gossip.keys);
+        let keys = mem::take(&mut config.gossip.keys);
         let gossip = crate::swim::Config { keys, ..config.gossip.clone() };
         let snapshot = config.snapshot.take();
         let known = snapshot.as_ref().map(|snapshot| snapshot.known.clone()).unwrap_or_default();
@@ -100,7 +96,6 @@ impl Node {
     }
 
     /// All known members, whatever their status, sorted by name.
-    #[must_use]
     pub fn members(&self) -> Vec<Member> {
         let mut members: Vec<Member> = self.serf.table.iter().map(|record| record.to_member()).collect();
         members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
@@ -108,80 +103,67 @@ impl Node {
     }
 
     /// Changes whenever [`Node::members`] changes.
-    #[must_use]
     pub fn members_version(&self) -> u64 {
         self.serf.table.version()
     }
 
     /// Returns the member with this name.
-    #[must_use]
     pub fn member(&self, name: &[u8]) -> Option<Member> {
         self.serf.table.get(name).map(|record| record.to_member())
     }
 
     /// The local member. None if the node's own merge policy rejected it, or if it left and was reaped.
-    #[must_use]
     pub fn local_member(&self) -> Option<Member> {
         self.member(self.name().as_bytes())
     }
 
     /// Timeout of queries that do not set one. It grows with the number of members.
-    #[must_use]
     pub fn default_query_timeout(&self) -> Duration {
         self.serf.default_query_timeout(self.serf.table.present().max(1))
     }
 
     /// Network coordinate of this node. None if coordinates are disabled.
-    #[must_use]
     pub fn coordinate(&self) -> Option<Coordinate> {
         self.serf.vivaldi.as_ref().map(|vivaldi| *vivaldi.coordinate())
     }
 
     /// The latest known network coordinate of a member, or of this node. None if the round trip to the member
     /// was not measured yet, if the member was reaped, or if coordinates are disabled.
-    #[must_use]
     pub fn cached_coordinate(&self, name: &[u8]) -> Option<Coordinate> {
         self.serf.cached_coordinate(name)
     }
 
     /// Number of known members, whatever their status.
-    #[must_use]
     pub fn member_count(&self) -> usize {
         self.serf.table.len()
     }
 
     /// Name of this node.
-    #[must_use]
     pub fn name(&self) -> &Name {
         self.serf.name()
     }
 
     /// Tags of this node.
-    #[must_use]
     pub fn tags(&self) -> &Tags {
         &self.serf.config.tags
     }
 
     /// Life cycle state of this node.
-    #[must_use]
     pub fn state(&self) -> NodeState {
         self.serf.state
     }
 
     /// The current settings. Those of the gossip layer are the initial ones, without the keys.
-    #[must_use]
     pub fn config(&self) -> &Config {
         &self.serf.config
     }
 
     /// The gossip layer.
-    #[must_use]
     pub fn gossip(&self) -> &Gossip {
         &self.gossip
     }
 
     /// Counters of the Serf layer.
-    #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.serf.stats
     }
@@ -198,7 +180,6 @@ impl Node {
     }
 
     /// Current gauges: numbers of members, clocks and queue lengths.
-    #[must_use]
     pub fn gauges(&self) -> Gauges {
         let Serf { table, queues, member_clock, event_clock, query_clock, vivaldi, .. } = &self.serf;
         Gauges {
@@ -333,10 +314,10 @@ impl Node {
             return self.stop();
         }
         self.end_leave();
-        for query in core::mem::take(&mut self.serf.key_queries) {
+        for query in mem::take(&mut self.serf.key_queries) {
             self.handle_key_query(&query);
         }
-        for (to, bytes) in core::mem::take(&mut self.serf.datagrams) {
+        for (to, bytes) in mem::take(&mut self.serf.datagrams) {
             self.gossip.send_user(&to, &bytes);
         }
         for id in self.serf.queues.finished() {

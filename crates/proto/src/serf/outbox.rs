@@ -5,15 +5,11 @@
 //! A window opens with the first held event. It closes after its full period, or earlier when no further
 //! event arrives for the quiescent period. Then all held events are reported and removed.
 
-use alloc::collections::{BTreeMap, VecDeque};
-use alloc::sync::Arc;
-use alloc::vec;
-use alloc::vec::Vec;
-use core::time::Duration;
+use MemberEventKind::{Failed, Join, Leave, Reap, Update};
 
+use crate::prelude::*;
 use crate::serf::{Config, Event, Member, MemberEvent, MemberEventKind, Record, Status, UserEvent};
 use crate::swim::{Identity, Instant, Name};
-use MemberEventKind::{Failed, Join, Leave, Reap, Update};
 
 /// Most bytes of user events held. Each event costs its name, its payload and [`EVENT_BYTES`]. An event that
 /// does not fit closes the window early, so none is lost.
@@ -120,7 +116,7 @@ impl Outbox {
         self.member_window.ends = None;
         let mut batches =
             [Join, Leave, Failed, Update, Reap].map(|kind| MemberEvent { kind, members: Vec::new() });
-        for (name, change) in core::mem::take(&mut self.changes) {
+        for (name, change) in mem::take(&mut self.changes) {
             for kind in difference(self.reported.get(&name), &change) {
                 batches[*kind as usize].members.push(Member::new(&change.identity, change.status));
             }
@@ -136,7 +132,7 @@ impl Outbox {
     fn flush_users(&mut self) {
         self.user_window.ends = None;
         self.user_bytes = 0;
-        let mut groups: Vec<Vec<UserEvent>> = core::mem::take(&mut self.user_events).into_values().collect();
+        let mut groups: Vec<Vec<UserEvent>> = mem::take(&mut self.user_events).into_values().collect();
         groups.sort_by_key(|group| group[0].ltime);
         self.events.extend(groups.into_iter().flatten().map(Event::User));
     }

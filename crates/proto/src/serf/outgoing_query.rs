@@ -3,17 +3,15 @@
 //! Each member may send one ack and one response. A query ends with its timeout. It ends earlier if every
 //! recipient that is still present has sent what the query asked for.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::vec::Vec;
-use core::time::Duration;
+use zeroize::Zeroizing;
 
+use crate::prelude::*;
 use crate::serf::{Delivery, Event, Failure, Outcome, Query, QueueKind, Serf, filter};
 use crate::swim::{
     Address, CommandId, Instant, LoggedName, Name, PeerCertificate, Severity, Topic, retransmit_limit,
 };
-use crate::wire::list::List;
-use crate::wire::serf::{self, FLAG_ACK, MessageKind, QueryResponse};
-use zeroize::Zeroizing;
+use crate::wire::serf::{FLAG_ACK, QueryResponse};
+use crate::wire::{List, MessageKind, serf};
 
 /// First version of the Serf protocol with queries.
 const QUERIES_SINCE: u8 = 4;

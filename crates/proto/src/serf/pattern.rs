@@ -1,8 +1,6 @@
 //! Regular expressions, matched in linear time. The syntax is that of the crate `regex`, which is almost that
 //! of HashiCorp's Serf (RE2). As there, `\d`, `\w`, `\s` and `\b` only match ASCII characters.
 
-use alloc::format;
-use alloc::string::String;
 use core::convert::Infallible;
 use core::fmt::Display;
 
@@ -11,6 +9,8 @@ use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::ast::parse::Parser;
 use regex_syntax::ast::{self, Ast, ClassSetBinaryOp, ClassSetItem, Flag};
 use regex_syntax::hir::translate::TranslatorBuilder;
+
+use crate::prelude::*;
 
 /// Longest accepted expression, in bytes.
 pub const PATTERN_MAX: usize = 4096;
@@ -101,7 +101,6 @@ impl Pattern {
     }
 
     /// Whether the expression matches somewhere in the text.
-    #[must_use]
     pub fn matches(&self, text: &[u8]) -> bool {
         self.0.is_match(text)
     }

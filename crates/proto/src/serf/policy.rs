@@ -1,13 +1,7 @@
 //! Policies: decisions that a program can make in place of the node. A policy must return the same result for
 //! the same input. Otherwise a run cannot be repeated.
 
-use alloc::format;
-use alloc::string::ToString;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::fmt;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{Member, Serf, Status, names};
 use crate::swim::{Address, Claim, META_MAX, Refusal, State};
 

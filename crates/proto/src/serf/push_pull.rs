@@ -8,15 +8,11 @@
 //! After a join it also recognizes those from before the join. Until then, a node that is about to join holds
 //! them all.
 
-use alloc::collections::{BTreeMap, VecDeque};
-use alloc::vec;
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{Delivery, NodeState, Serf, Status, TRUSTED_MAX, check_length, expect_kind};
 use crate::swim::{Address, Instant};
-use crate::wire::list::List;
-use crate::wire::serf::{self, Event, Join, Leave, MessageKind, PushPull, UserEvent, UserEvents};
+use crate::wire::serf::{Event, Join, Leave, PushPull, UserEvent, UserEvents};
+use crate::wire::{List, MessageKind, serf};
 
 /// Number of Lamport times of a peer's event buffer that are sorted at once: eight times the default size of
 /// the buffer. A longer one is processed in parts, because a state with many empty entries would expand in
@@ -182,7 +178,7 @@ impl Serf {
 
     /// Processes the held messages after the first push/pull.
     fn release_early(&mut self) {
-        for (at, from, message) in core::mem::take(&mut self.early).messages {
+        for (at, from, message) in mem::take(&mut self.early).messages {
             if self.now.since(at) <= EARLY_AGE_MAX {
                 self.receive(&from, None, &message);
             }

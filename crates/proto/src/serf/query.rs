@@ -1,15 +1,11 @@
 //! The public query types, and the handling of received queries. A received query is forwarded once,
 //! acknowledged if requested, and reported to the driver if it is for this node.
 
-use alloc::collections::BTreeMap;
-use alloc::string::String;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{Clock, Delivery, Event, KeyOperation, KeyQuery, QueryOrigin, Serf};
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
-use crate::wire::serf::{self, FLAG_ACK, FLAG_NO_BROADCAST};
+use crate::wire::serf;
+use crate::wire::serf::{FLAG_ACK, FLAG_NO_BROADCAST};
 
 /// Name prefix of internal queries. The receiving node answers them itself and reports no event.
 pub const INTERNAL_PREFIX: &str = "_serf_";
@@ -45,7 +41,6 @@ pub struct Query {
 
 impl Query {
     /// Creates a query to all nodes, without payload or acks, with the default timeout.
-    #[must_use]
     pub fn new(name: impl Into<Name>) -> Self {
         Self {
             name: name.into(),

@@ -11,11 +11,7 @@
 //! Each call contains the name of the called member. A different node that now uses the address does not
 //! answer, so a reused address does not merge two clusters.
 
-use alloc::collections::VecDeque;
-use alloc::vec;
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{IntentKind, Node, Serf, Status, Task};
 use crate::swim::{Address, Instant, LoggedName, Name, Peer, Rng, Severity};
 

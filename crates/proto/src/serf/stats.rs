@@ -1,7 +1,6 @@
 //! Statistics of a node. Counters only grow, so take differences to compute rates.
 
-use alloc::vec::Vec;
-
+use crate::prelude::*;
 use crate::swim::{Histogram, Name};
 
 /// Most names counted between two calls of [`NameCounts::take`]. Clusters use fewer names, and a linear
@@ -158,7 +157,7 @@ impl NameCounts {
 
     /// Returns the counts since the last call.
     pub(crate) fn take(&mut self) -> Vec<(Name, u64)> {
-        core::mem::take(&mut self.0)
+        mem::take(&mut self.0)
     }
 }
 

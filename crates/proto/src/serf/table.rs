@@ -3,16 +3,14 @@
 //!
 //! Failed and left members are in the same table. Only their status differs.
 
-use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::hash::BuildHasher;
 use core::ops::Deref;
 
+use hashbrown::HashTable;
+
+use crate::prelude::*;
 use crate::serf::{CachedCoordinate, Member, Status};
 use crate::swim::{Identity, Instant, Name};
-use hashbrown::HashTable;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Record {

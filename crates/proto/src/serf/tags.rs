@@ -1,11 +1,7 @@
 //! Tags of a node, and their encoding as metadata of the gossip layer.
 
-use alloc::collections::BTreeMap;
-use alloc::string::String;
-use alloc::vec::Vec;
-
-use crate::wire::Malformed;
-use crate::wire::tags as wire;
+use crate::prelude::*;
+use crate::wire::{Malformed, tags as wire};
 
 /// Tags, sorted by key. Invalid UTF-8 in tags of other nodes is replaced by U+FFFD. To read the original
 /// bytes, decode [`crate::serf::Member::meta`] with `crate::wire::tags`.

@@ -1,9 +1,7 @@
 //! Commands that take more than one step. A task is a running operation of such a command. It ends when the
 //! gossip layer reports its outcome, when its broadcast has been sent often enough, or with a timeout.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use crate::prelude::*;
 use crate::serf::{Failure, Node, NodeState, Outcome, QueueKind, Tags, TooLong, tags};
 use crate::swim::{self as gossip, Address, CommandId, Instant, Name, Peer, Severity, Topic};
 
@@ -100,7 +98,7 @@ impl Node {
         self.serf.state = NodeState::Left;
         // A caller may stop reading events once the leave is complete, so report coalesced events first.
         self.serf.outbox.flush();
-        for id in core::mem::take(&mut self.leave_commands) {
+        for id in mem::take(&mut self.leave_commands) {
             self.done(id, Outcome::Ok);
         }
     }
@@ -154,7 +152,7 @@ impl Node {
         self.serf.finish();
         self.serf.close_queries();
         let mut waiting = Vec::new();
-        for (task, _) in core::mem::take(&mut self.tasks).into_values() {
+        for (task, _) in mem::take(&mut self.tasks).into_values() {
             if let Task::Join(id) | Task::ForceLeave(id) | Task::SetTags(id) | Task::Ping(id) = task {
                 waiting.push(id);
             }

@@ -1,13 +1,10 @@
 //! User events of this node and of other nodes. Each event is stored, reported and forwarded once.
 
-use alloc::borrow::Cow;
-use alloc::collections::{BTreeMap, VecDeque};
-use alloc::sync::Arc;
-
+use crate::prelude::*;
 use crate::serf::{Clock, Delivery, QueueKind, Serf, TooLong, encode_message, event};
 use crate::swim::{Name, Severity, Topic};
-use crate::wire::Malformed;
-use crate::wire::serf::{self, MessageKind, UserEvent};
+use crate::wire::serf::UserEvent;
+use crate::wire::{Malformed, MessageKind, serf};
 
 /// Upper limit for the name and payload of a user event together, in bytes, whatever the configuration.
 /// Longer events of other nodes are rejected.

@@ -3,10 +3,7 @@
 //! It simulates springs between the node and its peers. The rest length of a spring is the measured round
 //! trip time. Source: Dabek et al., "Vivaldi: A Decentralized Network Coordinate System" (2004).
 
-use alloc::vec;
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::serf::{BadCoordinate, Coordinate, DIMENSIONS, TINY};
 use crate::swim::Rng;
 
@@ -94,7 +91,6 @@ pub struct Vivaldi<const D: usize = DIMENSIONS> {
 
 impl<const D: usize> Vivaldi<D> {
     /// Starts at the origin. A coordinate without dimensions does not compile.
-    #[must_use]
     pub fn new(tuning: Tuning, rng: Rng) -> Self {
         const { assert!(D > 0, "the number of dimensions must not be 0") }
         let coordinate = Coordinate::new(&tuning);
@@ -103,7 +99,6 @@ impl<const D: usize> Vivaldi<D> {
     }
 
     /// The current coordinate.
-    #[must_use]
     pub fn coordinate(&self) -> &Coordinate<D> {
         &self.coordinate
     }
@@ -119,7 +114,6 @@ impl<const D: usize> Vivaldi<D> {
     }
 
     /// How often the coordinate became invalid and was reset to the origin.
-    #[must_use]
     pub fn resets(&self) -> u64 {
         self.resets
     }

@@ -10,12 +10,8 @@
 //! Pings, acks and the messages piggybacked on them always use the encoding that every member reads. So a
 //! wrong list of codecs costs some gossip, but never causes a suspicion.
 
-use crate::wire::checksum::Checksum;
-use crate::wire::codecs::Codecs;
-use crate::wire::compress::Compression;
-
-use crate::swim::gossip::Gossip;
-use crate::swim::{Address, Slot, State};
+use crate::swim::{Address, Gossip, Slot, State};
+use crate::wire::{Checksum, Codecs, Compression};
 
 /// Peers with at least this gossip protocol version verify checksums.
 const CHECKSUM_SINCE: u8 = 5;
@@ -68,7 +64,6 @@ impl Gossip {
     }
 
     /// Maximum length of a checksum in any datagram, in bytes.
-    #[must_use]
     pub fn checksum_overhead(&self) -> usize {
         let ours = self.config.checksums.iter().map(|c| c.overhead()).max();
         ours.unwrap_or_default().max(Checksum::Crc32.overhead())

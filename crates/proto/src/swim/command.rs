@@ -1,14 +1,9 @@
 //! Commands for a gossip machine, and their results. The owner numbers its commands; [`Event::Done`] returns
 //! the number.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::time::Duration;
-
-use crate::wire::encrypt::Key;
-
-use crate::swim::log::Notice;
-use crate::swim::{Address, Name};
+use crate::prelude::*;
+use crate::swim::{Address, Name, Notice};
+use crate::wire::Key;
 
 /// The number of a command. The owner chooses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

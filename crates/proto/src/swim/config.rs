@@ -1,18 +1,10 @@
 //! Settings of the gossip layer: the three profiles of memberlist, and a faster one.
 
-use alloc::string::String;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::net::IpAddr;
-use core::time::Duration;
 
-use crate::wire::checksum::Checksum;
-use crate::wire::codecs::Codecs;
-use crate::wire::compress::Compression;
-use crate::wire::encrypt::Key;
-
-use crate::swim::limits::CLAIM_MAX;
-use crate::swim::{Address, Identity, Interner, Name};
+use crate::prelude::*;
+use crate::swim::{Address, CLAIM_MAX, Identity, Interner, Name};
+use crate::wire::{Checksum, Codecs, Compression, Key};
 
 /// Maximum length of a node's meta data, in bytes.
 pub const META_MAX: usize = 512;
@@ -159,7 +151,6 @@ impl Default for Limits {
 
 impl Config {
     /// For nodes in one network: detects failures within seconds, and gossips five times a second.
-    #[must_use]
     pub fn lan(name: Name, advertise: Address) -> Self {
         Self {
             name,
@@ -205,7 +196,6 @@ impl Config {
     }
 
     /// For nodes that are far apart: longer timeouts and less traffic.
-    #[must_use]
     pub fn wan(name: Name, advertise: Address) -> Self {
         Self {
             stream_timeout: Duration::from_secs(30),
@@ -222,7 +212,6 @@ impl Config {
     }
 
     /// For nodes on one machine: shorter timeouts.
-    #[must_use]
     pub fn local(name: Name, advertise: Address) -> Self {
         Self {
             stream_timeout: Duration::from_secs(1),
@@ -239,7 +228,6 @@ impl Config {
 
     /// For nodes in one rack: detects failures within a second, with ten probes per second. A node that
     /// pauses for as long is declared dead, too. See `docs/internals/experiments.md` for the costs.
-    #[must_use]
     pub fn fast(name: Name, advertise: Address) -> Self {
         Self {
             stream_timeout: Duration::from_secs(2),
@@ -256,14 +244,12 @@ impl Config {
 
     /// The version bytes that this node announces: minimum, maximum and current version of the gossip
     /// protocol, then of the layer above.
-    #[must_use]
     pub fn versions(&self) -> [u8; 6] {
         let [min, max, current] = self.delegate_versions;
         [PROTOCOL_MIN, PROTOCOL_MAX, self.protocol_version, min, max, current]
     }
 
     /// The compression algorithms and checksums that this node announces to peers.
-    #[must_use]
     pub fn codecs(&self) -> Codecs {
         let algorithms: &[Compression] = if self.compression { &self.algorithms } else { &[] };
         Codecs::of(algorithms, &self.checksums)
@@ -352,7 +338,6 @@ pub struct IpNetwork {
 
 impl IpNetwork {
     /// Whether the network contains the address. An IPv4-mapped IPv6 address counts as IPv4.
-    #[must_use]
     pub fn contains(&self, ip: IpAddr) -> bool {
         match (self.base, ip.to_canonical()) {
             (IpAddr::V4(base), IpAddr::V4(ip)) => {

@@ -15,12 +15,8 @@
 //! refusal is evidence only if the port accepted a connection from this node before. Otherwise a firewall may
 //! be the reason.
 
-use core::time::Duration;
-
-use crate::swim::gossip::{Cx, Gossip};
-use crate::swim::stream::Purpose;
-use crate::swim::timer::Timer;
-use crate::swim::{Instant, Name, Slot, State, StreamId};
+use crate::prelude::*;
+use crate::swim::{Cx, Gossip, Instant, Name, Purpose, Slot, State, StreamId, Timer};
 
 /// Untested stream ports of observed members that are dialled in each probe interval.
 const FIRST_DIALS: usize = 2;

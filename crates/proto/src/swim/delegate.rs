@@ -1,10 +1,7 @@
 //! The interface to the layer above gossip. The machine passes the delegate to every call that may need it. A
 //! delegate cannot call back into the machine: it answers, and queues its own work.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::swim::{Address, Backlog, Identity, Instant, Member, PeerCertificate, Recipient, State};
 
 /// The layer above. All methods have defaults that do nothing, so a program that needs only membership

@@ -1,20 +1,12 @@
 //! Dissemination: gossip rounds, broadcasts piggybacked on pings and acks, and the assembly of datagrams.
 
-use alloc::vec::Vec;
-use core::time::Duration;
-
-use crate::wire::checksum::Checksum;
-use crate::wire::compress::Compression;
-use crate::wire::encrypt;
-use crate::wire::msgpack::Writer;
-use crate::wire::packet::{MAX_PARTS, Outbound, pack_compound, seal_packet};
-use crate::wire::swim::{self, Kind};
-
-use crate::swim::codecs::Encoding;
-use crate::swim::gossip::{Cx, Gossip};
+use crate::prelude::*;
 use crate::swim::{
-    Address, CommandId, Instant, Member, Name, Origin, Output, Peer, Phase, Recipient, Slot, State, Transmit,
+    Address, CommandId, Cx, Encoding, Gossip, Instant, Member, Name, Origin, Output, Peer, Phase, Recipient,
+    Slot, State, Transmit,
 };
+use crate::wire::packet::{MAX_PARTS, Outbound, pack_compound, seal_packet};
+use crate::wire::{Checksum, Compression, Kind, Writer, encrypt, swim};
 
 /// Overhead of each part of a compound message, in bytes.
 pub(crate) const PART_OVERHEAD: usize = 2;
@@ -207,7 +199,7 @@ impl Gossip {
     }
 
     fn send_parts(&mut self, to: &Peer, encoding: Encoding) {
-        let parts = core::mem::take(&mut self.parts);
+        let parts = mem::take(&mut self.parts);
         if parts.ends.len() == 1 {
             self.transmit(to, &parts.bytes, encoding);
         } else {
@@ -218,7 +210,7 @@ impl Gossip {
 
     /// Sends messages in one datagram, or in several if there are more than [`MAX_PARTS`].
     pub(crate) fn send_messages(&mut self, to: &Peer, messages: &[&[u8]], encoding: Encoding) {
-        let mut packed = core::mem::take(&mut self.packed);
+        let mut packed = mem::take(&mut self.packed);
         for messages in messages.chunks(MAX_PARTS) {
             if let [message] = messages {
                 self.transmit(to, message, encoding);

@@ -2,31 +2,17 @@
 //! modules: `state.rs` applies claims about members, `probe.rs` detects failures, `dissemination.rs` sends
 //! broadcasts, `stream.rs` handles streams, and `push_pull.rs` exchanges full states.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::string::String;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::fmt;
-use core::time::Duration;
-
-use crate::wire::compress::Compressor;
-use crate::wire::packet::Unpacker;
-
-use crate::swim::command::{Command, CommandId, Event, Failure, KeyChange, Outcome};
-use crate::swim::crash::Check;
-use crate::swim::dissemination::{PART_OVERHEAD, Parts, gets_gossip};
-use crate::swim::join::JoinTask;
-use crate::swim::limits::{Departed, INCARNATION_RAISES, Quota, REFUTATIONS_ASKED, UNPROVEN_BYTES};
-use crate::swim::pacing::Pacer;
-use crate::swim::peer_certificate::{PeerCertificate, Unverified};
-use crate::swim::probe::{AckBatch, Probe, Relay};
-use crate::swim::stream::Exchange;
-use crate::swim::timer::{Timer, Timers};
+use crate::prelude::*;
 use crate::swim::{
-    Address, Claim, Config, ConfigError, Delegate, FairScheduler, Identity, Input, Instant, Keyring,
-    KeyringError, META_MAX, Member, Members, Name, Notice, Origin, Output, Phase, Rng, Severity, Slot, Stats,
-    StreamId, Topic, TopicLimiter, TransmitQueue, retransmit_limit,
+    AckBatch, Address, Check, Claim, Command, CommandId, Config, ConfigError, Delegate, Departed, Event,
+    Exchange, Failure, FairScheduler, INCARNATION_RAISES, Identity, Input, Instant, JoinTask, KeyChange,
+    Keyring, KeyringError, META_MAX, Member, Members, Name, Notice, Origin, Outcome, Output, PART_OVERHEAD,
+    Pacer, Parts, PeerCertificate, Phase, Probe, Quota, REFUTATIONS_ASKED, Relay, Rng, Severity, Slot, Stats,
+    StreamId, Timer, Timers, Topic, TopicLimiter, TransmitQueue, UNPROVEN_BYTES, Unverified, gets_gossip,
+    retransmit_limit,
 };
+use crate::wire::Compressor;
+use crate::wire::packet::Unpacker;
 
 /// The gossip layer of one node. See [`crate::swim::machine`] for how to run it.
 pub struct Gossip {
@@ -286,43 +272,36 @@ impl Gossip {
     }
 
     /// All known nodes, including those that are gone.
-    #[must_use]
     pub fn members(&self) -> &Members {
         &self.members
     }
 
     /// The record of the local node.
-    #[must_use]
     pub fn local(&self) -> &Member {
         &self.members[self.me]
     }
 
     /// The current settings.
-    #[must_use]
     pub fn config(&self) -> &Config {
         &self.config
     }
 
     /// The current keys.
-    #[must_use]
     pub fn keyring(&self) -> &Keyring {
         &self.keyring
     }
 
     /// The health score of the local node (Lifeguard): 0 is healthy.
-    #[must_use]
     pub fn health(&self) -> u32 {
         self.health
     }
 
     /// The statistics counters.
-    #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.stats
     }
 
     /// Number of membership messages in the broadcast queue.
-    #[must_use]
     pub fn queued(&self) -> usize {
         self.queue.len()
     }
@@ -371,7 +350,7 @@ impl Gossip {
                 if self.left {
                     return self.done(id, Outcome::Failed(Failure::Left));
                 }
-                let old = core::mem::replace(&mut self.config.meta, meta);
+                let old = mem::replace(&mut self.config.meta, meta);
                 let wait = self.has_peers();
                 if let Err(why) = self.announce(cx, wait.then_some(id)) {
                     self.config.meta = old;
@@ -601,7 +580,6 @@ impl fmt::Debug for Gossip {
 
 /// The factor by which a cluster of `n` nodes extends the time between push/pulls: 1 for up to 32 nodes, and
 /// 1 more for each doubling beyond that.
-#[must_use]
 pub fn push_pull_scale(n: usize) -> u32 {
     if n <= 32 {
         return 1;

@@ -1,11 +1,10 @@
 //! Names, addresses and announcements of nodes. Names and addresses are opaque bytes, stored exactly as
 //! received.
 
-use alloc::string::String;
-use alloc::sync::Arc;
 use core::borrow::Borrow;
-use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use crate::prelude::*;
 
 /// The name of a node: bytes, usually text, that are compared and forwarded verbatim. Cloning does not copy
 /// them.
@@ -14,7 +13,6 @@ pub struct Name(Arc<[u8]>);
 
 impl Name {
     /// The bytes of the name.
-    #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -135,7 +133,6 @@ pub struct Identity {
 
 impl Identity {
     /// The highest gossip protocol version that the node supports.
-    #[must_use]
     pub fn protocol_max(&self) -> u8 {
         self.versions[1]
     }
@@ -158,7 +155,6 @@ pub struct Address {
 
 impl Host {
     /// The bytes of the host, as sent on the wire.
-    #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         match self {
             Self::V4(b) => b,
@@ -168,7 +164,6 @@ impl Host {
     }
 
     /// Creates a host from its bytes on the wire.
-    #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Self {
         if let Ok(b) = bytes.try_into() {
             Self::V4(b)
@@ -180,7 +175,6 @@ impl Host {
     }
 
     /// The IP address; IPv4-mapped IPv6 is converted to IPv4. `None` if the host is not an IP address.
-    #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {
         match self {
             Self::V4(b) => Some(IpAddr::V4(Ipv4Addr::from(*b))),
@@ -192,19 +186,16 @@ impl Host {
 
 impl Address {
     /// Creates an address from the bytes of a host and a port.
-    #[must_use]
     pub fn new(host: &[u8], port: u16) -> Self {
         Self { host: Host::from_bytes(host), port }
     }
 
     /// The socket address; IPv4-mapped IPv6 is converted to IPv4. `None` if the host is not an IP address.
-    #[must_use]
     pub fn socket_addr(&self) -> Option<SocketAddr> {
         Some(SocketAddr::new(self.host.ip()?, self.port))
     }
 
     /// Whether both addresses have the same host. An IPv4 address equals its IPv4-mapped IPv6 form.
-    #[must_use]
     pub fn same_host(&self, other: &Self) -> bool {
         self.host == other.host || (self.host.ip().is_some() && self.host.ip() == other.host.ip())
     }

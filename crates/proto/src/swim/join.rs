@@ -1,12 +1,7 @@
 //! Joins: a push/pull with each of several peers.
 
-use alloc::collections::VecDeque;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
-use crate::swim::gossip::{Cx, Gossip};
-use crate::swim::stream::Purpose;
-use crate::swim::{Address, CommandId, Failure, Instant, Outcome, Peer};
+use crate::prelude::*;
+use crate::swim::{Address, CommandId, Cx, Failure, Gossip, Instant, Outcome, Peer, Purpose};
 
 /// Peers that one join contacts at the same time, so that an unreachable address delays the others little.
 const JOIN_WIDTH: usize = 8;

@@ -1,8 +1,7 @@
 //! The encryption keys: the first one encrypts, all of them decrypt.
 
-use alloc::vec::Vec;
-
-use crate::wire::encrypt::Key;
+use crate::prelude::*;
+use crate::wire::Key;
 
 /// An ordered list of distinct keys. Without keys there is no encryption.
 #[derive(Debug, Clone, Default)]
@@ -21,7 +20,6 @@ pub enum KeyringError {
 
 impl Keyring {
     /// Creates a keyring. The first key becomes the primary one; duplicates are dropped.
-    #[must_use]
     pub fn new(keys: impl IntoIterator<Item = Key>) -> Self {
         let mut ring = Self::default();
         keys.into_iter().for_each(|key| ring.install(key));
@@ -29,19 +27,16 @@ impl Keyring {
     }
 
     /// All keys, the primary one first.
-    #[must_use]
     pub fn keys(&self) -> &[Key] {
         &self.0
     }
 
     /// The primary key, which encrypts.
-    #[must_use]
     pub fn primary(&self) -> Option<&Key> {
         self.0.first()
     }
 
     /// Whether there are no keys, so that nothing is encrypted.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -81,7 +76,7 @@ mod tests {
     use super::*;
 
     fn key(b: u8, len: usize) -> Key {
-        Key::new(&alloc::vec![b; len]).unwrap()
+        Key::new(&vec![b; len]).unwrap()
     }
 
     #[test]
@@ -120,7 +115,7 @@ mod tests {
     #[test]
     fn keys_of_other_lengths_are_rejected() {
         for len in [0, 3, 15, 17, 31, 33, 38] {
-            assert!(Key::new(&alloc::vec![0; len]).is_err(), "{len}");
+            assert!(Key::new(&vec![0; len]).is_err(), "{len}");
         }
     }
 }

@@ -1,9 +1,8 @@
 //! Limits for false claims and for traffic to unknown addresses, which HashiCorp's Serf lacks.
 
-use alloc::collections::{BTreeMap, VecDeque};
 use core::net::IpAddr;
-use core::time::Duration;
 
+use crate::prelude::*;
 use crate::swim::{Instant, Name};
 
 /// Incarnations up to this value are accepted as claimed. Members exceed it only through false claims.
@@ -61,7 +60,6 @@ pub struct Quota {
 
 impl Quota {
     /// Creates a quota of `max` per second.
-    #[must_use]
     pub fn new(max: u32) -> Self {
         Self { began: Instant::ZERO, left: max, max }
     }

@@ -1,9 +1,6 @@
 //! Log lines, with a rate limit because peers can cause them.
 
-use alloc::string::{String, ToString};
-use core::fmt;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::swim::Instant;
 
 /// The log level of a notice.
@@ -89,7 +86,7 @@ impl LogLimiter {
             return None;
         }
         self.used += 1;
-        Some(Suppressed { suppressed: core::mem::take(&mut self.suppressed), last: self.used == max })
+        Some(Suppressed { suppressed: mem::take(&mut self.suppressed), last: self.used == max })
     }
 }
 
@@ -130,7 +127,6 @@ impl TopicLimiter {
 impl Notice {
     /// Creates a notice, and appends the remark about suppressed lines. Control characters are escaped,
     /// because peers may put them into names: one notice must be one line.
-    #[must_use]
     pub fn new(severity: Severity, topic: Topic, mut text: String, others: Suppressed) -> Self {
         if text.contains(char::is_control) {
             text = text.chars().fold(String::with_capacity(text.len() + 16), |mut out, c| {

@@ -10,10 +10,7 @@
 //! The machine decides what is sent on streams. The driver only dials, transfers bytes and reports the
 //! results.
 
-use alloc::string::String;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-
+use crate::prelude::*;
 use crate::swim::{Address, Instant, Name, PeerCertificate};
 
 /// The capacity that a drained event queue keeps. A full state of a large cluster queues thousands of events at once.

@@ -6,20 +6,14 @@
 //! The table holds every known member. Dead members and members that left stay until they are forgotten. The
 //! rules for state changes are in `state.rs`.
 
-use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::hash::BuildHasher;
 use core::ops::{Deref, Index, IndexMut};
 
-use crate::wire::codecs::Codecs;
 use hashbrown::HashTable;
 
-use crate::swim::crash::StreamPort;
-use crate::swim::limits::USUAL_CLAIM_MAX;
-use crate::swim::origin::fnv1a;
-use crate::swim::suspicion::Suspicion;
-use crate::swim::{Address, Identity, Instant, Peer, Rng};
+use crate::prelude::*;
+use crate::swim::{Address, Identity, Instant, Peer, Rng, StreamPort, Suspicion, USUAL_CLAIM_MAX, fnv1a};
+use crate::wire::Codecs;
 
 /// The state of a member, as this node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,7 +31,6 @@ pub enum State {
 
 impl State {
     /// Converts the number used on the wire. Returns `None` if it is unknown.
-    #[must_use]
     pub fn from_wire(state: i64) -> Option<Self> {
         Some(match state {
             0 => Self::Alive,
@@ -153,7 +146,7 @@ impl Members {
     /// Replaces the identity that a member announced. The name must stay the same.
     pub(crate) fn set_identity(&mut self, slot: Slot, identity: Arc<Identity>) {
         self.oversized += oversized(&identity);
-        let old = core::mem::replace(&mut self[slot].identity, identity);
+        let old = mem::replace(&mut self[slot].identity, identity);
         self.oversized -= oversized(&old);
         if old.addr.host != self[slot].addr.host {
             self.by_host = None;
@@ -185,32 +178,27 @@ impl Members {
     }
 
     /// The number of known members, including those that are gone.
-    #[must_use]
     pub fn known(&self) -> usize {
         self.ring.len()
     }
 
     /// The number of members that are alive or suspect.
-    #[must_use]
     pub fn present(&self) -> usize {
         self.count(State::Alive) + self.count(State::Suspect)
     }
 
     /// The number of members in this state.
-    #[must_use]
     pub fn count(&self, state: State) -> usize {
         self.counts[state as usize]
     }
 
     /// Finds the slot of a member by its name.
-    #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<Slot> {
         let hash = self.hasher.hash_one(name);
         self.by_name.find(hash, |slot| self[*slot].name.as_bytes() == name).copied()
     }
 
     /// Finds a member by its name.
-    #[must_use]
     pub fn get(&self, name: &[u8]) -> Option<&Member> {
         self.find(name).map(|slot| &self[slot])
     }
@@ -270,7 +258,7 @@ impl Members {
 
     /// Sorts the ring after calls of [`Members::append`].
     pub(crate) fn sort(&mut self) {
-        let mut ring = core::mem::take(&mut self.ring);
+        let mut ring = mem::take(&mut self.ring);
         ring.sort_by_cached_key(|slot| self.ring_key(*slot));
         self.ring = ring;
     }
@@ -281,7 +269,7 @@ impl Members {
         if member.state == state {
             return;
         }
-        let was = core::mem::replace(&mut member.state, state);
+        let was = mem::replace(&mut member.state, state);
         member.since = Some(at);
         self.counts[was as usize] -= 1;
         self.counts[state as usize] += 1;
@@ -289,7 +277,7 @@ impl Members {
 
     /// Removes the members for which `forget` returns true.
     pub(crate) fn forget(&mut self, mut forget: impl FnMut(&Member) -> bool) {
-        let mut ring = core::mem::take(&mut self.ring);
+        let mut ring = mem::take(&mut self.ring);
         ring.retain(|slot| {
             if !forget(&self[*slot]) {
                 return true;

@@ -1,10 +1,6 @@
 //! A complete machine for programs that need only membership.
 
-use alloc::boxed::Box;
-use alloc::collections::VecDeque;
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::swim::{
     Address, Backlog, Claim, Command, CommandId, Config, ConfigError, Delegate, EVENTS_KEPT, Event, Gossip,
     Input, Instant, Machine, Member, Notice, Notification, Outcome, Output, Recipient, Refusal,
@@ -151,7 +147,6 @@ impl Membership {
     }
 
     /// The gossip layer of this machine.
-    #[must_use]
     pub fn gossip(&self) -> &Gossip {
         &self.gossip
     }
@@ -190,8 +185,8 @@ impl Machine for Membership {
     }
 }
 
-impl core::fmt::Debug for Membership {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+impl fmt::Debug for Membership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.gossip.fmt(f)
     }
 }

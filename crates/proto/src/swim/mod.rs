@@ -60,3 +60,24 @@ pub use queue::{Order, Phase, TransmitQueue, retransmit_limit, urgent_transmissi
 pub use rng::Rng;
 pub use stats::{Histogram, Stats};
 pub use time::Instant;
+
+// Internal names, for the other modules.
+use codecs::Encoding;
+use crash::{Check, StreamPort};
+use dissemination::{PART_OVERHEAD, Parts, encode, gets_gossip};
+use gossip::Cx;
+use join::JoinTask;
+use limits::{
+    ACCUSER_MAX, CLAIM_MAX, Departed, INCARNATION_RAISES, INCARNATION_STEP, INCARNATION_TRUSTED,
+    OVERSIZED_MAX, REFUTATIONS_ASKED, UNKNOWN_HOSTS_PART, UNPROVEN_BYTES, USUAL_CLAIM_MAX,
+};
+use origin::fnv1a;
+use pacing::Pacer;
+use peer_certificate::Unverified;
+use probe::{AckBatch, Probe, Relay};
+use push_pull::MergeError;
+use state::accusation;
+use stream::{Exchange, Purpose};
+use stream_limit::stream_to_close;
+use suspicion::{Suspicion, confirmations_wanted, shortest};
+use timer::{Timer, Timers};

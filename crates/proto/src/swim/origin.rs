@@ -12,7 +12,6 @@ impl Origin {
     pub const UNKNOWN: Self = Self(0);
 
     /// The origin for an address. An IPv4 address and its IPv4-mapped IPv6 form have the same origin.
-    #[must_use]
     pub fn at(addr: &Address) -> Self {
         let mapped = match &addr.host {
             Host::V6([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 255, 255, v4 @ ..]) => &v4[..],

@@ -12,19 +12,12 @@
 //! that false claims do not cause frequent calls. The places are shared fairly between peers. Claims of the
 //! peer with the most waiting claims are called last, and dropped first when there are [`CLAIMS_MAX`].
 
-use alloc::borrow::Cow;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use core::fmt;
-use core::time::Duration;
-
+use crate::prelude::*;
+use crate::swim::{
+    Address, Claim, Cx, Gossip, Host, Identity, Instant, LoggedName, Name, Origin, Peer, Purpose, Severity,
+    Timer, Topic, USUAL_CLAIM_MAX,
+};
 use crate::wire::swim::Source;
-
-use crate::swim::gossip::{Cx, Gossip};
-use crate::swim::identity::LoggedName;
-use crate::swim::limits::USUAL_CLAIM_MAX;
-use crate::swim::stream::Purpose;
-use crate::swim::timer::Timer;
-use crate::swim::{Address, Claim, Host, Identity, Instant, Name, Origin, Peer, Severity, Topic};
 
 /// Maximum number of simultaneous calls.
 const CALLS_MAX: usize = 32;
@@ -157,7 +150,7 @@ impl Unverified {
         let first = (Name::from(name), Address { host: Host::V4([0; 4]), port: 0 });
         let of_node = self.claims.range(first..).take_while(|((of, _), _)| of.as_bytes() == name);
         let old = of_node.filter(|(_, claim)| claim.incarnation <= incarnation);
-        let old: alloc::vec::Vec<Subject> = old.map(|(subject, _)| subject.clone()).collect();
+        let old: Vec<Subject> = old.map(|(subject, _)| subject.clone()).collect();
         old.iter().for_each(|subject| drop(self.remove(subject)));
     }
 }

@@ -17,22 +17,14 @@
 //!           suspect; our own health worsens by the nacks that are missing
 //! ```
 
-use alloc::vec::Vec;
-use core::time::Duration;
-
-use crate::wire::swim::{Ack, IndirectPing, Kind, Nack, Ping, Source};
-
-use crate::swim::dissemination::{PART_OVERHEAD, Parts, encode};
-use crate::swim::gossip::{Cx, Gossip};
-use crate::swim::identity::LoggedName;
-use crate::swim::limits::CLAIM_MAX;
-use crate::swim::state::accusation;
-use crate::swim::stream::Purpose;
-use crate::swim::timer::Timer;
+use crate::prelude::*;
 use crate::swim::{
-    Address, CommandId, Host, Instant, Member, Name, Notification, Outcome, Peer, Severity, Slot, State,
-    StreamId, Topic,
+    Address, CLAIM_MAX, CommandId, Cx, Gossip, Host, Instant, LoggedName, Member, Name, Notification,
+    Outcome, PART_OVERHEAD, Parts, Peer, Purpose, Severity, Slot, State, StreamId, Timer, Topic, accusation,
+    encode,
 };
+use crate::wire::Kind;
+use crate::wire::swim::{Ack, IndirectPing, Nack, Ping, Source};
 
 /// Most acks to one datagram: as many as one compound message can hold pings. Nested compound messages could
 /// hold thousands.
@@ -283,7 +275,7 @@ impl Gossip {
             self.abort(stream);
         }
         self.change_health(health);
-        if core::mem::take(&mut self.schedule.probe_overdue)
+        if mem::take(&mut self.schedule.probe_overdue)
             && let Some(target) = self.next_target(cx)
         {
             self.begin_probe(cx, target);
@@ -309,7 +301,7 @@ impl Gossip {
             return;
         }
         let is_proven = is_member || authentic;
-        let mut payload = core::mem::take(&mut self.acks.payload);
+        let mut payload = mem::take(&mut self.acks.payload);
         payload.clear();
         let has_payload = cx.delegate.ack_payload(&mut payload);
         let ack = Ack {
@@ -354,9 +346,9 @@ impl Gossip {
     pub(crate) fn send_acks(&mut self, cx: &mut Cx<'_>) {
         let Some(to) = self.acks.to.take() else { return };
         let piggyback = self.acks.piggyback;
-        core::mem::swap(&mut self.parts, &mut self.acks.parts);
+        mem::swap(&mut self.parts, &mut self.acks.parts);
         self.send_with_broadcasts(cx, &to, piggyback);
-        core::mem::swap(&mut self.parts, &mut self.acks.parts);
+        mem::swap(&mut self.parts, &mut self.acks.parts);
         self.acks.parts.clear();
     }
 
@@ -416,7 +408,7 @@ impl Gossip {
         let ping_len = if self.is_member_at(request.node, &target) { 0 } else { ping.len() };
         let unproven = ack_len + ping_len;
         let max = self.config.limits.max_relays;
-        if core::mem::replace(&mut self.acks.relays, true)
+        if mem::replace(&mut self.acks.relays, true)
             || max == 0
             || (unproven > 0 && !self.unproven.take_many(cx.now, unproven))
         {

@@ -1,18 +1,11 @@
 //! Push/pull: the exchange of full states between two nodes. This module builds and merges the states.
 //! `stream.rs` transfers them.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
-use crate::wire::codecs::Codecs;
+use crate::prelude::*;
+use crate::swim::{Claim, Cx, Gossip, Name, Notification, Purpose, State};
 use crate::wire::stream::PushPull;
-use crate::wire::swim::{Kind, NodeState, PushPullHeader};
-use crate::wire::{Malformed, msgpack, swim};
-
-use crate::swim::gossip::{Cx, Gossip};
-use crate::swim::stream::Purpose;
-use crate::swim::{Claim, Name, Notification, State};
+use crate::wire::swim::{NodeState, PushPullHeader};
+use crate::wire::{Codecs, Kind, Malformed, msgpack, swim};
 
 /// Why a peer's state was not merged. An error leaves the local state unchanged.
 #[derive(Debug, thiserror::Error)]

@@ -10,12 +10,11 @@
 //! A message may have a subject: a newer message of the same subject replaces it. It may also have a waiter:
 //! a command that completes when the urgent transmissions are done.
 
-use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::ops::Bound;
+
 use zeroize::Zeroize;
 
+use crate::prelude::*;
 use crate::swim::{Backlog, CommandId, Name, Origin, Recipient};
 
 /// Which message is sent first.
@@ -128,7 +127,6 @@ pub struct TransmitQueue {
 }
 
 /// The number of transmissions of each message in a cluster of `n` nodes: `mult` × ⌈log₁₀(n + 1)⌉.
-#[must_use]
 pub fn retransmit_limit(mult: u32, n: usize) -> u32 {
     // ⌈log₁₀(n + 1)⌉ is the number of powers of ten not above n.
     let mut scale = 0;
@@ -144,32 +142,27 @@ pub fn retransmit_limit(mult: u32, n: usize) -> u32 {
 }
 
 /// How many of a message's transmissions are urgent: three quarters, rounded up.
-#[must_use]
 pub fn urgent_transmissions(transmissions: u32) -> u32 {
     transmissions - transmissions / 4
 }
 
 impl TransmitQueue {
     /// Creates an empty queue.
-    #[must_use]
     pub fn new(order: Order) -> Self {
         Self { order, ..Self::default() }
     }
 
     /// The number of queued messages.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
     /// Whether the queue is empty.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// The size of the queued messages, with `overhead` bytes for each.
-    #[must_use]
     pub fn backlog(&self, overhead: usize) -> Backlog {
         let next = self.entries.first_key_value().map_or(0, |(_, entry)| entry.bytes.len() + overhead);
         let urgent = self.urgent_bytes + self.urgent * overhead;
@@ -255,7 +248,7 @@ impl TransmitQueue {
         while let Some(message) = self.oldest_first.pop() {
             put(&message);
         }
-        let mut taken = core::mem::take(&mut self.taken);
+        let mut taken = mem::take(&mut self.taken);
         for (rank, is_sent) in taken.drain(..) {
             let Some(mut entry) = self.remove(rank) else { continue };
             entry.sent += 1;
@@ -313,7 +306,6 @@ impl TransmitQueue {
     }
 
     /// Whether [`TransmitQueue::finished`] would return a command.
-    #[must_use]
     pub fn has_finished(&self) -> bool {
         !self.finished.is_empty()
     }
@@ -485,7 +477,7 @@ mod tests {
         for (overhead, want) in [(2, 4), (3, 3)] {
             let mut q = TransmitQueue::default();
             for i in 0..4 {
-                q.push(text(&alloc::format!("message-number-00{i}")), None, Origin::UNKNOWN, None);
+                q.push(text(&format!("message-number-00{i}")), None, Origin::UNKNOWN, None);
             }
             assert_eq!(q.entries.values().next().map(|e| e.bytes.len()), Some(18));
             assert_eq!(take(&mut q, overhead, 80, 10).len(), want);
@@ -703,7 +695,7 @@ mod tests {
     fn messages_end_after_their_last_transmission() {
         let mut q = TransmitQueue::default();
         for i in 0..4 {
-            q.push(text(&alloc::format!("message-number-00{i}")), None, Origin::UNKNOWN, None);
+            q.push(text(&format!("message-number-00{i}")), None, Origin::UNKNOWN, None);
         }
         let limit = retransmit_limit(1, 10);
         assert_eq!(limit, 2);

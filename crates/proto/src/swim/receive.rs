@@ -1,11 +1,10 @@
 //! Received datagrams: opens them, and passes each message to its handler.
 
-use crate::swim::gossip::{Cx, Gossip};
-use crate::swim::{Address, Claim, Notification, Origin, Severity, State, Topic};
-use crate::wire::Malformed;
-use crate::wire::msgpack::Reader;
-use crate::wire::packet::{Inbound, PacketMessage, open_packet};
-use crate::wire::swim::{self, Ack, IndirectPing, Kind, Nack, Ping};
+use crate::prelude::*;
+use crate::swim::{Address, Claim, Cx, Gossip, Notification, Origin, Severity, State, Topic};
+use crate::wire::packet::{PacketMessage, open_packet};
+use crate::wire::swim::{Ack, IndirectPing, Nack, Ping};
+use crate::wire::{Inbound, Kind, Malformed, Reader, swim};
 
 impl Gossip {
     /// Opens a datagram, handles its messages, and sends the acks to its pings.
@@ -34,7 +33,7 @@ impl Gossip {
         // that is not counted.
         (self.acks.allowance, self.acks.relays) = (received * 3 / 4, false);
         cx.origin = Origin::at(from);
-        let mut unpacker = core::mem::take(&mut self.unpacker);
+        let mut unpacker = mem::take(&mut self.unpacker);
         let most = self.config.limits.max_inflated_packet;
         unpacker.for_each_message(opened.payload, most, &mut |message| {
             let result = match message {

@@ -11,7 +11,6 @@ pub struct Rng(Pcg64);
 
 impl Rng {
     /// Creates a generator from a seed.
-    #[must_use]
     pub fn from_seed(seed: [u8; 32]) -> Self {
         Self(Pcg64::from_seed(seed))
     }

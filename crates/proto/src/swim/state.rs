@@ -13,25 +13,14 @@
 //! node left. Only a node itself raises its incarnation, and it refutes every wrong claim about itself.
 //! Incarnations are compared before anything is allocated, so outdated claims are cheap.
 
-use alloc::vec::Vec;
-use core::time::Duration;
-
-use crate::wire::codecs::Codecs;
-use crate::wire::swim::{self, Accusation, Kind};
-
-use crate::swim::codecs::Encoding;
-use crate::swim::dissemination::encode;
-use crate::swim::gossip::{Cx, Gossip};
-use crate::swim::identity::LoggedName;
-use crate::swim::limits::{
-    ACCUSER_MAX, CLAIM_MAX, INCARNATION_STEP, INCARNATION_TRUSTED, OVERSIZED_MAX, USUAL_CLAIM_MAX,
-};
-use crate::swim::suspicion::{Suspicion, confirmations_wanted, shortest};
-use crate::swim::timer::Timer;
+use crate::prelude::*;
 use crate::swim::{
-    Address, Claim, CommandId, Host, Instant, Member, Notification, Origin, Peer, Severity, Slot, State,
-    Topic,
+    ACCUSER_MAX, Address, CLAIM_MAX, Claim, CommandId, Cx, Encoding, Gossip, Host, INCARNATION_STEP,
+    INCARNATION_TRUSTED, Instant, LoggedName, Member, Notification, OVERSIZED_MAX, Origin, Peer, Severity,
+    Slot, State, Suspicion, Timer, Topic, USUAL_CLAIM_MAX, confirmations_wanted, encode, shortest,
 };
+use crate::wire::swim::Accusation;
+use crate::wire::{Codecs, Kind, swim};
 
 impl Gossip {
     /// Handles a claim of a peer that a node is alive.

@@ -1,6 +1,6 @@
 //! Counters and histograms, which only grow. Compute rates and means from the differences between two readings.
 
-use core::time::Duration;
+use crate::prelude::*;
 
 /// A histogram of durations, with fixed buckets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -4,28 +4,15 @@
 //! A stream is removed from the table while an event is handled, and inserted again only if the handler
 //! returns it. So no code path can leave a finished stream in the table.
 
-use alloc::string::{String, ToString};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-
-use crate::wire::codecs::Codecs;
-use crate::wire::compress::Compression;
-use crate::wire::packet::Inbound;
-use crate::wire::stream::{StreamMessage, StreamReader, StreamSeal, seal_stream};
-use crate::wire::swim::{self, Ack, ErrReply, Kind, Ping, UserHeader};
-
-use crate::swim::crash::StreamPort;
-use crate::swim::dissemination::encode;
-use crate::swim::gossip::{Cx, Gossip};
-use crate::swim::identity::LoggedName;
-use crate::swim::limits::UNKNOWN_HOSTS_PART;
-use crate::swim::push_pull::MergeError;
-use crate::swim::stream_limit::stream_to_close;
-use crate::swim::timer::Timer;
+use crate::prelude::*;
 use crate::swim::{
-    Address, CommandId, Failure, Instant, Name, Notification, Origin, Outcome, Output, Peer, PeerCertificate,
-    Severity, StreamAction, StreamEvent, StreamId, Topic,
+    Address, CommandId, Cx, Failure, Gossip, Instant, LoggedName, MergeError, Name, Notification, Origin,
+    Outcome, Output, Peer, PeerCertificate, Severity, StreamAction, StreamEvent, StreamId, StreamPort, Timer,
+    Topic, UNKNOWN_HOSTS_PART, encode, stream_to_close,
 };
+use crate::wire::stream::{StreamMessage, StreamReader, StreamSeal, seal_stream};
+use crate::wire::swim::{Ack, ErrReply, Ping, UserHeader};
+use crate::wire::{Codecs, Compression, Inbound, Kind, swim};
 
 /// Largest message that is sent, in bytes before encryption. The encrypted form stays below the limit of
 /// peers (20 MiB).
@@ -302,8 +289,8 @@ impl Gossip {
             exchange = self.streams.remove(&id)?;
         }
         let is_serving = matches!(exchange.role, Role::Serving);
-        let mut reader = core::mem::take(&mut exchange.reader);
-        let mut compressor = core::mem::take(&mut self.compressor);
+        let mut reader = mem::take(&mut exchange.reader);
+        let mut compressor = mem::take(&mut self.compressor);
         let rules = Inbound {
             label: &self.config.label,
             keys: self.keyring.keys(),
@@ -451,7 +438,7 @@ impl Gossip {
             }
             (_, StreamMessage::Err(reply)) => {
                 let text = &reply.error[..reply.error.len().min(ERROR_TEXT_MAX)];
-                Err(alloc::format!("remote error: {}", Name::from(text)))
+                Err(format!("remote error: {}", Name::from(text)))
             }
             _ => Err("unexpected reply".to_string()),
         };
@@ -470,7 +457,7 @@ impl Gossip {
             // A node does not answer a ping for another name.
             Role::Requesting(Purpose::Identify(_)) if is_eof => {
                 let name = LoggedName(exchange.peer.name.as_ref().map_or(&[][..], Name::as_bytes));
-                let why = alloc::format!("a node other than '{name}' uses this address");
+                let why = format!("a node other than '{name}' uses this address");
                 self.ended(cx, id, exchange, Err(why));
             }
             Role::Dialling(..) | Role::Requesting(_) => self.ended(cx, id, exchange, Err(why.to_string())),
@@ -482,7 +469,7 @@ impl Gossip {
         self.stats.slow_streams += 1;
         self.stream_action(id, StreamAction::Abort);
         let why = match exchange.role {
-            Role::Dialling(..) => alloc::format!("dial tcp {}: i/o timeout", exchange.peer.addr),
+            Role::Dialling(..) => format!("dial tcp {}: i/o timeout", exchange.peer.addr),
             _ => "i/o timeout".to_string(),
         };
         self.broken(cx, id, &exchange, &why);

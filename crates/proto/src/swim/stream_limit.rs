@@ -2,9 +2,9 @@
 //! peers are served even if an attacker keeps many streams open. Streams from hosts of members are closed
 //! last.
 
-use alloc::collections::BTreeMap;
 use core::cmp::Reverse;
 
+use crate::prelude::*;
 use crate::swim::{Address, Host, StreamId};
 
 /// Returns the stream to close: in the network that uses most, the stream that uses most. The oldest one

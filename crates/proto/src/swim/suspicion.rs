@@ -4,9 +4,7 @@
 //! A suspected member is declared dead after `max`. Each independent confirmation shortens the timeout, down
 //! to `min` after `k` confirmations.
 
-use alloc::vec::Vec;
-use core::time::Duration;
-
+use crate::prelude::*;
 use crate::swim::{Instant, Name};
 
 /// The suspicion of one member.
@@ -29,21 +27,11 @@ pub struct Suspicion {
 impl Suspicion {
     /// Starts a suspicion with `from` as the first accuser. `k` is the number of confirmations that shorten
     /// it to `min`.
-    #[must_use]
     pub fn new(now: Instant, from: Name, k: u32, min: Duration, max: Duration) -> Self {
-        Self {
-            began: now,
-            min,
-            max,
-            k,
-            accusers: alloc::vec![from],
-            is_prolonged: false,
-            has_evidence: false,
-        }
+        Self { began: now, min, max, k, accusers: vec![from], is_prolonged: false, has_evidence: false }
     }
 
     /// Returns when the suspicion times out, given the confirmations so far.
-    #[must_use]
     pub fn deadline(&self) -> Instant {
         match self.confirmations() {
             _ if self.is_prolonged => self.began + self.max.max(self.min),
@@ -65,13 +53,11 @@ impl Suspicion {
     }
 
     /// Returns the number of confirmations so far.
-    #[must_use]
     pub fn confirmations(&self) -> u32 {
         self.accusers.len() as u32 - 1
     }
 
     /// Whether fewer than `k` confirmations have arrived.
-    #[must_use]
     pub fn lacks_confirmations(&self) -> bool {
         self.k > 0 && self.confirmations() < self.k
     }
@@ -79,7 +65,6 @@ impl Suspicion {
 
 /// Returns the timeout of a suspicion with `c` of `k` confirmations: max − (max − min) · ln(c+1) / ln(k+1),
 /// rounded down to whole milliseconds, and at least `min`.
-#[must_use]
 pub fn timeout(c: u32, k: u32, min: Duration, max: Duration) -> Duration {
     if k == 0 {
         return min;
@@ -92,7 +77,6 @@ pub fn timeout(c: u32, k: u32, min: Duration, max: Duration) -> Duration {
 
 /// Returns the shortest suspicion timeout in a cluster of `n` nodes: mult × max(1, log₁₀ n) × interval. The
 /// logarithm is truncated to three decimals.
-#[must_use]
 pub fn shortest(mult: u32, n: usize, interval: Duration) -> Duration {
     let scale = libm::log10(n.max(1) as f64).max(1.0);
     let thousandths = (scale * 1000.0) as u64;
@@ -102,7 +86,6 @@ pub fn shortest(mult: u32, n: usize, interval: Duration) -> Duration {
 
 /// Returns how many confirmations a suspicion waits for in a cluster of `n` nodes: mult − 2, or 0 if fewer
 /// peers could confirm it.
-#[must_use]
 pub fn confirmations_wanted(mult: u32, n: usize) -> u32 {
     let k = mult.saturating_sub(2);
     if n < k as usize + 2 { 0 } else { k }

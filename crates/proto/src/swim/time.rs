@@ -1,8 +1,8 @@
 //! The time of the state machines. They never read a clock: the driver passes the time to each call.
 
-use core::fmt;
 use core::ops::{Add, AddAssign, Sub};
-use core::time::Duration;
+
+use crate::prelude::*;
 
 /// A point in time, in nanoseconds since an origin that the driver chooses.
 ///
@@ -18,7 +18,6 @@ impl Instant {
     pub const ZERO: Self = Self(0);
 
     /// Returns the point `nanos` nanoseconds after the origin.
-    #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }

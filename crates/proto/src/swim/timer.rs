@@ -1,7 +1,6 @@
 //! The deadlines of a gossip machine.
 
-use alloc::collections::BTreeMap;
-
+use crate::prelude::*;
 use crate::swim::{CommandId, Instant, Reason, Slot, StreamId};
 
 /// The purpose of a deadline. There is at most one deadline for each purpose.

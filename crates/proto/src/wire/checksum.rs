@@ -10,11 +10,9 @@
 #[cfg(feature = "murmur3")]
 mod murmur3;
 
-use alloc::vec::Vec;
-
+use crate::prelude::*;
 use crate::wire::codecs::algorithms;
-use crate::wire::error::Malformed;
-use crate::wire::swim::Kind;
+use crate::wire::{Kind, Malformed};
 
 algorithms! {
     /// A checksum algorithm. The value is its number in the header.

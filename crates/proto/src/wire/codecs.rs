@@ -1,11 +1,8 @@
 //! The set of compression and checksum algorithms that a node supports in addition to LZW and CRC-32. Nodes
 //! announce it to each other as described in `docs/internals/codecs.md`.
 
-use alloc::string::String;
-use core::fmt;
-
-use crate::wire::checksum::Checksum;
-use crate::wire::compress::Compression;
+use crate::prelude::*;
+use crate::wire::{Checksum, Compression};
 
 /// Defines an enum of algorithms, and everything that follows from its table.
 ///
@@ -53,11 +50,11 @@ macro_rules! algorithms {
                     Some(it) if it.is_built() => return Ok(it),
                     Some(it) => {
                         let feature = it.feature().unwrap_or_default();
-                        alloc::format!("unavailable {} {name:?}: this build lacks the feature '{feature}'", $what)
+                        format!("unavailable {} {name:?}: this build lacks the feature '{feature}'", $what)
                     }
                     None => {
                         let known = Self::ALL.map(Self::name).join(", ");
-                        alloc::format!("unknown {} {name:?}: expected one of {known}", $what)
+                        format!("unknown {} {name:?}: expected one of {known}", $what)
                     }
                 };
                 Err($crate::wire::codecs::CodecError(text))

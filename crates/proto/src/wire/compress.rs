@@ -14,15 +14,11 @@ mod snappy;
 #[cfg(feature = "zstd")]
 mod zstd;
 
-use alloc::borrow::Cow;
-use alloc::vec::Vec;
-
 use self::lzw::Lzw;
+use crate::prelude::*;
 use crate::wire::codecs::algorithms;
-use crate::wire::error::Malformed;
-use crate::wire::msgpack::{Dialect, Reader, Writer};
-use crate::wire::swim::Kind;
 use crate::wire::value::messages;
+use crate::wire::{Dialect, Kind, Malformed, Reader, Writer};
 
 algorithms! {
     /// A compression algorithm. The value is its number in the envelope.

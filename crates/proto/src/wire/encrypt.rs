@@ -4,9 +4,6 @@
 //! Format: `version | nonce(12) | ciphertext | tag(16)`. HashiCorp's memberlist also has a version 0 with padding,
 //! which it sends only with gossip protocol version 1. This crate does not support it.
 
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::fmt;
 use core::ops::Range;
 
 use aes_gcm::aead::KeyInit;
@@ -15,7 +12,8 @@ use aes_gcm::aes::Aes192;
 use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, Nonce, Tag};
 use zeroize::Zeroizing;
 
-use crate::wire::error::Malformed;
+use crate::prelude::*;
+use crate::wire::Malformed;
 
 const NONCE_BYTES: usize = 12;
 /// Version and nonce.

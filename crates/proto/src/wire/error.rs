@@ -1,8 +1,6 @@
 //! The reasons why received bytes are rejected.
 
-use crate::wire::checksum::Checksum;
-use crate::wire::compress::Compression;
-use crate::wire::swim::Kind;
+use crate::wire::{Checksum, Compression, Kind};
 
 /// Why received bytes were rejected.
 ///

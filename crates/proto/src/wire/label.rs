@@ -1,10 +1,8 @@
 //! The label header, which separates clusters on the same network. The label is also authenticated by
 //! [`encrypt`](crate::wire::encrypt), to which the callers pass it.
 
-use alloc::vec::Vec;
-
-use crate::wire::error::Malformed;
-use crate::wire::swim::Kind;
+use crate::prelude::*;
+use crate::wire::{Kind, Malformed};
 
 /// Appends the header for `label`, or nothing for an empty label.
 pub(crate) fn put_label(out: &mut Vec<u8>, label: &[u8]) {

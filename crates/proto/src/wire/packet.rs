@@ -2,14 +2,9 @@
 //!
 //! Layers from outside to inside: label, encryption, checksum, compression, compound.
 
-use alloc::vec::Vec;
-
-use crate::wire::checksum::{self, Checksum};
-use crate::wire::compress::{Compression, Compressor};
-use crate::wire::encrypt::{self, Key};
-use crate::wire::error::Malformed;
+use crate::prelude::*;
 use crate::wire::label::{check_label, put_label};
-use crate::wire::swim::Kind;
+use crate::wire::{Checksum, Compression, Compressor, Key, Kind, Malformed, checksum, encrypt};
 
 /// Maximum number of nested compound and compression layers in a datagram. HashiCorp's memberlist sends two.
 pub const MAX_NESTING: usize = 4;

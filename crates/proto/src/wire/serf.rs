@@ -4,13 +4,9 @@
 //! As in [`swim`](crate::wire::swim), `read` and `write` handle the body after the type byte, names are byte
 //! strings, and everything is borrowed.
 
-use alloc::borrow::Cow;
-use alloc::vec::Vec;
-
-use crate::wire::error::Malformed;
-use crate::wire::list::List;
-use crate::wire::msgpack::{Dialect, Reader, Writer};
-use crate::wire::value::{Value, kinds, messages};
+use crate::prelude::*;
+use crate::wire::value::{kinds, messages};
+use crate::wire::{Dialect, List, Malformed, Reader, Value, Writer};
 
 kinds! {
     /// The type byte of a Serf message.

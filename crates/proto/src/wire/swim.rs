@@ -4,12 +4,9 @@
 //! `read` and `write` handle the body only. The caller handles the type byte; [`put`] writes both. Names are
 //! byte strings and are never converted.
 
-use alloc::borrow::Cow;
-use alloc::vec::Vec;
-
-use crate::wire::codecs::Codecs;
-use crate::wire::msgpack::{Dialect, Writer};
+use crate::prelude::*;
 use crate::wire::value::{kinds, message_fields, messages};
+use crate::wire::{Codecs, Dialect, Writer};
 
 kinds! {
     /// The type byte of a gossip message.

@@ -1,11 +1,8 @@
 //! Encodes tags as node metadata, which is sent in the `meta` field of alive messages. The caller enforces
 //! the limit of 512 bytes.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-
-use crate::wire::error::Malformed;
-use crate::wire::msgpack::{Dialect, Reader, Writer};
+use crate::prelude::*;
+use crate::wire::{Dialect, Malformed, Reader, Writer};
 
 /// Tags by name. Names and values are byte strings, because Go does not require UTF-8.
 pub type Tags = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -55,7 +52,6 @@ pub fn decode(meta: &[u8]) -> (Tags, Option<Malformed>) {
 }
 
 /// Returns the value that [`decode`] has for a name, without an allocation.
-#[must_use]
 pub fn find<'a>(meta: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let mut found = None;
     // The tags before an error are valid.

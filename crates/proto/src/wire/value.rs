@@ -1,10 +1,7 @@
 //! The types of message fields, and the macro that describes a message.
 
-use alloc::borrow::Cow;
-
-use crate::wire::codecs::Codecs;
-use crate::wire::error::Malformed;
-use crate::wire::msgpack::{Reader, Writer};
+use crate::prelude::*;
+use crate::wire::{Codecs, Malformed, Reader, Writer};
 
 /// A type that is sent as one MessagePack value, or as one pair of a map.
 pub trait Value<'a>: Clone {

@@ -2,8 +2,9 @@
 
 use std::str::FromStr;
 
-use serfdom_proto::swim::Name;
 use serfdom_proto::wire::host::{self, InvalidIpv4};
+
+use crate::Name;
 
 /// The address of a node to join: `[name/]host[:port]`.
 ///

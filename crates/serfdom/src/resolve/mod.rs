@@ -7,14 +7,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_proto::swim::{Address, Peer};
 use tokio::sync::{Semaphore, oneshot};
+
+use crate::net::Boxed;
+use crate::runtime::{Runtime, timeout};
+use crate::{Address, InvalidAddress, Peer};
 
 pub use self::address::{AddressError, JoinAddress};
 pub use self::system::{SocketResolver, SystemResolver};
-use crate::identity::InvalidAddress;
-use crate::net::Boxed;
-use crate::runtime::{Runtime, timeout};
 
 /// Limit for the addresses of one name. A name with more addresses stands for a whole cluster, and a few
 /// members are enough to join it.

@@ -10,21 +10,21 @@ mod smol;
 #[cfg(feature = "tokio")]
 mod tokio;
 
-use std::fmt;
-use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use ::tokio::sync::oneshot;
+
+use crate::net::{Boxed, Connecting, Datagrams, Listener};
 
 pub use self::block::block_on;
 #[cfg(feature = "smol")]
 pub use self::smol::Smol;
 #[cfg(feature = "tokio")]
 pub use self::tokio::Tokio;
-use crate::net::{Boxed, Connecting, Datagrams, Listener};
 
 /// Runs tasks, and provides timers and sockets.
 pub trait Runtime: fmt::Debug + Send + Sync + 'static {

@@ -7,13 +7,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-use serfdom_proto::swim::{Address, Name};
 use smol::net::TcpStream;
 use smol::{Async, Timer};
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
 use super::{Alarm, Runtime};
 use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket, would_block};
+use crate::{Address, Name};
 
 /// The global executor of [smol](https://docs.rs/smol). It has its own threads: `SMOL_THREADS` sets their
 /// number, which defaults to 1.

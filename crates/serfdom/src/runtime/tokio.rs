@@ -7,13 +7,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use serfdom_proto::swim::{Address, Name};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::time::Sleep;
 
 use super::{Alarm, Runtime};
 use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket};
+use crate::{Address, Name};
 
 /// A tokio runtime of any flavour, with I/O and time enabled.
 #[derive(Debug, Clone)]
@@ -21,13 +21,11 @@ pub struct Tokio(Handle);
 
 impl Tokio {
     /// Uses the runtime of this handle.
-    #[must_use]
     pub fn new(handle: Handle) -> Self {
         Self(handle)
     }
 
     /// Returns the runtime in which this code runs, if there is one.
-    #[must_use]
     pub fn current() -> Option<Self> {
         Handle::try_current().ok().map(Self)
     }

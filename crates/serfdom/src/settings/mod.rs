@@ -4,20 +4,19 @@
 mod table;
 
 use std::collections::BTreeMap;
-use std::env;
-use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 use std::time::Duration;
+use std::{env, fmt};
 
 use serde_json::Value;
 
 use self::table::SETTINGS;
-pub use self::table::{InvalidValue, Setting};
-use crate::config::Config;
 use crate::duration::GoDuration;
-use crate::keyring_file::write_keyring;
+use crate::{Config, write_keyring};
+
+pub use self::table::{InvalidValue, Setting};
 
 /// Limit for the size of a settings file, in bytes. Real files are far smaller.
 const FILE_MAX: u64 = 1 << 20;
@@ -79,7 +78,6 @@ impl SettingsError {
 
 impl Settings {
     /// Creates empty settings.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -116,7 +114,6 @@ impl Settings {
     }
 
     /// All keys, with their values and help texts.
-    #[must_use]
     pub fn keys() -> &'static [Setting] {
         SETTINGS
     }
@@ -134,7 +131,6 @@ impl Settings {
     }
 
     /// The value of a key, if it is set.
-    #[must_use]
     pub fn get(&self, key: &str) -> Option<&Value> {
         self.values.get(key).map(|(_, Secret(value))| value)
     }

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use base64ct::{Base64, Encoding};
 use serde_json::{Map, Value};
-use serfdom_proto::swim::{LABEL_MAX, Name};
-use serfdom_proto::wire::encrypt::Key;
+use serfdom_proto::swim::LABEL_MAX;
 
-use crate::config::{Config, DEFAULT_PORT};
 use crate::duration::{DurationError, GoDuration};
+use crate::{Config, DEFAULT_PORT, Key, Name};
 
 /// A setting of a node: a key of the agent's configuration files that sets a field of [`Config`].
 #[derive(Debug)]
@@ -86,7 +85,6 @@ impl Setting {
     }
 
     /// The allowed values, such as `10ms to 1h`.
-    #[must_use]
     pub fn values(&self) -> String {
         match self.kind {
             Kind::Time { most, .. } if most == Duration::MAX => "duration".to_owned(),
@@ -102,7 +100,6 @@ impl Setting {
     }
 
     /// The value in a configuration, as it is written in a file. `None` for texts and lists.
-    #[must_use]
     pub fn get(&self, config: &mut Config) -> Option<Value> {
         Some(match &self.kind {
             Kind::Time { field, .. } => brief(*field(config)).into(),

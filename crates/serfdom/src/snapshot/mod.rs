@@ -9,11 +9,10 @@ mod disk;
 mod tests;
 mod writer;
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use serfdom_proto::serf::Command;
 use serfdom_proto::serf::snapshot::{Snapshot, Write};
@@ -21,10 +20,7 @@ use tokio::sync::{oneshot, watch};
 
 use self::disk::FileSystem;
 use self::writer::{Failed, Found, Writer};
-use crate::error_text;
-use crate::files::Flushed;
-use crate::handle::RequestSender;
-use crate::service::NodeService;
+use crate::{Flushed, NodeService, RequestSender, error_text};
 
 /// Failures of the same kind are logged at most once in this time. It is shorter than the pause between two
 /// attempts to recover.
@@ -42,13 +38,11 @@ pub struct SnapshotError {
 
 impl SnapshotError {
     /// The path of the file.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// The error of the operating system.
-    #[must_use]
     pub fn error(&self) -> &io::Error {
         &self.error
     }

@@ -7,7 +7,9 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
-use serfdom_proto::swim::{Address, Host};
+use serfdom_proto::swim::Host;
+
+use crate::Address;
 
 /// An address of an interface of this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

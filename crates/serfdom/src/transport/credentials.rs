@@ -4,12 +4,10 @@
 //! signed by its certificate authority, has not expired, and allows this use. It can also check that the
 //! certificate names the expected node, see [`Credentials::bind_names`].
 
-use std::error;
-use std::fmt;
-use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
+use std::{error, fmt, io};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
@@ -21,8 +19,10 @@ use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
     ServerConfig, SignatureScheme,
 };
-use serfdom_proto::swim::{Name, PeerCertificate};
+use serfdom_proto::swim::PeerCertificate;
 use tokio::sync::watch;
+
+use crate::Name;
 
 #[cfg(feature = "quic")]
 use crate::runtime::{Runtime, sleep};
@@ -244,7 +244,6 @@ impl Credentials {
 
     /// Whether the node's own certificate carries a name. If not, peers that bind names reject a node with
     /// that name.
-    #[must_use]
     pub fn carries(&self, name: &str) -> bool {
         verify_name(&self.loaded().chain, &name.into()).is_ok()
     }

@@ -7,13 +7,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
-use serfdom_proto::swim::{Address, Name};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 
 use super::{BindError, Sockets, Transport};
 use crate::net::{Connecting, Connection, Datagrams, Dialer, Listener};
 use crate::runtime::Runtime;
+use crate::{Address, Name};
 
 /// Queued datagrams per node. Further ones are dropped, as by the buffer of a socket.
 const DATAGRAMS_MAX: usize = 4096;
@@ -57,7 +57,6 @@ type Datagram = (Vec<u8>, Address);
 
 impl Memory {
     /// An empty network.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }

@@ -11,11 +11,13 @@ mod quic;
 mod tls;
 mod udp_tcp;
 
-use std::error;
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::{error, fmt, io};
+
+use crate::error_text;
+use crate::net::{Datagrams, Dialer, Listener};
+use crate::runtime::Runtime;
 
 #[cfg(any(feature = "quic", feature = "tls"))]
 pub use self::credentials::{Credentials, CredentialsError, PeerVerificationError};
@@ -25,9 +27,6 @@ pub use self::quic::{Quic, QuicStats};
 #[cfg(feature = "tls")]
 pub use self::tls::Tls;
 pub use self::udp_tcp::UdpTcp;
-use crate::error_text;
-use crate::net::{Datagrams, Dialer, Listener};
-use crate::runtime::Runtime;
 
 /// Carries datagrams and connections between nodes. All nodes of a cluster must use the same transport.
 pub trait Transport: fmt::Debug + Send + Sync + 'static {

@@ -6,16 +6,17 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
-use serfdom_proto::swim::{Address, Name};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::credentials::PeerChain;
 use super::{BindError, Credentials, PeerVerificationError, Sockets, Transport, UdpTcp};
 use crate::net::{Connecting, Connection, Dialer, Listener, Stream};
 use crate::runtime::Runtime;
+use crate::{Address, Name};
 
 /// The ALPN protocol name. It separates gossip from other applications whose certificates are from the same
 /// authority.
@@ -45,14 +46,12 @@ pub struct Tls {
 
 impl Tls {
     /// Creates a transport with the credentials of this node.
-    #[must_use]
     pub fn new(credentials: &Credentials) -> Self {
         Self { credentials: credentials.clone(), refusals: Arc::default() }
     }
 
     /// Number of failed handshakes of accepted and outgoing connections. Each failure is logged or returned
     /// to the caller that needed the connection. Clones share the counter.
-    #[must_use]
     pub fn refusals(&self) -> u64 {
         self.refusals.load(Relaxed)
     }

@@ -8,12 +8,13 @@ mod record;
 mod recorder;
 mod replay;
 
-use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use recorder::KEPT_MAX;
+
+use crate::prelude::*;
 use crate::serf::{Cutoff, Event, MemberEventKind, Serf, Status};
 use crate::swim::{LoggedName, Severity, Topic};
-use recorder::KEPT_MAX;
 
 pub(crate) use record::Clock;
 pub use record::LineError;

@@ -7,13 +7,9 @@
 //! The first record after a pause is written at once, later ones [`FLUSH_INTERVAL`] after the previous write.
 //! A deadline is set only while records wait.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::time::Duration;
-
 use super::record::{self, Clock, Record};
 use super::replay::Snapshot;
+use crate::prelude::*;
 use crate::serf::Stats;
 use crate::swim::{Address, Instant, Name};
 
@@ -145,7 +141,7 @@ impl Recorder {
         }
         if *name != self.me {
             // Another member is present, so the kept failed members are no longer needed.
-            for kept in core::mem::take(&mut self.kept) {
+            for kept in mem::take(&mut self.kept) {
                 if kept != *name {
                     self.forget(&kept);
                 }
@@ -226,7 +222,7 @@ impl Recorder {
         let shorten = self.is_too_long() && self.rewrite_after <= now && !self.sync;
         let kind = if self.overflowed || shorten { Kind::Replace } else { Kind::Append };
         self.last_write = Some(now);
-        let sync = core::mem::take(&mut self.sync);
+        let sync = mem::take(&mut self.sync);
         Some(self.begin(now, self.retry.unwrap_or(kind), sync))
     }
 
@@ -293,7 +289,7 @@ impl Recorder {
     }
 
     fn begin(&mut self, now: Instant, kind: Kind, sync: bool) -> Write {
-        let lines: Arc<[u8]> = core::mem::take(&mut self.lines).into();
+        let lines: Arc<[u8]> = mem::take(&mut self.lines).into();
         let mut job = Job { kind, began: now, lines: lines.clone(), overflowed: false, len: 0, sync };
         let write = match kind {
             Kind::Append => {
@@ -304,7 +300,7 @@ impl Recorder {
                 let content: Arc<[u8]> = self.content().into();
                 job.len = content.len() as u64;
                 job.sync = true;
-                job.overflowed = core::mem::take(&mut self.overflowed);
+                job.overflowed = mem::take(&mut self.overflowed);
                 self.rewrite_after = now + RETRY_INTERVAL;
                 Write::Replace { content }
             }

@@ -1,11 +1,9 @@
 //! Reads a snapshot file in chunks of any size. The result is the state at its end, and the skipped lines.
 
-use alloc::collections::BTreeMap;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt::{self, Write as _};
 
 use super::record::{Clock, LINE_MAX, LineError, Record};
+use crate::prelude::*;
 use crate::swim::{Address, Name};
 
 /// Most bytes used for the members of a file: their names, and [`MEMBER_BYTES`] for each. About half a
@@ -88,7 +86,6 @@ pub struct Replay {
 
 impl Replay {
     /// Creates a parser. Unless `rejoin_after_leave` is set, a leave discards all records before it.
-    #[must_use]
     pub fn new(rejoin_after_leave: bool) -> Self {
         Self {
             known: BTreeMap::new(),
@@ -104,7 +101,7 @@ impl Replay {
     pub fn feed(&mut self, mut bytes: &[u8]) {
         while let Some(end) = bytes.iter().position(|b| *b == b'\n') {
             self.keep(&bytes[..end]);
-            let mut line = core::mem::take(&mut self.line);
+            let mut line = mem::take(&mut self.line);
             self.take(&line);
             line.clear();
             self.line = line;
@@ -179,7 +176,6 @@ impl Replay {
 mod tests {
     use super::*;
     use alloc::borrow::ToOwned as _;
-    use alloc::string::ToString as _;
 
     fn replay(bytes: &[u8]) -> Snapshot {
         let mut replay = Replay::new(false);
@@ -211,7 +207,7 @@ mod tests {
             [
                 shown(2, "Unrecognized snapshot line: what\\u{1b}\u{fffd}"),
                 shown(3, "Damaged snapshot line: \\u{0}\\u{0}clock: 5"),
-                shown(4, &alloc::format!("Snapshot line is too long: alive: {}…", &long[..73])),
+                shown(4, &format!("Snapshot line is too long: alive: {}…", &long[..73])),
                 shown(5, "Failed to convert clock time: clock: abc"),
             ]
         );
@@ -266,11 +262,11 @@ mod tests {
         let name = "n".repeat(16 << 10);
         let fit = KNOWN_BYTES_MAX / (name.len() + 5 + MEMBER_BYTES);
         for i in 0..fit + 3 {
-            replay.feed(alloc::format!("alive: {name}{i:05} 1.2.3.4:5\n").as_bytes());
+            replay.feed(format!("alive: {name}{i:05} 1.2.3.4:5\n").as_bytes());
         }
         // Known members can still change, and a removed member makes room for another one.
-        replay.feed(alloc::format!("alive: {name}00000 1.2.3.4:6\nnot-alive: {name}00001\n").as_bytes());
-        replay.feed(alloc::format!("alive: {name}99999 1.2.3.4:7\n").as_bytes());
+        replay.feed(format!("alive: {name}00000 1.2.3.4:6\nnot-alive: {name}00001\n").as_bytes());
+        replay.feed(format!("alive: {name}99999 1.2.3.4:7\n").as_bytes());
         let got = replay.finish();
         assert_eq!((got.known.len(), got.skipped_lines), (fit, 3));
         assert_eq!(got.skipped[0].why, LineError::TooMany);

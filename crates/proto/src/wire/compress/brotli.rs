@@ -1,14 +1,12 @@
 //! Brotli streams. Uses the `brotli` crate with memory from `alloc`.
 
-use alloc::vec;
-use alloc::vec::Vec;
-
 use brotli::enc::encode::{BrotliEncoderOperation, BrotliEncoderStateStruct};
 use brotli::enc::{BrotliAlloc, BrotliEncoderParams};
 use brotli::{Allocator, BrotliDecompressStream, BrotliResult, BrotliState, SliceWrapper, SliceWrapperMut};
 
 use super::{Compression, check_size, grow};
-use crate::wire::error::Malformed;
+use crate::prelude::*;
+use crate::wire::Malformed;
 
 /// Quality level, from 0 to 11. Higher levels take several times as long and save little on gossip messages.
 const QUALITY: i32 = 4;

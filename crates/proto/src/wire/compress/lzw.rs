@@ -1,13 +1,13 @@
 //! LZW as in GIF files. Uses the `weezl` crate. It clears a full table at another moment than Go does, but
 //! each can read the output of the other.
 
-use alloc::vec::Vec;
-use core::fmt;
-
-use weezl::{BitOrder, LzwStatus, decode::Decoder, encode::Encoder};
+use weezl::decode::Decoder;
+use weezl::encode::Encoder;
+use weezl::{BitOrder, LzwStatus};
 
 use super::{Compression, check_size, grow};
-use crate::wire::error::Malformed;
+use crate::prelude::*;
+use crate::wire::Malformed;
 
 const LITERAL_BITS: u8 = 8;
 

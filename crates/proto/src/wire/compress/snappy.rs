@@ -1,11 +1,10 @@
 //! Raw Snappy streams, which begin with their uncompressed length.
 
-use alloc::vec::Vec;
-
 use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
 use super::{Compression, check_size};
-use crate::wire::error::Malformed;
+use crate::prelude::*;
+use crate::wire::Malformed;
 
 /// Upper bound on the uncompressed bytes per byte of a stream. A copy of 64 bytes takes three, one of 11
 /// bytes takes two.

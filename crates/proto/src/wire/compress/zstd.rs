@@ -1,12 +1,11 @@
 //! Zstandard, one frame per message. Uses the `ruzstd` crate.
 
-use alloc::vec::Vec;
-
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use ruzstd::encoding::{CompressionLevel, compress as encode};
 
 use super::{Compression, check_size};
-use crate::wire::error::Malformed;
+use crate::prelude::*;
+use crate::wire::Malformed;
 
 /// Window size that the encoder of `ruzstd` announces, even for short messages.
 const WINDOW_MIN: usize = 128 << 10;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use quinn::crypto::rustls::{NoInitialCipherSuite, QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, ServerConfig, TransportConfig, VarInt};
-use serfdom_proto::swim::{Address, Name, PeerCertificate};
+use serfdom_proto::swim::PeerCertificate;
 use tokio::sync::mpsc;
 
 use self::endpoint::{Endpoint, Received};
@@ -24,6 +24,7 @@ use self::stream::Stream;
 use super::{BindError, Credentials, Sockets, Transport};
 use crate::net::{Boxed, Connecting, Datagrams, Dialer, Listener, socket_addr};
 use crate::runtime::{Runtime, timeout};
+use crate::{Address, Name};
 
 /// The ALPN protocol name. It separates gossip from other applications whose certificates are from the same
 /// authority.
@@ -86,7 +87,6 @@ pub struct QuicStats {
 
 impl Quic {
     /// Creates a transport with the credentials of this node.
-    #[must_use]
     pub fn new(credentials: &Credentials) -> Self {
         let mut transport = TransportConfig::default();
         transport
@@ -102,7 +102,6 @@ impl Quic {
     }
 
     /// Returns the current counters. Clones share them.
-    #[must_use]
     pub fn stats(&self) -> QuicStats {
         *self.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, UdpPoller};
 
-use crate::driver::{self, LogLimiter, is_delivery_error};
+use crate::driver;
+use crate::driver::{LogLimiter, is_delivery_error};
 use crate::net::{Datagrams, for_socket, would_block};
 use crate::runtime::{Alarm, Runtime};
 
