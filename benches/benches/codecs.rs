@@ -72,7 +72,7 @@ fn best(mut f: impl FnMut()) -> f64 {
 fn meta(i: usize) -> Vec<u8> {
     // Tags in Serf's encoding. Some are the same on all nodes, some differ.
     let mut out = vec![0xff];
-    let mut w = Writer::new(&mut out, Dialect::GOSSIP);
+    let mut w = Writer::new(&mut out, Dialect::Gossip);
     w.map(4);
     let tags = [
         ("role", ["web", "db", "cache"][i % 3].to_owned()),
@@ -104,7 +104,7 @@ fn state() -> Vec<u8> {
             state: 0,
             vsn: Some([1, 5, 2, 2, 5, 5].as_slice().into()),
         };
-        node.write(&mut Writer::new(&mut nodes, Dialect::GOSSIP));
+        node.write(&mut Writer::new(&mut nodes, Dialect::Gossip));
         count += 1;
     }
     let header = PushPullHeader { nodes: count as i64, ..PushPullHeader::default() };

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use serfdom::{Error, JoinFailure, JoinFailures, Joined, NodeState, Serf, Status};
+use serfdom::{Error, ExchangeError, JoinFailure, JoinFailures, Joined, NodeState, Serf, Status};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -99,10 +99,11 @@ fn with_hints(mut error: Error) -> Error {
     if let Error::NotJoined(JoinFailures(failures)) = &mut error {
         for failure in failures {
             let JoinFailure::Contact { address, why } = failure else { continue };
-            *why = printable(why);
-            if address.port == DEFAULT_RPC_PORT && !why.starts_with("dial ") {
-                why.push_str(" (7373 is the RPC port; join a member at its gossip port, 7946)");
-            }
+            let text = printable(&why.to_string());
+            let is_rpc = address.port == DEFAULT_RPC_PORT && !text.starts_with("dial ");
+            let hint =
+                if is_rpc { " (7373 is the RPC port; join a member at its gossip port, 7946)" } else { "" };
+            *why = ExchangeError::Io(text + hint);
         }
     }
     error
@@ -315,7 +316,7 @@ mod tests {
     fn join_failure_is_escaped_and_names_the_gossip_port() {
         let error_text = |port, why: &str| {
             let address = Address::new(&[127, 0, 0, 1], port);
-            let failure = JoinFailure::Contact { address, why: why.to_owned() };
+            let failure = JoinFailure::Contact { address, why: ExchangeError::Io(why.into()) };
             with_hints(Error::NotJoined(JoinFailures(vec![failure]))).to_string()
         };
         assert!(error_text(7373, "EOF").contains("EOF (7373 is the RPC port; join "));
@@ -330,7 +331,7 @@ mod tests {
     fn join_errors_are_formatted_on_one_line() {
         let failure = |port, why: &str| JoinFailure::Contact {
             address: Address::new(&[127, 0, 0, 1], port),
-            why: why.to_owned(),
+            why: ExchangeError::Io(why.into()),
         };
         let error = Error::NotJoined(JoinFailures(vec![failure(1, "refused"), failure(2, "a\nb")]));
         assert_eq!(

@@ -129,7 +129,7 @@ impl Request {
     /// Encodes header and body.
     pub(crate) fn encode(&self, seq: u64) -> Vec<u8> {
         let mut out = Vec::new();
-        let mut writer = Writer::new(&mut out, Dialect::RPC);
+        let mut writer = Writer::new(&mut out, Dialect::Rpc);
         RequestHeader { command: self.command().name().into(), seq }.encode(&mut writer);
         self.encode_body(&mut writer);
         out
@@ -139,14 +139,14 @@ impl Request {
 /// Encodes a response without a body. An empty `error` means success.
 pub fn reply(seq: u64, error: impl Into<Text>) -> Vec<u8> {
     let mut out = Vec::new();
-    ResponseHeader { seq, error: error.into() }.encode(&mut Writer::new(&mut out, Dialect::RPC));
+    ResponseHeader { seq, error: error.into() }.encode(&mut Writer::new(&mut out, Dialect::Rpc));
     out
 }
 
 /// Encodes a response with a body. An empty `error` means success.
 pub fn reply_with(seq: u64, error: impl Into<Text>, body: &impl Value) -> Vec<u8> {
     let mut out = reply(seq, error);
-    body.encode(&mut Writer::new(&mut out, Dialect::RPC));
+    body.encode(&mut Writer::new(&mut out, Dialect::Rpc));
     out
 }
 

@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(decode::<Option<Vec<u8>>>(b"\xc0"), Ok(None));
         assert_eq!(decode::<Option<Vec<u8>>>(b"\xc4\x00"), Ok(Some(vec![])));
         let mut out = vec![];
-        let mut writer = Writer::new(&mut out, Dialect::RPC);
+        let mut writer = Writer::new(&mut out, Dialect::Rpc);
         None::<Vec<Text>>.encode(&mut writer);
         Some(Vec::<Text>::new()).encode(&mut writer);
         assert_eq!(out, b"\xc0\x90");

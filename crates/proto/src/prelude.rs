@@ -9,3 +9,5 @@ pub(crate) use alloc::vec::Vec;
 pub(crate) use alloc::{format, vec};
 pub(crate) use core::time::Duration;
 pub(crate) use core::{fmt, mem};
+
+pub(crate) use derive_more::{Deref, Display};

@@ -75,14 +75,7 @@ impl Delegate for Weather {
         !self.0.news.lock().expect("the lock is not poisoned").is_empty()
     }
 
-    fn broadcasts(
-        &mut self,
-        _: Instant,
-        to: Recipient,
-        overhead: usize,
-        limit: usize,
-        put: &mut dyn FnMut(&[u8]),
-    ) {
+    fn broadcasts(&mut self, to: Recipient, overhead: usize, limit: usize, put: &mut dyn FnMut(&[u8])) {
         // Each report is sent 4 × ⌈log₁₀(members + 1)⌉ times: 4 times with up to 9 members.
         let times = retransmit_limit(4, 9);
         self.0

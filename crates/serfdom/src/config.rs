@@ -256,7 +256,11 @@ impl Config {
         };
         with_common_fields!(
             self,
-            CoreConfig { gossip, store_keys: self.keyring_file.is_some(), snapshot: None }
+            CoreConfig {
+                gossip: gossip.clone(),
+                store_keys: self.keyring_file.is_some(),
+                ..CoreConfig::new(gossip)
+            }
         )
     }
 }

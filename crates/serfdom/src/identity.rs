@@ -3,7 +3,6 @@
 
 use std::fmt;
 use std::hash::Hash;
-use std::marker::PhantomData;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,9 +12,7 @@ use serfdom_proto::serf::Node;
 use serfdom_proto::swim::Host;
 
 use crate::handle::Shared;
-use crate::{
-    Address, Claim, Event, IdentityPolicy, Member, MemberEvent, Name, Policies, QueryReply, Refusal,
-};
+use crate::{Address, Event, Member, MemberEvent, Name, Policies, QueryReply, Refusal};
 
 /// Limit for the bytes of a rejected name in a message.
 const SHOWN_MAX: usize = 128;
@@ -243,28 +240,6 @@ impl RejectedByType {
     }
 }
 
-/// Rejects members whose name or address cannot be converted to the program's types.
-struct TypeFilter<I, A> {
-    /// The program's own policy. Both must accept a member.
-    other: Option<Arc<dyn IdentityPolicy>>,
-    rejected: RejectedByType,
-    types: PhantomData<fn() -> (I, A)>,
-}
-
-impl<I: Identity, A: NodeAddress> IdentityPolicy for TypeFilter<I, A> {
-    fn accept(&self, claim: &Claim<'_>) -> Result<(), Refusal> {
-        let address = Address::new(claim.host, claim.port);
-        let fault = match (identity::<I>(&claim.name.into()), A::from_address(&address)) {
-            (Err(why), _) => format!("name: {why}"),
-            (_, Err(why)) => format!("address {address}: {why}"),
-            _ => return self.other.as_ref().map_or(Ok(()), |other| other.accept(claim)),
-        };
-        self.rejected.count();
-        let name = Name::from(&claim.name[..claim.name.len().min(SHOWN_MAX)]);
-        Err(Refusal(format!("member '{name}' has an invalid {fault}")))
-    }
-}
-
 /// What the driver task needs to know of the program's types.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeTypes {
@@ -280,9 +255,18 @@ impl NodeTypes {
         if I::ACCEPTS_ALL && A::ACCEPTS_ALL {
             return Self { is_valid: |_| true, rejected };
         }
-        let other = policies.identity.take();
-        policies.identity =
-            Some(Arc::new(TypeFilter::<I, A> { other, rejected: rejected.clone(), types: PhantomData }));
+        let (other, counter) = (policies.identity.take(), rejected.clone());
+        policies.identity = Some(Arc::new(move |claim| {
+            let address = Address::new(claim.host, claim.port);
+            let invalid = match (identity::<I>(&claim.name.into()), A::from_address(&address)) {
+                (Err(why), _) => format!("name: {why}"),
+                (_, Err(why)) => format!("address {address}: {why}"),
+                _ => return other.as_ref().map_or(Ok(()), |other| other(claim)),
+            };
+            counter.count();
+            let name = Name::from(&claim.name[..claim.name.len().min(SHOWN_MAX)]);
+            Err(Refusal(format!("member '{name}' has an invalid {invalid}")))
+        }));
         Self { is_valid: |name| identity::<I>(name).is_ok(), rejected }
     }
 
@@ -364,6 +348,7 @@ mod tests {
     use serfdom_proto::swim::State;
 
     use super::*;
+    use crate::Claim;
 
     /// A number with several spellings, of which only one is canonical.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -468,13 +453,9 @@ mod tests {
 
     #[test]
     fn members_with_invalid_types_are_rejected_and_counted() {
-        struct NotThree;
-        impl IdentityPolicy for NotThree {
-            fn accept(&self, claim: &Claim<'_>) -> Result<(), Refusal> {
-                if claim.name == b"3" { Err(Refusal("not three".into())) } else { Ok(()) }
-            }
-        }
-        let mut policies = Policies { identity: Some(Arc::new(NotThree)), ..Policies::default() };
+        let not_three =
+            |claim: &Claim<'_>| if claim.name == b"3" { Err(Refusal("not three".into())) } else { Ok(()) };
+        let mut policies = Policies { identity: Some(Arc::new(not_three)), ..Policies::default() };
         let types = NodeTypes::of::<Number, SocketAddrV4>(&mut policies);
         let policy = policies.identity.unwrap();
         let asked = |name: &[u8], host: &[u8]| {
@@ -487,7 +468,7 @@ mod tests {
                 state: State::Alive,
                 incarnation: 1,
             };
-            policy.accept(&claim).map_err(|refusal| refusal.0)
+            policy(&claim).map_err(|refusal| refusal.0)
         };
         let here = [127, 0, 0, 1];
         let refused = |text: &str| Err(text.to_owned());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::resolve::resolve_all;
 use crate::runtime::Runtime;
-use crate::{Address, InvalidAddress, Peer, ResolveError, Resolver};
+use crate::{Address, ExchangeError, InvalidAddress, Peer, ResolveError, Resolver};
 
 /// The result of a join that contacted at least one node, or that had no addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub enum JoinFailure {
         /// The address of the node.
         address: Address,
         /// The reason.
-        why: String,
+        why: ExchangeError,
     },
 }
 
@@ -50,7 +50,7 @@ pub enum JoinFailure {
 /// ```
 /// use serfdom::{JoinFailure, JoinFailures};
 /// let address = serfdom::Address::new(&[127, 0, 0, 1], 17999);
-/// let why = "dial tcp 127.0.0.1:17999: connect: connection refused".to_owned();
+/// let why = serfdom::ExchangeError::Io("dial tcp 127.0.0.1:17999: connect: connection refused".into());
 /// let text = JoinFailures(vec![JoinFailure::Contact { address, why }]).to_string();
 /// assert_eq!(text, "1 error occurred:\n\t* failed to join 127.0.0.1:17999: \
 ///     dial tcp 127.0.0.1:17999: connect: connection refused\n\n");
@@ -117,7 +117,7 @@ impl JoinTargets {
     pub(crate) fn account(
         self,
         contacted: Vec<Address>,
-        mut failed: Vec<(Address, String)>,
+        mut failed: Vec<(Address, ExchangeError)>,
     ) -> Result<Joined, JoinFailures> {
         let mut failures = Vec::new();
         for (text, resolved) in self.texts.into_iter().zip(self.resolved) {
@@ -143,8 +143,8 @@ mod tests {
     use super::*;
     use crate::resolve::SocketResolver;
 
-    fn refused(port: u16) -> (Address, String) {
-        (Address::new(&[127, 0, 0, 1], port), "refused".to_owned())
+    fn refused(port: u16) -> (Address, ExchangeError) {
+        (Address::new(&[127, 0, 0, 1], port), ExchangeError::ConnectionRefused("refused".to_owned()))
     }
 
     async fn plan(texts: &[&str]) -> JoinTargets {

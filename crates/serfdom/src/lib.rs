@@ -116,12 +116,13 @@ pub use subscription::Events;
 // The types of the protocol that most programs need.
 #[doc(inline)]
 pub use serfdom_proto::serf::{
-    AlivePolicy, ConfigError, ConflictPolicy, Coordinate, Failure, IdentityPolicy, Member, MemberEvent,
-    MemberEventKind, MergePolicy, NodeState, PingPolicy, Policies, Query, QueryOutcome, QueryReply,
-    ReapPolicy, Status, Tags, UserEvent,
+    ConfigError, Coordinate, Failure, Member, MemberEvent, MemberEventKind, NodeState, PingPolicy, Policies,
+    Query, QueryOutcome, QueryReply, Status, Tags, UserEvent,
 };
 #[doc(inline)]
-pub use serfdom_proto::swim::{Address, Claim, Delegate, MembershipEvent, Name, Peer, Refusal};
+pub use serfdom_proto::swim::{
+    Address, Claim, Delegate, Event as MembershipEvent, ExchangeError, Name, Peer, Refusal,
+};
 #[doc(inline)]
 pub use serfdom_proto::wire::encrypt::Key;
 

@@ -374,7 +374,7 @@ impl Forged {
                 state: i64::from(state),
                 vsn: Some((&VERSIONS[..]).into()),
             };
-            node.write(&mut Writer::new(out, Dialect::GOSSIP));
+            node.write(&mut Writer::new(out, Dialect::Gossip));
         }
         out.extend_from_slice(&user);
     }

@@ -285,7 +285,7 @@ impl<'a> Runner<'a> {
                 self.command(at, |id| Command::UserEvent { id, name, payload, coalesce: false })?;
             }
             Action::Query(at) => {
-                let query = Query { ack: true, ..Query::new("who") };
+                let query = Query::new("who").with_acks();
                 self.command(at, |id| Command::Query { id, query })?;
             }
             Action::Cut(from, to) => {

@@ -259,7 +259,7 @@ impl Cluster {
                 json!({"event": "query-ended", "query": id.0, "why": why})
             }
             Event::Done { outcome: Outcome::Joined { contacted, failed }, .. } => {
-                let failed: Vec<String> = failed.into_iter().map(|(_, why)| why).collect();
+                let failed: Vec<String> = failed.into_iter().map(|(_, why)| why.to_string()).collect();
                 json!({"event": "joined", "contacted": contacted.len(), "failed": failed})
             }
             Event::Done { outcome: Outcome::Failed(why), .. } => {

@@ -138,7 +138,7 @@ pub fn cluster_config(sources: &Sources) -> Result<(Profile, serfdom::Config), D
         node.keys = serfdom::Key::new(&[0; 32]).into_iter().collect();
     }
     // Simulated nodes have arbitrary addresses.
-    node.gossip.allowed_networks = None;
+    node.gossip.allowed_networks.clear();
     loader.diagnostics.into_iter().find(Diagnostic::is_error).map_or(Ok((profile, node)), Err)
 }
 

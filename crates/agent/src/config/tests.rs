@@ -89,7 +89,7 @@ fn later_values_win_unless_empty_or_zero() {
     assert_eq!(config.settings.retry_interval.to_string(), "7s");
     assert!(!config.settings.leave_on_terminate && config.event_handlers.patience.is_zero());
     assert_eq!(json!(config.node.tags), json!({"x": "1", "y": "2", "z": "3"}));
-    assert_eq!(config.node.gossip.allowed_networks.map(|networks| networks.len()), Some(2));
+    assert_eq!(config.node.gossip.allowed_networks.len(), 2);
 }
 
 #[test]

@@ -80,7 +80,7 @@ impl Prober {
         let request = message(Kind::PushPull, |w| PushPullHeader::default().write(w));
         let read = |reply: StreamMessage<'_>| {
             let StreamMessage::PushPull(state) = reply else { return None };
-            let live = state.nodes().flatten().filter(|node| {
+            let live = state.nodes().filter(|node| {
                 (0..=State::Suspect as i64).contains(&node.state) && node.name.len() <= NAME_MAX
             });
             let nodes = live.filter_map(|node| Node::new(node.name, &Address::new(&node.addr, node.port)));

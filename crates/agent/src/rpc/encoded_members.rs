@@ -40,7 +40,7 @@ impl EncodedMembers {
         let mut records = Vec::with_capacity(members.len() * RECORD_SIZE);
         let mut ends = Vec::with_capacity(members.len());
         for member in members.iter() {
-            member_record(member).encode(&mut Writer::new(&mut records, Dialect::RPC));
+            member_record(member).encode(&mut Writer::new(&mut records, Dialect::Rpc));
             ends.push(records.len());
         }
         records.shrink_to_fit();
@@ -62,7 +62,7 @@ impl EncodedMembers {
 /// [`MembersResponse`](serfdom_client::message::MembersResponse).
 pub(crate) fn response_start(seq: u64, members: usize) -> Vec<u8> {
     let mut start = reply(seq, "");
-    let mut writer = Writer::new(&mut start, Dialect::RPC);
+    let mut writer = Writer::new(&mut start, Dialect::Rpc);
     writer.map(1);
     writer.key("Members");
     writer.array(members);

@@ -53,14 +53,11 @@ pub(crate) fn from_request(request: QueryRequest) -> Result<Query, String> {
         tags.insert(text(tag)?, text(expression)?);
     }
     let nodes = filter_nodes.unwrap_or_default();
-    Ok(Query {
-        tags,
-        ack: request_ack,
-        relay_factor,
-        // With a negative timeout the query expires at once. Zero would select the default timeout.
-        timeout: Some(Duration::from_nanos(u64::try_from(timeout).unwrap_or(1))),
-        ..Query::new(name.as_bytes()).with_payload(payload).to_nodes(nodes.iter().map(Text::as_bytes))
-    })
+    // With a negative timeout the query expires at once. Zero would select the default timeout.
+    let timeout = Duration::from_nanos(u64::try_from(timeout).unwrap_or(1));
+    let mut query = Query::new(name.as_bytes()).with_payload(payload).with_timeout(timeout);
+    (query.tags, query.ack, query.relay_factor) = (tags, request_ack, relay_factor);
+    Ok(query.to_nodes(nodes.iter().map(Text::as_bytes)))
 }
 
 /// Streams the replies to a query to the client, and a `done` record at the end. If the node shuts down,

@@ -51,7 +51,7 @@ pub(crate) fn assert_serves(agent: &Agent) {
 
 fn encoded(command: &str, seq: u64, encode_body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let mut writer = Writer::new(&mut bytes, Dialect::RPC);
+    let mut writer = Writer::new(&mut bytes, Dialect::Rpc);
     RequestHeader { command: command.into(), seq }.encode(&mut writer);
     encode_body(&mut writer);
     bytes

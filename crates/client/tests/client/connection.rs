@@ -20,7 +20,7 @@ fn steps(token: &str, bytes: &[u8]) -> Vec<Step> {
 
 fn encoded(value: &impl Value) -> Vec<u8> {
     let mut out = vec![];
-    value.encode(&mut Writer::new(&mut out, Dialect::RPC));
+    value.encode(&mut Writer::new(&mut out, Dialect::Rpc));
     out
 }
 
@@ -433,7 +433,7 @@ proptest! {
         for step in steps {
             let Step::Request { seq, request } = step else { continue };
             let mut again = [handshake(1, 1), header(request.command().name(), seq)].concat();
-            request.encode_body(&mut Writer::new(&mut again, Dialect::RPC));
+            request.encode_body(&mut Writer::new(&mut again, Dialect::Rpc));
             prop_assert_eq!(run("", [&again[..]]).0, [answer(1, ""), Step::Request { seq, request }]);
         }
     }

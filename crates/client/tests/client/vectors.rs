@@ -32,7 +32,7 @@ fn captured_messages_round_trip() {
     let mut exact = 0;
     for entry in entries("rpc.json") {
         let name = name(&entry);
-        let dialect = Dialect::RPC;
+        let dialect = Dialect::Rpc;
         let bytes = unhex(entry["hex"].as_str().unwrap());
         let (header, body) = bytes.split_at(entry["context"]["header_bytes"].as_u64().unwrap() as usize);
         let command = Command::from_name(entry["context"]["command"].as_str().unwrap().as_bytes()).unwrap();

@@ -4,7 +4,7 @@
 use crate::prelude::*;
 use crate::serf::{Config, Serf};
 use crate::swim::{
-    Backlog, CommandId, FairScheduler, Name, Order, Origin, Recipient, Severity, TransmitQueue,
+    Backlog, CommandId, FairScheduler, Name, Order, Origin, Recipient, Severity, Topic, TransmitQueue,
 };
 
 /// A queue with more messages is pruned at once, without waiting for the next periodic check. The limit is
@@ -45,10 +45,6 @@ impl QueueKind {
     }
 }
 
-/// The message does not fit in a gossip datagram.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct TooLong;
-
 /// The broadcast queues.
 #[derive(Debug)]
 pub(crate) struct Queues {
@@ -75,37 +71,20 @@ impl Queues {
         self.queues.iter().all(TransmitQueue::is_empty)
     }
 
-    /// Queues a message of this node, see [`Queues::push_from`].
+    /// Queues a message that fits into [`Queues::room`], and returns how many messages were dropped for it. See
+    /// [`TransmitQueue::push`] for the arguments.
     pub(crate) fn push(
-        &mut self,
-        queue: QueueKind,
-        message: &[u8],
-        waiter: Option<CommandId>,
-    ) -> Result<usize, TooLong> {
-        self.push_from(queue, message, None, Origin::UNKNOWN, waiter)
-    }
-
-    /// Queues a message that came from `origin`, and returns how many messages were dropped for it. An older
-    /// message about the same subject is replaced. [`Queues::finished`] returns `waiter` once the message is
-    /// sent or dropped.
-    ///
-    /// # Errors
-    /// [`TooLong`]: the message does not fit in a datagram. It would stay in the queue forever.
-    pub(crate) fn push_from(
         &mut self,
         queue: QueueKind,
         message: &[u8],
         subject: Option<Name>,
         origin: Origin,
         waiter: Option<CommandId>,
-    ) -> Result<usize, TooLong> {
-        if message.len() > self.room {
-            return Err(TooLong);
-        }
+    ) -> usize {
         let queue = &mut self.queues[queue as usize];
         queue.push(Arc::from(message), subject, origin, waiter);
         let is_full = queue.backlog(0).bytes > BURST_BYTES_MAX;
-        Ok(queue.prune(if is_full { queue.len() / 8 * 7 } else { BURST_MAX }))
+        queue.prune(if is_full { queue.len() / 8 * 7 } else { BURST_MAX })
     }
 
     /// Fills a datagram for `to`. This node's own intents go first. The other queues share the remaining
@@ -140,11 +119,6 @@ impl Queues {
         self.queues.iter().fold(Backlog::default(), |all, queue| all.and(queue.backlog(overhead)))
     }
 
-    /// Prunes a queue to `max` messages, and returns how many were dropped.
-    pub(crate) fn prune(&mut self, queue: QueueKind, max: usize) -> usize {
-        self.queues[queue as usize].prune(max)
-    }
-
     /// Returns the waiters whose messages were sent often enough, or dropped, since the last call.
     pub(crate) fn finished(&mut self) -> Vec<CommandId> {
         // Commands only wait for messages of this queue.
@@ -152,12 +126,27 @@ impl Queues {
     }
 }
 
-/// Maximum queue length in a cluster of `members`. `max` and `min` are the configured limits.
-pub(crate) fn depth_max(members: usize, max: usize, min: usize) -> usize {
-    if min == 0 { max } else { min.max(members.saturating_mul(2)) }
-}
-
 impl Serf {
+    /// Queues a message for gossip. One that does not fit in a datagram is dropped: it would stay queued forever.
+    pub(crate) fn broadcast(&mut self, queue: QueueKind, bytes: &[u8], subject: Option<Name>, from: Origin) {
+        if bytes.len() <= self.queues.room {
+            let dropped = self.queues.push(queue, bytes, subject, from, None);
+            return self.count_dropped(queue, dropped);
+        }
+        self.stats.dropped_broadcasts += 1;
+        let (len, kind) = (bytes.len(), queue.as_str());
+        let text = format_args!("{kind} of {len} bytes does not fit in a datagram and is not forwarded");
+        self.notice(Severity::Warn, Topic::Limit, text);
+    }
+
+    pub(crate) fn count_dropped(&mut self, queue: QueueKind, dropped: usize) {
+        if dropped > 0 {
+            self.stats.dropped_broadcasts += dropped as u64;
+            let text = format_args!("{} queue is full, dropped messages: {dropped}", queue.as_str());
+            self.notice(Severity::Warn, Topic::Limit, text);
+        }
+    }
+
     /// Logs a warning for long queues, and prunes those above the limit.
     pub(crate) fn check_queues(&mut self) {
         let Config { queue_depth_warning, max_queue_depth, min_queue_depth, .. } = self.config;
@@ -167,10 +156,15 @@ impl Serf {
             if depth >= queue_depth_warning {
                 self.log(Severity::Warn, format_args!("{} queue depth: {depth}", queue.as_str()));
             }
-            let dropped = self.queues.prune(queue, max);
+            let dropped = self.queues.queues[queue as usize].prune(max);
             self.count_dropped(queue, dropped);
         }
     }
+}
+
+/// Maximum queue length in a cluster of `members`. `max` and `min` are the configured limits.
+fn depth_max(members: usize, max: usize, min: usize) -> usize {
+    if min == 0 { max } else { min.max(members.saturating_mul(2)) }
 }
 
 #[cfg(test)]
@@ -180,6 +174,10 @@ mod tests {
 
     fn queues(room: usize) -> Queues {
         Queues { room, ..Queues::default() }
+    }
+
+    fn push(q: &mut Queues, queue: QueueKind, message: &[u8], waiter: Option<CommandId>) -> usize {
+        q.push(queue, message, None, Origin::UNKNOWN, waiter)
     }
 
     fn take(q: &mut Queues, overhead: usize, limit: usize, transmissions: u32) -> Vec<Vec<u8>> {
@@ -194,9 +192,9 @@ mod tests {
         for (topic, message) in
             [(QueueKind::Event, b"eee"), (QueueKind::Query, b"qqq"), (QueueKind::Intent, b"iii")]
         {
-            assert_eq!(q.push(topic, message, None), Ok(0));
+            assert_eq!(push(&mut q, topic, message, None), 0);
         }
-        q.push(QueueKind::Own, b"o", None).unwrap();
+        push(&mut q, QueueKind::Own, b"o", None);
         assert_eq!(take(&mut q, 3, 4, 2), [b"o".to_vec()]);
         assert_eq!(take(&mut q, 3, 22, 1), ["o", "iii", "qqq", "eee"].map(|m| m.as_bytes().to_vec()));
         assert!(q.is_empty());
@@ -205,10 +203,10 @@ mod tests {
     #[test]
     fn own_intents_go_first_and_other_queues_share_a_full_datagram() {
         let mut q = queues(100);
-        q.push(QueueKind::Own, &[0; 7], None).unwrap();
+        push(&mut q, QueueKind::Own, &[0; 7], None);
         for _ in 0..100 {
             for (topic, byte) in [(QueueKind::Intent, 1), (QueueKind::Query, 2), (QueueKind::Event, 3)] {
-                q.push(topic, &[byte; 7], None).unwrap();
+                push(&mut q, topic, &[byte; 7], None);
             }
         }
         for _ in 0..10 {
@@ -225,7 +223,7 @@ mod tests {
         for (topic, message) in
             [(QueueKind::Event, b"eee"), (QueueKind::Query, b"qqq"), (QueueKind::Intent, b"iii")]
         {
-            q.push(topic, message, None).unwrap();
+            push(&mut q, topic, message, None);
         }
         let dead = Recipient { counts: false, ..Recipient::ANY };
         let mut got = Vec::new();
@@ -234,20 +232,12 @@ mod tests {
     }
 
     #[test]
-    fn oversized_message_is_not_queued() {
-        let mut q = queues(100);
-        assert_eq!(q.push(QueueKind::Event, &[0; 101], None), Err(TooLong));
-        assert_eq!(q.push(QueueKind::Event, &[0; 100], None), Ok(0));
-        assert_eq!(q.len(QueueKind::Event), 1);
-    }
-
-    #[test]
     fn waiter_is_returned_once_when_its_message_is_sent_or_dropped() {
         let mut q = queues(100);
-        q.push(QueueKind::Own, b"a", Some(CommandId(1))).unwrap();
-        q.push(QueueKind::Own, b"b", Some(CommandId(2))).unwrap();
-        q.push(QueueKind::Own, b"c", None).unwrap();
-        assert_eq!(q.prune(QueueKind::Own, 2), 1);
+        push(&mut q, QueueKind::Own, b"a", Some(CommandId(1)));
+        push(&mut q, QueueKind::Own, b"b", Some(CommandId(2)));
+        push(&mut q, QueueKind::Own, b"c", None);
+        assert_eq!(q.queues[QueueKind::Own as usize].prune(2), 1);
         assert_eq!(q.finished(), [CommandId(1)]);
         take(&mut q, 3, 100, 2);
         assert_eq!(q.finished(), []);
@@ -268,7 +258,7 @@ mod tests {
     fn queue_of_long_messages_is_pruned_by_bytes() {
         let mut q = queues(2000);
         for _ in 0..20_000 {
-            q.push(QueueKind::Event, &[0; 1000], None).unwrap();
+            push(&mut q, QueueKind::Event, &[0; 1000], None);
             assert!(q.backlog(0).bytes <= BURST_BYTES_MAX);
         }
         assert!(q.len(QueueKind::Event) > 3000);
@@ -277,9 +267,9 @@ mod tests {
     #[test]
     fn own_messages_are_sent_during_a_flood_of_others() {
         let mut q = queues(100);
-        q.push(QueueKind::OwnEvent, b"ours", None).unwrap();
+        push(&mut q, QueueKind::OwnEvent, b"ours", None);
         for _ in 0..1000 {
-            q.push(QueueKind::Event, &[7; 90], None).unwrap();
+            push(&mut q, QueueKind::Event, &[7; 90], None);
         }
         assert!(take(&mut q, 3, 1000, 1).contains(&b"ours".to_vec()));
     }
@@ -288,9 +278,9 @@ mod tests {
     fn burst_is_pruned_at_once() {
         let mut q = queues(100);
         for _ in 0..BURST_MAX {
-            assert_eq!(q.push(QueueKind::Query, b"x", None), Ok(0));
+            assert_eq!(push(&mut q, QueueKind::Query, b"x", None), 0);
         }
-        assert_eq!(q.push(QueueKind::Query, b"x", None), Ok(1));
+        assert_eq!(push(&mut q, QueueKind::Query, b"x", None), 1);
         assert_eq!(q.len(QueueKind::Query), BURST_MAX);
     }
 }

@@ -1,24 +1,18 @@
 //! Configuration of the Serf layer. The defaults are those of HashiCorp's Serf.
 
 use crate::prelude::*;
-use crate::serf::{NameError, Policies, Snapshot, Tags, TagsTooLong, USER_EVENT_MAX, tags};
+use crate::sealed::NonExhaustive;
+use crate::serf::{NameError, Policies, Snapshot, Tags, TagsTooLong, USER_EVENT_MAX, names, tags};
 
 /// The oldest supported Serf protocol version. It has a role instead of tags.
 pub const PROTOCOL_VERSION_MIN: u8 = 2;
 /// The newest supported Serf protocol version.
 pub const PROTOCOL_VERSION_MAX: u8 = 5;
 
-/// The configuration of a [`crate::serf::Node`]. Start from a gossip configuration and change what must differ:
-///
-/// ```
-/// use serfdom_proto::serf::Config;
-/// let gossip = serfdom_proto::swim::Config::lan("web-1".into(), serfdom_proto::swim::Address::new(&[10, 0, 0, 1], 7946));
-/// let mut config = Config::new(gossip);
-/// config.tags.insert("role".into(), "web".into());
-/// ```
+/// The settings of a Serf node. Start from [`Config::new`], and change what must differ.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Configuration of the gossip layer, including the name and address of the node. The Serf layer
+    /// The settings of the gossip layer: name, keys, label, failure detection, limits. The Serf layer
     /// overwrites `meta`, `protocol_version` and `delegate_versions`.
     pub gossip: crate::swim::Config,
     /// Tags of this node, at most [`crate::serf::META_MAX`] bytes when encoded.
@@ -38,8 +32,7 @@ pub struct Config {
     pub reconnect_timeout: Duration,
     /// How long a member that left stays in the list. Default: 24 h.
     pub tombstone_timeout: Duration,
-    /// A failed member that returns within this time counts as a flap. Affects only statistics. Default: 60
-    /// s.
+    /// A failed member that returns within this time counts as a flap, in statistics only. Default: 60 s.
     pub flap_timeout: Duration,
     /// Interval between checks of the broadcast queue lengths. Default: 30 s.
     pub queue_check_interval: Duration,
@@ -55,8 +48,7 @@ pub struct Config {
     /// Number of Lamport times for which user events are remembered. Should be the same on all nodes.
     /// Default: 512.
     pub event_buffer: usize,
-    /// Number of Lamport times for which queries are remembered. Should be the same on all nodes. Default:
-    /// 512.
+    /// Like [`Config::event_buffer`], for queries.
     pub query_buffer: usize,
     /// Whether a node that starts for the first time accepts user events and queries from before its start,
     /// regardless of which side begins the first push/pull. Off by default. Each [`crate::serf::Command::Join`] has
@@ -108,6 +100,8 @@ pub struct Config {
     pub snapshot: Option<Snapshot>,
     /// Callbacks that accept or reject members, and make other decisions.
     pub policies: Policies,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
 }
 
 impl Config {
@@ -147,14 +141,12 @@ impl Config {
             disable_coordinates: false,
             snapshot: None,
             policies: Policies::default(),
+            _non_exhaustive: NonExhaustive,
         }
     }
 
-    /// Validates the configuration, in the same order as HashiCorp's Serf. [`crate::serf::Node::new`] also
+    /// Returns the first invalid setting, in the order of HashiCorp's Serf. [`crate::serf::Node::new`] also
     /// validates the gossip layer's part.
-    ///
-    /// # Errors
-    /// Returns the first invalid setting.
     pub fn check(&self) -> Result<(), ConfigError> {
         if !(PROTOCOL_VERSION_MIN..=PROTOCOL_VERSION_MAX).contains(&self.protocol_version) {
             return Err(ConfigError::ProtocolVersion(self.protocol_version));
@@ -164,7 +156,7 @@ impl Config {
         }
         tags::encode(self.protocol_version, &self.tags)?;
         if self.validate_node_names {
-            crate::serf::names::validate(self.gossip.name.as_bytes())?;
+            names::validate(self.gossip.name.as_bytes())?;
         }
         // A buffer needs at least one slot. A zero interval would make a timer due all the time.
         for (field, is_zero) in [
@@ -188,27 +180,20 @@ impl Config {
 /// An invalid setting in a [`Config`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ConfigError {
-    /// The Serf protocol version is not supported.
     #[error("Serf protocol version {0} is not in the range [2, 5]")]
     ProtocolVersion(u8),
-    /// [`Config::user_event_size_limit`] has this value, which exceeds [`USER_EVENT_MAX`].
     #[error("user event size limit exceeds limit of {USER_EVENT_MAX} bytes")]
     UserEventSizeLimit(usize),
-    /// The tags are too long.
     #[error(transparent)]
     Tags(#[from] TagsTooLong),
-    /// The node name is invalid, and [`Config::validate_node_names`] is set.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// This field must not be zero.
     #[error("{0} must not be 0")]
     Zero(&'static str),
-    /// A [`crate::serf::PingPolicy`] is set, but coordinates are disabled. Its payload follows the coordinate in an
-    /// ack.
     #[error("a ping policy requires coordinates: enable them or remove the policy")]
     PingPolicy,
-    /// An invalid setting of the gossip layer.
     #[error(transparent)]
     Gossip(#[from] crate::swim::ConfigError),
 }

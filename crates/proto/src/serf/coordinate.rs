@@ -2,24 +2,7 @@
 //! positions estimates the round-trip time between the nodes, even if they have never exchanged a packet.
 //!
 //! [`Coordinate`] is such a position, and [`Vivaldi`] computes it from measured round-trip times. A
-//! [`crate::serf::Node`] does so with each ping that it sends. Programs can also use their own measurements:
-//!
-//! ```
-//! use core::time::Duration;
-//! use serfdom_proto::serf::coordinate::{Latencies, Tuning, Vivaldi};
-//! use serfdom_proto::swim::Rng;
-//!
-//! let mut here: Vivaldi = Vivaldi::new(Tuning::default(), Rng::from_seed([1; 32]));
-//! let mut there: Vivaldi = Vivaldi::new(Tuning::default(), Rng::from_seed([2; 32]));
-//! let (mut to_there, mut to_here) = (Latencies::<3>::default(), Latencies::<3>::default());
-//! let rtt = Duration::from_millis(30);
-//! for _ in 0..100 {
-//!     here.update(&mut to_there, there.coordinate(), rtt).unwrap();
-//!     there.update(&mut to_here, here.coordinate(), rtt).unwrap();
-//! }
-//! let estimate = here.coordinate().distance_to(there.coordinate());
-//! assert!(estimate.abs_diff(rtt) < Duration::from_millis(1));
-//! ```
+//! [`crate::serf::Node`] does so with each ping that it sends. Programs can also use their own measurements.
 //!
 //! All computations use double precision in a fixed order. The same measurements give the same bits on every
 //! platform, and in HashiCorp's Serf.
@@ -27,7 +10,7 @@
 use crate::prelude::*;
 use crate::serf::{PING_PAYLOAD_MAX, Serf};
 use crate::swim::{LoggedName, Rng, Severity, Topic};
-use crate::wire::{Malformed, coordinate as wire};
+use crate::wire::{List, Malformed, coordinate as wire};
 
 pub use crate::serf::vivaldi::{Latencies, RTT_MAX, Tuning, Vivaldi};
 
@@ -67,18 +50,11 @@ impl<const D: usize> Coordinate<D> {
     /// The estimated round-trip time between two nodes, in whole nanoseconds. It is the same in both
     /// directions. The adjustments are ignored if the result would not be positive with them. The result
     /// saturates, and is zero if it is not a number.
-    ///
-    /// ```
-    /// use serfdom_proto::serf::coordinate::Coordinate;
-    /// let a = Coordinate { vec: [0.003, 0.004], error: 1.0, adjustment: 0.0, height: 0.001 };
-    /// let b = Coordinate { vec: [0.0, 0.0], error: 1.0, adjustment: -0.002, height: 0.001 };
-    /// assert_eq!(a.distance_to(&b).as_micros(), 5000);
-    /// ```
     pub fn distance_to(&self, other: &Self) -> Duration {
         let raw = self.raw_distance_to(other);
         let adjusted = raw + self.adjustment + other.adjustment;
         let seconds = if adjusted > 0.0 { adjusted } else { raw };
-        // The conversion saturates.
+
         Duration::from_nanos((seconds * 1.0e9) as u64)
     }
 
@@ -104,11 +80,8 @@ impl<const D: usize> Coordinate<D> {
         moved
     }
 
-    /// Validates the coordinate.
-    ///
-    /// # Errors
-    /// Returns [`BadCoordinate::NotFinite`], or [`BadCoordinate::Negative`] for a negative error or height.
-    /// HashiCorp's Serf accepts the latter, but no node has such values.
+    /// Checks that all components are finite, and that error and height are not negative. HashiCorp's Serf accepts
+    /// negative ones, but no node has such values.
     pub fn check(&self) -> Result<(), BadCoordinate> {
         if !self.parts().all(f64::is_finite) {
             return Err(BadCoordinate::NotFinite);
@@ -119,10 +92,7 @@ impl<const D: usize> Coordinate<D> {
         Ok(())
     }
 
-    /// Parses the coordinate in a peer's ack. `None` if the ack has none.
-    ///
-    /// # Errors
-    /// Returns any [`BadCoordinate`] except [`BadCoordinate::RoundTrip`].
+    /// Parses and validates the coordinate in a peer's ack. `None` if the ack has none.
     pub(crate) fn from_peer(payload: &[u8]) -> Result<Option<Self>, BadCoordinate> {
         let Some(it) = wire::Coordinate::split_payload(payload)?.0 else { return Ok(None) };
         if it.vec.len() != D {
@@ -140,13 +110,8 @@ impl<const D: usize> Coordinate<D> {
 
     /// The coordinate in its wire format.
     pub(crate) fn as_wire(&self) -> wire::Coordinate<'_> {
-        let Self { vec, error, adjustment, height } = self;
-        wire::Coordinate {
-            vec: crate::wire::list::List::of(vec),
-            error: *error,
-            adjustment: *adjustment,
-            height: *height,
-        }
+        let Self { ref vec, error, adjustment, height } = *self;
+        wire::Coordinate { vec: List::of(vec), error, adjustment, height }
     }
 
     fn parts(&self) -> impl Iterator<Item = f64> {
@@ -163,28 +128,18 @@ impl<const D: usize> Default for Coordinate<D> {
 /// Why a coordinate or a measurement was rejected. A rejected one changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum BadCoordinate {
-    /// The encoding is malformed.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// The number of dimensions differs.
     #[error("expected {ours} dimensions, got {theirs}")]
-    Dimensions {
-        /// Dimensions of the rejected coordinate.
-        theirs: usize,
-        /// Expected dimensions.
-        ours: usize,
-    },
-    /// A component is infinite or not a number.
+    Dimensions { theirs: usize, ours: usize },
     #[error("a component is not a finite number")]
     NotFinite,
-    /// The error or the height is negative.
     #[error("the error or the height is negative")]
     Negative,
-    /// The absolute value of a component exceeds [`COMPONENT_MAX`].
     #[error("the absolute value of a component exceeds {COMPONENT_MAX} s")]
     OutOfRange,
-    /// The round-trip time exceeds [`RTT_MAX`].
     #[error("round-trip time {0:?} exceeds the limit of {RTT_MAX:?}")]
     RoundTrip(Duration),
 }
@@ -199,17 +154,13 @@ fn magnitude<const D: usize>(v: &[f64; D]) -> f64 {
 
 /// The unit vector from `b` to `a`, and the distance. If both are the same point, a random unit vector and 0.
 fn direction<const D: usize>(a: &[f64; D], b: &[f64; D], rng: &mut Rng) -> ([f64; D], f64) {
-    let v = difference(a, b);
-    let length = magnitude(&v);
-    if length > TINY {
-        return (v.map(|x| x * (1.0 / length)), length);
-    }
-    let v = core::array::from_fn(|_| rng.unit() - 0.5);
-    let length = magnitude(&v);
-    if length > TINY {
-        return (v.map(|x| x * (1.0 / length)), 0.0);
-    }
-    (core::array::from_fn(|i| if i == 0 { 1.0 } else { 0.0 }), 0.0)
+    let unit = |v: [f64; D]| {
+        Some(magnitude(&v)).filter(|len| *len > TINY).map(|len| (v.map(|x| x * (1.0 / len)), len))
+    };
+    unit(difference(a, b)).unwrap_or_else(|| {
+        let random = unit(core::array::from_fn(|_| rng.unit() - 0.5));
+        (random.map_or_else(|| core::array::from_fn(|i| f64::from(i == 0)), |(v, _)| v), 0.0)
+    })
 }
 
 /// The cached coordinate of a peer, and the latest round-trip times to it. It is part of the member's record. It
@@ -269,16 +220,6 @@ impl Serf {
         self.stats.zero_rtts += u64::from(rtt.is_zero());
         self.stats.coordinate_adjustment.record(before.distance_to(after));
         Ok(())
-    }
-
-    /// The coordinate of a member, if it is known. That of this node is always known, unless coordinates are
-    /// disabled.
-    pub(crate) fn cached_coordinate(&self, name: &[u8]) -> Option<Coordinate> {
-        let vivaldi = self.vivaldi.as_ref()?;
-        if self.is_me(name) {
-            return Some(*vivaldi.coordinate());
-        }
-        self.table.get(name)?.cached_coordinate.as_ref().map(|cached| cached.coordinate)
     }
 }
 

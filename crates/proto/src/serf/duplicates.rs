@@ -44,9 +44,9 @@ pub(crate) enum Lookup {
 
 /// The latest messages. A full cache drops the oldest one.
 ///
-/// Private messages have their own share of the cache. A peer that fills it does not displace gossiped
+/// Direct messages have their own share of the cache. A peer that fills it does not displace gossiped
 /// messages, and does not change which times are old.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SeenCache {
     /// Number of Lamport times of the buffer.
     times: usize,
@@ -66,28 +66,12 @@ pub(crate) struct SeenCache {
 impl SeenCache {
     /// Creates a cache for the messages of `times` Lamport times.
     pub(crate) fn new(times: usize, seed: u64) -> Self {
-        Self {
-            times,
-            // Peers choose the content. With a known seed they could create hash collisions.
-            hasher: foldhash::fast::FixedState::with_seed(seed),
-            known: HashTable::new(),
-            gossiped: VecDeque::new(),
-            direct: VecDeque::new(),
-            start: 0,
-            old: 0,
-            moved: None,
-        }
+        // Peers choose the content. With a known seed they could create hash collisions.
+        Self { times, hasher: foldhash::fast::FixedState::with_seed(seed), ..Self::default() }
     }
 
     /// Looks up a message, and caches it if it is new. `clock` is the clock after it witnessed the message.
-    pub(crate) fn admit(
-        &mut self,
-        now: Instant,
-        clock: u64,
-        ltime: u64,
-        content: impl Hash,
-        delivery: Delivery,
-    ) -> Lookup {
+    fn admit(&mut self, now: Instant, clock: u64, ltime: u64, content: impl Hash, by: Delivery) -> Lookup {
         if ltime < self.start {
             return Lookup::Known;
         }
@@ -98,10 +82,7 @@ impl SeenCache {
         if ltime < self.old {
             return Lookup::Old;
         }
-        let messages = match delivery {
-            Delivery::Gossiped => &mut self.gossiped,
-            Delivery::Direct => &mut self.direct,
-        };
+        let messages = if by == Delivery::Gossiped { &mut self.gossiped } else { &mut self.direct };
         if messages.len() >= self.times.saturating_mul(PER_TIME)
             && let Some((oldest, time)) = messages.pop_front()
         {
@@ -109,13 +90,13 @@ impl SeenCache {
                 entry.remove();
             }
             // A time that the clock did not follow is not a valid measure for other messages.
-            if delivery == Delivery::Gossiped && time < clock {
+            if by == Delivery::Gossiped && time < clock {
                 self.old = self.old.max(time.saturating_add(1));
             }
         }
         messages.push_back((hash, ltime));
         self.known.insert_unique(hash, hash, |known| *known);
-        if delivery == Delivery::Gossiped && ltime < clock {
+        if by == Delivery::Gossiped && ltime < clock {
             self.move_window(now, ltime.saturating_sub(self.times as u64));
         }
         Lookup::New
@@ -140,19 +121,19 @@ impl Serf {
         kind: Clock,
         ltime: u64,
         content: impl Hash,
-        delivery: Delivery,
+        by: Delivery,
     ) -> Option<bool> {
         let (clock, seen, what) = match kind {
             Clock::Query => (&mut self.query_clock, &mut self.seen_queries, "query"),
             Clock::Event | Clock::Member => (&mut self.event_clock, &mut self.seen_events, "event"),
         };
-        match delivery {
+        match by {
             Delivery::Gossiped => clock.witness(ltime),
             // Other nodes may never receive this message, so their clocks would not follow.
             Delivery::Direct => clock.witness_clock(ltime.saturating_add(1), false),
         }
         let clock = clock.time();
-        match seen.admit(self.now, clock, ltime, content, delivery) {
+        match seen.admit(self.now, clock, ltime, content, by) {
             Lookup::New if ltime < clock => {
                 self.recorder.advance(kind, ltime);
                 Some(true)

@@ -8,6 +8,7 @@ use crate::wire::Key;
 /// An event for the driver.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Event {
     /// Members joined, left, failed, changed or were reaped.
     Member(MemberEvent),
@@ -15,43 +16,18 @@ pub enum Event {
     User(UserEvent),
     /// A query for this node. Each one is reported once.
     Query(QueryEvent),
-    /// An ack or a response to a query of this node.
-    QueryReply {
-        /// The command that started the query.
-        id: CommandId,
-        /// The ack or response.
-        answer: QueryReply,
-    },
-    /// A query of this node has ended. Reported once for each query that started.
-    QueryEnded {
-        /// The command that started the query.
-        id: CommandId,
-        /// The reason.
-        why: QueryOutcome,
-    },
+    /// An ack or a response to the query that the command `id` started.
+    QueryReply { id: CommandId, answer: QueryReply },
+    /// The query that the command `id` started has ended. Reported once for each query that started.
+    QueryEnded { id: CommandId, why: QueryOutcome },
     /// A key query changed the keyring, and [`crate::serf::Config::store_keys`] is set. The driver must store the
-    /// keys and answer with [`crate::serf::Command::KeysStored`], in the order of these events.
-    KeysChanged {
-        /// Identifies the key query in the answer.
-        key: QueryKey,
-        /// All keys. The first one is the primary key.
-        keys: Vec<Key>,
-    },
-    /// This node lost its name to another node in name conflict resolution and has shut down. Pending
-    /// commands end as after [`crate::serf::Command::Shutdown`]. The driver should drop the node.
-    NameLost {
-        /// Number of votes for this node.
-        ours: usize,
-        /// Number of all votes.
-        all: usize,
-    },
+    /// `keys`, the primary one first, and answer with [`crate::serf::Command::KeysStored`], in the order of the events.
+    KeysChanged { key: QueryKey, keys: Vec<Key> },
+    /// This node lost its name to another node, with `ours` of `all` votes. It has stopped as after
+    /// [`crate::serf::Command::Shutdown`]. The driver should drop the node.
+    NameLost { ours: usize, all: usize },
     /// A command has ended.
-    Done {
-        /// The id of the command.
-        id: CommandId,
-        /// The result.
-        outcome: Outcome,
-    },
+    Done { id: CommandId, outcome: Outcome },
     /// A write to the snapshot file is due. Only nodes with a snapshot file report this.
     Snapshot(Write),
     /// A message for the log.
@@ -69,7 +45,8 @@ pub struct MemberEvent<I = Name, A = Address> {
 }
 
 /// The kinds of member events.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{}", self.as_str())]
 pub enum MemberEventKind {
     /// The member joined, or returned after it had left or failed.
     Join,
@@ -97,21 +74,9 @@ impl MemberEventKind {
     }
 }
 
-#[cfg(feature = "serde")]
-impl serde::Serialize for MemberEventKind {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.as_str())
-    }
-}
-
-impl fmt::Display for MemberEventKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
 /// A user event, fired by a node of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Display)]
+#[display("user-event: {name}")]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct UserEvent {
     /// Lamport time of the event clock.
@@ -119,22 +84,11 @@ pub struct UserEvent {
     /// The name of the event.
     pub name: Name,
     /// The payload. Empty if none was sent.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "serialize_bytes"))]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::serialize::bytes"))]
     pub payload: Arc<[u8]>,
     /// Whether only the latest event of this name matters. `false` if the event arrived by push/pull, which
     /// does not carry this flag.
     pub coalesce: bool,
-}
-
-#[cfg(feature = "serde")]
-fn serialize_bytes<S: serde::Serializer>(bytes: &Arc<[u8]>, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_bytes(bytes)
-}
-
-impl fmt::Display for UserEvent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "user-event: {}", self.name)
-    }
 }
 
 #[cfg(test)]

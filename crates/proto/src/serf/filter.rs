@@ -1,7 +1,7 @@
 //! Query filters: conditions that are sent with a query, and that each node evaluates for itself.
 
 use crate::prelude::*;
-use crate::serf::{Pattern, Query, Record, Serf, Tags, tags};
+use crate::serf::{Pattern, Query, Record, Serf};
 use crate::swim::{Name, Severity, Topic};
 use crate::wire::List;
 use crate::wire::serf::Filter;
@@ -20,13 +20,12 @@ pub(crate) fn encode(query: &Query) -> Vec<Cow<'static, [u8]>> {
     let nodes = (!names.is_empty()).then_some(Filter::Nodes(List::of(&names)));
     let tags =
         query.tags.iter().map(|(tag, expr)| Filter::Tag { tag: tag.as_bytes(), expr: expr.as_bytes() });
-    let mut filters = Vec::new();
-    for filter in nodes.into_iter().chain(tags) {
+    let encode = |filter: Filter<'_>| {
         let mut bytes = Vec::new();
         filter.write(&mut bytes);
-        filters.push(Cow::Owned(bytes));
-    }
-    filters
+        Cow::Owned(bytes)
+    };
+    nodes.into_iter().chain(tags).map(encode).collect()
 }
 
 impl Serf {
@@ -86,8 +85,8 @@ impl Serf {
             if !record.status().is_present() || (!nodes.is_empty() && !nodes.contains(&record.name)) {
                 return false;
             }
-            let theirs = if tags.is_empty() { Tags::new() } else { tags::decode(&record.meta) };
-            tags.iter().all(|(tag, pattern)| pattern.matches(theirs.get(*tag).map_or(&[], |v| v.as_bytes())))
+            let value = |tag: &str| crate::wire::tags::find(&record.meta, tag.as_bytes()).unwrap_or_default();
+            tags.iter().all(|(tag, pattern)| pattern.matches(value(tag)))
         };
         Some(self.table.iter().filter(meets).map(|record| record.name.clone()).collect())
     }

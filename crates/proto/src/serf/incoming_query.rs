@@ -2,8 +2,8 @@
 //! members relay a copy of a response if the query asks for it, in case the direct datagram is lost.
 
 use crate::prelude::*;
-use crate::serf::{QueryKey, Serf, Status, encode_message, expect_kind};
-use crate::swim::{Address, Host, Instant, LoggedName, Name, Peer, PeerCertificate, Severity, Topic};
+use crate::serf::{Certificate, QueryKey, Serf, Status, encode, expect_kind};
+use crate::swim::{Address, Host, Instant, LoggedName, Name, Peer, Severity, Topic};
 use crate::wire::serf::{QueryResponse, RelayHeader, UdpAddr};
 use crate::wire::{Malformed, MessageKind, Reader};
 
@@ -40,6 +40,8 @@ pub(crate) struct QueryOrigin {
     pub(crate) addr: Address,
     /// Whether the query came from `addr`. Otherwise another node forwarded it, or the address is forged.
     pub(crate) is_sender: bool,
+    /// Whether a member of this name is on the host of `addr`.
+    pub(crate) is_member: bool,
     /// Empty if the query has no name.
     pub(crate) name: Name,
     pub(crate) relay_factor: u8,
@@ -61,21 +63,12 @@ pub(crate) struct ReceivedQueries {
 }
 
 impl ReceivedQueries {
-    /// Stores a query. `is_member` is true if the query names a member as its sender.
-    pub(crate) fn hold(
-        &mut self,
-        now: Instant,
-        origin: QueryOrigin,
-        is_member: bool,
-        timeout: Duration,
-    ) -> QueryKey {
-        let queries = if is_member { &mut self.members } else { &mut self.others };
-        while let Some(first) = queries.first_entry()
-            && first.get().deadline < now
+    /// Stores a query until its timeout.
+    pub(crate) fn hold(&mut self, now: Instant, origin: QueryOrigin, timeout: Duration) -> QueryKey {
+        let queries = if origin.is_member { &mut self.members } else { &mut self.others };
+        while queries.len() >= RECEIVED_MAX
+            || queries.values().next().is_some_and(|first| first.deadline < now)
         {
-            first.remove();
-        }
-        if queries.len() >= RECEIVED_MAX {
             queries.pop_first();
         }
         self.last += 1;
@@ -90,7 +83,7 @@ impl ReceivedQueries {
 
     /// The name of the node that sent a query. Empty if it is unknown.
     pub(crate) fn sender(&mut self, key: QueryKey) -> Name {
-        self.get_mut(key).map_or_else(|| "".into(), |query| query.origin.name.clone())
+        self.get_mut(key).map(|query| query.origin.name.clone()).unwrap_or_default()
     }
 }
 
@@ -99,7 +92,7 @@ impl Serf {
         let limit = self.config.query_response_size_limit;
         let me = self.name().clone();
         let query = self.received_queries.get_mut(key).ok_or(RespondError::PastDeadline)?;
-        if encode_answer(&query.origin.answer(&me, 0, payload)).len() > limit {
+        if encode(MessageKind::QueryResponse, &query.origin.answer(&me, 0, payload)).len() > limit {
             return Err(RespondError::TooLong(limit));
         }
         if query.answered {
@@ -128,7 +121,7 @@ impl Serf {
             self.stats.refused_answers += 1;
             return;
         }
-        let message = encode_answer(&answer);
+        let message = encode(MessageKind::QueryResponse, &answer);
         if self.may_send(&origin.addr, name, message.len()) {
             self.relay_to_others(origin, &message);
             self.datagrams.push((Peer::new(origin.addr.clone(), origin.name.clone()), message));
@@ -136,8 +129,7 @@ impl Serf {
     }
 
     pub(crate) fn is_our_address(&self, addr: &Address) -> bool {
-        let ours = &self.config.gossip.advertise;
-        addr.port == ours.port && addr.same_host(ours)
+        addr.same_socket(&self.config.gossip.advertise)
     }
 
     /// Whether a member of this name is on this host. The port may differ.
@@ -171,15 +163,10 @@ impl Serf {
         if wanted == 0 || self.table.len() <= wanted {
             return;
         }
-        let header = RelayHeader {
-            addr: UdpAddr {
-                ip: origin.addr.host.as_bytes().into(),
-                port: origin.addr.port.into(),
-                zone: b"",
-            },
-            dest_name: origin.name.as_bytes(),
-        };
-        let mut message = encode_message(MessageKind::Relay, |w| header.write(w));
+        let addr =
+            UdpAddr { ip: origin.addr.host.as_bytes().into(), port: origin.addr.port.into(), zone: b"" };
+        let mut message =
+            encode(MessageKind::Relay, &RelayHeader { addr, dest_name: origin.name.as_bytes() });
         message.extend_from_slice(answer);
         if message.len() > self.config.query_response_size_limit {
             let len = message.len();
@@ -189,53 +176,45 @@ impl Serf {
             );
             return self.notice(Severity::Warn, Topic::Limit, text);
         }
-        for (addr, name) in self.choose_relays(origin, wanted) {
+        for at in self.choose_relays(origin, wanted) {
             if !self.relays.take(self.now) {
                 self.stats.dropped_relays += 1;
                 return;
             }
             self.stats.relays_asked += 1;
-            self.datagrams.push((Peer::new(addr, name), message.clone()));
+            self.datagrams.push((self.table[at].peer(), message.clone()));
         }
     }
 
     /// Chooses random members as relays. This node and the sender of the query are excluded.
-    fn choose_relays(&mut self, origin: &QueryOrigin, wanted: usize) -> Vec<(Address, Name)> {
+    fn choose_relays(&mut self, origin: &QueryOrigin, wanted: usize) -> Vec<usize> {
         let Self { table, rng, config, .. } = self;
         let fits = |at: &usize| {
             let member = &table[*at];
             member.status() == Status::Alive
-                && member.versions[1] >= RELAYS_SINCE
+                && member.protocol_max() >= RELAYS_SINCE
                 && member.name != config.gossip.name
                 && member.name != origin.name
         };
-        let mut chosen: Vec<usize> = Vec::new();
-        let n = table.len();
+        let (n, mut chosen) = (table.len(), Vec::new());
         if n < SMALL.max(3 * wanted) {
-            chosen = (0..n).filter(fits).collect();
+            chosen.extend((0..n).filter(fits));
             rng.shuffle(&mut chosen);
             chosen.truncate(wanted);
-        } else {
-            for _ in 0..3 * n {
-                if chosen.len() == wanted {
-                    break;
-                }
-                let at = rng.below(n);
-                if !chosen.contains(&at) && fits(&at) {
-                    chosen.push(at);
-                }
+            return chosen;
+        }
+        for at in (0..3 * n).map(|_| rng.below(n)).filter(fits) {
+            chosen.extend((!chosen.contains(&at)).then_some(at));
+            if chosen.len() == wanted {
+                break;
             }
         }
-        chosen.into_iter().map(|at| (table[at].addr.clone(), table[at].name.clone())).collect()
+        chosen
     }
 
     /// Forwards an answer of another node. Other message kinds are rejected. Otherwise an attacker could use
     /// this node to send any message to any address.
-    pub(crate) fn relay(
-        &mut self,
-        certificate: Option<&dyn PeerCertificate>,
-        body: &[u8],
-    ) -> Result<(), Malformed> {
+    pub(crate) fn relay(&mut self, certificate: Certificate<'_>, body: &[u8]) -> Result<(), Malformed> {
         let r = &mut Reader::new(body);
         let header = RelayHeader::read(r)?;
         let message = r.rest();
@@ -258,35 +237,31 @@ impl QueryOrigin {
     }
 }
 
-fn encode_answer(answer: &QueryResponse<'_>) -> Vec<u8> {
-    encode_message(MessageKind::QueryResponse, |w| answer.write(w))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn origin(id: u32) -> QueryOrigin {
+    fn origin(id: u32, is_member: bool) -> QueryOrigin {
         let addr = Address::new(&[10, 0, 0, 1], 1);
-        QueryOrigin { ltime: 1, id, addr, is_sender: true, name: "a".into(), relay_factor: 0 }
+        QueryOrigin { ltime: 1, id, addr, is_sender: true, is_member, name: "a".into(), relay_factor: 0 }
     }
 
     #[test]
     fn queries_are_held_until_their_deadline_or_displaced_by_newer_ones() {
         let mut held = ReceivedQueries::default();
         let at = |s| Instant::ZERO + Duration::from_secs(s);
-        let short = held.hold(at(0), origin(1), true, Duration::from_secs(1));
-        let long = held.hold(at(0), origin(2), true, Duration::MAX);
-        held.hold(at(1), origin(3), true, Duration::ZERO);
+        let short = held.hold(at(0), origin(1, true), Duration::from_secs(1));
+        let long = held.hold(at(0), origin(2, true), Duration::MAX);
+        held.hold(at(1), origin(3, true), Duration::ZERO);
         assert!(held.members.contains_key(&short), "at its deadline it may be answered");
-        held.hold(at(2), origin(4), true, Duration::ZERO);
+        held.hold(at(2), origin(4, true), Duration::ZERO);
         assert!(!held.members.contains_key(&short) && held.members.contains_key(&long));
         for id in 0..2 * RECEIVED_MAX as u32 {
-            held.hold(at(3), origin(id), false, Duration::MAX);
+            held.hold(at(3), origin(id, false), Duration::MAX);
         }
         assert!(held.members.contains_key(&long), "others do not displace the queries of members");
         for id in 0..2 * RECEIVED_MAX as u32 {
-            held.hold(at(3), origin(id), true, Duration::MAX);
+            held.hold(at(3), origin(id, true), Duration::MAX);
         }
         assert!(!held.members.contains_key(&long));
         assert_eq!((held.members.len(), held.others.len()), (RECEIVED_MAX, RECEIVED_MAX));

@@ -9,8 +9,9 @@
 //! leaving, and a failed one may be declared to have left.
 
 use crate::prelude::*;
-use crate::serf::{MemberEventKind, NodeState, QueueKind, Serf, Status, TRUSTED_MAX, encode_message};
+use crate::serf::{MemberEventKind, NodeState, QueueKind, Serf, Status, TRUSTED_MAX, encode};
 use crate::swim::{Instant, Name, Origin, Severity, Topic};
+use crate::time_map::TimeMap;
 use crate::wire::MessageKind;
 use crate::wire::serf::{Join, Leave};
 
@@ -33,7 +34,6 @@ pub(crate) struct Intent {
     pub(crate) ltime: u64,
     /// Derived from a push/pull, so it may really be an intent of the other kind.
     pub(crate) from_push_pull: bool,
-    pub(crate) at: Instant,
 }
 
 impl Intent {
@@ -53,68 +53,38 @@ impl Intent {
 /// member.
 #[derive(Debug, Default)]
 pub(crate) struct IntentBuffer {
-    by_name: BTreeMap<Name, Intent>,
-    by_time: BTreeSet<(Instant, Name)>,
+    intents: TimeMap<Name, Intent>,
     bytes: usize,
 }
 
 impl IntentBuffer {
     pub(crate) fn get(&self, name: &[u8]) -> Option<&Intent> {
-        self.by_name.get(name)
+        self.intents.get(name).map(|(_, intent)| intent)
     }
 
     /// Stores an intent if it supersedes the stored one of the same name. Returns whether it did.
-    fn upsert(&mut self, name: &[u8], intent: Intent) -> bool {
-        let name = match self.by_name.get_key_value(name) {
-            Some((name, known)) => {
-                // At the last time the order is unknown, and a join wins.
-                let holds = if known.ltime == TRUSTED_MAX && intent.ltime == TRUSTED_MAX {
-                    known.kind == IntentKind::Leave && intent.kind == IntentKind::Join
-                } else {
-                    intent.supersedes(known.ltime, known.from_push_pull)
-                };
-                if !holds {
-                    return false;
-                }
-                self.by_time.remove(&(known.at, name.clone()));
-                name.clone()
-            }
-            None => {
-                self.bytes += name.len() + ENTRY_BYTES;
-                name.into()
-            }
-        };
-        self.by_time.insert((intent.at, name.clone()));
-        self.by_name.insert(name, intent);
-        true
-    }
-
-    /// Drops the oldest intents until the others fit into the memory limit. Returns whether it dropped any.
-    fn drop_excess(&mut self) -> bool {
-        let is_full = self.bytes > BYTES_MAX;
-        while self.bytes > BYTES_MAX {
-            self.drop_oldest();
+    fn upsert(&mut self, now: Instant, name: &[u8], intent: Intent) -> bool {
+        let is_new = self.get(name).is_none_or(|known| match (known.ltime, intent.ltime) {
+            // At the last time the order is unknown, and a join wins.
+            (TRUSTED_MAX, TRUSTED_MAX) => known.kind == IntentKind::Leave && intent.kind == IntentKind::Join,
+            _ => intent.supersedes(known.ltime, known.from_push_pull),
+        });
+        if is_new && self.intents.insert(name.into(), now, intent).is_none() {
+            self.bytes += name.len() + ENTRY_BYTES;
         }
-        is_full
+        is_new
     }
 
-    /// Drops intents that are at least this old.
-    pub(crate) fn purge(&mut self, now: Instant, age: Duration) {
-        while self.oldest().is_some_and(|at| now.since(at) >= age) {
-            self.drop_oldest();
+    /// Drops the oldest intents while they exceed the memory limit, or while their arrival `is_expired`.
+    pub(crate) fn purge(&mut self, is_expired: impl Fn(Instant) -> bool) {
+        while let Some((_, name, _)) = self.intents.pop_if(|at| self.bytes > BYTES_MAX || is_expired(at)) {
+            self.bytes -= name.as_bytes().len() + ENTRY_BYTES;
         }
     }
 
     /// When the oldest intent was received.
     pub(crate) fn oldest(&self) -> Option<Instant> {
-        self.by_time.first().map(|(at, _)| *at)
-    }
-
-    fn drop_oldest(&mut self) {
-        if let Some((_, name)) = self.by_time.pop_first() {
-            self.by_name.remove(&name);
-            self.bytes -= name.as_bytes().len() + ENTRY_BYTES;
-        }
+        self.intents.first().map(|(at, _)| at)
     }
 }
 
@@ -125,7 +95,7 @@ impl Serf {
         let Leave { ltime, node, prune } = *leave;
         let ltime = ltime.min(TRUSTED_MAX);
         self.member_clock.witness(ltime);
-        let intent = Intent { kind: IntentKind::Leave, ltime, from_push_pull, at: self.now };
+        let intent = Intent { kind: IntentKind::Leave, ltime, from_push_pull };
         let Some(at) = self.table.find(node) else {
             self.missing.remove(node);
             return self.buffer_intent(node, intent);
@@ -140,12 +110,12 @@ impl Serf {
             }
             return false;
         }
-        let holds = if ltime == TRUSTED_MAX && record.status_ltime == TRUSTED_MAX {
+        let is_new = if ltime == TRUSTED_MAX && record.status_ltime == TRUSTED_MAX {
             record.status() == Status::Failed || (prune && !is_me && record.status() == Status::Left)
         } else {
             intent.supersedes(record.status_ltime, record.from_push_pull)
         };
-        if !holds {
+        if !is_new {
             return false;
         }
         // Update the time even if the status does not change. Otherwise two nodes could send the same leave
@@ -183,7 +153,7 @@ impl Serf {
         let Join { ltime, node } = *join;
         let ltime = ltime.min(TRUSTED_MAX);
         self.member_clock.witness(ltime);
-        let intent = Intent { kind: IntentKind::Join, ltime, from_push_pull, at: self.now };
+        let intent = Intent { kind: IntentKind::Join, ltime, from_push_pull };
         let Some(at) = self.table.find(node) else { return self.buffer_intent(node, intent) };
         let record = &mut self.table[at];
         // A leave known only from a push/pull may really have been this join. If it was a leave, the member
@@ -218,11 +188,10 @@ impl Serf {
         let me = self.name().clone();
         let join = Join { ltime, node: me.as_bytes() };
         self.join_intent(&join, false);
-        let message = encode_message(MessageKind::Join, |w| join.write(w));
+        let message = encode(MessageKind::Join, &join);
         // With its name as the subject, it replaces an older one that is still queued. Otherwise a peer that
         // repeats false leave intents would fill the queues of the whole cluster with refutations.
-        let pushed = self.queues.push_from(QueueKind::Own, &message, Some(me), Origin::UNKNOWN, None);
-        self.count_pushed(QueueKind::Own, &message, pushed);
+        self.broadcast(QueueKind::Own, &message, Some(me), Origin::UNKNOWN);
         ltime
     }
 
@@ -231,14 +200,15 @@ impl Serf {
         let leave = Leave { ltime: self.member_clock.time(), node, prune };
         self.member_clock.increment();
         self.leave_intent(&leave, false);
-        encode_message(MessageKind::Leave, |w| leave.write(w))
+        encode(MessageKind::Leave, &leave)
     }
 
     fn buffer_intent(&mut self, node: &[u8], intent: Intent) -> bool {
-        let is_new = self.intents.upsert(node, intent);
-        if !self.intents.drop_excess() {
+        let is_new = self.intents.upsert(self.now, node, intent);
+        if self.intents.bytes <= BYTES_MAX {
             return is_new;
         }
+        self.intents.purge(|_| false);
         self.stats.dropped_intents += 1;
         let text = format_args!("too many intents about unknown members, dropped the oldest");
         self.notice(Severity::Warn, Topic::Limit, text);
@@ -254,7 +224,7 @@ mod tests {
     use alloc::format;
 
     fn intent(kind: IntentKind, ltime: u64) -> Intent {
-        Intent { kind, ltime, from_push_pull: false, at: Instant::ZERO }
+        Intent { kind, ltime, from_push_pull: false }
     }
 
     #[test]
@@ -266,12 +236,12 @@ mod tests {
     #[test]
     fn later_intent_of_either_kind_replaces_the_earlier_one() {
         let mut buffer = IntentBuffer::default();
-        assert!(buffer.upsert(b"foo", intent(IntentKind::Join, 1)));
-        assert!(buffer.upsert(b"bar", intent(IntentKind::Leave, 2)));
-        assert!(buffer.upsert(b"baz", intent(IntentKind::Join, 3)));
-        assert!(buffer.upsert(b"bar", intent(IntentKind::Join, 4)));
-        assert!(!buffer.upsert(b"bar", intent(IntentKind::Join, 0)));
-        assert!(!buffer.upsert(b"bar", intent(IntentKind::Leave, 4)));
+        assert!(buffer.upsert(Instant::ZERO, b"foo", intent(IntentKind::Join, 1)));
+        assert!(buffer.upsert(Instant::ZERO, b"bar", intent(IntentKind::Leave, 2)));
+        assert!(buffer.upsert(Instant::ZERO, b"baz", intent(IntentKind::Join, 3)));
+        assert!(buffer.upsert(Instant::ZERO, b"bar", intent(IntentKind::Join, 4)));
+        assert!(!buffer.upsert(Instant::ZERO, b"bar", intent(IntentKind::Join, 0)));
+        assert!(!buffer.upsert(Instant::ZERO, b"bar", intent(IntentKind::Leave, 4)));
         assert_eq!(buffer.get(b"foo"), Some(&intent(IntentKind::Join, 1)));
         assert_eq!(buffer.get(b"bar"), Some(&intent(IntentKind::Join, 4)));
         assert_eq!(buffer.get(b"nope"), None);
@@ -280,10 +250,10 @@ mod tests {
     #[test]
     fn leave_replaces_join_from_push_pull_of_the_same_time_once() {
         let mut buffer = IntentBuffer::default();
-        buffer.upsert(b"foo", Intent { from_push_pull: true, ..intent(IntentKind::Join, 7) });
-        assert!(!buffer.upsert(b"foo", intent(IntentKind::Join, 7)));
-        assert!(buffer.upsert(b"foo", intent(IntentKind::Leave, 7)));
-        assert!(!buffer.upsert(b"foo", intent(IntentKind::Leave, 7)));
+        buffer.upsert(Instant::ZERO, b"foo", Intent { from_push_pull: true, ..intent(IntentKind::Join, 7) });
+        assert!(!buffer.upsert(Instant::ZERO, b"foo", intent(IntentKind::Join, 7)));
+        assert!(buffer.upsert(Instant::ZERO, b"foo", intent(IntentKind::Leave, 7)));
+        assert!(!buffer.upsert(Instant::ZERO, b"foo", intent(IntentKind::Leave, 7)));
     }
 
     #[test]
@@ -291,9 +261,9 @@ mod tests {
         let mut buffer = IntentBuffer::default();
         let second = |s| Instant::ZERO + Duration::from_secs(s);
         for (name, at) in [("old", 0), ("edge", 4), ("new", 9)] {
-            buffer.upsert(name.as_bytes(), Intent { at: second(at), ..intent(IntentKind::Join, 1) });
+            buffer.upsert(second(at), name.as_bytes(), intent(IntentKind::Join, 1));
         }
-        buffer.purge(second(10), Duration::from_secs(7));
+        buffer.purge(|at| at <= second(3));
         assert!(buffer.get(b"old").is_none());
         assert!(buffer.get(b"edge").is_some() && buffer.get(b"new").is_some());
         assert_eq!(buffer.oldest(), Some(second(4)));
@@ -302,21 +272,24 @@ mod tests {
     #[test]
     fn full_buffer_drops_the_oldest_intent() {
         let mut buffer = IntentBuffer::default();
-        let at = |n: u64| Intent { at: Instant::from_nanos(n), ..intent(IntentKind::Leave, 1) };
+        let (at, leave) = (Instant::from_nanos, intent(IntentKind::Leave, 1));
         let mut kept = 0;
-        while buffer.upsert(format!("invented-{kept:08}").as_bytes(), at(kept)) && !buffer.drop_excess() {
+        while buffer.upsert(at(kept), format!("invented-{kept:08}").as_bytes(), leave)
+            && buffer.bytes <= BYTES_MAX
+        {
             kept += 1;
         }
+        buffer.purge(|_| false);
         assert!(kept > 40_000 && buffer.bytes <= BYTES_MAX, "{kept}");
         assert!(buffer.get(format!("invented-{kept:08}").as_bytes()).is_some());
         assert!(buffer.get(b"invented-00000000").is_none() && buffer.get(b"invented-00000001").is_some());
         // An update makes an entry the newest one.
-        let join = Intent { at: Instant::from_nanos(kept + 1), ..intent(IntentKind::Join, 2) };
-        assert!(buffer.upsert(b"invented-00000001", join));
-        assert!(buffer.upsert(b"new-000000000000", at(kept + 2)) && buffer.drop_excess());
+        assert!(buffer.upsert(at(kept + 1), b"invented-00000001", intent(IntentKind::Join, 2)));
+        assert!(buffer.upsert(at(kept + 2), b"new-000000000000", leave) && buffer.bytes > BYTES_MAX);
+        buffer.purge(|_| false);
         assert!(buffer.get(b"invented-00000001").is_some() && buffer.get(b"invented-00000002").is_none());
-        buffer.purge(Instant::ZERO + Duration::from_secs(2), Duration::from_secs(1));
-        assert_eq!((buffer.bytes, buffer.by_name.len()), (0, 0));
+        buffer.purge(|_| true);
+        assert_eq!((buffer.bytes, buffer.intents.len()), (0, 0));
     }
 
     #[test]
@@ -329,7 +302,7 @@ mod tests {
             (IntentKind::Leave, false),
             (IntentKind::Join, false),
         ] {
-            assert_eq!(buffer.upsert(b"foo", intent(kind, TRUSTED_MAX)), want);
+            assert_eq!(buffer.upsert(Instant::ZERO, b"foo", intent(kind, TRUSTED_MAX)), want);
         }
     }
 }

@@ -5,7 +5,7 @@ use base64ct::{Base64, Encoding};
 use zeroize::Zeroizing;
 
 use crate::prelude::*;
-use crate::serf::{Event, Node, QueryKey, RespondError, Serf, encode_message};
+use crate::serf::{Event, Node, QueryKey, RespondError, Serf, encode};
 use crate::swim::{KeyChange, KeyringError, Severity, Topic};
 use crate::wire::serf::{KeyRequest, KeyResponse};
 use crate::wire::{Key, List, MessageKind, Reader};
@@ -26,28 +26,20 @@ pub(crate) enum KeyOperation {
 }
 
 impl KeyOperation {
+    const ALL: [Self; 4] = [Self::Install, Self::Use, Self::Remove, Self::List];
+
     /// Parses the name of the internal query, without its prefix.
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
-        let all = [Self::Install, Self::Use, Self::Remove, Self::List];
-        all.into_iter().find(|operation| operation.name().as_bytes() == name)
+        Self::ALL.into_iter().find(|operation| operation.texts().0.as_bytes() == name)
     }
 
-    fn name(self) -> &'static str {
+    /// The name of the query without its prefix, and the operation as text for error logs.
+    fn texts(self) -> (&'static str, &'static str) {
         match self {
-            Self::Install => "install-key",
-            Self::Use => "use-key",
-            Self::Remove => "remove-key",
-            Self::List => "list-keys",
-        }
-    }
-
-    /// The operation as text for error logs.
-    fn as_text(self) -> &'static str {
-        match self {
-            Self::Install => "install key",
-            Self::Use => "change primary key",
-            Self::Remove => "remove key",
-            Self::List => "list keys",
+            Self::Install => ("install-key", "install key"),
+            Self::Use => ("use-key", "change primary key"),
+            Self::Remove => ("remove-key", "remove key"),
+            Self::List => ("list-keys", "list keys"),
         }
     }
 }
@@ -61,20 +53,19 @@ pub(crate) struct KeyQuery {
 
 impl Node {
     /// Runs a key query. If the driver stores the keys, the response is sent after it has done so.
-    pub(crate) fn handle_key_query(&mut self, asked: &KeyQuery) {
-        let KeyQuery { query, operation, ref payload } = *asked;
-        let text = format_args!("Received {} query", operation.name());
-        self.serf.notice(Severity::Info, Topic::Serf, text);
+    pub(crate) fn handle_key_query(&mut self, KeyQuery { query, operation, payload }: KeyQuery) {
+        let (name, action) = operation.texts();
+        self.serf.notice(Severity::Info, Topic::Serf, format_args!("Received {name} query"));
         if operation == KeyOperation::List {
             return self.list_keys(query);
         }
-        match self.change_keyring(operation, payload) {
+        match self.change_keyring(operation, &payload) {
             Ok(()) if self.serf.config.store_keys => {
                 let keys = self.gossip.keyring().keys().to_vec();
                 self.serf.outbox.push(Event::KeysChanged { key: query, keys });
             }
             Ok(()) => self.serf.respond_to_key_query(query, Ok(())),
-            Err(why) => self.serf.refuse_key_query(query, operation.as_text(), &why),
+            Err(why) => self.serf.refuse_key_query(query, action, &why),
         }
     }
 
@@ -105,21 +96,19 @@ impl Node {
         let keys: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
         let Some(&primary_key) = keys.first() else {
             let why = "Keyring is empty (encryption not enabled)";
-            return self.serf.refuse_key_query(query, KeyOperation::List.as_text(), why);
+            return self.serf.refuse_key_query(query, KeyOperation::List.texts().1, why);
         };
         let limit = self.serf.config.query_response_size_limit;
         let most = (limit / KEY_BYTES_MIN).min(keys.len());
         let mut sent = Err(RespondError::TooLong(limit));
         for first in (1..=most).rev() {
             let is_truncated = first < keys.len();
-            let message = if is_truncated {
-                format!("truncated key list response, showing first {first} of {} keys", keys.len())
-            } else {
-                String::new()
-            };
+            let remark =
+                || format!("truncated key list response, showing first {first} of {} keys", keys.len());
+            let message = is_truncated.then(remark).unwrap_or_default();
             let keys = List::of(&keys[..first]);
             let response = KeyResponse { result: true, message: message.as_bytes(), keys, primary_key };
-            sent = self.serf.send_key_response(query, &response);
+            sent = self.serf.respond(query, &encode(MessageKind::KeyResponse, &response));
             if sent.is_ok() && is_truncated {
                 self.serf.log(Severity::Warn, format_args!("{message}"));
             }
@@ -136,7 +125,7 @@ impl Serf {
         let why = result.err().unwrap_or_default();
         let message = &why.as_bytes()[..why.floor_char_boundary(REASON_MAX)];
         let response = KeyResponse { result: result.is_ok(), message, ..KeyResponse::default() };
-        let sent = self.send_key_response(query, &response);
+        let sent = self.respond(query, &encode(MessageKind::KeyResponse, &response));
         self.log_respond_error(sent);
     }
 
@@ -155,10 +144,5 @@ impl Serf {
             let text = format_args!("failed to respond to key query: {why}");
             self.notice(Severity::Error, Topic::Serf, text);
         }
-    }
-
-    fn send_key_response(&mut self, query: QueryKey, response: &KeyResponse<'_>) -> Result<(), RespondError> {
-        let message = encode_message(MessageKind::KeyResponse, |w| response.write(w));
-        self.respond(query, &message)
     }
 }

@@ -7,14 +7,15 @@ use crate::prelude::*;
 use crate::serf::{
     Config, Cutoff, Delivery, EarlyMessages, Event, EventBuffer, IntentBuffer, KeyQuery, LamportClock,
     MissingMembers, NameCounts, NodeState, Outbox, PendingQueries, QueueKind, Queues, ReceivedQueries,
-    Recorder, SeenCache, Snapshot, Stats, Table, TooLong, Tuning, Vivaldi, Votes, check_length,
+    Recorder, SeenCache, Snapshot, Stats, Table, Tuning, Vivaldi, Votes, check_length,
 };
 use crate::swim::{
-    Address, Backlog, Claim, Delegate, Instant, Name, Notice, Notification, Origin, Peer, PeerCertificate,
-    Quota, Recipient, Refusal, Rng, Severity, Suppressed, Topic, TopicLimiter, retransmit_limit,
+    Address, Backlog, Claim, Delegate, Instant, LogLimiter, Name, Notice, Notification, Origin, Peer,
+    PeerCertificate, Quota, Recipient, Refusal, Rng, Severity, Suppressed, Topic, TopicLimiter,
+    retransmit_limit,
 };
 use crate::wire::serf::{Join, Leave, Query, QueryResponse, UserEvent};
-use crate::wire::{Malformed, MessageKind, Reader, Writer, serf};
+use crate::wire::{Malformed, MessageKind, Reader, Value, serf};
 
 /// Most acks sent to members per second. The limit is far above the usual number of queries. It stops one
 /// datagram with ten thousand queries from causing as many acks.
@@ -35,6 +36,9 @@ const LARGE_PATTERN_QUOTA: u32 = 16;
 const PATTERN_COST_QUOTA: u32 = 5_000_000;
 /// Largest query or response accepted. Both are sent in datagrams, so no valid one is longer.
 const DATAGRAM_MAX: usize = 64 << 10;
+
+/// The certificate of the peer that sent a message, from transports with certificates.
+pub(crate) type Certificate<'a> = Option<&'a dyn PeerCertificate>;
 
 /// State of the Serf layer.
 pub(crate) struct Serf {
@@ -91,7 +95,7 @@ pub(crate) struct Serf {
     pub(crate) event_names: NameCounts,
     pub(crate) query_names: NameCounts,
     pub(crate) outbox: Outbox,
-    pub(crate) member_lines: crate::swim::LogLimiter,
+    pub(crate) member_lines: LogLimiter,
     limiter: TopicLimiter,
 }
 
@@ -139,7 +143,7 @@ impl Serf {
             event_names: NameCounts::default(),
             query_names: NameCounts::default(),
             outbox: Outbox::new(&config),
-            member_lines: crate::swim::LogLimiter::default(),
+            member_lines: LogLimiter::default(),
             limiter: TopicLimiter::default(),
             config,
         };
@@ -159,24 +163,14 @@ impl Serf {
     }
 
     /// Handles a message from a peer. Unreadable messages are counted and logged.
-    pub(crate) fn receive(
-        &mut self,
-        from: &Address,
-        certificate: Option<&dyn PeerCertificate>,
-        bytes: &[u8],
-    ) {
+    pub(crate) fn receive(&mut self, from: &Address, certificate: Certificate<'_>, bytes: &[u8]) {
         if let Err(why) = self.message(from, certificate, bytes) {
             self.unreadable(format_args!("message from {from}"), &why);
         }
     }
 
     /// Handles a message. New messages are forwarded byte for byte, which preserves fields of later versions.
-    fn message(
-        &mut self,
-        from: &Address,
-        certificate: Option<&dyn PeerCertificate>,
-        bytes: &[u8],
-    ) -> Result<(), Malformed> {
+    fn message(&mut self, from: &Address, peer: Certificate<'_>, bytes: &[u8]) -> Result<(), Malformed> {
         let (kind, body) = MessageKind::split(bytes)?;
         if bytes.len() > DATAGRAM_MAX
             && matches!(kind, MessageKind::Query | MessageKind::QueryResponse | MessageKind::Relay)
@@ -204,40 +198,17 @@ impl Serf {
                 (QueueKind::Query, !is_held && self.receive_query(Some(from), &query, delivery))
             }
             MessageKind::QueryResponse => {
-                self.receive_answer(certificate, Some(from), &QueryResponse::read(r)?);
+                self.receive_answer(peer, Some(from), &QueryResponse::read(r)?);
                 return Ok(());
             }
-            MessageKind::Relay => return self.relay(certificate, body),
+            MessageKind::Relay => return self.relay(peer, body),
             // Other kinds are never sent as separate messages.
             other => return Err(Malformed::UnknownSerfKind(other as u8)),
         };
         if is_news {
-            let pushed = self.queues.push_from(queue, bytes, None, Origin::at(from), None);
-            self.count_pushed(queue, bytes, pushed);
+            self.broadcast(queue, bytes, None, Origin::at(from));
         }
         Ok(())
-    }
-
-    /// Counts and logs messages that were dropped from a queue or not queued.
-    pub(crate) fn count_pushed(&mut self, queue: QueueKind, bytes: &[u8], pushed: Result<usize, TooLong>) {
-        match pushed {
-            Ok(dropped) => self.count_dropped(queue, dropped),
-            Err(TooLong) => {
-                self.stats.dropped_broadcasts += 1;
-                let (len, kind) = (bytes.len(), queue.as_str());
-                let text =
-                    format_args!("{kind} of {len} bytes does not fit in a datagram and is not forwarded");
-                self.notice(Severity::Warn, Topic::Limit, text);
-            }
-        }
-    }
-
-    pub(crate) fn count_dropped(&mut self, queue: QueueKind, dropped: usize) {
-        if dropped > 0 {
-            self.stats.dropped_broadcasts += dropped as u64;
-            let text = format_args!("{} queue is full, dropped messages: {dropped}", queue.as_str());
-            self.notice(Severity::Warn, Topic::Limit, text);
-        }
     }
 
     /// Counts and logs a message that cannot be read.
@@ -249,23 +220,21 @@ impl Serf {
     /// Logs a line, unless there were too many of its kind. `about` only selects the rate limit. The line
     /// itself always has the topic [`Topic::Serf`].
     pub(crate) fn notice(&mut self, severity: Severity, about: Topic, text: fmt::Arguments<'_>) {
-        if let Some(others) = self.limiter.admit(self.now, about) {
-            let notice = Notice::new(severity, Topic::Serf, alloc::fmt::format(text), others);
-            self.outbox.push(Event::Notice(notice));
+        if let Some(suppressed) = self.limiter.admit(self.now, about) {
+            self.outbox.push(Event::Notice(Notice::new(severity, Topic::Serf, text, suppressed)));
         }
     }
 
     /// Logs a line without a rate limit. Only for events that peers cannot trigger at will.
     pub(crate) fn log(&mut self, severity: Severity, text: fmt::Arguments<'_>) {
-        let notice = Notice::new(severity, Topic::Serf, alloc::fmt::format(text), Suppressed::default());
-        self.outbox.push(Event::Notice(notice));
+        self.outbox.push(Event::Notice(Notice::new(severity, Topic::Serf, text, Suppressed::default())));
     }
 }
 
 /// Encodes a message with its type byte.
-pub(crate) fn encode_message(kind: MessageKind, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
+pub(crate) fn encode<'a>(kind: MessageKind, body: &impl Value<'a>) -> Vec<u8> {
     let mut message = Vec::new();
-    serf::put(&mut message, kind, body);
+    serf::put(&mut message, kind, |w| body.write(w));
     message
 }
 
@@ -299,19 +268,12 @@ impl Delegate for Serf {
         }
     }
 
-    fn broadcasts(
-        &mut self,
-        _: Instant,
-        to: Recipient,
-        overhead: usize,
-        limit: usize,
-        put: &mut dyn FnMut(&[u8]),
-    ) {
+    fn broadcasts(&mut self, to: Recipient, overhead: usize, limit: usize, put: &mut dyn FnMut(&[u8])) {
         let transmissions = retransmit_limit(self.config.gossip.retransmit_mult, self.table.len());
-        let stats = &mut self.stats;
+
         self.queues.take(to, overhead, limit, transmissions, &mut |message| {
-            stats.messages_sent += 1;
-            stats.bytes_sent += message.len() as u64;
+            self.stats.messages_sent += 1;
+            self.stats.bytes_sent += message.len() as u64;
             put(message);
         });
     }

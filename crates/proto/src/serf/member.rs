@@ -5,9 +5,9 @@ use crate::serf::{Tags, tags};
 use crate::swim::{Address, Identity, Name};
 
 /// The status of a member in the Serf layer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Display)]
+#[display("{}", self.as_str())]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "lowercase"))]
-#[repr(u8)]
 pub enum Status {
     /// The member is not tracked. Used only for status values received from peers.
     #[default]
@@ -41,15 +41,9 @@ impl Status {
     }
 }
 
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
-
 /// Life cycle state of a node. It only moves forward.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-#[repr(u8)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Display)]
+#[display("{}", self.as_str())]
 pub enum NodeState {
     /// The node takes part in the cluster.
     #[default]
@@ -75,12 +69,6 @@ impl NodeState {
     }
 }
 
-impl fmt::Display for NodeState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
 /// A snapshot of a member's state. Cloning is cheap because the data is shared.
 ///
 /// `I` and `A` are the types of the name and the address. The defaults hold them as sent on the wire.
@@ -92,7 +80,7 @@ pub struct Member<I = Name, A = Address> {
     /// The address at which other members reach it.
     pub addr: A,
     /// The encoded tags as received; see [`Member::tags`]. Serialized as the decoded `tags`.
-    #[cfg_attr(feature = "serde", serde(rename = "tags", serialize_with = "serialize_tags"))]
+    #[cfg_attr(feature = "serde", serde(rename = "tags", serialize_with = "crate::serialize::tags"))]
     pub meta: Arc<[u8]>,
     /// The status of the member.
     pub status: Status,
@@ -102,19 +90,9 @@ pub struct Member<I = Name, A = Address> {
 
 impl Member {
     pub(crate) fn new(identity: &Identity, status: Status) -> Self {
-        Self {
-            name: identity.name.clone(),
-            addr: identity.addr.clone(),
-            meta: identity.meta.clone(),
-            status,
-            versions: identity.versions.into(),
-        }
+        let Identity { name, addr, meta, versions } = identity.clone();
+        Self { name, addr, meta, status, versions: versions.into() }
     }
-}
-
-#[cfg(feature = "serde")]
-fn serialize_tags<S: serde::Serializer>(meta: &Arc<[u8]>, serializer: S) -> Result<S::Ok, S::Error> {
-    serde::Serialize::serialize(&tags::decode(meta), serializer)
 }
 
 impl<I, A> Member<I, A> {
@@ -123,36 +101,19 @@ impl<I, A> Member<I, A> {
     pub fn tags(&self) -> Tags {
         tags::decode(&self.meta)
     }
-
-    /// Converts the name and the address to other types.
-    ///
-    /// # Errors
-    /// Returns the first error of `name` or `addr`.
-    pub fn try_map<J, B, E>(
-        self,
-        name: impl FnOnce(I) -> Result<J, E>,
-        addr: impl FnOnce(A) -> Result<B, E>,
-    ) -> Result<Member<J, B>, E> {
-        let Self { name: i, addr: a, meta, status, versions } = self;
-        Ok(Member { name: name(i)?, addr: addr(a)?, meta, status, versions })
-    }
 }
 
-/// The range of protocol versions that a member supports, and the versions that it uses.
+/// The oldest and newest protocol version that a member supports, and the current one that it uses. `protocol` is
+/// the gossip protocol, and `delegate` the Serf protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[expect(missing_docs, reason = "the type describes its fields")]
 pub struct Versions {
-    /// Oldest supported version of the gossip protocol.
     pub protocol_min: u8,
-    /// Newest supported version of the gossip protocol.
     pub protocol_max: u8,
-    /// Version of the gossip protocol in use.
     pub protocol_cur: u8,
-    /// Oldest supported version of the Serf protocol.
     pub delegate_min: u8,
-    /// Newest supported version of the Serf protocol.
     pub delegate_max: u8,
-    /// Version of the Serf protocol in use.
     pub delegate_cur: u8,
 }
 

@@ -14,7 +14,7 @@
 //! failed.
 
 use crate::prelude::*;
-use crate::serf::{Event, IntentKind, MemberEventKind, Record, Serf, Status, tags};
+use crate::serf::{Config, Event, IntentKind, MemberEventKind, Record, Serf, Status};
 use crate::swim::{Address, Instant, LoggedName, Name, Notice, Severity, State, Topic};
 
 /// Log lines about member changes in 10 seconds. All members of a large cluster may start at once, but peers
@@ -124,11 +124,9 @@ impl Serf {
     /// buffered.
     pub(crate) fn reap_at(&self) -> Option<Instant> {
         let config = &self.config;
-        let shortest = match config.policies.reap {
-            // A policy can return any time, and another one at each call.
-            Some(_) => Duration::ZERO,
-            None => config.reconnect_timeout.min(config.tombstone_timeout),
-        };
+        // A policy can return any time, and another one at each call.
+        let configured = config.reconnect_timeout.min(config.tombstone_timeout);
+        let shortest = if config.policies.reap.is_some() { Duration::ZERO } else { configured };
         let member = self.table.first_gone().map(|since| since + shortest.max(config.reap_interval));
         let intent = self.intents.oldest().map(|at| at + config.recent_intent_timeout);
         let first = member.into_iter().chain(intent).min()?;
@@ -138,30 +136,22 @@ impl Serf {
     /// Removes members and intents whose timeout has expired.
     pub(crate) fn reap(&mut self) {
         self.last_reap = self.now;
-        let expired: Vec<Name> = self
-            .table
-            .gone()
-            .filter(|(at, since)| self.now.since(*since) >= self.kept(&self.table[*at]))
-            .map(|(at, _)| self.table[at].name.clone())
-            .collect();
+        let expired = self.table.gone().map(|at| &self.table[at]).filter(|record| self.is_expired(record));
+        let expired: Vec<Name> = expired.map(|record| record.name.clone()).collect();
         for name in expired {
             if let Some(at) = self.table.find(name.as_bytes()) {
                 self.erase(at, false);
             }
         }
-        self.intents.purge(self.now, self.config.recent_intent_timeout);
+        self.intents.purge(|at| self.now.since(at) >= self.config.recent_intent_timeout);
     }
 
-    /// How long to keep a failed or left member.
-    fn kept(&self, record: &Record) -> Duration {
-        let default = match record.status() {
-            Status::Left => self.config.tombstone_timeout,
-            _ => self.config.reconnect_timeout,
-        };
-        match &self.config.policies.reap {
-            Some(policy) => policy.keep(&record.to_member(), default),
-            None => default,
-        }
+    /// Whether a failed or left member has been kept long enough.
+    fn is_expired(&self, record: &Record) -> bool {
+        let Config { tombstone_timeout, reconnect_timeout, ref policies, .. } = self.config;
+        let default = if record.status() == Status::Left { tombstone_timeout } else { reconnect_timeout };
+        let timeout = policies.reap.as_ref().map_or(default, |policy| policy(&record.to_member(), default));
+        record.gone_since().is_some_and(|since| self.now.since(since) >= timeout)
     }
 
     /// Removes a member from the list. If the gossip layer still has it, it reports the member when it
@@ -188,7 +178,7 @@ impl Serf {
 
     /// Reports a member event, and logs it within the limit of [`LINES_MAX`].
     pub(crate) fn report_member(&mut self, kind: MemberEventKind, at: usize, forced: bool) {
-        if let Some(others) = self.member_lines.admit(self.now, LINES_MAX) {
+        if let Some(suppressed) = self.member_lines.admit(self.now, LINES_MAX) {
             let record = &self.table[at];
             let (name, host) = (LoggedName(record.name.as_bytes()), &record.addr.host);
             let forced = if forced { " (forced)" } else { "" };
@@ -200,8 +190,7 @@ impl Serf {
                 MemberEventKind::Reap if forced.is_empty() => format!("EventMemberReap: {name}"),
                 MemberEventKind::Reap => format!("EventMemberReap (forced): {name} {host}"),
             };
-            let notice = Notice::new(Severity::Info, Topic::Serf, text, others);
-            self.outbox.push(Event::Notice(notice));
+            self.outbox.push(Event::Notice(Notice::new(Severity::Info, Topic::Serf, text, suppressed)));
         }
         self.record_member(kind, at);
         self.outbox.member_event(self.now, kind, &self.table[at]);
@@ -209,7 +198,7 @@ impl Serf {
 
     fn check_tags(&mut self, at: usize) {
         let identity = self.table[at].identity.clone();
-        if let Some(why) = tags::fault(&identity.meta) {
+        if let Err(why) = crate::wire::tags::for_each(&identity.meta, |_, _| {}) {
             self.stats.bad_tags += 1;
             let name = LoggedName(identity.name.as_bytes());
             let text = format_args!("tags of '{name}' are partly unreadable: {why}");
@@ -221,11 +210,8 @@ impl Serf {
     /// not enough, because the table keeps gone members longer. Without this limit, a peer could fill the
     /// memory with invented members that fail.
     fn make_room(&mut self) {
-        if self.table.len() < self.config.gossip.limits.max_members {
-            return;
-        }
         let oldest = self.table.gone().next();
-        if let Some((at, _)) = oldest {
+        if let Some(at) = oldest.filter(|_| self.table.len() >= self.config.gossip.limits.max_members) {
             self.erase(at, false);
         }
     }

@@ -25,7 +25,7 @@ pub mod names;
 mod push_pull;
 mod reconnect;
 mod table;
-mod tags;
+pub(crate) mod tags;
 
 // Events and queries
 mod broadcast;
@@ -57,24 +57,21 @@ pub use member::{Member, NodeState, Status, Versions};
 pub use node::Node;
 pub use outgoing_query::{QueryOutcome, QueryReply};
 pub use pattern::{PATTERN_MAX, Pattern, PatternError};
-pub use policy::{
-    AlivePolicy, ConflictPolicy, IdentityPolicy, MergePolicy, PING_PAYLOAD_MAX, PingPolicy, Policies,
-    ReapPolicy,
-};
+pub use policy::{PING_PAYLOAD_MAX, PingPolicy, Policies};
 pub use query::{INTERNAL_PREFIX, Query, QueryEvent, QueryKey};
 pub use stats::{Gauges, Stats};
 pub use tags::{META_MAX, Tags, TagsTooLong};
 pub use user_event::{EventTooLong, USER_EVENT_MAX};
 
 // Internal names, for the other modules.
-use broadcast::{QueueKind, Queues, TooLong};
+use broadcast::{QueueKind, Queues};
 use coordinate::{BadCoordinate, CachedCoordinate, DIMENSIONS, TINY, Tuning, Vivaldi};
 use duplicates::{Delivery, SeenCache};
 use incoming_query::{QueryOrigin, ReceivedQueries};
 use intents::{IntentBuffer, IntentKind};
 use keys::{KeyOperation, KeyQuery};
 use lamport::{LamportClock, TRUSTED_MAX};
-use layer::{Serf, encode_message, expect_kind};
+use layer::{Certificate, Serf, encode, expect_kind};
 use name_conflict::Votes;
 use names::NameError;
 use outbox::Outbox;
@@ -85,4 +82,4 @@ use snapshot::{Clock, Recorder, Snapshot, Write};
 use stats::NameCounts;
 use table::{Record, Table};
 use tasks::{JoinRequest, Task};
-use user_event::{EventBuffer, check_length};
+use user_event::{EventBuffer, StoredEvent, check_length};

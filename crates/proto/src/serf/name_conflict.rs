@@ -6,7 +6,7 @@
 //! member has one vote, which counts only if it comes from the member's own address.
 
 use crate::prelude::*;
-use crate::serf::{Event, NodeState, Query, QueryKey, Requester, Serf, encode_message, expect_kind};
+use crate::serf::{Event, NodeState, Query, QueryKey, Requester, Serf, encode, expect_kind};
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
 use crate::wire::serf::ConflictResponse;
 use crate::wire::{List, MessageKind, Value, serf};
@@ -65,8 +65,7 @@ impl Serf {
                 delegate_cur,
             }
         });
-        let message = encode_message(MessageKind::ConflictResponse, |w| member.write(w));
-        if let Err(why) = self.respond(query, &message) {
+        if let Err(why) = self.respond(query, &encode(MessageKind::ConflictResponse, &member)) {
             let text = format_args!("failed to respond to name conflict query: {why}");
             self.notice(Severity::Error, Topic::Serf, text);
         }
@@ -99,8 +98,8 @@ impl Serf {
     pub(crate) fn count_votes(&mut self) {
         let Some(Votes { all, ours }) = self.votes.take() else { return };
         if all == 0 || ours > all / 2 {
-            return self
-                .log(Severity::Info, format_args!("majority in name conflict resolution [{ours} / {all}]"));
+            let text = format_args!("majority in name conflict resolution [{ours} / {all}]");
+            return self.log(Severity::Info, text);
         }
         let me = usize::from(self.is_present(self.name().as_bytes()));
         let others = self.table.present() - me;

@@ -5,27 +5,20 @@ pub const NAME_MAX: usize = 128;
 
 /// Why a node name is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum NameError {
-    /// The name has characters other than ASCII letters, digits, dashes and dots.
     #[error("Node name contains invalid characters; allowed are A-Z, a-z, 0-9, '-' and '.'")]
     Characters,
-    /// The name has this many bytes, more than [`NAME_MAX`].
     #[error("Node name is {0} characters. Valid length is between 1 and 128 characters")]
     Length(usize),
 }
 
-/// Validates a node name. An empty name is valid, as in HashiCorp's Serf.
-///
-/// # Errors
-/// Returns the first violated rule: characters, then length.
+/// Validates the characters of a node name, then its length. An empty name is valid, as in HashiCorp's Serf.
 pub fn validate(name: &[u8]) -> Result<(), NameError> {
     if !name.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.')) {
-        Err(NameError::Characters)
-    } else if name.len() > NAME_MAX {
-        Err(NameError::Length(name.len()))
-    } else {
-        Ok(())
+        return Err(NameError::Characters);
     }
+    if name.len() > NAME_MAX { Err(NameError::Length(name.len())) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -7,17 +7,15 @@ use crate::serf::{
     Status, Tags, Task, Vivaldi, tags,
 };
 use crate::swim::{
-    CommandId, EVENTS_KEPT, Gossip, Input, Instant, Machine, Name, Output, Reason, Rng, State,
+    self, CommandId, Cx, EVENTS_KEPT, Gossip, Input, Instant, Machine, Name, Output, Reason, Rng, State,
 };
-use crate::wire::encrypt;
 
 /// Version of the gossip protocol. All versions of the Serf protocol use this one.
 const GOSSIP_VERSION: u8 = 2;
-/// Framing of a message in a gossip datagram, besides label, encryption and checksum: compound header (2),
-/// length of the part (2) and type byte of a user message (1).
-const FRAME_BYTES: usize = 5;
 
-/// A node of a Serf cluster. See [`crate::swim::machine`] for how to run it.
+/// A node of a Serf cluster. The [front page](crate) shows how to run it.
+#[derive(derive_more::Debug)]
+#[debug("Node({gossip:?}, {})", serf.state)]
 pub struct Node {
     pub(crate) gossip: Gossip,
     pub(crate) serf: Serf,
@@ -40,12 +38,9 @@ pub struct Node {
 }
 
 impl Node {
-    /// Creates a node without other members. Its first event reports its own join.
+    /// Creates a node without other members. Its first event reports its own join. Fails if a setting is invalid.
     ///
     /// `seed` should be fresh randomness from the operating system. The same seed repeats a run.
-    ///
-    /// # Errors
-    /// Returns an error if a setting is invalid.
     pub fn new(mut config: Config, seed: [u8; 32], now: Instant) -> Result<Self, ConfigError> {
         config.check()?;
         let mut rng = Rng::from_seed(seed);
@@ -56,12 +51,13 @@ impl Node {
             [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, config.protocol_version];
         // The gossip layer's keyring holds the only copy of the keys.
         let keys = mem::take(&mut config.gossip.keys);
-        let gossip = crate::swim::Config { keys, ..config.gossip.clone() };
+        let gossip = swim::Config { keys, ..config.gossip.clone() };
         let snapshot = config.snapshot.take();
         let known = snapshot.as_ref().map(|snapshot| snapshot.known.clone()).unwrap_or_default();
         let mut serf = Serf::new(config, rng, now, snapshot);
         let gossip = Gossip::new(gossip, gossip_seed, now, &mut serf)?;
-        serf.queues.room = room_for_message(&gossip);
+        // One byte is the type of a user message. Encryption is never turned on or off, so the result stays valid.
+        serf.queues.room = gossip.broadcast_max().saturating_sub(1);
         let mut node = Self {
             gossip,
             serf,
@@ -81,7 +77,7 @@ impl Node {
 
     /// Adds live members from another source, without gossip and without events. Members that are in the list
     /// already stay unchanged.
-    pub fn add_members(&mut self, now: Instant, members: &[crate::swim::Member]) {
+    pub fn add_members(&mut self, now: Instant, members: &[swim::Member]) {
         self.serf.now = now;
         // The node counts as joined, so no push/pull decides which events are new.
         self.serf.cutoff = Cutoff::Final;
@@ -130,7 +126,9 @@ impl Node {
     /// The latest known network coordinate of a member, or of this node. None if the round trip to the member
     /// was not measured yet, if the member was reaped, or if coordinates are disabled.
     pub fn cached_coordinate(&self, name: &[u8]) -> Option<Coordinate> {
-        self.serf.cached_coordinate(name)
+        let ours = self.coordinate()?;
+        let theirs = || Some(self.serf.table.get(name)?.cached_coordinate.as_ref()?.coordinate);
+        if self.serf.is_me(name) { Some(ours) } else { theirs() }
     }
 
     /// Number of known members, whatever their status.
@@ -218,10 +216,6 @@ impl Node {
         self.done(id, Outcome::Failed(why));
     }
 
-    fn finish_command(&mut self, id: CommandId, result: Result<(), Failure>) {
-        self.done(id, result.map_or_else(Outcome::Failed, |()| Outcome::Ok));
-    }
-
     fn command(&mut self, command: Command) {
         match command {
             Command::Join { id, peers, ignore_old } => self.join(JoinRequest { id, peers, ignore_old }),
@@ -243,7 +237,7 @@ impl Node {
             Command::Ping { id, peer } => self.ping(id, peer),
             Command::UserEvent { id, name, payload, coalesce } => {
                 let fired = self.serf.fire_event(&name, &payload, coalesce);
-                self.finish_command(id, fired.map_err(Into::into));
+                self.done(id, outcome(fired));
             }
             Command::Query { id, query } => {
                 if let Err(why) = self.serf.start_query(Requester::Caller(id), &query) {
@@ -252,7 +246,7 @@ impl Node {
             }
             Command::Respond { id, key, payload } => {
                 let sent = self.serf.respond(key, &payload);
-                self.finish_command(id, sent.map_err(Into::into));
+                self.done(id, outcome(sent));
             }
             Command::KeysStored { key, result: Ok(()) } => self.serf.respond_to_key_query(key, Ok(())),
             Command::KeysStored { key, result: Err(why) } => {
@@ -271,12 +265,10 @@ impl Node {
         if is_due(self.serf.reap_at()) {
             self.serf.reap();
         }
-        if is_due(self.reconnect_at) {
-            self.reconnect_at = None;
+        if self.reconnect_at.take_if(|at| *at <= now).is_some() {
             self.reconnect();
         }
-        if is_due(self.queue_check_at) {
-            self.queue_check_at = None;
+        if self.queue_check_at.take_if(|at| *at <= now).is_some() {
             self.serf.check_queues();
         }
         self.serf.outbox.flush_due(now);
@@ -315,7 +307,7 @@ impl Node {
         }
         self.end_leave();
         for query in mem::take(&mut self.serf.key_queries) {
-            self.handle_key_query(&query);
+            self.handle_key_query(query);
         }
         for (to, bytes) in mem::take(&mut self.serf.datagrams) {
             self.gossip.send_user(&to, &bytes);
@@ -335,13 +327,8 @@ impl Node {
     }
 }
 
-/// The longest message that fits in a gossip datagram together with its framing. The result stays valid
-/// because encryption is never turned on or off at run time.
-fn room_for_message(gossip: &Gossip) -> usize {
-    let config = gossip.config();
-    let label = if config.label.is_empty() { 0 } else { 2 + config.label.len() };
-    let sealed = if gossip.keyring().is_empty() { 0 } else { encrypt::OVERHEAD };
-    config.packet_size.saturating_sub(label + sealed + gossip.checksum_overhead() + FRAME_BYTES)
+fn outcome(result: Result<(), impl Into<Failure>>) -> Outcome {
+    result.map_or_else(|why| Outcome::Failed(why.into()), |()| Outcome::Ok)
 }
 
 impl Machine for Node {
@@ -351,22 +338,11 @@ impl Machine for Node {
     fn handle(&mut self, now: Instant, input: Input<'_, Command>) {
         self.serf.now = now;
         let is_timeout = matches!(input, Input::Timeout);
-        let input = match input {
-            Input::Command(command) => {
-                self.command(command);
-                return self.after_input();
-            }
-            Input::Timeout => Input::Timeout,
-            Input::Datagram { from, bytes } => Input::Datagram { from, bytes },
-            Input::CertifiedDatagram { from, certificate, bytes } => {
-                Input::CertifiedDatagram { from, certificate, bytes }
-            }
-            Input::Stream { id, event } => Input::Stream { id, event },
-        };
-        if self.state() == NodeState::Shutdown {
-            return;
+        match input {
+            Input::Command(command) => self.command(command),
+            _ if self.state() == NodeState::Shutdown => return,
+            input => self.gossip.run(&mut Cx::new(now, &mut self.serf, None), input, |_, _, _| {}),
         }
-        self.gossip.handle(now, input, &mut self.serf);
         if is_timeout {
             self.handle_deadlines();
         }
@@ -383,22 +359,18 @@ impl Machine for Node {
                 return Output::Timeout(None, Reason::Idle);
             }
             match self.gossip.poll() {
-                Output::Event(crate::swim::Event::Done { id, outcome }) => {
+                Output::Event(swim::Event::Done { id, outcome }) => {
                     self.gossip_command_ended(id, outcome);
                     self.after_input();
                 }
-                Output::Event(crate::swim::Event::Notice(notice)) => {
-                    return Output::Event(Event::Notice(notice));
-                }
+                Output::Event(swim::Event::Notice(notice)) => return Output::Event(Event::Notice(notice)),
+                Output::Event(_) => {}
                 Output::Datagram(transmit) => return Output::Datagram(transmit),
                 Output::Stream { id, action } => return Output::Stream { id, action },
                 Output::Timeout(gossip, reason) => {
-                    return match self.next_deadline() {
-                        Some((due, reason)) if gossip.is_none_or(|gossip| due < gossip) => {
-                            Output::Timeout(Some(due), reason)
-                        }
-                        _ => Output::Timeout(gossip, reason),
-                    };
+                    let earlier = self.next_deadline().filter(|(due, _)| gossip.is_none_or(|it| *due < it));
+                    let (due, reason) = earlier.map_or((gossip, reason), |(due, reason)| (Some(due), reason));
+                    return Output::Timeout(due, reason);
                 }
             }
         }
@@ -410,15 +382,5 @@ impl Machine for Node {
 
     fn recycle(&mut self, buffer: Vec<u8>) {
         self.gossip.recycle(buffer);
-    }
-}
-
-impl fmt::Debug for Node {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node")
-            .field("name", self.name())
-            .field("state", &self.state())
-            .field("gauges", &self.gauges())
-            .finish_non_exhaustive()
     }
 }

@@ -138,17 +138,6 @@ impl Outbox {
     }
 }
 
-#[cfg(test)]
-impl Outbox {
-    pub(crate) fn held_members(&self) -> usize {
-        self.changes.len()
-    }
-
-    pub(crate) fn reported_members(&self) -> usize {
-        self.reported.len()
-    }
-}
-
 /// The time for which events are held.
 #[derive(Debug)]
 struct Window {
@@ -532,5 +521,15 @@ mod tests {
             line.user("same", ltime, &[b'x'; 30_000]);
         }
         assert_eq!(line.outbox.user_events[&Name::from("same")].len(), 1);
+    }
+
+    impl Outbox {
+        pub(crate) fn held_members(&self) -> usize {
+            self.changes.len()
+        }
+
+        pub(crate) fn reported_members(&self) -> usize {
+            self.reported.len()
+        }
     }
 }

@@ -6,10 +6,9 @@
 use zeroize::Zeroizing;
 
 use crate::prelude::*;
-use crate::serf::{Delivery, Event, Failure, Outcome, Query, QueueKind, Serf, filter};
-use crate::swim::{
-    Address, CommandId, Instant, LoggedName, Name, PeerCertificate, Severity, Topic, retransmit_limit,
-};
+use crate::serf::{Certificate, Delivery, Event, Failure, Outcome, Query, QueueKind, Serf, filter};
+use crate::swim::{Address, CommandId, Instant, LoggedName, Name, Origin, Severity, Topic, retransmit_limit};
+use crate::time_map::TimeMap;
 use crate::wire::serf::{FLAG_ACK, QueryResponse};
 use crate::wire::{List, MessageKind, serf};
 
@@ -27,19 +26,12 @@ const BYTES_MAX: usize = 64 << 20;
 /// A reply to a query of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum QueryReply<I = Name> {
-    /// A node received the query.
-    Ack {
-        /// The node that sent the ack.
-        from: I,
-    },
-    /// A node responded.
-    Response {
-        /// The node that responded.
-        from: I,
-        /// The payload of the response.
-        payload: Vec<u8>,
-    },
+    /// The node of this name received the query.
+    Ack { from: I },
+    /// The node of this name responded with this payload.
+    Response { from: I, payload: Vec<u8> },
 }
 
 /// Why a query of this node ended.
@@ -66,9 +58,8 @@ pub(crate) enum Requester {
 
 /// A running query.
 #[derive(Debug)]
-struct PendingQuery {
+pub(crate) struct PendingQuery {
     requester: Requester,
-    deadline: Instant,
     wants_acks: bool,
     /// Expected responders with missing replies. If there are none left, the query ends. None: it runs until
     /// its timeout.
@@ -108,8 +99,8 @@ impl PendingQuery {
 /// The running queries of this node.
 #[derive(Debug, Default)]
 pub(crate) struct PendingQueries {
-    queries: BTreeMap<Key, PendingQuery>,
-    deadlines: BTreeSet<(Instant, Key)>,
+    pub(crate) queries: BTreeMap<Key, PendingQuery>,
+    deadlines: TimeMap<Key>,
     /// Number of stored names, as counted for [`NAMES_MAX`].
     names: usize,
 }
@@ -118,14 +109,9 @@ pub(crate) struct PendingQueries {
 type Key = (u64, u32);
 
 impl PendingQueries {
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
-        self.queries.len()
-    }
-
     /// Next timeout of a query.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+        self.deadlines.first().map(|(deadline, _)| deadline)
     }
 }
 
@@ -169,17 +155,13 @@ impl Serf {
         // The payload may contain an encryption key. A growing vector would leave copies of it in memory.
         let mut message = Zeroizing::new(Vec::with_capacity(self.queues.room));
         serf::put(&mut message, MessageKind::Query, |w| wire.write(w));
-        if message.len() > self.config.query_size_limit {
-            return Err(Failure::QueryTooLong(self.config.query_size_limit));
-        }
         // A query that does not fit in a datagram reaches no other node.
-        if message.len() > self.queues.room {
-            return Err(Failure::QueryTooLong(self.queues.room));
+        let limits = [self.config.query_size_limit, self.queues.room];
+        if let Some(limit) = limits.into_iter().find(|limit| message.len() > *limit) {
+            return Err(Failure::QueryTooLong(limit));
         }
-        let deadline = self.now + timeout;
         let query = PendingQuery {
             requester,
-            deadline,
             wants_acks: query.ack,
             missing: if query.until_timeout { None } else { self.expected_responders(query) },
             acked: BTreeSet::new(),
@@ -195,13 +177,12 @@ impl Serf {
         self.pending_queries.names += query.cost();
         let key = (ltime, id);
         self.pending_queries.queries.insert(key, query);
-        self.pending_queries.deadlines.insert((deadline, key));
+        self.pending_queries.deadlines.set(key, self.now + timeout);
         if let Requester::Caller(id) = requester {
             let outcome = Outcome::QueryStarted { ltime, timeout, present };
             self.outbox.push(Event::Done { id, outcome });
         }
-        let pushed = self.queues.push(QueueKind::OwnQuery, &message, None);
-        self.count_pushed(QueueKind::OwnQuery, &message, pushed);
+        self.broadcast(QueueKind::OwnQuery, &message, None, Origin::UNKNOWN);
         // This comes last, because the local node may be the only recipient and answer immediately.
         self.receive_query(None, &wire, Delivery::Gossiped);
         self.end_if_complete(key);
@@ -213,7 +194,7 @@ impl Serf {
     /// names are verified.
     pub(crate) fn receive_answer(
         &mut self,
-        certificate: Option<&dyn PeerCertificate>,
+        certificate: Certificate<'_>,
         sender: Option<&Address>,
         answer: &QueryResponse<'_>,
     ) {
@@ -221,15 +202,15 @@ impl Serf {
             return self.refuse_answer(answer, "the sender's certificate does not contain that name");
         }
         let key = (answer.ltime, answer.id);
-        if !self.pending_queries.queries.contains_key(&key) {
+        let Some(query) = self.pending_queries.queries.get_mut(&key) else {
             self.stats.late_answers += 1;
             return;
-        }
+        };
         let Some(member) = self.table.get(answer.from) else {
             return self.refuse_answer(answer, "the sender is not a member");
         };
         let from = member.name.clone();
-        let Some(query) = self.pending_queries.queries.get_mut(&key) else { return };
+
         // Only the host is compared: NAT can change the port.
         if query.requester == Requester::NameConflict
             && !sender.is_some_and(|sender| member.addr.same_host(sender))
@@ -285,9 +266,7 @@ impl Serf {
 
     /// Ends the queries whose timeout has expired.
     pub(crate) fn end_due_queries(&mut self) {
-        while let Some(&(deadline, key)) = self.pending_queries.deadlines.first()
-            && deadline <= self.now
-        {
+        while let Some((_, key, ())) = self.pending_queries.deadlines.pop_if(|due| due <= self.now) {
             self.end(key, QueryOutcome::TimedOut);
         }
     }
@@ -315,7 +294,7 @@ impl Serf {
 
     fn end(&mut self, key: Key, why: QueryOutcome) {
         let Some(query) = self.pending_queries.queries.remove(&key) else { return };
-        self.pending_queries.deadlines.remove(&(query.deadline, key));
+        self.pending_queries.deadlines.cancel(key);
         self.pending_queries.names -= query.cost();
         match query.requester {
             Requester::Caller(id) => self.outbox.push(Event::QueryEnded { id, why }),

@@ -2,7 +2,6 @@
 //! of HashiCorp's Serf (RE2). As there, `\d`, `\w`, `\s` and `\b` only match ASCII characters.
 
 use core::convert::Infallible;
-use core::fmt::Display;
 
 use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::WhichCaptures;
@@ -35,21 +34,15 @@ pub struct Pattern(Regex);
 pub struct PatternError(String);
 
 impl Pattern {
-    /// Compiles an expression that may match anywhere in a text.
-    ///
-    /// # Errors
-    /// The expression is invalid or too large.
+    /// Compiles an expression that may match anywhere in a text. Fails if it is invalid or too large.
     pub fn new(expression: &str) -> Result<Self, PatternError> {
-        Self::within(COMPILED_MAX, expression, &mut |_| true)?.ok_or_else(|| {
-            PatternError("expression is too complex: use fewer repetitions and Unicode classes".into())
-        })
+        let too_large = "expression is too complex: use fewer repetitions and Unicode classes";
+        Self::of_peer(COMPILED_MAX, expression.as_bytes(), &mut |_| true)?
+            .ok_or_else(|| PatternError(too_large.into()))
     }
 
     /// Compiles `^expression$`, as HashiCorp's Serf does. With `a|b`, the first alternative matches only at
     /// the start of the text, and the second only at its end.
-    ///
-    /// # Errors
-    /// See [`Pattern::new`].
     pub fn anchored(expression: &str) -> Result<Self, PatternError> {
         Self::new(&format!("^{expression}$"))
     }
@@ -63,19 +56,11 @@ impl Pattern {
         expression: &[u8],
         charge: &mut dyn FnMut(usize) -> bool,
     ) -> Result<Option<Self>, PatternError> {
-        let text = core::str::from_utf8(expression).map_err(|_| PatternError("invalid UTF-8".into()))?;
-        Self::within(compiled_max, text, charge)
-    }
-
-    fn within(
-        compiled_max: usize,
-        expression: &str,
-        charge: &mut dyn FnMut(usize) -> bool,
-    ) -> Result<Option<Self>, PatternError> {
+        let expression = str::from_utf8(expression).map_err(|_| PatternError("invalid UTF-8".into()))?;
         if expression.len() > PATTERN_MAX {
             return Err(PatternError(format!("expression is longer than {PATTERN_MAX} bytes")));
         }
-        let invalid = |cause: &dyn Display| PatternError(format!("{cause}: `{expression}`"));
+        let invalid = |cause: &dyn fmt::Display| PatternError(format!("{cause}: `{expression}`"));
         let mut is_allowed = |cost| cost <= compiled_max as u64 * COST_PER_BYTE && charge(cost as usize);
         let text = translate(expression)?;
         if !is_allowed(text.len() as u64 * PARSE_COST) {
@@ -203,11 +188,7 @@ fn translate(expression: &str) -> Result<String, PatternError> {
             }
             ('^', Some(0)) => {}
             // Inside a class, these characters only have a meaning in the crate `regex`.
-            ('[' | '&' | '~', Some(length)) => {
-                *length += 1;
-                out.push('\\');
-            }
-            ('-', Some(length)) if out.ends_with('-') => {
+            ('[' | '&' | '~' | '-', Some(length)) if c != '-' || out.ends_with('-') => {
                 *length += 1;
                 out.push('\\');
             }
@@ -236,10 +217,7 @@ fn translate(expression: &str) -> Result<String, PatternError> {
             Some(c @ ('u' | 'U')) => {
                 return Err(PatternError(format!("invalid escape \\{c}, write \\x{{...}}: `{expression}`")));
             }
-            other => {
-                out.push('\\');
-                out.extend(other);
-            }
+            other => out.extend(['\\'].into_iter().chain(other)),
         }
     }
     Ok(out)

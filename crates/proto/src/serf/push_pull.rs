@@ -9,7 +9,7 @@
 //! them all.
 
 use crate::prelude::*;
-use crate::serf::{Delivery, NodeState, Serf, Status, TRUSTED_MAX, check_length, expect_kind};
+use crate::serf::{Delivery, NodeState, Serf, Status, StoredEvent, TRUSTED_MAX, check_length, expect_kind};
 use crate::swim::{Address, Instant};
 use crate::wire::serf::{Event, Join, Leave, PushPull, UserEvent, UserEvents};
 use crate::wire::{List, MessageKind, serf};
@@ -51,10 +51,9 @@ impl Serf {
             self.table.iter().map(|record| (record.name.as_bytes(), record.status_ltime)).collect();
         let left_members: Vec<&[u8]> =
             self.table.with(Status::Left).map(|record| record.name.as_bytes()).collect();
-        let stored = self.events.slots();
-        let stored: Vec<(u64, Vec<Event<'_>>)> = stored
-            .map(|(ltime, slot)| (ltime, slot.iter().map(|(event, _)| event.to_wire()).collect()))
-            .collect();
+        let to_wire = |slot| VecDeque::iter(slot).map(StoredEvent::to_wire).collect();
+        let stored: Vec<(u64, Vec<Event<'_>>)> =
+            self.events.slots.iter().map(|(ltime, slot)| (*ltime, to_wire(slot))).collect();
         // Other implementations send one slot per Lamport time of the buffer, empty ones included. Receivers
         // ignore the positions, so a time whose slot is taken goes into any free one.
         let size = self.config.event_buffer;
@@ -120,16 +119,11 @@ impl Serf {
 
         self.choose_cutoff(state, own_join);
         // The slots of a ring buffer are not in the order of time after it has wrapped.
-        let mut slots = state.events.iter().flatten();
-        loop {
+        let mut slots = state.events.iter().flatten().peekable();
+        while slots.peek().is_some() {
             let mut batch: Vec<UserEvents<'_>> = slots.by_ref().take(SORTED_MAX).collect();
-            if batch.is_empty() {
-                break;
-            }
-            batch.sort_by_key(|slot_events| slot_events.ltime);
-            for slot_events in batch {
-                self.replay(&slot_events);
-            }
+            batch.sort_by_key(|slot| slot.ltime);
+            batch.iter().for_each(|slot| self.replay(slot));
         }
     }
 
@@ -196,11 +190,10 @@ impl Serf {
     fn replay(&mut self, slot_events: &UserEvents<'_>) {
         for Event { name, payload } in slot_events.events.iter() {
             let event = UserEvent { ltime: slot_events.ltime, name, payload, coalesce: false };
-            if let Err(why) = check_length(&event) {
-                self.unreadable(format_args!("user event in a remote state"), &why);
-                continue;
+            match check_length(&event) {
+                Ok(()) => _ = self.user_event(&event, Delivery::Direct),
+                Err(why) => self.unreadable(format_args!("user event in a remote state"), &why),
             }
-            self.user_event(&event, Delivery::Direct);
         }
     }
 

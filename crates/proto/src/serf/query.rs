@@ -17,7 +17,8 @@ pub const INTERNAL_PREFIX: &str = "_serf_";
 /// let query = Query::new("load").with_payload(*b"1m").to_tag("role", "^web").with_acks();
 /// assert_eq!(query.tags["role"], "^web");
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct Query {
     /// Name of the query. Any bytes are valid, also none. The receiving nodes answer names with
     /// [`INTERNAL_PREFIX`] themselves.
@@ -42,16 +43,7 @@ pub struct Query {
 impl Query {
     /// Creates a query to all nodes, without payload or acks, with the default timeout.
     pub fn new(name: impl Into<Name>) -> Self {
-        Self {
-            name: name.into(),
-            payload: Vec::new(),
-            nodes: Vec::new(),
-            tags: BTreeMap::new(),
-            ack: false,
-            relay_factor: 0,
-            timeout: None,
-            until_timeout: false,
-        }
+        Self { name: name.into(), ..Self::default() }
     }
 
     /// Sets the payload.
@@ -146,7 +138,8 @@ impl Serf {
         let origin = QueryOrigin {
             ltime: query.ltime,
             id: query.id,
-            is_sender: from.is_none_or(|from| from.port == addr.port && from.same_host(&addr)),
+            is_sender: from.is_none_or(|from| from.same_socket(&addr)),
+            is_member: by_member,
             addr,
             name: query.source_node.into(),
             relay_factor: query.relay_factor,
@@ -166,7 +159,7 @@ impl Serf {
         }
         let timeout = Duration::from_nanos(query.timeout.try_into().unwrap_or(0));
         let payload = query.payload.as_deref().unwrap_or_default();
-        let key = self.received_queries.hold(self.now, origin, by_member, timeout);
+        let key = self.received_queries.hold(self.now, origin, timeout);
         let Some(name) = internal else {
             let (ltime, name, source) = (query.ltime, query.name.into(), query.source_node.into());
             let event = QueryEvent { key, ltime, name, payload: payload.into(), source, timeout };

@@ -4,17 +4,17 @@
 //! Failed and left members are in the same table. Only their status differs.
 
 use core::hash::BuildHasher;
-use core::ops::Deref;
 
 use hashbrown::HashTable;
 
 use crate::prelude::*;
 use crate::serf::{CachedCoordinate, Member, Status};
-use crate::swim::{Identity, Instant, Name};
+use crate::swim::{Identity, Instant, Name, Peer};
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Deref)]
 pub(crate) struct Record {
     /// Name, address, tags and versions of the member. Shared with the gossip layer.
+    #[deref(forward)]
     pub(crate) identity: Arc<Identity>,
     status: Status,
     /// Lamport time of the latest intent about the member. Intents with the same or an earlier time are
@@ -31,14 +31,15 @@ pub(crate) struct Record {
 
 impl Record {
     pub(crate) fn new(identity: Arc<Identity>, status: Status) -> Self {
+        let (status_ltime, gone_since, cached_coordinate) = (0, None, None);
         Self {
             identity,
             status,
-            status_ltime: 0,
+            status_ltime,
             from_push_pull: false,
             prune: false,
-            gone_since: None,
-            cached_coordinate: None,
+            gone_since,
+            cached_coordinate,
         }
     }
 
@@ -54,18 +55,17 @@ impl Record {
     pub(crate) fn to_member(&self) -> Member {
         Member::new(&self.identity, self.status)
     }
-}
 
-impl Deref for Record {
-    type Target = Identity;
-    fn deref(&self) -> &Identity {
-        &self.identity
+    pub(crate) fn peer(&self) -> Peer {
+        Peer::new(self.addr.clone(), self.name.clone())
     }
 }
 
-/// The member table. The index of a record is valid until the next removal.
-#[derive(Debug)]
+/// The member table. It dereferences to its records. The index of a record is valid until the next removal.
+#[derive(Debug, Default, Deref, derive_more::DerefMut)]
 pub(crate) struct Table {
+    #[deref(forward)]
+    #[deref_mut(forward)]
     records: Vec<Record>,
     by_name: HashTable<u32>,
     hasher: foldhash::fast::FixedState,
@@ -78,19 +78,8 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn new(seed: u64) -> Self {
-        Self {
-            records: Vec::new(),
-            by_name: HashTable::new(),
-            // Peers choose the names. With a known seed they could create hash collisions.
-            hasher: foldhash::fast::FixedState::with_seed(seed),
-            counts: [0; 5],
-            gone: BTreeSet::new(),
-            version: 1,
-        }
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.records.len()
+        // Peers choose the names. With a known seed they could create hash collisions.
+        Self { hasher: foldhash::fast::FixedState::with_seed(seed), version: 1, ..Self::default() }
     }
 
     pub(crate) fn count(&self, status: Status) -> usize {
@@ -111,10 +100,6 @@ impl Table {
         self.find(name).map(|at| &self.records[at])
     }
 
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Record> {
-        self.records.iter()
-    }
-
     /// The members with this status.
     pub(crate) fn with(&self, status: Status) -> impl Iterator<Item = &Record> {
         self.records.iter().filter(move |r| r.status == status)
@@ -123,8 +108,7 @@ impl Table {
     /// Reserves memory for this many more records.
     pub(crate) fn reserve(&mut self, more: usize) {
         self.records.reserve_exact(more);
-        let Self { records, by_name, hasher, .. } = self;
-        by_name.reserve(more, |at| hasher.hash_one(records[*at as usize].name.as_bytes()));
+        self.by_name.reserve(more, |at| self.hasher.hash_one(self.records[*at as usize].name.as_bytes()));
     }
 
     /// Adds a record. Its name must not be in the table yet.
@@ -132,11 +116,9 @@ impl Table {
         let at = self.records.len();
         self.counts[record.status as usize] += 1;
         self.version += 1;
-        let Self { records, by_name, hasher, .. } = self;
-        by_name.insert_unique(hasher.hash_one(record.name.as_bytes()), at as u32, |at| {
-            hasher.hash_one(records[*at as usize].name.as_bytes())
-        });
         self.records.push(record);
+        let hash = |at: &u32| self.hasher.hash_one(self.records[*at as usize].name.as_bytes());
+        self.by_name.insert_unique(hash(&(at as u32)), at as u32, hash);
         at
     }
 
@@ -162,8 +144,8 @@ impl Table {
     }
 
     /// Failed and left members, in the order in which they failed or left.
-    pub(crate) fn gone(&self) -> impl Iterator<Item = (usize, Instant)> {
-        self.gone.iter().filter_map(|(since, name)| Some((self.find(name.as_bytes())?, *since)))
+    pub(crate) fn gone(&self) -> impl Iterator<Item = usize> {
+        self.gone.iter().filter_map(|(_, name)| self.find(name.as_bytes()))
     }
 
     /// Takes over the current identity of a member from the gossip layer.
@@ -194,18 +176,5 @@ impl Table {
 
     pub(crate) fn version(&self) -> u64 {
         self.version
-    }
-}
-
-impl core::ops::Index<usize> for Table {
-    type Output = Record;
-    fn index(&self, at: usize) -> &Record {
-        &self.records[at]
-    }
-}
-
-impl core::ops::IndexMut<usize> for Table {
-    fn index_mut(&mut self, at: usize) -> &mut Record {
-        &mut self.records[at]
     }
 }

@@ -1,7 +1,7 @@
 //! Tags of a node, and their encoding as metadata of the gossip layer.
 
 use crate::prelude::*;
-use crate::wire::{Malformed, tags as wire};
+use crate::wire::tags as wire;
 
 /// Tags, sorted by key. Invalid UTF-8 in tags of other nodes is replaced by U+FFFD. To read the original
 /// bytes, decode [`crate::serf::Member::meta`] with `crate::wire::tags`.
@@ -27,11 +27,6 @@ pub(crate) fn encode(protocol: u8, tags: &Tags) -> Result<Vec<u8>, TagsTooLong> 
 pub(crate) fn decode(meta: &[u8]) -> Tags {
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     wire::decode(meta).0.into_iter().map(|(key, value)| (text(key), text(value))).collect()
-}
-
-/// Returns the decoding error of a member's tags, if there is one.
-pub(crate) fn fault(meta: &[u8]) -> Option<Malformed> {
-    wire::for_each(meta, |_, _| {}).err()
 }
 
 #[cfg(test)]
@@ -83,7 +78,11 @@ mod tests {
             (b"\xff\x82\xa1a\xa1b\xa1c\x01", tags(&[("a", "b")]), true),
             (b"\xff\x81\xa1k\xa1\xff", tags(&[("k", "\u{fffd}")]), false),
         ] {
-            assert_eq!((decode(meta), fault(meta).is_some()), (want, is_faulty), "{meta:02x?}");
+            assert_eq!(
+                (decode(meta), wire::for_each(meta, |_, _| {}).is_err()),
+                (want, is_faulty),
+                "{meta:02x?}"
+            );
         }
     }
 }

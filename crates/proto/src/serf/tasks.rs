@@ -2,8 +2,10 @@
 //! gossip layer reports its outcome, when its broadcast has been sent often enough, or with a timeout.
 
 use crate::prelude::*;
-use crate::serf::{Failure, Node, NodeState, Outcome, QueueKind, Tags, TooLong, tags};
-use crate::swim::{self as gossip, Address, CommandId, Instant, Name, Peer, Severity, Topic};
+use crate::serf::{Failure, Node, NodeState, Outcome, QueueKind, Tags, tags};
+use crate::swim::{
+    self as gossip, Address, CommandId, ExchangeError, Instant, Name, Origin, Peer, Severity, Topic,
+};
 
 /// Most joins that wait for the running one. Without a limit, a program that repeats joins to unreachable
 /// addresses would keep this node busy for hours after the program has given up.
@@ -33,7 +35,6 @@ pub(crate) enum Task {
     Ping(CommandId),
 }
 
-// Start of the commands.
 impl Node {
     pub(crate) fn join(&mut self, request: JoinRequest) {
         if self.serf.join_ignores_old.is_none() {
@@ -72,7 +73,7 @@ impl Node {
                 self.serf.record_leave();
                 let me = self.name().clone();
                 let message = self.serf.declare_leave(me.as_bytes(), false);
-                if !self.serf.has_alive_peers() || self.broadcast(&message, Task::LeaveIntent).is_err() {
+                if !self.serf.has_alive_peers() || !self.broadcast(&message, Task::LeaveIntent) {
                     self.gossip_leave();
                 }
             }
@@ -115,7 +116,7 @@ impl Node {
         let message = self.serf.declare_leave(name.as_bytes(), prune);
         if !has_recipients {
             self.done(id, Outcome::Ok);
-        } else if let Err(TooLong) = self.broadcast(&message, Task::ForceLeave(id)) {
+        } else if !self.broadcast(&message, Task::ForceLeave(id)) {
             self.fail(id, Failure::NameTooLong(name.as_bytes().len()));
         }
     }
@@ -163,29 +164,28 @@ impl Node {
             self.fail(id, Failure::Shutdown);
         }
     }
-}
 
-// Continuation and end of tasks.
-impl Node {
-    fn next_task_id(&mut self) -> CommandId {
+    fn add_task(&mut self, task: Task, timeout: Option<Instant>) -> CommandId {
         self.last_task += 1;
+        self.tasks.insert(CommandId(self.last_task), (task, timeout));
         CommandId(self.last_task)
     }
 
     /// Starts a task with a command to the gossip layer.
     fn gossip_command(&mut self, task: Task, command: impl FnOnce(CommandId) -> gossip::Command) {
-        let id = self.next_task_id();
-        self.tasks.insert(id, (task, None));
+        let id = self.add_task(task, None);
         self.gossip.handle(self.serf.now, gossip::Input::Command(command(id)), &mut self.serf);
     }
 
-    /// Starts a task with the broadcast of an intent.
-    fn broadcast(&mut self, message: &[u8], task: Task) -> Result<(), TooLong> {
-        let id = self.next_task_id();
-        let dropped = self.serf.queues.push(QueueKind::Own, message, Some(id))?;
+    /// Starts a task with the broadcast of an intent. Returns false if the intent does not fit in a datagram.
+    fn broadcast(&mut self, message: &[u8], task: Task) -> bool {
+        if message.len() > self.serf.queues.room {
+            return false;
+        }
+        let id = self.add_task(task, Some(self.serf.now + self.serf.config.broadcast_timeout));
+        let dropped = self.serf.queues.push(QueueKind::Own, message, None, Origin::UNKNOWN, Some(id));
         self.serf.count_dropped(QueueKind::Own, dropped);
-        self.tasks.insert(id, (task, Some(self.serf.now + self.serf.config.broadcast_timeout)));
-        Ok(())
+        true
     }
 
     pub(crate) fn end_due_broadcasts(&mut self) {
@@ -241,7 +241,7 @@ impl Node {
         }
     }
 
-    fn join_ended(&mut self, id: CommandId, contacted: Vec<Address>, failed: Vec<(Address, String)>) {
+    fn join_ended(&mut self, id: CommandId, contacted: Vec<Address>, failed: Vec<(Address, ExchangeError)>) {
         self.serf.join_ignores_old = None;
         self.serf.has_joined |= !contacted.is_empty();
         // A join intent would cancel a leave that has begun in the meantime.

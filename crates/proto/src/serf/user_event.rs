@@ -1,8 +1,8 @@
 //! User events of this node and of other nodes. Each event is stored, reported and forwarded once.
 
 use crate::prelude::*;
-use crate::serf::{Clock, Delivery, QueueKind, Serf, TooLong, encode_message, event};
-use crate::swim::{Name, Severity, Topic};
+use crate::serf::{Clock, Delivery, QueueKind, Serf, encode, event};
+use crate::swim::{Name, Origin, Severity, Topic};
 use crate::wire::serf::UserEvent;
 use crate::wire::{Malformed, MessageKind, serf};
 
@@ -41,14 +41,19 @@ impl StoredEvent {
     pub(crate) fn to_wire(&self) -> serf::Event<'_> {
         serf::Event { name: self.name.as_bytes(), payload: self.payload.as_deref().map(Cow::Borrowed) }
     }
+
+    /// The approximate memory of the event, in bytes.
+    fn size(&self) -> usize {
+        self.name.as_bytes().len() + self.payload.as_ref().map_or(0, |it| it.len()) + OVERHEAD_BYTES
+    }
 }
 
 /// Events by Lamport time. At a limit, the earliest times are dropped.
 #[derive(Debug)]
 pub(crate) struct EventBuffer {
     size: usize,
-    /// Events by Lamport time, with the bytes that each uses. Empty on an idle node, to save memory.
-    slots: BTreeMap<u64, VecDeque<(StoredEvent, usize)>>,
+    /// Events by Lamport time. Empty on an idle node, to save memory.
+    pub(crate) slots: BTreeMap<u64, VecDeque<StoredEvent>>,
     bytes: usize,
 }
 
@@ -58,25 +63,16 @@ impl EventBuffer {
         Self { size, slots: BTreeMap::new(), bytes: 0 }
     }
 
-    /// All events, by Lamport time.
-    pub(crate) fn slots(&self) -> impl Iterator<Item = (u64, &VecDeque<(StoredEvent, usize)>)> {
-        self.slots.iter().map(|(ltime, slot)| (*ltime, slot))
-    }
-
-    /// Adds an event that uses this many bytes.
-    pub(crate) fn push(&mut self, ltime: u64, bytes: usize, event: StoredEvent) {
+    pub(crate) fn push(&mut self, ltime: u64, event: StoredEvent) {
         let slot = self.slots.entry(ltime).or_default();
-        slot.push_back((event, bytes));
-        self.bytes += bytes;
-        if slot.len() > PER_TIME_MAX
-            && let Some((_, bytes)) = slot.pop_front()
-        {
-            self.bytes -= bytes;
+        self.bytes += event.size();
+        slot.push_back(event);
+        if slot.len() > PER_TIME_MAX {
+            self.bytes -= slot.pop_front().map_or(0, |event| event.size());
         }
-        while (self.slots.len() > self.size || self.bytes > BYTES_MAX)
-            && let Some((_, slot)) = self.slots.pop_first()
-        {
-            self.bytes -= slot.iter().map(|(_, bytes)| bytes).sum::<usize>();
+        while self.slots.len() > self.size || self.bytes > BYTES_MAX {
+            let Some((_, slot)) = self.slots.pop_first() else { return };
+            self.bytes -= slot.iter().map(StoredEvent::size).sum::<usize>();
         }
     }
 }
@@ -96,27 +92,24 @@ impl Serf {
         let payload = (!payload.is_empty()).then_some(Cow::Borrowed(payload));
         let ltime = self.event_clock.time();
         let event = UserEvent { ltime, name: name.as_bytes(), payload, coalesce };
-        let message = encode_message(MessageKind::UserEvent, |w| event.write(w));
+        let message = encode(MessageKind::UserEvent, &event);
         if message.len() > limit {
             return Err(EventTooLong::EncodedConfigured(limit));
         }
         // The event is always new, because the clock is later than all times that it has witnessed.
         self.user_event(&event, Delivery::Gossiped);
-        match self.queues.push(QueueKind::OwnEvent, &message, None) {
-            Ok(dropped) => self.count_dropped(QueueKind::OwnEvent, dropped),
-            // The event is not queued, because it would stay in the queue forever. It is not rejected either:
-            // full states still distribute it, which configurations with a high limit rely on. The warning
-            // explains the delay.
-            Err(TooLong) => {
-                let (len, room) = (message.len(), self.queues.room);
-                self.stats.dropped_broadcasts += 1;
-                let text = format_args!(
-                    "user event '{name}' of {len} bytes exceeds the {room} bytes of a datagram: \
-                     it is not gossiped, only full state exchanges distribute it"
-                );
-                self.notice(Severity::Warn, Topic::Limit, text);
-            }
+        let (len, room) = (message.len(), self.queues.room);
+        if len <= room {
+            self.broadcast(QueueKind::OwnEvent, &message, None, Origin::UNKNOWN);
+            return Ok(());
         }
+        // The event is not rejected: full states still distribute it, which configurations with a high limit rely on.
+        self.stats.dropped_broadcasts += 1;
+        let text = format_args!(
+            "user event '{name}' of {len} bytes exceeds the {room} bytes of a datagram: \
+             it is not gossiped, only full state exchanges distribute it"
+        );
+        self.notice(Severity::Warn, Topic::Limit, text);
         Ok(())
     }
 
@@ -129,11 +122,11 @@ impl Serf {
         };
         self.stats.events += 1;
         self.event_names.count(name);
-        let bytes = name.len() + plain.len() + OVERHEAD_BYTES;
+
         let name = Name::from(name);
         let shared: Arc<[u8]> = plain.into();
         let payload = payload.is_some().then(|| shared.clone());
-        self.events.push(ltime, bytes, StoredEvent { name: name.clone(), payload });
+        self.events.push(ltime, StoredEvent { name: name.clone(), payload });
         // Coalescing keeps only the latest events by Lamport time. An event whose time other nodes may not
         // follow is reported at once, so that it does not displace theirs.
         let coalesce = coalesce && is_plausible && delivery == Delivery::Gossiped;
@@ -160,29 +153,29 @@ mod tests {
     }
 
     fn times(buffer: &EventBuffer) -> Vec<u64> {
-        buffer.slots().map(|(ltime, _)| ltime).collect()
+        buffer.slots.keys().copied().collect()
     }
 
     #[test]
     fn earliest_times_are_dropped_first() {
         let mut buffer = EventBuffer::new(3);
         for ltime in [5, 3, 9, 9, 4] {
-            buffer.push(ltime, 8, event("e"));
+            buffer.push(ltime, event("e"));
         }
-        assert_eq!((times(&buffer), buffer.bytes), ([4, 5, 9].into(), 32));
+        assert_eq!((times(&buffer), buffer.bytes), ([4, 5, 9].into(), 4 * (1 + OVERHEAD_BYTES)));
         assert_eq!(buffer.slots[&9].len(), 2);
-        buffer.push(1, 8, event("e"));
-        assert_eq!((times(&buffer), buffer.bytes), ([4, 5, 9].into(), 32));
+        buffer.push(1, event("e"));
+        assert_eq!((times(&buffer), buffer.bytes), ([4, 5, 9].into(), 4 * (1 + OVERHEAD_BYTES)));
     }
 
     #[test]
     fn full_ring_keeps_the_latest_events() {
         let mut buffer = EventBuffer::new(100);
         for ltime in 0..20 {
-            buffer.push(ltime, BYTES_MAX / 8, event("e"));
+            buffer.push(ltime, event(&"e".repeat(BYTES_MAX / 8 - OVERHEAD_BYTES)));
         }
         assert_eq!(times(&buffer), (12..20).collect::<Vec<_>>());
-        buffer.push(20, BYTES_MAX, event("e"));
+        buffer.push(20, event(&"e".repeat(BYTES_MAX - OVERHEAD_BYTES)));
         assert_eq!((times(&buffer), buffer.bytes), ([20].into(), BYTES_MAX));
     }
 
@@ -190,9 +183,12 @@ mod tests {
     fn events_per_lamport_time_are_limited() {
         let mut buffer = EventBuffer::new(8);
         for n in 0..PER_TIME_MAX + 2 {
-            buffer.push(3, 8, event(&n.to_string()));
+            buffer.push(3, event(&n.to_string()));
         }
-        assert_eq!(buffer.slots[&3][0].0.name, "2");
-        assert_eq!(buffer.bytes, 8 * PER_TIME_MAX);
+        assert_eq!(buffer.slots[&3][0].name, "2");
+        assert_eq!(
+            buffer.bytes,
+            (2..PER_TIME_MAX + 2).map(|n| n.to_string().len() + OVERHEAD_BYTES).sum::<usize>()
+        );
     }
 }

@@ -103,10 +103,7 @@ impl<const D: usize> Vivaldi<D> {
         &self.coordinate
     }
 
-    /// Sets the coordinate.
-    ///
-    /// # Errors
-    /// See [`Coordinate::check`]. The coordinate is then not changed.
+    /// Sets the coordinate, unless it fails [`Coordinate::check`].
     pub fn set_coordinate(&mut self, coordinate: Coordinate<D>) -> Result<(), BadCoordinate> {
         coordinate.check()?;
         self.coordinate = coordinate;
@@ -118,12 +115,8 @@ impl<const D: usize> Vivaldi<D> {
         self.resets
     }
 
-    /// Updates the coordinate with the round trip time to a peer at the coordinate `peer`. Returns the new
-    /// coordinate.
-    ///
-    /// # Errors
-    /// See [`Coordinate::check`] and [`BadCoordinate::RoundTrip`]. Neither the coordinate nor `latencies` is
-    /// then changed.
+    /// Updates the coordinate with the round trip time to a peer, and returns the new one. Fails without a change if
+    /// `peer` fails [`Coordinate::check`], or if `rtt` exceeds [`RTT_MAX`].
     pub fn update<const N: usize>(
         &mut self,
         latencies: &mut Latencies<N>,
@@ -135,7 +128,7 @@ impl<const D: usize> Vivaldi<D> {
             return Err(BadCoordinate::RoundTrip(rtt));
         }
         let rtt = latencies.push(rtt);
-        self.pull(peer, rtt);
+        self.apply_spring(peer, rtt);
         self.adjust(peer, rtt);
         self.apply_gravity();
         if self.coordinate.check().is_err() {
@@ -148,7 +141,7 @@ impl<const D: usize> Vivaldi<D> {
     }
 
     /// Applies the force of the spring, which moves the node towards the peer or away from it.
-    fn pull(&mut self, peer: &Coordinate<D>, rtt: f64) {
+    fn apply_spring(&mut self, peer: &Coordinate<D>, rtt: f64) {
         let Tuning { error_max, error_gain, force_gain, .. } = self.tuning;
         let distance = self.coordinate.distance_to(peer).as_secs_f64();
         let rtt = rtt.max(TINY);

@@ -28,11 +28,6 @@ impl Encoding {
     /// The encoding that every member reads. HashiCorp's Serf sends no checksum either if it does not have
     /// the member's record, and no receiver requires one.
     pub(crate) const COMMON: Self = Self { algorithm: Compression::Lzw, checksum: None };
-
-    /// Length of the checksum in a datagram, in bytes.
-    pub(crate) fn overhead(self) -> usize {
-        self.checksum.map_or(0, Checksum::overhead)
-    }
 }
 
 impl Gossip {
@@ -63,15 +58,9 @@ impl Gossip {
         self.config.algorithms.iter().copied().find(|&a| codecs.compress(a)).unwrap_or(Compression::Lzw)
     }
 
-    /// Maximum length of a checksum in any datagram, in bytes.
-    pub fn checksum_overhead(&self) -> usize {
-        let ours = self.config.checksums.iter().map(|c| c.overhead()).max();
-        ours.unwrap_or_default().max(Checksum::Crc32.overhead())
-    }
-
     /// Stores the codecs from a member's reply. Ignores replies from other addresses.
     pub(crate) fn set_codecs(&mut self, slot: Slot, from: &Address, codecs: Codecs) {
-        if self.has_address(slot, from) {
+        if self.members[slot].addr.same_socket(from) {
             self.members[slot].codecs = codecs;
         }
     }
@@ -79,16 +68,8 @@ impl Gossip {
     /// Applies the codecs in a ping. They can only remove codecs of the member: a forged ping then has no
     /// effect but the use of the common encoding.
     pub(crate) fn restrict_codecs(&mut self, name: &[u8], from: &Address, codecs: Codecs) {
-        if let Some(slot) = self.members.find(name)
-            && self.has_address(slot, from)
-        {
-            let member = &mut self.members[slot];
-            member.codecs = member.codecs.and(codecs);
+        if let Some(slot) = self.members.find(name) {
+            self.set_codecs(slot, from, self.members[slot].codecs.and(codecs));
         }
-    }
-
-    fn has_address(&self, slot: Slot, from: &Address) -> bool {
-        let addr = &self.members[slot].addr;
-        addr.port == from.port && addr.same_host(from)
     }
 }

@@ -1,9 +1,8 @@
 //! Settings of the gossip layer: the three profiles of memberlist, and a faster one.
 
-use core::net::IpAddr;
-
 use crate::prelude::*;
-use crate::swim::{Address, CLAIM_MAX, Identity, Interner, Name};
+use crate::sealed::NonExhaustive;
+use crate::swim::{Address, CLAIM_MAX, Host, Identity, Interner, IpNet, Name};
 use crate::wire::{Checksum, Codecs, Compression, Key};
 
 /// Maximum length of a node's meta data, in bytes.
@@ -15,13 +14,7 @@ pub const PROTOCOL_MIN: u8 = 1;
 /// Highest supported gossip protocol version.
 pub const PROTOCOL_MAX: u8 = 5;
 
-/// The settings of the gossip layer. Start from a profile and change single fields:
-///
-/// ```
-/// use serfdom_proto::swim::{Address, Config};
-/// let mut config = Config::lan("web-1".into(), Address::new(&[10, 0, 0, 1], 7946));
-/// config.probe_interval = core::time::Duration::from_millis(500);
-/// ```
+/// The settings of the gossip layer. Start from a profile, such as [`Config::lan`], and change single fields.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Name of this node, unique in the cluster. It may be any bytes: peers compare names byte by byte.
@@ -107,13 +100,15 @@ pub struct Config {
     pub verify_names: bool,
     /// Whether to refuse to send to a node without a known name.
     pub require_node_names: bool,
-    /// The networks that members may be in. `None` or an empty list allows all addresses.
-    pub allowed_networks: Option<Vec<IpNetwork>>,
+    /// The networks that members may be in. An empty list allows all addresses.
+    pub allowed_networks: Vec<IpNet>,
     /// Limits that protect against floods and invented members.
     pub limits: Limits,
     /// Storage for the identities of members, shared by many nodes of one process. Without it, each node has
     /// its own copies.
     pub interner: Option<Arc<dyn Interner>>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
 }
 
 /// Limits that HashiCorp's Serf lacks. The defaults never affect an honest peer.
@@ -131,6 +126,8 @@ pub struct Limits {
     pub max_inflated_packet: usize,
     /// Maximum number of indirect pings for other nodes that wait for an ack.
     pub max_relays: usize,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
 }
 
 impl Default for Limits {
@@ -145,6 +142,7 @@ impl Default for Limits {
             // A datagram has at most 64 KiB, so honest ones stay far below this.
             max_inflated_packet: 1 << 20,
             max_relays: 1024,
+            _non_exhaustive: NonExhaustive,
         }
     }
 }
@@ -189,9 +187,10 @@ impl Config {
             dead_node_reclaim: Duration::ZERO,
             verify_names: false,
             require_node_names: false,
-            allowed_networks: None,
+            allowed_networks: Vec::new(),
             limits: Limits::default(),
             interner: None,
+            _non_exhaustive: NonExhaustive,
         }
     }
 
@@ -244,7 +243,7 @@ impl Config {
 
     /// The version bytes that this node announces: minimum, maximum and current version of the gossip
     /// protocol, then of the layer above.
-    pub fn versions(&self) -> [u8; 6] {
+    pub(crate) fn versions(&self) -> [u8; 6] {
         let [min, max, current] = self.delegate_versions;
         [PROTOCOL_MIN, PROTOCOL_MAX, self.protocol_version, min, max, current]
     }
@@ -263,108 +262,48 @@ impl Config {
     }
 
     /// Whether a member may have this address.
-    pub(crate) fn allows(&self, host: Option<IpAddr>) -> bool {
-        match self.allowed_networks.as_deref() {
-            None | Some([]) => true,
-            Some(networks) => host.is_some_and(|ip| networks.iter().any(|n| n.contains(ip))),
-        }
+    pub(crate) fn allows(&self, host: &Host) -> bool {
+        let contains = |network: &IpNet| host.ip().is_some_and(|ip| network.contains(&ip));
+        self.allowed_networks.is_empty() || self.allowed_networks.iter().any(contains)
     }
 
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        if !(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&self.protocol_version) {
-            return Err(ConfigError::ProtocolVersion(self.protocol_version));
-        }
-        if self.label.len() > LABEL_MAX {
-            return Err(ConfigError::LabelTooLong(self.label.len()));
-        }
-        if self.meta.len() > META_MAX {
-            return Err(ConfigError::MetaTooLong(self.meta.len()));
-        }
-        if self.name.as_bytes().len() > CLAIM_MAX {
-            return Err(ConfigError::NameTooLong(self.name.as_bytes().len()));
-        }
-        if self.packet_size < 128 || self.packet_size > 65_507 {
-            return Err(ConfigError::PacketSize(self.packet_size));
-        }
-        if self.awareness_max_multiplier == 0 {
-            return Err(ConfigError::Zero("awareness_max_multiplier"));
-        }
-        if let Some(&it) = self.algorithms.iter().find(|a| !a.is_built()) {
-            return Err(ConfigError::AlgorithmNotBuilt(it));
-        }
-        if let Some(&it) = self.checksums.iter().find(|c| !c.is_built()) {
-            return Err(ConfigError::ChecksumNotBuilt(it));
-        }
-        Ok(())
+        use ConfigError::*;
+        let (label, meta, name) = (self.label.len(), self.meta.len(), self.name.as_bytes().len());
+        let (version, size) = (self.protocol_version, self.packet_size);
+        let errors = [
+            (!(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&version)).then_some(ProtocolVersion(version)),
+            (label > LABEL_MAX).then_some(LabelTooLong(label)),
+            (meta > META_MAX).then_some(MetaTooLong(meta)),
+            (name > CLAIM_MAX).then_some(NameTooLong(name)),
+            (!(128..=65_507).contains(&size)).then_some(PacketSize(size)),
+            (self.awareness_max_multiplier == 0).then_some(Zero("awareness_max_multiplier")),
+            self.algorithms.iter().copied().find(|it| !it.is_built()).map(AlgorithmNotBuilt),
+            self.checksums.iter().copied().find(|it| !it.is_built()).map(ChecksumNotBuilt),
+        ];
+        errors.into_iter().flatten().next().map_or(Ok(()), Err)
     }
 }
 
 /// An invalid setting in a [`Config`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ConfigError {
-    /// The gossip protocol version is not supported.
     #[error("gossip protocol version {0} is not in the range [1, 5]")]
     ProtocolVersion(u8),
-    /// The label is too long.
     #[error("the label is {0} bytes long; the limit is 255")]
     LabelTooLong(usize),
-    /// The meta data is too long.
     #[error("the meta data is {0} bytes long; the limit is 512")]
     MetaTooLong(usize),
-    /// The name is too long: messages that contain it would not fit into a datagram.
     #[error("the name is {0} bytes long; the limit is 16384")]
     NameTooLong(usize),
-    /// The packet size is out of range.
     #[error("a packet size of {0} bytes is not in the range [128, 65507]")]
     PacketSize(usize),
-    /// This build does not contain the compression algorithm.
     #[error("compression {0} is unavailable: this build lacks the feature '{feature}'", feature = .0.feature().unwrap_or_default())]
     AlgorithmNotBuilt(Compression),
-    /// This build does not contain the checksum.
     #[error("checksum {0} is unavailable: this build lacks the feature '{feature}'", feature = .0.feature().unwrap_or_default())]
     ChecksumNotBuilt(Checksum),
-    /// The field must not be zero.
     #[error("{0} must not be 0")]
     Zero(&'static str),
-}
-
-/// An IP network in CIDR notation: `10.0.0.0/8`, `fd00::/8`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IpNetwork {
-    base: IpAddr,
-    bits: u32,
-}
-
-impl IpNetwork {
-    /// Whether the network contains the address. An IPv4-mapped IPv6 address counts as IPv4.
-    pub fn contains(&self, ip: IpAddr) -> bool {
-        match (self.base, ip.to_canonical()) {
-            (IpAddr::V4(base), IpAddr::V4(ip)) => {
-                (base.to_bits() ^ ip.to_bits()).leading_zeros() >= self.bits
-            }
-            (IpAddr::V6(base), IpAddr::V6(ip)) => {
-                (base.to_bits() ^ ip.to_bits()).leading_zeros() >= self.bits
-            }
-            _ => false,
-        }
-    }
-}
-
-/// The text is not a network in CIDR notation.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid network {0:?}: expected an address and a prefix length, such as 10.0.0.0/8")]
-pub struct NetworkError(pub String);
-
-impl core::str::FromStr for IpNetwork {
-    type Err = NetworkError;
-    fn from_str(text: &str) -> Result<Self, NetworkError> {
-        let parse = || {
-            let (base, bits) = text.trim().split_once('/')?;
-            let (base, bits): (IpAddr, u32) = (base.parse().ok()?, bits.parse().ok()?);
-            let max = if base.is_ipv4() { 32 } else { 128 };
-            (bits <= max).then_some(Self { base, bits })
-        };
-        parse().ok_or_else(|| NetworkError(text.into()))
-    }
 }

@@ -115,9 +115,7 @@ impl Gossip {
         if let Some(stream) = check.stream {
             self.abort(stream);
         }
-        if check.is_refused
-            && let Some(slot) = self.members.find(check.node.as_bytes())
-        {
+        if let Some(slot) = self.members.find(check.node.as_bytes()).filter(|_| check.is_refused) {
             // A firewall refuses connections, or the process restarted. The port must accept a connection
             // before the next refusal counts as evidence.
             self.members.stream_ports.insert(slot, StreamPort::Dialled(0));
@@ -154,13 +152,9 @@ impl Gossip {
     }
 
     pub(crate) fn stream_refused(&mut self, cx: &mut Cx<'_>, seq: u32) {
-        if let Some(probe) = &self.probe
-            && probe.seq == seq
-        {
-            let target = probe.target;
+        if let Some(target) = self.probe.as_ref().filter(|probe| probe.seq == seq).map(|probe| probe.target) {
             self.ping_indirectly(cx, true);
-            self.check(cx, target);
-            return;
+            return self.check(cx, target);
         }
         let first_wait = self.first_wait();
         let Some(check) = self.checks.get_mut(&seq) else { return };
@@ -171,10 +165,8 @@ impl Gossip {
         }
         check.is_refused = true;
         if cx.now.since(check.began) >= first_wait {
-            let incarnation = check.incarnation;
             self.timers.cancel(Timer::Check(seq));
-            self.checks.remove(&seq);
-            self.refused(cx, subject, incarnation);
+            self.check_timed_out(cx, seq);
         }
     }
 

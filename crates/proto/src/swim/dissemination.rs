@@ -6,7 +6,7 @@ use crate::swim::{
     Slot, State, Transmit,
 };
 use crate::wire::packet::{MAX_PARTS, Outbound, pack_compound, seal_packet};
-use crate::wire::{Checksum, Compression, Kind, Writer, encrypt, swim};
+use crate::wire::{Checksum, Compression, Kind, Value, Writer, encrypt, swim};
 
 /// Overhead of each part of a compound message, in bytes.
 pub(crate) const PART_OVERHEAD: usize = 2;
@@ -73,10 +73,10 @@ impl Gossip {
         if piggyback {
             let sealed = !self.keyring.is_empty() && self.config.verify_outgoing;
             let parts = self.parts.bytes.len() + self.parts.ends.len() * PART_OVERHEAD;
-            let taken = parts + COMPOUND_OVERHEAD + self.envelope(sealed);
+
             let recipient = self.recipient(&to.addr, self.find_at(to));
             let recipient = Recipient { piggybacked: true, counts: true, ..recipient };
-            self.add_broadcasts(cx, recipient, self.config.packet_size.saturating_sub(taken));
+            self.add_broadcasts(cx, recipient, self.room(sealed, parts));
         }
         self.send_parts(to, Encoding::COMMON);
     }
@@ -90,31 +90,20 @@ impl Gossip {
     /// Queues a message about a node, in place of an older one. A message that fits into no gossip datagram
     /// is not queued: it would never be sent, but keep the gossip rounds going. Push/pull still transfers its
     /// content.
-    pub(crate) fn broadcast(
-        &mut self,
-        message: Vec<u8>,
-        subject: Name,
-        origin: Origin,
-        waiter: Option<CommandId>,
-    ) {
+    pub(crate) fn broadcast(&mut self, message: &[u8], node: Name, from: Origin, waiter: Option<CommandId>) {
         if message.len() > self.broadcast_max() {
             self.stats.oversized += 1;
-            self.queue.withdraw(&subject, waiter);
+            self.queue.withdraw(&node, waiter);
         } else {
-            self.queue.push(message.into(), Some(subject), origin, waiter);
+            self.queue.push(message.into(), Some(node), from, waiter);
         }
     }
 
-    /// Length of the longest message that fits into every gossip datagram.
-    fn broadcast_max(&self) -> usize {
-        let taken = COMPOUND_OVERHEAD + self.envelope(!self.keyring.is_empty()) + self.checksum_overhead();
-        self.config.packet_size.saturating_sub(taken + PART_OVERHEAD)
-    }
-
-    /// Drops queued messages that no longer fit. The first key adds overhead to datagrams, so they would
-    /// never be sent.
-    pub(crate) fn drop_oversized(&mut self) {
-        self.stats.oversized += self.queue.drop_longer(self.broadcast_max()) as u64;
+    /// Length of the longest message that fits into every gossip datagram, whatever its checksum.
+    pub(crate) fn broadcast_max(&self) -> usize {
+        let checksums = self.config.checksums.iter().map(|checksum| checksum.overhead());
+        let checksum = checksums.fold(Checksum::Crc32.overhead(), usize::max);
+        self.room(!self.keyring.is_empty(), checksum + PART_OVERHEAD)
     }
 
     /// Runs one gossip round: sends queued messages to a few members.
@@ -131,7 +120,7 @@ impl Gossip {
         }
         let (keep, more) = (self.config.gossip_to_the_dead, self.config.gossip_nodes - targets.len());
         let fit = |slot: Slot, m: &Member| !targets.contains(&slot) && gets_gossip(now, m, keep);
-        let others = self.members.walk(me, &mut self.schedule.recipient, more, fit);
+        let others = self.members.walk(me, &mut self.schedule.recipient, more, &fit);
         targets.extend(others);
         let backlog = self.queue.backlog(PART_OVERHEAD).and(cx.delegate.backlog(PART_OVERHEAD));
         // Under load the ordinary ticks cannot send all repairs, so these also fill the rest of urgent
@@ -143,16 +132,13 @@ impl Gossip {
                 break;
             }
             let encoding = self.encoding(target);
-            let taken = COMPOUND_OVERHEAD + self.envelope(!self.keyring.is_empty()) + encoding.overhead();
+            let room = self.room(!self.keyring.is_empty(), encoding.checksum.map_or(0, Checksum::overhead));
             let to = self.members[target].peer();
             let recipient = self.recipient(&to.addr, Some(target));
             let recipient = Recipient { phase: (!sends_all).then_some(phase), ..recipient };
             self.parts.clear();
-            self.add_broadcasts(cx, recipient, self.config.packet_size.saturating_sub(taken));
-            if self.parts.ends.is_empty() {
-                // All queued messages may have come from this member. The next one may still need them.
-                continue;
-            }
+            self.add_broadcasts(cx, recipient, room);
+            // All queued messages may have come from this member. Then this sends nothing.
             self.send_parts(&to, encoding);
         }
         if phase == Phase::Urgent {
@@ -170,10 +156,11 @@ impl Gossip {
         Recipient { peer: Origin::at(addr), others, counts, piggybacked: false, phase: None }
     }
 
-    /// Length of the label and of the encryption overhead, in bytes.
-    fn envelope(&self, sealed: bool) -> usize {
+    /// The bytes of a datagram that are left after label, encryption, compound header and `used` bytes.
+    fn room(&self, sealed: bool, used: usize) -> usize {
         let label = if self.config.label.is_empty() { 0 } else { 2 + self.config.label.len() };
-        label + if sealed { encrypt::OVERHEAD } else { 0 }
+        let encryption = if sealed { encrypt::OVERHEAD } else { 0 };
+        self.config.packet_size.saturating_sub(label + encryption + COMPOUND_OVERHEAD + used)
     }
 
     /// Adds broadcasts of the gossip layer and of the layer above to `parts`, up to `limit` bytes.
@@ -189,7 +176,7 @@ impl Gossip {
             }
             let mut used = 0;
             if room > overhead {
-                cx.delegate.broadcasts(cx.now, to, overhead, room, &mut |m| {
+                cx.delegate.broadcasts(to, overhead, room, &mut |m| {
                     used += overhead + m.len();
                     parts.push(&[&[Kind::User as u8], m]);
                 });
@@ -224,7 +211,7 @@ impl Gossip {
     }
 
     fn transmit(&mut self, to: &Peer, payload: &[u8], encoding: Encoding) {
-        if self.config.require_node_names && to.is_nameless() {
+        if self.config.require_node_names && to.name().is_empty() {
             self.stats.bad_messages += 1;
             return;
         }
@@ -259,13 +246,6 @@ impl Gossip {
     }
 }
 
-/// Encodes a message in a new buffer.
-pub(crate) fn encode(kind: Kind, write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
-    let mut out = Vec::with_capacity(128);
-    swim::put(&mut out, kind, write);
-    out
-}
-
 /// Whether a member gets gossip. A member that died within the time `keep` gets it, so that it can refute.
 pub(crate) fn gets_gossip(now: Instant, m: &Member, keep: Duration) -> bool {
     match m.state {
@@ -273,4 +253,11 @@ pub(crate) fn gets_gossip(now: Instant, m: &Member, keep: Duration) -> bool {
         State::Dead => m.since.is_some_and(|since| now.since(since) <= keep),
         State::Left => false,
     }
+}
+
+/// Encodes a message in a new buffer.
+pub(crate) fn encode<'a>(kind: Kind, message: &impl Value<'a>) -> Vec<u8> {
+    let mut out = Vec::with_capacity(128);
+    swim::put(&mut out, kind, |w| message.write(w));
+    out
 }

@@ -28,8 +28,7 @@ impl Backlog {
     }
 
     /// The part of the backlog that a round of this phase can send. All of it if `phase` is None.
-    #[must_use]
-    pub fn in_phase(self, phase: Option<Phase>) -> Self {
+    pub(crate) fn in_phase(self, phase: Option<Phase>) -> Self {
         let bytes = match phase {
             None => self.bytes,
             Some(Phase::Urgent) => self.urgent,
@@ -45,7 +44,7 @@ impl Backlog {
 /// A message that is longer than its queue's part still gets enough room, but only one in each datagram. If
 /// it is longer than two thirds of the datagram, it gets room only in every second one.
 #[derive(Debug, Clone, Copy)]
-pub struct FairScheduler<const N: usize> {
+pub(crate) struct FairScheduler<const N: usize> {
     /// For each queue, the number of successive datagrams without room for its next message.
     waited: [u32; N],
 }
@@ -60,7 +59,7 @@ impl<const N: usize> FairScheduler<N> {
     /// Divides `limit` bytes between queues with these backlogs, the most important queue first. Calls `take`
     /// for each queue with its index and the number of bytes it may fill. `take` returns the number of bytes
     /// it filled.
-    pub fn divide(
+    pub(crate) fn divide(
         &mut self,
         mut limit: usize,
         waiting: [Backlog; N],

@@ -1,20 +1,20 @@
-//! The gossip state machine: its parts, its two calls and its timers. The rest of its code is in other
-//! modules: `state.rs` applies claims about members, `probe.rs` detects failures, `dissemination.rs` sends
-//! broadcasts, `stream.rs` handles streams, and `push_pull.rs` exchanges full states.
+//! The gossip state machine: its parts, its two calls and its timers. The other modules of `swim` add its methods.
 
 use crate::prelude::*;
 use crate::swim::{
     AckBatch, Address, Check, Claim, Command, CommandId, Config, ConfigError, Delegate, Departed, Event,
     Exchange, Failure, FairScheduler, INCARNATION_RAISES, Identity, Input, Instant, JoinTask, KeyChange,
-    Keyring, KeyringError, META_MAX, Member, Members, Name, Notice, Origin, Outcome, Output, PART_OVERHEAD,
-    Pacer, Parts, PeerCertificate, Phase, Probe, Quota, REFUTATIONS_ASKED, Relay, Rng, Severity, Slot, Stats,
-    StreamId, Timer, Timers, Topic, TopicLimiter, TransmitQueue, UNPROVEN_BYTES, Unverified, gets_gossip,
-    retransmit_limit,
+    Keyring, KeyringError, META_MAX, Member, Members, Name, Notice, Notification, Origin, Outcome, Output,
+    PART_OVERHEAD, Pacer, Parts, PeerCertificate, Phase, Probe, Quota, REFUTATIONS_ASKED, Reason, Relay, Rng,
+    Severity, Slot, Stats, StreamId, TimeMap, Timer, Topic, TopicLimiter, TransmitQueue, UNPROVEN_BYTES,
+    Unverified, gets_gossip, retransmit_limit,
 };
 use crate::wire::Compressor;
 use crate::wire::packet::Unpacker;
 
 /// The gossip layer of one node. See [`crate::swim::machine`] for how to run it.
+#[derive(derive_more::Debug)]
+#[debug("Gossip({:?}, {} members)", config.name, members.known())]
 pub struct Gossip {
     pub(crate) config: Config,
     pub(crate) rng: Rng,
@@ -35,7 +35,7 @@ pub struct Gossip {
     pub(crate) queue: TransmitQueue,
     /// Divides datagrams between membership changes and messages of the layer above.
     pub(crate) fair_share: FairScheduler<2>,
-    pub(crate) timers: Timers,
+    pub(crate) timers: TimeMap<Timer>,
     pub(crate) schedule: Schedule,
     pub(crate) pacer: Pacer,
     pub(crate) probe: Option<Probe>,
@@ -73,6 +73,8 @@ pub(crate) struct Cx<'a> {
     pub(crate) delegate: &'a mut dyn Delegate,
     /// The peer that sent the current message.
     pub(crate) origin: Origin,
+    /// The events of a [`crate::swim::Membership`].
+    events: Option<&'a mut Events>,
     /// The peer address of the current stream.
     pub(crate) connected_host: Option<Address>,
     /// The certificate of the peer that sent the current message, from transports with certificates.
@@ -82,17 +84,25 @@ pub(crate) struct Cx<'a> {
 }
 
 impl<'a> Cx<'a> {
-    fn new(now: Instant, delegate: &'a mut dyn Delegate) -> Self {
-        Self {
-            now,
-            delegate,
-            origin: Origin::UNKNOWN,
-            connected_host: None,
-            certificate: None,
-            awaits_refutation: false,
+    pub(crate) fn new(now: Instant, delegate: &'a mut dyn Delegate, events: Option<&'a mut Events>) -> Self {
+        let (origin, connected_host, certificate) = (Origin::UNKNOWN, None, None);
+        Self { now, delegate, origin, events, connected_host, certificate, awaits_refutation: false }
+    }
+
+    pub(crate) fn notify(&mut self, what: Notification<'_>) {
+        if let Some(events) = &mut self.events {
+            events.extend(what.to_event());
         }
+        self.delegate.notify(self.now, what);
+    }
+
+    pub(crate) fn notify_message(&mut self, from: &Address, bytes: &[u8]) {
+        let certificate = self.certificate.clone();
+        self.notify(Notification::Message { from, certificate: certificate.as_deref(), bytes });
     }
 }
+
+type Events = VecDeque<Event>;
 
 /// The state of the recurring tasks.
 #[derive(Debug, Default)]
@@ -135,25 +145,22 @@ impl NonceSource {
 
 impl Gossip {
     /// Creates a node that knows only itself, and reports it to the delegate as joined. `seed` must be fresh
-    /// randomness from the operating system. To repeat a run, pass the seed of that run.
-    ///
-    /// # Errors
-    /// Returns an error if a setting is invalid.
+    /// randomness from the operating system. To repeat a run, pass the seed of that run. Fails if a setting is invalid.
     pub fn new(
         config: Config,
         seed: [u8; 32],
         now: Instant,
         delegate: &mut dyn Delegate,
     ) -> Result<Self, ConfigError> {
+        Self::start(&mut Cx::new(now, delegate, None), config, seed)
+    }
+
+    pub(crate) fn start(cx: &mut Cx<'_>, config: Config, seed: [u8; 32]) -> Result<Self, ConfigError> {
         config.check()?;
         let mut rng = Rng::from_seed(seed);
         let mut members = Members::new(rng.next_u64());
-        let me = Identity {
-            name: config.name.clone(),
-            addr: config.advertise.clone(),
-            meta: Arc::from(&[][..]),
-            versions: config.versions(),
-        };
+        let (name, addr) = (config.name.clone(), config.advertise.clone());
+        let me = Identity { name, addr, meta: Arc::default(), versions: config.versions() };
         // Insert the local record first: it must exist even if the delegate rejects this node.
         let me = members.insert(Member::new(config.share(me)));
         let mut machine = Self {
@@ -167,9 +174,9 @@ impl Gossip {
             health: 0,
             queue: TransmitQueue::default(),
             fair_share: FairScheduler::default(),
-            timers: Timers::default(),
+            timers: TimeMap::default(),
             schedule: Schedule {
-                phase: now + rng.duration(config.probe_interval.max(config.gossip_interval)),
+                phase: cx.now + rng.duration(config.probe_interval.max(config.gossip_interval)),
                 recipient: rng.next_u32() as usize,
                 ..Schedule::default()
             },
@@ -200,46 +207,54 @@ impl Gossip {
             rng,
             config,
         };
-        let mut cx = Cx::new(now, delegate);
-        machine.warn_of_exposure(now);
+        machine.warn_of_exposure(cx.now);
         // If the node's own policy rejects it, it is not listed. A notice has reported this.
-        let _ = machine.announce(&mut cx, None);
-        machine.after_input(&mut cx);
+        let _ = machine.announce(cx, None);
+        machine.after_input(cx);
         Ok(machine)
     }
 
     /// Processes one input.
     pub fn handle(&mut self, now: Instant, input: Input<'_, Command>, delegate: &mut dyn Delegate) {
-        let mut cx = Cx::new(now, delegate);
+        self.run(&mut Cx::new(now, delegate, None), input, Self::command);
+    }
+
+    /// Processes one input. `command` runs a command, whose type may belong to the layer above.
+    pub(crate) fn run<C>(
+        &mut self,
+        cx: &mut Cx<'_>,
+        input: Input<'_, C>,
+        command: fn(&mut Self, &mut Cx<'_>, C),
+    ) {
         match input {
             Input::Timeout => {
-                while let Some((due, timer)) = self.timers.pop(now) {
-                    self.handle_timer(&mut cx, due, timer);
+                while let Some((due, timer, ())) = self.timers.pop_if(|due| due <= cx.now) {
+                    self.handle_timer(cx, due, timer);
                 }
             }
-            Input::Datagram { from, bytes } => self.datagram(&mut cx, &from, bytes),
+            Input::Datagram { from, bytes } => self.datagram(cx, &from, bytes),
             Input::CertifiedDatagram { from, certificate, bytes } => {
                 cx.certificate = Some(certificate);
-                self.datagram(&mut cx, &from, bytes);
+                self.datagram(cx, &from, bytes);
             }
-            Input::Stream { id, event } => self.stream_event(&mut cx, id, event),
-            Input::Command(command) => self.command(&mut cx, command),
+            Input::Stream { id, event } => self.stream_event(cx, id, event),
+            Input::Command(it) => command(self, cx, it),
         }
-        self.after_input(&mut cx);
+        self.after_input(cx);
     }
 
     /// Returns the next action for the driver. [`Output::Timeout`] means that there is none until the next
     /// input.
     pub fn poll(&mut self) -> Output<Event> {
-        self.outputs.pop_front().unwrap_or_else(|| {
-            let (due, reason) = self.timers.first();
-            Output::Timeout(due, reason)
+        self.outputs.pop_front().unwrap_or_else(|| match self.timers.first() {
+            Some((due, timer)) => Output::Timeout(Some(due), timer.reason()),
+            None => Output::Timeout(None, Reason::Idle),
         })
     }
 
     /// Schedules broadcasts that the delegate queued outside of [`Gossip::handle`].
     pub fn wake(&mut self, now: Instant, delegate: &mut dyn Delegate) {
-        self.after_input(&mut Cx::new(now, delegate));
+        self.after_input(&mut Cx::new(now, delegate, None));
     }
 
     /// Adds members that the owner knows from elsewhere, without gossip and without notifying the delegate.
@@ -319,7 +334,7 @@ impl Gossip {
         let identity = Identity { meta, ..Identity::clone(&me.identity) };
         let claim = Claim::alive(&identity, incarnation);
         let result = match cx.delegate.accept_alive(&claim) {
-            Ok(()) if self.config.allows(identity.addr.host.ip()) => Ok(()),
+            Ok(()) if self.config.allows(&identity.addr.host) => Ok(()),
             Ok(()) => Err("its address is not in an allowed network".into()),
             Err(refusal) => Err(refusal.0),
         };
@@ -330,14 +345,14 @@ impl Gossip {
         result
     }
 
-    fn command(&mut self, cx: &mut Cx<'_>, command: Command) {
+    pub(crate) fn command(&mut self, cx: &mut Cx<'_>, command: Command) {
         match command {
             Command::Join { id, peers } => self.join(cx, id, peers),
             Command::Leave { id, timeout } => {
-                if self.left {
+                if mem::replace(&mut self.left, true) {
                     return self.done(id, Outcome::Ok);
                 }
-                self.left = true;
+
                 let (name, incarnation) = (self.my_name(), self.members[self.me].incarnation);
                 let wait = self.has_peers() && !self.members[self.me].state.is_gone();
                 self.dead(cx, incarnation, name.as_bytes(), name.as_bytes(), wait.then_some(id));
@@ -359,7 +374,7 @@ impl Gossip {
                 self.await_broadcast(cx, id, wait, timeout);
             }
             Command::Ping { id, ref peer } | Command::SendReliable { id, to: ref peer, .. }
-                if self.config.require_node_names && peer.is_nameless() =>
+                if self.config.require_node_names && peer.name().is_empty() =>
             {
                 self.done(id, Outcome::Failed(Failure::NameRequired));
             }
@@ -376,17 +391,13 @@ impl Gossip {
 
     pub(crate) fn change_keyring(&mut self, change: KeyChange) -> Result<(), KeyringError> {
         match change {
-            KeyChange::Install(key) => {
-                let is_first = self.keyring.is_empty();
-                self.keyring.install(key);
-                if is_first {
-                    self.drop_oversized();
-                }
-                Ok(())
-            }
-            KeyChange::Use(key) => self.keyring.make_primary(&key),
-            KeyChange::Remove(key) => self.keyring.remove(&key),
+            KeyChange::Install(key) => self.keyring.install(key),
+            KeyChange::Use(key) => return self.keyring.make_primary(&key),
+            KeyChange::Remove(key) => return self.keyring.remove(&key),
         }
+        // The first key adds overhead to datagrams. Messages that no longer fit would never be sent.
+        self.stats.oversized += self.queue.drop_longer(self.broadcast_max()) as u64;
+        Ok(())
     }
 
     pub(crate) fn has_peers(&self) -> bool {
@@ -461,7 +472,7 @@ impl Gossip {
         }
         if !has_others {
             self.timers.cancel(Timer::PushPull);
-        } else if !self.timers.is_set(Timer::PushPull) && !self.config.push_pull_interval.is_zero() {
+        } else if self.timers.get(&Timer::PushPull).is_none() && !self.config.push_pull_interval.is_zero() {
             let stagger = self.rng.duration(self.config.push_pull_interval);
             self.set_push_pull(now + stagger);
         }
@@ -472,7 +483,7 @@ impl Gossip {
     fn set_tick(&mut self, now: Instant, timer: Timer, interval: Duration, has_work: bool) {
         if !has_work {
             self.timers.cancel(timer);
-        } else if !self.timers.is_set(timer) {
+        } else if self.timers.get(&timer).is_none() {
             let step = interval.as_nanos().max(1);
             let phase = u128::from(self.schedule.phase.as_nanos()) % step;
             let rest = (u128::from(now.as_nanos()) + step - phase) % step;
@@ -493,7 +504,7 @@ impl Gossip {
         // miss a join until the next push/pull.
         let needs_credit = changes.urgent == 0 && urgent < self.config.packet_size;
         let due = self.pacer.next_round(self.config.gossip_pause, needs_credit).max(cx.now);
-        if self.timers.due(Timer::UrgentGossip).is_none_or(|set| set > due) {
+        if self.timers.get(&Timer::UrgentGossip).is_none_or(|(set, ())| set > due) {
             self.timers.set(Timer::UrgentGossip, due);
         }
     }
@@ -534,20 +545,11 @@ impl Gossip {
     }
 
     /// Emits a notice, unless the rate limit of its topic is exceeded.
-    pub(crate) fn notice(
-        &mut self,
-        now: Instant,
-        severity: Severity,
-        topic: Topic,
-        text: fmt::Arguments<'_>,
-    ) {
-        match self.limiter.admit(now, topic) {
-            Some(others) => {
-                let notice = Notice::new(severity, topic, alloc::fmt::format(text), others);
-                self.outputs.push_back(Output::Event(Event::Notice(notice)));
-            }
-            None => self.stats.notices_suppressed += 1,
-        }
+    pub(crate) fn notice(&mut self, now: Instant, level: Severity, topic: Topic, text: fmt::Arguments<'_>) {
+        let notice =
+            self.limiter.admit(now, topic).map(|suppressed| Notice::new(level, topic, text, suppressed));
+        self.stats.notices_suppressed += u64::from(notice.is_none());
+        self.outputs.extend(notice.map(|notice| Output::Event(Event::Notice(notice))));
     }
 
     /// Warns about a public address without encryption. Encryption is off by default, as in HashiCorp's Serf.
@@ -567,23 +569,8 @@ impl Gossip {
 /// See [`Gossip::push_pull_after_growth`]. Gossip reaches all members of very small clusters directly.
 const GROWTH_MIN: usize = 2;
 
-impl fmt::Debug for Gossip {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Gossip")
-            .field("me", self.local())
-            .field("members", &self.members.known())
-            .field("queued", &self.queue.len())
-            .field("stats", &self.stats)
-            .finish_non_exhaustive()
-    }
-}
-
 /// The factor by which a cluster of `n` nodes extends the time between push/pulls: 1 for up to 32 nodes, and
 /// 1 more for each doubling beyond that.
 pub fn push_pull_scale(n: usize) -> u32 {
-    if n <= 32 {
-        return 1;
-    }
-    let doublings = libm::ceil(libm::log2(n as f64) - libm::log2(32.0));
-    doublings as u32 + 1
+    1 + n.div_ceil(32).next_power_of_two().ilog2()
 }

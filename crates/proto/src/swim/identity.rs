@@ -7,8 +7,13 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use crate::prelude::*;
 
 /// The name of a node: bytes, usually text, that are compared and forwarded verbatim. Cloning does not copy
-/// them.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// them. Bytes that are not UTF-8 are shown as U+FFFD.
+#[derive(
+    Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Display, derive_more::Debug, derive_more::AsRef,
+)]
+#[display("{}", String::from_utf8_lossy(_0))]
+#[debug("\"{self}\"")]
+#[as_ref([u8])]
 pub struct Name(Arc<[u8]>);
 
 impl Name {
@@ -55,51 +60,13 @@ impl Borrow<[u8]> for Name {
     }
 }
 
-impl AsRef<[u8]> for Name {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-/// Shows bytes that are not UTF-8 as U+FFFD.
-impl fmt::Display for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&String::from_utf8_lossy(&self.0))
-    }
-}
-
-/// Serialized like [`Display`](fmt::Display) shows it.
-#[cfg(feature = "serde")]
-impl serde::Serialize for Name {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-/// Serialized like [`Display`](fmt::Display) shows it.
-#[cfg(feature = "serde")]
-impl serde::Serialize for Address {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl fmt::Debug for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "\"{self}\"")
-    }
-}
-
-/// Maximum length of a name in a log line, in bytes.
-const LOGGED_NAME_MAX: usize = 128;
-
 /// A name for a log line. It is cut after 128 bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct LoggedName<'a>(pub &'a [u8]);
 
 impl fmt::Display for LoggedName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = &self.0[..self.0.len().min(LOGGED_NAME_MAX)];
+        let shown = &self.0[..self.0.len().min(128)];
         f.write_str(&String::from_utf8_lossy(shown))?;
         f.write_str(if shown.len() < self.0.len() { "..." } else { "" })
     }
@@ -107,7 +74,7 @@ impl fmt::Display for LoggedName<'_> {
 
 /// The host of an address. Peers compare it byte by byte: the 4-byte and the 16-byte form of an IPv4 address
 /// are different hosts.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Host {
     /// Four bytes: IPv4.
     V4([u8; 4]),
@@ -145,7 +112,8 @@ pub trait Interner: fmt::Debug + Send + Sync {
 }
 
 /// The address of a node: a host and a port.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("{self}")]
 pub struct Address {
     /// The host.
     pub host: Host,
@@ -165,13 +133,8 @@ impl Host {
 
     /// Creates a host from its bytes on the wire.
     pub fn from_bytes(bytes: &[u8]) -> Self {
-        if let Ok(b) = bytes.try_into() {
-            Self::V4(b)
-        } else if let Ok(b) = bytes.try_into() {
-            Self::V6(b)
-        } else {
-            Self::Other(bytes.into())
-        }
+        let ip = bytes.try_into().map(Self::V4).or_else(|_| bytes.try_into().map(Self::V6));
+        ip.unwrap_or_else(|_| Self::Other(bytes.into()))
     }
 
     /// The IP address; IPv4-mapped IPv6 is converted to IPv4. `None` if the host is not an IP address.
@@ -180,6 +143,16 @@ impl Host {
             Self::V4(b) => Some(IpAddr::V4(Ipv4Addr::from(*b))),
             Self::V6(b) => Some(Ipv6Addr::from(*b).to_canonical()),
             Self::Other(_) => None,
+        }
+    }
+
+    /// The part that usually belongs to one owner: an IPv4 address, or the first 64 bits of an IPv6 address.
+    #[must_use]
+    pub fn network(&self) -> Self {
+        match self.ip() {
+            Some(IpAddr::V4(ip)) => Self::V4(ip.octets()),
+            Some(IpAddr::V6(ip)) => Self::V6((ip.to_bits() >> 64 << 64).to_be_bytes()),
+            None => self.clone(),
         }
     }
 }
@@ -199,6 +172,11 @@ impl Address {
     pub fn same_host(&self, other: &Self) -> bool {
         self.host == other.host || (self.host.ip().is_some() && self.host.ip() == other.host.ip())
     }
+
+    /// Whether both addresses have the [same host](Address::same_host) and the same port.
+    pub fn same_socket(&self, other: &Self) -> bool {
+        self.port == other.port && self.same_host(other)
+    }
 }
 
 /// IPv4 and IPv4-mapped IPv6 become four bytes, other IPv6 addresses sixteen.
@@ -214,19 +192,11 @@ impl From<SocketAddr> for Address {
 
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.ip() {
-            Some(ip) => ip.fmt(f),
-            None => {
-                f.write_str("0x")?;
-                self.as_bytes().iter().try_for_each(|b| write!(f, "{b:02x}"))
-            }
+        if let Some(ip) = self.ip() {
+            return ip.fmt(f);
         }
-    }
-}
-
-impl fmt::Debug for Host {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
+        f.write_str("0x")?;
+        self.as_bytes().iter().try_for_each(|b| write!(f, "{b:02x}"))
     }
 }
 
@@ -236,11 +206,5 @@ impl fmt::Display for Address {
             Some(a) => a.fmt(f),
             None => write!(f, "{}:{}", self.host, self.port),
         }
-    }
-}
-
-impl fmt::Debug for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }

@@ -1,7 +1,7 @@
 //! Joins: a push/pull with each of several peers.
 
 use crate::prelude::*;
-use crate::swim::{Address, CommandId, Cx, Failure, Gossip, Instant, Outcome, Peer, Purpose};
+use crate::swim::{Address, CommandId, Cx, ExchangeError, Gossip, Instant, Outcome, Peer, Purpose};
 
 /// Peers that one join contacts at the same time, so that an unreachable address delays the others little.
 const JOIN_WIDTH: usize = 8;
@@ -15,7 +15,7 @@ pub(crate) struct JoinTask {
     /// [`Gossip::join_again`].
     pub(crate) second: Option<(Peer, Instant)>,
     pub(crate) contacted: Vec<Address>,
-    pub(crate) failed: Vec<(Address, String)>,
+    pub(crate) failed: Vec<(Address, ExchangeError)>,
 }
 
 impl Gossip {
@@ -30,12 +30,12 @@ impl Gossip {
             && task.active < JOIN_WIDTH
             && let Some(peer) = task.waiting.pop_front()
         {
-            if self.config.require_node_names && peer.is_nameless() {
-                task.failed.push((peer.addr, Failure::NameRequired.to_string()));
+            if self.config.require_node_names && peer.name().is_empty() {
+                task.failed.push((peer.addr, ExchangeError::NameRequired));
                 continue;
             }
             task.active += 1;
-            if peer.is_nameless() || self.config.disable_stream_pings {
+            if peer.name().is_empty() || self.config.disable_stream_pings {
                 self.push_pull(cx, peer, Purpose::Join(id), cx.now);
             } else {
                 self.stats.streams_dialled += 1;

@@ -1,7 +1,8 @@
 //! The encryption keys: the first one encrypts, all of them decrypt.
 
 use crate::prelude::*;
-use crate::wire::Key;
+use crate::swim::Config;
+use crate::wire::{Inbound, Key};
 
 /// An ordered list of distinct keys. Without keys there is no encryption.
 #[derive(Debug, Clone, Default)]
@@ -9,18 +10,17 @@ pub struct Keyring(Vec<Key>);
 
 /// The reason why a change of the keyring was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum KeyringError {
-    /// The key is not in the keyring, so it cannot become the primary key.
     #[error("requested key is not in the keyring")]
     NotInRing,
-    /// The primary key cannot be removed.
     #[error("removing the primary key is not allowed")]
     IsPrimary,
 }
 
 impl Keyring {
     /// Creates a keyring. The first key becomes the primary one; duplicates are dropped.
-    pub fn new(keys: impl IntoIterator<Item = Key>) -> Self {
+    pub(crate) fn new(keys: impl IntoIterator<Item = Key>) -> Self {
         let mut ring = Self::default();
         keys.into_iter().for_each(|key| ring.install(key));
         ring
@@ -41,28 +41,26 @@ impl Keyring {
         self.0.is_empty()
     }
 
+    pub(crate) fn inbound<'k>(&'k self, config: &'k Config) -> Inbound<'k> {
+        Inbound { label: &config.label, keys: &self.0, verify_incoming: config.verify_incoming }
+    }
+
     /// Adds a key at the end. No effect if it exists.
-    pub fn install(&mut self, key: Key) {
+    pub(crate) fn install(&mut self, key: Key) {
         if !self.0.contains(&key) {
             self.0.push(key);
         }
     }
 
     /// Makes a key the primary one. The others keep their order.
-    ///
-    /// # Errors
-    /// [`KeyringError::NotInRing`] if the key is not in the keyring.
-    pub fn make_primary(&mut self, key: &Key) -> Result<(), KeyringError> {
+    pub(crate) fn make_primary(&mut self, key: &Key) -> Result<(), KeyringError> {
         let at = self.0.iter().position(|k| k == key).ok_or(KeyringError::NotInRing)?;
         self.0[..=at].rotate_right(1);
         Ok(())
     }
 
-    /// Removes a key. No effect if it does not exist.
-    ///
-    /// # Errors
-    /// [`KeyringError::IsPrimary`] if it is the primary key.
-    pub fn remove(&mut self, key: &Key) -> Result<(), KeyringError> {
+    /// Removes a key, unless it is the primary one. No effect if it does not exist.
+    pub(crate) fn remove(&mut self, key: &Key) -> Result<(), KeyringError> {
         if self.primary() == Some(key) {
             return Err(KeyringError::IsPrimary);
         }

@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 
 use crate::prelude::*;
-use crate::swim::{Instant, Name};
+use crate::swim::{Instant, Name, TimeMap};
 
 /// Incarnations up to this value are accepted as claimed. Members exceed it only through false claims.
 pub(crate) const INCARNATION_TRUSTED: u32 = 1 << 31;
@@ -52,25 +52,23 @@ pub(crate) const UNKNOWN_HOSTS_PART: usize = 64;
 
 /// A rate limit: a number of items or bytes per second.
 #[derive(Debug, Clone)]
-pub struct Quota {
+pub(crate) struct Quota {
     began: Instant,
     left: u32,
     max: u32,
 }
 
 impl Quota {
-    /// Creates a quota of `max` per second.
-    pub fn new(max: u32) -> Self {
+    pub(crate) fn new(max: u32) -> Self {
         Self { began: Instant::ZERO, left: max, max }
     }
 
-    /// Takes one. Returns false if none is left in this second.
-    pub fn take(&mut self, now: Instant) -> bool {
+    pub(crate) fn take(&mut self, now: Instant) -> bool {
         self.take_many(now, 1)
     }
 
     /// Takes `n`. If fewer are left in this second, returns false and takes nothing.
-    pub fn take_many(&mut self, now: Instant, n: usize) -> bool {
+    pub(crate) fn take_many(&mut self, now: Instant, n: usize) -> bool {
         if now.since(self.began) >= Duration::from_secs(1) {
             self.began = now;
             self.left = self.max;
@@ -85,66 +83,43 @@ impl Quota {
 /// claim would bring such a member back: a replayed message, or a claim from a virtual machine that was
 /// suspended.
 #[derive(Debug, Default)]
-pub(crate) struct Departed {
-    by_name: BTreeMap<Name, (u32, Instant)>,
-    order: VecDeque<(Instant, Name)>,
-}
+pub(crate) struct Departed(TimeMap<Name, u32>);
 
 impl Departed {
     /// Stores a member that left or died. Names longer than [`ACCUSER_MAX`] are ignored: they come from false
     /// claims and would only fill the memory.
     pub(crate) fn insert(&mut self, now: Instant, name: Name, incarnation: u32) {
-        if name.as_bytes().len() > ACCUSER_MAX {
-            return;
+        if name.as_bytes().len() <= ACCUSER_MAX {
+            self.0.insert(name, now, incarnation);
+            let is_full = self.0.len() > DEPARTED_MAX;
+            self.0.pop_if(|_| is_full);
+            while self.0.pop_if(|since| now.since(since) > DEPARTED_FOR).is_some() {}
         }
-        while let Some((since, _)) = self.order.front()
-            && (now.since(*since) > DEPARTED_FOR || self.order.len() >= DEPARTED_MAX)
-        {
-            let Some((since, name)) = self.order.pop_front() else { break };
-            if self.by_name.get(&name).is_some_and(|(_, at)| *at == since) {
-                self.by_name.remove(&name);
-            }
-        }
-        self.order.push_back((now, name.clone()));
-        self.by_name.insert(name, (incarnation, now));
     }
 
     /// Returns the last incarnation of a member that left or died within [`DEPARTED_FOR`].
     pub(crate) fn get(&self, now: Instant, name: &[u8]) -> Option<u32> {
-        let (incarnation, since) = self.by_name.get(name)?;
-        (now.since(*since) <= DEPARTED_FOR).then_some(*incarnation)
+        self.0.get(name).filter(|(since, _)| now.since(*since) <= DEPARTED_FOR).map(|(_, it)| *it)
     }
 
     pub(crate) fn remove(&mut self, name: &[u8]) {
-        self.by_name.remove(name);
+        self.0.remove(name);
     }
 }
 
 /// Whether an address is publicly reachable: outside of the special ranges of RFC 6890.
 pub(crate) fn is_public(ip: IpAddr) -> bool {
-    match ip {
+    let is_special = match ip {
         IpAddr::V4(ip) => {
-            let [a, b, ..] = ip.octets();
-            !(ip.is_private()
-                || ip.is_loopback()
-                || ip.is_link_local()
-                || ip.is_unspecified()
-                || ip.is_documentation()
-                || ip.is_multicast()
-                || (a == 100 && (64..128).contains(&b))
-                || (a == 198 && (b == 18 || b == 19))
-                || a >= 240)
+            let is_reserved =
+                matches!(ip.octets(), [100, 64..128, ..] | [198, 18 | 19, ..] | [240..=255, ..]);
+            is_reserved || ip.is_private() || ip.is_link_local() || ip.is_documentation()
         }
         IpAddr::V6(ip) => {
-            let first = ip.segments()[0];
-            !(ip.is_loopback()
-                || ip.is_unspecified()
-                || ip.is_multicast()
-                || first & 0xfe00 == 0xfc00
-                || first & 0xffc0 == 0xfe80
-                || (first == 0x2001 && ip.segments()[1] == 0xdb8))
+            ip.is_unique_local() || ip.is_unicast_link_local() || matches!(ip.segments(), [0x2001, 0xdb8, ..])
         }
-    }
+    };
+    !(is_special || ip.is_loopback() || ip.is_unspecified() || ip.is_multicast())
 }
 
 #[cfg(test)]

@@ -5,14 +5,11 @@ use crate::swim::Instant;
 
 /// The log level of a notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[expect(missing_docs, reason = "the levels are those of the crate `log`")]
 pub enum Severity {
-    /// Details that help to find a fault.
     Debug,
-    /// A normal event.
     Info,
-    /// A problem that may need attention.
     Warn,
-    /// A failure.
     Error,
 }
 
@@ -45,9 +42,6 @@ pub enum Topic {
     /// A risky setting.
     Config,
 }
-
-/// The number of topics. They are numbered from 0, so that they index an array.
-const TOPICS: usize = Topic::Config as usize + 1;
 
 /// A log line.
 #[derive(Debug, Clone)]
@@ -112,34 +106,34 @@ impl fmt::Display for Suppressed {
     }
 }
 
-/// Limits the notices of each topic.
+/// Limits the notices of each topic. The last topic gives their number.
 #[derive(Debug, Clone, Default)]
-pub struct TopicLimiter([LogLimiter; TOPICS]);
+pub(crate) struct TopicLimiter([LogLimiter; Topic::Config as usize + 1]);
 
 impl TopicLimiter {
-    /// Allows a line of the topic. Returns what it must report about suppressed ones, or `None` if it is
-    /// suppressed itself.
-    pub fn admit(&mut self, now: Instant, topic: Topic) -> Option<Suppressed> {
+    pub(crate) fn admit(&mut self, now: Instant, topic: Topic) -> Option<Suppressed> {
         self.0[topic as usize].admit(now, BURST)
     }
 }
 
 impl Notice {
-    /// Creates a notice, and appends the remark about suppressed lines. Control characters are escaped,
-    /// because peers may put them into names: one notice must be one line.
-    pub fn new(severity: Severity, topic: Topic, mut text: String, others: Suppressed) -> Self {
-        if text.contains(char::is_control) {
-            text = text.chars().fold(String::with_capacity(text.len() + 16), |mut out, c| {
-                if c.is_control() {
-                    out.extend(c.escape_default());
-                } else {
-                    out.push(c);
-                }
-                out
-            });
+    /// Creates a notice, and appends the remark about suppressed lines. The text is [`Escaped`].
+    pub fn new(severity: Severity, topic: Topic, text: impl fmt::Display, suppressed: Suppressed) -> Self {
+        Self { severity, topic, text: format!("{}{suppressed}", Escaped(text)) }
+    }
+}
+
+/// Shows a text with its control characters escaped. Peers may put them into names, and a log line must be one line.
+#[derive(Debug, Clone, Copy)]
+pub struct Escaped<T>(pub T);
+
+impl<T: fmt::Display> fmt::Display for Escaped<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = self.0.to_string();
+        if !text.contains(char::is_control) {
+            return f.write_str(&text);
         }
-        text.push_str(&others.to_string());
-        Self { severity, topic, text }
+        text.chars().try_for_each(|c| if c.is_control() { c.escape_default().fmt(f) } else { c.fmt(f) })
     }
 }
 
@@ -152,8 +146,8 @@ mod tests {
     #[test]
     fn excess_lines_of_a_topic_are_suppressed_and_counted() {
         let mut l = TopicLimiter::default();
-        let told = (0..100).filter(|_| l.admit(Instant::ZERO, Topic::BadPacket).is_some()).count();
-        assert_eq!(told, BURST as usize);
+        let admitted = (0..100).filter(|_| l.admit(Instant::ZERO, Topic::BadPacket).is_some()).count();
+        assert_eq!(admitted, BURST as usize);
         assert_eq!(l.admit(Instant::ZERO, Topic::BadStream), Some(Suppressed::default()));
         let others = l.admit(Instant::ZERO + WINDOW, Topic::BadPacket).unwrap();
         assert_eq!(others.to_string(), " (90 similar lines suppressed)");
@@ -163,11 +157,11 @@ mod tests {
     #[test]
     fn last_line_before_suppression_announces_it() {
         let mut l = TopicLimiter::default();
-        let told: Vec<String> = (0..100)
+        let admitted: Vec<String> = (0..100)
             .filter_map(|_| l.admit(Instant::ZERO, Topic::BadPacket))
             .map(|others| others.to_string())
             .collect();
-        assert_eq!(told[..BURST as usize - 1], [""; BURST as usize - 1]);
-        assert_eq!(told[BURST as usize - 1..], [" (similar lines are suppressed for up to 10s)"]);
+        assert_eq!(admitted[..BURST as usize - 1], [""; BURST as usize - 1]);
+        assert_eq!(admitted[BURST as usize - 1..], [" (similar lines are suppressed for up to 10s)"]);
     }
 }

@@ -1,14 +1,7 @@
-//! The interface between a state machine and its driver: two calls, `handle` and `poll`.
+//! The interface between a state machine and its driver: two calls, `handle` and `poll`. The
+//! [front page](crate) shows the loop that runs them.
 //!
-//! A driver runs this loop:
-//!
-//! 1. Wait for a datagram, a stream event, a command, or the deadline that `poll` returned last.
-//! 2. Read the clock once, and pass the input to [`Machine::handle`].
-//! 3. Call [`Machine::poll`] until it returns [`Output::Timeout`], and execute each output.
-//! 4. Continue with step 1.
-//!
-//! The machine decides what is sent on streams. The driver only dials, transfers bytes and reports the
-//! results.
+//! The machine decides what is sent on streams. The driver only dials, transfers bytes and reports the results.
 
 use crate::prelude::*;
 use crate::swim::{Address, Instant, Name, PeerCertificate};
@@ -18,9 +11,9 @@ pub(crate) const EVENTS_KEPT: usize = 256;
 
 /// A state machine that a driver can run.
 pub trait Machine {
-    /// The requests of the machine's owner.
+    /// The commands of the program.
     type Command;
-    /// The events that the machine reports to its owner.
+    /// The events that the machine reports to the program.
     type Event;
 
     /// Processes one input. `now` must never decrease between calls.
@@ -41,52 +34,31 @@ pub trait Machine {
 
 /// An input of a machine.
 #[derive(Debug)]
+#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Input<'a, C> {
     /// The deadline of the last [`Output::Timeout`] has passed.
     Timeout,
-    /// A datagram was received. It is decrypted in place.
-    Datagram {
-        /// The socket address of the sender.
-        from: Address,
-        /// The whole datagram.
-        bytes: &'a mut [u8],
-    },
-    /// A datagram was received on a connection whose peer has presented a certificate.
-    CertifiedDatagram {
-        /// The socket address of the sender.
-        from: Address,
-        /// The certificate of the sender.
-        certificate: Arc<dyn PeerCertificate>,
-        /// The whole datagram.
-        bytes: &'a mut [u8],
-    },
+    /// A datagram was received from this socket address. It is decrypted in place.
+    Datagram { from: Address, bytes: &'a mut [u8] },
+    /// A datagram was received on a connection whose peer has presented this certificate.
+    CertifiedDatagram { from: Address, certificate: Arc<dyn PeerCertificate>, bytes: &'a mut [u8] },
     /// An event on a stream.
-    Stream {
-        /// The stream.
-        id: StreamId,
-        /// The event.
-        event: StreamEvent<'a>,
-    },
-    /// A request of the owner.
+    Stream { id: StreamId, event: StreamEvent<'a> },
+    /// A command of the program.
     Command(C),
 }
 
 /// An action for the driver.
 #[derive(Debug)]
+#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Output<E> {
     /// Send this datagram from the bound gossip socket.
     Datagram(Transmit),
     /// Execute an action on a stream.
-    Stream {
-        /// The stream.
-        id: StreamId,
-        /// The action.
-        action: StreamAction,
-    },
-    /// Report an event to the owner.
+    Stream { id: StreamId, action: StreamAction },
+    /// Report an event to the program.
     Event(E),
-    /// There is no action left. Call [`Machine::handle`] with [`Input::Timeout`] at this time, if there is
-    /// one.
+    /// No action is left. Call [`Machine::handle`] with [`Input::Timeout`] at this time, if there is one.
     Timeout(Option<Instant>, Reason),
 }
 
@@ -108,12 +80,10 @@ pub struct StreamId(pub u64);
 
 /// An event on a stream.
 #[derive(Debug)]
+#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum StreamEvent<'a> {
     /// A peer connected to the gossip port. The driver chooses the odd number of the stream.
-    Accepted {
-        /// The address of the peer.
-        from: Address,
-    },
+    Accepted { from: Address },
     /// A dialled stream is connected.
     Connected,
     /// The peer presented this certificate. Reported before the first [`StreamEvent::Data`], and only by
@@ -134,15 +104,11 @@ pub enum StreamEvent<'a> {
 /// An action on a stream. Every stream ends with `Close` or `Abort`, or with [`StreamEvent::Failed`] or
 /// [`StreamEvent::Refused`].
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum StreamAction {
-    /// Connect to this address, then report [`StreamEvent::Connected`], [`StreamEvent::Failed`] or
-    /// [`StreamEvent::Refused`].
-    Dial {
-        /// The address to connect to.
-        to: Address,
-        /// The name of the node at this address, if known.
-        node: Option<Name>,
-    },
+    /// Connect to this address, where the `node` of this name is expected. Then report [`StreamEvent::Connected`],
+    /// [`StreamEvent::Failed`] or [`StreamEvent::Refused`].
+    Dial { to: Address, node: Option<Name> },
     /// Write these bytes, then report [`StreamEvent::Written`].
     Write(Vec<u8>),
     /// Write all pending bytes, then close. Report no more events.

@@ -7,9 +7,10 @@
 //! rules for state changes are in `state.rs`.
 
 use core::hash::BuildHasher;
-use core::ops::{Deref, Index, IndexMut};
+use core::ops::{Index, IndexMut};
 
 use hashbrown::HashTable;
+use slab::Slab;
 
 use crate::prelude::*;
 use crate::swim::{Address, Identity, Instant, Peer, Rng, StreamPort, Suspicion, USUAL_CLAIM_MAX, fnv1a};
@@ -32,13 +33,7 @@ pub enum State {
 impl State {
     /// Converts the number used on the wire. Returns `None` if it is unknown.
     pub fn from_wire(state: i64) -> Option<Self> {
-        Some(match state {
-            0 => Self::Alive,
-            1 => Self::Suspect,
-            2 => Self::Dead,
-            3 => Self::Left,
-            _ => return None,
-        })
+        [Self::Alive, Self::Suspect, Self::Dead, Self::Left].into_iter().find(|it| *it as i64 == state)
     }
 
     /// Whether the member is dead or has left.
@@ -50,9 +45,10 @@ impl State {
 
 /// A member as this node knows it. Dereferences to the [`Identity`] that the member announced, so
 /// `member.name` works.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Deref)]
 pub struct Member {
     /// The name, address, meta data and versions that the member announced. Cheap to clone.
+    #[deref(forward)]
     pub identity: Arc<Identity>,
     /// The incarnation. Only the member itself raises it.
     pub incarnation: u32,
@@ -77,13 +73,6 @@ impl Member {
     }
 }
 
-impl Deref for Member {
-    type Target = Identity;
-    fn deref(&self) -> &Identity {
-        &self.identity
-    }
-}
-
 /// The index of a member in the table. Valid until the member is forgotten.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(u32);
@@ -97,14 +86,14 @@ fn ring_hash(name: &[u8]) -> u32 {
 }
 
 /// The member table.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Members {
-    slots: Vec<Option<Member>>,
+    slots: Slab<Member>,
     /// Kept outside the slots, since few members are suspected.
     pub(crate) suspicions: BTreeMap<Slot, Suspicion>,
     /// Kept outside the slots, since a node knows the stream ports of few members.
     pub(crate) stream_ports: BTreeMap<Slot, StreamPort>,
-    free: Vec<Slot>,
+
     ring: Vec<Slot>,
     by_name: HashTable<Slot>,
     /// Index by host. Built on first use: when a limit is reached, or when streams hold many bytes.
@@ -123,19 +112,8 @@ fn oversized(identity: &Identity) -> usize {
 
 impl Members {
     pub(crate) fn new(seed: u64) -> Self {
-        Self {
-            slots: Vec::new(),
-            suspicions: BTreeMap::new(),
-            stream_ports: BTreeMap::new(),
-            free: Vec::new(),
-            ring: Vec::new(),
-            by_name: HashTable::new(),
-            by_host: None,
-            // Untrusted peers choose the names. A secret seed prevents them from causing hash collisions.
-            hasher: foldhash::fast::FixedState::with_seed(seed),
-            counts: Default::default(),
-            oversized: 0,
-        }
+        // Untrusted peers choose the names. A secret seed prevents them from causing hash collisions.
+        Self { hasher: foldhash::fast::FixedState::with_seed(seed), ..Self::default() }
     }
 
     /// The total size of the announcements above [`USUAL_CLAIM_MAX`], in bytes, without that of `slot`.
@@ -212,10 +190,7 @@ impl Members {
     pub(crate) fn reserve(&mut self, more: usize) {
         self.slots.reserve_exact(more);
         self.ring.reserve_exact(more);
-        let Self { slots, by_name, hasher, .. } = self;
-        by_name.reserve(more, |slot| {
-            slots[slot.0 as usize].as_ref().map_or(0, |m| hasher.hash_one(m.name.as_bytes()))
-        });
+        self.by_name.reserve(more, |slot| self.hasher.hash_one(self.slots[slot.0 as usize].name.as_bytes()));
     }
 
     /// Adds a member at its position in the ring.
@@ -229,27 +204,13 @@ impl Members {
 
     /// Adds a member at the end of the ring. After adding many members this way, call [`Members::sort`] once.
     pub(crate) fn append(&mut self, member: Member) -> Slot {
-        let hash = self.hasher.hash_one(member.name.as_bytes());
         self.counts[member.state as usize] += 1;
         self.oversized += oversized(&member.identity);
-        let slot = match self.free.pop() {
-            Some(slot) => {
-                self.slots[slot.0 as usize] = Some(member);
-                slot
-            }
-            None => {
-                self.slots.push(Some(member));
-                Slot(self.slots.len() as u32 - 1)
-            }
-        };
-        let Self { slots, by_name, by_host, hasher, .. } = self;
-        by_name.insert_unique(hash, slot, |slot| {
-            slots[slot.0 as usize].as_ref().map_or(0, |m| hasher.hash_one(m.name.as_bytes()))
-        });
-        if let Some(by_host) = by_host {
-            let hash = |slot: &Slot| {
-                slots[slot.0 as usize].as_ref().map_or(0, |m| hasher.hash_one(m.addr.host.ip()))
-            };
+        let slot = Slot(self.slots.insert(member) as u32);
+        let hash = |slot: &Slot| self.hasher.hash_one(self.slots[slot.0 as usize].name.as_bytes());
+        self.by_name.insert_unique(hash(&slot), slot, hash);
+        if let Some(by_host) = &mut self.by_host {
+            let hash = |slot: &Slot| self.hasher.hash_one(self.slots[slot.0 as usize].addr.host.ip());
             by_host.insert_unique(hash(&slot), slot, hash);
         }
         self.ring.push(slot);
@@ -277,26 +238,19 @@ impl Members {
 
     /// Removes the members for which `forget` returns true.
     pub(crate) fn forget(&mut self, mut forget: impl FnMut(&Member) -> bool) {
-        let mut ring = mem::take(&mut self.ring);
-        ring.retain(|slot| {
-            if !forget(&self[*slot]) {
-                return true;
-            }
-            let hash = self.hasher.hash_one(self[*slot].name.as_bytes());
-            if let Ok(entry) = self.by_name.find_entry(hash, |s| s == slot) {
+        for slot in self.ring.extract_if(.., |slot| forget(&self.slots[slot.0 as usize])).collect::<Vec<_>>()
+        {
+            let member = self.slots.remove(slot.0 as usize);
+            let hash = self.hasher.hash_one(member.name.as_bytes());
+            if let Ok(entry) = self.by_name.find_entry(hash, |it| *it == slot) {
                 entry.remove();
             }
-            self.suspicions.remove(slot);
-            self.stream_ports.remove(slot);
-            if let Some(member) = self.slots[slot.0 as usize].take() {
-                self.counts[member.state as usize] -= 1;
-                self.oversized -= oversized(&member.identity);
-            }
-            self.free.push(*slot);
+            self.suspicions.remove(&slot);
+            self.stream_ports.remove(&slot);
+            self.counts[member.state as usize] -= 1;
+            self.oversized -= oversized(&member.identity);
             self.by_host = None;
-            false
-        });
-        self.ring = ring;
+        }
     }
 
     /// Iterates over the other members that are not gone, starting next to `from` in the ring. Goes forwards if
@@ -312,13 +266,7 @@ impl Members {
     ///
     /// The sequence consists of ring distances from `from`. So nodes with the same cursor choose different
     /// members, and each member is chosen by one node.
-    pub(crate) fn walk(
-        &self,
-        from: Slot,
-        cursor: &mut usize,
-        k: usize,
-        fit: impl Fn(Slot, &Member) -> bool,
-    ) -> Vec<Slot> {
+    pub(crate) fn walk(&self, from: Slot, cursor: &mut usize, k: usize, fit: Filter<'_>) -> Vec<Slot> {
         let others = self.ring.len() - 1;
         // A step near the golden ratio of the ring size keeps successive distances far apart.
         let first = (others as f64 * 0.618) as usize;
@@ -340,13 +288,7 @@ impl Members {
     }
 
     /// Like [`Members::walk`], from a random position.
-    pub(crate) fn random(
-        &self,
-        from: Slot,
-        rng: &mut Rng,
-        k: usize,
-        fit: impl Fn(Slot, &Member) -> bool,
-    ) -> Vec<Slot> {
+    pub(crate) fn random(&self, from: Slot, rng: &mut Rng, k: usize, fit: Filter<'_>) -> Vec<Slot> {
         let mut cursor = rng.below(self.ring.len() - 1);
         self.walk(from, &mut cursor, k, fit)
     }
@@ -361,6 +303,8 @@ impl Members {
     }
 }
 
+type Filter<'f> = &'f dyn Fn(Slot, &Member) -> bool;
+
 fn gcd(a: usize, b: usize) -> usize {
     if b == 0 { a } else { gcd(b, a % b) }
 }
@@ -368,13 +312,13 @@ fn gcd(a: usize, b: usize) -> usize {
 impl Index<Slot> for Members {
     type Output = Member;
     fn index(&self, slot: Slot) -> &Member {
-        self.slots[slot.0 as usize].as_ref().expect("a slot is held only while its member is known")
+        &self.slots[slot.0 as usize]
     }
 }
 
 impl IndexMut<Slot> for Members {
     fn index_mut(&mut self, slot: Slot) -> &mut Member {
-        self.slots[slot.0 as usize].as_mut().expect("a slot is held only while its member is known")
+        &mut self.slots[slot.0 as usize]
     }
 }
 
@@ -469,7 +413,7 @@ mod tests {
             let me = members.find(b"n0").unwrap();
             let mut cursor = usize::MAX - 3 * n;
             for _ in 0..3 {
-                let mut visited = members.walk(me, &mut cursor, n - 1, |_, _| true);
+                let mut visited = members.walk(me, &mut cursor, n - 1, &|_, _| true);
                 visited.sort_unstable();
                 visited.dedup();
                 assert_eq!(visited.len(), n - 1, "{n} members");
@@ -486,7 +430,7 @@ mod tests {
                 let mut chosen: Vec<Slot> = (0..n)
                     .flat_map(|i| {
                         let from = members.find(format!("n{i}").as_bytes()).unwrap();
-                        members.walk(from, &mut round.clone(), 1, |_, _| true)
+                        members.walk(from, &mut round.clone(), 1, &|_, _| true)
                     })
                     .collect();
                 chosen.sort_unstable();
@@ -515,7 +459,7 @@ mod tests {
         let me = members.find(b"n0").unwrap();
         let mut drawn = Vec::new();
         for _ in 0..100 {
-            let mut three = members.random(me, &mut rng, 3, |_, m| m.state == State::Alive);
+            let mut three = members.random(me, &mut rng, 3, &|_, m| m.state == State::Alive);
             assert!(three.iter().all(|slot| *slot != me && members[*slot].state == State::Alive));
             three.sort_unstable();
             three.dedup();
@@ -525,7 +469,7 @@ mod tests {
         drawn.sort_unstable();
         drawn.dedup();
         assert_eq!(drawn.len(), 29, "every one of them");
-        assert_eq!(members.random(me, &mut rng, 99, |_, m| m.state == State::Alive).len(), 29);
+        assert_eq!(members.random(me, &mut rng, 99, &|_, m| m.state == State::Alive).len(), 29);
     }
 
     #[test]
@@ -533,7 +477,7 @@ mod tests {
         let (members, mut rng) = table(3);
         let me = members.find(b"n0").unwrap();
         let other = members.find(b"n1").unwrap();
-        let count = (0..1000).filter(|_| members.random(me, &mut rng, 1, |_, _| true) == [other]).count();
+        let count = (0..1000).filter(|_| members.random(me, &mut rng, 1, &|_, _| true) == [other]).count();
         assert!((400..600).contains(&count), "{count}");
     }
 

@@ -5,7 +5,7 @@
 //! [`machine`] for the two calls that run it. [`Membership`] is a complete machine for programs that need
 //! only membership. The Serf layer ([`crate::serf`]) owns a `Gossip` and implements its [`Delegate`].
 //!
-//! Events, queries and tags are opaque bytes for this crate. It does not resolve host names.
+//! Events, queries and tags are opaque bytes for this module. It does not resolve host names.
 
 mod codecs;
 mod command;
@@ -39,21 +39,22 @@ pub mod suspicion;
 mod time;
 mod timer;
 
-pub use command::{Command, CommandId, Event, Failure, KeyChange, Outcome, Peer};
-pub use config::{
-    Config, ConfigError, IpNetwork, LABEL_MAX, Limits, META_MAX, NetworkError, PROTOCOL_MAX, PROTOCOL_MIN,
-};
+pub use command::{Command, CommandId, Event, ExchangeError, Failure, KeyChange, Outcome, Peer};
+pub use config::{Config, ConfigError, LABEL_MAX, Limits, META_MAX, PROTOCOL_MAX, PROTOCOL_MIN};
 pub use delegate::{Claim, Delegate, Notification, Refusal};
-pub use fair_share::{Backlog, FairScheduler};
+pub use fair_share::Backlog;
+pub(crate) use fair_share::FairScheduler;
 pub use gossip::{Gossip, push_pull_scale};
 pub use identity::{Address, Host, Identity, Interner, LoggedName, Name};
+pub use ipnet::IpNet;
 pub use keyring::{Keyring, KeyringError};
-pub use limits::Quota;
-pub use log::{LogLimiter, Notice, Severity, Suppressed, Topic, TopicLimiter};
+pub(crate) use limits::Quota;
+pub(crate) use log::TopicLimiter;
+pub use log::{Escaped, LogLimiter, Notice, Severity, Suppressed, Topic};
 pub(crate) use machine::EVENTS_KEPT;
 pub use machine::{Input, Machine, Output, Reason, StreamAction, StreamEvent, StreamId, Transmit};
 pub use members::{Member, Members, Slot, State};
-pub use membership::{Membership, MembershipEvent};
+pub use membership::Membership;
 pub use origin::{Origin, Recipient};
 pub use peer_certificate::PeerCertificate;
 pub use queue::{Order, Phase, TransmitQueue, retransmit_limit, urgent_transmissions};
@@ -65,7 +66,7 @@ pub use time::Instant;
 use codecs::Encoding;
 use crash::{Check, StreamPort};
 use dissemination::{PART_OVERHEAD, Parts, encode, gets_gossip};
-use gossip::Cx;
+pub(crate) use gossip::Cx;
 use join::JoinTask;
 use limits::{
     ACCUSER_MAX, CLAIM_MAX, Departed, INCARNATION_RAISES, INCARNATION_STEP, INCARNATION_TRUSTED,
@@ -75,9 +76,11 @@ use origin::fnv1a;
 use pacing::Pacer;
 use peer_certificate::Unverified;
 use probe::{AckBatch, Probe, Relay};
-use push_pull::MergeError;
+
 use state::accusation;
 use stream::{Exchange, Purpose};
 use stream_limit::stream_to_close;
 use suspicion::{Suspicion, confirmations_wanted, shortest};
-use timer::{Timer, Timers};
+use timer::Timer;
+
+use crate::time_map::TimeMap;

@@ -30,6 +30,7 @@ pub(crate) fn fnv1a<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
 
 /// The recipient of a datagram, as far as it matters for the choice of messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Recipient {
     /// The recipient's address. Messages that came from it are not sent to it.
     pub peer: Origin,

@@ -15,7 +15,7 @@
 use crate::prelude::*;
 use crate::swim::{
     Address, Claim, Cx, Gossip, Host, Identity, Instant, LoggedName, Name, Origin, Peer, Purpose, Severity,
-    Timer, Topic, USUAL_CLAIM_MAX,
+    TimeMap, Timer, Topic, USUAL_CLAIM_MAX,
 };
 use crate::wire::swim::Source;
 
@@ -47,7 +47,7 @@ pub(crate) struct Unverified {
     /// Claims that wait for a call, in the order of the calls.
     waiting: BTreeSet<(Rank, Subject)>,
     /// Claims whose last call failed, ordered by the time of the next attempt.
-    paused: BTreeSet<(Instant, Subject)>,
+    paused: TimeMap<Subject>,
     /// Number of calls in progress.
     calls: usize,
     /// When the places of failed calls become free, in ascending order.
@@ -69,8 +69,6 @@ struct UnverifiedClaim {
     origin: Origin,
     rank: Rank,
     failures: u32,
-    /// Set while the claim is in [`Unverified::paused`].
-    resumes: Option<Instant>,
 }
 
 impl Unverified {
@@ -79,17 +77,15 @@ impl Unverified {
         let rank = (*per_peer, self.count);
         *per_peer += 1;
         self.count += 1;
-        let claim = UnverifiedClaim { identity, incarnation, origin, rank, failures: 0, resumes: None };
+        let claim = UnverifiedClaim { identity, incarnation, origin, rank, failures: 0 };
         self.claims.insert(subject.clone(), claim);
         self.waiting.insert((rank, subject));
     }
 
     fn remove(&mut self, subject: &Subject) -> Option<UnverifiedClaim> {
         let claim = self.claims.remove(subject)?;
-        match claim.resumes {
-            Some(at) => self.paused.remove(&(at, subject.clone())),
-            None => self.waiting.remove(&(claim.rank, subject.clone())),
-        };
+        self.paused.remove(subject);
+        self.waiting.remove(&(claim.rank, subject.clone()));
         if let Some(per_peer) = self.per_peer.get_mut(&claim.origin.0) {
             *per_peer -= 1;
             if *per_peer == 0 {
@@ -112,14 +108,8 @@ impl Unverified {
 
     /// Returns the next claim to verify, if a place is free.
     fn next(&mut self, now: Instant) -> Option<Subject> {
-        while let Some((at, _)) = self.paused.first()
-            && *at <= now
-            && let Some((_, subject)) = self.paused.pop_first()
-        {
-            if let Some(claim) = self.claims.get_mut(&subject) {
-                claim.resumes = None;
-                self.waiting.insert((claim.rank, subject));
-            }
+        while let Some((_, subject, ())) = self.paused.pop_if(|at| at <= now) {
+            self.waiting.extend(self.claims.get(&subject).map(|claim| (claim.rank, subject)));
         }
         while self.reserved_until.pop_front_if(|until| *until <= now).is_some() {}
         if self.calls + self.reserved_until.len() >= CALLS_MAX {
@@ -131,15 +121,7 @@ impl Unverified {
     /// Returns the time of the next call that cannot start now.
     fn due(&self) -> Option<Instant> {
         let place = self.reserved_until.front().filter(|_| !self.waiting.is_empty());
-        place.copied().into_iter().chain(self.paused.first().map(|(at, _)| *at)).min()
-    }
-
-    fn pause(&mut self, subject: Subject, until: Instant) {
-        if let Some(claim) = self.claims.get_mut(&subject) {
-            self.waiting.remove(&(claim.rank, subject.clone()));
-            claim.resumes = Some(until);
-            self.paused.insert((until, subject));
-        }
+        place.copied().into_iter().chain(self.paused.first().map(|(at, _)| at)).min()
     }
 
     /// Drops claims that a node is alive if they are not newer than its death or leave.
@@ -182,7 +164,7 @@ impl Gossip {
     /// Stores a claim until a call has verified it.
     pub(crate) fn verify(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>) {
         // No node with a certificate can announce more. The limit keeps the waiting claims small.
-        if claim.name.len() + claim.meta.len() + claim.host.len() > USUAL_CLAIM_MAX {
+        if claim.size() > USUAL_CLAIM_MAX {
             self.stats.unverified_claims += 1;
             return;
         }
@@ -229,7 +211,8 @@ impl Gossip {
             let pause = interval.saturating_mul(1 << claim.failures);
             self.unverified.reserved_until.push_back(cx.now + interval);
             if claim.failures < ATTEMPTS_MAX {
-                self.unverified.pause(subject, cx.now + pause);
+                self.unverified.waiting.remove(&(claim.rank, subject.clone()));
+                self.unverified.paused.insert(subject, cx.now + pause, ());
             } else {
                 self.unverified.remove(&subject);
                 self.stats.unverified_claims += 1;

@@ -90,8 +90,8 @@ impl Gossip {
         self.dial_subjects(cx);
         if self.probe.is_some() {
             self.schedule.probe_overdue = true;
-        } else if let Some(target) = self.next_target(cx) {
-            self.begin_probe(cx, target);
+        } else {
+            self.begin_probe(cx);
         }
     }
 
@@ -106,11 +106,11 @@ impl Gossip {
         }
         let interval = self.config.probe_interval.as_nanos().max(1);
         let mut cursor = (u128::from(cx.now.as_nanos()) / interval) as usize;
-        self.members.walk(self.me, &mut cursor, 1, |_, m| !m.state.is_gone()).pop()
+        self.members.walk(self.me, &mut cursor, 1, &|_, m| !m.state.is_gone()).pop()
     }
 
     pub(crate) fn forget_gone_for(&mut self, now: Instant, keep: Duration) {
-        let me = self.members[self.me].name.clone();
+        let me = self.my_name();
         let probed = self.probe.as_ref().map(|probe| self.members[probe.target].name.clone());
         let Self { queue, departed, .. } = self;
         self.members.forget(|m| {
@@ -127,7 +127,8 @@ impl Gossip {
         });
     }
 
-    fn begin_probe(&mut self, cx: &mut Cx<'_>, target: Slot) {
+    fn begin_probe(&mut self, cx: &mut Cx<'_>) {
+        let Some(target) = self.next_target(cx) else { return };
         let interval = self.config.probe_interval.saturating_mul(self.health + 1);
         self.stats.degraded_probes += u64::from(interval > self.config.probe_interval);
         let seq = self.next_seq();
@@ -204,7 +205,7 @@ impl Gossip {
             let observers = self.observers(target).filter(|slot| can_relay(*slot, &self.members[*slot]));
             observers.take(max).collect()
         } else {
-            self.members.random(me, &mut self.rng, max, can_relay)
+            self.members.random(me, &mut self.rng, max, &can_relay)
         };
         for relay in relays {
             let relay = &self.members[relay];
@@ -219,16 +220,13 @@ impl Gossip {
                 nack,
                 source: self.source(),
             };
-            let request = encode(Kind::IndirectPing, |w| message.write(w));
-            self.send_direct(cx, &to, &request, true);
+            self.send_direct(cx, &to, &encode(Kind::IndirectPing, &message), true);
         }
         self.probe = Some(probe);
     }
 
     pub(crate) fn stream_pinged(&mut self, id: StreamId, answered: bool) {
-        if let Some(probe) = &mut self.probe
-            && probe.stream == Some(id)
-        {
+        if let Some(probe) = self.probe.as_mut().filter(|probe| probe.stream == Some(id)) {
             probe.stream = None;
             probe.stream_answered |= answered;
         }
@@ -252,13 +250,12 @@ impl Gossip {
             expected => expected.saturating_sub(probe.nacks.len()),
         };
         let me = self.my_name();
-        let incarnation = probe.incarnation;
         let text = format_args!("Suspect {} has failed, no acks received", LoggedName(name.as_bytes()));
         self.notice(cx.now, Severity::Info, Topic::Probe, text);
         // The next probe may have the same target, so the suspicion must begin first.
-        self.suspect(cx, incarnation, name.as_bytes(), me.as_bytes());
-        if probe.has_relayed_ack
-            && let Some(suspicion) = self.members.suspicions.get_mut(&probe.target)
+        self.suspect(cx, probe.incarnation, name.as_bytes(), me.as_bytes());
+        if let Some(suspicion) =
+            self.members.suspicions.get_mut(&probe.target).filter(|_| probe.has_relayed_ack)
         {
             suspicion.is_prolonged = true;
             self.reset_suspicion_timer(cx.now, probe.target);
@@ -275,10 +272,8 @@ impl Gossip {
             self.abort(stream);
         }
         self.change_health(health);
-        if mem::take(&mut self.schedule.probe_overdue)
-            && let Some(target) = self.next_target(cx)
-        {
-            self.begin_probe(cx, target);
+        if mem::take(&mut self.schedule.probe_overdue) {
+            self.begin_probe(cx);
         }
     }
 
@@ -304,11 +299,8 @@ impl Gossip {
         let mut payload = mem::take(&mut self.acks.payload);
         payload.clear();
         let has_payload = cx.delegate.ack_payload(&mut payload);
-        let ack = Ack {
-            seq: ping.seq,
-            payload: has_payload.then(|| payload.as_slice().into()),
-            codecs: self.codecs_for(ping.codecs),
-        };
+        let (seq, codecs) = (ping.seq, self.codecs_for(ping.codecs));
+        let ack = Ack { seq, payload: has_payload.then(|| payload.as_slice().into()), codecs };
         let len = self.acks.parts.write(Kind::Ack, |w| ack.write(w));
         self.acks.payload = payload;
         let is_first = self.acks.to.is_none();
@@ -345,9 +337,8 @@ impl Gossip {
     /// Sends the acks to all pings of one datagram together.
     pub(crate) fn send_acks(&mut self, cx: &mut Cx<'_>) {
         let Some(to) = self.acks.to.take() else { return };
-        let piggyback = self.acks.piggyback;
         mem::swap(&mut self.parts, &mut self.acks.parts);
-        self.send_with_broadcasts(cx, &to, piggyback);
+        self.send_with_broadcasts(cx, &to, self.acks.piggyback);
         mem::swap(&mut self.parts, &mut self.acks.parts);
         self.acks.parts.clear();
     }
@@ -429,9 +420,7 @@ impl Gossip {
         let target = Peer { addr: target, name: self.shared_name(request.node) };
         // Piggyback no broadcasts: the target is probably down, and they would be lost.
         self.send_direct(cx, &target, &ping, false);
-        if let Some(subject) = self.members.find(request.node)
-            && sender_is_member
-        {
+        if let Some(subject) = self.members.find(request.node).filter(|_| sender_is_member) {
             self.check(cx, subject);
         }
     }
@@ -450,7 +439,7 @@ impl Gossip {
             if probe.is_direct && rtt <= self.config.probe_timeout {
                 let member = &self.members[probe.target];
                 let payload = ack.payload.as_deref().unwrap_or_default();
-                cx.delegate.notify(cx.now, Notification::PingCompleted { member, rtt, payload });
+                cx.notify(Notification::PingCompleted { member, rtt, payload });
             }
             self.end_check_of(probe.target);
             return self.finish_probe(cx, probe, -1);
@@ -463,15 +452,13 @@ impl Gossip {
             self.done(id, Outcome::Pong(cx.now.since(sent)));
         } else if let Some(Relay { to, seq: theirs, .. }) = self.relays.remove(&seq) {
             self.timers.cancel(Timer::Relay(seq));
-            let ack = encode(Kind::Ack, |w| Ack { seq: theirs, ..Ack::default() }.write(w));
-            self.send_relayed(cx, &to, &ack);
+            self.send_relayed(cx, &to, &encode(Kind::Ack, &Ack { seq: theirs, ..Ack::default() }));
         }
     }
 
     pub(crate) fn relay_timed_out(&mut self, cx: &mut Cx<'_>, seq: u32) {
         if let Some(Relay { to, seq: theirs, nack: true }) = self.relays.remove(&seq) {
-            let nack = encode(Kind::Nack, |w| Nack { seq: theirs }.write(w));
-            self.send_relayed(cx, &to, &nack);
+            self.send_relayed(cx, &to, &encode(Kind::Nack, &Nack { seq: theirs }));
         }
     }
 
@@ -495,9 +482,7 @@ impl Gossip {
         let seq = self.next_seq();
         self.timers.set(Timer::Ping(seq), cx.now + self.config.probe_timeout);
         self.pings.insert(seq, (id, cx.now));
-        let name = peer.name.as_ref().map_or(&[][..], |n| n.as_bytes());
-        let ping = self.ping_message(seq, name);
-        self.send_direct(cx, &peer, &ping, true);
+        self.send_direct(cx, &peer, &self.ping_message(seq, peer.name()), true);
     }
 
     pub(crate) fn source(&self) -> Source<'_> {
@@ -506,7 +491,6 @@ impl Gossip {
     }
 
     fn ping_message(&self, seq: u32, node: &[u8]) -> Vec<u8> {
-        let ping = Ping { seq, node, source: self.source(), codecs: self.config.codecs() };
-        encode(Kind::Ping, |w| ping.write(w))
+        encode(Kind::Ping, &Ping { seq, node, source: self.source(), codecs: self.config.codecs() })
     }
 }

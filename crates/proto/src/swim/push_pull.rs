@@ -2,27 +2,15 @@
 //! `stream.rs` transfers them.
 
 use crate::prelude::*;
-use crate::swim::{Claim, Cx, Gossip, Name, Notification, Purpose, State};
+use crate::swim::{Claim, Cx, ExchangeError, Gossip, Name, Notification, Purpose, State};
 use crate::wire::stream::PushPull;
 use crate::wire::swim::{NodeState, PushPullHeader};
-use crate::wire::{Codecs, Kind, Malformed, msgpack, swim};
-
-/// Why a peer's state was not merged. An error leaves the local state unchanged.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum MergeError {
-    /// The nodes cannot communicate.
-    #[error("{0}")]
-    Versions(String),
-    #[error("merge refused: {0}")]
-    Refused(String),
-    #[error(transparent)]
-    Malformed(#[from] Malformed),
-}
+use crate::wire::{Codecs, Kind, msgpack, swim};
 
 impl Gossip {
     /// Starts a push/pull with a random member, and schedules the next one.
     pub(crate) fn periodic_push_pull(&mut self, cx: &mut Cx<'_>) {
-        let target = self.members.random(self.me, &mut self.rng, 1, |_, m| m.state == State::Alive);
+        let target = self.members.random(self.me, &mut self.rng, 1, &|_, m| m.state == State::Alive);
         if let Some(slot) = target.first() {
             self.push_pull(cx, self.members[*slot].peer(), Purpose::Sync, cx.now);
         }
@@ -38,13 +26,10 @@ impl Gossip {
         let mut user = Vec::new();
         cx.delegate.local_state(join, &mut user);
         let mut out = Vec::with_capacity(32 + self.members.known() * 128 + user.len());
-        let header = PushPullHeader {
-            nodes: self.members.known() as i64,
-            user_state_len: user.len() as i64,
-            join,
-            codecs,
-        };
-        swim::put(&mut out, Kind::PushPull, |w| header.write(w));
+        let (nodes, user_state_len) = (self.members.known() as i64, user.len() as i64);
+        swim::put(&mut out, Kind::PushPull, |w| {
+            PushPullHeader { nodes, user_state_len, join, codecs }.write(w)
+        });
         for m in self.members.iter() {
             let node = NodeState {
                 name: m.name.as_bytes(),
@@ -55,7 +40,7 @@ impl Gossip {
                 state: m.state as i64,
                 vsn: Some(m.versions.as_slice().into()),
             };
-            node.write(&mut msgpack::Writer::new(&mut out, msgpack::Dialect::GOSSIP));
+            node.write(&mut msgpack::Writer::new(&mut out, msgpack::Dialect::Gossip));
         }
         out.extend_from_slice(&user);
         self.stats.states_sent += 1;
@@ -64,24 +49,23 @@ impl Gossip {
     }
 
     /// Merges the state of a peer. `join` is the flag of the request, not of the reply: the requesting node
-    /// knows whether it is joining. `initiated` is true if this node sent the request.
+    /// knows whether it is joining. `initiated` is true if this node sent the request. An error changes nothing.
     pub(crate) fn merge_state(
         &mut self,
         cx: &mut Cx<'_>,
         remote: &PushPull<'_>,
         join: bool,
         initiated: bool,
-    ) -> Result<(), MergeError> {
+    ) -> Result<(), ExchangeError> {
         self.check_versions(remote)?;
         if join && cx.delegate.filters_merges() {
-            let nodes: Vec<NodeState<'_>> = remote.nodes().collect::<Result<_, _>>()?;
+            let nodes: Vec<NodeState<'_>> = remote.nodes().collect();
             let claims: Vec<Claim<'_>> = nodes.iter().filter_map(|n| self.claim(n)).collect();
-            cx.delegate.accept_merge(&claims).map_err(|refusal| MergeError::Refused(refusal.0))?;
+            cx.delegate.accept_merge(&claims).map_err(ExchangeError::MergeRefused)?;
         }
         let me = self.my_name();
         let knew_others = self.members.known() > 1;
         for node in remote.nodes() {
-            let node = node?;
             let Some(claim) = self.claim(&node) else { continue };
             match claim.state {
                 State::Alive => self.alive(cx, &claim),
@@ -98,8 +82,7 @@ impl Gossip {
             self.queue.end_urgent_phase(&me, self.transmissions());
         }
         if join || !remote.user_state().is_empty() {
-            let what = Notification::RemoteState { bytes: remote.user_state(), join, initiated };
-            cx.delegate.notify(cx.now, what);
+            cx.notify(Notification::RemoteState { bytes: remote.user_state(), join, initiated });
         }
         self.stats.push_pulls += 1;
         Ok(())
@@ -119,7 +102,7 @@ impl Gossip {
 
     /// Checks that all nodes can communicate: the current versions of every node must be in the ranges that
     /// all alive nodes support.
-    fn check_versions(&self, remote: &PushPull<'_>) -> Result<(), MergeError> {
+    fn check_versions(&self, remote: &PushPull<'_>) -> Result<(), ExchangeError> {
         // The first and the last version that all alive nodes support, of gossip and of the layer above.
         let mut ranges = [(0, u8::MAX); 2];
         let mut narrow = |versions: &[u8]| {
@@ -129,12 +112,8 @@ impl Gossip {
                 }
             }
         };
-        for node in remote.nodes() {
-            let node = node?;
-            if node.state == State::Alive as i64 {
-                narrow(node.vsn.as_deref().unwrap_or_default());
-            }
-        }
+        let alive = remote.nodes().filter(|node| node.state == State::Alive as i64);
+        alive.for_each(|node| narrow(node.vsn.as_deref().unwrap_or_default()));
         let alive = self.members.iter().filter(|m| m.state == State::Alive);
         alive.for_each(|m| narrow(&m.versions));
         let check = |name: &[u8], versions: &[u8]| {
@@ -142,17 +121,14 @@ impl Gossip {
                 let version = versions.get(3 * i + 2).copied().unwrap_or_default();
                 if !(min..=max).contains(&version) {
                     let (name, layer) = (Name::from(name), ["", "delegate "][i]);
-                    return Err(MergeError::Versions(format!(
+                    return Err(ExchangeError::Versions(format!(
                         "Node '{name}' {layer}protocol version ({version}) is incompatible: [{min}, {max}]"
                     )));
                 }
             }
             Ok(())
         };
-        for node in remote.nodes() {
-            let node = node?;
-            check(node.name, node.vsn.as_deref().unwrap_or_default())?;
-        }
+        remote.nodes().try_for_each(|node| check(node.name, node.vsn.as_deref().unwrap_or_default()))?;
         self.members.iter().try_for_each(|m| check(m.name.as_bytes(), &m.versions))
     }
 }

@@ -121,24 +121,14 @@ pub struct TransmitQueue {
     /// The messages taken by one call of [`TransmitQueue::take`], and whether they were sent. Kept to reuse its
     /// memory.
     taken: Vec<(Rank, bool)>,
-    /// As above. Receivers process the user messages of a datagram last to first, so the oldest one goes to
+    /// The same for [`Order::OldestFirst`]. Receivers process the user messages of a datagram last to first, so the oldest one goes to
     /// its end.
     oldest_first: Vec<Arc<[u8]>>,
 }
 
 /// The number of transmissions of each message in a cluster of `n` nodes: `mult` × ⌈log₁₀(n + 1)⌉.
 pub fn retransmit_limit(mult: u32, n: usize) -> u32 {
-    // ⌈log₁₀(n + 1)⌉ is the number of powers of ten not above n.
-    let mut scale = 0;
-    let mut power = 1_usize;
-    while power <= n {
-        scale += 1;
-        match power.checked_mul(10) {
-            Some(p) => power = p,
-            None => break,
-        }
-    }
-    mult.saturating_mul(scale)
+    mult.saturating_mul(n.checked_ilog10().map_or(0, |log| log + 1))
 }
 
 /// How many of a message's transmissions are urgent: three quarters, rounded up.
@@ -169,25 +159,16 @@ impl TransmitQueue {
         Backlog { bytes: self.bytes + self.len() * overhead, urgent, next }
     }
 
-    /// Queues a message that came from `origin`. It replaces the message of the same subject, which is then
+    /// Queues a message that came `from` a peer. It replaces the message of the same subject, which is then
     /// finished. [`TransmitQueue::finished`] returns `waiter` when the urgent transmissions are done, or when
     /// the message is replaced or dropped.
-    pub fn push(
-        &mut self,
-        bytes: Arc<[u8]>,
-        subject: Option<Name>,
-        origin: Origin,
-        waiter: Option<CommandId>,
-    ) {
+    pub fn push(&mut self, bytes: Arc<[u8]>, subject: Option<Name>, from: Origin, waiter: Option<CommandId>) {
         if let Some(subject) = &subject {
             self.withdraw(subject, None);
         }
-        let id = self.next_id;
+        let (id, origin, piggybacked_to) = (self.next_id, from, Origin::UNKNOWN);
         self.next_id += 1;
-        self.insert(
-            Entry { id, bytes, sent: 0, subject, waiter, origin, piggybacked_to: Origin::UNKNOWN },
-            true,
-        );
+        self.insert(Entry { id, bytes, sent: 0, subject, waiter, origin, piggybacked_to }, true);
     }
 
     /// Removes the message of a subject. Its waiter and `waiter` are finished.
@@ -283,31 +264,20 @@ impl TransmitQueue {
     /// Drops the messages that would be sent last, until at most `max` are left. Returns the number of
     /// dropped messages.
     pub fn prune(&mut self, max: usize) -> usize {
-        let dropped = self.entries.len().saturating_sub(max);
-        for _ in 0..dropped {
-            if let Some((rank, _)) = self.entries.last_key_value() {
-                self.finish(*rank);
-            }
-        }
-        dropped
+        let last: Vec<Rank> =
+            self.entries.keys().rev().take(self.len().saturating_sub(max)).copied().collect();
+        self.finish_all(last)
     }
 
     /// Drops the messages that are longer than `max` bytes. Returns the number of dropped messages.
     pub fn drop_longer(&mut self, max: usize) -> usize {
         let longer = self.entries.iter().filter(|(_, entry)| entry.bytes.len() > max);
-        let longer: Vec<Rank> = longer.map(|(rank, _)| *rank).collect();
-        longer.iter().for_each(|rank| self.finish(*rank));
-        longer.len()
+        self.finish_all(longer.map(|(rank, _)| *rank).collect())
     }
 
     /// Removes and returns the waiters whose messages are finished.
     pub fn finished(&mut self) -> impl Iterator<Item = CommandId> {
         self.finished.drain(..)
-    }
-
-    /// Whether [`TransmitQueue::finished`] would return a command.
-    pub fn has_finished(&self) -> bool {
-        !self.finished.is_empty()
     }
 
     fn insert(&mut self, entry: Entry, is_urgent: bool) {
@@ -344,6 +314,11 @@ impl TransmitQueue {
     fn finish(&mut self, rank: Rank) {
         let waiter = self.remove(rank).and_then(|entry| entry.waiter);
         self.finished.extend(waiter);
+    }
+
+    fn finish_all(&mut self, ranks: Vec<Rank>) -> usize {
+        ranks.iter().for_each(|rank| self.finish(*rank));
+        ranks.len()
     }
 }
 
@@ -414,7 +389,7 @@ mod tests {
             let to = Recipient { phase: Some(Phase::Urgent), ..Recipient::ANY };
             let mut sent = 0;
             while q.backlog(1).urgent > 0 {
-                assert!(!q.has_finished());
+                assert!(q.finished.is_empty());
                 q.take(to, 0, 9, transmissions, |_| sent += 1);
             }
             q.take(to, 0, 9, transmissions, |_| sent += 1);

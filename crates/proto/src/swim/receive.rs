@@ -1,10 +1,10 @@
 //! Received datagrams: opens them, and passes each message to its handler.
 
 use crate::prelude::*;
-use crate::swim::{Address, Claim, Cx, Gossip, Notification, Origin, Severity, State, Topic};
+use crate::swim::{Address, Claim, Cx, Gossip, Origin, Severity, State, Topic};
 use crate::wire::packet::{PacketMessage, open_packet};
 use crate::wire::swim::{Ack, IndirectPing, Nack, Ping};
-use crate::wire::{Inbound, Kind, Malformed, Reader, swim};
+use crate::wire::{Kind, Malformed, Reader, swim};
 
 impl Gossip {
     /// Opens a datagram, handles its messages, and sends the acks to its pings.
@@ -12,12 +12,7 @@ impl Gossip {
         self.stats.packets_received += 1;
         let received = bytes.len();
         self.stats.udp_received += received as u64;
-        let rules = Inbound {
-            label: &self.config.label,
-            keys: self.keyring.keys(),
-            verify_incoming: self.config.verify_incoming,
-        };
-        let opened = match open_packet(bytes, &rules) {
+        let opened = match open_packet(bytes, &self.keyring.inbound(&self.config)) {
             Ok(opened) => opened,
             Err(what) => {
                 self.stats.bad_packets += 1;
@@ -25,9 +20,7 @@ impl Gossip {
                 return self.notice(cx.now, Severity::Error, Topic::BadPacket, text);
             }
         };
-        if !opened.encrypted && !self.keyring.is_empty() {
-            self.stats.plaintext += 1;
-        }
+        self.stats.plaintext += u64::from(!opened.encrypted && !self.keyring.is_empty());
         let authentic = opened.encrypted;
         // Acks to unknown addresses may use three quarters of the received bytes. The rest covers overhead
         // that is not counted.
@@ -77,7 +70,7 @@ impl Gossip {
             }
             Kind::Alive => {
                 let a = swim::Alive::read(r)?;
-                if !self.config.allows(from.host.ip()) {
+                if !self.config.allows(&from.host) {
                     self.stats.refused_claims += 1;
                     return Ok(());
                 }
@@ -92,10 +85,7 @@ impl Gossip {
                 };
                 self.alive(cx, &claim);
             }
-            Kind::User => {
-                let certificate = cx.certificate.as_deref();
-                cx.delegate.notify(cx.now, Notification::Message { from, certificate, bytes: body });
-            }
+            Kind::User => cx.notify_message(from, body),
             _ => return Err(Malformed::UnexpectedKind(kind)),
         }
         Ok(())

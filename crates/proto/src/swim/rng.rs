@@ -4,6 +4,8 @@
 use rand_core::{Rng as _, SeedableRng};
 use rand_pcg::Pcg64;
 
+use crate::prelude::*;
+
 /// A PCG XSL 128/64 generator. The same seed gives the same sequence on every platform. Not suitable for
 /// secrets.
 #[derive(Debug, Clone)]
@@ -18,9 +20,7 @@ impl Rng {
     /// Returns a random seed for another generator.
     pub fn seed(&mut self) -> [u8; 32] {
         let mut seed = [0; 32];
-        for bytes in seed.chunks_exact_mut(8) {
-            bytes.copy_from_slice(&self.next_u64().to_le_bytes());
-        }
+        self.0.fill_bytes(&mut seed);
         seed
     }
 
@@ -46,7 +46,7 @@ impl Rng {
     }
 
     /// Returns a uniform duration in `[0, limit)`.
-    pub fn duration(&mut self, limit: core::time::Duration) -> core::time::Duration {
+    pub fn duration(&mut self, limit: Duration) -> Duration {
         limit.mul_f64(self.unit())
     }
 

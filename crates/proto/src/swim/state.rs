@@ -15,12 +15,15 @@
 
 use crate::prelude::*;
 use crate::swim::{
-    ACCUSER_MAX, Address, CLAIM_MAX, Claim, CommandId, Cx, Encoding, Gossip, Host, INCARNATION_STEP,
+    ACCUSER_MAX, Address, CLAIM_MAX, Claim, CommandId, Cx, Encoding, Gossip, INCARNATION_STEP,
     INCARNATION_TRUSTED, Instant, LoggedName, Member, Notification, OVERSIZED_MAX, Origin, Peer, Severity,
     Slot, State, Suspicion, Timer, Topic, USUAL_CLAIM_MAX, confirmations_wanted, encode, shortest,
 };
 use crate::wire::swim::Accusation;
 use crate::wire::{Codecs, Kind, swim};
+
+/// The command that completes when a broadcast is done.
+type Waiter = Option<CommandId>;
 
 impl Gossip {
     /// Handles a claim of a peer that a node is alive.
@@ -63,7 +66,7 @@ impl Gossip {
             return self.refuse(cx, claim, &refusal.0);
         }
         let has_moved = found.is_some_and(|slot| has_moved(&self.members[slot], claim));
-        if (found.is_none() || has_moved) && !self.config.allows(Host::from_bytes(claim.host).ip()) {
+        if (found.is_none() || has_moved) && !self.config.allows(&claim.addr().host) {
             return self.refuse(cx, claim, "its address is not in an allowed network");
         }
         let Some(slot) = found else { return self.add_member(cx, claim) };
@@ -141,15 +144,8 @@ impl Gossip {
         self.set_alive(cx, slot, claim, None);
     }
 
-    /// Records that a member is alive, and broadcasts the claim. `waiter` is the command that completes when
-    /// the broadcast is done.
-    pub(crate) fn set_alive(
-        &mut self,
-        cx: &mut Cx<'_>,
-        slot: Slot,
-        claim: &Claim<'_>,
-        waiter: Option<CommandId>,
-    ) {
+    /// Records that a member is alive, and broadcasts the claim.
+    pub(crate) fn set_alive(&mut self, cx: &mut Cx<'_>, slot: Slot, claim: &Claim<'_>, waiter: Waiter) {
         self.end_suspicion(slot);
         let member = &mut self.members[slot];
         let was_gone = member.state.is_gone();
@@ -162,28 +158,21 @@ impl Gossip {
             self.members.set_identity(slot, self.config.share(claim.identity()));
         }
         self.members.set_state(slot, State::Alive, cx.now);
-        let message = alive_message(claim);
-        self.broadcast(message, self.members[slot].name.clone(), cx.origin, waiter);
+        self.broadcast(&alive_message(claim), self.members[slot].name.clone(), cx.origin, waiter);
         self.stats.alive += 1;
         let member = &self.members[slot];
         if was_gone {
-            cx.delegate.notify(cx.now, Notification::Joined(member));
+            cx.notify(Notification::Joined(member));
         } else if has_new_meta {
-            cx.delegate.notify(cx.now, Notification::Updated(member));
+            cx.notify(Notification::Updated(member));
         }
     }
 
     /// Returns the incarnation to use for a claim, or `None` if the claim must be ignored. `known` is the known
     /// incarnation of the node, 0 for a new node.
-    fn limit_incarnation(
-        &mut self,
-        cx: &Cx<'_>,
-        slot: Option<Slot>,
-        claimed: u32,
-        known: u32,
-    ) -> Option<u32> {
+    fn limit_incarnation(&mut self, cx: &Cx<'_>, of: Option<Slot>, claimed: u32, known: u32) -> Option<u32> {
         let free = known.max(INCARNATION_TRUSTED);
-        let is_me = slot == Some(self.me);
+        let is_me = of == Some(self.me);
         let raises = if is_me { &mut self.own_incarnation_raises } else { &mut self.incarnation_raises };
         if claimed > free && !raises.take(cx.now) {
             return None;
@@ -198,7 +187,7 @@ impl Gossip {
         {
             return Some("its protocol versions are invalid");
         }
-        let len = claim.name.len() + claim.meta.len() + claim.host.len();
+        let len = claim.size();
         if claim.name.len().max(claim.meta.len()).max(claim.host.len()) > CLAIM_MAX {
             return Some("it does not fit in a datagram");
         }
@@ -218,7 +207,7 @@ impl Gossip {
     /// Sends the claimed node an accusation with the incarnation known here, so that it refutes with a higher
     /// one. A restarted node does so at once. An attacker that replays recorded messages of a node cannot.
     fn ask_to_refute(&mut self, cx: &Cx<'_>, claim: &Claim<'_>, known: u32) {
-        let to = Address::new(claim.host, claim.port);
+        let to = claim.addr();
         let is_proven = cx.connected_host.as_ref().is_some_and(|peer| peer.same_host(&to));
         if to.port == 0 || !(is_proven || self.refutations_asked.take(cx.now)) {
             return;
@@ -238,10 +227,10 @@ impl Gossip {
 
     fn conflict(&mut self, cx: &mut Cx<'_>, slot: Slot, claim: &Claim<'_>) {
         self.stats.conflicts += 1;
-        let other = Address::new(claim.host, claim.port);
+        let other = claim.addr();
         let existing = &self.members[slot];
         let (name, mine, state) = (existing.name.clone(), existing.addr.clone(), existing.state);
-        cx.delegate.notify(cx.now, Notification::Conflict { existing, other: &other, meta: claim.meta });
+        cx.notify(Notification::Conflict { existing, other: &other, meta: claim.meta });
         let text = format_args!(
             "Conflicting address for {}. Mine: {mine} Theirs: {other} Old state: {}",
             LoggedName(name.as_bytes()),
@@ -261,7 +250,7 @@ impl Gossip {
         if let Some(suspicion) = self.members.suspicions.get_mut(&slot) {
             if suspicion.confirm(from) {
                 self.reset_suspicion_timer(cx.now, slot);
-                self.broadcast_accusation(cx, Kind::Suspect, slot, incarnation, from, None);
+                self.accuse(cx, slot, incarnation, from, None);
             }
             return;
         }
@@ -280,7 +269,7 @@ impl Gossip {
         self.members.suspicions.insert(slot, suspicion);
         self.members[slot].incarnation = incarnation;
         self.members.set_state(slot, State::Suspect, cx.now);
-        self.broadcast_accusation(cx, Kind::Suspect, slot, incarnation, from, None);
+        self.accuse(cx, slot, incarnation, from, None);
         self.stats.suspect += 1;
         if from != self.config.name.as_bytes() {
             self.check(cx, slot);
@@ -302,10 +291,9 @@ impl Gossip {
             suspicion.began = cx.now;
             return self.reset_suspicion_timer(cx.now, slot);
         }
-        let (confirmations, lacks_confirmations) =
-            (suspicion.confirmations(), suspicion.lacks_confirmations());
+        let (confirmations, is_degraded) = (suspicion.confirmations(), suspicion.lacks_confirmations());
         let member = &self.members[slot];
-        self.stats.degraded_timeouts += u64::from(lacks_confirmations);
+        self.stats.degraded_timeouts += u64::from(is_degraded);
         let (incarnation, name) = (member.incarnation, member.name.clone());
         let text = format_args!(
             "Marking {} as failed, suspect timeout reached ({confirmations} peer confirmations)",
@@ -314,7 +302,7 @@ impl Gossip {
         self.notice(cx.now, Severity::Info, Topic::Membership, text);
         let me = self.my_name();
         self.dead(cx, incarnation, name.as_bytes(), me.as_bytes(), None);
-        if lacks_confirmations && confirmations == 0 && self.config.observers > 0 {
+        if is_degraded && confirmations == 0 && self.config.observers > 0 {
             // No peer confirmed the suspicion within the longest timeout, so most likely this node's own
             // connection is broken. It sends the accusation only to the member, which can refute it.
             self.queue.withdraw(&name, None);
@@ -323,37 +311,23 @@ impl Gossip {
         }
     }
 
-    fn broadcast_accusation(
-        &mut self,
-        cx: &Cx<'_>,
-        kind: Kind,
-        slot: Slot,
-        incarnation: u32,
-        from: &[u8],
-        waiter: Option<CommandId>,
-    ) {
+    /// Broadcasts the state of a member that is suspect or gone, with `from` as the accuser.
+    fn accuse(&mut self, cx: &Cx<'_>, slot: Slot, incarnation: u32, from: &[u8], waiter: Waiter) {
         let member = &self.members[slot];
         let name = member.name.clone();
         // Messages are not sent back to their origin, but the accused must receive the accusation to refute it.
         // The sender of a datagram is easily forged.
         let origin = if cx.origin == Origin::at(&member.addr) { Origin::UNKNOWN } else { cx.origin };
-        let message = accusation(kind, incarnation, name.as_bytes(), from);
-        self.broadcast(message, name, origin, waiter);
+        let kind = if member.state.is_gone() { Kind::Dead } else { Kind::Suspect };
+        self.broadcast(&accusation(kind, incarnation, name.as_bytes(), from), name, origin, waiter);
     }
 
     /// Handles a claim by `from` that a node is gone: it left if `from` is its own name, else it failed.
-    pub(crate) fn dead(
-        &mut self,
-        cx: &mut Cx<'_>,
-        incarnation: u32,
-        name: &[u8],
-        from: &[u8],
-        waiter: Option<CommandId>,
-    ) {
-        self.unverified.withdraw(name, incarnation);
+    pub(crate) fn dead(&mut self, cx: &mut Cx<'_>, claimed: u32, name: &[u8], from: &[u8], waiter: Waiter) {
+        self.unverified.withdraw(name, claimed);
         let Some(slot) = self.members.find(name) else { return };
         let known = self.members[slot].incarnation;
-        let Some(incarnation) = self.limit_incarnation(cx, Some(slot), incarnation, known) else { return };
+        let Some(incarnation) = self.limit_incarnation(cx, Some(slot), claimed, known) else { return };
         let member = &self.members[slot];
         if incarnation < member.incarnation || member.state.is_gone() || from.len() > CLAIM_MAX {
             return;
@@ -364,9 +338,9 @@ impl Gossip {
         self.end_suspicion(slot);
         self.members[slot].incarnation = incarnation;
         self.members.set_state(slot, if name == from { State::Left } else { State::Dead }, cx.now);
-        self.broadcast_accusation(cx, Kind::Dead, slot, incarnation, from, waiter);
+        self.accuse(cx, slot, incarnation, from, waiter);
         self.stats.dead += 1;
-        cx.delegate.notify(cx.now, Notification::Left(&self.members[slot]));
+        cx.notify(Notification::Left(&self.members[slot]));
     }
 
     fn refute_accusation(&mut self, cx: &mut Cx<'_>, incarnation: u32, what: &str, from: &[u8]) {
@@ -397,7 +371,7 @@ impl Gossip {
         me.incarnation = me.incarnation.max(claimed).saturating_add(1);
         let name = me.name.clone();
         let message = alive_message(&Claim::alive(&me.identity, me.incarnation));
-        self.broadcast(message, name, Origin::UNKNOWN, None);
+        self.broadcast(&message, name, Origin::UNKNOWN, None);
     }
 
     fn end_suspicion(&mut self, slot: Slot) {
@@ -421,18 +395,11 @@ pub(crate) fn has_moved(member: &Member, claim: &Claim<'_>) -> bool {
     member.addr.host.as_bytes() != claim.host || member.addr.port != claim.port
 }
 
-fn alive_message(claim: &Claim<'_>) -> Vec<u8> {
-    let alive = swim::Alive {
-        incarnation: claim.incarnation,
-        node: claim.name,
-        addr: claim.host.into(),
-        port: claim.port,
-        meta: Some(claim.meta.into()),
-        vsn: Some(claim.versions.into()),
-    };
-    encode(Kind::Alive, |w| alive.write(w))
+fn alive_message(&Claim { name, host, port, meta, versions, incarnation, .. }: &Claim<'_>) -> Vec<u8> {
+    let (meta, vsn) = (Some(meta.into()), Some(versions.into()));
+    encode(Kind::Alive, &swim::Alive { incarnation, node: name, addr: host.into(), port, meta, vsn })
 }
 
 pub(crate) fn accusation(kind: Kind, incarnation: u32, node: &[u8], from: &[u8]) -> Vec<u8> {
-    encode(kind, |w| Accusation { incarnation, node, from }.write(w))
+    encode(kind, &Accusation { incarnation, node, from })
 }

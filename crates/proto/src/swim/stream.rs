@@ -6,13 +6,13 @@
 
 use crate::prelude::*;
 use crate::swim::{
-    Address, CommandId, Cx, Failure, Gossip, Instant, LoggedName, MergeError, Name, Notification, Origin,
-    Outcome, Output, Peer, PeerCertificate, Severity, StreamAction, StreamEvent, StreamId, StreamPort, Timer,
-    Topic, UNKNOWN_HOSTS_PART, encode, stream_to_close,
+    Address, CommandId, Cx, ExchangeError, Failure, Gossip, Instant, Origin, Outcome, Output, Peer,
+    PeerCertificate, Severity, StreamAction, StreamEvent, StreamId, StreamPort, Timer, Topic,
+    UNKNOWN_HOSTS_PART, encode, stream_to_close,
 };
 use crate::wire::stream::{StreamMessage, StreamReader, StreamSeal, seal_stream};
 use crate::wire::swim::{Ack, ErrReply, Ping, UserHeader};
-use crate::wire::{Codecs, Compression, Inbound, Kind, swim};
+use crate::wire::{Codecs, Compression, Kind};
 
 /// Largest message that is sent, in bytes before encryption. The encrypted form stays below the limit of
 /// peers (20 MiB).
@@ -24,6 +24,9 @@ const REPLIES_MAX: usize = 127;
 /// Sequence number of a ping that only verifies a peer's name. Not random, as the ack arrives on the same
 /// stream.
 const IDENTIFY_SEQ: u32 = 1;
+
+/// The result of a handler: the exchange, unless it has ended.
+type Continued = Option<Exchange>;
 
 /// A stream and its exchange.
 #[derive(Debug)]
@@ -70,48 +73,37 @@ impl Gossip {
     /// Dials a peer for a push/pull. The request is built after the stream connects, so that it is current.
     pub(crate) fn push_pull(&mut self, cx: &Cx<'_>, peer: Peer, purpose: Purpose, began: Instant) {
         self.stats.streams_dialled += 1;
-        self.dial(began, peer, purpose, Vec::new(), cx.now + self.config.stream_timeout);
+        self.dial(began, peer, Role::Dialling(purpose, Vec::new()), cx.now + self.config.stream_timeout);
     }
 
     /// Pings a peer over a stream. A node with another name does not answer.
-    pub(crate) fn stream_ping(
-        &mut self,
-        now: Instant,
-        peer: Peer,
-        purpose: Purpose,
-        due: Instant,
-    ) -> StreamId {
+    pub(crate) fn stream_ping(&mut self, now: Instant, to: Peer, purpose: Purpose, due: Instant) -> StreamId {
         let seq = if let Purpose::Ping(seq) = purpose { seq } else { IDENTIFY_SEQ };
-        let node = peer.name.as_ref().map_or(&[][..], Name::as_bytes);
-        let ping = Ping { seq, node, source: self.source(), ..Ping::default() };
-        let request = encode(Kind::Ping, |w| ping.write(w));
-        self.dial(now, peer, purpose, request, due)
+        let ping =
+            encode(Kind::Ping, &Ping { seq, node: to.name(), source: self.source(), ..Ping::default() });
+        self.dial(now, to, Role::Dialling(purpose, ping), due)
     }
 
     pub(crate) fn send_user_reliably(&mut self, cx: &mut Cx<'_>, id: CommandId, to: Peer, message: &[u8]) {
         if message.len() > MESSAGE_MAX {
             return self.done(id, Outcome::Failed(Failure::MessageTooLong(message.len())));
         }
-        let mut request = Vec::with_capacity(message.len() + 24);
-        let header = UserHeader { len: message.len() as i64 };
-        swim::put(&mut request, Kind::User, |w| header.write(w));
+        let mut request = encode(Kind::User, &UserHeader { len: message.len() as i64 });
         request.extend_from_slice(message);
-        self.dial(cx.now, to, Purpose::User(id), request, cx.now + self.config.stream_timeout);
+        self.dial(
+            cx.now,
+            to,
+            Role::Dialling(Purpose::User(id), request),
+            cx.now + self.config.stream_timeout,
+        );
     }
 
-    fn dial(
-        &mut self,
-        began: Instant,
-        peer: Peer,
-        purpose: Purpose,
-        request: Vec<u8>,
-        due: Instant,
-    ) -> StreamId {
+    fn dial(&mut self, began: Instant, peer: Peer, role: Role, due: Instant) -> StreamId {
         let id = StreamId(self.next_stream);
         self.next_stream += 2;
         self.timers.set(Timer::Stream(id), due);
         self.stream_action(id, StreamAction::Dial { to: peer.addr.clone(), node: peer.name.clone() });
-        let (role, reader) = (Role::Dialling(purpose, request), StreamReader::new(false));
+        let reader = StreamReader::new(false);
         self.streams.insert(id, Exchange { role, reader, peer, began, certificate: None });
         id
     }
@@ -123,7 +115,7 @@ impl Gossip {
         // Events of a closed stream may still arrive.
         let Some(mut exchange) = self.streams.remove(&id) else { return };
         cx.certificate.clone_from(&exchange.certificate);
-        let is_refused = matches!(event, StreamEvent::Refused(_));
+
         let continued = match event {
             StreamEvent::Accepted { .. } => None,
             StreamEvent::Certificate(certificate) => {
@@ -142,12 +134,12 @@ impl Gossip {
             }
             StreamEvent::Ended => {
                 self.stream_action(id, StreamAction::Close);
-                self.broken(cx, id, &exchange, "EOF");
-                None
+                self.broken(cx, id, &exchange, ExchangeError::Closed)
             }
-            StreamEvent::Failed(why) | StreamEvent::Refused(why) => {
-                self.broken(cx, id, &exchange, &why);
-                if is_refused && let Role::Dialling(Purpose::Ping(seq), _) = exchange.role {
+            StreamEvent::Failed(why) => self.broken(cx, id, &exchange, ExchangeError::Io(why)),
+            StreamEvent::Refused(why) => {
+                self.broken(cx, id, &exchange, ExchangeError::ConnectionRefused(why));
+                if let Role::Dialling(Purpose::Ping(seq), _) = exchange.role {
                     self.stream_refused(cx, seq);
                 }
                 None
@@ -169,12 +161,10 @@ impl Gossip {
             return self.stream_action(id, StreamAction::Abort);
         }
         self.restart_timeout(cx, id);
-        let (role, peer) = (Role::Serving, Peer { addr: from, name: None });
-        let exchange =
-            Exchange { role, reader: StreamReader::new(true), peer, began: cx.now, certificate: None };
-        self.streams.insert(id, exchange);
+        let (role, reader, peer) = (Role::Serving, StreamReader::new(true), Peer { addr: from, name: None });
+        self.streams.insert(id, Exchange { role, reader, peer, began: cx.now, certificate: None });
         if self.accepted_streams().count() > self.config.limits.max_streams {
-            self.close_one_stream(cx, "too many streams are open", |_, _| 1);
+            self.close_one(cx, "too many streams are open", |_, _| 1);
         }
     }
 
@@ -185,20 +175,14 @@ impl Gossip {
 
     /// Closes one accepted stream, chosen by [`stream_to_close`]. `amount` returns how much a stream uses of
     /// the resource that `why` names. Returns false if no stream uses any.
-    fn close_one_stream(
-        &mut self,
-        cx: &Cx<'_>,
-        why: &str,
-        amount: impl Fn(StreamId, &Exchange) -> usize,
-    ) -> bool {
+    fn close_one(&mut self, cx: &Cx<'_>, why: &str, amount: impl Fn(StreamId, &Exchange) -> usize) -> bool {
         self.members.index_hosts();
         let streams = self.accepted_streams().map(|(id, e)| (id, &e.peer.addr, amount(id, e)));
         let Some(id) = stream_to_close(streams, |peer| self.members.has_host(peer)) else { return false };
-        let Some(exchange) = self.streams.remove(&id) else { return false };
-        self.timers.cancel(Timer::Stream(id));
-        self.stream_action(id, StreamAction::Abort);
+        let from = self.streams[&id].peer.addr.clone();
+        self.abort(id);
         self.stats.dropped_streams += 1;
-        let text = format_args!("stream closed: {why} from={}", exchange.peer.addr);
+        let text = format_args!("stream closed: {why} from={from}");
         self.notice(cx.now, Severity::Warn, Topic::Limit, text);
         true
     }
@@ -214,14 +198,14 @@ impl Gossip {
             let unknown = self.accepted_streams().filter(|(_, e)| !self.members.has_host(&e.peer.addr));
             let unknown: usize = unknown.map(|(id, e)| buffered(id, e)).sum();
             if (all <= max && unknown <= max / UNKNOWN_HOSTS_PART)
-                || !self.close_one_stream(cx, "streams buffer too many bytes", buffered)
+                || !self.close_one(cx, "streams buffer too many bytes", buffered)
             {
                 return;
             }
         }
     }
 
-    fn connected(&mut self, cx: &mut Cx<'_>, id: StreamId, mut exchange: Exchange) -> Option<Exchange> {
+    fn connected(&mut self, cx: &mut Cx<'_>, id: StreamId, mut exchange: Exchange) -> Continued {
         let Role::Dialling(purpose, mut request) = exchange.role else { return Some(exchange) };
         exchange.role = Role::Requesting(purpose);
         let member = self.find_at(&exchange.peer);
@@ -237,9 +221,7 @@ impl Gossip {
         }
         if request.len() > MESSAGE_MAX {
             self.stream_action(id, StreamAction::Abort);
-            let why = "the local state is larger than peers accept".to_string();
-            self.ended(cx, id, &exchange, Err(why));
-            return None;
+            return self.broken(cx, id, &exchange, ExchangeError::StateTooLarge);
         }
         // Only a periodic push/pull uses the codecs that the member reported. The peer of a join may be
         // another node than before, and a request without a reply would fail unnoticed.
@@ -252,7 +234,7 @@ impl Gossip {
         self.timers.set(Timer::Stream(id), cx.now + self.config.stream_timeout);
     }
 
-    fn written(&mut self, cx: &mut Cx<'_>, id: StreamId, exchange: Exchange) -> Option<Exchange> {
+    fn written(&mut self, cx: &mut Cx<'_>, id: StreamId, exchange: Exchange) -> Continued {
         match exchange.role {
             Role::Replying => {
                 self.stream_action(id, StreamAction::Close);
@@ -269,13 +251,7 @@ impl Gossip {
         Some(exchange)
     }
 
-    fn data(
-        &mut self,
-        cx: &mut Cx<'_>,
-        id: StreamId,
-        mut exchange: Exchange,
-        bytes: &[u8],
-    ) -> Option<Exchange> {
+    fn data(&mut self, cx: &mut Cx<'_>, id: StreamId, mut exchange: Exchange, bytes: &[u8]) -> Continued {
         if matches!(exchange.role, Role::Replying | Role::Dialling(..)) {
             // No further data is expected from the peer.
             return Some(exchange);
@@ -290,23 +266,13 @@ impl Gossip {
         }
         let is_serving = matches!(exchange.role, Role::Serving);
         let mut reader = mem::take(&mut exchange.reader);
-        let mut compressor = mem::take(&mut self.compressor);
-        let rules = Inbound {
-            label: &self.config.label,
-            keys: self.keyring.keys(),
-            verify_incoming: self.config.verify_incoming,
-        };
-        let message = reader.push(bytes, &rules, &mut compressor);
-        self.compressor = compressor;
+        let message = reader.push(bytes, &self.keyring.inbound(&self.config), &mut self.compressor);
         if let Ok(Some(StreamMessage::PushPull(_))) = message {
             self.stats.states_received += 1;
             self.stats.state_bytes_received += received as u64;
         }
         match message {
-            Ok(None) => {
-                exchange.reader = reader;
-                Some(exchange)
-            }
+            Ok(None) => Some(Exchange { reader, ..exchange }),
             Ok(Some(message)) if is_serving => self.serve(cx, id, exchange, message),
             Ok(Some(message)) => {
                 self.stream_action(id, StreamAction::Close);
@@ -315,19 +281,17 @@ impl Gossip {
             }
             Err(error) => {
                 self.stats.bad_streams += 1;
-                let why = error.what.to_string();
                 if is_serving && error.reply {
-                    self.bad_stream(cx, &why, &exchange);
-                    return Some(self.reply(cx, id, exchange, &error_reply(&why), Codecs::NONE));
+                    self.bad_stream(cx, error.what, &exchange);
+                    return self.reply(cx, id, exchange, &error_reply(error.what), Codecs::NONE);
                 }
                 self.stream_action(id, StreamAction::Abort);
-                self.broken(cx, id, &exchange, &why);
-                None
+                self.broken(cx, id, &exchange, error.what.into())
             }
         }
     }
 
-    fn bad_stream(&mut self, cx: &Cx<'_>, why: &str, exchange: &Exchange) {
+    fn bad_stream(&mut self, cx: &Cx<'_>, why: impl fmt::Display, exchange: &Exchange) {
         let text = format_args!("failed to receive: {why} from={}", exchange.peer.addr);
         self.notice(cx.now, Severity::Error, Topic::BadStream, text);
     }
@@ -339,12 +303,12 @@ impl Gossip {
         id: StreamId,
         exchange: Exchange,
         message: StreamMessage<'_>,
-    ) -> Option<Exchange> {
+    ) -> Continued {
         let from = &exchange.peer.addr;
         let mut theirs = Codecs::NONE;
         let reply = match message {
             StreamMessage::Ping(ping) if ping.node.is_empty() || ping.node == self.config.name.as_bytes() => {
-                Some(encode(Kind::Ack, |w| Ack { seq: ping.seq, ..Ack::default() }.write(w)))
+                Some(encode(Kind::Ack, &Ack { seq: ping.seq, ..Ack::default() }))
             }
             StreamMessage::Ping(ping) => {
                 self.wrong_ping_target(cx, ping.node, from);
@@ -352,8 +316,7 @@ impl Gossip {
             }
             StreamMessage::User(bytes) => {
                 if !bytes.is_empty() {
-                    let certificate = cx.certificate.as_deref();
-                    cx.delegate.notify(cx.now, Notification::Message { from, certificate, bytes });
+                    cx.notify_message(from, bytes);
                 }
                 None
             }
@@ -361,7 +324,7 @@ impl Gossip {
                 let is_replying = |e: &Exchange| matches!(e.role, Role::Replying);
                 if self.streams.values().filter(|e| is_replying(e)).count() >= REPLIES_MAX {
                     let why = "too many push/pull replies are being written";
-                    self.close_one_stream(cx, why, |_, e| usize::from(is_replying(e)));
+                    self.close_one(cx, why, |_, e| usize::from(is_replying(e)));
                 }
                 cx.connected_host = Some(from.clone());
                 // Build the reply before the merge, so that it does not repeat the peer's own state.
@@ -370,8 +333,8 @@ impl Gossip {
                 if let Err(error) = self.merge_state(cx, &remote, remote.join, false) {
                     let text = format_args!("Failed push/pull merge: {error} from={from}");
                     self.notice(cx.now, Severity::Error, Topic::PushPull, text);
-                    if matches!(error, MergeError::Refused(_)) && cx.delegate.explains_refusals() {
-                        (reply, theirs) = (error_reply(&error.to_string()), Codecs::NONE);
+                    if matches!(error, ExchangeError::MergeRefused(_)) && cx.delegate.explains_refusals() {
+                        (reply, theirs) = (error_reply(error), Codecs::NONE);
                     }
                 }
                 (reply.len() <= MESSAGE_MAX).then_some(reply)
@@ -386,21 +349,14 @@ impl Gossip {
             self.stream_action(id, StreamAction::Close);
             return None;
         };
-        Some(self.reply(cx, id, exchange, &reply, theirs))
+        self.reply(cx, id, exchange, &reply, theirs)
     }
 
     /// Writes a reply. The stream is closed afterwards.
-    fn reply(
-        &mut self,
-        cx: &Cx<'_>,
-        id: StreamId,
-        exchange: Exchange,
-        reply: &[u8],
-        theirs: Codecs,
-    ) -> Exchange {
+    fn reply(&mut self, cx: &Cx<'_>, id: StreamId, to: Exchange, reply: &[u8], theirs: Codecs) -> Continued {
         self.write(id, reply, false, theirs);
         self.restart_timeout(cx, id);
-        Exchange { role: Role::Replying, ..exchange }
+        Some(Exchange { role: Role::Replying, ..to })
     }
 
     /// Handles the reply to a request of this node.
@@ -418,9 +374,7 @@ impl Gossip {
                 cx.origin = Origin::at(&exchange.peer.addr);
                 cx.connected_host = Some(exchange.peer.addr.clone());
                 let merged = self.merge_state(cx, &remote, purpose != Purpose::Sync, true);
-                if purpose == Purpose::Sync
-                    && let Some(slot) = self.find_at(&exchange.peer)
-                {
+                if let Some(slot) = self.find_at(&exchange.peer).filter(|_| purpose == Purpose::Sync) {
                     self.members[slot].codecs = remote.codecs;
                 }
                 if let Purpose::Join(join) = purpose
@@ -434,20 +388,26 @@ impl Gossip {
                     self.timers.set(Timer::JoinAgain(join), cx.now + self.config.gossip_interval);
                     return;
                 }
-                merged.map_err(|e| e.to_string())
+                merged
             }
             (_, StreamMessage::Err(reply)) => {
                 let text = &reply.error[..reply.error.len().min(ERROR_TEXT_MAX)];
-                Err(format!("remote error: {}", Name::from(text)))
+                Err(ExchangeError::Remote(String::from_utf8_lossy(text).into()))
             }
-            _ => Err("unexpected reply".to_string()),
+            _ => Err(ExchangeError::UnexpectedReply),
         };
         self.ended(cx, id, &exchange, result);
     }
 
     /// Handles a stream that ended before the expected message arrived.
-    fn broken(&mut self, cx: &mut Cx<'_>, id: StreamId, exchange: &Exchange, why: &str) {
-        let is_eof = why == "EOF";
+    fn broken(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: StreamId,
+        exchange: &Exchange,
+        why: ExchangeError,
+    ) -> Continued {
+        let is_eof = why == ExchangeError::Closed;
         match exchange.role {
             Role::Serving if exchange.reader.buffered() == 0 && is_eof => {}
             Role::Serving | Role::Replying => {
@@ -456,12 +416,11 @@ impl Gossip {
             }
             // A node does not answer a ping for another name.
             Role::Requesting(Purpose::Identify(_)) if is_eof => {
-                let name = LoggedName(exchange.peer.name.as_ref().map_or(&[][..], Name::as_bytes));
-                let why = format!("a node other than '{name}' uses this address");
-                self.ended(cx, id, exchange, Err(why));
+                self.ended(cx, id, exchange, Err(ExchangeError::OtherNode(exchange.peer.name().into())));
             }
-            Role::Dialling(..) | Role::Requesting(_) => self.ended(cx, id, exchange, Err(why.to_string())),
+            Role::Dialling(..) | Role::Requesting(_) => self.ended(cx, id, exchange, Err(why)),
         }
+        None
     }
 
     pub(crate) fn stream_timed_out(&mut self, cx: &mut Cx<'_>, id: StreamId) {
@@ -469,18 +428,20 @@ impl Gossip {
         self.stats.slow_streams += 1;
         self.stream_action(id, StreamAction::Abort);
         let why = match exchange.role {
-            Role::Dialling(..) => format!("dial tcp {}: i/o timeout", exchange.peer.addr),
-            _ => "i/o timeout".to_string(),
+            Role::Dialling(..) => ExchangeError::DialTimeout(exchange.peer.addr.clone()),
+            _ => ExchangeError::Timeout,
         };
-        self.broken(cx, id, &exchange, &why);
+        self.broken(cx, id, &exchange, why);
     }
 
     /// Reports the result of an exchange to the command or task that started it.
-    fn ended(&mut self, cx: &mut Cx<'_>, id: StreamId, exchange: &Exchange, result: Result<(), String>) {
-        let (Role::Dialling(purpose, _) | Role::Requesting(purpose)) = &exchange.role else { return };
-        let peer = &exchange.peer;
+    fn ended(&mut self, cx: &mut Cx<'_>, id: StreamId, it: &Exchange, result: Result<(), ExchangeError>) {
+        let Exchange { role: Role::Dialling(purpose, _) | Role::Requesting(purpose), peer, began, .. } = it
+        else {
+            return;
+        };
         if matches!(purpose, Purpose::Sync | Purpose::Identify(_) | Purpose::Join(_)) {
-            self.stats.push_pull_time.record(cx.now.since(exchange.began));
+            self.stats.push_pull_time.record(cx.now.since(*began));
         }
         match *purpose {
             Purpose::Ping(_) => self.stream_pinged(id, result.is_ok()),
@@ -554,8 +515,8 @@ impl Gossip {
     }
 }
 
-fn error_reply(why: &str) -> Vec<u8> {
-    encode(Kind::Err, |w| ErrReply { error: why.as_bytes() }.write(w))
+fn error_reply(why: impl fmt::Display) -> Vec<u8> {
+    encode(Kind::Err, &ErrReply { error: why.to_string().as_bytes() })
 }
 
 #[cfg(test)]

@@ -14,9 +14,9 @@ pub(crate) fn stream_to_close<'a>(
     streams: impl Iterator<Item = (StreamId, &'a Address, usize)>,
     is_member: impl Fn(&Address) -> bool,
 ) -> Option<StreamId> {
-    let mut shares: BTreeMap<(bool, [u8; 16]), Share> = BTreeMap::new();
+    let mut shares: BTreeMap<(bool, Host), Share> = BTreeMap::new();
     for (id, peer, amount) in streams.filter(|(_, _, amount)| *amount > 0) {
-        let share = shares.entry((!is_member(peer), network(&peer.host))).or_default();
+        let share = shares.entry((!is_member(peer), peer.host.network())).or_default();
         share.total += amount;
         share.largest = share.largest.max(Some((amount, Reverse(id))));
     }
@@ -30,21 +30,6 @@ pub(crate) fn stream_to_close<'a>(
 struct Share {
     total: usize,
     largest: Option<(usize, Reverse<StreamId>)>,
-}
-
-/// The part of an address that usually belongs to one owner: an IPv4 address, or the first 64 bits of an IPv6
-/// address.
-fn network(host: &Host) -> [u8; 16] {
-    let mut key = [0; 16];
-    match host {
-        Host::V6([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 255, 255, v4 @ ..]) | Host::V4(v4) => {
-            key[10..12].fill(255);
-            key[12..].copy_from_slice(v4);
-        }
-        Host::V6(v6) => key[..8].copy_from_slice(&v6[..8]),
-        Host::Other(bytes) => key.iter_mut().zip(bytes.iter()).for_each(|(to, byte)| *to = *byte),
-    }
-    key
 }
 
 #[cfg(test)]

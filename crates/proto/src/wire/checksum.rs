@@ -82,11 +82,6 @@ impl Checksum {
 }
 
 /// Verifies and removes the checksum header, if there is one.
-///
-/// # Errors
-/// [`Malformed::Checksum`] if the checksum does not match; [`Malformed::ChecksumAlgorithm`] and
-/// [`Malformed::ChecksumNotBuilt`] for an unsupported algorithm; [`Malformed::Truncated`] if the input ends
-/// inside the header.
 pub(crate) fn strip(bytes: &[u8]) -> Result<&[u8], Malformed> {
     let (checksum, kind_bytes) = match *bytes {
         // Like HashiCorp's memberlist, ignore the header in shorter packets. They are then rejected as

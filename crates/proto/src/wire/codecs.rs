@@ -14,6 +14,8 @@ macro_rules! algorithms {
     }) => {
         $crate::wire::value::kinds! {
             $(#[$about])*
+            #[derive(derive_more::Display)]
+            #[display("{}", self.name())]
             $type { $($(#[$doc])* $variant = $number,)+ }
         }
 
@@ -61,11 +63,6 @@ macro_rules! algorithms {
             }
         }
 
-        impl core::fmt::Display for $type {
-            fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-                f.pad(self.name())
-            }
-        }
     };
 }
 
@@ -75,7 +72,7 @@ pub(crate) use algorithms;
 ///
 /// On the wire it is the number `Codecs` in pings, acks and push/pull headers. The empty set is omitted.
 /// Unknown bits, which a newer release may set, are ignored.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Codecs(u8);
 
 impl Codecs {
@@ -116,17 +113,6 @@ impl Codecs {
     /// The intersection of both sets.
     pub fn and(self, other: Self) -> Self {
         Self(self.0 & other.0)
-    }
-}
-
-impl fmt::Debug for Codecs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let algorithms = Compression::ALL.into_iter().filter(|it| self.0 & it.bit() != 0);
-        let checksums = Checksum::ALL.into_iter().filter(|it| self.0 & it.bit() != 0);
-        f.debug_set()
-            .entries(algorithms.map(Compression::name))
-            .entries(checksums.map(Checksum::name))
-            .finish()
     }
 }
 

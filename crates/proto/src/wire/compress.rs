@@ -1,8 +1,8 @@
 //! The compression envelope around a message, and the algorithms it can contain. LZW is always available;
 //! each other algorithm is a crate feature. The caller decides when to compress, and with which algorithm.
 //!
-//! `docs/internals/codecs.md` describes the formats. Each submodule implements one algorithm and
-//! decompresses into a bounded buffer.
+//! `docs/internals/codecs.md` describes the formats. Each submodule implements one algorithm. Its `compress` and
+//! `inflate` write to an empty `out`, and `inflate` stops at a limit.
 
 #[cfg(feature = "brotli")]
 mod brotli;
@@ -55,12 +55,8 @@ pub struct Compressor {
 }
 
 impl Compressor {
-    /// Appends the compressed message for `plain`, including its type byte. It can be longer than `plain`.
-    ///
-    /// Falls back to LZW, which every peer can read, if the algorithm is not compiled into this build.
-    ///
-    /// # Panics
-    /// If `plain` or the result exceeds 4 GiB.
+    /// Appends the compressed message for `plain`, including its type byte. It can be longer than `plain`. Falls back
+    /// to LZW, which every peer can read, if the algorithm is not compiled into this build. Panics above 4 GiB.
     pub fn compress(&mut self, algorithm: Compression, plain: &[u8], out: &mut Vec<u8>) {
         let algorithm = if algorithm.is_built() { algorithm } else { Compression::Lzw };
         self.packed.clear();
@@ -77,18 +73,13 @@ impl Compressor {
         }
         out.push(Kind::Compress as u8);
         let envelope = Envelope { algorithm: algorithm as u8, packed: Cow::Borrowed(&self.packed) };
-        envelope.write(&mut Writer::new(out, Dialect::GOSSIP));
+        envelope.write(&mut Writer::new(out, Dialect::Gossip));
     }
 
     /// Decompresses `body`, which follows the type byte of a compressed message, into `out`, which is cleared
-    /// first. Returns the length of the body. Bytes after it are ignored.
+    /// first. Returns the length of the body. Bytes after it are ignored. After an error, `out` may hold anything.
     ///
-    /// `limit` is the maximum decompressed size in bytes. `out` grows with the data and never holds much more
-    /// than that.
-    ///
-    /// # Errors
-    /// Those of the [`Reader`]; [`Malformed::CompressionAlgorithm`] and [`Malformed::CompressionNotBuilt`];
-    /// [`Malformed::BadCompression`]; [`Malformed::InflatedTooLarge`]. The content of `out` is then unspecified.
+    /// `limit` is the maximum decompressed size in bytes. `out` grows with the data and never holds much more.
     pub fn decompress(&mut self, body: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<usize, Malformed> {
         out.clear();
         let mut r = Reader::new(body);

@@ -25,17 +25,13 @@ messages! {
 
 impl<'a> Coordinate<'a> {
     /// Reads the payload of an ack. Returns no coordinate if it is empty, and the bytes after the coordinate.
-    /// HashiCorp's Serf sends none and ignores them on receipt.
-    ///
-    /// # Errors
-    /// [`Malformed::PingVersion`], those of the [`Reader`]. The ack itself remains valid.
+    /// HashiCorp's Serf sends none and ignores them on receipt. An error leaves the ack itself valid.
     pub fn split_payload(payload: &'a [u8]) -> Result<(Option<Self>, &'a [u8]), Malformed> {
         match payload.split_first() {
             None => Ok((None, &[])),
             Some((&PING_PAYLOAD_VERSION, body)) => {
                 let r = &mut Reader::new(body);
-                let it = Self::read(r)?;
-                Ok((Some(it), r.rest()))
+                Ok((Some(Self::read(r)?), r.rest()))
             }
             Some((&version, _)) => Err(Malformed::PingVersion(version)),
         }
@@ -44,6 +40,6 @@ impl<'a> Coordinate<'a> {
     /// Appends the payload of an ack.
     pub fn write_payload(&self, out: &mut Vec<u8>) {
         out.push(PING_PAYLOAD_VERSION);
-        self.write(&mut Writer::new(out, Dialect::GOSSIP));
+        self.write(&mut Writer::new(out, Dialect::Gossip));
     }
 }

@@ -27,8 +27,9 @@ pub const OVERHEAD: usize = HEADER_BYTES + TAG_BYTES;
 
 /// A gossip key of 16, 24 or 32 bytes, which selects AES-128, AES-192 or AES-256.
 ///
-/// The key schedule is computed once and shared by clones. It is wiped when the last clone is dropped. `Debug` does not print them.
-#[derive(Clone)]
+/// Clones share the key schedule, which is wiped when the last one is dropped. `Debug` does not print the key.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Key({} bytes)", _0.bytes.len())]
 pub struct Key(Arc<Schedule>);
 
 struct Schedule {
@@ -54,17 +55,14 @@ impl AsRef<[u8]> for Key {
 }
 
 impl Key {
-    /// Creates a key from its raw bytes.
-    ///
-    /// # Errors
-    /// [`InvalidKeyLength`] unless there are 16, 24 or 32 bytes.
+    /// Creates a key from its 16, 24 or 32 raw bytes.
     pub fn new(bytes: &[u8]) -> Result<Self, InvalidKeyLength> {
         let cipher = match bytes.len() {
-            16 => Cipher::Aes128(Aes128Gcm::new_from_slice(bytes).map_err(|_| InvalidKeyLength)?),
-            24 => Cipher::Aes192(AesGcm::new_from_slice(bytes).map_err(|_| InvalidKeyLength)?),
-            32 => Cipher::Aes256(Aes256Gcm::new_from_slice(bytes).map_err(|_| InvalidKeyLength)?),
-            _ => return Err(InvalidKeyLength),
+            16 => Aes128Gcm::new_from_slice(bytes).map(Cipher::Aes128),
+            24 => AesGcm::new_from_slice(bytes).map(Cipher::Aes192),
+            _ => Aes256Gcm::new_from_slice(bytes).map(Cipher::Aes256),
         };
+        let cipher = cipher.map_err(|_| InvalidKeyLength)?;
         Ok(Self(Arc::new(Schedule { bytes: Zeroizing::new(bytes.to_vec()), cipher })))
     }
 
@@ -105,12 +103,6 @@ impl PartialEq for Key {
 
 impl Eq for Key {}
 
-impl fmt::Debug for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Key({} bytes)", self.as_bytes().len())
-    }
-}
-
 /// Appends version and nonce. Append the plaintext next, then call [`finish`] to encrypt it.
 pub(crate) fn begin(nonce: &[u8; NONCE_BYTES], out: &mut Vec<u8>) {
     out.push(VERSION);
@@ -124,13 +116,7 @@ pub(crate) fn finish(key: &Key, nonce: &[u8; NONCE_BYTES], aad: &[u8], out: &mut
 }
 
 /// Decrypts an envelope in place with the first of `keys` that authenticates it. Returns the position of the
-/// plaintext.
-///
-/// On failure the buffer is unchanged.
-///
-/// # Errors
-/// In this order: [`Malformed::EncryptedEmpty`], [`Malformed::EncryptionVersion`],
-/// [`Malformed::EncryptedTooShort`], [`Malformed::NoMatchingKey`].
+/// plaintext. On failure the buffer is unchanged.
 pub fn open(keys: &[Key], aad: &[u8], sealed: &mut [u8]) -> Result<Range<usize>, Malformed> {
     match sealed.first() {
         None => return Err(Malformed::EncryptedEmpty),

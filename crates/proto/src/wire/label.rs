@@ -14,10 +14,8 @@ pub(crate) fn put_label(out: &mut Vec<u8>, label: &[u8]) {
     out.extend_from_slice(label);
 }
 
-/// Splits `bytes` into the label and the rest. The label is empty if there is no header.
-///
-/// # Errors
-/// [`Malformed::LabelTruncated`], [`Malformed::LabelEmpty`].
+/// Splits `bytes` into the label and the rest. The label is empty if there is no header. Fails if the header is
+/// truncated, or has an empty label.
 pub fn split_label(bytes: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
     match bytes {
         [head, 0, ..] if *head == Kind::HasLabel as u8 => Err(Malformed::LabelEmpty),
@@ -30,9 +28,6 @@ pub fn split_label(bytes: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
 }
 
 /// Returns the length of the label header, which must have the label `own`. It must be missing if `own` is empty.
-///
-/// # Errors
-/// Those of [`split_label`], [`Malformed::LabelMismatch`].
 pub(crate) fn check_label(bytes: &[u8], own: &[u8]) -> Result<usize, Malformed> {
     let (label, rest) = split_label(bytes)?;
     if label == own { Ok(bytes.len() - rest.len()) } else { Err(Malformed::LabelMismatch) }

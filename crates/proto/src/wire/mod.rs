@@ -1,5 +1,5 @@
-//! Wire formats of Serf: encodes and decodes everything that is sent over sockets. The crate has no I/O,
-//! clock, randomness or node state.
+//! Wire formats of Serf: encodes and decodes everything that is sent over sockets. This module has no
+//! node state.
 //!
 //! The modules, from the outermost layer to the innermost:
 //!
@@ -24,7 +24,7 @@
 //! [`stream::seal_stream`].
 //!
 //! Received bytes are untrusted. Invalid input returns an error and never panics. Announced sizes never cause
-//! an allocation before they are checked. Where Go releases differ, this crate reads both forms and writes
+//! an allocation before they are checked. Where Go releases differ, this module reads both forms and writes
 //! the newer one.
 
 pub mod checksum;

@@ -5,17 +5,12 @@ use crate::wire::Malformed;
 
 /// The formats in which values are written. Readers accept all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Dialect {
-    /// Write strings also as `d9`, and byte strings as `c4`, `c5`, `c6`. Otherwise both take the old "raw"
+pub enum Dialect {
+    /// Gossip messages. Old peers reject extended formats, so strings and byte strings both take the old "raw"
     /// formats `a0..bf`, `da`, `db`.
-    extended: bool,
-}
-
-impl Dialect {
-    /// Gossip messages. Old peers reject extended formats.
-    pub const GOSSIP: Self = Self { extended: false };
-    /// RPC messages.
-    pub const RPC: Self = Self { extended: true };
+    Gossip,
+    /// RPC messages. Strings may also be `d9`, and byte strings are `c4`, `c5`, `c6`.
+    Rpc,
 }
 
 /// First bytes of an array: up to 15 values, with a 16-bit count, with a 32-bit count.
@@ -58,9 +53,6 @@ impl<'a> Reader<'a> {
     /// - an array with the fields in declaration order. Missing fields are not reported. Surplus elements are
     ///   skipped.
     /// - nil, for which `f` is not called.
-    ///
-    /// # Errors
-    /// Errors of `f`; [`Malformed::BadKey`] for a key that is not a string or byte string.
     pub fn record(
         &mut self,
         fields: &[&str],
@@ -87,10 +79,7 @@ impl<'a> Reader<'a> {
         self.skip_values(count - known)
     }
 
-    /// Reads an integer of any width and signedness as an unsigned type.
-    ///
-    /// # Errors
-    /// [`Malformed::OutOfRange`], [`Malformed::NegativeForUnsigned`].
+    /// Reads an integer of any width and signedness as an unsigned type. Fails if it does not fit.
     pub fn uint<T: TryFrom<i128>>(&mut self) -> Result<T, Malformed> {
         let head = self.take()?;
         let value = self.integer(head)?;
@@ -147,11 +136,7 @@ impl<'a> Reader<'a> {
         let Some(count) = self.count(head, ARRAY)? else {
             return nil_only(head).map(|()| None);
         };
-        let mut octets = Vec::new();
-        for _ in 0..count {
-            octets.push(self.uint()?);
-        }
-        Ok(Some(Cow::Owned(octets)))
+        (0..count).map(|_| self.uint()).collect::<Result<Vec<u8>, _>>().map(|octets| Some(octets.into()))
     }
 
     /// Reads the header of an array and returns the number of values that follow. Nil gives `None`.
@@ -293,12 +278,8 @@ impl<'a> Reader<'a> {
     }
 
     fn slice(&mut self, length: u64) -> Result<&'a [u8], Malformed> {
-        let rest = self.rest();
-        if length > rest.len() as u64 {
-            return Err(Malformed::Truncated);
-        }
-        self.position += length as usize;
-        Ok(&rest[..length as usize])
+        let bytes = usize::try_from(length).ok().and_then(|length| self.rest().get(..length));
+        bytes.inspect(|bytes| self.position += bytes.len()).ok_or(Malformed::Truncated)
     }
 }
 
@@ -328,11 +309,8 @@ impl Scan {
     }
 
     /// Scans the available `bytes`. Returns whether the values are complete; they then end at `position`. Every
-    /// call must pass the bytes of the previous call again, followed by any new ones.
-    ///
-    /// # Errors
-    /// [`Malformed::FrameTooLarge`] as soon as it is certain that the values end after `max`;
-    /// [`Malformed::Reserved`].
+    /// call must pass the bytes of the previous call again, followed by any new ones. Fails as soon as it is certain
+    /// that the values end after `max`.
     pub(crate) fn advance(&mut self, bytes: &[u8], max: usize) -> Result<bool, Malformed> {
         while self.pending > 0 {
             let mut r = Reader::at(bytes, self.position);
@@ -430,7 +408,7 @@ impl<'v> Writer<'v> {
         let length = length32(value.len());
         match length {
             0..=0x1f => self.out.push(0xa0 | length as u8),
-            0x20..=0xff if self.dialect.extended => self.put(0xd9, &[length as u8]),
+            0x20..=0xff if self.dialect == Dialect::Rpc => self.put(0xd9, &[length as u8]),
             0x20..=0xffff => self.put(0xda, &(length as u16).to_be_bytes()),
             _ => self.put(0xdb, &length.to_be_bytes()),
         }
@@ -439,7 +417,7 @@ impl<'v> Writer<'v> {
 
     /// Writes a byte string, possibly empty.
     pub fn bytes(&mut self, value: &[u8]) {
-        if !self.dialect.extended {
+        if self.dialect == Dialect::Gossip {
             return self.str(value);
         }
         let length = length32(value.len());

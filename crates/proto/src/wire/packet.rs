@@ -38,22 +38,15 @@ pub struct Opened<'b> {
     pub encrypted: bool,
 }
 
-/// Removes label, encryption and checksum from a datagram, in place.
-///
-/// # Errors
-/// Those of [`split_label`](crate::wire::label::split_label) and [`encrypt::open`],
-/// [`Malformed::LabelMismatch`], and the checksum errors. The caller drops the datagram.
+/// Removes label, encryption and checksum from a datagram, in place. After an error, the caller drops the datagram.
 pub fn open_packet<'b>(bytes: &'b mut [u8], cfg: &Inbound<'_>) -> Result<Opened<'b>, Malformed> {
     let label_header = check_label(bytes, cfg.label)?;
     let sealed = &mut bytes[label_header..];
-    let (plain, encrypted) = if cfg.keys.is_empty() {
-        (0..sealed.len(), false)
-    } else {
-        match encrypt::open(cfg.keys, cfg.label, sealed) {
-            Ok(plain) => (plain, true),
-            Err(error) if cfg.verify_incoming => return Err(error),
-            Err(_) => (0..sealed.len(), false),
-        }
+    let (plain, encrypted) = match (!cfg.keys.is_empty()).then(|| encrypt::open(cfg.keys, cfg.label, sealed))
+    {
+        Some(Ok(plain)) => (plain, true),
+        Some(Err(error)) if cfg.verify_incoming => return Err(error),
+        _ => (0..sealed.len(), false),
     };
     Ok(Opened { payload: checksum::strip(&sealed[plain])?, encrypted })
 }
@@ -96,13 +89,8 @@ impl Unpacker {
         max_inflated: usize,
         f: &mut dyn FnMut(PacketMessage<'_>),
     ) -> usize {
-        let mut walk = Walk {
-            compressor: &mut self.compressor,
-            budget: max_inflated,
-            decompressions: DECOMPRESSIONS_MAX,
-            dropped: 0,
-            f,
-        };
+        let (compressor, decompressions) = (&mut self.compressor, DECOMPRESSIONS_MAX);
+        let mut walk = Walk { compressor, budget: max_inflated, decompressions, dropped: 0, f };
         walk.message(payload, &mut self.inflated);
         let dropped = walk.dropped;
         for buffer in &mut self.inflated {
@@ -163,9 +151,8 @@ impl Walk<'_> {
             (whole, end) = (whole + 1, end + length);
         }
         for length in lengths.take(whole).rev() {
-            let (before, part) = parts[..end].split_at(end - length);
-            end = before.len();
-            self.message(part, buffers);
+            end -= length;
+            self.message(&parts[end..][..length], buffers);
         }
     }
 
@@ -206,9 +193,7 @@ pub fn pack_compound(parts: &[&[u8]], out: &mut Vec<u8>) {
         let length = u16::try_from(part.len()).expect("parts of a compound message have 65535 bytes at most");
         out.extend_from_slice(&length.to_be_bytes());
     }
-    for part in parts {
-        out.extend_from_slice(part);
-    }
+    parts.iter().for_each(|part| out.extend_from_slice(part));
 }
 
 /// How a sender wraps a datagram.

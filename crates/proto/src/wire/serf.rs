@@ -2,7 +2,7 @@
 //! payloads of internal queries.
 //!
 //! As in [`swim`](crate::wire::swim), `read` and `write` handle the body after the type byte, names are byte
-//! strings, and everything is borrowed.
+//! strings, IP addresses have 4 or 16 bytes, and everything is borrowed.
 
 use crate::prelude::*;
 use crate::wire::value::{kinds, messages};
@@ -35,10 +35,7 @@ kinds! {
 }
 
 impl MessageKind {
-    /// Splits a message into its kind and its body.
-    ///
-    /// # Errors
-    /// [`Malformed::EmptyMessage`], [`Malformed::UnknownSerfKind`].
+    /// Splits a message into its kind and its body. Fails if it is empty, or of an unknown kind.
     pub fn split(message: &[u8]) -> Result<(Self, &[u8]), Malformed> {
         let (&kind, body) = message.split_first().ok_or(Malformed::EmptyMessage)?;
         Ok((Self::from_byte(kind).ok_or(Malformed::UnknownSerfKind(kind))?, body))
@@ -49,7 +46,7 @@ impl MessageKind {
 /// `body`.
 pub fn put(out: &mut Vec<u8>, kind: MessageKind, body: impl FnOnce(&mut Writer<'_>)) {
     out.push(kind as u8);
-    body(&mut Writer::new(out, Dialect::GOSSIP));
+    body(&mut Writer::new(out, Dialect::Gossip));
 }
 
 /// Flag of queries and responses. In a query: acks are requested. In a response: it is an ack.
@@ -59,68 +56,54 @@ pub const FLAG_ACK: u32 = 1;
 pub const FLAG_NO_BROADCAST: u32 = 2;
 
 messages! {
-    /// A leave intent (type 0). The leaving node sends it, or another node in order to remove a failed member.
+    /// A leave intent (type 0), with a time of the member clock.
+    /// The leaving node sends it, or another node in order to remove a failed member.
     #[derive(Copy)]
     pub struct Leave<'a> {
-        /// Lamport time of the member clock.
         pub ltime: u64 = LTime,
-        /// Name of the leaving node.
         pub node: &'a [u8] = Node,
         /// Remove the member from the member list completely. Old peers do not send this.
         pub prune: bool = Prune,
     }
 
-    /// A join intent (type 1).
+    /// A join intent (type 1), with a time of the member clock.
     #[derive(Copy)]
     pub struct Join<'a> {
-        /// Lamport time of the member clock.
         pub ltime: u64 = LTime,
-        /// Name of the joining node.
         pub node: &'a [u8] = Node,
     }
 
-    /// The Serf state of a node in a push/pull (type 2).
+    /// The Serf state of a node in a push/pull (type 2), with its member, event and query clock.
     #[derive(Copy)]
     pub struct PushPull<'a> {
-        /// Lamport time of the member clock.
         pub ltime: u64 = LTime,
         /// Every known member, with the Lamport time of its last intent.
         pub status_ltimes: List<'a, (&'a [u8], u64)> = StatusLTimes,
-        /// Names of the members that have left.
         pub left_members: List<'a, &'a [u8]> = LeftMembers,
-        /// Lamport time of the event clock.
         pub event_ltime: u64 = EventLTime,
         /// Recent events: the sender's ring buffer, including empty slots. Positions have no meaning for the
         /// receiver.
         pub events: List<'a, Option<UserEvents<'a>>> = Events,
-        /// Lamport time of the query clock.
         pub query_ltime: u64 = QueryLTime,
     }
 
     /// The user events of one Lamport time, in a push/pull.
     #[derive(Copy)]
     pub struct UserEvents<'a> {
-        /// Lamport time of the event clock.
         pub ltime: u64 = LTime,
-        /// The events with this Lamport time.
         pub events: List<'a, Event<'a>> = Events,
     }
 
     /// One event in a push/pull. Unlike [`UserEvent`], it has no `coalesce` flag.
     pub struct Event<'a> {
-        /// Name of the event.
         pub name: &'a [u8] = Name,
-        /// Payload of the event.
         pub payload: Option<Cow<'a, [u8]>> = Payload,
     }
 
     /// A user event (type 3).
     pub struct UserEvent<'a> {
-        /// Lamport time of the event clock.
         pub ltime: u64 = LTime,
-        /// Name of the event.
         pub name: &'a [u8] = Name,
-        /// Payload of the event.
         pub payload: Option<Cow<'a, [u8]>> = Payload,
         /// Whether a later event with the same name may replace this one. `CC` on the wire.
         pub coalesce: bool = CC,
@@ -128,13 +111,11 @@ messages! {
 
     /// A query (type 4).
     pub struct Query<'a> {
-        /// Lamport time of the query clock.
         pub ltime: u64 = LTime,
         /// Random, below 2³¹. Together with `ltime` it matches responses to the query.
         pub id: u32 = ID,
-        /// IP address to send responses to, 4 or 16 bytes.
+        /// IP address to send responses to, at `port`.
         pub addr: Cow<'a, [u8]> = Addr,
-        /// Port to send responses to.
         pub port: u16 = Port,
         /// Name of the node that sent the query. Empty for Serf versions before 0.9.
         pub source_node: &'a [u8] = SourceNode,
@@ -147,19 +128,14 @@ messages! {
         pub relay_factor: u8 = RelayFactor,
         /// Time after receipt during which responses are accepted, in nanoseconds. Signed on the wire.
         pub timeout: i64 = Timeout,
-        /// Name of the query.
         pub name: &'a [u8] = Name,
-        /// Payload of the query.
         pub payload: Option<Cow<'a, [u8]>> = Payload,
     }
 
-    /// A response to a query, or an ack of it (type 5).
+    /// A response to a query, or an ack of it (type 5). `ltime` and `id` are those of the query.
     pub struct QueryResponse<'a> {
-        /// Lamport time of the query.
         pub ltime: u64 = LTime,
-        /// [`Query::id`] of the query.
         pub id: u32 = ID,
-        /// Name of the responding node.
         pub from: &'a [u8] = From,
         /// [`FLAG_ACK`] for an ack.
         pub flags: u32 = Flags,
@@ -167,29 +143,19 @@ messages! {
         pub payload: Option<Cow<'a, [u8]>> = Payload,
     }
 
-    /// A member as the responding node has it in its member list.
+    /// A member as the responding node lists it. `protocol` is the gossip protocol, and `delegate` the Serf protocol.
     pub struct Member<'a> {
-        /// Name of the member.
         pub name: &'a [u8] = Name,
-        /// IP address, 4 or 16 bytes.
         pub addr: Cow<'a, [u8]> = Addr,
-        /// Gossip port.
         pub port: u16 = Port,
-        /// Tags of the member.
         pub tags: List<'a, (&'a [u8], &'a [u8])> = Tags,
         /// 0 none, 1 alive, 2 leaving, 3 left, 4 failed. Signed on the wire.
         pub status: i64 = Status,
-        /// Lowest gossip protocol version that the member supports.
         pub protocol_min: u8 = ProtocolMin,
-        /// Highest gossip protocol version that the member supports.
         pub protocol_max: u8 = ProtocolMax,
-        /// Gossip protocol version that the member sends.
         pub protocol_cur: u8 = ProtocolCur,
-        /// Lowest Serf protocol version that the member supports.
         pub delegate_min: u8 = DelegateMin,
-        /// Highest Serf protocol version that the member supports.
         pub delegate_max: u8 = DelegateMax,
-        /// Serf protocol version that the member sends.
         pub delegate_cur: u8 = DelegateCur,
     }
 
@@ -202,7 +168,6 @@ messages! {
     /// The result of a key request (type 8).
     #[derive(Copy)]
     pub struct KeyResponse<'a> {
-        /// Whether the request succeeded.
         pub result: bool = Result,
         /// An error or a remark, for humans.
         pub message: &'a [u8] = Message,
@@ -216,7 +181,6 @@ messages! {
     /// The destination of a relayed message (type 9). The message follows, including its type byte, and ends with
     /// the packet. After [`read`](Self::read) it is the [`rest`](Reader::rest).
     pub struct RelayHeader<'a> {
-        /// Address of the destination.
         pub addr: UdpAddr<'a> = DestAddr,
         /// Name of the destination node. Empty for Serf versions before 0.9.
         pub dest_name: &'a [u8] = DestName,
@@ -224,7 +188,6 @@ messages! {
 
     /// The address in a [`RelayHeader`].
     pub struct UdpAddr<'a> {
-        /// IP address, 4 or 16 bytes.
         pub ip: Cow<'a, [u8]> = IP,
         /// Signed 64-bit on the wire, so the value may not be a valid port.
         pub port: i64 = Port,
@@ -248,25 +211,17 @@ pub type ConflictResponse<'a> = Option<Member<'a>>;
 pub enum Filter<'a> {
     /// The name of the node must be in this list.
     Nodes(List<'a, &'a [u8]>),
-    /// The value of a tag must match a regular expression. The match is not anchored. A missing tag has an
-    /// empty value.
-    Tag {
-        /// Name of the tag.
-        tag: &'a [u8],
-        /// Regular expression in Go's syntax.
-        expr: &'a [u8],
-    },
+    /// The value of a tag must match a regular expression in Go's syntax. The match is not anchored. A missing tag
+    /// has an empty value.
+    #[expect(missing_docs, reason = "the variant describes its fields")]
+    Tag { tag: &'a [u8], expr: &'a [u8] },
 }
 
 impl<'a> Filter<'a> {
     const NODES: u8 = 0;
     const TAG: u8 = 1;
 
-    /// Reads a complete filter, including its type byte.
-    ///
-    /// # Errors
-    /// [`Malformed::EmptyMessage`], [`Malformed::UnknownFilter`], those of the [`Reader`]. The filter then
-    /// matches no node.
+    /// Reads a complete filter, including its type byte. After an error, the filter matches no node.
     pub fn read(filter: &'a [u8]) -> Result<Self, Malformed> {
         let (&kind, body) = filter.split_first().ok_or(Malformed::EmptyMessage)?;
         let r = &mut Reader::new(body);
@@ -280,7 +235,7 @@ impl<'a> Filter<'a> {
     /// Appends the complete filter, including its type byte.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.push(if matches!(self, Self::Nodes(_)) { Self::NODES } else { Self::TAG });
-        let w = &mut Writer::new(out, Dialect::GOSSIP);
+        let w = &mut Writer::new(out, Dialect::Gossip);
         match *self {
             Self::Nodes(nodes) => nodes.write(w),
             Self::Tag { tag, expr } => TagFilter { tag, expr }.write(w),

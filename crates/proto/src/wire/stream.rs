@@ -62,10 +62,10 @@ pub struct PushPull<'a> {
 }
 
 impl<'a> PushPull<'a> {
-    /// The nodes in the order sent. Every entry was validated on receipt, so the iterator yields no errors.
-    pub fn nodes(&self) -> impl Iterator<Item = Result<NodeState<'a>, Malformed>> + use<'a> {
+    /// The nodes in the order sent. Every entry was validated on receipt.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeState<'a>> + use<'a> {
         let mut r = Reader::new(self.nodes);
-        (0..self.count).map(move |_| NodeState::read(&mut r))
+        (0..self.count).map_while(move |_| NodeState::read(&mut r).ok())
     }
 
     /// Opaque state of the application layer, possibly empty.
@@ -119,11 +119,8 @@ impl StreamReader {
     /// Adds the next bytes of the stream. Returns `None` while the message is incomplete. If the stream ends
     /// in that state, close the connection without a reply.
     ///
-    /// Pass the same rules on every call. Bytes after the message are ignored.
-    ///
-    /// # Errors
-    /// See [`StreamError`]. A decrypted or decompressed message that ends too early gives
-    /// [`Malformed::Truncated`]. Do not use the reader after an error or a message.
+    /// Pass the same rules on every call. Bytes after the message are ignored. A decrypted or decompressed message that
+    /// ends too early gives [`Malformed::Truncated`]. Do not use the reader after an error or a message.
     pub fn push(
         &mut self,
         bytes: &[u8],
@@ -218,7 +215,7 @@ impl StreamReader {
         &mut self,
         start: usize,
         mut scan: Scan,
-        compressor: &mut Compressor,
+        codec: &mut Compressor,
     ) -> Result<bool, Malformed> {
         if self.layer == Layer::Received {
             // LZW emits up to 12 bits per byte. The constant covers the MessagePack map around the data.
@@ -229,13 +226,11 @@ impl StreamReader {
             }
         }
         let mut inflated = Vec::new();
-        compressor.decompress(&self.bytes[start..], MESSAGE_MAX, &mut inflated)?;
+        codec.decompress(&self.bytes[start..], MESSAGE_MAX, &mut inflated)?;
         if inflated.is_empty() {
             return Err(Malformed::InflatedEmpty);
         }
-        self.bytes = inflated;
-        self.layer = Layer::Inflated;
-        self.stage = Stage::Inner(0);
+        (self.bytes, self.layer, self.stage) = (inflated, Layer::Inflated, Stage::Inner(0));
         Ok(true)
     }
 }
@@ -294,15 +289,10 @@ impl Body {
             (Kind::Ack, _) => Ack::read(r).map(StreamMessage::Ack),
             (Kind::Err, _) => ErrReply::read(r).map(StreamMessage::Err),
             (Kind::PushPull, Some(header)) => {
-                let state = PushPull {
-                    join: header.join,
-                    codecs: header.codecs,
-                    count: header.nodes as usize,
-                    nodes: &bytes[self.start..self.scan.position],
-                    user_state: raw,
-                };
-                state.nodes().try_for_each(|node| node.map(drop))?;
-                Ok(StreamMessage::PushPull(state))
+                let (join, codecs, count) = (header.join, header.codecs, header.nodes as usize);
+                (0..count).try_for_each(|_| NodeState::read(r).map(drop))?;
+                let nodes = &bytes[self.start..self.scan.position];
+                Ok(StreamMessage::PushPull(PushPull { join, codecs, count, nodes, user_state: raw }))
             }
             _ => Ok(StreamMessage::User(raw)),
         }
@@ -345,10 +335,8 @@ pub struct StreamSeal<'k> {
 
 /// Wraps `plain`, a message with its type byte, in all layers. `out` is cleared first.
 ///
-/// `nonce` is used only with a key. It must never have been used with that key before.
-///
-/// # Panics
-/// If the encrypted or compressed message exceeds 4 GiB. Peers reject far smaller messages.
+/// `nonce` is used only with a key. It must never have been used with that key before. Panics above 4 GiB; peers
+/// reject far smaller messages.
 pub fn seal_stream(
     plain: &[u8],
     cfg: &StreamSeal<'_>,

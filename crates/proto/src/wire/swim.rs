@@ -51,19 +51,17 @@ kinds! {
 /// `body`.
 pub fn put(out: &mut Vec<u8>, kind: Kind, body: impl FnOnce(&mut Writer<'_>)) {
     out.push(kind as u8);
-    body(&mut Writer::new(out, Dialect::GOSSIP));
+    body(&mut Writer::new(out, Dialect::Gossip));
 }
 
-/// Address and name of the node that sent a ping, so that the receiver can reply without a lookup.
+/// IP address, gossip port and name of the node that sent a ping, so that the receiver can reply without a lookup.
 ///
-/// Empty fields are omitted on the wire. Serf versions before 0.2 never send them.
+/// Unknown fields are empty or 0, and omitted on the wire. Serf versions before 0.2 never send them.
 #[derive(Debug, Clone, PartialEq, Default)]
+#[expect(missing_docs, reason = "the type describes its fields")]
 pub struct Source<'a> {
-    /// IP address, 4 or 16 bytes; empty if unknown.
     pub addr: Cow<'a, [u8]>,
-    /// Gossip port; 0 if unknown.
     pub port: u16,
-    /// Node name; empty if unknown.
     pub node: &'a [u8],
 }
 
@@ -120,9 +118,8 @@ message_fields!(IndirectPing<'a> {
 });
 
 messages! {
-    /// The reply to a ping (type 2).
+    /// The reply to a ping (type 2), with its sequence number.
     pub struct Ack<'a> {
-        /// Sequence number of the ping.
         pub seq: u32 = SeqNo,
         /// Application data; Serf sends a network coordinate. Only the ack to a direct ping on a datagram carries
         /// it.
@@ -132,30 +129,25 @@ messages! {
         pub codecs: Codecs = Codecs if is_set,
     }
 
-    /// The reply to an indirect ping whose target did not respond (type 11).
+    /// The reply to an indirect ping whose target did not respond (type 11), with its sequence number.
     #[derive(Copy)]
     pub struct Nack {
-        /// Sequence number of the indirect ping.
         pub seq: u32 = SeqNo,
     }
 
-    /// The reply to a stream message that could not be decrypted or decompressed (type 13).
+    /// The reply to a stream message that could not be decrypted or decompressed (type 13): a text for humans.
     #[derive(Copy)]
     pub struct ErrReply<'a> {
-        /// A description of the error, for humans.
         pub error: &'a [u8] = Error,
     }
 
-    /// The body of a suspect (type 3) or dead (type 5) message.
+    /// The body of a suspect (type 3) or dead (type 5) message: `from` accuses this incarnation of `node`.
     ///
     /// A dead message that a node sends about itself means that it has left.
     #[derive(Copy)]
     pub struct Accusation<'a> {
-        /// Incarnation of the accused node.
         pub incarnation: u32 = Incarnation,
-        /// Name of the accused node.
         pub node: &'a [u8] = Node,
-        /// Name of the accusing node.
         pub from: &'a [u8] = From,
     }
 
@@ -163,11 +155,9 @@ messages! {
     pub struct Alive<'a> {
         /// Incarnation of the node. The node increments it to refute a suspicion.
         pub incarnation: u32 = Incarnation,
-        /// Name of the node.
         pub node: &'a [u8] = Node,
         /// IP address, 4 or 16 bytes. It is compared and forwarded unchanged.
         pub addr: Cow<'a, [u8]> = Addr,
-        /// Gossip port.
         pub port: u16 = Port,
         /// Application metadata, up to 512 bytes. Serf stores the tags here.
         pub meta: Option<Cow<'a, [u8]>> = Meta,
@@ -190,21 +180,16 @@ messages! {
         pub codecs: Codecs = Codecs if is_set,
     }
 
-    /// The state of one node in a push/pull.
+    /// The state of one node in a push/pull. The fields are those of [`Alive`].
     pub struct NodeState<'a> {
-        /// Name of the node.
         pub name: &'a [u8] = Name,
-        /// IP address, 4 or 16 bytes.
         pub addr: Cow<'a, [u8]> = Addr,
         /// Gossip port. 0 means the gossip port of the receiver.
         pub port: u16 = Port,
-        /// Application metadata, up to 512 bytes.
         pub meta: Option<Cow<'a, [u8]>> = Meta,
-        /// Incarnation of the node.
         pub incarnation: u32 = Incarnation,
         /// 0 alive, 1 suspect, 2 dead, 3 left. HashiCorp's memberlist ignores entries with other values.
         pub state: i64 = State,
-        /// Six version numbers, see [`Alive::vsn`].
         pub vsn: Option<Cow<'a, [u8]>> = Vsn,
     }
 

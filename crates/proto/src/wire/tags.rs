@@ -31,7 +31,7 @@ pub fn encode_pairs<T: AsRef<[u8]>>(
         return out;
     }
     out.push(MAGIC);
-    let mut w = Writer::new(&mut out, Dialect::GOSSIP);
+    let mut w = Writer::new(&mut out, Dialect::Gossip);
     w.map(tags.len());
     for (name, value) in tags {
         w.str(name.as_ref());

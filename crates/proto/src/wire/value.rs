@@ -8,10 +8,7 @@ pub trait Value<'a>: Clone {
     /// Whether a [`List`](crate::wire::list::List) of this type is a map.
     const IS_PAIR: bool = false;
 
-    /// Reads the value or the pair.
-    ///
-    /// # Errors
-    /// Those of the [`Reader`].
+    /// Reads the value or the pair. Errors are those of the [`Reader`].
     fn read(r: &mut Reader<'a>) -> Result<Self, Malformed>;
 
     /// Writes the value or the pair.
@@ -140,6 +137,7 @@ macro_rules! messages {
     })+) => {$(
         $(#[$about])*
         #[derive(Debug, Clone, PartialEq, Default)]
+        #[allow(missing_docs, reason = "the names of most fields say everything")]
         $vis struct $name $(<$life>)? {
             $($(#[$doc])* $field_vis $field: $type,)+
         }
@@ -167,9 +165,6 @@ macro_rules! message_fields {
         #[allow(unreachable_pub, reason = "some messages are private")]
         impl<'a> $name $(<$life>)? {
             /// Reads the message without its type byte. Missing fields are zero or empty.
-            ///
-            /// # Errors
-            /// Those of the [`Reader`]. The caller drops the message.
             pub fn read(r: &mut Reader<'a>) -> Result<Self, Malformed> {
                 let mut it = Self::default();
                 r.record(&NAMES, |r, position| {

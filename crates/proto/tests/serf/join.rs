@@ -38,7 +38,13 @@ fn join_without_reachable_peer_announces_nothing() {
     match c.command(a, |id| Command::Join { id, peers: vec![lost], ignore_old: false }) {
         Outcome::Joined { contacted, failed } => {
             assert!(contacted.is_empty());
-            assert_eq!(failed, [(Address::new(&[10, 9, 9, 9], 1), "connection refused".into())]);
+            assert_eq!(
+                failed,
+                [(
+                    Address::new(&[10, 9, 9, 9], 1),
+                    serfdom_proto::swim::ExchangeError::Io("connection refused".into())
+                )]
+            );
         }
         outcome => panic!("{outcome:?}"),
     }
@@ -127,23 +133,20 @@ fn join_without_node_name_can_be_forbidden() {
 
 #[test]
 fn refusing_merge_policy_fails_join_with_its_text() {
-    struct Refuse;
-    impl serfdom_proto::serf::MergePolicy for Refuse {
-        fn accept(&self, _: &[serfdom_proto::serf::Member]) -> Result<(), serfdom_proto::swim::Refusal> {
-            Err(serfdom_proto::swim::Refusal("merge canceled".into()))
-        }
+    fn refuse(_: &[serfdom_proto::serf::Member]) -> Result<(), serfdom_proto::swim::Refusal> {
+        Err(serfdom_proto::swim::Refusal("merge canceled".into()))
     }
     let mut c = Cluster::new(9);
     for (i, name) in ["a", "b"].into_iter().enumerate() {
         let mut config = quick(name, i as u8 + 1);
-        config.policies.merge = Some(std::sync::Arc::new(Refuse));
+        config.policies.merge = Some(std::sync::Arc::new(refuse));
         c.add_with(config);
     }
     let join = c.join_command(1, false);
     match c.command(0, join) {
         Outcome::Joined { contacted, failed } => {
             assert!(contacted.is_empty());
-            assert!(failed[0].1.contains("merge canceled"), "{failed:?}");
+            assert!(failed[0].1.to_string().contains("merge canceled"), "{failed:?}");
         }
         outcome => panic!("{outcome:?}"),
     }
@@ -152,25 +155,22 @@ fn refusing_merge_policy_fails_join_with_its_text() {
 
 #[test]
 fn identity_policy_refuses_node_with_reason() {
-    struct Short;
-    impl serfdom_proto::serf::IdentityPolicy for Short {
-        fn accept(&self, claim: &serfdom_proto::swim::Claim<'_>) -> Result<(), serfdom_proto::swim::Refusal> {
-            match claim.name.len() {
-                1 => Ok(()),
-                n => Err(serfdom_proto::swim::Refusal(format!("{n} letters are too many"))),
-            }
+    fn short(claim: &serfdom_proto::swim::Claim<'_>) -> Result<(), serfdom_proto::swim::Refusal> {
+        match claim.name.len() {
+            1 => Ok(()),
+            n => Err(serfdom_proto::swim::Refusal(format!("{n} letters are too many"))),
         }
     }
     let mut c = Cluster::new(9);
     let mut config = quick("a", 1);
-    config.policies.identity = Some(std::sync::Arc::new(Short));
+    config.policies.identity = Some(std::sync::Arc::new(short));
     let a = c.add_with(config);
     let (stranger, b) = (c.add("stranger"), c.add("b"));
     let join = c.join_command(a, false);
     match c.command(stranger, join) {
         Outcome::Joined { contacted, failed } => {
             assert!(contacted.is_empty());
-            assert_eq!(failed[0].1, "remote error: merge refused: 8 letters are too many");
+            assert_eq!(failed[0].1.to_string(), "remote error: merge refused: 8 letters are too many");
         }
         outcome => panic!("{outcome:?}"),
     }
@@ -181,7 +181,7 @@ fn identity_policy_refuses_node_with_reason() {
     let join = c.join_command(stranger, false);
     match c.command(a, join) {
         Outcome::Joined { failed, .. } => {
-            assert_eq!(failed[0].1, "merge refused: 8 letters are too many");
+            assert_eq!(failed[0].1.to_string(), "merge refused: 8 letters are too many");
         }
         outcome => panic!("{outcome:?}"),
     }

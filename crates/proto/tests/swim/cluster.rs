@@ -1,6 +1,6 @@
 //! Clusters in memory: joins, leaves, failures, restarts, partitions and encryption.
 
-use serfdom_proto::swim::{Address, Command, Config, KeyChange, MembershipEvent, Outcome, Peer, State};
+use serfdom_proto::swim::{Address, Command, Config, Event, KeyChange, Outcome, Peer, State};
 use serfdom_proto::wire::encrypt::Key;
 
 use crate::net::{Net, address, config, name, secs};
@@ -118,9 +118,9 @@ fn nodes_join_over_ipv6() {
 #[test]
 fn node_outside_allowed_networks_is_not_listed() {
     let mut net = Net::new();
-    let networks = Some(vec!["10.0.0.0/8".parse().unwrap()]);
+    let networks = vec!["10.0.0.0/8".parse().unwrap()];
     for (i, host) in [[10, 1, 0, 1], [10, 2, 0, 1], [172, 16, 0, 1]].iter().enumerate() {
-        let allowed_networks = if i < 2 { networks.clone() } else { None };
+        let allowed_networks = if i < 2 { networks.clone() } else { Vec::new() };
         net.add(Config { advertise: Address::new(host, 7946), allowed_networks, ..config(i) });
     }
     assert_eq!(net.join(1, 0), Ok(1));
@@ -134,7 +134,7 @@ fn node_outside_allowed_networks_is_not_listed() {
 #[test]
 fn node_outside_its_own_allowed_networks_is_not_listed() {
     let mut net = Net::new();
-    let networks = Some(vec!["10.0.0.0/31".parse().unwrap()]);
+    let networks = vec!["10.0.0.0/31".parse().unwrap()];
     for i in 0..3 {
         net.add(Config { allowed_networks: networks.clone(), ..config(i) });
     }
@@ -261,9 +261,7 @@ fn messages_are_delivered_by_datagram_and_by_stream() {
         let got: Vec<usize> = net.nodes[to]
             .events
             .iter()
-            .filter_map(
-                |e| if let MembershipEvent::Message { bytes, .. } = e { Some(bytes.len()) } else { None },
-            )
+            .filter_map(|e| if let Event::Message { bytes, .. } = e { Some(bytes.len()) } else { None })
             .collect();
         assert_eq!(got, [5, 100_000]);
         let id = net.command(from, |id| Command::Ping { id, peer: peer() });
@@ -277,8 +275,8 @@ fn nodes_with_same_name_are_reported_as_conflict() {
     net.add(config(1));
     net.add(Config { name: name(1), advertise: address(2), ..config(2) });
     assert_eq!((net.join(1, 0), net.join(2, 0)), (Ok(1), Ok(1)));
-    let conflict = |e: &&MembershipEvent| {
-        matches!(e, MembershipEvent::Conflict { existing, other }
+    let conflict = |e: &&Event| {
+        matches!(e, Event::Conflict { existing, other }
             if existing.addr == address(1) && *other == address(2) && existing.name == name(1))
     };
     assert!(net.nodes[0].events.iter().find(conflict).is_some());
@@ -373,8 +371,7 @@ fn node_reachable_only_by_streams_stays_alive() {
     net.nodes[3].deaf = true;
     net.pass(secs(120.0));
     assert!((0..3).all(|i| net.state(i, 3) == Some(State::Alive)));
-    let text =
-        |e: &MembershipEvent| matches!(e, MembershipEvent::Notice(n) if n.text.contains("UDP probes failed"));
+    let text = |e: &Event| matches!(e, Event::Notice(n) if n.text.contains("UDP probes failed"));
     assert!(net.nodes[..3].iter().any(|n| n.events.iter().any(text)));
 }
 
@@ -445,7 +442,7 @@ fn cluster_of_64_nodes_converges_and_detects_failures() {
     for (i, id) in joins {
         assert!(matches!(net.outcome(i, id), Outcome::Joined { contacted, .. } if contacted.len() == 1));
     }
-    assert!(net.nodes.iter().all(|n| !n.events.iter().any(|e| matches!(e, MembershipEvent::Left(_)))));
+    assert!(net.nodes.iter().all(|n| !n.events.iter().any(|e| matches!(e, Event::Left(_)))));
     let dead = [1, 17, 32, 50, 63];
     dead.iter().for_each(|i| net.nodes[*i].down = true);
     let living: Vec<usize> = (0..N).filter(|i| !dead.contains(i)).collect();
@@ -465,7 +462,7 @@ fn packet_loss_of_10_percent_causes_no_false_positives() {
     net.pass(secs(300.0));
     assert!(net.lost > 500);
     for node in &net.nodes {
-        assert!(!node.events.iter().any(|e| matches!(e, MembershipEvent::Left(_))));
+        assert!(!node.events.iter().any(|e| matches!(e, Event::Left(_))));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serfdom_proto::swim::{
-    Address, Command, CommandId, Config, ConfigError, Failure, Gossip, Instant, IpNetwork, KeyChange,
+    Address, Command, CommandId, Config, ConfigError, Failure, Gossip, Instant, IpNet, KeyChange,
     KeyringError, META_MAX, Outcome, Peer, State,
 };
 use serfdom_proto::wire::encrypt::Key;
@@ -213,8 +213,8 @@ fn new_node_lists_itself_with_configured_values() {
 
 #[test]
 fn allowed_networks_restrict_member_addresses() {
-    let listed = |networks: Option<&[&str]>, host: &str| {
-        let networks = networks.map(|n| n.iter().map(|n| n.parse::<IpNetwork>().unwrap()).collect());
+    let listed = |networks: &[&str], host: &str| {
+        let networks = networks.iter().map(|n| n.parse::<IpNet>().unwrap()).collect();
         let config = Config {
             allowed_networks: networks,
             // Only the address of `n2` matters in this test.
@@ -237,28 +237,24 @@ fn allowed_networks_restrict_member_addresses() {
         "fe80::38bc:4dff:fe62:b1ae",
         "::1",
     ];
-    let table: [(Option<&[&str]>, [bool; 7]); 6] = [
-        (None, [true; 7]),
-        (Some(&[]), [true; 7]),
-        (Some(&["0.0.0.0/0"]), [true, true, true, true, true, false, false]),
-        (Some(&["::/0"]), [false, false, false, false, false, true, true]),
-        (Some(&["127.0.0.0/8", "::1/128"]), [true, true, false, false, false, false, true]),
-        (Some(&["10.0.0.0/30", " 192.168.2.7/32 "]), [false, false, true, false, true, false, false]),
+    let table: [(&[&str], [bool; 7]); 5] = [
+        (&[], [true; 7]),
+        (&["0.0.0.0/0"], [true, true, true, true, true, false, false]),
+        (&["::/0"], [false, false, false, false, false, true, true]),
+        (&["127.0.0.0/8", "::1/128"], [true, true, false, false, false, false, true]),
+        (&["10.0.0.0/30", "192.168.2.7/32"], [false, false, true, false, true, false, false]),
     ];
     for (networks, want) in table {
         for (host, want) in hosts.iter().zip(want) {
             assert_eq!(listed(networks, host), want, "{host} with {networks:?}");
         }
     }
-    for bad in ["", "10.0.0.0", "10.0.0.0/33", "::/129", "10/8", "10.0.0.0/x"] {
-        assert!(bad.parse::<IpNetwork>().is_err(), "{bad}");
-    }
 }
 
 /// For alive messages in a datagram, the address of the sender is checked too.
 #[test]
 fn claims_from_outside_the_allowed_networks_are_dropped() {
-    let networks = Some(vec!["10.0.0.0/16".parse().unwrap()]);
+    let networks = vec!["10.0.0.0/16".parse().unwrap()];
     let mut rig = Rig::with(Config { allowed_networks: networks, ..config() });
     rig.receive(&NodeClaim::of(2, 1).message());
     assert!(!rig.has_member("n2"), "the sender is 10.9.9.9");

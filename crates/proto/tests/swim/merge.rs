@@ -248,7 +248,7 @@ fn merge_policy_applies_to_reply_without_join_flag() {
     rig.stream(stream, StreamEvent::Connected);
     rig.stream(stream, StreamEvent::Data(&push_pull(false, &[NodeClaim::of(2, 1)], b"s")));
     let Some(Outcome::Joined { contacted, failed }) = rig.outcome(id) else { panic!("not answered") };
-    assert!(contacted.is_empty() && failed[0].1.contains("not those"), "{failed:?}");
+    assert!(contacted.is_empty() && failed[0].1.to_string().contains("not those"), "{failed:?}");
     assert!(!rig.has_member("n2"));
     // The delegate gets the state marked as a join.
     rig.above.layer().refuse_merge = None;

@@ -6,8 +6,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use serfdom_proto::swim::{
-    Address, Command, CommandId, Config, Delegate, Input, Instant, Machine, Membership, MembershipEvent,
-    Name, Outcome, Output, Peer, Rng, State, StreamAction, StreamEvent, StreamId, Transmit,
+    Address, Command, CommandId, Config, Delegate, Event, Input, Instant, Machine, Membership, Name, Outcome,
+    Output, Peer, Rng, State, StreamAction, StreamEvent, StreamId, Transmit,
 };
 
 use crate::certificates::certificate;
@@ -18,7 +18,7 @@ const LATENCY: Duration = Duration::from_millis(1);
 pub(crate) struct Node {
     pub(crate) machine: Membership,
     pub(crate) addr: Address,
-    pub(crate) events: Vec<MembershipEvent>,
+    pub(crate) events: Vec<Event>,
     /// Datagrams to this node are lost.
     pub(crate) deaf: bool,
     /// The node receives nothing, and its deadlines are ignored.
@@ -224,7 +224,7 @@ impl Net {
     pub(crate) fn join(&mut self, node: usize, to: usize) -> Result<usize, String> {
         let id = self.start_join(node, to);
         match self.outcome(node, id) {
-            Outcome::Joined { contacted, failed } if contacted.is_empty() => Err(failed[0].1.clone()),
+            Outcome::Joined { contacted, failed } if contacted.is_empty() => Err(failed[0].1.to_string()),
             Outcome::Joined { contacted, .. } => Ok(contacted.len()),
             other => panic!("no answer to a join: {other:?}"),
         }
@@ -234,7 +234,7 @@ impl Net {
     pub(crate) fn outcome(&mut self, node: usize, id: CommandId) -> Outcome {
         let find = |net: &Self| {
             net.nodes[node].events.iter().find_map(|e| match e {
-                MembershipEvent::Done { id: done, outcome } if *done == id => Some(outcome.clone()),
+                Event::Done { id: done, outcome } if *done == id => Some(outcome.clone()),
                 _ => None,
             })
         };
@@ -440,7 +440,7 @@ impl Net {
     }
 
     pub(crate) fn joined_events(&self, at: usize, of: usize) -> usize {
-        let joined = |e: &&MembershipEvent| matches!(e, MembershipEvent::Joined(m) if m.name == name(of));
+        let joined = |e: &&Event| matches!(e, Event::Joined(m) if m.name == name(of));
         self.nodes[at].events.iter().filter(joined).count()
     }
 }

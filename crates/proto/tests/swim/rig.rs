@@ -226,7 +226,7 @@ pub(crate) fn push_pull(join: bool, nodes: &[NodeClaim], user_state: &[u8]) -> V
     };
     let mut out = message(Kind::PushPull, |w| header.write(w));
     for node in nodes {
-        node.record().write(&mut Writer::new(&mut out, Dialect::GOSSIP));
+        node.record().write(&mut Writer::new(&mut out, Dialect::Gossip));
     }
     out.extend_from_slice(user_state);
     out
@@ -294,14 +294,7 @@ impl Delegate for Above {
         self.layer().notifications.push(notifications);
     }
 
-    fn broadcasts(
-        &mut self,
-        _: Instant,
-        _: Recipient,
-        overhead: usize,
-        mut limit: usize,
-        put: &mut dyn FnMut(&[u8]),
-    ) {
+    fn broadcasts(&mut self, _: Recipient, overhead: usize, mut limit: usize, put: &mut dyn FnMut(&[u8])) {
         let mut layer = self.layer();
         while let Some(m) = layer.broadcasts.pop_front_if(|m| m.len() + overhead <= limit) {
             limit -= m.len() + overhead;
@@ -660,7 +653,6 @@ pub(crate) fn read_stream(bytes: &[u8], label: &[u8], keys: &[Key], request: boo
             nodes: p
                 .nodes()
                 .map(|n| {
-                    let n = n.unwrap();
                     let addr = Address::new(&n.addr, n.port);
                     let meta = n.meta.unwrap_or_default().to_vec();
                     (text(n.name), addr, n.incarnation, n.state, meta, n.vsn.unwrap_or_default().to_vec())

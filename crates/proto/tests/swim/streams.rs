@@ -190,7 +190,7 @@ fn join_with_silent_peer_times_out() {
         rig.millis(1);
         let Some(Outcome::Joined { contacted, failed }) = rig.outcome(id) else { panic!("no answer") };
         assert!(contacted.is_empty());
-        assert!(failed[0].0 == address(2) && failed[0].1.contains("timeout"), "{failed:?}");
+        assert!(failed[0].0 == address(2) && failed[0].1.to_string().contains("timeout"), "{failed:?}");
         assert!(rig.is_over(stream));
     }
     assert_eq!(rig.due(), None);
@@ -238,7 +238,7 @@ fn join_contacts_all_addresses_and_has_one_outcome() {
     let Some(Outcome::Joined { contacted, failed }) = rig.outcome(id) else { panic!() };
     assert_eq!((contacted.len(), failed.len()), (6, 24));
     assert!(contacted.iter().all(|a| a.host.as_bytes()[3] % 5 == 4));
-    assert!(failed.iter().any(|f| f.1 == "remote error: full"));
+    assert!(failed.iter().any(|f| f.1.to_string() == "remote error: full"));
     assert_eq!(rig.gossip.members().known(), 7);
     // A join without addresses ends at once.
     let id = rig.command(|id| Command::Join { id, peers: vec![] });
@@ -265,12 +265,15 @@ fn reliable_message_succeeds_when_it_is_written() {
     assert!(rig.is_over(stream));
     let (id, stream) = send(&mut rig, b"hello".to_vec());
     rig.stream(stream.unwrap(), StreamEvent::Failed("refused".into()));
-    assert_eq!(rig.outcome(id), Some(Outcome::Failed(Failure::Stream("refused".into()))));
+    assert_eq!(
+        rig.outcome(id),
+        Some(Outcome::Failed(Failure::Stream(serfdom_proto::swim::ExchangeError::Io("refused".into()))))
+    );
     let (id, stream) = send(&mut rig, b"hello".to_vec());
     rig.stream(stream.unwrap(), StreamEvent::Connected);
     rig.millis(10_000);
     assert!(
-        matches!(rig.outcome(id), Some(Outcome::Failed(Failure::Stream(why))) if why.contains("timeout"))
+        matches!(rig.outcome(id), Some(Outcome::Failed(Failure::Stream(why))) if why.to_string().contains("timeout"))
     );
     let (id, _) = send(&mut rig, vec![0; 20 << 20]);
     assert_eq!(rig.outcome(id), Some(Outcome::Failed(Failure::MessageTooLong(20 << 20))));
@@ -351,7 +354,7 @@ fn join_with_named_peer_checks_its_name_first() {
     rig.stream(stream, StreamEvent::Ended);
     let Some(Outcome::Joined { contacted, failed }) = rig.outcome(id) else { panic!() };
     assert_eq!((contacted.len(), rig.dialled().len()), (0, 1), "no state was sent");
-    assert_eq!(failed[0].1, "a node other than 'n2' uses this address");
+    assert_eq!(failed[0].1.to_string(), "a node other than 'n2' uses this address");
     let (id, stream) = join(&mut rig);
     rig.stream(stream, StreamEvent::Data(&ack(1, None)));
     assert!(rig.is_over(stream));

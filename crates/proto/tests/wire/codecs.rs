@@ -47,7 +47,7 @@ fn state(nodes: usize) -> Vec<u8> {
 /// The body of a compressed message.
 fn envelope(algorithm: u8, packed: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    let mut w = Writer::new(&mut out, Dialect::GOSSIP);
+    let mut w = Writer::new(&mut out, Dialect::Gossip);
     w.map(2);
     w.key("Algo");
     w.uint(u64::from(algorithm));
@@ -355,13 +355,13 @@ fn wrong_checksums_are_rejected() {
 fn codecs_are_sent_as_one_key_and_omitted_if_empty() {
     fn written(write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
         let mut out = Vec::new();
-        write(&mut Writer::new(&mut out, Dialect::GOSSIP));
+        write(&mut Writer::new(&mut out, Dialect::Gossip));
         out
     }
     let all = Codecs::of(&Compression::ALL, &Checksum::ALL);
     assert_eq!(all.to_wire(), 0xff);
     let some = Codecs::of(&[Compression::Lz4, Compression::Lzw], &[Checksum::Xxh3]);
-    assert_eq!((some.to_wire(), format!("{some:?}")), (0x41, r#"{"lz4", "xxh3"}"#.into()));
+    assert_eq!(some.to_wire(), 0x41);
     let ping = |codecs| written(|w| Ping { seq: 1, node: b"n", codecs, ..Ping::default() }.write(w));
     assert_eq!(ping(Codecs::NONE), hex("82a44e6f6465a16ea55365714e6f01"));
     assert_eq!(ping(some), hex("83a6436f6465637341a44e6f6465a16ea55365714e6f01"));

@@ -32,7 +32,7 @@ fn body(dialect: Dialect, write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
 }
 
 fn gossip(write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
-    body(Dialect::GOSSIP, write)
+    body(Dialect::Gossip, write)
 }
 
 fn message(kind: Kind, write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
@@ -324,7 +324,7 @@ fn stream_message_encodings_match() {
         panic!("not a push/pull");
     };
     assert!(it.join);
-    assert!(it.nodes().eq(nodes.into_iter().map(Ok)));
+    assert!(it.nodes().eq(nodes));
     assert_eq!(it.user_state(), b"STATE");
 
     let mut user = message(Kind::User, |w| UserHeader { len: 5 }.write(w));
@@ -409,20 +409,20 @@ fn tag_encodings_match() {
 fn intent_and_event_encodings_match() {
     use serf::{Join, Leave, UserEvent};
     let join = Join { ltime: 1, node: b"n11" };
-    assert_message!(Join, join, Join<'_>, Dialect::GOSSIP, "01 82 a54c54696d65 01 a44e6f6465 a36e3131");
+    assert_message!(Join, join, Join<'_>, Dialect::Gossip, "01 82 a54c54696d65 01 a44e6f6465 a36e3131");
     let leave = Leave { ltime: 3, node: b"n13", prune: false };
     let kept = "00 83 a54c54696d65 03 a44e6f6465 a36e3133 a55072756e65 c2";
-    assert_message!(Leave, leave, Leave<'_>, Dialect::GOSSIP, kept);
+    assert_message!(Leave, leave, Leave<'_>, Dialect::Gossip, kept);
     let pruned = "00 83 a54c54696d65 03 a44e6f6465 a36e3133 a55072756e65 c3";
-    assert_message!(Leave, Leave { prune: true, ..leave }, Leave<'_>, Dialect::GOSSIP, pruned);
+    assert_message!(Leave, Leave { prune: true, ..leave }, Leave<'_>, Dialect::Gossip, pruned);
 
     let event = UserEvent { ltime: 1, name: b"deploy", payload: Some(b"payload-1".into()), coalesce: true };
     let digits =
         "03 84 a24343 c3 a54c54696d65 01 a44e616d65 a66465706c6f79 a75061796c6f6164 a97061796c6f61642d31";
-    assert_message!(UserEvent, event, UserEvent<'_>, Dialect::GOSSIP, digits);
+    assert_message!(UserEvent, event, UserEvent<'_>, Dialect::Gossip, digits);
     let event = UserEvent { ltime: 2, name: b"nopay", payload: None, coalesce: false };
     let digits = "03 84 a24343 c2 a54c54696d65 02 a44e616d65 a56e6f706179 a75061796c6f6164 c0";
-    assert_message!(UserEvent, event, UserEvent<'_>, Dialect::GOSSIP, digits);
+    assert_message!(UserEvent, event, UserEvent<'_>, Dialect::Gossip, digits);
 }
 
 #[test]
@@ -453,7 +453,7 @@ fn query_encodings_match() {
     assert_eq!(hex(&old).len(), 144);
     assert_eq!(Query::read(&mut Reader::new(&hex(&old)[1..])), Ok(query.clone()));
     let new = format!("{head} d300000000bebc2000");
-    assert_message!(Query, query.clone(), Query<'_>, Dialect::GOSSIP, &new);
+    assert_message!(Query, query.clone(), Query<'_>, Dialect::Gossip, &new);
     let short = Query { timeout: 300_000_000, ..query.clone() };
     assert!(gossip(|w| short.write(w)).ends_with(hex("d211e1a300")));
     let bare = gossip(|w| Query { filters: List::absent(), payload: None, ..query }.write(w));
@@ -468,11 +468,11 @@ const ACK: &str =
 fn response_and_relay_encodings_match() {
     use serf::{QueryResponse, RelayHeader, UdpAddr};
     let ack = QueryResponse { ltime: 1, id: 0x72ba_6287, from: b"n13", flags: FLAG_ACK, payload: None };
-    assert_message!(QueryResponse, ack.clone(), QueryResponse<'_>, Dialect::GOSSIP, ACK);
+    assert_message!(QueryResponse, ack.clone(), QueryResponse<'_>, Dialect::Gossip, ACK);
     let response = QueryResponse { from: b"n11", flags: 0, payload: Some(b"resp-n11\n".into()), ..ack };
     let digits = "05 85 a5466c616773 00 a446726f6d a36e3131 a24944 ce72ba6287 a54c54696d65 01
         a75061796c6f6164 a9726573702d6e31310a";
-    assert_message!(QueryResponse, response, QueryResponse<'_>, Dialect::GOSSIP, digits);
+    assert_message!(QueryResponse, response, QueryResponse<'_>, Dialect::Gossip, digits);
 
     let header = RelayHeader {
         addr: UdpAddr { ip: Cow::Borrowed(&[0x7f, 0, 0x4d, 0x0c]), port: 7946, zone: b"" },
@@ -483,7 +483,7 @@ fn response_and_relay_encodings_match() {
             "09 82 a84465737441646472 83 a24950 a47f004d0c a4506f7274 {port} a45a6f6e65 a0 a8446573744e616d65 a36e3132"
         )
     };
-    assert_message!(Relay, header.clone(), RelayHeader<'_>, Dialect::GOSSIP, &relay("d11f0a"));
+    assert_message!(Relay, header.clone(), RelayHeader<'_>, Dialect::Gossip, &relay("d11f0a"));
     let whole = hex(&format!("{} {ACK}", relay("cd1f0a")));
     assert_eq!(whole.len(), 89);
     let mut r = Reader::new(&whole[1..]);
@@ -497,11 +497,11 @@ fn response_and_relay_encodings_match() {
 fn key_and_conflict_encodings_match() {
     use serf::{ConflictResponse, KeyRequest, KeyResponse, Member};
     let request = |key: &'static [u8]| KeyRequest { key: Some(key.into()) };
-    assert_message!(KeyRequest, request(b""), KeyRequest<'_>, Dialect::GOSSIP, "07 81 a34b6579 a0");
+    assert_message!(KeyRequest, request(b""), KeyRequest<'_>, Dialect::Gossip, "07 81 a34b6579 a0");
     let digits = format!("07 81 a34b6579 da0020 {}", "61".repeat(32));
-    assert_message!(KeyRequest, request(&[0x61; 32]), KeyRequest<'_>, Dialect::GOSSIP, &digits);
+    assert_message!(KeyRequest, request(&[0x61; 32]), KeyRequest<'_>, Dialect::Gossip, &digits);
     let digits = format!("07 81 a34b6579 b0 {}", "61".repeat(16));
-    assert_message!(KeyRequest, request(&[0x61; 16]), KeyRequest<'_>, Dialect::GOSSIP, &digits);
+    assert_message!(KeyRequest, request(&[0x61; 16]), KeyRequest<'_>, Dialect::Gossip, &digits);
 
     let message = b"Keyring is empty (encryption not enabled)";
     let response = KeyResponse { result: false, message, keys: List::absent(), primary_key: b"" };
@@ -510,7 +510,7 @@ fn key_and_conflict_encodings_match() {
         "08 84 a44b657973 c0 a74d657373616765 da0029 {text} aa5072696d6172794b6579 a0 a6526573756c74 c2"
     );
     assert_eq!(hex(&digits).len(), 80);
-    assert_message!(KeyResponse, response, KeyResponse<'_>, Dialect::GOSSIP, &digits);
+    assert_message!(KeyResponse, response, KeyResponse<'_>, Dialect::Gossip, &digits);
 
     let member = Member {
         name: b"n11",
@@ -530,9 +530,9 @@ fn key_and_conflict_encodings_match() {
         ab50726f746f636f6c4d6178 05 ab50726f746f636f6c4d696e 01 a6537461747573 01 a454616773 80";
     assert_eq!(hex(digits).len(), 121);
     let known = Some(member);
-    assert_message!(ConflictResponse, known, ConflictResponse<'_>, Dialect::GOSSIP, digits);
+    assert_message!(ConflictResponse, known, ConflictResponse<'_>, Dialect::Gossip, digits);
     let unknown = ConflictResponse::None;
-    assert_message!(ConflictResponse, unknown, ConflictResponse<'_>, Dialect::GOSSIP, "06 c0");
+    assert_message!(ConflictResponse, unknown, ConflictResponse<'_>, Dialect::Gossip, "06 c0");
 }
 
 #[test]
@@ -576,7 +576,7 @@ fn push_pull_state_encoding_matches() {
          a54c54696d65 01 ab4c6566744d656d62657273 90 aa51756572794c54696d65 01 ac5374617475734c54696d6573 81 a36e3131 00",
         "c0".repeat(509)
     );
-    assert_message!(PushPull, state, PushPull<'_>, Dialect::GOSSIP, &digits);
+    assert_message!(PushPull, state, PushPull<'_>, Dialect::Gossip, &digits);
     let empty = vec![None; 512];
     let quiet = gossip(|w| PushPull { events: List::of(&empty), ..state }.write(w));
     assert_eq!(1 + quiet.len(), 587);

@@ -272,7 +272,7 @@ fn invalid_encrypted_streams_are_rejected() {
 
 fn headed(kind: Kind, write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut out = vec![kind as u8];
-    write(&mut Writer::new(&mut out, Dialect::GOSSIP));
+    write(&mut Writer::new(&mut out, Dialect::Gossip));
     out
 }
 

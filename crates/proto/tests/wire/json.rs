@@ -31,7 +31,7 @@ impl Entry {
     pub(crate) fn dialects(&self) -> &'static [Dialect] {
         match self.context["msgpack"].as_str() {
             Some("go-msgpack 0.5.5") => &[],
-            Some("go-msgpack 2.1.5" | "both") | None => &[Dialect::GOSSIP],
+            Some("go-msgpack 2.1.5" | "both") | None => &[Dialect::Gossip],
             Some(other) => panic!("{}: unknown dialect {other}", self.name),
         }
     }

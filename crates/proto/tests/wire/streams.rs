@@ -102,7 +102,7 @@ fn check(name: &str, is: &StreamMessage<'_>, expected: &Value) {
             let header = json::push_pull_header(&expected["header"]);
             assert_eq!(it.join, header.join, "{name}");
             assert_eq!(it.nodes().count() as i64, header.nodes, "{name}");
-            let nodes: Vec<NodeState<'_>> = it.nodes().map(Result::unwrap).collect();
+            let nodes: Vec<NodeState<'_>> = it.nodes().collect();
             let expected_nodes = expected["nodes"].as_array().unwrap();
             for (node, expected) in nodes.iter().zip(expected_nodes) {
                 assert_eq!(*node, json::node_state(expected), "{name}");
@@ -115,7 +115,7 @@ fn check(name: &str, is: &StreamMessage<'_>, expected: &Value) {
             if state.get("serf_type").is_some() {
                 serf_messages::check(name, it.user_state(), state);
             } else {
-                assert_eq!(it.user_state(), user_state(state, Dialect::GOSSIP), "{name}");
+                assert_eq!(it.user_state(), user_state(state, Dialect::Gossip), "{name}");
             }
         }
         (is, expected) => panic!("{name}: {is:?} instead of {expected}"),

@@ -27,7 +27,7 @@ fn unsigned_integers_take_the_shortest_form() {
         (1 << 32, "cf0000000100000000"),
         (u64::MAX, "cfffffffffffffffff"),
     ] {
-        for dialect in [Dialect::GOSSIP, Dialect::RPC] {
+        for dialect in [Dialect::Gossip, Dialect::Rpc] {
             assert_eq!(written(dialect, |w| w.uint(value)), hex(digits));
         }
         assert_eq!(Reader::new(hex(digits)).uint::<u64>(), Ok(value));
@@ -57,7 +57,7 @@ fn signed_integers_are_read_in_the_formats_of_all_go_releases() {
         (-32769, "d2ffff7fff", "d2ffff7fff"),
         (i64::MIN, "d38000000000000000", "d38000000000000000"),
     ] {
-        assert_eq!(written(Dialect::GOSSIP, |w| w.int(value)), hex(new), "{value}");
+        assert_eq!(written(Dialect::Gossip, |w| w.int(value)), hex(new), "{value}");
         for digits in [new, old] {
             assert_eq!(Reader::new(hex(digits)).i64(), Ok(value));
         }
@@ -77,10 +77,10 @@ fn strings_follow_the_dialect() {
     ] {
         let value = vec![b'x'; length];
         let form = |head: &str| [hex(head), &value].concat();
-        assert_eq!(written(Dialect::GOSSIP, |w| w.str(&value)), form(raw));
-        assert_eq!(written(Dialect::GOSSIP, |w| w.bytes(&value)), form(raw));
-        assert_eq!(written(Dialect::RPC, |w| w.str(&value)), form(text));
-        assert_eq!(written(Dialect::RPC, |w| w.bytes(&value)), form(binary));
+        assert_eq!(written(Dialect::Gossip, |w| w.str(&value)), form(raw));
+        assert_eq!(written(Dialect::Gossip, |w| w.bytes(&value)), form(raw));
+        assert_eq!(written(Dialect::Rpc, |w| w.str(&value)), form(text));
+        assert_eq!(written(Dialect::Rpc, |w| w.bytes(&value)), form(binary));
         for head in [raw, text, binary] {
             assert_eq!(Reader::new(&form(head)).str(), Ok(&value[..]));
             assert_eq!(Reader::new(&form(head)).bytes(), Ok(Some(Cow::Borrowed(&value[..]))));
@@ -97,8 +97,8 @@ fn headers_take_the_shortest_form() {
         (65535, "dcffff", "deffff"),
         (65536, "dd00010000", "df00010000"),
     ] {
-        assert_eq!(written(Dialect::GOSSIP, |w| w.array(count)), hex(array));
-        assert_eq!(written(Dialect::GOSSIP, |w| w.map(count)), hex(map));
+        assert_eq!(written(Dialect::Gossip, |w| w.array(count)), hex(array));
+        assert_eq!(written(Dialect::Gossip, |w| w.map(count)), hex(map));
         assert_eq!(Reader::new(hex(array)).array(), Ok(Some(count)));
         assert_eq!(Reader::new(hex(map)).map(), Ok(Some(count)));
     }

@@ -465,7 +465,7 @@ mod tests {
         assert_eq!(config.reconnect_timeout, Duration::from_secs(3600));
         assert_eq!((config.query_size_limit, config.user_event_size_limit), (1024, 900));
         assert_eq!((&config.label[..], config.gossip.suspicion_mult), (&b"blue"[..], 5));
-        assert_eq!(config.gossip.allowed_networks.unwrap().len(), 1);
+        assert_eq!(config.gossip.allowed_networks.len(), 1);
         // The value of the profile.
         assert_eq!(config.gossip.probe_interval, Duration::from_secs(5));
         assert_eq!(config.gossip.probe_timeout, Duration::from_millis(250));
@@ -511,8 +511,7 @@ mod tests {
             .and_then(|s| s.json(r#"{"node_name": "b", "tags": {"y": "2"}, "profile": null, "role": ""}"#))
             .and_then(|s| s.json(r#"{"gossip": {"cidrs_allowed": ["10.0.0.0/8"]}}"#))
             .unwrap();
-        let networks =
-            |settings: &Settings| settings.config().unwrap().gossip.allowed_networks.unwrap().len();
+        let networks = |settings: &Settings| settings.config().unwrap().gossip.allowed_networks.len();
         assert_eq!(networks(&settings), 1);
         // The agent merges lists, too.
         let mut merged = settings.clone();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base64ct::{Base64, Encoding};
 use serde_json::{Map, Value};
-use serfdom_proto::swim::LABEL_MAX;
+use serfdom_proto::swim::{IpNet, LABEL_MAX};
 
 use crate::duration::{DurationError, GoDuration};
 use crate::{Config, DEFAULT_PORT, Key, Name};
@@ -126,7 +126,7 @@ impl Setting {
     pub(super) fn set(&self, config: &mut Config, value: &Value) -> Result<(), InvalidValue> {
         match (&self.kind, value) {
             (Kind::Time { least, most, zero, field }, Value::String(text)) => {
-                let fits = |time| (*least..=*most).contains(&time) || *zero && time.is_zero();
+                let fits = |time: Duration| (*least..=*most).contains(&time) || *zero && time.is_zero();
                 *field(config) = self.time(text, fits)?;
             }
             (Kind::Number { least, most, field }, Value::Number(number)) => {
@@ -439,7 +439,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     })
     .help("nodes with different labels ignore each other"),
     list("gossip.cidrs_allowed", "list of networks such as \"10.0.0.0/8\"", |c, networks| {
-        c.gossip.allowed_networks = Some(parse_all(networks)?);
+        c.gossip.allowed_networks = networks.iter().map(|text| network(text)).collect::<Result<_, _>>()?;
         Ok(())
     })
     .help("networks that members may be in; if not set, all"),
@@ -504,6 +504,15 @@ pub(super) fn profile(profile: &str, node_name: &str) -> Result<Config, String> 
 
 fn parse_all<T: FromStr<Err: Display>>(texts: &[&str]) -> Result<Vec<T>, String> {
     texts.iter().map(|text| text.parse().map_err(|why| format!("has an {why}"))).collect()
+}
+
+fn network(text: &str) -> Result<IpNet, String> {
+    let expected = "expected an address and a prefix length, such as 10.0.0.0/8";
+    let parse = |(ip, bits): (&str, &str)| IpNet::new(ip.parse().ok()?, bits.parse().ok()?).ok();
+    text.trim()
+        .split_once('/')
+        .and_then(parse)
+        .ok_or_else(|| format!("has an invalid network {text:?}: {expected}"))
 }
 
 /// An IP address with or without a port, or a port after a colon. Host names are not resolved.

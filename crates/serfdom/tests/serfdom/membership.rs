@@ -181,14 +181,7 @@ impl Delegate for Diary {
         });
     }
 
-    fn broadcasts(
-        &mut self,
-        _: Instant,
-        to: Recipient,
-        overhead: usize,
-        limit: usize,
-        put: &mut dyn FnMut(&[u8]),
-    ) {
+    fn broadcasts(&mut self, to: Recipient, overhead: usize, limit: usize, put: &mut dyn FnMut(&[u8])) {
         self.news.lock().unwrap().take(to, overhead, limit, 4, |message| put(message));
     }
 

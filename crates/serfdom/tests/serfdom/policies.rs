@@ -36,7 +36,7 @@ fn merge_policy_cancels_join() {
         let error = within(strict.join([addr(&banned)])).await.unwrap_err();
         let Error::NotJoined(failures) = error else { panic!("{error}") };
         let [JoinFailure::Contact { why, .. }] = &failures.0[..] else { panic!("{failures}") };
-        assert!(why.contains("banned is banned"), "{why}");
+        assert!(why.to_string().contains("banned is banned"), "{why}");
         assert_eq!(strict.members().len(), 1);
 
         let other = start("other", "127.0.0.3:0").await;

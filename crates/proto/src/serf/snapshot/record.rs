@@ -42,30 +42,24 @@ impl Clock {
 /// Why a line was skipped. The messages are those of HashiCorp's Serf, where it has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe most variants")]
 pub enum LineError {
-    /// The line is not a valid record.
     #[error("Unrecognized snapshot line")]
     Unrecognized,
-    /// The address is missing, or is not an IP address with a port.
     #[error("Failed to parse address")]
     Address,
-    /// The member clock is not a number.
     #[error("Failed to convert clock time")]
     MemberClock,
-    /// The event clock is not a number.
     #[error("Failed to convert event clock time")]
     EventClock,
-    /// The query clock is not a number.
     #[error("Failed to convert query clock time")]
     QueryClock,
     /// The line contains zero bytes, which a crash leaves in place of a lost write. The rest of the line
     /// could be a fragment that looks like another record.
     #[error("Damaged snapshot line")]
     Damaged,
-    /// The line is longer than any valid record.
     #[error("Snapshot line is too long")]
     TooLong,
-    /// The file contains more members than fit in memory.
     #[error("Too many members in snapshot")]
     TooMany,
 }
@@ -95,34 +89,21 @@ impl<'a> Record<'a> {
                 return number(digits).map(|time| Self::Clock(clock, time)).ok_or(fault);
             }
         }
-        if line == b"leave" {
-            Ok(Self::Leave)
-        } else if line.starts_with(b"#") || line.starts_with(b"coordinate: ") {
-            Ok(Self::Nothing)
-        } else {
-            Err(LineError::Unrecognized)
-        }
+        let is_ignored = line.starts_with(b"#") || line.starts_with(b"coordinate: ");
+        let record = if line == b"leave" { Some(Self::Leave) } else { is_ignored.then_some(Self::Nothing) };
+        record.ok_or(LineError::Unrecognized)
     }
 
     /// Appends the line with its line end.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Alive { name, addr } => {
-                out.extend_from_slice(b"alive: ");
-                out.extend_from_slice(name);
-                out.extend_from_slice(format!(" {addr}").as_bytes());
-            }
-            Self::NotAlive(name) => {
-                out.extend_from_slice(b"not-alive: ");
-                out.extend_from_slice(name);
-            }
-            Self::Clock(clock, time) => {
-                out.extend_from_slice(format!("{}{time}", clock.prefix()).as_bytes());
-            }
-            Self::Leave => out.extend_from_slice(b"leave"),
-            Self::Nothing => {}
-        }
-        out.push(b'\n');
+        let (prefix, name, suffix) = match *self {
+            Self::Alive { name, ref addr } => ("alive: ", name, format!(" {addr}\n")),
+            Self::NotAlive(name) => ("not-alive: ", name, "\n".into()),
+            Self::Clock(clock, time) => (clock.prefix(), &[][..], format!("{time}\n")),
+            Self::Leave => ("leave", &[][..], "\n".into()),
+            Self::Nothing => return,
+        };
+        [prefix.as_bytes(), name, suffix.as_bytes()].iter().for_each(|part| out.extend_from_slice(part));
     }
 }
 

@@ -27,28 +27,22 @@ const WAITING_MAX: usize = 1 << 20;
 /// Most failed members that stay in the file while no other member is present, see [`Recorder::keep`].
 pub(crate) const KEPT_MAX: usize = 128;
 
-/// A write to the snapshot file. Report its result with [`crate::serf::Command::SnapshotWritten`].
+/// A write of complete lines to the snapshot file. Report its result with [`crate::serf::Command::SnapshotWritten`].
 ///
 /// The next write follows only after that. The exception is the last write, when the node ends: it does not
 /// wait for the result of the previous one.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Write {
-    /// Append lines. If possible, append all of them or none.
-    Append {
-        /// Complete lines. Empty if only `sync` is needed.
-        lines: Arc<[u8]>,
-        /// Whether these lines and all earlier ones must be on disk before the result is reported.
-        sync: bool,
-    },
+    /// Append lines, if possible all of them or none. With `sync`, they and all earlier ones must be on disk before
+    /// the result is reported. `lines` is empty if only that is needed.
+    Append { lines: Arc<[u8]>, sync: bool },
     /// Replace the whole file atomically, and sync it to disk.
-    Replace {
-        /// Complete lines.
-        content: Arc<[u8]>,
-    },
+    Replace { content: Arc<[u8]> },
 }
 
 /// The state of the snapshot file, and the lines that are not written yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Recorder {
     me: Name,
     rejoin_after_leave: bool,
@@ -109,21 +103,11 @@ impl Recorder {
             me,
             rejoin_after_leave: snapshot.rejoin_after_leave,
             known: snapshot.known.into_iter().collect(),
-            kept: BTreeSet::new(),
             clocks: [snapshot.member_clock, snapshot.event_clock, snapshot.query_clock],
-            left: None,
             closed,
-            lines: Vec::new(),
-            line_count: 0,
-            overflowed: false,
-            sync: false,
-            running: None,
-            last_write: None,
-            retry: None,
-            rewrite_after: Instant::ZERO,
             size: snapshot.whole,
-            rewritten: 0,
             rewrite_min: REWRITE_MIN,
+            ..Self::default()
         }
     }
 
@@ -141,11 +125,7 @@ impl Recorder {
         }
         if *name != self.me {
             // Another member is present, so the kept failed members are no longer needed.
-            for kept in mem::take(&mut self.kept) {
-                if kept != *name {
-                    self.forget(&kept);
-                }
-            }
+            mem::take(&mut self.kept).iter().filter(|kept| *kept != name).for_each(|kept| self.forget(kept));
         }
         self.remember(name, addr);
         true
@@ -290,22 +270,15 @@ impl Recorder {
 
     fn begin(&mut self, now: Instant, kind: Kind, sync: bool) -> Write {
         let lines: Arc<[u8]> = mem::take(&mut self.lines).into();
-        let mut job = Job { kind, began: now, lines: lines.clone(), overflowed: false, len: 0, sync };
-        let write = match kind {
-            Kind::Append => {
-                job.len = lines.len() as u64;
-                Write::Append { lines, sync }
-            }
-            Kind::Replace => {
-                let content: Arc<[u8]> = self.content().into();
-                job.len = content.len() as u64;
-                job.sync = true;
-                job.overflowed = mem::take(&mut self.overflowed);
-                self.rewrite_after = now + RETRY_INTERVAL;
-                Write::Replace { content }
-            }
+        let (write, len, overflowed) = if kind == Kind::Append {
+            (Write::Append { lines: lines.clone(), sync }, lines.len(), false)
+        } else {
+            let content: Arc<[u8]> = self.content().into();
+            self.rewrite_after = now + RETRY_INTERVAL;
+            (Write::Replace { content: content.clone() }, content.len(), mem::take(&mut self.overflowed))
         };
-        self.running = Some(job);
+        let sync = sync || kind == Kind::Replace;
+        self.running = Some(Job { kind, began: now, lines, overflowed, len: len as u64, sync });
         write
     }
 

@@ -1,10 +1,8 @@
 //! Reads a snapshot file in chunks of any size. The result is the state at its end, and the skipped lines.
 
-use core::fmt::{self, Write as _};
-
 use super::record::{Clock, LINE_MAX, LineError, Record};
 use crate::prelude::*;
-use crate::swim::{Address, Name};
+use crate::swim::{Address, Escaped, Name};
 
 /// Most bytes used for the members of a file: their names, and [`MEMBER_BYTES`] for each. About half a
 /// million members fit, more than a cluster has.
@@ -55,24 +53,13 @@ pub struct Skipped {
 
 impl fmt::Display for Skipped {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: ", self.why)?;
-        for c in String::from_utf8_lossy(&self.excerpt).chars() {
-            if c.is_control() { write!(f, "{}", c.escape_default())? } else { f.write_char(c)? }
-        }
-        if self.excerpt.len() == EXCERPT_MAX { f.write_str("…") } else { Ok(()) }
+        let rest = if self.excerpt.len() == EXCERPT_MAX { "…" } else { "" };
+        write!(f, "{}: {}{rest}", self.why, Escaped(String::from_utf8_lossy(&self.excerpt)))
     }
 }
 
 /// Parser for a snapshot file. Takes the file in chunks of any size.
-///
-/// ```
-/// let mut replay = serfdom_proto::serf::snapshot::Replay::new(false);
-/// replay.feed(b"alive: web-1 10.0.0.1:7946\nclo");
-/// replay.feed(b"ck: 7\nevent-clo");
-/// let snapshot = replay.finish();
-/// assert_eq!((snapshot.known.len(), snapshot.member_clock, snapshot.torn), (1, 7, 9));
-/// ```
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Replay {
     known: BTreeMap<Name, Address>,
     known_bytes: usize,
@@ -87,14 +74,7 @@ pub struct Replay {
 impl Replay {
     /// Creates a parser. Unless `rejoin_after_leave` is set, a leave discards all records before it.
     pub fn new(rejoin_after_leave: bool) -> Self {
-        Self {
-            known: BTreeMap::new(),
-            known_bytes: 0,
-            line: Vec::new(),
-            line_len: 0,
-            lines: 0,
-            snapshot: Snapshot { rejoin_after_leave, ..Snapshot::default() },
-        }
+        Self { snapshot: Snapshot { rejoin_after_leave, ..Snapshot::default() }, ..Self::default() }
     }
 
     /// Parses the next chunk of the file.

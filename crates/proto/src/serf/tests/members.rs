@@ -13,7 +13,7 @@ use crate::swim::{
 use super::{Bench, config};
 use crate::serf::MemberEventKind::{Failed, Join, Leave, Reap, Update};
 use crate::serf::table::Record;
-use crate::serf::{Command, Event, Failure, Member, MergePolicy, NodeState, Outcome, ReapPolicy, Status};
+use crate::serf::{Command, Event, Failure, Member, NodeState, Outcome, Status};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -233,14 +233,11 @@ fn member_is_reaped_at_its_timeout() {
     assert_eq!(bench.status("foo"), Status::None);
 }
 
-struct KeepBoss;
-impl ReapPolicy for KeepBoss {
-    fn keep(&self, member: &Member, default: Duration) -> Duration {
-        match member.status {
-            Status::Failed if member.name.as_bytes() == b"boss" => 3600 * SECOND,
-            Status::Failed => SECOND,
-            _ => default,
-        }
+fn keep_boss(member: &Member, default: Duration) -> Duration {
+    match member.status {
+        Status::Failed if member.name.as_bytes() == b"boss" => 3600 * SECOND,
+        Status::Failed => SECOND,
+        _ => default,
     }
 }
 
@@ -250,7 +247,7 @@ fn reap_policy_decides_how_long_members_are_kept() {
     let mut config = config();
     config.reap_interval = SECOND;
     config.reconnect_interval = 36_000 * SECOND;
-    config.policies.reap = Some(Arc::new(KeepBoss));
+    config.policies.reap = Some(Arc::new(keep_boss));
     let mut bench = Bench::with(config);
     for name in ["boss", "foo", "left"] {
         bench.alive(name);
@@ -422,18 +419,15 @@ fn full_member_table_drops_oldest_dead_member() {
     assert_eq!(bench.member_events(), [(Reap, "first".into()), (Join, "fourth".into())]);
 }
 
-struct Refuse;
-impl MergePolicy for Refuse {
-    fn accept(&self, _: &[Member]) -> Result<(), Refusal> {
-        Err(Refusal("merge canceled".into()))
-    }
+fn refuse(_: &[Member]) -> Result<(), Refusal> {
+    Err(Refusal("merge canceled".into()))
 }
 
 // A node without members must still be able to leave.
 #[test]
 fn merge_policy_that_refuses_all_refuses_local_node() {
     let mut config = config();
-    config.policies.merge = Some(Arc::new(Refuse));
+    config.policies.merge = Some(Arc::new(refuse));
     let mut bench = Bench::with(config);
     bench.alive("foo");
     assert_eq!(bench.node.member_count(), 0);
@@ -459,20 +453,17 @@ fn name_refused_by_identity_policy_does_not_join() {
     assert_eq!(bench.node.stats().refused_claims, 1);
 }
 
-struct NoTag;
-impl MergePolicy for NoTag {
-    fn accept(&self, members: &[Member]) -> Result<(), Refusal> {
-        match members.iter().find(|m| m.tags().contains_key("bad")) {
-            Some(bad) => Err(Refusal(alloc::format!("{} is bad", bad.name))),
-            None => Ok(()),
-        }
+fn no_tag(members: &[Member]) -> Result<(), Refusal> {
+    match members.iter().find(|m| m.tags().contains_key("bad")) {
+        Some(bad) => Err(Refusal(alloc::format!("{} is bad", bad.name))),
+        None => Ok(()),
     }
 }
 
 #[test]
 fn merge_policy_checks_each_alive_claim() {
     let mut config = config();
-    config.policies.merge = Some(Arc::new(NoTag));
+    config.policies.merge = Some(Arc::new(no_tag));
     let mut bench = Bench::with(config);
     bench.alive_with("foo", b"\xff\x81\xa3bad\xa1x", 7946);
     bench.alive_with("bar", b"\xff\x80", 7946);

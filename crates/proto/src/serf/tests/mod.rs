@@ -122,7 +122,7 @@ impl Bench {
     pub(crate) fn broadcasts(&mut self) -> Vec<Vec<u8>> {
         let mut all = Vec::new();
         while self.node.serf.has_broadcasts() {
-            self.node.serf.broadcasts(self.now, Recipient::ANY, 3, 1 << 20, &mut |m| all.push(m.to_vec()));
+            self.node.serf.broadcasts(Recipient::ANY, 3, 1 << 20, &mut |m| all.push(m.to_vec()));
         }
         self.sent += all.len();
         all

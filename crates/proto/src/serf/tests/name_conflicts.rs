@@ -19,7 +19,7 @@ use crate::wire::value::Value;
 
 use super::queries::{SECOND, answer_to, encode, read_answer, read_query, wire};
 use super::{Bench, config, message};
-use crate::serf::{Command, Config, ConflictPolicy, Event, NodeState, Status};
+use crate::serf::{Command, Config, Event, NodeState, Status};
 
 const US: ([u8; 4], u16) = ([10, 0, 0, 1], 7946);
 const OTHER: ([u8; 4], u16) = ([10, 6, 6, 6], 7946);
@@ -271,9 +271,9 @@ fn conflict_query_is_answered_with_known_member() {
 }
 
 /// Records its arguments, and returns a fixed decision.
-struct Opinion(bool, Mutex<Vec<(String, Status, bool)>>);
-impl ConflictPolicy for Opinion {
-    fn dispute(&self, member: &crate::serf::Member, claimant: &Address, default: bool) -> bool {
+struct RecordingPolicy(bool, Mutex<Vec<(String, Status, bool)>>);
+impl RecordingPolicy {
+    fn decide(&self, member: &crate::serf::Member, claimant: &Address, default: bool) -> bool {
         assert_eq!(claimant, &Address::new(&OTHER.0, OTHER.1));
         self.1.lock().unwrap().push((format!("{}", member.name), member.status, default));
         self.0
@@ -283,15 +283,17 @@ impl ConflictPolicy for Opinion {
 #[test]
 fn conflict_policy_sees_all_conflicts_and_decides_about_own_name() {
     for (default, ours) in [(true, false), (false, true)] {
-        let opinion = Arc::new(Opinion(ours, Mutex::default()));
+        let recorded = Arc::new(RecordingPolicy(ours, Mutex::default()));
         let mut config = Config { enable_name_conflict_resolution: default, ..config() };
-        config.policies.conflict = Some(opinion.clone());
+        let policy = recorded.clone();
+        config.policies.conflict =
+            Some(Arc::new(move |member, other, default| policy.decide(member, other, default)));
         let mut bench = Bench::with(config);
         bench.alive("foo");
         assert_eq!(bench.claimed().is_some(), ours);
         bench.claim("foo");
         assert_eq!(bench.broadcasts(), [[0; 0]; 0], "that is up to foo");
-        let reported = opinion.1.lock().unwrap().clone();
+        let reported = recorded.1.lock().unwrap().clone();
         assert_eq!(reported, [("me", default), ("foo", default)].map(|(n, d)| (n.into(), Status::Alive, d)));
         assert_eq!(bench.node.stats().conflicts, 2);
     }

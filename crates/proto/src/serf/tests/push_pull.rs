@@ -144,7 +144,7 @@ fn merging_state_adopts_clocks_intents_and_events() {
     assert_eq!(intent(b"test"), Some((IntentKind::Join, 20)));
     // HashiCorp's Serf adds 1 to the time of the leave. It then ignores a join with that time.
     assert_eq!(intent(b"foo"), Some((IntentKind::Leave, 15)));
-    assert_eq!(bench.node.serf.events.slots().map(|(ltime, _)| ltime).collect::<Vec<_>>(), [45]);
+    assert_eq!(bench.node.serf.events.slots.keys().copied().collect::<Vec<_>>(), [45]);
     assert_eq!(bench.user_events(), [(45, "test".into())]);
     // Nothing from a full state is gossiped.
     assert_eq!(bench.broadcasts(), Vec::<Vec<u8>>::new());

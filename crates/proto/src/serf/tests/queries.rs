@@ -416,10 +416,10 @@ fn pending_queries_are_bounded() {
     // At the limit, a new query ends the oldest one.
     let begun = 70_000;
     assert!((0..begun).all(|_| ask(&mut bench)));
-    let running = bench.node.serf.pending_queries.len();
+    let running = bench.node.serf.pending_queries.queries.len();
     assert!((10_000..begun).contains(&running), "{running}");
     bench.wait(SECOND * 4);
-    assert_eq!((bench.received().len(), bench.node.serf.pending_queries.len()), (running, 0));
+    assert_eq!((bench.received().len(), bench.node.serf.pending_queries.queries.len()), (running, 0));
 }
 
 // Queries of one Lamport time differ by their ID.

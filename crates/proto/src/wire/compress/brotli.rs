@@ -1,7 +1,7 @@
 //! Brotli streams. Uses the `brotli` crate with memory from `alloc`.
 
+use brotli::enc::BrotliAlloc;
 use brotli::enc::encode::{BrotliEncoderOperation, BrotliEncoderStateStruct};
-use brotli::enc::{BrotliAlloc, BrotliEncoderParams};
 use brotli::{Allocator, BrotliDecompressStream, BrotliResult, BrotliState, SliceWrapper, SliceWrapperMut};
 
 use super::{Compression, check_size, grow};
@@ -14,15 +14,11 @@ const QUALITY: i32 = 4;
 const WINDOW_MIN: u32 = 10;
 const WINDOW_MAX: u32 = 24;
 
-/// Compresses into `out`, which must be empty.
 pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) {
     let mut encoder = BrotliEncoderStateStruct::new(Heap);
-    encoder.params = BrotliEncoderParams {
-        quality: QUALITY,
-        lgwin: window(plain.len()) as i32,
-        size_hint: plain.len(),
-        ..BrotliEncoderParams::default()
-    };
+    encoder.params.quality = QUALITY;
+    encoder.params.lgwin = window(plain.len()) as i32;
+    encoder.params.size_hint = plain.len();
     let (mut left, mut read, mut written) = (plain.len(), 0, 0);
     while !encoder.is_finished() {
         out.resize(written + written.clamp(4 << 10, 1 << 20), 0);
@@ -43,8 +39,7 @@ pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) {
     out.truncate(written);
 }
 
-/// Decompresses into `out`, which must be empty. Rejects windows larger than `limit` requires, because the
-/// decoder can allocate the whole announced window at once.
+/// Rejects windows larger than `limit` requires, because the decoder can allocate the whole announced window at once.
 pub(super) fn inflate(packed: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Malformed> {
     const BAD: Malformed = Malformed::BadCompression(Compression::Brotli);
     if announced_window(*packed.first().ok_or(BAD)?).ok_or(BAD)? > window(limit) {
@@ -55,16 +50,9 @@ pub(super) fn inflate(packed: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<
     loop {
         grow(out, done, limit)?;
         let mut room = out.len() - done;
-        let step = BrotliDecompressStream(
-            &mut left,
-            &mut read,
-            packed,
-            &mut room,
-            &mut done,
-            out,
-            &mut total,
-            &mut decoder,
-        );
+        let (input, state) = (&mut read, &mut decoder);
+        let step =
+            BrotliDecompressStream(&mut left, input, packed, &mut room, &mut done, out, &mut total, state);
         match step {
             BrotliResult::ResultSuccess => break,
             BrotliResult::NeedsMoreOutput => {}

@@ -10,7 +10,6 @@ const LENGTH_BYTES: usize = 4;
 /// Maximum number of uncompressed bytes per byte of a block.
 const RATIO_MAX: usize = 255;
 
-/// Compresses into `out`, which must be empty.
 pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) {
     let length = u32::try_from(plain.len()).expect("a message has less than 4 GiB");
     out.extend_from_slice(&length.to_le_bytes());
@@ -19,8 +18,7 @@ pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) {
     out.truncate(LENGTH_BYTES + used);
 }
 
-/// Decompresses into `out`, which must be empty. Rejects an announced length that the block is too short to
-/// produce.
+/// Rejects an announced length that the block is too short to produce.
 pub(super) fn inflate(packed: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Malformed> {
     const BAD: Malformed = Malformed::BadCompression(Compression::Lz4);
     let (length, block) = packed.split_first_chunk::<LENGTH_BYTES>().ok_or(BAD)?;

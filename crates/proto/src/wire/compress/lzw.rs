@@ -12,50 +12,35 @@ use crate::wire::Malformed;
 const LITERAL_BITS: u8 = 8;
 
 /// An encoder and a decoder. Each is allocated on first use and then reused.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Lzw")]
 pub(super) struct Lzw {
     encoder: Option<Encoder>,
     decoder: Option<Decoder>,
 }
 
-impl fmt::Debug for Lzw {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lzw").finish_non_exhaustive()
-    }
-}
-
 impl Lzw {
-    /// Appends the compressed form of `plain`.
     pub(super) fn compress(&mut self, plain: &[u8], out: &mut Vec<u8>) {
         let encoder = self.encoder.get_or_insert_with(|| Encoder::new(BitOrder::Lsb, LITERAL_BITS));
         encoder.reset();
         encoder.into_vec(out).encode_all(plain).status.expect("every byte is a literal");
     }
 
-    /// Decompresses into `out`, which must be empty.
-    pub(super) fn inflate(
-        &mut self,
-        mut codes: &[u8],
-        limit: usize,
-        out: &mut Vec<u8>,
-    ) -> Result<(), Malformed> {
+    pub(super) fn inflate(&mut self, codes: &[u8], max: usize, out: &mut Vec<u8>) -> Result<(), Malformed> {
         let decoder = self.decoder.get_or_insert_with(|| Decoder::new(BitOrder::Lsb, LITERAL_BITS));
         decoder.reset();
-        let mut done = 0;
+        let (mut read, mut done) = (0, 0);
         loop {
-            grow(out, done, limit)?;
-            let step = decoder.decode_bytes(codes, &mut out[done..]);
-            codes = &codes[step.consumed_in..];
-            done += step.consumed_out;
+            grow(out, done, max)?;
+            let step = decoder.decode_bytes(&codes[read..], &mut out[done..]);
+            (read, done) = (read + step.consumed_in, done + step.consumed_out);
             match step.status {
                 Ok(LzwStatus::Ok) => {}
                 Ok(LzwStatus::Done) => break,
-                Ok(LzwStatus::NoProgress) | Err(_) => {
-                    return Err(Malformed::BadCompression(Compression::Lzw));
-                }
+                _ => return Err(Malformed::BadCompression(Compression::Lzw)),
             }
         }
         out.truncate(done);
-        check_size(done, limit)
+        check_size(done, max)
     }
 }

@@ -10,15 +10,13 @@ use crate::wire::Malformed;
 /// bytes takes two.
 const RATIO_MAX: usize = 64;
 
-/// Compresses into `out`, which must be empty.
 pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) {
     out.resize(max_compress_len(plain.len()), 0);
     let used = Encoder::new().compress(plain, out).expect("a message has less than 4 GiB");
     out.truncate(used);
 }
 
-/// Decompresses into `out`, which must be empty. Rejects an announced length that the stream is too short to
-/// produce.
+/// Rejects an announced length that the stream is too short to produce.
 pub(super) fn inflate(packed: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Malformed> {
     const BAD: Malformed = Malformed::BadCompression(Compression::Snappy);
     // `decompress_len` accepts an empty stream, although it lacks the length.

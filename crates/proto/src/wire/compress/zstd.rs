@@ -12,13 +12,11 @@ const WINDOW_MIN: usize = 128 << 10;
 /// Window size that the format recommends every decoder to support.
 const WINDOW_MAX: usize = 8 << 20;
 
-/// Compresses into `out`, which must be empty.
 pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) {
     encode(plain, out, CompressionLevel::Fastest);
 }
 
-/// Decompresses into `out`, which must be empty. The announced size is only used to reject the frame. Memory
-/// is allocated block by block, and for the window as it fills.
+/// The announced size is only used to reject the frame. Memory is allocated block by block, and as the window fills.
 pub(super) fn inflate(mut packed: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Malformed> {
     const BAD: Malformed = Malformed::BadCompression(Compression::Zstd);
     let mut decoder = FrameDecoder::new();
