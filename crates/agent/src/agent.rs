@@ -161,7 +161,8 @@ impl Agent {
         let (telemetry, collectors) = telemetry::start(&config);
         let failing = all_failing(&config.checks);
         let tags = with_failing(&config.node.tags, &failing);
-        let settings = serfdom::Config { tags, metrics: Some(telemetry.observer()), ..config.node.clone() };
+        let mut settings = serfdom::Config { metrics: Some(telemetry.observer()), ..config.node.clone() };
+        settings.tags = tags;
         let http_connections = if http.is_some() { http::LIMITS.connections } else { 0 };
         let dns_connections = if dns.is_some() { dns::LIMITS.connections } else { 0 };
         open_files::check_limit(
@@ -407,7 +408,8 @@ impl Agent {
         self.config.settings.skip_leave_on_interrupt = config.settings.skip_leave_on_interrupt;
         let has_tags_file =
             !self.config.settings.tags_file.is_empty() || !config.settings.tags_file.is_empty();
-        let (tags, check_names) = ((!has_tags_file).then_some(config.node.tags), all_failing(&config.checks));
+        let (tags, check_names) =
+            ((!has_tags_file).then_some(config.node.serf.tags), all_failing(&config.checks));
         // In the background: the update may take a while to spread, and must not delay signals.
         let service = self.service.clone();
         tokio::spawn(async move {
@@ -458,10 +460,10 @@ fn restore(config: &Config) -> Result<(), String> {
     let Some(path) = &node.keyring_file else { return Ok(()) };
     let shown = path.display();
     if !is_missing(path) {
-        log::info!(target: "agent", "Restored keyring with {} keys from {shown}", node.keys.len());
+        log::info!(target: "agent", "Restored keyring with {} keys from {shown}", node.gossip.keys.len());
         return Ok(());
     }
-    serfdom::write_keyring(path, &node.keys).map_err(|error| {
+    serfdom::write_keyring(path, &node.gossip.keys).map_err(|error| {
         let error = os_error(&error);
         format!("Failed to setup the Serf agent: Failed to write keyring file: open {shown}: {error}")
     })?;

@@ -15,7 +15,7 @@ pub(crate) fn for_start(error: &StartError) -> Option<String> {
             Some(for_bind(source, "-bind or 'bind'"))
         }
         StartError::Snapshot(error) => Some(
-            match error.error().kind() {
+            match error.error.kind() {
                 io::ErrorKind::NotFound => "create its directory, or set another file with -snapshot",
                 io::ErrorKind::PermissionDenied => {
                     "the agent's user needs permission to read and write it, and to create files in its directory"

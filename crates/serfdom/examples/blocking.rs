@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use serfdom::runtime::{Smol, block_on};
+use serfdom::runtime::Smol;
 use serfdom::{Config, Event, Query, Serf};
+use smol::block_on;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let config = |name: &str| Config {

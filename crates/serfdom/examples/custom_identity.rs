@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use serfdom::net::Boxed;
 use serfdom::runtime::Runtime;
-use serfdom::{Config, Event, Identity, InvalidIdentity, Name, Peer, Query, ResolveError, Resolver, Serf};
+use serfdom::{Config, ConversionError, Event, Identity, Name, Peer, Query, ResolveError, Resolver, Serf};
 use uuid::Uuid;
 
 /// A node ID that was assigned at installation.
@@ -32,8 +32,8 @@ impl Identity for NodeId {
         self.to_string().as_str().into()
     }
 
-    fn from_name(name: &Name) -> Result<Self, InvalidIdentity> {
-        Uuid::try_parse_ascii(name.as_bytes()).map(Self).map_err(InvalidIdentity::new)
+    fn from_name(name: &Name) -> Result<Self, ConversionError> {
+        Uuid::try_parse_ascii(name.as_bytes()).map(Self).map_err(ConversionError::new)
     }
 }
 
@@ -52,14 +52,14 @@ impl Identity for PublicKey {
         self.to_string().as_str().into()
     }
 
-    fn from_name(name: &Name) -> Result<Self, InvalidIdentity> {
-        let text = str::from_utf8(name.as_bytes()).map_err(InvalidIdentity::new)?;
+    fn from_name(name: &Name) -> Result<Self, ConversionError> {
+        let text = str::from_utf8(name.as_bytes()).map_err(ConversionError::new)?;
         if text.len() != 64 || !text.is_ascii() {
-            return Err(InvalidIdentity::new("a public key has 64 hexadecimal digits"));
+            return Err(ConversionError::new("a public key has 64 hexadecimal digits"));
         }
         let mut key = [0; 32];
         for (at, byte) in key.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&text[2 * at..][..2], 16).map_err(InvalidIdentity::new)?;
+            *byte = u8::from_str_radix(&text[2 * at..][..2], 16).map_err(ConversionError::new)?;
         }
         Ok(Self(key))
     }

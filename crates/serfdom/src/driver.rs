@@ -13,13 +13,13 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serfdom_proto::swim::{
-    Histogram, Input, Instant, Machine, Notice, Output, Reason, Severity, StreamEvent, StreamId, Topic,
-    Transmit,
+    Histogram, Input, Instant, LogLimiter, Machine, Notice, Output, Reason, Severity, StreamEvent, StreamId,
+    Topic, Transmit,
 };
 use tokio::sync::mpsc;
 
@@ -48,8 +48,6 @@ const UNSENT_MAX: usize = 1024;
 /// Pause after a failed receive or accept. It doubles with each failure, up to [`PAUSE_MAX`].
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(5);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Failed sends and receives are logged at most once in this time.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Lets the other tasks of the executor run once.
 async fn yield_now() {
@@ -176,7 +174,7 @@ impl<S: Service> Driver<S> {
     fn step(&mut self, step: impl FnOnce(&mut Io, &mut Local<S>, &mut S::Machine)) -> bool {
         let Self { io, local, shared, .. } = self;
         shared.lock(|machine| step(io, local, machine));
-        *shared.stats.lock().unwrap_or_else(PoisonError::into_inner) = io.stats;
+        *shared.stats.lock() = io.stats;
         std::mem::take(&mut io.notices).iter().for_each(log);
         !local.is_finished
     }
@@ -320,12 +318,8 @@ impl Io {
                 Output::Event(event) => match local.service.on_event(event) {
                     Effect::None => {}
                     Effect::Log(notice) => self.notices.push(notice),
-                    Effect::Complete(id, outcome) => {
-                        if let Some(caller) = local.callers.remove(&id) {
-                            // The caller may have stopped waiting.
-                            let _ = caller.send(outcome);
-                        }
-                    }
+                    // The caller may have stopped waiting.
+                    Effect::Complete(id, outcome) => _ = local.callers.remove(&id).map(|it| it.send(outcome)),
                     Effect::Stop => local.is_finished = true,
                 },
                 Output::Timeout(due, reason) => {
@@ -341,9 +335,7 @@ impl Io {
         let next = self.due.into_iter().chain(self.receive_retry_at).min();
         // A time beyond the range of the clock is never reached.
         let at = next.and_then(system_time);
-        if next != self.alarm_at
-            && let Some(at) = at
-        {
+        if let Some(at) = at.filter(|_| next != self.alarm_at) {
             self.alarm.as_mut().reset(at);
         }
         self.alarm_at = at.and(next);
@@ -353,11 +345,9 @@ impl Io {
         self.unsent.push_back(transmit);
         if self.unsent.len() == 1 {
             self.send(machine);
-        } else if self.unsent.len() > UNSENT_MAX
-            && let Some(oldest) = self.unsent.pop_front()
-        {
+        } else if self.unsent.len() > UNSENT_MAX {
+            self.unsent.pop_front();
             self.stats.datagrams_dropped += 1;
-            machine.recycle(oldest.bytes);
         }
     }
 
@@ -379,11 +369,10 @@ impl Io {
         }
     }
 
+    /// Logs a failed send or receive, at most one in 10 seconds.
     fn log_error(&mut self, text: String) {
-        if let Some(suppressed) = self.log_limiter.admit(now()) {
-            let text = text + &suppressed;
-            self.notices.push(Notice { severity: Severity::Error, topic: Topic::BadPacket, text });
-        }
+        let admitted = self.log_limiter.admit(now(), 1);
+        self.notices.extend(admitted.map(|it| Notice::new(Severity::Error, Topic::BadPacket, text, it)));
     }
 }
 
@@ -416,32 +405,8 @@ fn log(notice: &Notice) {
         Severity::Warn => log::Level::Warn,
         Severity::Error => log::Level::Error,
     };
-    match notice.topic {
-        Topic::Serf => log::log!(target: "serf", level, "{}", notice.text),
-        _ => log::log!(target: "memberlist", level, "{}", notice.text),
-    }
-}
-
-/// Admits one log line per [`LOG_INTERVAL`].
-#[derive(Debug, Default)]
-pub(crate) struct LogLimiter {
-    until: Option<Instant>,
-    suppressed: u64,
-}
-
-impl LogLimiter {
-    /// Returns a text to append to an admitted line, with the number of lines suppressed before it.
-    pub(crate) fn admit(&mut self, now: Instant) -> Option<String> {
-        if self.until.is_some_and(|until| now < until) {
-            self.suppressed += 1;
-            return None;
-        }
-        self.until = Some(now + LOG_INTERVAL);
-        Some(match std::mem::take(&mut self.suppressed) {
-            0 => String::new(),
-            n => format!(" ({n} similar lines suppressed)"),
-        })
-    }
+    let target = if notice.topic == Topic::Serf { "serf" } else { "memberlist" };
+    log::log!(target: target, level, "{}", notice.text);
 }
 
 #[cfg(test)]

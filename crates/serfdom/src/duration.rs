@@ -4,17 +4,13 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use thiserror::Error;
-
-/// A signed duration in nanoseconds, as written in configuration files and flags.
-///
-/// Negative values are accepted because existing files may contain them. [`GoDuration::to_std`]
-/// turns them into zero.
+/// A signed duration in nanoseconds, as written in configuration files and flags. Negative values are accepted
+/// because existing files may contain them. [`GoDuration::to_std`] turns them into zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GoDuration(i64);
 
 /// An invalid duration. The message is that of Go.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("time: {0}")]
 pub struct DurationError(String);
 
@@ -121,9 +117,7 @@ fn scaled(whole: &str, fraction: &str, scale: u64) -> Option<i128> {
 impl fmt::Display for GoDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nanos = self.0.unsigned_abs();
-        if self.0 < 0 {
-            f.write_str("-")?;
-        }
+        f.write_str(if self.0 < 0 { "-" } else { "" })?;
         // Below a second, the largest unit with a whole part is used. From a second on, h, m and s are used.
         match nanos {
             0 => f.write_str("0s"),

@@ -1,6 +1,8 @@
 //! The events that subscribers of a [`crate::Serf`] receive.
 
-use std::fmt::{self, Write};
+use std::fmt;
+
+use serfdom_proto::swim::Escaped;
 
 use crate::{Address, MemberEvent, Name, QueryEvent, UserEvent};
 
@@ -19,49 +21,27 @@ pub enum Event<I = Name, A = Address> {
     /// This subscriber's queue was full, and so many events were dropped. To catch up, read
     /// [`crate::Serf::members`].
     Lagged(u64),
-    /// Another node has this node's name, according to the majority of the cluster. This node has shut down;
-    /// see [`crate::Config::enable_name_conflict_resolution`]. No event follows.
-    NameLost {
-        /// Number of responses that named this node as the owner of the name.
-        ours: usize,
-        /// Number of responses that named any owner.
-        all: usize,
-    },
+    /// Another node has this node's name: only `ours` of `all` responses named this node as its owner. This node has
+    /// shut down, and no event follows. `enable_name_conflict_resolution` controls this.
+    #[expect(missing_docs, reason = "the variant describes its fields")]
+    NameLost { ours: usize, all: usize },
 }
 
 /// One line for human readers: `member-join: web-1`, `user-event: deploy`, `query: load`. Control characters
 /// in names from peers are escaped.
 impl<I: fmt::Display, A> fmt::Display for Event<I, A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut line = Line(f);
-        match self {
-            Self::Member(event) => {
-                write!(line, "{}", event.kind)?;
-                let mut before = ": ";
-                for member in &event.members {
-                    write!(line, "{before}{}", member.name)?;
-                    before = ", ";
-                }
-                Ok(())
+        let text = match self {
+            Self::Member(MemberEvent { kind, members }) => {
+                let names: Vec<String> = members.iter().map(|member| member.name.to_string()).collect();
+                if names.is_empty() { kind.to_string() } else { format!("{kind}: {}", names.join(", ")) }
             }
-            Self::User(event) => write!(line, "{event}"),
-            Self::Query(query) => write!(line, "query: {}", query.name),
-            Self::Lagged(count) => write!(line, "lagged: {count} events dropped"),
-            Self::NameLost { ours, all } => {
-                write!(line, "name lost: {ours} of {all} responses name this node")
-            }
-        }
-    }
-}
-
-/// Escapes control characters.
-struct Line<'a, 'f>(&'a mut fmt::Formatter<'f>);
-
-impl Write for Line<'_, '_> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        text.chars().try_for_each(|c| {
-            if c.is_control() { write!(self.0, "{}", c.escape_default()) } else { self.0.write_char(c) }
-        })
+            Self::User(event) => event.to_string(),
+            Self::Query(query) => query.to_string(),
+            Self::Lagged(count) => format!("lagged: {count} events dropped"),
+            Self::NameLost { ours, all } => format!("name lost: {ours} of {all} responses name this node"),
+        };
+        Escaped(text).fmt(f)
     }
 }
 

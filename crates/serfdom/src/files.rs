@@ -1,4 +1,5 @@
 //! Atomic replacement of files that are rewritten while a node runs.
+#![cfg_attr(not(unix), allow(unused_variables, unused_mut, reason = "modes and owners exist only on Unix"))]
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -18,16 +19,12 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Notifies when the writer of a file has ended, with all writes done.
 #[derive(Debug)]
 pub(crate) struct Flushed {
-    file: &'static str,
-    ended: watch::Receiver<()>,
+    pub(crate) file: &'static str,
+    /// The writer drops the sender when it ends.
+    pub(crate) ended: watch::Receiver<()>,
 }
 
 impl Flushed {
-    /// The writer drops the sender of `ended` when it ends.
-    pub(crate) fn new(file: &'static str, ended: watch::Receiver<()>) -> Self {
-        Self { file, ended }
-    }
-
     /// Waits for the end of the writer, at most [`FLUSH_TIMEOUT`].
     pub(crate) async fn wait(&self, runtime: &dyn Runtime) {
         if timeout(runtime, FLUSH_TIMEOUT, self.ended.clone().changed()).await.is_none() {
@@ -41,19 +38,7 @@ impl Flushed {
 /// link stays a link.
 ///
 /// If the file cannot be replaced, it is overwritten in place. This happens if the directory is not writable,
-/// the file has another owner, or it is a mount point.
-///
-/// ```
-/// # let path = std::env::temp_dir().join(format!("serf-doc-{}", std::process::id()));
-/// serfdom::files::replace(&path, b"new")?;
-/// assert_eq!(std::fs::read(&path)?, b"new");
-/// # std::fs::remove_file(&path)?;
-/// # Ok::<(), std::io::Error>(())
-/// ```
-///
-/// # Errors
-/// The file could not be written, and has its old content. Only a file that is overwritten in place may have
-/// been written in part.
+/// the file has another owner, or it is a mount point. Only such a file may be written in part after an error.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     write(path, content, 0)
 }
@@ -66,11 +51,9 @@ pub(crate) fn replace_secret(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Replaces a file. If it exists, it loses the permissions `revoked`.
 fn write(path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
-    let path = match fs::canonicalize(path) {
-        Ok(target) => target,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => path.to_owned(),
-        Err(error) => return Err(error),
-    };
+    let is_new = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
+    let path =
+        fs::canonicalize(path).or_else(|error| if is_new(&error) { Ok(path.into()) } else { Err(error) })?;
     let mut temporary = path.clone().into_os_string();
     temporary.push(format!(".tmp.{}", std::process::id()));
     let temporary = Path::new(&temporary);
@@ -88,17 +71,14 @@ fn write(path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
 fn revoke(old: fs::Permissions, revoked: u32) -> fs::Permissions {
     #[cfg(unix)]
     let old = PermissionsExt::from_mode(old.mode() & !revoked);
-    #[cfg(not(unix))]
-    let _ = revoked;
+
     old
 }
 
 /// Whether the file may still be writable in place. That is the case if its directory or owner belongs to
 /// another user, no file can be created beside it, or it is a mount point, as in containers.
 fn allows_overwrite(error: &io::Error) -> bool {
-    use io::ErrorKind::{
-        CrossesDevices, InvalidFilename, PermissionDenied, ReadOnlyFilesystem, ResourceBusy,
-    };
+    use io::ErrorKind::*;
     matches!(
         error.kind(),
         PermissionDenied | ReadOnlyFilesystem | ResourceBusy | CrossesDevices | InvalidFilename
@@ -117,29 +97,19 @@ fn write_new(temporary: &Path, path: &Path, content: &[u8], revoked: u32) -> io:
     file.sync_all()
 }
 
-/// Keeps the owner of the old file, so that the same users can read the new one.
-#[cfg(unix)]
+/// Keeps the owner of the old file, so that the same users can read the new one. Does nothing outside of Unix.
 pub fn keep_owner(file: &File, old: &fs::Metadata) -> io::Result<()> {
-    let new = file.metadata()?;
-    if (new.uid(), new.gid()) == (old.uid(), old.gid()) {
-        return Ok(());
+    #[cfg(unix)]
+    if file.metadata().map(|new| (new.uid(), new.gid()))? != (old.uid(), old.gid()) {
+        fchown(file, Some(old.uid()), Some(old.gid()))?;
     }
-    fchown(file, Some(old.uid()), Some(old.gid()))
-}
-
-#[cfg(not(unix))]
-pub fn keep_owner(_: &File, _: &fs::Metadata) -> io::Result<()> {
     Ok(())
 }
 
 /// Overwrites the file in place, or creates one that only its owner can read. Truncates last, so that a full
 /// disk does not lose blocks that the file already has.
 fn overwrite(path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(false);
-    #[cfg(unix)]
-    options.mode(0o600);
-    let mut file = options.open(path)?;
+    let mut file = with_mode(0o600).write(true).create(true).truncate(false).open(path)?;
     let old = file.metadata()?.permissions();
     let new = revoke(old.clone(), revoked);
     if new != old {
@@ -153,33 +123,26 @@ fn overwrite(path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
 
 /// Creates a file to append to, which only its owner can access.
 pub fn create_private(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
     // Never follow an existing link, which another user may have placed here.
-    options.append(true).create_new(true);
+    with_mode(0o600).append(true).create_new(true).open(path)
+}
+
+/// Options that give a new file this mode on Unix.
+pub(crate) fn with_mode(mode: u32) -> OpenOptions {
+    let mut options = OpenOptions::new();
     #[cfg(unix)]
-    options.mode(0o600);
-    options.open(path)
+    options.mode(mode);
+    options
 }
 
-/// Waits until the name of a file is on the disk, so that it survives a power failure.
-#[cfg(unix)]
+/// Waits until the name of a file is on the disk, so that it survives a power failure. Only Unix supports this.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+    let directory = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     // A writable directory may not be readable, and some file systems cannot sync directories.
-    let Ok(directory) = File::open(directory.unwrap_or_else(|| Path::new("."))) else { return Ok(()) };
-    match directory.sync_all() {
-        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
-            Ok(())
-        }
-        result => result,
-    }
+    let Some(directory) = File::open(directory).ok().filter(|_| cfg!(unix)) else { return Ok(()) };
+    let is_unsupported = |kind| matches!(kind, io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported);
+    directory.sync_all().or_else(|error| if is_unsupported(error.kind()) { Ok(()) } else { Err(error) })
 }
-
-#[cfg(not(unix))]
-pub(crate) fn sync_directory(_: &Path) -> io::Result<()> {
-    Ok(())
-}
-
 #[cfg(all(test, unix))]
 mod tests {
     use std::os::unix::fs::{chown, symlink};

@@ -4,19 +4,22 @@
 //! this lock to read. Everything that changes the state is a request, which the driver runs in its next
 //! iteration. So a program can send requests from callbacks, and while it holds locks of its own.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
-use std::ops::Deref;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 
-use serfdom_proto::swim::{CommandId, Input, Machine, Notice};
+use derive_more::Deref;
+use parking_lot::{Mutex, ReentrantMutex};
+use serfdom_proto::swim::{self, CommandId, Input, Machine, Notice};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::driver::Driver;
 use crate::runtime::Runtime;
-use crate::transport::Sockets;
-use crate::{DriverStats, driver};
+use crate::transport::advertise;
+use crate::{Address, DriverStats, MembershipConfig, Name, Resolver, StartError, driver, runtime};
 
 /// Handles the events of a state machine. Dropped when the driver stops.
 pub(crate) trait Service: Sized + Send + 'static {
@@ -54,42 +57,19 @@ pub struct Closed;
 
 /// A state machine that its driver changes and all handles read.
 pub(crate) struct Shared<M> {
-    machine: Mutex<M>,
-    /// The thread that holds the lock, see [`this_thread`]. 0 if no thread holds it.
-    holder: AtomicUsize,
-    /// The driver's counters.
+    /// Reentrant, so that a callback that reads its own node panics instead of waiting forever.
+    machine: ReentrantMutex<RefCell<M>>,
     pub(crate) stats: Mutex<DriverStats>,
 }
 
-/// A number that identifies this thread while it runs.
-fn this_thread() -> usize {
-    thread_local!(static MARK: u8 = const { 0 });
-    MARK.with(|mark| std::ptr::from_ref(mark).addr())
-}
-
 impl<M> Shared<M> {
-    /// Runs `work` under the lock. Ignores poisoning: after a panic, the driver has stopped, and the last state
-    /// can still be read.
-    ///
-    /// # Panics
-    /// If this thread already holds the lock. Without this check it would wait for itself forever.
+    /// Runs `work` under the lock. After a panic, the driver has stopped, and the last state can still be read.
     pub(crate) fn lock<T>(&self, work: impl FnOnce(&mut M) -> T) -> T {
-        let mut machine = match self.machine.try_lock() {
-            Ok(machine) => machine,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => {
-                // After a panic, `holder` may be wrong.
-                assert!(
-                    self.machine.is_poisoned() || self.holder.load(Relaxed) != this_thread(),
-                    "a policy, delegate or metrics observer read the state of its own node"
-                );
-                self.machine.lock().unwrap_or_else(PoisonError::into_inner)
-            }
+        let lock = self.machine.lock();
+        let Ok(mut machine) = lock.try_borrow_mut() else {
+            panic!("a policy, delegate or metrics observer read the state of its own node");
         };
-        self.holder.store(this_thread(), Relaxed);
-        let result = work(&mut machine);
-        self.holder.store(0, Relaxed);
-        result
+        work(&mut machine)
     }
 }
 
@@ -121,9 +101,9 @@ impl<S: Service> Clone for RequestSender<S> {
 impl<S: Service> RequestSender<S> {
     pub(crate) fn request(
         &self,
-        request: impl FnOnce(&mut Local<S>, &mut S::Machine) + Send + 'static,
+        it: impl FnOnce(&mut Local<S>, &mut S::Machine) + Send + 'static,
     ) -> Result<(), Closed> {
-        self.0.send(Box::new(request)).map_err(|_| Closed)
+        self.0.send(Box::new(it)).map_err(|_| Closed)
     }
 
     /// Runs a command that has no outcome.
@@ -132,10 +112,7 @@ impl<S: Service> RequestSender<S> {
     }
 
     /// Runs a command with a new ID and waits for its outcome.
-    pub(crate) async fn command(
-        &self,
-        make: impl FnOnce(CommandId) -> Command<S> + Send,
-    ) -> CommandResult<S> {
+    pub(crate) async fn command(&self, make: impl FnOnce(CommandId) -> Command<S>) -> CommandResult<S> {
         static LAST: AtomicU64 = AtomicU64::new(0);
         let id = CommandId(LAST.fetch_add(1, Relaxed) + 1);
         let command = make(id);
@@ -149,10 +126,18 @@ impl<S: Service> RequestSender<S> {
 }
 
 /// The handle that keeps a node running. Dropping it stops the node.
+#[derive(Deref, derive_more::Debug)]
+#[debug("{name:?} at {local_addr}")]
 pub(crate) struct Handle<S: Service> {
+    #[deref]
     requests: RequestSender<S>,
     pub(crate) shared: Arc<Shared<S::Machine>>,
     pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) resolver: Arc<dyn Resolver>,
+    pub(crate) event_queue: usize,
+    pub(crate) name: Name,
+    pub(crate) local_addr: SocketAddr,
+    pub(crate) advertise: Address,
 }
 
 impl<S: Service> Drop for Handle<S> {
@@ -161,40 +146,37 @@ impl<S: Service> Drop for Handle<S> {
     }
 }
 
-impl<S: Service> Deref for Handle<S> {
-    type Target = RequestSender<S>;
-    fn deref(&self) -> &RequestSender<S> {
-        &self.requests
-    }
-}
-
 impl<S: Service> Handle<S> {
-    /// Starts a driver for this machine on the runtime. The sockets must belong to the same runtime.
+    /// Binds the sockets and starts a driver. `create` makes the machine from the settings with the advertised address,
+    /// and from a random seed. `service` makes the handler of its events.
     pub(crate) fn start(
-        sockets: Sockets,
-        runtime: Arc<dyn Runtime>,
-        machine: S::Machine,
-        service: impl FnOnce(RequestSender<S>) -> S,
-    ) -> Self {
+        config: MembershipConfig,
+        create: impl FnOnce(swim::Config, [u8; 32]) -> Result<S::Machine, StartError>,
+        service: impl FnOnce(RequestSender<S>, &Arc<dyn Runtime>) -> S,
+    ) -> Result<Arc<Self>, StartError> {
+        let MembershipConfig { transport, resolver, event_queue, mut gossip, .. } = config;
+        let runtime = config.runtime.map_or_else(runtime::current, Ok)?;
+        let sockets = transport.bind(config.bind, &runtime)?;
+        let (name, local_addr) = (gossip.name.clone(), sockets.local);
+        let advertise =
+            advertise::choose(config.advertise, config.advertise_port, local_addr, advertise::interfaces)?;
+        (gossip.advertise, gossip.bind_port) = (advertise.clone(), local_addr.port());
+        gossip.verify_names = transport.verifies_names();
+        let mut seed = [0; 32];
+        getrandom::fill(&mut seed).map_err(|error| StartError::Randomness(error.into()))?;
+        let machine = ReentrantMutex::new(RefCell::new(create(gossip, seed)?));
+        let shared = Arc::new(Shared { machine, stats: Mutex::default() });
         let (sender, receiver) = mpsc::unbounded_channel();
         let requests = RequestSender(sender);
-        let shared = Arc::new(Shared {
-            machine: Mutex::new(machine),
-            holder: AtomicUsize::new(0),
-            stats: Mutex::default(),
-        });
-        let local = Local { service: service(requests.clone()), callers: HashMap::new(), is_finished: false };
+        let service = service(requests.clone(), &runtime);
+        let local = Local { service, callers: HashMap::new(), is_finished: false };
         Driver::spawn(local, shared.clone(), receiver, sockets, &runtime);
-        Self { requests, shared, runtime }
+        Ok(Arc::new(Self { requests, shared, runtime, resolver, event_queue, name, local_addr, advertise }))
     }
 
     /// Reads the machine, also after the node has stopped.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&S::Machine) -> T) -> T {
         self.shared.lock(|machine| read(machine))
-    }
-
-    pub(crate) fn driver_stats(&self) -> DriverStats {
-        *self.shared.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets the driver run the waiting requests and then stop.

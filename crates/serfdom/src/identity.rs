@@ -4,14 +4,12 @@
 use std::fmt;
 use std::hash::Hash;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use serfdom_proto::serf::Node;
 use serfdom_proto::swim::Host;
 
-use crate::handle::Shared;
 use crate::{Address, Event, Member, MemberEvent, Name, Policies, QueryReply, Refusal};
 
 /// Limit for the bytes of a rejected name in a message.
@@ -22,54 +20,8 @@ const SHOWN_MAX: usize = 128;
 ///
 /// The encoding must be canonical: `from_name(n)?.to_name() == n`. Names that do not round-trip are rejected,
 /// so two names never map to one identity. Names should have up to 128 letters, digits, dashes and dots, as
-/// [`crate::Config::validate_node_names`] requires. Empty names and names above 255 bytes cause problems in
-/// many places.
-///
-/// ```
-/// use std::fmt;
-/// use serfdom::{Identity, InvalidIdentity, Name};
-///
-/// /// The position of a machine in a data center.
-/// #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-/// struct Rack {
-///     hall: u8,
-///     row: u16,
-/// }
-///
-/// impl fmt::Display for Rack {
-///     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-///         write!(f, "{}-{}", self.hall, self.row)
-///     }
-/// }
-///
-/// impl Identity for Rack {
-///     fn to_name(&self) -> Name {
-///         self.to_string().as_str().into()
-///     }
-///
-///     fn from_name(name: &Name) -> Result<Self, InvalidIdentity> {
-///         let text = str::from_utf8(name.as_bytes()).map_err(InvalidIdentity::new)?;
-///         let (hall, row) = text.split_once('-').ok_or_else(|| InvalidIdentity::new("no hall"))?;
-///         Ok(Self {
-///             hall: hall.parse().map_err(InvalidIdentity::new)?,
-///             row: row.parse().map_err(InvalidIdentity::new)?,
-///         })
-///     }
-/// }
-///
-/// use serfdom::{Config, Serf};
-/// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-/// let me = Rack { hall: 2, row: 117 };
-/// let config = Config { bind: "127.0.0.1:0".parse()?, ..Config::lan(me.to_name()) };
-/// let (serf, _) = Serf::<Rack>::start_typed(config).await?;
-/// assert_eq!(serf.name(), &me);
-/// assert!(serf.member(Rack { hall: 2, row: 118 }).is_none());
-///
-/// let error = Serf::<Rack>::start_typed(Config::lan("web-1")).await.unwrap_err();
-/// assert_eq!(error.to_string(), "node name 'web-1': invalid digit found in string");
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// # }).unwrap();
-/// ```
+/// `validate_node_names` requires. Empty names and names above 255 bytes cause problems in
+/// many places. `docs/embedding.md` and the example `custom_identity` show implementations.
 pub trait Identity: Clone + Eq + Ord + Hash + fmt::Debug + fmt::Display + Send + Sync + 'static {
     /// Whether every name is valid. Names of peers are then not checked.
     const ACCEPTS_ALL: bool = false;
@@ -79,26 +31,11 @@ pub trait Identity: Clone + Eq + Ord + Hash + fmt::Debug + fmt::Display + Send +
 
     /// Converts a name from the wire. The result must depend only on the name. This runs on the node's task,
     /// with input from any peer, so it must be fast and must not panic.
-    ///
-    /// # Errors
-    /// The name is not valid for this type.
-    fn from_name(name: &Name) -> Result<Self, InvalidIdentity>;
+    fn from_name(name: &Name) -> Result<Self, ConversionError>;
 }
 
-/// The program's type for node addresses. It is the second parameter of [`crate::Serf`].
-///
-/// This example uses [`SocketAddrV4`], so members with IPv6 addresses are rejected:
-///
-/// ```
-/// use serfdom::{Config, Name, Serf};
-/// use std::net::{Ipv4Addr, SocketAddrV4};
-/// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-/// let config = Config { bind: "127.0.0.1:0".parse()?, ..Config::lan("web-1") };
-/// let (serf, _) = Serf::<Name, SocketAddrV4>::start_typed(config).await?;
-/// assert_eq!(serf.members()[0].addr.ip(), &Ipv4Addr::LOCALHOST);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// # }).unwrap();
-/// ```
+/// The program's type for node addresses. It is the second parameter of [`crate::Serf`]. With [`SocketAddrV4`], for
+/// example, members with IPv6 addresses are rejected.
 pub trait NodeAddress: Clone + Eq + Ord + Hash + fmt::Debug + fmt::Display + Send + Sync + 'static {
     /// Whether every address is valid. Addresses of peers are then not checked.
     const ACCEPTS_ALL: bool = false;
@@ -106,32 +43,16 @@ pub trait NodeAddress: Clone + Eq + Ord + Hash + fmt::Debug + fmt::Display + Sen
     /// The address on the wire.
     fn to_address(&self) -> Address;
 
-    /// Converts an address from the wire. The result must depend only on the address. This runs on the node's
-    /// task, with input from any peer, so it must be fast and must not panic.
-    ///
-    /// # Errors
-    /// The address is not valid for this type.
-    fn from_address(address: &Address) -> Result<Self, InvalidAddress>;
+    /// Converts an address from the wire. The rules of [`Identity::from_name`] apply.
+    fn from_address(address: &Address) -> Result<Self, ConversionError>;
 }
 
-/// Why a name cannot be converted to an [`Identity`].
+/// Why a name cannot be converted to an [`Identity`], or an address to a [`NodeAddress`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidIdentity(Box<str>);
+pub struct ConversionError(Box<str>);
 
-/// Why an address cannot be converted to a [`NodeAddress`].
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct InvalidAddress(Box<str>);
-
-impl InvalidIdentity {
-    /// An error with this reason, in a few words. It is sent to the rejected peer.
-    pub fn new(why: impl fmt::Display) -> Self {
-        Self(why.to_string().into())
-    }
-}
-
-impl InvalidAddress {
+impl ConversionError {
     /// An error with this reason, in a few words. It is sent to the rejected peer.
     pub fn new(why: impl fmt::Display) -> Self {
         Self(why.to_string().into())
@@ -146,7 +67,7 @@ impl Identity for Name {
         self.clone()
     }
 
-    fn from_name(name: &Name) -> Result<Self, InvalidIdentity> {
+    fn from_name(name: &Name) -> Result<Self, ConversionError> {
         Ok(name.clone())
     }
 }
@@ -157,10 +78,8 @@ impl Identity for String {
         self.as_str().into()
     }
 
-    fn from_name(name: &Name) -> Result<Self, InvalidIdentity> {
-        str::from_utf8(name.as_bytes())
-            .map(str::to_owned)
-            .map_err(|_| InvalidIdentity::new("not valid UTF-8"))
+    fn from_name(name: &Name) -> Result<Self, ConversionError> {
+        String::from_utf8(name.as_bytes().to_vec()).map_err(|_| ConversionError::new("not valid UTF-8"))
     }
 }
 
@@ -172,7 +91,7 @@ impl NodeAddress for Address {
         self.clone()
     }
 
-    fn from_address(address: &Address) -> Result<Self, InvalidAddress> {
+    fn from_address(address: &Address) -> Result<Self, ConversionError> {
         Ok(address.clone())
     }
 }
@@ -183,8 +102,8 @@ impl NodeAddress for SocketAddr {
         (*self).into()
     }
 
-    fn from_address(address: &Address) -> Result<Self, InvalidAddress> {
-        address.socket_addr().ok_or_else(|| InvalidAddress::new("not an IP address"))
+    fn from_address(address: &Address) -> Result<Self, ConversionError> {
+        address.socket_addr().ok_or_else(|| ConversionError::new("not an IP address"))
     }
 }
 
@@ -194,10 +113,10 @@ impl NodeAddress for SocketAddrV4 {
         SocketAddr::V4(*self).into()
     }
 
-    fn from_address(address: &Address) -> Result<Self, InvalidAddress> {
+    fn from_address(address: &Address) -> Result<Self, ConversionError> {
         match address.host.ip() {
             Some(IpAddr::V4(ip)) => Ok(Self::new(ip, address.port)),
-            _ => Err(InvalidAddress::new("not an IPv4 address")),
+            _ => Err(ConversionError::new("not an IPv4 address")),
         }
     }
 }
@@ -208,36 +127,22 @@ impl NodeAddress for SocketAddrV6 {
         Address { host: Host::V6(self.ip().octets()), port: self.port() }
     }
 
-    fn from_address(address: &Address) -> Result<Self, InvalidAddress> {
+    fn from_address(address: &Address) -> Result<Self, ConversionError> {
         match address.host {
             Host::V6(bytes) => Ok(Self::new(Ipv6Addr::from(bytes), address.port, 0, 0)),
-            _ => Err(InvalidAddress::new("not an IPv6 address")),
+            _ => Err(ConversionError::new("not an IPv6 address")),
         }
     }
 }
 
 /// Converts a name, and rejects it unless it round-trips.
-pub(crate) fn identity<I: Identity>(name: &Name) -> Result<I, InvalidIdentity> {
+pub(crate) fn identity<I: Identity>(name: &Name) -> Result<I, ConversionError> {
     let identity = I::from_name(name)?;
     let written = identity.to_name();
     if written != *name {
-        return Err(InvalidIdentity::new(format_args!("not in canonical form: use '{written}'")));
+        return Err(ConversionError::new(format_args!("not in canonical form: use '{written}'")));
     }
     Ok(identity)
-}
-
-/// Counts the claims, queries and query responses rejected because of the program's types.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct RejectedByType(Arc<AtomicU64>);
-
-impl RejectedByType {
-    pub(crate) fn count(&self) {
-        self.0.fetch_add(1, Relaxed);
-    }
-
-    pub(crate) fn total(&self) -> u64 {
-        self.0.load(Relaxed)
-    }
 }
 
 /// What the driver task needs to know of the program's types.
@@ -245,13 +150,14 @@ impl RejectedByType {
 pub(crate) struct NodeTypes {
     /// Whether a name can be converted.
     is_valid: fn(&Name) -> bool,
-    pub(crate) rejected: RejectedByType,
+    /// The claims, queries and query responses that were rejected because of the program's types.
+    rejected: Arc<AtomicU64>,
 }
 
 impl NodeTypes {
-    /// Adds a [`TypeFilter`] for these types to the policies, unless the types accept everything.
+    /// Adds a policy that rejects members that do not fit these types. The program's own policy must accept them too.
     pub(crate) fn of<I: Identity, A: NodeAddress>(policies: &mut Policies) -> Self {
-        let rejected = RejectedByType::default();
+        let rejected = Arc::<AtomicU64>::default();
         if I::ACCEPTS_ALL && A::ACCEPTS_ALL {
             return Self { is_valid: |_| true, rejected };
         }
@@ -263,7 +169,7 @@ impl NodeTypes {
                 (_, Err(why)) => format!("address {address}: {why}"),
                 _ => return other.as_ref().map_or(Ok(()), |other| other(claim)),
             };
-            counter.count();
+            counter.fetch_add(1, Relaxed);
             let name = Name::from(&claim.name[..claim.name.len().min(SHOWN_MAX)]);
             Err(Refusal(format!("member '{name}' has an invalid {invalid}")))
         }));
@@ -273,37 +179,12 @@ impl NodeTypes {
     /// Whether a name can be converted. Counts the name if not.
     pub(crate) fn accept(&self, name: &Name) -> bool {
         let is_valid = (self.is_valid)(name);
-        if !is_valid {
-            self.rejected.count();
-        }
+        self.rejected.fetch_add(u64::from(!is_valid), Relaxed);
         is_valid
     }
-}
 
-/// The member list in the program's types.
-pub(crate) struct MemberList<I, A>(Mutex<VersionedMembers<I, A>>);
-
-/// Members, after the version of the node's list that they were made from.
-type VersionedMembers<I, A> = (u64, Arc<[Member<I, A>]>);
-
-impl<I: Identity, A: NodeAddress> MemberList<I, A> {
-    pub(crate) fn new() -> Self {
-        Self(Mutex::new((0, Arc::new([]))))
-    }
-
-    /// The current list of the node. It is only made again after a change.
-    pub(crate) fn get(&self, node: &Shared<Node>) -> Arc<[Member<I, A>]> {
-        let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let changed = node.lock(|node| {
-            let version = node.members_version();
-            (list.0 != version).then(|| (version, node.members()))
-        });
-        if let Some((version, members)) = changed {
-            let mut typed = Vec::with_capacity(members.len());
-            typed.extend(members.iter().filter_map(member));
-            *list = (version, typed.into());
-        }
-        list.1.clone()
+    pub(crate) fn rejected(&self) -> u64 {
+        self.rejected.load(Relaxed)
     }
 }
 
@@ -320,10 +201,7 @@ pub(crate) fn event<I: Identity, A: NodeAddress>(event: &Event) -> Option<Event<
     Some(match event {
         Event::Member(MemberEvent { kind, members }) => {
             let members: Vec<_> = members.iter().filter_map(member).collect();
-            if members.is_empty() {
-                return None;
-            }
-            Event::Member(MemberEvent { kind: *kind, members })
+            (!members.is_empty()).then_some(Event::Member(MemberEvent { kind: *kind, members }))?
         }
         Event::User(event) => Event::User(event.clone()),
         Event::Query(event) => Event::Query(event.typed(identity(&event.source).ok()?)),
@@ -365,9 +243,9 @@ mod tests {
             self.to_string().as_str().into()
         }
 
-        fn from_name(name: &Name) -> Result<Self, InvalidIdentity> {
-            let text = str::from_utf8(name.as_bytes()).map_err(InvalidIdentity::new)?;
-            text.parse().map(Self).map_err(InvalidIdentity::new)
+        fn from_name(name: &Name) -> Result<Self, ConversionError> {
+            let text = str::from_utf8(name.as_bytes()).map_err(ConversionError::new)?;
+            text.parse().map(Self).map_err(ConversionError::new)
         }
     }
 
@@ -474,7 +352,7 @@ mod tests {
         let refused = |text: &str| Err(text.to_owned());
         assert_eq!(asked(b"1", &here), Ok(()));
         assert_eq!(asked(b"3", &here), refused("not three"));
-        assert_eq!(types.rejected.total(), 0);
+        assert_eq!(types.rejected(), 0);
         assert_eq!(
             asked(b"web-1", &here),
             refused("member 'web-1' has an invalid name: invalid digit found in string")
@@ -488,9 +366,9 @@ mod tests {
         );
         let long = asked(&[b'x'; 60_000], &here).unwrap_err();
         assert!(long.len() < 300, "{}", long.len());
-        assert_eq!(types.rejected.total(), 3);
+        assert_eq!(types.rejected(), 3);
         assert!(types.accept(&"1".into()) && !types.accept(&"01".into()) && !types.accept(&"".into()));
-        assert_eq!(types.rejected.total(), 5);
+        assert_eq!(types.rejected(), 5);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::resolve::resolve_all;
 use crate::runtime::Runtime;
-use crate::{Address, ExchangeError, InvalidAddress, Peer, ResolveError, Resolver};
+use crate::{Address, ConversionError, ExchangeError, Peer, ResolveError, Resolver};
 
 /// The result of a join that contacted at least one node, or that had no addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,59 +17,30 @@ pub struct Joined<A = Address> {
     pub failed: Vec<JoinFailure>,
 }
 
-impl Default for Joined {
-    fn default() -> Self {
-        Self { contacted: Vec::new(), failed: Vec::new() }
-    }
-}
-
 /// Why an address was not joined.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum JoinFailure {
-    /// The address could not be resolved.
+    /// The address, as passed to the join, could not be resolved.
     #[error("failed to resolve {address}: {why}")]
-    Resolve {
-        /// The address as passed to the join.
-        address: String,
-        /// The reason.
-        why: ResolveError,
-    },
-    /// The push/pull with the node failed.
+    Resolve { address: String, why: ResolveError },
+    /// The push/pull with the node at this address failed.
     #[error("failed to join {address}: {why}")]
-    Contact {
-        /// The address of the node.
-        address: Address,
-        /// The reason.
-        why: ExchangeError,
-    },
+    Contact { address: Address, why: ExchangeError },
 }
 
-/// All failures of a join that contacted no node. The message has several lines:
-///
-/// ```
-/// use serfdom::{JoinFailure, JoinFailures};
-/// let address = serfdom::Address::new(&[127, 0, 0, 1], 17999);
-/// let why = serfdom::ExchangeError::Io("dial tcp 127.0.0.1:17999: connect: connection refused".into());
-/// let text = JoinFailures(vec![JoinFailure::Contact { address, why }]).to_string();
-/// assert_eq!(text, "1 error occurred:\n\t* failed to join 127.0.0.1:17999: \
-///     dial tcp 127.0.0.1:17999: connect: connection refused\n\n");
-/// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// All failures of a join that contacted no node. The message has one line for each, as that of HashiCorp's Serf.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct JoinFailures(pub Vec<JoinFailure>);
 
 impl fmt::Display for JoinFailures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.len() {
-            1 => f.write_str("1 error occurred:\n")?,
-            n => writeln!(f, "{n} errors occurred:")?,
-        }
+        writeln!(f, "{} error{} occurred:", self.0.len(), if self.0.len() == 1 { "" } else { "s" })?;
         self.0.iter().try_for_each(|failure| writeln!(f, "\t* {failure}"))?;
         f.write_str("\n")
     }
 }
-
-impl std::error::Error for JoinFailures {}
 
 /// The addresses of a join and the peers they resolve to.
 pub(crate) struct JoinTargets {
@@ -78,7 +49,7 @@ pub(crate) struct JoinTargets {
 }
 
 impl JoinTargets {
-    pub(crate) async fn make<S: AsRef<str>>(
+    pub(crate) async fn resolve<S: AsRef<str>>(
         addresses: impl IntoIterator<Item = S>,
         port: u16,
         resolver: &Arc<dyn Resolver>,
@@ -90,19 +61,14 @@ impl JoinTargets {
     }
 
     /// Removes peers whose address does not fit. An address without any other peer becomes a failure.
-    pub(crate) fn only(mut self, fits: impl Fn(&Address) -> Result<(), InvalidAddress>) -> Self {
+    pub(crate) fn only(mut self, fits: impl Fn(&Address) -> Result<(), ConversionError>) -> Self {
         for found in &mut self.resolved {
             let Ok(peers) = found else { continue };
-            let mut fault = None;
-            peers.retain(|Peer { addr, .. }| match fits(addr) {
-                Ok(()) => true,
-                Err(why) => {
-                    fault.get_or_insert_with(|| ResolveError::Conversion { address: addr.clone(), why });
-                    false
-                }
-            });
-            if let (true, Some(fault)) = (peers.is_empty(), fault) {
-                *found = Err(fault);
+            let first = peers.extract_if(.., |peer| fits(&peer.addr).is_err()).reduce(|first, _| first);
+            if let Some(Peer { addr: address, .. }) = first.filter(|_| peers.is_empty())
+                && let Err(why) = fits(&address)
+            {
+                *found = Err(ResolveError::Conversion { address, why });
             }
         }
         self
@@ -114,7 +80,7 @@ impl JoinTargets {
     }
 
     /// Combines the results. Failures are in the order of the addresses.
-    pub(crate) fn account(
+    pub(crate) fn finish(
         self,
         contacted: Vec<Address>,
         mut failed: Vec<(Address, ExchangeError)>,
@@ -150,14 +116,14 @@ mod tests {
     async fn plan(texts: &[&str]) -> JoinTargets {
         let runtime = crate::runtime::current().unwrap();
         let resolver: Arc<dyn Resolver> = Arc::new(SocketResolver);
-        JoinTargets::make(texts, 7946, &resolver, &runtime).await
+        JoinTargets::resolve(texts, 7946, &resolver, &runtime).await
     }
 
     #[tokio::test]
     async fn failures_are_in_the_order_of_the_addresses() {
         let plan = plan(&["127.0.0.1:1", "/x", "127.0.0.1:2"]).await;
         assert_eq!(plan.peers().len(), 2);
-        let error = plan.account(vec![], vec![refused(2), refused(1)]).unwrap_err();
+        let error = plan.finish(vec![], vec![refused(2), refused(1)]).unwrap_err();
         assert_eq!(
             error.to_string(),
             "3 errors occurred:\n\t* failed to join 127.0.0.1:1: refused\n\
@@ -169,12 +135,12 @@ mod tests {
     #[tokio::test]
     async fn unfit_addresses_are_not_contacted() {
         let odd = |address: &Address| match address.port % 2 {
-            0 => Err(InvalidAddress::new("even")),
+            0 => Err(ConversionError::new("even")),
             _ => Ok(()),
         };
         let plan = plan(&["127.0.0.1:1", "127.0.0.1:2"]).await.only(odd);
         assert_eq!(plan.peers().len(), 1);
-        let error = plan.account(vec![], vec![refused(1)]).unwrap_err();
+        let error = plan.finish(vec![], vec![refused(1)]).unwrap_err();
         assert_eq!(
             error.to_string(),
             "2 errors occurred:\n\t* failed to join 127.0.0.1:1: refused\n\
@@ -184,11 +150,9 @@ mod tests {
 
     #[tokio::test]
     async fn join_succeeds_with_one_contact_or_without_addresses() {
-        let joined = plan(&["127.0.0.1:1", "127.0.0.1:2"])
-            .await
-            .account(vec![refused(2).0], vec![refused(1)])
-            .unwrap();
+        let joined =
+            plan(&["127.0.0.1:1", "127.0.0.1:2"]).await.finish(vec![refused(2).0], vec![refused(1)]).unwrap();
         assert_eq!((joined.contacted.len(), joined.failed.len()), (1, 1));
-        assert_eq!(plan(&[]).await.account(vec![], vec![]), Ok(Joined::default()));
+        assert_eq!(plan(&[]).await.finish(vec![], vec![]), Ok(Joined { contacted: vec![], failed: vec![] }));
     }
 }

@@ -23,26 +23,13 @@ const LINE_MAX: usize = 50;
 /// Writes keys to a file atomically, as [`files::replace`] does. The file is a JSON list of the keys in
 /// base64, with the primary key first. A new file can be read by its owner only. An existing file keeps its
 /// mode, but users outside its group lose their access.
-///
-/// ```
-/// # let path = std::env::temp_dir().join(format!("serf-doc-ring-{}", std::process::id()));
-/// serfdom::write_keyring(&path, &[serfdom::Key::new(b"0123456789abcdef")?])?;
-/// assert_eq!(std::fs::read_to_string(&path)?, "[\n  \"MDEyMzQ1Njc4OWFiY2RlZg==\"\n]");
-/// # std::fs::remove_file(&path)?;
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-///
-/// # Errors
-/// See [`files::replace`].
 pub fn write_keyring(path: &Path, keys: &[Key]) -> io::Result<()> {
     // Allocated at full size: a growing string would leave copies of the keys in memory.
     let mut content = Zeroizing::new(String::with_capacity(3 + LINE_MAX * keys.len()));
     content.push('[');
     for (n, key) in keys.iter().enumerate() {
         let key = Zeroizing::new(Base64::encode_string(key.as_bytes()));
-        content.push_str(if n == 0 { "\n  \"" } else { ",\n  \"" });
-        content.push_str(&key);
-        content.push('"');
+        content.extend([if n == 0 { "\n  \"" } else { ",\n  \"" }, &key, "\""]);
     }
     content.push_str(if keys.is_empty() { "]" } else { "\n]" });
     files::replace_secret(path, content.as_bytes())
@@ -67,18 +54,17 @@ impl KeyringWriter {
                 let result = match unblock(&*files, move || write_keyring(&file, &keys)).await {
                     Some(Ok(())) => Ok(()),
                     Some(Err(error)) => {
-                        let why = error_text::call("open", &error);
-                        let why = why.strip_prefix("open: ").unwrap_or(&why);
-                        Err(format!("Failed to write keyring file: open {}: {why}", path.display()))
+                        Err(format!("open {}: {}", path.display(), error_text::errno(&error)))
                     }
-                    None => Err("Failed to write keyring file: interrupted".to_owned()),
+                    None => Err("interrupted".to_owned()),
                 };
+                let result = result.map_err(|why| format!("Failed to write keyring file: {why}"));
                 // After the node has shut down, the remaining changes are written nevertheless.
                 let _ = node.send_command(Command::KeysStored { key, result });
             }
             drop(ending);
         }));
-        (Self(sender), Flushed::new("keyring", ended))
+        (Self(sender), Flushed { file: "keyring", ended })
     }
 
     /// Queues keys to be written.

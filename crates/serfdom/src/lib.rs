@@ -38,7 +38,7 @@
 //! | send user events | [`Serf::user_event`] |
 //! | send queries, and answer them | [`Serf::query`], [`QueryEvent::respond`] |
 //! | leave the cluster, or remove a failed member | [`Serf::leave`], [`Serf::force_leave`] |
-//! | encrypt, and change keys | [`Config::keys`], [`Serf::keys`] |
+//! | encrypt, and change keys | `gossip.keys` in [`Config`], [`Serf::keys`] |
 //! | estimate round-trip times | [`Serf::rtt`] |
 //! | decide which nodes may be members, and more | [`Policies`] |
 //! | use gossip without Serf | [`Membership`], with an optional [`Delegate`] |
@@ -77,7 +77,7 @@ mod join;
 mod key_manager;
 mod keyring_file;
 mod membership;
-mod metrics;
+
 pub mod net;
 mod query;
 mod resolve;
@@ -87,6 +87,7 @@ mod service;
 #[cfg(feature = "config")]
 mod settings;
 mod snapshot;
+mod stats;
 mod streams;
 mod subscription;
 #[cfg(test)]
@@ -98,26 +99,26 @@ pub use driver::DriverStats;
 pub use error::{Error, MembershipError, StartError};
 pub use event::Event;
 pub use handle::Closed;
-pub use identity::{Identity, InvalidAddress, InvalidIdentity, NodeAddress};
+pub use identity::{ConversionError, Identity, NodeAddress};
 pub use join::{JoinFailure, JoinFailures, Joined};
-pub use key_manager::{KeyError, KeyManager, KeyReport};
+pub use key_manager::KeyManager;
 #[doc(hidden)]
 pub use keyring_file::write_keyring;
 pub use membership::Membership;
-pub use metrics::{MetricsObserver, MetricsSnapshot};
 pub use query::{QueryEvent, QueryResponses};
 pub use resolve::{AddressError, JoinAddress, ResolveError, Resolver, SocketResolver, SystemResolver};
-pub use serf::{MemberWatch, Serf, Stats};
+pub use serf::{MemberWatch, Serf};
 #[cfg(feature = "config")]
 pub use settings::{InvalidValue, Setting, Settings, SettingsError};
 pub use snapshot::SnapshotError;
+pub use stats::{MetricsObserver, MetricsSnapshot, Stats};
 pub use subscription::Events;
 
 // The types of the protocol that most programs need.
 #[doc(inline)]
 pub use serfdom_proto::serf::{
-    ConfigError, Coordinate, Failure, Member, MemberEvent, MemberEventKind, NodeState, PingPolicy, Policies,
-    Query, QueryOutcome, QueryReply, Status, Tags, UserEvent,
+    ConfigError, Coordinate, Failure, KeyError, KeyReport, Member, MemberEvent, MemberEventKind, NodeState,
+    PingPolicy, Policies, Query, QueryOutcome, QueryReply, Status, Tags, UserEvent,
 };
 #[doc(inline)]
 pub use serfdom_proto::swim::{
@@ -127,7 +128,7 @@ pub use serfdom_proto::swim::{
 pub use serfdom_proto::wire::encrypt::Key;
 
 // Internal names, for the other modules.
-use config::Addresses;
+
 use files::Flushed;
 use handle::{Effect, Handle, RequestSender, Service};
 use join::JoinTargets;

@@ -1,10 +1,10 @@
 //! Network interface of the driver: datagrams, and incoming and outgoing connections.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::{fmt, io};
 
 use serfdom_proto::swim::PeerCertificate;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -17,10 +17,7 @@ pub type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// An unreliable datagram socket. `poll_…able` waits without a buffer, and `try_…` does what is possible now,
 /// so the driver chooses the order in which it serves its sources.
 pub trait Datagrams: Send {
-    /// Waits until [`Datagrams::try_receive`] may return a datagram. Spurious readiness is allowed.
-    ///
-    /// # Errors
-    /// The same as for [`Datagrams::try_receive`].
+    /// Waits until [`Datagrams::try_receive`] may return a datagram or an error. Spurious readiness is allowed.
     fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
 
     /// Receives the next datagram and returns its length and its sender. A datagram that is larger than the
@@ -38,9 +35,6 @@ pub trait Datagrams: Send {
     }
 
     /// Waits until [`Datagrams::try_send`] may accept a datagram. By default it always may.
-    ///
-    /// # Errors
-    /// The same as for [`Datagrams::try_send`].
     fn poll_writable(&mut self, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -66,8 +60,10 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// An open connection to a peer.
+#[derive(derive_more::Debug)]
 pub struct Connection {
     /// The bytes of both directions.
+    #[debug(skip)]
     pub stream: Box<dyn Stream>,
     /// The certificate of the peer. `None` if the transport has no certificates or does not verify the names
     /// in them.
@@ -82,10 +78,8 @@ pub type Connecting = Boxed<io::Result<Connection>>;
 /// Accepts connections from peers.
 pub trait Listener: Send {
     /// Waits for the next connection and returns it with the address of the peer. A handshake, if there is
-    /// one, runs in the returned future. So a slow peer does not delay others.
-    ///
-    /// # Errors
-    /// The driver counts and logs the error, pauses, and retries.
+    /// one, runs in the returned future. So a slow peer does not delay others. The driver counts and logs an error,
+    /// pauses, and retries.
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Connecting, Address)>>;
 }
 
@@ -104,47 +98,16 @@ impl Connection {
     }
 }
 
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connection").field("ends", &self.ends).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for dyn Datagrams {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Datagrams")
-    }
-}
-
-impl fmt::Debug for dyn Listener {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Listener")
-    }
-}
-
-impl fmt::Debug for dyn Dialer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Dialer")
-    }
-}
-
 pub(crate) fn would_block(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
-/// Converts an address from a message to a socket address.
-///
-/// # Errors
-/// The address is not an IP address.
+/// Converts an address from a message to a socket address. Fails if it is not an IP address.
 pub(crate) fn socket_addr(address: &Address) -> io::Result<SocketAddr> {
     address.socket_addr().ok_or_else(|| io::Error::other("not an IP address"))
 }
 
-/// Converts an address for a socket that is bound to `local`. IPv6 sockets need IPv4 addresses in their
-/// mapped form.
-///
-/// # Errors
-/// The address is not an IP address.
+/// Converts an IP address for a socket that is bound to `local`. IPv6 sockets need IPv4 addresses in their mapped form.
 pub fn for_socket(address: &Address, local: SocketAddr) -> io::Result<SocketAddr> {
     let addr = socket_addr(address)?;
     Ok(match addr.ip() {

@@ -1,6 +1,5 @@
 //! Queries: the responses to an outgoing one, and answering an incoming one.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,8 +11,8 @@ use serfdom_proto::serf::{Command, Outcome, QueryKey};
 use serfdom_proto::swim::CommandId;
 
 use crate::{
-    Closed, Error, Events, Identity, Name, NodeService, QueryOutcome, QueryReply, RequestSender, identity,
-    subscription,
+    Closed, Error, Events, Identity, Name, NodeService, Query, QueryOutcome, QueryReply, RequestSender,
+    identity, subscription,
 };
 
 /// A result of a running query.
@@ -25,9 +24,11 @@ pub(crate) enum QueryPart {
 
 /// The acks and responses to a query, in the order of arrival, at most one of each from every member.
 /// Returned by [`crate::Serf::query`]. Dropping it ends the query. It is also a [`Stream`].
+#[derive(derive_more::Debug)]
 pub struct QueryResponses<I = Name> {
     results: Events<QueryPart>,
     /// Dropped to end the query.
+    #[debug(skip)]
     running: Option<RunningQuery>,
     ltime: u64,
     deadline: Instant,
@@ -49,10 +50,7 @@ impl Drop for RunningQuery {
 }
 
 impl<I: Identity> QueryResponses<I> {
-    pub(crate) async fn start(
-        node: RequestSender<NodeService>,
-        query: serfdom_proto::serf::Query,
-    ) -> Result<Self, Error> {
+    pub(crate) async fn start(node: RequestSender<NodeService>, query: Query) -> Result<Self, Error> {
         let (mut sender, results) = subscription::queue(0, |_| false, |_| None);
         let mut running = None;
         let start = |id| {
@@ -114,10 +112,7 @@ impl<I> Stream for QueryResponses<I> {
                         return Poll::Ready(Some(reply));
                     }
                 }
-                Some(QueryPart::End(why)) => {
-                    self.end = Some(why);
-                    self.running = None;
-                }
+                Some(QueryPart::End(why)) => (self.end, self.running) = (Some(why), None),
                 None => break,
             }
         }
@@ -125,18 +120,9 @@ impl<I> Stream for QueryResponses<I> {
     }
 }
 
-impl<I> fmt::Debug for QueryResponses<I> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("QueryResponses")
-            .field("ltime", &self.ltime)
-            .field("results", &self.results)
-            .field("end", &self.end)
-            .finish_non_exhaustive()
-    }
-}
-
-/// A query from a member of the cluster that this node may answer.
-#[derive(Clone)]
+/// A query from a member of the cluster that this node may answer. Two events are equal if they are the same query.
+#[derive(Clone, derive_more::Debug, derive_more::Display, derive_more::PartialEq)]
+#[display("query: {name}")]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct QueryEvent<I = Name> {
     /// The Lamport time of the query.
@@ -151,10 +137,13 @@ pub struct QueryEvent<I = Name> {
     pub source: I,
     /// When the query ends. Later responses are rejected.
     #[cfg_attr(feature = "serde", serde(skip))]
+    #[partial_eq(skip)]
     pub deadline: Instant,
     #[cfg_attr(feature = "serde", serde(skip))]
     key: QueryKey,
     #[cfg_attr(feature = "serde", serde(skip))]
+    #[debug(skip)]
+    #[partial_eq(skip)]
     node: RequestSender<NodeService>,
 }
 
@@ -176,40 +165,11 @@ impl<I> QueryEvent<I> {
     /// once the response has been sent, but it may be lost on the way.
     ///
     /// # Errors
-    /// Nothing was sent: the response is longer than [`crate::Config::query_response_size_limit`], this node
+    /// Nothing was sent: the response is longer than `query_response_size_limit`, this node
     /// has already responded, or the deadline has passed. Or the node has shut down.
     pub async fn respond(&self, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
         let (key, payload) = (self.key, payload.into());
         self.node.command(|id| Command::Respond { id, key, payload }).await.map(drop)
-    }
-}
-
-/// Two events are equal if they describe the same query.
-impl<I: PartialEq> PartialEq for QueryEvent<I> {
-    fn eq(&self, other: &Self) -> bool {
-        self.key == other.key
-            && self.ltime == other.ltime
-            && self.source == other.source
-            && self.name == other.name
-            && self.payload == other.payload
-    }
-}
-
-impl<I> fmt::Display for QueryEvent<I> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "query: {}", self.name)
-    }
-}
-
-impl<I: fmt::Debug> fmt::Debug for QueryEvent<I> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("QueryEvent")
-            .field("ltime", &self.ltime)
-            .field("name", &self.name)
-            .field("payload", &self.payload)
-            .field("source", &self.source)
-            .field("deadline", &self.deadline)
-            .finish_non_exhaustive()
     }
 }
 

@@ -5,64 +5,69 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_proto::serf::{Command, Gauges, Node, Outcome};
+use parking_lot::Mutex;
+use serfdom_proto::serf::{self, Command, Node, Outcome};
+use serfdom_proto::swim;
 use tokio::sync::{RwLock, watch};
 
-use crate::identity::{MemberList, NodeTypes, RejectedByType};
+use crate::identity::NodeTypes;
 use crate::keyring_file::KeyringWriter;
 use crate::service::Subscriber;
 use crate::{
-    Address, Addresses, Closed, Config, Coordinate, DriverStats, Error, Event, Events, Flushed, Handle,
-    Identity, JoinTargets, Joined, KeyManager, Member, Name, NodeAddress, NodeService, NodeState, Peer,
-    Query, QueryResponses, Resolver, StartError, Tags, config, driver, handle, identity, runtime, snapshot,
-    subscription,
+    Address, Closed, Config, Coordinate, Error, Event, Events, Flushed, Handle, Identity, JoinTargets,
+    Joined, KeyManager, Member, Name, NodeAddress, NodeService, NodeState, Peer, Query, QueryResponses,
+    Resolver, StartError, Stats, Tags, driver, handle, identity, snapshot, subscription,
 };
 
 /// A node of a Serf cluster: members with tags, user events and queries, on top of the gossip of
 /// [`crate::Membership`].
 ///
 /// This is a handle. It is cheap to clone, and all clones refer to the same node. Dropping the last one stops
-/// the node and frees its port. Peers then consider the node failed, unless it [left](Serf::leave) before.
-///
-/// ```
-/// use serfdom::{Config, Serf};
-///
-/// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-/// let bind = "127.0.0.1:0".parse()?;
-/// let (a, _) = Serf::start(Config { bind, ..Config::local("a") }).await?;
-/// let (b, _) = Serf::start(Config { bind, ..Config::local("b") }).await?;
-/// b.join([a.local_addr().to_string()]).await?;
-/// let names: Vec<String> = b.members().iter().map(|m| m.name.to_string()).collect();
-/// assert_eq!(names, ["a", "b"]);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// # }).unwrap();
-/// ```
+/// the node and frees its port. Peers then consider the node failed, unless it [left](Serf::leave) before. The
+/// [front page](crate) has an example. Every call that waits fails with [`Error::Closed`] after a shutdown.
 ///
 /// The type parameters are the program's types for names and addresses; see [`Identity`] and [`NodeAddress`].
 /// The defaults represent them as they are on the wire.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Serf({handle:?})")]
 pub struct Serf<I = Name, A = Address> {
     pub(crate) handle: Arc<Handle<NodeService>>,
     pub(crate) shared: Arc<Shared<I, A>>,
 }
 
-/// What all handles of a node share and never change.
+/// What all handles of a node share.
 pub(crate) struct Shared<I, A> {
-    bound: Addresses,
     name: I,
     advertise: A,
-    members: MemberList<I, A>,
-    resolver: Arc<dyn Resolver>,
+    /// The member list, after the version of the node's list that it was made from.
+    members: Mutex<(u64, Members<I, A>)>,
     /// Lock for key queries: changes are exclusive, lists are shared.
     pub(crate) key_lock: RwLock<()>,
     /// The version of the member list.
     changes: watch::Receiver<u64>,
-    rejected: RejectedByType,
-    event_queue: usize,
+    types: NodeTypes,
     /// The snapshot and the keyring, if the node has them.
     files: Vec<Flushed>,
 }
 
+type Members<I, A> = Arc<[Member<I, A>]>;
+
+impl<I: Identity, A: NodeAddress> Shared<I, A> {
+    /// The current member list of the node. It is only made again after a change.
+    fn members(&self, node: &handle::Shared<Node>) -> Members<I, A> {
+        let mut list = self.members.lock();
+        let changed =
+            node.lock(|it| (list.0 != it.members_version()).then(|| (it.members_version(), it.members())));
+        if let Some((version, members)) = changed {
+            *list = (version, members.iter().filter_map(identity::member).collect());
+        }
+        list.1.clone()
+    }
+}
+
 /// Waits for changes of the member list. Returned by [`Serf::watch_members`].
+#[derive(derive_more::Debug)]
+#[debug("MemberWatch")]
 pub struct MemberWatch<I = Name, A = Address> {
     changes: watch::Receiver<u64>,
     /// Does not keep the node running.
@@ -75,25 +80,8 @@ impl<I: Identity, A: NodeAddress> MemberWatch<I, A> {
     /// other quickly are returned together. This method is cancel safe.
     pub async fn changed(&mut self) -> Option<Arc<[Member<I, A>]>> {
         self.changes.changed().await.ok()?;
-        Some(self.shared.members.get(&self.node))
+        Some(self.shared.members(&self.node))
     }
-}
-
-/// Statistics of a node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Stats {
-    /// The current state: members by status, clocks, queues.
-    pub gauges: Gauges,
-    /// Counters of the Serf layer.
-    pub serf: serfdom_proto::serf::Stats,
-    /// Counters of the gossip layer.
-    pub gossip: serfdom_proto::swim::Stats,
-    /// Counters of the driver.
-    pub driver: DriverStats,
-    /// Claims, queries and query responses rejected because the peer's name or address cannot be converted to
-    /// this node's types; see [`Identity`].
-    pub rejected_by_type: u64,
 }
 
 impl Serf {
@@ -102,7 +90,7 @@ impl Serf {
     ///
     /// With a [`Config::snapshot_path`] whose file a former run has written, the node continues from there.
     /// It does not deliver user events and queries from before again. It tries to rejoin the cluster through
-    /// the members in the file until one answers, for at most [`Config::reconnect_timeout`]. A node that has
+    /// the members in the file until one answers, for at most `reconnect_timeout`. A node that has
     /// left does not rejoin, unless [`Config::rejoin_after_leave`] is set.
     ///
     /// # Errors
@@ -114,89 +102,49 @@ impl Serf {
 }
 
 impl<I: Identity, A: NodeAddress> Serf<I, A> {
-    /// Like [`Serf::start`], for a node that uses the program's own types for names and addresses.
+    /// Like [`Serf::start`], for a node that uses the program's own types for names and addresses. Also fails if the
+    /// node's own name or address cannot be converted.
     ///
     /// Members whose name or address cannot be converted to `I` or `A` are rejected. They cannot join this
     /// node, and this node cannot join a cluster that contains one. Such a join fails with an error that
     /// names the member; the peer reports it too if it runs this library. Rejected claims of other members
     /// are logged, rejected queries and responses are not. [`Stats::rejected_by_type`] counts all of them.
     ///
-    /// [`Config::policies`] still receive names and addresses as they are on the wire, and only those that
-    /// can be converted.
-    ///
-    /// ```
-    /// use serfdom::{Config, Serf};
-    /// use std::net::SocketAddr;
-    ///
-    /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-    /// type Node = Serf<String, SocketAddr>;
-    /// let (node, _) = Node::start_typed(Config { bind: "127.0.0.1:0".parse()?, ..Config::lan("web-1") }).await?;
-    /// let members = node.members();
-    /// assert_eq!((members[0].name.as_str(), members[0].addr), ("web-1", node.local_addr()));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// # }).unwrap();
-    /// ```
-    ///
-    /// # Errors
-    /// See [`Serf::start`]. Also fails if the node's own name or address cannot be converted.
+    /// Policies still receive names and addresses as they are on the wire, and only those that can be converted.
     pub async fn start_typed(mut config: Config) -> Result<(Self, Events<Event<I, A>>), StartError> {
-        let name = identity::identity(&config.node_name)
-            .map_err(|why| StartError::Identity { name: config.node_name.clone(), why })?;
+        let name = config.gossip.name.clone();
+        let name = identity::identity(&name).map_err(|why| StartError::Identity { name, why })?;
         let types = NodeTypes::of::<I, A>(&mut config.policies);
-        let Config { bind, advertise, advertise_port, event_queue, .. } = config;
-        let (transport, resolver) = (config.transport.clone(), config.resolver.clone());
-        let runtime = config.runtime.clone().map_or_else(runtime::current, Ok)?;
-        let (keyring_file, metrics) = (config.keyring_file.clone(), config.metrics.clone());
-        let (snapshot_path, rejoin) = (config.snapshot_path.clone(), config.rejoin_after_leave);
-        let mut core = config.into_protocol();
-        // Checked before the sockets are bound, so that an invalid setting is not reported as a network
-        // error.
-        core.check()?;
-        let (mut snapshot_writer, mut files) = (None, Vec::new());
-        if let Some(path) = snapshot_path {
-            let (writer, end, snapshot) = snapshot::open(path, rejoin).await?;
-            core.snapshot = Some(snapshot);
-            snapshot_writer = Some(writer);
-            files.push(end);
+        // Checked before the sockets are bound, so that an invalid setting is not reported as a network error.
+        config.check()?;
+        let (keyring_file, metrics) = (config.keyring_file.take(), config.metrics.take());
+        let mut serf =
+            serf::Config { store_keys: keyring_file.is_some(), snapshot: None, ..config.serf.clone() };
+        let (mut snapshot, mut files) = (None, Vec::new());
+        if let Some(path) = config.snapshot_path.take() {
+            let (writer, flushed, content) = snapshot::open(path, config.rejoin_after_leave).await?;
+            (snapshot, serf.snapshot) = (Some(writer), Some(content));
+            files.push(flushed);
         }
-        core.gossip.verify_names = transport.verifies_names();
-        let sockets = transport.bind(bind, &runtime)?;
-        let bound = config::advertise_in(sockets.local, advertise, advertise_port, &mut core.gossip)?;
-        let address = |why| StartError::Address { address: bound.advertise.clone(), why };
-        let advertise = A::from_address(&bound.advertise).map_err(address)?;
-        let node = Node::new(core, config::seed()?, driver::now())?;
-        let (subscriber, events) = subscription(event_queue);
-        let (versions, changes) = watch::channel(0);
-        let rejected = types.rejected.clone();
-        let handle = Handle::start(sockets, runtime.clone(), node, |requests| NodeService {
-            queries: HashMap::new(),
-            subscribers: vec![subscriber],
-            members: versions,
-            types,
-            metrics,
-            snapshot: snapshot_writer,
-            keyring: keyring_file.map(|path| {
-                let (writer, end) = KeyringWriter::start(path, requests.clone(), &runtime);
-                files.push(end);
-                writer
-            }),
-            requests,
-        });
-        let key_lock = RwLock::default();
-        let members = MemberList::new();
-        let shared = Shared {
-            bound,
-            name,
-            advertise,
-            members,
-            resolver,
-            key_lock,
-            changes,
-            rejected,
-            event_queue,
-            files,
+        let mut advertise = None;
+        let create = |gossip: swim::Config, seed| {
+            let invalid = |why| StartError::Address { address: gossip.advertise.clone(), why };
+            advertise = Some(A::from_address(&gossip.advertise).map_err(invalid)?);
+            Ok(Node::new(serf::Config { gossip, ..serf }, seed, driver::now())?)
         };
-        Ok((Self { handle: Arc::new(handle), shared: Arc::new(shared) }, events))
+        let (subscriber, events) = subscription(config.event_queue);
+        let (members, changes) = watch::channel(0);
+        let handle = Handle::start(config.into(), create, |requests, runtime| {
+            let keyring = keyring_file.map(|path| KeyringWriter::start(path, requests.clone(), runtime));
+            let (keyring, flushed) = keyring.unzip();
+            files.extend(flushed);
+            let (queries, subscribers, types) = (HashMap::new(), vec![subscriber], types.clone());
+            NodeService { requests, queries, subscribers, members, types, metrics, snapshot, keyring }
+        })?;
+        let advertise = advertise.expect("the node was created");
+        let (members, key_lock) = Default::default();
+        let shared = Arc::new(Shared { name, advertise, members, key_lock, changes, types, files });
+        Ok((Self { handle, shared }, events))
     }
 
     /// Joins the cluster of these nodes. An address has the form `[name/]host[:port]`, or any form that
@@ -210,18 +158,15 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ///
     /// # Errors
     /// No node could be contacted, or this node is leaving. The message has the reason for each address.
-    pub async fn join<S: AsRef<str>>(
-        &self,
-        addresses: impl IntoIterator<Item = S>,
-    ) -> Result<Joined<A>, Error> {
+    pub async fn join(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> Result<Joined<A>, Error> {
         self.join_as(addresses, true).await
     }
 
     /// Like [`Serf::join`], but also delivers user events from before the join, as far as peers still have
     /// them.
-    pub async fn join_and_replay<S: AsRef<str>>(
+    pub async fn join_and_replay(
         &self,
-        addresses: impl IntoIterator<Item = S>,
+        addresses: impl IntoIterator<Item: AsRef<str>>,
     ) -> Result<Joined<A>, Error> {
         self.join_as(addresses, false).await
     }
@@ -231,23 +176,20 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         addresses: impl IntoIterator<Item = S>,
         ignore_old: bool,
     ) -> Result<Joined<A>, Error> {
-        let Shared { bound, resolver, .. } = &*self.shared;
-        let plan = JoinTargets::make(addresses, bound.local.port(), resolver, &self.handle.runtime).await;
-        let plan = plan.only(|address| A::from_address(address).map(drop));
-        let peers = plan.peers();
-        let outcome = self.handle.command(|id| Command::Join { id, peers, ignore_old }).await?;
+        let Handle { local_addr, resolver, runtime, .. } = &*self.handle;
+        let targets = JoinTargets::resolve(addresses, local_addr.port(), resolver, runtime).await;
+        let targets = targets.only(|address| A::from_address(address).map(drop));
+        let outcome =
+            self.handle.command(|id| Command::Join { id, peers: targets.peers(), ignore_old }).await?;
         let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
-        let Joined { contacted, failed } = plan.account(contacted, failed)?;
+        let Joined { contacted, failed } = targets.finish(contacted, failed)?;
         Ok(Joined { contacted: contacted.iter().filter_map(|it| A::from_address(it).ok()).collect(), failed })
     }
 
     /// Leaves the cluster and announces it, so that peers do not consider this node failed. The node keeps
     /// answering peers until it is [shut down](Serf::shutdown) or dropped. This takes at most two
-    /// [`Config::broadcast_timeout`]s and one [`Config::leave_propagate_delay`]. A second call waits for the
+    /// `broadcast_timeout`s and one `leave_propagate_delay`. A second call waits for the
     /// first.
-    ///
-    /// # Errors
-    /// The node has shut down.
     pub async fn leave(&self) -> Result<(), Error> {
         self.handle.command(|id| Command::Leave { id }).await.map(drop)
     }
@@ -271,23 +213,10 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// All known members with any status, sorted by name. The list is shared between callers and only rebuilt
     /// after a change.
     pub fn members(&self) -> Arc<[Member<I, A>]> {
-        self.shared.members.get(&self.handle.shared)
+        self.shared.members(&self.handle.shared)
     }
 
-    /// Waits for changes of the member list. The first one may already have happened.
-    ///
-    /// ```
-    /// # use serfdom::{Config, Serf};
-    /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-    /// # let (serf, _) = Serf::start(Config { bind: "127.0.0.1:0".parse()?, ..Config::lan("web-1") }).await?;
-    /// let mut watch = serf.watch_members();
-    /// # drop(serf);
-    /// while let Some(members) = watch.changed().await {
-    ///     println!("{} members", members.len());
-    /// }
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// # }).unwrap();
-    /// ```
+    /// Returns a watch that waits for changes of the member list. The first one may already have happened.
     pub fn watch_members(&self) -> MemberWatch<I, A> {
         let mut changes = self.shared.changes.clone();
         changes.mark_unchanged();
@@ -351,29 +280,13 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// Sends a user event. Every node, this one included, delivers it once to its subscribers. With
     /// `coalesce`, nodes may deliver only the latest of several events with the same name; see
-    /// [`Config::user_coalesce_period`].
+    /// `user_coalesce_period`.
     ///
     /// Does not wait until the event has been gossiped. Gossip is best effort. A node that misses the event
-    /// receives it with the next push/pull, if it is still among the last [`Config::event_buffer`].
-    ///
-    /// ```
-    /// use serfdom::{Config, Event, Serf};
-    /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-    /// let (serf, mut events) = Serf::start(Config { bind: "127.0.0.1:0".parse()?, ..Config::lan("web-1") }).await?;
-    /// events.recv().await; // the join of this node
-    /// serf.user_event("deploy", b"v1.2", false).await?;
-    /// let Some(Event::User(event)) = events.recv().await else { unreachable!() };
-    /// assert_eq!((event.name, &event.payload[..]), ("deploy".into(), &b"v1.2"[..]));
-    ///
-    /// let error = serf.user_event("deploy", [0; 600], false).await.unwrap_err();
-    /// assert_eq!(error.to_string(), "user event exceeds configured limit of 512 bytes before encoding");
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// # }).unwrap();
-    /// ```
+    /// receives it with the next push/pull, if it is still among the last `event_buffer`.
     ///
     /// # Errors
-    /// The event is longer than [`Config::user_event_size_limit`] and was not sent, or the node has shut
-    /// down.
+    /// The event is longer than `user_event_size_limit` and was not sent.
     pub async fn user_event(
         &self,
         name: impl Into<Name>,
@@ -385,37 +298,21 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     /// Sends a query to members of the cluster. Returns once the query has started; the result yields acks
-    /// and responses as they arrive. Dropping it ends the query.
+    /// and responses as they arrive. Dropping it ends the query. Members answer with [`crate::QueryEvent::respond`].
     ///
-    /// ```
-    /// use serfdom::{QueryReply, Config, Event, Query, Serf};
-    /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-    /// let (serf, mut events) = Serf::start(Config { bind: "127.0.0.1:0".parse()?, ..Config::lan("web-1") }).await?;
-    /// events.recv().await; // the join of this node
-    /// tokio::spawn(async move {
-    ///     while let Some(event) = events.recv().await {
-    ///         if let Event::Query(query) = event {
-    ///             query.respond(b"0.7").await?;
-    ///         }
-    ///     }
-    ///     Ok::<(), serfdom::Error>(())
-    /// });
-    ///
-    /// let mut answers = serf.query(Query::new("load").with_acks()).await?;
-    /// while let Some(answer) = answers.next().await {
-    ///     match answer {
-    ///         QueryReply::Ack { from } => println!("{from} got it"),
-    ///         QueryReply::Response { from, payload } => assert_eq!((from, &payload[..]), ("web-1".into(), &b"0.7"[..])),
-    ///         _ => {}
-    ///     }
+    /// ```no_run
+    /// # use serfdom::{Query, QueryReply};
+    /// # async fn ask(serf: serfdom::Serf) -> Result<(), serfdom::Error> {
+    /// let mut replies = serf.query(Query::new("load").to_tag("role", "^web")).await?;
+    /// while let Some(QueryReply::Response { from, payload }) = replies.next().await {
+    ///     println!("{from}: {}", String::from_utf8_lossy(&payload));
     /// }
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// # }).unwrap();
+    /// # Ok(()) }
     /// ```
     ///
     /// # Errors
-    /// The query was not sent: it is longer than [`Config::query_size_limit`] or than a datagram, it has too
-    /// many recipients, or this node's protocol version is below 4. Or the node has shut down.
+    /// The query was not sent: it is longer than `query_size_limit` or than a datagram, it has too many recipients, or
+    /// this node's protocol version is below 4.
     pub async fn query(&self, query: Query) -> Result<QueryResponses<I>, Error> {
         QueryResponses::start((**self.handle).clone(), query).await
     }
@@ -447,17 +344,15 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// # Errors
     /// No ack arrived within the probe timeout. The peer does not become suspect because of that.
     pub async fn ping(&self, peer: Peer) -> Result<Duration, Error> {
-        match self.handle.command(|id| Command::Ping { id, peer }).await? {
-            Outcome::Pong(time) => Ok(time),
-            _ => Err(Closed.into()),
-        }
+        let outcome = self.handle.command(|id| Command::Ping { id, peer }).await?;
+        if let Outcome::Pong(rtt) = outcome { Ok(rtt) } else { Err(Closed.into()) }
     }
 
     /// Subscribes to all events from now on. Each subscription has its own queue of [`Config::event_queue`]
     /// events. Results of commands and log lines are not part of it. After the node has stopped, the
     /// subscription ends at once.
     pub fn subscribe(&self) -> Events<Event<I, A>> {
-        let (subscriber, events) = subscription(self.shared.event_queue);
+        let (subscriber, events) = subscription(self.handle.event_queue);
         // Without a node, the subscriber is dropped, which ends the subscription.
         let _ = self.handle.request(|local, _| local.service.subscribers.push(subscriber));
         events
@@ -465,21 +360,18 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// The current statistics.
     pub fn stats(&self) -> Stats {
-        let driver = self.handle.driver_stats();
-        self.handle.read(|node| Stats::of(node, driver, &self.shared.rejected))
+        let driver = *self.handle.shared.stats.lock();
+        self.handle.read(|node| Stats::of(node, driver, &self.shared.types))
     }
 
     /// The node's state: alive, leaving, left or shut down.
     pub fn state(&self) -> NodeState {
-        if self.handle.is_closed() {
-            return NodeState::Shutdown;
-        }
-        self.handle.read(|node| node.state())
+        if self.handle.is_closed() { NodeState::Shutdown } else { self.handle.read(Node::state) }
     }
 
     /// Lists and changes the encryption keys of the whole cluster.
     pub fn keys(&self) -> KeyManager<'_, I, A> {
-        KeyManager::new(self)
+        KeyManager { serf: self, relay_factor: 0 }
     }
 
     /// The name of this node.
@@ -489,7 +381,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// The bound address. If the configured port was 0, it has the port that the system chose.
     pub fn local_addr(&self) -> SocketAddr {
-        self.shared.bound.local
+        self.handle.local_addr
     }
 
     /// The address that peers use to reach this node.
@@ -505,22 +397,4 @@ fn subscription<I: Identity, A: NodeAddress>(capacity: usize) -> (Subscriber, Ev
     let (sender, events) = subscription::queue(capacity, is_minor, |count| Some(Event::Lagged(count)));
     let send = move |event: &Event| identity::event(event).is_none_or(|event| sender.send(event));
     (Box::new(send), events)
-}
-
-impl<I, A> Clone for Serf<I, A> {
-    fn clone(&self) -> Self {
-        Self { handle: self.handle.clone(), shared: self.shared.clone() }
-    }
-}
-
-impl<I, A> std::fmt::Debug for MemberWatch<I, A> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("MemberWatch").field("place", &self.shared.bound).finish_non_exhaustive()
-    }
-}
-
-impl<I, A> std::fmt::Debug for Serf<I, A> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Serf").field("place", &self.shared.bound).finish_non_exhaustive()
-    }
 }

@@ -11,8 +11,8 @@ use crate::keyring_file::KeyringWriter;
 use crate::query::QueryPart;
 use crate::snapshot::SnapshotWriter;
 use crate::{
-    DriverStats, Effect, Error, Event, EventSender, MetricsObserver, QueryEvent, QueryReply, RequestSender,
-    Service,
+    DriverStats, Effect, Error, Event, EventSender, MetricsObserver, MetricsSnapshot, QueryEvent,
+    RequestSender, Service, Stats,
 };
 
 /// Sends an event to a subscriber. Returns false if the subscriber is gone.
@@ -39,9 +39,7 @@ impl NodeService {
     }
 
     fn query_result(&mut self, id: CommandId, part: QueryPart) {
-        if let Some(results) = self.queries.get(&id)
-            && !results.send(part)
-        {
+        if self.queries.get(&id).is_some_and(|results| !results.send(part)) {
             self.queries.remove(&id);
         }
     }
@@ -56,7 +54,7 @@ impl Service for NodeService {
         match event {
             NodeEvent::Done { id, outcome: Outcome::Failed(why) } => {
                 self.queries.remove(&id);
-                return Effect::Complete(id, Err(why.into()));
+                return Effect::Complete(id, Err(Error::Failed(why)));
             }
             NodeEvent::Done { id, outcome } => return Effect::Complete(id, Ok(outcome)),
             NodeEvent::Notice(notice) => return Effect::Log(notice),
@@ -65,14 +63,8 @@ impl Service for NodeService {
             NodeEvent::Query(event) if self.types.accept(&event.source) => {
                 self.publish(&Event::Query(QueryEvent::new(event, self.requests.clone())));
             }
-            NodeEvent::QueryReply { id, answer } => {
-                let is_known = match &answer {
-                    QueryReply::Ack { from } | QueryReply::Response { from, .. } => self.types.accept(from),
-                    _ => true,
-                };
-                if is_known {
-                    self.query_result(id, QueryPart::Reply(answer));
-                }
+            NodeEvent::QueryReply { id, answer } if self.types.accept(answer.sender()) => {
+                self.query_result(id, QueryPart::Reply(answer));
             }
             NodeEvent::QueryEnded { id, why } => {
                 self.query_result(id, QueryPart::End(why));
@@ -82,16 +74,10 @@ impl Service for NodeService {
                 self.publish(&Event::NameLost { ours, all });
                 return Effect::Stop;
             }
-            NodeEvent::Snapshot(write) => {
-                if let Some(file) = &self.snapshot {
-                    file.write(write, &self.requests);
-                }
+            NodeEvent::Snapshot(write) if let Some(file) = &self.snapshot => {
+                file.write(write, &self.requests)
             }
-            NodeEvent::KeysChanged { key, keys } => {
-                if let Some(file) = &self.keyring {
-                    file.write(key, keys);
-                }
-            }
+            NodeEvent::KeysChanged { key, keys } if let Some(file) = &self.keyring => file.write(key, keys),
             _ => {}
         }
         Effect::None
@@ -101,7 +87,9 @@ impl Service for NodeService {
         let version = node.members_version();
         self.members.send_if_modified(|last| std::mem::replace(last, version) != version);
         if let Some(observer) = &self.metrics {
-            observer.read(node, driver, &self.types.rejected);
+            let stats = Stats::of(node, driver, &self.types);
+            let (events, queries) = (node.take_event_names(), node.take_query_names());
+            (observer.0)(&MetricsSnapshot { stats: &stats, events: &events, queries: &queries });
         }
     }
 

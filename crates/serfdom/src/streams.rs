@@ -132,19 +132,13 @@ impl Streams {
                     }
                 });
             }
-            StreamAction::Write(bytes) => {
-                if let Some(stream) = self.open.get(&id) {
-                    // If the task has just failed, its report is already on the way.
-                    let _ = stream.writes.send(bytes);
-                }
-            }
+            // If the task has just failed, its report is already on the way.
+            StreamAction::Write(bytes) => _ = self.open.get(&id).map(|stream| stream.writes.send(bytes)),
             StreamAction::Close => {
                 if let Some(stream) = self.open.remove(&id) {
                     self.closing.push_back(stream.task);
-                    if self.closing.len() > CLOSING_MAX {
-                        self.closing.pop_front();
-                    }
                 }
+                self.closing.drain(..self.closing.len().saturating_sub(CLOSING_MAX));
             }
             StreamAction::Abort => drop(self.open.remove(&id)),
         }

@@ -1,17 +1,13 @@
 //! Event queues between a node and its subscribers.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use futures_core::Stream;
-
-/// Default capacity of a subscriber's event queue. It holds the events of a large cluster whose members all
-/// join at once, in less than a megabyte.
-pub(crate) const EVENT_QUEUE: usize = 2048;
+use parking_lot::Mutex;
 
 /// A subscription to events, with a queue of its own, so a slow subscriber does not delay others. A full
 /// queue drops its oldest event. User events and queries are dropped before member events. The next event
@@ -19,18 +15,17 @@ pub(crate) const EVENT_QUEUE: usize = 2048;
 /// events. For [`crate::Membership`], only [`Events::dropped`] counts them.
 ///
 /// The subscription is also a [`Stream`].
-pub struct Events<E = crate::Event>(Arc<Queue<E>>);
+#[derive(derive_more::Debug)]
+#[debug("Events({} waiting)", self.0.lock().events.len())]
+pub struct Events<E = crate::Event>(Arc<Mutex<Queue<E>>>);
 
 struct Queue<E> {
-    state: Mutex<State<E>>,
+    /// Makes the event that reports a number of dropped events.
     lagged: fn(u64) -> Option<E>,
-}
-
-struct State<E> {
     events: VecDeque<E>,
     /// Events dropped so far.
     dropped: u64,
-    /// The part of `dropped` that the next event reports, see [`Queue::lagged`].
+    /// The part of `dropped` that the next event reports.
     unreported: u64,
     /// Woken by the next event.
     reader: Option<Waker>,
@@ -40,66 +35,60 @@ struct State<E> {
 
 /// The sending side of a queue. Dropping it ends the subscription.
 pub(crate) struct EventSender<E> {
-    queue: Weak<Queue<E>>,
+    queue: Weak<Mutex<Queue<E>>>,
     pub(crate) capacity: usize,
     is_minor: fn(&E) -> bool,
 }
 
 /// Creates a queue for `capacity` events, at least one. Events for which `is_minor` is true are dropped
-/// first. `lagged` makes the event that reports the number of dropped events.
+/// first.
 pub(crate) fn queue<E>(
     capacity: usize,
     is_minor: fn(&E) -> bool,
     lagged: fn(u64) -> Option<E>,
 ) -> (EventSender<E>, Events<E>) {
     let events = VecDeque::new();
-    let state = Mutex::new(State { events, dropped: 0, unreported: 0, reader: None, is_closed: false });
-    let queue = Arc::new(Queue { state, lagged });
+    let queue = Queue { lagged, events, dropped: 0, unreported: 0, reader: None, is_closed: false };
+    let queue = Arc::new(Mutex::new(queue));
     (EventSender { queue: Arc::downgrade(&queue), capacity, is_minor }, Events(queue))
 }
 
 impl<E> EventSender<E> {
     /// Adds an event to the queue. Returns false if the subscriber is gone.
     pub(crate) fn send(&self, event: E) -> bool {
+        self.change(|queue| {
+            queue.events.push_back(event);
+            if queue.events.len() > self.capacity.max(1) {
+                queue.events.remove(queue.events.iter().position(self.is_minor).unwrap_or(0));
+                queue.dropped += 1;
+                queue.unreported += 1;
+            }
+        })
+    }
+
+    /// Changes the queue, and wakes the subscriber after the lock is released. Returns false if it is gone.
+    fn change(&self, change: impl FnOnce(&mut Queue<E>)) -> bool {
         let Some(queue) = self.queue.upgrade() else { return false };
-        let mut state = queue.state();
-        state.events.push_back(event);
-        if state.events.len() > self.capacity.max(1) {
-            let oldest_minor = state.events.iter().position(self.is_minor).unwrap_or(0);
-            state.events.remove(oldest_minor);
-            state.dropped += 1;
-            state.unreported += 1;
-        }
-        let reader = state.reader.take();
-        drop(state);
+        let mut queue = queue.lock();
+        change(&mut queue);
+        let reader = queue.reader.take();
+        drop(queue);
         reader.into_iter().for_each(Waker::wake);
         true
     }
 }
 
-impl<E> Drop for EventSender<E> {
-    fn drop(&mut self) {
-        if let Some(queue) = self.queue.upgrade() {
-            let mut state = queue.state();
-            state.is_closed = true;
-            let reader = state.reader.take();
-            drop(state);
-            reader.into_iter().for_each(Waker::wake);
-        }
+impl<E> Queue<E> {
+    /// Takes the next event: first the report about dropped ones, if there are any.
+    fn pop(&mut self) -> Option<E> {
+        let dropped = Some(std::mem::take(&mut self.unreported)).filter(|dropped| *dropped > 0);
+        dropped.and_then(self.lagged).or_else(|| self.events.pop_front())
     }
 }
 
-impl<E> Queue<E> {
-    /// Ignores poisoning: every change under this lock is complete, so a panic elsewhere does not matter.
-    fn state(&self) -> MutexGuard<'_, State<E>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Takes the next event: first the report about dropped ones, if there are any.
-    fn pop(&self, state: &mut State<E>) -> Option<E> {
-        let dropped = std::mem::take(&mut state.unreported);
-        let report = if dropped > 0 { (self.lagged)(dropped) } else { None };
-        report.or_else(|| state.events.pop_front())
+impl<E> Drop for EventSender<E> {
+    fn drop(&mut self) {
+        self.change(|queue| queue.is_closed = true);
     }
 }
 
@@ -112,13 +101,13 @@ impl<E> Events<E> {
 
     /// The next event, if one is waiting.
     pub fn try_recv(&mut self) -> Option<E> {
-        self.0.pop(&mut self.0.state())
+        self.0.lock().pop()
     }
 
     /// Number of events dropped so far because the queue was full. It also counts those that no
     /// [`crate::Event::Lagged`] has reported yet.
     pub fn dropped(&self) -> u64 {
-        self.0.state().dropped
+        self.0.lock().dropped
     }
 }
 
@@ -126,23 +115,13 @@ impl<E> Stream for Events<E> {
     type Item = E;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<E>> {
-        let mut state = self.0.state();
-        match self.0.pop(&mut state) {
-            Some(event) => Poll::Ready(Some(event)),
-            None if state.is_closed => Poll::Ready(None),
-            None => {
-                state.reader = Some(cx.waker().clone());
-                Poll::Pending
-            }
+        let mut queue = self.0.lock();
+        let event = queue.pop();
+        if event.is_some() || queue.is_closed {
+            return Poll::Ready(event);
         }
-    }
-}
-
-impl<E> fmt::Debug for Events<E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = self.0.state();
-        let (waiting, dropped) = (state.events.len(), state.dropped);
-        f.debug_struct("Events").field("waiting", &waiting).field("dropped", &dropped).finish()
+        queue.reader = Some(cx.waker().clone());
+        Poll::Pending
     }
 }
 

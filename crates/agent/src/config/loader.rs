@@ -159,7 +159,7 @@ impl Loader {
             self.warning("rejoin_after_leave", "'RejoinAfterLeave' enabled without snapshot file");
         }
         self.tags_file(&settings, &mut node.tags);
-        node.keys = self.keys(&settings, key.filter(|key| !key.is_empty()));
+        node.gossip.keys = self.keys(&settings, key.filter(|key| !key.is_empty()));
         self.limits(&node);
         if let Some(path) = &node.snapshot_path
             && let Err(error) = check_file(path)
@@ -461,7 +461,7 @@ impl Loader {
 
     /// Reports the settings that the library rejects.
     fn limits(&mut self, node: &serfdom::Config) {
-        let mut node = node.clone().into_protocol();
+        let mut node = node.clone().serf;
         // The check returns one error, so each is corrected to find the next.
         while let Err(error) = node.check() {
             let (key, text, remedy) = match error {

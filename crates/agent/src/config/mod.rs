@@ -135,7 +135,7 @@ pub fn cluster_config(sources: &Sources) -> Result<(Profile, serfdom::Config), D
     let settings = loader.settings();
     let (profile, mut node) = loader.node(&settings);
     if !settings.encrypt_key.is_empty() || !settings.keyring_file.is_empty() {
-        node.keys = serfdom::Key::new(&[0; 32]).into_iter().collect();
+        node.gossip.keys = serfdom::Key::new(&[0; 32]).into_iter().collect();
     }
     // Simulated nodes have arbitrary addresses.
     node.gossip.allowed_networks.clear();

@@ -30,25 +30,20 @@ const QUIESCENT_PERIOD: Duration = Duration::from_secs(1);
 impl Profile {
     /// The profile's configuration for a node with this name.
     pub(crate) fn node(self, name: &str) -> serfdom::Config {
-        let config = match self {
+        let mut config = match self {
             Self::Lan => serfdom::Config::lan(name),
             Self::Wan => serfdom::Config::wan(name),
             Self::Local => serfdom::Config::local(name),
             Self::Fast => serfdom::Config::fast(name),
         };
-        let (coalesce_period, quiescent_period) = match self {
+        (config.coalesce_period, config.quiescent_period) = match self {
             // Failures are detected within a second, so their events should not be held back longer.
             Self::Fast => (Duration::from_millis(500), Duration::from_millis(100)),
             _ => (COALESCE_PERIOD, QUIESCENT_PERIOD),
         };
-        serfdom::Config {
-            coalesce_period,
-            quiescent_period,
-            user_coalesce_period: COALESCE_PERIOD,
-            user_quiescent_period: QUIESCENT_PERIOD,
-            protocol_version: PROTOCOL_VERSION_MAX,
-            ..config
-        }
+        (config.user_coalesce_period, config.user_quiescent_period) = (COALESCE_PERIOD, QUIESCENT_PERIOD);
+        config.protocol_version = PROTOCOL_VERSION_MAX;
+        config
     }
 }
 

@@ -426,7 +426,7 @@ fn check_creates_no_files() {
         flag("encrypt", "encrypt_key", "MDEyMzQ1Njc4OWFiY2RlZg=="),
     ];
     let loaded = load(&sources(&[], flags), HostNames::Skip);
-    assert_eq!((loaded.error(), loaded.config.node.keys.len()), (None, 1));
+    assert_eq!((loaded.error(), loaded.config.node.gossip.keys.len()), (None, 1));
     assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 0);
 }
 

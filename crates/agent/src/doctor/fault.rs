@@ -8,7 +8,7 @@ use serfdom_client::message::Finding;
 /// A fault of a peer, of the path to it, or of the local node. `ago` is in seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    InvalidAddress(String),
+    ConversionError(String),
     Refused,
     Unreachable,
     TcpBlocked,
@@ -58,7 +58,7 @@ impl Fault {
             };
         }
         match self {
-            Self::InvalidAddress(error) => texts!(
+            Self::ConversionError(error) => texts!(
                 "invalid-address",
                 "The address cannot be used: {error}.",
                 "Write HOST or HOST:PORT, and check DNS."

@@ -132,13 +132,13 @@ impl Doctor {
         Self {
             prober: Prober {
                 bind: ip,
-                label: node.label.clone(),
-                keys: node.keys.clone(),
+                label: node.gossip.label.clone(),
+                keys: node.gossip.keys.clone(),
                 verify_incoming: gossip.verify_incoming,
                 verify_outgoing: gossip.verify_outgoing,
                 timeout: gossip.probe_timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX),
             },
-            local: Node { name: node.node_name.as_bytes().to_vec(), address },
+            local: Node { name: node.gossip.name.as_bytes().to_vec(), address },
             port,
             is_running: true,
             packet_size: gossip.packet_size,
@@ -212,7 +212,7 @@ impl Doctor {
         let found = spawn_blocking(move || resolve(&host, Some(port), HostNames::Resolve)).await;
         let found =
             found.map_err(|error| error.to_string()).and_then(|it| it.map_err(|error| error.to_string()));
-        let address = found.map_err(|error| Fault::InvalidAddress(error).finding(b"", &text))?;
+        let address = found.map_err(|error| Fault::ConversionError(error).finding(b"", &text))?;
         Ok(self.live().find(|member| member.address == address).unwrap_or(Node { name: Vec::new(), address }))
     }
 

@@ -86,7 +86,7 @@ impl Banner {
             ("                       RPC addr", "rpc_addr", json!(rpc_addr)),
             ("                      HTTP addr", "http_addr", json!(http_addr)),
             ("                       DNS addr", "dns_addr", json!(dns_addr)),
-            ("                      Encrypted", "encrypted", json!(!node.keys.is_empty())),
+            ("                      Encrypted", "encrypted", json!(!node.gossip.keys.is_empty())),
             ("                       Snapshot", "snapshot", json!(node.snapshot_path.is_some())),
             ("                        Profile", "profile", json!(config.profile.to_string())),
             ("    Message Compression Enabled", "compression", json!(node.gossip.compression)),

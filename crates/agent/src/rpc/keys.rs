@@ -19,7 +19,7 @@ pub(crate) async fn execute(serf: &Serf, seq: u64, request: &Request) -> Vec<u8>
     log::info!(target: "agent", "Initiating {action}");
     let key = match decode_base64(&Zeroizing::new(key)) {
         Ok(key) => Zeroizing::new(key),
-        Err(error) => return reply_with(seq, error.to_string(), &response(&KeyReport::default(), false)),
+        Err(error) => return reply_with(seq, error.to_string(), &response(&KeyReport::new(0), false)),
     };
     let keys = serf.keys();
     let report = match request {
@@ -30,7 +30,7 @@ pub(crate) async fn execute(serf: &Serf, seq: u64, request: &Request) -> Vec<u8>
     };
     let (error, report) = match report {
         Ok(report) => (error_text(report.check()), report),
-        Err(error) => (error.to_string(), KeyReport::default()),
+        Err(error) => (error.to_string(), KeyReport::new(0)),
     };
     reply_with(seq, error, &response(&report, *request == Request::ListKeys))
 }

@@ -184,7 +184,7 @@ impl Simulation {
         let (profile, config) =
             cluster_config(&sources).map_err(|error| format!("Error: {}", error.startup_message()))?;
         let event_delay = [config.quiescent_period, config.coalesce_period];
-        let node = config.into_protocol();
+        let node = config.serf;
         let most = node.gossip.limits.max_members;
         if nodes > most {
             return Err(format!(

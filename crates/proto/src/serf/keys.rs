@@ -5,7 +5,7 @@ use base64ct::{Base64, Encoding};
 use zeroize::Zeroizing;
 
 use crate::prelude::*;
-use crate::serf::{Event, Node, QueryKey, RespondError, Serf, encode};
+use crate::serf::{Event, INTERNAL_PREFIX, Node, Query, QueryKey, RespondError, Serf, encode};
 use crate::swim::{KeyChange, KeyringError, Severity, Topic};
 use crate::wire::serf::{KeyRequest, KeyResponse};
 use crate::wire::{Key, List, MessageKind, Reader};
@@ -18,7 +18,8 @@ const REASON_MAX: usize = 256;
 
 /// The operation that a key query requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeyOperation {
+#[expect(missing_docs, reason = "the names say everything")]
+pub enum KeyOperation {
     Install,
     Use,
     Remove,
@@ -27,6 +28,13 @@ pub(crate) enum KeyOperation {
 
 impl KeyOperation {
     const ALL: [Self; 4] = [Self::Install, Self::Use, Self::Remove, Self::List];
+
+    /// The query that requests this operation from all nodes. `key` is empty for a list. [`super::KeyReport`] collects
+    /// the responses.
+    pub fn query(self, key: &[u8]) -> Query {
+        let request = encode(MessageKind::KeyRequest, &KeyRequest { key: Some(key.into()) });
+        Query::new(format!("{INTERNAL_PREFIX}{}", self.texts().0)).with_payload(request)
+    }
 
     /// Parses the name of the internal query, without its prefix.
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {

@@ -32,6 +32,7 @@ mod broadcast;
 mod duplicates;
 mod filter;
 mod incoming_query;
+mod key_report;
 mod keys;
 mod lamport;
 mod outbox;
@@ -53,6 +54,8 @@ pub use config::{Config, ConfigError, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 pub use coordinate::Coordinate;
 pub use event::{Event, MemberEvent, MemberEventKind, UserEvent};
 pub use incoming_query::RespondError;
+pub use key_report::{KeyError, KeyReport};
+pub use keys::KeyOperation;
 pub use member::{Member, NodeState, Status, Versions};
 pub use node::Node;
 pub use outgoing_query::{QueryOutcome, QueryReply};
@@ -69,7 +72,7 @@ use coordinate::{BadCoordinate, CachedCoordinate, DIMENSIONS, TINY, Tuning, Viva
 use duplicates::{Delivery, SeenCache};
 use incoming_query::{QueryOrigin, ReceivedQueries};
 use intents::{IntentBuffer, IntentKind};
-use keys::{KeyOperation, KeyQuery};
+use keys::KeyQuery;
 use lamport::{LamportClock, TRUSTED_MAX};
 use layer::{Certificate, Serf, encode, expect_kind};
 use name_conflict::Votes;

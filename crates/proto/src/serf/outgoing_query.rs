@@ -34,6 +34,14 @@ pub enum QueryReply<I = Name> {
     Response { from: I, payload: Vec<u8> },
 }
 
+impl<I> QueryReply<I> {
+    /// The node that replied.
+    pub fn sender(&self) -> &I {
+        let (Self::Ack { from } | Self::Response { from, .. }) = self;
+        from
+    }
+}
+
 /// Why a query of this node ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

@@ -88,7 +88,8 @@ pub struct Config {
     pub algorithms: Vec<Compression>,
     /// Checksums of datagrams to use in addition to CRC-32. The rules of [`Config::algorithms`] apply.
     pub checksums: Vec<Checksum>,
-    /// Encryption keys. The first one encrypts, all of them decrypt. Empty for no encryption.
+    /// Encryption keys. The first one encrypts, all of them decrypt. Empty by default, which disables encryption: then
+    /// every host that reaches the port can read and change the cluster's state.
     pub keys: Vec<Key>,
     /// Maximum size of a datagram that is filled with gossip, in bytes.
     pub packet_size: usize,

@@ -85,12 +85,9 @@ async fn start(args: Args) -> Result<(), Box<dyn Error>> {
         other => return Err(format!("no such profile: {other}").into()),
     };
     let services = Services::open(args.data.as_ref().map(|dir| dir.join("services")))?;
-    let config = Config {
-        bind: args.bind,
-        tags: services.tags(),
-        snapshot_path: args.data.map(|dir| dir.join("serf.snapshot")),
-        ..profile
-    };
+    let mut config =
+        Config { bind: args.bind, snapshot_path: args.data.map(|dir| dir.join("serf.snapshot")), ..profile };
+    config.tags = services.tags();
     let (serf, _) = Serf::start(config).await?;
     let listener = tokio::net::TcpListener::bind(args.control).await?;
     println!("{name}: gossip at {}, control at {}", serf.local_addr(), listener.local_addr()?);

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 
-use super::{LOG_INTERVAL, LogLimiter, system_time};
+use super::system_time;
 use crate::handle::{Closed, Effect, Handle, Service};
 use crate::runtime;
 use crate::testing::{on_both, within};
@@ -169,13 +169,12 @@ struct Node {
 
 impl Node {
     fn start(bind: &str) -> Self {
-        let sockets = open(bind.parse().unwrap()).unwrap();
-        let addr = sockets.local;
-        let (sender, seen) = mpsc::unbounded_channel();
-        let handle = Handle::start(sockets, runtime::current().unwrap(), Echo::default(), |_| EchoService {
-            events: sender,
-        });
-        Self { handle: Arc::new(handle), seen, addr }
+        let config =
+            crate::MembershipConfig { bind: bind.parse().unwrap(), ..crate::MembershipConfig::lan("") };
+        let (events, seen) = mpsc::unbounded_channel();
+        let handle =
+            Handle::start(config, |_, _| Ok(Echo::default()), |_, _| EchoService { events }).unwrap();
+        Self { addr: handle.local_addr, handle, seen }
     }
 
     fn ask(&self, ask: Ask) {
@@ -238,7 +237,7 @@ fn datagrams_are_received_and_sent() {
                 let (n, _) = within(socket.recv_from(&mut buffer)).await.unwrap();
                 assert_eq!(buffer[..n], sent);
             }
-            assert_eq!(node.handle.driver_stats().send_errors, 0);
+            assert_eq!(node.handle.shared.stats.lock().send_errors, 0);
         }
     });
 }
@@ -254,7 +253,7 @@ fn datagrams_that_cannot_be_sent_are_counted() {
         }
         node.ask(Ask::Send(Transmit { to: node.addr.into(), node: None, bytes: vec![0; 65_536] }));
         within(async {
-            while node.handle.driver_stats().send_errors < 4 {
+            while node.handle.shared.stats.lock().send_errors < 4 {
                 node.count().await;
             }
         })
@@ -456,12 +455,12 @@ fn only_deadlines_wake_an_idle_driver() {
     on_both(async || {
         let mut node = Node::start("127.0.0.1:0");
         node.count().await;
-        let before = node.handle.driver_stats().wakes;
+        let before = node.handle.shared.stats.lock().wakes;
         node.ask(Ask::WakeIn(Duration::from_millis(50)));
         assert_eq!(node.seen().await, Seen::Woken { early: false, datagrams: 0 });
         // One wake-up for the request, one for the deadline, and one for each socket that reports its
         // readiness late.
-        assert!(node.handle.driver_stats().wakes <= before + 4);
+        assert!(node.handle.shared.stats.lock().wakes <= before + 4);
         // A new deadline replaces the earlier one. A deadline in the past is due at once.
         node.ask(Ask::WakeIn(Duration::from_secs(3600)));
         node.ask(Ask::WakeIn(Duration::ZERO));
@@ -517,10 +516,10 @@ fn idle_connections_do_not_wake_the_driver() {
             node.seen().await;
         }
         node.count().await;
-        let before = node.handle.driver_stats().wakes;
+        let before = node.handle.shared.stats.lock().wakes;
         node.count().await;
         // One wake-up for the request, and one for each socket that reports its readiness late.
-        assert!(node.handle.driver_stats().wakes <= before + 3, "idle connections wake the driver");
+        assert!(node.handle.shared.stats.lock().wakes <= before + 3, "idle connections wake the driver");
         for peer in &mut peers {
             peer.write_all(b"!").await.unwrap();
             assert_eq!(within(peer.read_u8()).await.unwrap(), b'!');
@@ -637,15 +636,6 @@ fn command_flood_does_not_delay_datagrams() {
         }
         floods.iter().for_each(tokio::task::JoinHandle::abort);
     });
-}
-
-#[test]
-fn log_limiter_admits_one_line_per_interval_and_counts_others() {
-    let mut limiter = LogLimiter::default();
-    let t = Instant::ZERO;
-    assert_eq!(limiter.admit(t).unwrap().to_string(), "");
-    assert!(limiter.admit(t).is_none() && limiter.admit(t + LOG_INTERVAL / 2).is_none());
-    assert_eq!(limiter.admit(t + LOG_INTERVAL).unwrap().to_string(), " (2 similar lines suppressed)");
 }
 
 #[test]

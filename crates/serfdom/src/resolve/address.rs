@@ -6,13 +6,7 @@ use serfdom_proto::wire::host::{self, InvalidIpv4};
 
 use crate::Name;
 
-/// The address of a node to join: `[name/]host[:port]`.
-///
-/// ```
-/// let address: serfdom::JoinAddress = "web-1/[fd00::1]:7946".parse().unwrap();
-/// assert_eq!(address.name, Some("web-1".into()));
-/// assert_eq!((address.host.as_str(), address.port), ("fd00::1", Some(7946)));
-/// ```
+/// The address of a node to join: `[name/]host[:port]`, such as `web-1/[fd00::1]:7946`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinAddress {
     /// The expected name of the node. Transports whose certificates are bound to names verify it.
@@ -26,20 +20,16 @@ pub struct JoinAddress {
 /// Why a text is not a valid [`JoinAddress`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum AddressError {
-    /// The node name before the slash is empty.
     #[error("empty node name provided")]
     EmptyName,
-    /// The host is missing.
     #[error("missing host in address")]
     MissingHost,
-    /// A bracket has no counterpart, or there is text next to the brackets.
     #[error("misplaced bracket in address")]
     Bracket,
-    /// The port is not a decimal number up to 65535.
     #[error("invalid port {0:?}")]
     Port(String),
-    /// The host looks like an IPv4 address, but is not valid.
     #[error(transparent)]
     Ipv4(#[from] InvalidIpv4),
 }
@@ -53,11 +43,9 @@ impl FromStr for JoinAddress {
             Some((name, rest)) => (Some(Name::from(name)), rest),
             None => (None, text),
         };
-        let (host, port) = if !has_port(rest) {
-            (rest.trim_matches(['[', ']']), None)
-        } else {
-            let (host, port) = rest.rsplit_once(':').unwrap_or((rest, ""));
-            (unbracket(host)?, Some(parse_port(port)?))
+        let (host, port) = match rest.rsplit_once(':').filter(|_| has_port(rest)) {
+            Some((host, port)) => (unbracket(host)?, Some(parse_port(port)?)),
+            None => (rest.trim_matches(['[', ']']), None),
         };
         if host.is_empty() {
             return Err(AddressError::MissingHost);

@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::net::Boxed;
 use crate::runtime::{Runtime, timeout};
-use crate::{Address, InvalidAddress, Peer};
+use crate::{Address, ConversionError, Peer};
 
 pub use self::address::{AddressError, JoinAddress};
 pub use self::system::{SocketResolver, SystemResolver};
@@ -28,41 +28,7 @@ const LOOKUPS_MAX: usize = 16;
 /// implementation of your own.
 ///
 /// A join resolves up to 16 addresses concurrently, waits at most 10 seconds for each, and uses the first 64
-/// peers of each.
-///
-/// ```
-/// use std::collections::BTreeMap;
-/// use std::net::SocketAddr;
-/// use std::sync::Arc;
-/// use serfdom::net::Boxed;
-/// use serfdom::runtime::Runtime;
-/// use serfdom::{Config, Peer, ResolveError, Resolver, Serf};
-///
-/// #[derive(Debug)]
-/// struct PhoneBook(BTreeMap<String, Vec<SocketAddr>>);
-///
-/// impl Resolver for PhoneBook {
-///     fn resolve(&self, text: &str, _: u16, _: &Arc<dyn Runtime>) -> Boxed<Result<Vec<Peer>, ResolveError>> {
-///         let found = match self.0.get(text) {
-///             Some(all) => Ok(all.iter().map(|addr| Peer { addr: (*addr).into(), name: None }).collect()),
-///             None => Err(ResolveError::lookup(text, "not in the book")),
-///         };
-///         Box::pin(async { found })
-///     }
-/// }
-///
-/// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-/// # let bind = "127.0.0.1:0".parse()?;
-/// # let (other, _) = Serf::start(Config { bind, ..Config::local("other") }).await?;
-/// let book = PhoneBook([("database".into(), vec![other.local_addr()])].into());
-/// let config = Config { bind, resolver: Arc::new(book), ..Config::local("web-1") };
-/// let (serf, _) = Serf::start(config).await?;
-/// assert_eq!(serf.join(["database"]).await?.contacted.len(), 1);
-/// let error = serf.join(["pizza"]).await.unwrap_err();
-/// assert!(error.to_string().contains("failed to resolve pizza: lookup pizza: not in the book"));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// # }).unwrap();
-/// ```
+/// peers of each. The example `custom_identity` has a resolver.
 pub trait Resolver: fmt::Debug + Send + Sync + 'static {
     /// Returns the peers to contact, the best first. `port` is the default port. The call must return at
     /// once; slow work belongs in the future. The future runs as a task on `runtime`, and is dropped if the
@@ -76,29 +42,20 @@ pub(crate) type Found = Result<Vec<Peer>, ResolveError>;
 /// Why an address could not be resolved. No peer was contacted for it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum ResolveError {
     /// The text is not a valid join address.
     #[error(transparent)]
     Address(#[from] AddressError),
-    /// The lookup failed, or found no address.
+    /// The lookup of this host failed, or found no address.
     #[error("lookup {host}: {why}")]
-    Lookup {
-        /// The name that was looked up.
-        host: String,
-        /// The resolver's error.
-        why: String,
-    },
+    Lookup { host: String, why: String },
     /// The host is a name, and [`SocketResolver`] only accepts IP addresses.
     #[error("{0:?} is not an IP address, and this resolver does not look up names")]
     Name(String),
     /// The address cannot be converted to the node's [address type](crate::NodeAddress).
     #[error("address {address}: {why}")]
-    Conversion {
-        /// The address.
-        address: Address,
-        /// The reason.
-        why: InvalidAddress,
-    },
+    Conversion { address: Address, why: ConversionError },
 }
 
 impl ResolveError {

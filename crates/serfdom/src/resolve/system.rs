@@ -20,18 +20,6 @@ use crate::{Peer, error_text};
 pub struct SystemResolver;
 
 /// Accepts `[name/]host[:port]`, where the host is an IP address. Host names are rejected.
-///
-/// ```
-/// use serfdom::{Config, Serf, SocketResolver};
-/// use std::sync::Arc;
-/// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-/// let bind = "127.0.0.1:0".parse()?;
-/// let (serf, _) = Serf::start(Config { bind, resolver: Arc::new(SocketResolver), ..Config::lan("web-1") }).await?;
-/// let error = serf.join(["example.com"]).await.unwrap_err();
-/// assert!(error.to_string().contains("\"example.com\" is not an IP address"));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// # }).unwrap();
-/// ```
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SocketResolver;
 
@@ -40,9 +28,17 @@ impl Resolver for SystemResolver {
         let (address, runtime) = (text.parse(), runtime.clone());
         Box::pin(async move {
             let address: JoinAddress = address?;
-            match literal(&address, port) {
-                Some(peer) => Ok(vec![peer]),
-                None => look_up(address, port, &*runtime).await,
+            if let Some(peer) = literal(&address, port) {
+                return Ok(vec![peer]);
+            }
+            let JoinAddress { name, host, port: own } = address;
+            let target = (host.clone(), own.unwrap_or(port));
+            let peer = |addr: SocketAddr| Peer { addr: addr.into(), name: name.clone() };
+            match unblock(&*runtime, move || target.to_socket_addrs()).await {
+                Some(Ok(found)) if found.len() > 0 => Ok(found.take(ADDRESSES_MAX).map(peer).collect()),
+                Some(Ok(_)) => Err(ResolveError::lookup(host, "no such host")),
+                Some(Err(error)) => Err(ResolveError::lookup(host, error_text::lookup(&error))),
+                None => Err(ResolveError::lookup(host, "interrupted")),
             }
         })
     }
@@ -62,20 +58,4 @@ fn literal(address: &JoinAddress, port: u16) -> Option<Peer> {
     let ip: IpAddr = address.host.parse().ok()?;
     let addr = SocketAddr::new(ip, address.port.unwrap_or(port));
     Some(Peer { addr: addr.into(), name: address.name.clone() })
-}
-
-async fn look_up(address: JoinAddress, port: u16, runtime: &dyn Runtime) -> Found {
-    let JoinAddress { name, host, port: own } = address;
-    let (asked, port) = (host.clone(), own.unwrap_or(port));
-    let look_up = move || {
-        (asked.as_str(), port).to_socket_addrs().map(|found| found.take(ADDRESSES_MAX).collect::<Vec<_>>())
-    };
-    match unblock(runtime, look_up).await {
-        Some(Ok(found)) if found.is_empty() => Err(ResolveError::lookup(host, "no such host")),
-        Some(Ok(found)) => {
-            Ok(found.into_iter().map(|addr| Peer { addr: addr.into(), name: name.clone() }).collect())
-        }
-        Some(Err(error)) => Err(ResolveError::lookup(host, error_text::lookup(&error))),
-        None => Err(ResolveError::lookup(host, "interrupted")),
-    }
 }

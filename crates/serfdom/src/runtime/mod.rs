@@ -2,9 +2,8 @@
 //!
 //! A node runs on any implementation of [`Runtime`], set in [`Config::runtime`](crate::Config::runtime).
 //! Without one, it uses the tokio runtime in which it is started. Futures returned by the node's handles can
-//! be awaited in any runtime. [`block_on`] waits for them in a thread without one.
+//! be awaited in any runtime. The example `blocking` waits for them in a program that is not asynchronous.
 
-mod block;
 #[cfg(feature = "smol")]
 mod smol;
 #[cfg(feature = "tokio")]
@@ -20,7 +19,6 @@ use ::tokio::sync::oneshot;
 
 use crate::net::{Boxed, Connecting, Datagrams, Listener};
 
-pub use self::block::block_on;
 #[cfg(feature = "smol")]
 pub use self::smol::Smol;
 #[cfg(feature = "tokio")]
@@ -39,15 +37,9 @@ pub trait Runtime: fmt::Debug + Send + Sync + 'static {
 
     /// Takes over a bound UDP socket, which is in non-blocking mode. Addresses to send to need a conversion
     /// with [`for_socket`](crate::net::for_socket).
-    ///
-    /// # Errors
-    /// The operating system's error.
     fn udp(&self, socket: UdpSocket) -> io::Result<Box<dyn Datagrams>>;
 
     /// Takes over a listening TCP socket, which is in non-blocking mode.
-    ///
-    /// # Errors
-    /// The operating system's error.
     fn listen(&self, listener: TcpListener) -> io::Result<Box<dyn Listener>>;
 
     /// Connects to a TCP port.
@@ -65,10 +57,7 @@ pub trait Alarm: Future<Output = ()> + Send {
 #[error("no runtime: start the node within a tokio runtime, or set `runtime` in its configuration")]
 pub struct NoRuntime;
 
-/// Returns the runtime in which this code runs.
-///
-/// # Errors
-/// The code does not run in a tokio runtime. Other runtimes cannot be detected.
+/// Returns the tokio runtime in which this code runs. Other runtimes cannot be detected.
 pub fn current() -> Result<Arc<dyn Runtime>, NoRuntime> {
     #[cfg(feature = "tokio")]
     if let Some(tokio) = Tokio::current() {
@@ -78,14 +67,10 @@ pub fn current() -> Result<Arc<dyn Runtime>, NoRuntime> {
 }
 
 /// Waits for a future for at most `limit`. After that it drops the future and returns `None`.
-pub(crate) async fn timeout<F: Future>(
-    runtime: &dyn Runtime,
-    limit: Duration,
-    future: F,
-) -> Option<F::Output> {
+pub(crate) async fn timeout<F: Future>(runtime: &dyn Runtime, limit: Duration, task: F) -> Option<F::Output> {
     ::tokio::select! {
         biased;
-        output = future => Some(output),
+        output = task => Some(output),
         () = sleep(runtime, limit) => None,
     }
 }
@@ -103,10 +88,4 @@ pub(crate) async fn unblock<T: Send + 'static>(
     let (done, result) = oneshot::channel();
     runtime.unblock(Box::new(move || drop(done.send(work()))));
     result.await.ok()
-}
-
-impl fmt::Debug for dyn Alarm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Alarm")
-    }
 }

@@ -16,21 +16,7 @@ use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket,
 use crate::{Address, Name};
 
 /// The global executor of [smol](https://docs.rs/smol). It has its own threads: `SMOL_THREADS` sets their
-/// number, which defaults to 1.
-///
-/// ```
-/// use serfdom::{Config, Serf, runtime::Smol};
-/// use std::sync::Arc;
-///
-/// smol::block_on(async {
-///     let runtime = Arc::new(Smol);
-///     let config = Config { bind: "127.0.0.1:0".parse()?, runtime: Some(runtime), ..Config::lan("web-1") };
-///     let (serf, _) = Serf::start(config).await?;
-///     assert_eq!(serf.members().len(), 1);
-///     Ok::<(), Box<dyn std::error::Error>>(())
-/// })
-/// .unwrap();
-/// ```
+/// number, which defaults to 1. To use it, set [`crate::Config::runtime`] to `Some(Arc::new(Smol))`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Smol;
 

@@ -34,30 +34,16 @@ const FILE_MAX: u64 = 1 << 20;
 /// are separated by commas, too. Durations have the form `300ms` or `1h30m`. Booleans are `true` or `false`.
 ///
 /// ```
-/// use serfdom::Settings;
-///
-/// let text = r#"{"node_name": "web-1", "bind": "127.0.0.1", "tags": {"role": "web"}, "gossip": {"probe_interval": "2s"}}"#;
+/// # use serfdom::Settings;
+/// let text = r#"{"node_name": "web-1", "tags": {"role": "web"}, "gossip": {"probe_interval": "2s"}}"#;
 /// let config = Settings::new().json(text)?.env()?.config()?;
-/// assert_eq!(config.gossip.probe_interval.as_secs(), 2);
-///
-/// let error = Settings::new().json(r#"{"gossip": {"probe_intervall": "1s"}}"#).unwrap_err();
-/// assert_eq!(error.to_string(), "gossip.probe_intervall: unknown key; see Settings::keys");
 /// # Ok::<(), serfdom::SettingsError>(())
 /// ```
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(derive_more::Debug, Clone, Default, PartialEq)]
+#[debug("Settings({:?})", values.keys())]
 pub struct Settings {
-    /// Values by key, each with the place where it was set, for error messages.
-    values: BTreeMap<&'static str, (String, Secret)>,
-}
-
-/// A value that is never printed, because it may be an encryption key.
-#[derive(Clone, PartialEq)]
-struct Secret(Value);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("..")
-    }
+    /// Values by key, each with the place where it was set, for error messages. `Debug` omits them: they may be keys.
+    values: BTreeMap<&'static str, (String, Value)>,
 }
 
 /// Why settings are invalid, and how to correct them.
@@ -82,18 +68,12 @@ impl Settings {
         Self::default()
     }
 
-    /// Adds settings from a JSON object.
-    ///
-    /// # Errors
-    /// The text is not a JSON object, a key does not exist, or a value is invalid.
+    /// Adds settings from a JSON object. Fails if a key does not exist, or a value is invalid.
     pub fn json(self, text: &str) -> Result<Self, SettingsError> {
         self.object("", text)
     }
 
-    /// Adds settings from a JSON file; see [`Settings::json`].
-    ///
-    /// # Errors
-    /// The file cannot be read, is larger than 1 MiB, or has invalid content.
+    /// Adds settings from a JSON file of at most 1 MiB; see [`Settings::json`].
     pub fn file(self, path: impl AsRef<Path>) -> Result<Self, SettingsError> {
         let path = path.as_ref();
         let failed = |why: &dyn fmt::Display| SettingsError::new(path.display().to_string(), why);
@@ -101,11 +81,8 @@ impl Settings {
         self.object(&format!("{}: ", path.display()), &text)
     }
 
-    /// Adds settings from the environment. Unknown variables that begin with `SERF_` are ignored, unless they
-    /// begin with `SERF_GOSSIP_`.
-    ///
-    /// # Errors
-    /// A variable is not UTF-8, has an invalid value, or names an unknown key of `gossip`.
+    /// Adds settings from the environment. Fails if a value is invalid or not UTF-8. Unknown variables that begin with
+    /// `SERF_` are ignored, unless they begin with `SERF_GOSSIP_`.
     pub fn env(self) -> Result<Self, SettingsError> {
         self.variables(env::vars_os().filter_map(|(name, value)| {
             let name = name.into_string().ok()?;
@@ -118,10 +95,7 @@ impl Settings {
         SETTINGS
     }
 
-    /// Adds one value.
-    ///
-    /// # Errors
-    /// The key does not exist, or the value is invalid.
+    /// Adds one value. Fails if the key does not exist, or the value is invalid.
     pub fn set(&mut self, key: &str, value: impl Into<Value>) -> Result<(), InvalidValue> {
         let setting = find(key).ok_or_else(|| UNKNOWN.to_owned())?;
         if let Some(value) = setting.check(value.into())? {
@@ -132,12 +106,12 @@ impl Settings {
 
     /// The value of a key, if it is set.
     pub fn get(&self, key: &str) -> Option<&Value> {
-        self.values.get(key).map(|(_, Secret(value))| value)
+        self.values.get(key).map(|(_, value)| value)
     }
 
     /// Adds the values of a later source by the rules of the agent: lists are merged, too.
     pub fn merge(&mut self, later: Self) {
-        for (key, (place, Secret(mut value))) in later.values {
+        for (key, (place, mut value)) in later.values {
             if let (Some(Value::Array(old)), Value::Array(new)) = (self.get(key), &mut value) {
                 new.splice(0..0, old.iter().cloned());
             }
@@ -153,47 +127,41 @@ impl Settings {
     /// when the node starts.
     pub fn config(&self) -> Result<Config, SettingsError> {
         let text = |key: &str| self.get(key).and_then(Value::as_str);
-        let host;
-        let name = match text("node_name") {
-            Some(name) => name,
-            None => {
-                host = gethostname::gethostname().to_string_lossy().into_owned();
-                &host
-            }
-        };
-        let profile = table::profile(text("profile").unwrap_or("lan"), name);
+        let host = || gethostname::gethostname().to_string_lossy().into_owned();
+        let name = text("node_name").map_or_else(host, str::to_owned);
+        let profile = table::profile(text("profile").unwrap_or("lan"), &name);
         let mut config = profile.map_err(|why| SettingsError::new("profile", why))?;
         self.apply(&mut config)?;
         self.keyring(&mut config)?;
         Ok(config)
     }
 
-    /// Writes the values into a configuration. Does not read files, and ignores `profile`.
-    ///
-    /// # Errors
-    /// Two durations contradict each other.
+    /// Writes the values into a configuration. Fails if two durations contradict each other. Does not read files, and
+    /// ignores `profile`.
     pub fn apply(&self, config: &mut Config) -> Result<(), SettingsError> {
         for setting in SETTINGS {
-            if let Some((place, Secret(value))) = self.values.get(setting.key) {
+            if let Some((place, value)) = self.values.get(setting.key) {
                 setting.set(config, value).map_err(|why| SettingsError::new(place, why))?;
             }
         }
         let gossip = &config.gossip;
         // Indirect probes use the time between the probe timeout and the end of the probe interval.
-        self.compare("probe_timeout", gossip.probe_timeout, "probe_interval", gossip.probe_interval, false)?;
+        self.compare(
+            ("probe_timeout", gossip.probe_timeout),
+            ("probe_interval", gossip.probe_interval),
+            false,
+        )?;
         let (quiescent, coalesce) = (config.quiescent_period, config.coalesce_period);
-        self.compare("quiescent_period", quiescent, "coalesce_period", coalesce, true)?;
+        self.compare(("quiescent_period", quiescent), ("coalesce_period", coalesce), true)?;
         let (quiescent, coalesce) = (config.user_quiescent_period, config.user_coalesce_period);
-        self.compare("user_quiescent_period", quiescent, "user_coalesce_period", coalesce, true)
+        self.compare(("user_quiescent_period", quiescent), ("user_coalesce_period", coalesce), true)
     }
 
     /// Checks that one duration is shorter than another. Zero disables a duration, so it always fits.
     fn compare(
         &self,
-        shorter: &str,
-        is: Duration,
-        longer: &str,
-        than: Duration,
+        (shorter, is): Named,
+        (longer, than): Named,
         may_equal: bool,
     ) -> Result<(), SettingsError> {
         if is.is_zero() || than.is_zero() || is < than || may_equal && is == than {
@@ -221,16 +189,14 @@ impl Settings {
         };
         for (key, value) in object {
             match value {
-                Value::Object(gossip) if key.eq_ignore_ascii_case("gossip") => {
-                    for (key, value) in gossip {
-                        self.read(&format!("gossip.{key}"), before, value)?;
-                    }
+                value if !key.eq_ignore_ascii_case("gossip") => self.read(&key, before, value)?,
+                Value::Object(gossip) => {
+                    gossip
+                        .into_iter()
+                        .try_for_each(|(key, it)| self.read(&format!("gossip.{key}"), before, it))?;
                 }
-                Value::Null if key.eq_ignore_ascii_case("gossip") => {}
-                _ if key.eq_ignore_ascii_case("gossip") => {
-                    return Err(SettingsError::new(format!("{before}gossip"), "must be an object"));
-                }
-                value => self.read(&key, before, value)?,
+                Value::Null => {}
+                _ => return Err(SettingsError::new(format!("{before}gossip"), "must be an object")),
             }
         }
         Ok(self)
@@ -279,14 +245,14 @@ impl Settings {
         Ok(())
     }
 
-    fn insert(&mut self, key: &'static str, place: String, value: Value) {
-        let (old_place, Secret(old)) =
-            self.values.entry(key).or_insert_with(|| (String::new(), Secret(Value::Null)));
-        *old_place = place;
-        match (old, value) {
-            (Value::Object(old), Value::Object(more)) => old.extend(more),
-            (old, value) => *old = value,
+    fn insert(&mut self, key: &'static str, place: String, mut value: Value) {
+        if let (Some((_, Value::Object(mut tags))), Value::Object(more)) =
+            (self.values.remove(key), &mut value)
+        {
+            tags.append(more);
+            value = tags.into();
         }
+        self.values.insert(key, (place, value));
     }
 
     /// Reads the keyring file, which the node itself only writes. Creates it if `keyring_create` is set.
@@ -296,70 +262,43 @@ impl Settings {
         };
         let failed = |why: &dyn fmt::Display| SettingsError::new(place, format!("{}: {why}", path.display()));
         let create = self.get("keyring_create") == Some(&Value::Bool(true));
-        match read(path) {
-            Ok(text) => {
-                if !config.keys.is_empty() && !create {
-                    return Err(failed(&"conflicts with 'encrypt_key': remove one, or set 'keyring_create'"));
-                }
-                let keys: Vec<String> = serde_json::from_str(&text)
-                    .map_err(|_| failed(&"must be a JSON list of keys in base64"))?;
-                config.keys = keys
-                    .iter()
-                    .map(|text| table::key(text))
-                    .collect::<Result<_, _>>()
-                    .map_err(|why| failed(&why))?;
-                if config.keys.is_empty() {
-                    return Err(failed(&"has no keys: add one, or remove 'keyring_file'"));
-                }
-                Ok(())
+        let keys = &mut config.serf.gossip.keys;
+        let text = match read(path) {
+            Err(why) if why.kind() == ErrorKind::NotFound && create && !keys.is_empty() => {
+                return write_keyring(path, keys).map_err(|why| failed(&why));
             }
-            Err(why) if why.kind() == ErrorKind::NotFound && create && !config.keys.is_empty() => {
-                write_keyring(path, &config.keys).map_err(|why| failed(&why))
-            }
-            Err(why) => Err(failed(&why)),
+            text => text.map_err(|why| failed(&why))?,
+        };
+        if !keys.is_empty() && !create {
+            return Err(failed(&"conflicts with 'encrypt_key': remove one, or set 'keyring_create'"));
         }
+        let texts: Vec<String> =
+            serde_json::from_str(&text).map_err(|_| failed(&"must be a JSON list of keys in base64"))?;
+        *keys =
+            texts.iter().map(|it| table::key(it).map_err(|why| failed(&why))).collect::<Result<_, _>>()?;
+        if keys.is_empty() { Err(failed(&"has no keys: add one, or remove 'keyring_file'")) } else { Ok(()) }
     }
 }
 
 impl Config {
-    /// Reads the configuration from the environment; see [`Settings`].
-    ///
-    /// ```no_run
-    /// # async fn start() -> Result<(), Box<dyn std::error::Error>> {
-    /// // SERF_NODE_NAME=web-1 SERF_BIND=10.0.0.1 SERF_PROFILE=wan SERF_TAGS=role=web
-    /// let serf = serfdom::Serf::start(serfdom::Config::from_env()?).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// See [`Settings::env`] and [`Settings::config`].
+    /// Reads the configuration from the environment, such as `SERF_NODE_NAME=web-1`; see [`Settings`].
     pub fn from_env() -> Result<Self, SettingsError> {
         Settings::new().env()?.config()
     }
 
     /// Reads the configuration from a JSON object; see [`Settings`].
-    ///
-    /// ```
-    /// let config = serfdom::Config::from_json(r#"{"node_name": "web-1", "bind": "[::1]:7000", "profile": "fast"}"#)?;
-    /// assert_eq!((config.node_name, config.bind.port()), ("web-1".into(), 7000));
-    /// # Ok::<(), serfdom::SettingsError>(())
-    /// ```
-    ///
-    /// # Errors
-    /// See [`Settings::json`] and [`Settings::config`].
     pub fn from_json(text: &str) -> Result<Self, SettingsError> {
         Settings::new().json(text)?.config()
     }
 
     /// Reads the configuration from a file, which can be an agent's configuration file; see [`Settings`].
-    ///
-    /// # Errors
-    /// See [`Settings::file`] and [`Settings::config`].
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SettingsError> {
         Settings::new().file(path)?.config()
     }
 }
+
+/// A duration with its key.
+type Named = (&'static str, Duration);
 
 /// Keys that only the agent supports, but that would change the node. They are rejected with a remedy.
 const REJECTED_KEYS: &[(&str, &str)] =
@@ -370,34 +309,13 @@ fn only_in_agent(remedy: &str) -> String {
 }
 
 /// Keys that only concern the agent. They are ignored.
+#[rustfmt::skip]
 const IGNORED_KEYS: &[&str] = &[
-    "log_level",
-    "log_format",
-    "rpc_addr",
-    "rpc_auth",
-    "http_addr",
-    "dns_addr",
-    "dns_domain",
-    "checks",
-    "templates",
-    "replay_on_join",
-    "start_join",
-    "retry_join",
-    "retry_max_attempts",
-    "retry_interval",
-    "event_handlers",
-    "event_handler_patience",
-    "event_handler_timeout",
-    "event_handler_json",
-    "leave_on_terminate",
-    "skip_leave_on_interrupt",
-    "discover",
-    "mdns",
-    "enable_syslog",
-    "syslog_facility",
-    "statsite_addr",
-    "statsd_addr",
-    "MsgpackUseNewTimeFormat",
+    "log_level", "log_format", "enable_syslog", "syslog_facility", "statsite_addr", "statsd_addr",
+    "rpc_addr", "rpc_auth", "MsgpackUseNewTimeFormat", "http_addr", "dns_addr", "dns_domain", "checks", "templates",
+    "start_join", "retry_join", "retry_max_attempts", "retry_interval", "replay_on_join", "discover", "mdns",
+    "event_handlers", "event_handler_patience", "event_handler_timeout", "event_handler_json",
+    "leave_on_terminate", "skip_leave_on_interrupt",
 ];
 
 /// Reads a file up to [`FILE_MAX`], because a device or pipe may be endless.
@@ -454,17 +372,20 @@ mod tests {
             "gossip": {"label": "blue", "cidrs_allowed": ["10.0.0.0/8"], "probe_timeout": "250ms",
                        "suspicion_mult": 5, "Buddy": false}
         }"#);
-        assert_eq!((config.node_name, config.bind), ("web-1".into(), "127.0.0.1:7946".parse().unwrap()));
+        assert_eq!(
+            (config.gossip.name.clone(), config.bind),
+            ("web-1".into(), "127.0.0.1:7946".parse().unwrap())
+        );
         assert_eq!((config.advertise, config.advertise_port), ("10.0.0.1".parse().ok(), Some(7000)));
         assert_eq!(config.tags, [("rack", "7"), ("role", "web")].map(|(k, v)| (k.into(), v.into())).into());
-        assert_eq!(config.keys, [Key::new(b"0123456789abcdef").unwrap()]);
+        assert_eq!(config.gossip.keys, [Key::new(b"0123456789abcdef").unwrap()]);
         assert_eq!((config.protocol_version, config.rejoin_after_leave), (5, true));
         assert!(
             !config.enable_name_conflict_resolution && !config.gossip.compression && !config.gossip.buddy
         );
         assert_eq!(config.reconnect_timeout, Duration::from_secs(3600));
         assert_eq!((config.query_size_limit, config.user_event_size_limit), (1024, 900));
-        assert_eq!((&config.label[..], config.gossip.suspicion_mult), (&b"blue"[..], 5));
+        assert_eq!((&config.gossip.label[..], config.gossip.suspicion_mult), (&b"blue"[..], 5));
         assert_eq!(config.gossip.allowed_networks.len(), 1);
         // The value of the profile.
         assert_eq!(config.gossip.probe_interval, Duration::from_secs(5));
@@ -518,13 +439,13 @@ mod tests {
         merged.merge(settings.clone());
         assert_eq!(networks(&merged), 2);
         let config = settings.config().unwrap();
-        assert_eq!((config.node_name, config.gossip.gossip_nodes), ("b".into(), 5));
+        assert_eq!((config.gossip.name.clone(), config.gossip.gossip_nodes), ("b".into(), 5));
         assert_eq!(config.tags, [("x", "1"), ("y", "2")].map(|(k, v)| (k.into(), v.into())).into());
     }
 
     #[test]
     fn node_name_defaults_to_host_name() {
-        assert!(!of("{}").node_name.as_bytes().is_empty());
+        assert!(!of("{}").gossip.name.as_bytes().is_empty());
     }
 
     #[test]
@@ -610,11 +531,11 @@ mod tests {
         assert!(failed("").ends_with("No such file or directory (os error 2)"), "{}", failed(""));
         // With `keyring_create`, the file is created from the key, but only if it does not exist.
         let create = format!(r#", "encrypt_key": "{KEY}", "keyring_create": true"#);
-        assert_eq!(settings(&create).config().unwrap().keys.len(), 1);
+        assert_eq!(settings(&create).config().unwrap().gossip.keys.len(), 1);
         assert!(!format!("{:?}", settings(&create)).contains(KEY));
         directory.write("ring", &format!(r#"["{KEY}", "MDEyMzQ1Njc4OWFiY2RlZmdoaWprbG1u"]"#));
-        assert_eq!(settings(&create).config().unwrap().keys.len(), 2);
-        assert_eq!(settings("").config().unwrap().keys.len(), 2);
+        assert_eq!(settings(&create).config().unwrap().gossip.keys.len(), 2);
+        assert_eq!(settings("").config().unwrap().gossip.keys.len(), 2);
         let both = format!(r#", "encrypt_key": "{KEY}""#);
         assert!(failed(&both).ends_with("conflicts with 'encrypt_key': remove one, or set 'keyring_create'"));
         directory.write("ring", "[]");

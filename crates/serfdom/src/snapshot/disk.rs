@@ -1,7 +1,7 @@
 //! The file system operations that a snapshot needs, and their implementation. Tests replace it to simulate
 //! failures.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,6 @@ pub(crate) trait Disk {
 
     /// Resolves symbolic links.
     fn target(&mut self, path: &Path) -> PathBuf;
-    /// Whether the path exists.
     fn exists(&mut self, path: &Path) -> bool;
     /// Opens a file for reading from the start and appending at the end. Creates it if it is missing.
     fn open(&mut self, path: &Path) -> io::Result<Self::File>;
@@ -25,13 +24,11 @@ pub(crate) trait Disk {
     fn read(&mut self, file: &mut Self::File, buffer: &mut [u8]) -> io::Result<usize>;
     /// Appends all bytes. After an error, any part of them may have been written.
     fn append(&mut self, file: &mut Self::File, bytes: &[u8]) -> io::Result<()>;
-    /// Truncates a file to `len` bytes.
     fn truncate(&mut self, file: &mut Self::File, len: u64) -> io::Result<()>;
     /// Waits until the content of a file is on the disk.
     fn sync(&mut self, file: &mut Self::File) -> io::Result<()>;
     /// Renames a file atomically, replacing an existing one.
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file.
     fn remove(&mut self, path: &Path) -> io::Result<()>;
     /// Waits until the name of a file is on the disk.
     fn sync_name(&mut self, path: &Path) -> io::Result<()>;
@@ -59,11 +56,7 @@ impl Disk for FileSystem {
             // A device or pipe can neither be read again nor replaced.
             return Err(io::Error::other("not a regular file"));
         }
-        let mut options = OpenOptions::new();
-        options.read(true).append(true).create(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o644);
-        options.open(path)
+        files::with_mode(0o644).read(true).append(true).create(true).open(path)
     }
 
     fn create(&mut self, path: &Path, like: &File) -> io::Result<File> {

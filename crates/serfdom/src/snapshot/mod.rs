@@ -30,22 +30,12 @@ const FAILURE_WINDOW: Duration = Duration::from_secs(20);
 #[derive(Debug, thiserror::Error)]
 #[error("failed to {step} snapshot: {step} {}: {}", .path.display(), error_text::errno(.error))]
 pub struct SnapshotError {
-    path: PathBuf,
-    step: &'static str,
-    #[source]
-    error: io::Error,
-}
-
-impl SnapshotError {
     /// The path of the file.
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
+    pub path: PathBuf,
+    step: &'static str,
     /// The error of the operating system.
-    pub fn error(&self) -> &io::Error {
-        &self.error
-    }
+    #[source]
+    pub error: io::Error,
 }
 
 /// Starts the writer thread, which opens and reads the file. Logs problems with its content.
@@ -62,7 +52,7 @@ pub(crate) async fn open(
         let _ending = ending;
         match Writer::open(FileSystem, &file, rejoin_after_leave) {
             Ok((writer, found)) => {
-                log_content(&file, &found, writer.is_shared());
+                log_content(&file, &found, writer.is_shared);
                 if opening.send(Ok(found.snapshot)).is_ok() {
                     run_writer(writer, &writes_received);
                 }
@@ -76,16 +66,16 @@ pub(crate) async fn open(
     }
     let interrupted = || Failed { step: "read", error: io::ErrorKind::Interrupted.into() };
     let snapshot = opened.await.unwrap_or_else(|_| Err(interrupted())).map_err(failed)?;
-    Ok((SnapshotWriter(writes), Flushed::new("snapshot", ended), snapshot))
+    Ok((SnapshotWriter(writes), Flushed { file: "snapshot", ended }, snapshot))
 }
 
 /// Writes until all senders are dropped.
-fn run_writer(mut writer: Writer<FileSystem>, writes_received: &mpsc::Receiver<(Write, Handler)>) {
+fn run_writer(mut writer: Writer<FileSystem>, writes_received: &mpsc::Receiver<(Write, ResultReceiver)>) {
     let mut log = FailureLog::default();
     while let Ok((write, node)) = writes_received.recv() {
         let result = writer.write(&write);
         if log.admit(&result, Instant::now()) {
-            log_result(writer.path(), &result);
+            log_result(&writer.path, &result);
         }
         // After the node has shut down, the file is written nevertheless.
         let _ = node.send_command(Command::SnapshotWritten { done: result.is_ok() });
@@ -123,10 +113,7 @@ fn log_content(path: &Path, found: &Found, is_shared: bool) {
         log::info!(target: "serf", "snapshot {path} is missing, restored it from {path}.compact");
     }
     if is_shared {
-        log::error!(
-            target: "serf",
-            "another process also writes snapshot {path}: give each node its own file"
-        );
+        log::error!(target: "serf", "another process also writes snapshot {path}: give each node its own file");
     }
     for skipped in &snapshot.skipped {
         log::warn!(target: "serf", "{skipped} ({path}:{})", skipped.line);
@@ -135,12 +122,8 @@ fn log_content(path: &Path, found: &Found, is_shared: bool) {
     if more > 0 {
         log::warn!(target: "serf", "skipped {more} more lines of snapshot {path}");
     }
-    if snapshot.torn > 0 {
-        log::warn!(
-            target: "serf",
-            "ignored the incomplete last line of snapshot {path} ({} bytes)",
-            snapshot.torn
-        );
+    if let torn @ 1.. = snapshot.torn {
+        log::warn!(target: "serf", "ignored the incomplete last line of snapshot {path} ({torn} bytes)");
     }
 }
 
@@ -148,15 +131,15 @@ fn log_content(path: &Path, found: &Found, is_shared: bool) {
 #[derive(Debug)]
 pub(crate) struct SnapshotWriter(
     // Needs no limit: the state machine has at most one pending write, and one more at the end.
-    mpsc::Sender<(Write, Handler)>,
+    mpsc::Sender<(Write, ResultReceiver)>,
 );
 
 /// The node that receives the result of a write.
-type Handler = RequestSender<NodeService>;
+type ResultReceiver = RequestSender<NodeService>;
 
 impl SnapshotWriter {
     /// Queues a write.
-    pub(crate) fn write(&self, write: Write, node: &Handler) {
+    pub(crate) fn write(&self, write: Write, node: &ResultReceiver) {
         // Cannot fail, because the thread outlives this sender.
         let _ = self.0.send((write, node.clone()));
     }

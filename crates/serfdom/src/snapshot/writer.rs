@@ -1,7 +1,6 @@
 //! Reads, repairs and writes one snapshot file. After each step, and if it is interrupted at any byte, the
 //! file system has a file from which a node can restart.
 
-use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -9,9 +8,9 @@ use serfdom_proto::serf::snapshot::{Replay, Snapshot, Write};
 
 use super::disk::Disk;
 
-/// Suffix of a rewritten file before it replaces the old one. HashiCorp's Serf removes the old file first, so
+/// Added extension of a rewritten file before it replaces the old one. HashiCorp's Serf removes the old file first, so
 /// after a crash there may be only the rewritten one.
-const SUFFIX: &str = ".compact";
+const EXTENSION: &str = "compact";
 /// Size of the read buffer, in bytes.
 const READ_BUFFER: usize = 64 << 10;
 
@@ -20,14 +19,16 @@ const READ_BUFFER: usize = 64 << 10;
 pub(super) struct Writer<D: Disk> {
     disk: D,
     file: D::File,
-    path: PathBuf,
+    /// With links resolved.
+    pub(super) path: PathBuf,
     temporary: PathBuf,
     /// Length of the complete lines in the file. None if it is not certain, or if another process writes to
     /// the file. Then the file is never truncated.
     whole: Option<u64>,
     /// The file ends with an incomplete line that could not be removed.
     is_torn: bool,
-    is_shared: bool,
+    /// Whether another process writes to the file, too.
+    pub(super) is_shared: bool,
 }
 
 /// The content of the file at the start.
@@ -73,11 +74,8 @@ impl<D: Disk> Writer<D> {
         }
         let mut replay = Replay::new(rejoin_after_leave);
         let mut buffer = vec![0; READ_BUFFER];
-        loop {
-            match disk.read(&mut file, &mut buffer).map_err(at("read"))? {
-                0 => break,
-                n => replay.feed(&buffer[..n]),
-            }
+        while let n @ 1.. = disk.read(&mut file, &mut buffer).map_err(at("read"))? {
+            replay.feed(&buffer[..n]);
         }
         let snapshot = replay.finish();
         let is_shared = !disk.try_lock(&file);
@@ -88,16 +86,6 @@ impl<D: Disk> Writer<D> {
         // complete one.
         writer.is_torn = snapshot.torn > 0 && !writer.truncate_torn_line();
         Ok((writer, Found { snapshot, is_recovered }))
-    }
-
-    /// The path of the file, with links resolved.
-    pub(super) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Whether another process writes to the file, too.
-    pub(super) fn is_shared(&self) -> bool {
-        self.is_shared
     }
 
     /// Performs a write of the state machine.
@@ -165,7 +153,5 @@ impl<D: Disk> Writer<D> {
 }
 
 fn temporary(path: &Path) -> PathBuf {
-    let mut name = OsString::from(path);
-    name.push(SUFFIX);
-    name.into()
+    path.with_added_extension(EXTENSION)
 }

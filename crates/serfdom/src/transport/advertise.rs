@@ -68,9 +68,6 @@ fn private_ip(interfaces: &[Interface]) -> Option<IpAddr> {
 }
 
 /// Lists the addresses of this host's interfaces that are up.
-///
-/// # Errors
-/// The operating system's error.
 pub fn interfaces() -> io::Result<Vec<Interface>> {
     let all = if_addrs::get_if_addrs()?;
     // A socket that is connected to a remote address gets the address of the default route's interface.

@@ -7,7 +7,7 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
-use std::{error, fmt, io};
+use std::{error, io};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
@@ -31,18 +31,17 @@ use crate::runtime::{Runtime, sleep};
 /// is cheap, and [`Credentials::replace`] changes all clones.
 ///
 /// ```no_run
-/// use serfdom::{Config, transport::{Credentials, Tls}};
-/// use std::sync::Arc;
-///
+/// # use serfdom::{Config, transport::{Credentials, Tls}};
 /// let credentials = Credentials::from_files("web-1.pem", "web-1.key", "ca.pem")?.bind_names(true);
-/// let config = Config { transport: Arc::new(Tls::new(&credentials)), ..Config::lan("web-1") };
+/// let config = Config { transport: std::sync::Arc::new(Tls::new(&credentials)), ..Config::lan("web-1") };
 /// # Ok::<(), serfdom::transport::CredentialsError>(())
 /// ```
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 pub struct Credentials {
     /// Shared by all clones and by the transports made from them.
+    #[debug(skip)]
     current: Arc<watch::Sender<Arc<Loaded>>>,
-    binds_names: bool,
+    pub(super) binds_names: bool,
 }
 
 struct Loaded {
@@ -141,32 +140,23 @@ impl Credentials {
             let pem = std::fs::read(path).map_err(|why| CredentialsError::new(&place, why))?;
             Ok::<_, CredentialsError>((pem, place))
         };
-        Self::load(read(certificate.as_ref())?, read(key.as_ref())?, read(authority.as_ref())?)
+        Self::load([read(certificate.as_ref())?, read(key.as_ref())?, read(authority.as_ref())?])
     }
 
     /// Like [`Credentials::from_files`], but takes the PEM data itself.
-    ///
-    /// # Errors
-    /// The data cannot be parsed, the key does not match the certificate, or peers would reject the
-    /// certificate.
     pub fn from_pem(
         certificate: impl AsRef<[u8]>,
         key: impl AsRef<[u8]>,
         authority: impl AsRef<[u8]>,
     ) -> Result<Self, CredentialsError> {
-        let argument = |pem: &[u8], name: &str| (pem.to_vec(), format!("the `{name}` argument"));
-        Self::load(
-            argument(certificate.as_ref(), "certificate"),
-            argument(key.as_ref(), "key"),
-            argument(authority.as_ref(), "authority"),
-        )
+        let all =
+            [(certificate.as_ref(), "certificate"), (key.as_ref(), "key"), (authority.as_ref(), "authority")];
+        Self::load(all.map(|(pem, name)| (pem.to_vec(), format!("the `{name}` argument"))))
     }
 
-    fn load(
-        (certificate, place): (Vec<u8>, String),
-        (key, key_place): (Vec<u8>, String),
-        (authority, authority_place): (Vec<u8>, String),
-    ) -> Result<Self, CredentialsError> {
+    /// Parses the PEM data of certificate, key and authority. Each comes with its source, for error messages.
+    fn load(sources: [(Vec<u8>, String); 3]) -> Result<Self, CredentialsError> {
+        let [(certificate, place), (key, key_place), (authority, authority_place)] = sources;
         let chain = parse_all(&certificate, &place, "a certificate")?;
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(|why| {
             let expected = "expected a private key in PEM, without a passphrase (`openssl pkey` removes it)";
@@ -207,21 +197,9 @@ impl Credentials {
     }
 
     /// Applies the certificate, the key, the authorities and the revocation lists of `new` to all clones of
-    /// these credentials, and to all running transports made from them. The setting of
-    /// [`Credentials::bind_names`] does not change.
+    /// these credentials, and to all running transports made from them. [`Credentials::bind_names`] does not change.
     ///
-    /// New connections use the new credentials at once. QUIC connections whose peer is no longer accepted are
-    /// closed.
-    ///
-    /// ```no_run
-    /// # use serfdom::transport::{Credentials, Quic};
-    /// let credentials = Credentials::from_files("web-1.pem", "web-1.key", "ca.pem")?;
-    /// let transport = Quic::new(&credentials);
-    /// // Later, while a node runs on it:
-    /// let new = Credentials::from_files("web-1.pem", "web-1.key", "ca.pem")?;
-    /// credentials.replace(&new.with_revocations(std::fs::read("revoked.pem")?)?);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
+    /// New connections use the new credentials at once. QUIC connections whose peer is no longer accepted are closed.
     pub fn replace(&self, new: &Self) {
         self.current.send_replace(new.loaded());
     }
@@ -266,10 +244,6 @@ impl Credentials {
         let mut config = self.loaded().client.clone();
         config.alpn_protocols = vec![protocol.to_vec()];
         Arc::new(config)
-    }
-
-    pub(super) fn binds_names(&self) -> bool {
-        self.binds_names
     }
 
     /// The certificate of a peer for the driver, if names are bound.
@@ -321,12 +295,6 @@ impl Credentials {
         let secret = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, self.loaded().key.secret_der());
         let key = ring::hmac::sign(&secret, purpose.as_bytes());
         ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key.as_ref())
-    }
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credentials").field("binds_names", &self.binds_names).finish_non_exhaustive()
     }
 }
 
@@ -441,13 +409,10 @@ impl PeerCertificate for PeerChain {
 
 /// Checks that a certificate carries the name of a node.
 fn verify_name(chain: &[CertificateDer<'_>], node: &Name) -> io::Result<()> {
-    let name = ServerName::try_from(node.as_ref()).map_err(|_| {
-        let why = "cannot be in a certificate: it is neither a DNS name nor an IP address";
-        io::Error::other(format!(
-            "node name {:?} {why}; rename the node, or disable `bind_names`",
-            node.to_string()
-        ))
-    })?;
+    let why = "cannot be in a certificate: it is neither a DNS name nor an IP address";
+    let invalid =
+        |_| format!("node name {:?} {why}; rename the node, or disable `bind_names`", node.to_string());
+    let name = ServerName::try_from(node.as_bytes()).map_err(invalid).map_err(io::Error::other)?;
     let own = chain.first().ok_or(Error::NoCertificatesPresented);
     own.and_then(|own| verify_server_name(&ParsedCertificate::try_from(own)?, &name))
         .map_err(|why| PeerVerificationError::from(why).into())

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::Mutex;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 
@@ -25,24 +26,7 @@ const WINDOW: usize = 256 << 10;
 const FREE_PORTS: std::ops::RangeInclusive<u16> = 49_152..=65_535;
 
 /// An in-memory network. Clones share the network, so nodes that are bound to one clone are reachable through
-/// all of them.
-///
-/// ```
-/// use serfdom::{Config, Serf, transport::Memory};
-/// use std::sync::Arc;
-///
-/// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-/// let network = Arc::new(Memory::new());
-/// let config = |name: &str, ip: &str| -> Result<Config, Box<dyn std::error::Error>> {
-///     Ok(Config { bind: format!("{ip}:7946").parse()?, transport: network.clone(), ..Config::local(name) })
-/// };
-/// let (a, _) = Serf::start(config("a", "10.0.0.1")?).await?;
-/// let (b, _) = Serf::start(config("b", "10.0.0.2")?).await?;
-/// b.join(["10.0.0.1"]).await?;
-/// assert_eq!(b.members().len(), 2);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// # }).unwrap();
-/// ```
+/// all of them. Give each node a clone as its [`crate::Config::transport`], and an IP address of its own to bind.
 #[derive(Debug, Clone, Default)]
 pub struct Memory(Arc<Mutex<BTreeMap<SocketAddr, Port>>>);
 
@@ -61,13 +45,9 @@ impl Memory {
         Self::default()
     }
 
-    fn ports(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Port>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the port that is bound to an address.
     fn port(&self, to: &Address) -> Option<Port> {
-        self.ports().get(&to.socket_addr()?).cloned()
+        self.0.lock().get(&to.socket_addr()?).cloned()
     }
 }
 
@@ -77,7 +57,7 @@ impl Transport for Memory {
         if addr.ip().is_unspecified() {
             return Err(taken(io::ErrorKind::AddrNotAvailable));
         }
-        let mut ports = self.ports();
+        let mut ports = self.0.lock();
         ports.retain(|_, port| !port.datagrams.is_closed() || !port.connections.is_closed());
         let is_free = |local: &SocketAddr| !ports.contains_key(local);
         let local = match addr.port() {

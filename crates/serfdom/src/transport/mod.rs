@@ -31,9 +31,6 @@ pub use self::udp_tcp::UdpTcp;
 /// Carries datagrams and connections between nodes. All nodes of a cluster must use the same transport.
 pub trait Transport: fmt::Debug + Send + Sync + 'static {
     /// Binds an address for sending and receiving, with sockets of this runtime. Port 0 selects a free port.
-    ///
-    /// # Errors
-    /// The address cannot be bound. No socket stays open.
     fn bind(&self, addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError>;
 
     /// Whether the transport reports the certificates of peers and verifies the names in them. Becomes
@@ -44,7 +41,8 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
 }
 
 /// The bound sockets of a node.
-#[derive(Debug)]
+#[derive(derive_more::Debug)]
+#[debug("Sockets({local})")]
 pub struct Sockets {
     /// The requested address, with the port that was bound.
     pub local: SocketAddr,
@@ -56,35 +54,19 @@ pub struct Sockets {
     pub dialer: Arc<dyn Dialer>,
 }
 
-/// The sockets of a node could not be bound. No socket stays open.
+/// The sockets of a node could not be bound at the requested `addr`. No socket stays open.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum BindError {
-    /// The TCP listener could not be opened.
     #[error("failed to start TCP listener on {:?} port {}: listen tcp {addr}: {}", addr.ip().to_string(), addr.port(), error_text::call("bind", source))]
-    Tcp {
-        /// The requested address.
-        addr: SocketAddr,
-        /// The operating system's error.
-        source: io::Error,
-    },
-    /// The UDP socket could not be opened.
+    Tcp { addr: SocketAddr, source: io::Error },
     #[error("failed to start UDP listener on {:?} port {}: listen udp {addr}: {}", addr.ip().to_string(), addr.port(), error_text::call("bind", source))]
-    Udp {
-        /// The requested address, with the port of the TCP listener.
-        addr: SocketAddr,
-        /// The operating system's error.
-        source: io::Error,
-    },
+    Udp { addr: SocketAddr, source: io::Error },
     /// The operating system rejected every size of the receive buffer.
     #[error("failed to resize UDP buffer: {}", error_text::call("setsockopt", .0))]
-    ReceiveBuffer(io::Error),
+    ReceiveBuffer(#[source] io::Error),
     /// The transport could not be set up for a reason other than its sockets.
     #[error("failed to start the transport on {addr}: {source}")]
-    Transport {
-        /// The requested address.
-        addr: SocketAddr,
-        /// The cause.
-        source: Box<dyn error::Error + Send + Sync>,
-    },
+    Transport { addr: SocketAddr, source: Box<dyn error::Error + Send + Sync> },
 }

@@ -1,7 +1,4 @@
-//! TLS over TCP, and plain UDP beside it. Streams are encrypted, and both ends present a certificate.
-//!
-//! Datagrams are not protected by TLS, and most gossip is datagrams. Encrypt them with gossip keys
-//! ([`crate::Config::keys`]), or use QUIC. Otherwise any host that can send to the port can forge gossip.
+//! TLS over TCP, and plain UDP beside it.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -28,16 +25,8 @@ const PROTOCOL: &[u8] = b"serf-tls/1";
 /// [`stream_timeout`](serfdom_proto::swim::Config::stream_timeout). Before that, a connection needs only a
 /// socket and a few hundred bytes. Sessions are not resumed, so every stream verifies the certificates again.
 ///
-/// ```no_run
-/// use serfdom::{Config, Key, transport::{Credentials, Tls}};
-/// use std::sync::Arc;
-///
-/// let credentials = Credentials::from_files("web-1.pem", "web-1.key", "ca.pem")?;
-/// let transport = Arc::new(Tls::new(&credentials));
-/// // UDP packets are encrypted only by the gossip keys.
-/// let config = Config { transport, keys: vec![Key::new(&[7; 32])?], ..Config::lan("web-1") };
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
+/// TLS does not protect datagrams, and most gossip is datagrams. Encrypt them with `gossip.keys`, or use QUIC. Otherwise
+/// any host that can send to the port can forge gossip. [`Credentials`] has an example.
 #[derive(Debug, Clone)]
 pub struct Tls {
     credentials: Credentials,
@@ -59,7 +48,7 @@ impl Tls {
 
 impl Transport for Tls {
     fn verifies_names(&self) -> bool {
-        self.credentials.binds_names()
+        self.credentials.binds_names
     }
 
     /// Binds TCP and UDP as [`UdpTcp`] does.
@@ -126,9 +115,6 @@ impl Tls {
                 ends,
             })
         });
-        if checked.is_err() {
-            self.refusals.fetch_add(1, Relaxed);
-        }
-        checked
+        checked.inspect_err(|_| _ = self.refusals.fetch_add(1, Relaxed))
     }
 }

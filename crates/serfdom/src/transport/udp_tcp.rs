@@ -31,12 +31,7 @@ impl Transport for UdpTcp {
     /// system supports that. With port 0, up to ten ports are tried.
     fn bind(&self, addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
         let attempts = if addr.port() == 0 { ATTEMPTS } else { 1 };
-        for _ in 1..attempts {
-            if let Ok(sockets) = bind(addr, runtime) {
-                return Ok(sockets);
-            }
-        }
-        bind(addr, runtime)
+        (1..attempts).find_map(|_| bind(addr, runtime).ok()).map_or_else(|| bind(addr, runtime), Ok)
     }
 }
 

@@ -16,14 +16,11 @@ use crate::{on_both, within};
 /// A configuration with fast gossip and slow probes, so that a live member never becomes suspected, even on a
 /// slow machine.
 pub(crate) fn config(name: &str, bind: &str) -> Config {
-    let mut config = Config {
-        bind: bind.parse().unwrap(),
-        broadcast_timeout: crate::LIMIT,
-        leave_propagate_delay: Duration::from_millis(50),
-        // Queries end when all members have answered, not by timeout.
-        query_timeout_mult: 10_000,
-        ..Config::local(name)
-    };
+    let mut config = Config { bind: bind.parse().unwrap(), ..Config::local(name) };
+    config.broadcast_timeout = crate::LIMIT;
+    config.leave_propagate_delay = Duration::from_millis(50);
+    // Queries end when all members have answered, not by timeout.
+    config.query_timeout_mult = 10_000;
     config.gossip.probe_interval = crate::LIMIT;
     config.gossip.probe_timeout = crate::LIMIT / 2;
     config.gossip.gossip_interval = Duration::from_millis(20);
@@ -169,7 +166,8 @@ fn tags_reach_all_members() {
     on_both(async || {
         let a = start("a", "127.0.0.1:0").await;
         let tags = Tags::from([("role".into(), "web".into())]);
-        let (b, _) = Serf::start(Config { tags: tags.clone(), ..config("b", "127.0.0.2:0") }).await.unwrap();
+        let (b, _) =
+            Serf::start(crate::changed(config("b", "127.0.0.2:0"), |c| c.tags = tags.clone())).await.unwrap();
         within(b.join([addr(&a)])).await.unwrap();
         becomes(&a, "b", Some(Status::Alive)).await;
         assert_eq!(a.member("b").unwrap().tags(), tags);
@@ -192,7 +190,7 @@ pub(crate) fn key(byte: u8, len: usize) -> Key {
 }
 
 pub(crate) async fn encrypted(name: &str, bind: &str, key: Key) -> Serf {
-    Serf::start(Config { keys: vec![key], ..config(name, bind) }).await.unwrap().0
+    Serf::start(crate::changed(config(name, bind), |c| c.gossip.keys = vec![key])).await.unwrap().0
 }
 
 #[test]
@@ -227,7 +225,10 @@ fn keys_of_every_length_encrypt_and_wrong_keys_are_rejected() {
 fn node_with_other_label_cannot_join() {
     on_both(async || {
         let labelled = async |name: &str, bind: &str, label: &str| {
-            Serf::start(Config { label: label.into(), ..config(name, bind) }).await.unwrap().0
+            Serf::start(crate::changed(config(name, bind), |c| c.gossip.label = label.into()))
+                .await
+                .unwrap()
+                .0
         };
         let a = labelled("a", "127.0.0.1:0", "blue").await;
         let b = labelled("b", "127.0.0.2:0", "blue").await;
@@ -400,7 +401,7 @@ fn failed_start_releases_the_port() {
         for (result, text) in [
             (with(|c| c.protocol_version = 9).await, "Serf protocol version 9 is not in the range [2, 5]"),
             (with(long).await, "Encoded length of tags exceeds limit of 512 bytes"),
-            (with(|c| c.label = vec![0; 300]).await, "the label is 300 bytes long; the limit is 255"),
+            (with(|c| c.gossip.label = vec![0; 300]).await, "the label is 300 bytes long; the limit is 255"),
         ] {
             let error = result.unwrap_err();
             assert!(matches!(error, StartError::Config(_)));

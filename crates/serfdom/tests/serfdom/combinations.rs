@@ -89,7 +89,7 @@ mod runners {
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let runtime = Arc::new(Tokio::new(tokio.handle().clone()));
         // Runs outside of the runtime, since handles do not need one.
-        serfdom::runtime::block_on(case(World { runtime, transport }));
+        smol::block_on(case(World { runtime, transport }));
     }
 
     #[cfg(feature = "smol")]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serfdom::proto::serf::EventTooLong;
-use serfdom::{Config, Error, Event, Events, Failure, Serf, Status, UserEvent};
+use serfdom::{Error, Event, Events, Failure, Serf, Status, UserEvent};
 
 use crate::cluster::{addr, becomes, config, start};
 use crate::{on_both, within};
@@ -100,7 +100,8 @@ fn too_long_event_is_rejected_and_not_delivered() {
             let got = next(events).await;
             assert_eq!((got.ltime, got.name), (1, "short".into()));
         }
-        let wrong = Config { user_event_size_limit: 10_000, ..config("c", "127.0.0.3:0") };
+        let mut wrong = config("c", "127.0.0.3:0");
+        wrong.user_event_size_limit = 10_000;
         let error = Serf::start(wrong).await.unwrap_err();
         assert_eq!(error.to_string(), "user event size limit exceeds limit of 9216 bytes");
     });
@@ -111,7 +112,7 @@ fn too_long_event_is_rejected_and_not_delivered() {
 fn raised_limit_allows_long_events() {
     on_both(async || {
         let generous = |name: &str, bind: &str| {
-            Serf::start(Config { user_event_size_limit: 9216, ..config(name, bind) })
+            Serf::start(crate::changed(config(name, bind), |c| c.user_event_size_limit = 9216))
         };
         let (a, mut at_a) = generous("a", "127.0.0.1:0").await.unwrap();
         for len in [1000, 9000] {
@@ -158,13 +159,12 @@ fn join_ignores_old_events_and_replay_delivers_them() {
 #[test]
 fn short_coalesce_period_delivers_latest_event() {
     on_both(async || {
-        let (a, mut events) = Serf::start(Config {
-            user_coalesce_period: Duration::from_millis(50),
-            user_quiescent_period: Duration::from_millis(10),
-            coalesce_period: Duration::from_millis(50),
-            quiescent_period: Duration::from_millis(10),
-            ..config("a", "127.0.0.1:0")
-        })
+        let (a, mut events) = Serf::start(crate::changed(config("a", "127.0.0.1:0"), |c| {
+            c.user_coalesce_period = Duration::from_millis(50);
+            c.user_quiescent_period = Duration::from_millis(10);
+            c.coalesce_period = Duration::from_millis(50);
+            c.quiescent_period = Duration::from_millis(10);
+        }))
         .await
         .unwrap();
         for n in 1..=20_u8 {
@@ -191,13 +191,12 @@ fn short_coalesce_period_delivers_latest_event() {
 #[test]
 fn coalesced_events_are_delivered_at_shutdown() {
     on_both(async || {
-        let (a, mut events) = Serf::start(Config {
-            coalesce_period: FOR_EVER,
-            quiescent_period: FOR_EVER,
-            user_coalesce_period: FOR_EVER,
-            user_quiescent_period: FOR_EVER,
-            ..config("a", "127.0.0.1:0")
-        })
+        let (a, mut events) = Serf::start(crate::changed(config("a", "127.0.0.1:0"), |c| {
+            c.coalesce_period = FOR_EVER;
+            c.quiescent_period = FOR_EVER;
+            c.user_coalesce_period = FOR_EVER;
+            c.user_quiescent_period = FOR_EVER;
+        }))
         .await
         .unwrap();
         let b = start("b", "127.0.0.2:0").await;

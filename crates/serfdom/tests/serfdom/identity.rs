@@ -5,7 +5,7 @@ use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::sync::Arc;
 
 use serfdom::{
-    Config, Error, Event, Events, Identity, InvalidIdentity, Key, MemberEventKind, Name, NodeAddress, Query,
+    Config, ConversionError, Error, Event, Events, Identity, Key, MemberEventKind, Name, NodeAddress, Query,
     QueryReply, Serf, StartError, Stats, Status, Tags,
 };
 
@@ -30,11 +30,11 @@ impl Identity for Rack {
         self.to_string().as_str().into()
     }
 
-    fn from_name(name: &Name) -> Result<Self, InvalidIdentity> {
-        let text = str::from_utf8(name.as_bytes()).map_err(InvalidIdentity::new)?;
-        let (hall, row) = text.split_once('-').ok_or_else(|| InvalidIdentity::new("no hall"))?;
-        let hall = hall.parse().map_err(InvalidIdentity::new)?;
-        Ok(Self { hall, row: row.parse().map_err(InvalidIdentity::new)? })
+    fn from_name(name: &Name) -> Result<Self, ConversionError> {
+        let text = str::from_utf8(name.as_bytes()).map_err(ConversionError::new)?;
+        let (hall, row) = text.split_once('-').ok_or_else(|| ConversionError::new("no hall"))?;
+        let hall = hall.parse().map_err(ConversionError::new)?;
+        Ok(Self { hall, row: row.parse().map_err(ConversionError::new)? })
     }
 }
 
@@ -46,7 +46,9 @@ const fn rack(row: u16) -> Rack {
 }
 
 fn settings(row: u16, bind: &str) -> Config {
-    Config { keys: vec![Key::new(&[7; 32]).unwrap()], ..config(&rack(row).to_string(), bind) }
+    crate::changed(config(&rack(row).to_string(), bind), |c| {
+        c.gossip.keys = vec![Key::new(&[7; 32]).unwrap()]
+    })
 }
 
 async fn node(row: u16, bind: &str) -> (Node, Events<Told>) {
@@ -54,7 +56,7 @@ async fn node(row: u16, bind: &str) -> (Node, Events<Told>) {
 }
 
 async fn plain(name: &str, bind: &str) -> Serf {
-    Serf::start(Config { node_name: name.into(), ..settings(0, bind) }).await.unwrap().0
+    Serf::start(crate::changed(settings(0, bind), |c| c.gossip.name = name.into())).await.unwrap().0
 }
 
 async fn first<T>(events: &mut Events<Told>, pick: impl Fn(Told) -> Option<T>) -> T {
@@ -194,7 +196,8 @@ fn member_accepted_by_others_is_rejected_by_typed_node() {
 fn own_name_and_address_must_convert_to_node_types() {
     on_both(async || {
         let start = async |name: &str| {
-            Node::start_typed(Config { node_name: name.into(), ..settings(1, "127.0.0.1:0") }).await
+            Node::start_typed(crate::changed(settings(1, "127.0.0.1:0"), |c| c.gossip.name = name.into()))
+                .await
         };
         for (name, why) in [
             ("web-1", "node name 'web-1': invalid digit found in string"),

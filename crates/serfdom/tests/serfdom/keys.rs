@@ -31,7 +31,10 @@ impl Drop for Directory {
 async fn keeping(name: &str, bind: &str, keys: &[Key], file: &Path) -> Serf {
     let keys = keys.to_vec();
     let keyring_file = Some(file.to_owned());
-    Serf::start(Config { keys, keyring_file, ..config(name, bind) }).await.unwrap().0
+    Serf::start(crate::changed(Config { keyring_file, ..config(name, bind) }, |c| c.gossip.keys = keys))
+        .await
+        .unwrap()
+        .0
 }
 
 fn texts(report: &KeyReport) -> Vec<&str> {
@@ -98,7 +101,7 @@ fn key_report_contains_errors_of_nodes() {
             assert_eq!(report.check().unwrap_err().to_string(), "1/1 nodes reported failure");
             assert_eq!(texts(&report), [want]);
         }
-        let mut missing = KeyReport::default();
+        let mut missing = KeyReport::<serfdom::Name>::new(0);
         (missing.num_nodes, missing.num_resp) = (3, 2);
         assert_eq!(missing.check().unwrap_err().to_string(), "2/3 nodes reported success");
 

@@ -50,3 +50,9 @@ fn on_both<F: Future<Output = ()> + Send + 'static>(test: impl Fn() -> F) {
     let multi = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     multi.block_on(async { tokio::spawn(test()).await.unwrap() });
 }
+
+/// Returns a configuration after a change.
+fn changed(mut config: serfdom::Config, change: impl FnOnce(&mut serfdom::Config)) -> serfdom::Config {
+    change(&mut config);
+    config
+}

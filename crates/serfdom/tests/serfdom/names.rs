@@ -1,6 +1,6 @@
 //! Name conflicts between two nodes.
 
-use serfdom::{Closed, Config, Error, Event, Events, NodeState, Serf, Status};
+use serfdom::{Closed, Error, Event, Events, NodeState, Serf, Status};
 
 use crate::cluster::{addr, becomes, config, start};
 use crate::{on_both, within};
@@ -22,7 +22,8 @@ fn later_node_loses_name_conflict_and_shuts_down() {
         becomes(&a, "dup", Some(Status::Alive)).await;
         // Members have one second to answer the conflict query. If that is too short on a slow machine, the
         // query is repeated.
-        let config = Config { query_timeout_mult: 50, ..config("dup", "127.0.0.3:0") };
+        let mut config = config("dup", "127.0.0.3:0");
+        config.query_timeout_mult = 50;
         let (second, events) = Serf::start(config).await.unwrap();
         within(async {
             let closed = second.closed();

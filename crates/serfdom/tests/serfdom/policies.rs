@@ -12,11 +12,11 @@ use crate::cluster::{addr, becomes, config, start};
 use crate::{on_both, until, within};
 
 fn with(name: &str, bind: &str, policies: Policies) -> Config {
-    Config { policies, ..config(name, bind) }
+    crate::changed(config(name, bind), |c| c.policies = policies)
 }
 
 fn tagged(name: &str, bind: &str, key: &str) -> Config {
-    Config { tags: Tags::from([(key.to_owned(), "x".to_owned())]), ..config(name, bind) }
+    crate::changed(config(name, bind), |c| c.tags = Tags::from([(key.to_owned(), "x".to_owned())]))
 }
 
 fn nobody_banned(members: &[Member]) -> Result<(), Refusal> {
@@ -73,8 +73,8 @@ fn reap_policy_sets_time_per_member() {
                 })),
                 ..Policies::default()
             };
-        let keeper =
-            Config { reap_interval: Duration::from_millis(50), ..with("a", "127.0.0.1:0", policies) };
+        let mut keeper = with("a", "127.0.0.1:0", policies);
+        keeper.reap_interval = Duration::from_millis(50);
         let (keeper, _) = Serf::start(keeper).await.unwrap();
         let (spare, _) = Serf::start(tagged("spare", "127.0.0.2:0", "spare")).await.unwrap();
         let dear = start("dear", "127.0.0.3:0").await;
@@ -169,7 +169,8 @@ fn ack_payload_is_delivered_and_coordinates_still_work() {
 #[test]
 fn ping_policy_without_coordinates_is_rejected() {
     on_both(async || {
-        let config = Config { disable_coordinates: true, ..probing("a", "127.0.0.1:0", &Load::new(1)) };
+        let mut config = probing("a", "127.0.0.1:0", &Load::new(1));
+        config.disable_coordinates = true;
         let error = Serf::start(config).await.unwrap_err();
         assert!(matches!(error, StartError::Config(serfdom::ConfigError::PingPolicy)), "{error}");
     });

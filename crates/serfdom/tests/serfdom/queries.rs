@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serfdom::proto::serf::RespondError;
 use serfdom::{
-    Config, Error, Event, Events, Failure, Query, QueryEvent, QueryOutcome, QueryReply, QueryResponses, Serf,
+    Error, Event, Events, Failure, Query, QueryEvent, QueryOutcome, QueryReply, QueryResponses, Serf,
 };
 
 use crate::cluster::{addr, becomes, config, start};
@@ -101,7 +101,8 @@ fn filters_select_the_queried_nodes() {
     on_both(async || {
         let tags = [("role".into(), "web".into())].into();
         let a = start("a", "127.0.0.1:0").await;
-        let (b, _) = Serf::start(Config { tags, ..config("b", "127.0.0.2:0") }).await.unwrap();
+        let (b, _) =
+            Serf::start(crate::changed(config("b", "127.0.0.2:0"), |c| c.tags = tags)).await.unwrap();
         within(b.join([addr(&a)])).await.unwrap();
         becomes(&a, "b", Some(serfdom::Status::Alive)).await;
         for (node, name) in [(&a, "a"), (&b, "b")] {
@@ -144,11 +145,10 @@ fn only_one_subscriber_can_answer() {
 #[test]
 fn exceeded_size_limits_are_reported() {
     on_both(async || {
-        let (a, _) = Serf::start(Config {
-            query_size_limit: 200,
-            query_response_size_limit: 300,
-            ..config("a", "127.0.0.1:0")
-        })
+        let (a, _) = Serf::start(crate::changed(config("a", "127.0.0.1:0"), |c| {
+            c.query_size_limit = 200;
+            c.query_response_size_limit = 300;
+        }))
         .await
         .unwrap();
         let mut events = a.subscribe();
@@ -161,8 +161,9 @@ fn exceeded_size_limits_are_reported() {
             "response exceeds limit of 300 bytes"
         );
         query.respond([0; 200]).await.unwrap();
-        let (old, _) =
-            Serf::start(Config { protocol_version: 3, ..config("old", "127.0.0.2:0") }).await.unwrap();
+        let (old, _) = Serf::start(crate::changed(config("old", "127.0.0.2:0"), |c| c.protocol_version = 3))
+            .await
+            .unwrap();
         assert_eq!(old.query(Query::new("q")).await.unwrap_err().to_string(), "Feature not supported");
     });
 }

@@ -90,10 +90,10 @@ fn leave_is_recorded_and_prevents_rejoin_unless_configured() {
     on_both(async || {
         for rejoin in [false, true] {
             let place = Addresses::new();
-            let settings = |bind: &str| Config {
-                rejoin_after_leave: rejoin,
-                leave_propagate_delay: Duration::ZERO,
-                ..recording("a", bind, &place)
+            let settings = |bind: &str| {
+                crate::changed(Config { rejoin_after_leave: rejoin, ..recording("a", bind, &place) }, |c| {
+                    c.leave_propagate_delay = Duration::ZERO
+                })
             };
             let (a, _) = Serf::start(settings("127.0.72.1:0")).await.unwrap();
             let b = start("b", "127.0.72.2:0").await;
@@ -151,7 +151,7 @@ fn invalid_snapshot_path_is_reported_like_hashicorp_serf() {
                 format!("Failed to setup snapshot: failed to open snapshot: {why}")
             );
             let StartError::Snapshot(error) = error else { panic!("{error:?}") };
-            assert_eq!(error.path(), Path::new(path));
+            assert_eq!(error.path, Path::new(path));
         }
     });
 }

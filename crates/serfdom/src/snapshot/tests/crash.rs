@@ -250,7 +250,7 @@ fn file_shared_by_two_processes_is_not_truncated() {
     let world = begin();
     world.share();
     let (mut writer, found) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
-    assert!(writer.is_shared() && found.snapshot.torn == 15);
+    assert!(writer.is_shared && found.snapshot.torn == 15);
     writer.write(&append("clock: 6\n", false)).unwrap();
     let file = String::from_utf8(world.file(PATH).unwrap()).unwrap();
     assert_eq!(file, format!("{BEGIN}event-clock: 99 \nclock: 6\n"));

@@ -82,12 +82,12 @@ fn second_writer_detects_the_first_even_after_rewrite() {
     let directory = Directory::new();
     let path = directory.path().join("snap");
     let mut first = open(&path);
-    assert!(!first.is_shared());
-    assert!(open(&path).is_shared());
+    assert!(!first.is_shared);
+    assert!(open(&path).is_shared);
     first.write(&replace("clock: 7\n")).unwrap();
-    assert!(open(&path).is_shared());
+    assert!(open(&path).is_shared);
     drop(first);
-    assert!(!open(&path).is_shared());
+    assert!(!open(&path).is_shared);
 }
 
 #[test]

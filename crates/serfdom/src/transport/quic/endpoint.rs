@@ -5,30 +5,30 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::fmt::Display;
-use std::future::Future;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quinn::{Connecting, Connection, ConnectionError, EndpointConfig, Incoming, Side, VarInt};
 use quinn_proto::RandomConnectionIdGenerator;
 use rustls::AlertDescription;
-use serfdom_proto::swim::PeerCertificate;
+use serfdom_proto::swim::{Host, PeerCertificate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use super::runtime::{QuinnRuntime, Socket};
 use super::stream::Stream;
 use super::{CLOSE_MAX, DATAGRAMS_WINDOW, Quic};
-use crate::Name;
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::transport::credentials::{PeerChain, hint};
 use crate::transport::{BindError, udp_tcp};
+use crate::{Address, Name};
 
 /// Maximum number of established connections. A further one closes the oldest one without streams.
 const CONNECTIONS_MAX: usize = 1024;
@@ -76,7 +76,7 @@ struct State {
     /// Established connections, oldest first.
     links: BTreeMap<u64, Arc<Link>>,
     /// Incoming connections in the handshake, oldest first. Removing one closes it.
-    handshakes: BTreeMap<u64, (IpAddr, Outcome)>,
+    handshakes: BTreeMap<u64, (Host, Outcome)>,
 }
 
 /// The newest connection to an address.
@@ -147,13 +147,9 @@ impl Endpoint {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends queued datagrams, closes all connections, and waits until the peers were notified.
     pub(super) async fn finish(&self) {
-        let links: Vec<_> = self.state().links.values().cloned().collect();
+        let links: Vec<_> = self.state.lock().links.values().cloned().collect();
         let sent = async {
             for link in links {
                 while link.connection.datagram_send_buffer_space() < DATAGRAMS_WINDOW
@@ -184,7 +180,7 @@ impl Endpoint {
 
     fn begin_handshake(self: &Arc<Self>, incoming: Incoming) {
         let peer = canonical(incoming.remote_address());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.handshakes.len() >= HANDSHAKES_UNVALIDATED && !incoming.remote_address_validated() {
             // This fails only if the address was validated.
             let _ = incoming.retry();
@@ -201,7 +197,7 @@ impl Endpoint {
         };
         let (done, outcome) = watch::channel(None);
         let id = self.next.fetch_add(1, Relaxed);
-        state.handshakes.insert(id, (network(peer.ip()), outcome));
+        state.handshakes.insert(id, (Address::from(peer).host.network(), outcome));
         if state.handshakes.len() > HANDSHAKES_MAX {
             self.close_handshake(&mut state);
         }
@@ -212,14 +208,14 @@ impl Endpoint {
     /// Closes the oldest incoming handshake of the host that has most of them. So new peers can connect while
     /// an attacker starts many handshakes and completes none.
     fn close_handshake(&self, state: &mut State) {
-        let mut hosts: BTreeMap<IpAddr, (usize, u64)> = BTreeMap::new();
+        let mut hosts: BTreeMap<Host, (usize, u64)> = BTreeMap::new();
         for (id, (host, _)) in &state.handshakes {
-            hosts.entry(*host).or_insert((0, *id)).0 += 1;
+            hosts.entry(host.clone()).or_insert((0, *id)).0 += 1;
         }
         let busiest = hosts.into_iter().max_by_key(|(_, (count, id))| (*count, Reverse(*id)));
         if let Some((host, (_, id))) = busiest {
             state.handshakes.remove(&id);
-            self.quic.count(|stats| stats.refused += 1);
+            self.quic.stats.lock().refused += 1;
             self.socket.warn(format_args!("Too many incoming QUIC handshakes, closed one from={host}"));
         }
     }
@@ -258,7 +254,7 @@ impl Endpoint {
             }
             () = done.closed() => Err(ConnectionError::LocallyClosed),
         };
-        self.state().handshakes.remove(&id);
+        self.state.lock().handshakes.remove(&id);
         let why = match result {
             Ok(connection) => {
                 let link = self.established(id, peer, connection, &done);
@@ -274,7 +270,7 @@ impl Endpoint {
             self.refuse(peer, why);
         }
         done.send_replace(Some(Err(why)));
-        let was_established = self.state().links.remove(&id).is_some();
+        let was_established = self.state.lock().links.remove(&id).is_some();
         if self.is_newest(id, peer) && (!was_established || rejected.is_some()) {
             sleep(&*self.runtime, PAUSE).await;
         }
@@ -284,12 +280,12 @@ impl Endpoint {
     fn established(&self, id: u64, peer: SocketAddr, connection: Connection, done: &Done) -> Arc<Link> {
         let chain = connection.peer_identity().and_then(|chain| chain.downcast().ok());
         let certificate = Arc::new(PeerChain(chain.map_or_else(Vec::new, |chain| *chain)));
-        self.quic.count(|stats| match connection.side() {
-            Side::Client => stats.dialled += 1,
-            Side::Server => stats.accepted += 1,
-        });
+        match connection.side() {
+            Side::Client => self.quic.stats.lock().dialled += 1,
+            Side::Server => self.quic.stats.lock().accepted += 1,
+        }
         let link = Arc::new(Link { id, connection, peer, certificate, in_use: Arc::default() });
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.links.len() >= CONNECTIONS_MAX {
             let is_idle = |link: &&Arc<Link>| {
                 Arc::strong_count(&link.in_use) == 1 && link.connection.close_reason().is_none()
@@ -324,7 +320,7 @@ impl Endpoint {
                 stream = connection.accept_bi() => {
                     // If too many wait, the stream is dropped, which resets it.
                     if self.accepted.try_send(Stream::new(link, stream?)).is_err() {
-                        self.quic.count(|stats| stats.refused += 1);
+                        self.quic.stats.lock().refused += 1;
                     }
                 }
                 stream = connection.accept_uni() => {
@@ -363,12 +359,12 @@ impl Endpoint {
     }
 
     fn is_newest(&self, id: u64, peer: SocketAddr) -> bool {
-        self.state().peers.get(&peer).is_some_and(|newest| newest.id == id)
+        self.state.lock().peers.get(&peer).is_some_and(|newest| newest.id == id)
     }
 
     /// Removes a connection from use for new datagrams and streams.
     fn forget(&self, id: u64, peer: SocketAddr) {
-        if let Entry::Occupied(newest) = self.state().peers.entry(peer)
+        if let Entry::Occupied(newest) = self.state.lock().peers.entry(peer)
             && newest.get().id == id
         {
             self.lost(newest.remove().waiting.len());
@@ -376,16 +372,16 @@ impl Endpoint {
     }
 
     fn lost(&self, datagrams: usize) {
-        self.quic.count(|stats| stats.datagrams_lost += datagrams as u64);
+        self.quic.stats.lock().datagrams_lost += datagrams as u64;
     }
 
     fn refuse(&self, peer: SocketAddr, why: &dyn Display) {
-        self.quic.count(|stats| stats.refusals += 1);
+        self.quic.stats.lock().refusals += 1;
         self.socket.warn(format_args!("QUIC connection with {peer} failed: {why}"));
     }
 
     /// The certificate of the peer, if names are bound.
-    pub(super) fn certificate(&self, link: &Link) -> Option<Arc<dyn PeerCertificate>> {
+    fn certificate(&self, link: &Link) -> Option<Arc<dyn PeerCertificate>> {
         self.quic.credentials.peer_certificate(link.certificate.clone())
     }
 
@@ -398,15 +394,9 @@ impl Endpoint {
     }
 
     /// Sends a datagram, or queues it until a connection is established.
-    pub(super) fn send(
-        self: &Arc<Self>,
-        to: SocketAddr,
-        node: Option<&Name>,
-        bytes: &[u8],
-    ) -> io::Result<()> {
-        let to = canonical(to);
-        let bytes = Bytes::copy_from_slice(bytes);
-        let mut state = self.state();
+    pub(super) fn send(self: &Arc<Self>, to: SocketAddr, node: Option<&Name>, data: &[u8]) -> io::Result<()> {
+        let (to, bytes) = (canonical(to), Bytes::copy_from_slice(data));
+        let mut state = self.state.lock();
         let peer = self.peer(&mut state, to).inspect_err(|_| self.lost(1))?;
         let outcome = peer.outcome.borrow().clone();
         let why = match outcome {
@@ -447,7 +437,7 @@ impl Endpoint {
             let _ = stream.reset(VarInt::from_u32(0));
             return Err(full());
         }
-        self.quic.count(|stats| stats.datagrams_as_streams += 1);
+        self.quic.stats.lock().datagrams_as_streams += 1;
         Ok(())
     }
 
@@ -482,11 +472,11 @@ impl Endpoint {
     /// Returns the connection to a peer, and whether it was open before.
     async fn link(self: &Arc<Self>, to: SocketAddr) -> io::Result<(Arc<Link>, bool)> {
         let is_failed = |peer: &&Peer| matches!(*peer.outcome.borrow(), Some(Err(_)));
-        let failed = self.state().peers.get(&to).filter(is_failed).map(|peer| peer.id);
+        let failed = self.state.lock().peers.get(&to).filter(is_failed).map(|peer| peer.id);
         if let Some(id) = failed {
             self.forget(id, to);
         }
-        let mut outcome = self.peer(&mut self.state(), to)?.outcome.clone();
+        let mut outcome = self.peer(&mut self.state.lock(), to)?.outcome.clone();
         let was_open = outcome.borrow().is_some();
         match outcome.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(Ok(link))) => Ok((link.clone(), was_open)),
@@ -544,14 +534,5 @@ fn rejection(reason: &ConnectionError) -> Option<String> {
             Some(rustls::Error::AlertReceived(alert(close.error_code.into())?).to_string())
         }
         _ => None,
-    }
-}
-
-/// The part of an IP address that usually belongs to one owner: an IPv4 address, or the first 64 bits of an IPv6
-/// address.
-fn network(ip: IpAddr) -> IpAddr {
-    match ip {
-        IpAddr::V4(_) => ip,
-        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
     }
 }

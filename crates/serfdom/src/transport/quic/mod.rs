@@ -10,10 +10,11 @@ mod stream;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quinn::crypto::rustls::{NoInitialCipherSuite, QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, ServerConfig, TransportConfig, VarInt};
 use serfdom_proto::swim::PeerCertificate;
@@ -48,16 +49,7 @@ const BACKLOG: usize = 128;
 /// Time that a closing node has to send queued datagrams and to notify its peers.
 const CLOSE_MAX: Duration = Duration::from_millis(100);
 
-/// QUIC for all traffic, with certificates at both ends.
-///
-/// ```no_run
-/// use serfdom::{Config, transport::{Credentials, Quic}};
-/// use std::sync::Arc;
-///
-/// let credentials = Credentials::from_files("web-1.pem", "web-1.key", "ca.pem")?.bind_names(true);
-/// let config = Config { transport: Arc::new(Quic::new(&credentials)), ..Config::lan("web-1") };
-/// # Ok::<(), serfdom::transport::CredentialsError>(())
-/// ```
+/// QUIC for all traffic, with certificates at both ends. The example `quic` shows how to use it.
 #[derive(Debug, Clone)]
 pub struct Quic {
     credentials: Credentials,
@@ -103,11 +95,7 @@ impl Quic {
 
     /// Returns the current counters. Clones share them.
     pub fn stats(&self) -> QuicStats {
-        *self.stats.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn count(&self, change: impl FnOnce(&mut QuicStats)) {
-        change(&mut self.stats.lock().unwrap_or_else(PoisonError::into_inner));
+        *self.stats.lock()
     }
 
     /// The configuration of an incoming connection, with the current credentials.
@@ -130,7 +118,7 @@ impl Quic {
 
 impl Transport for Quic {
     fn verifies_names(&self) -> bool {
-        self.credentials.binds_names()
+        self.credentials.binds_names
     }
 
     /// Binds a UDP socket only. A wildcard address listens on both IPv4 and IPv6 if the system supports that.
@@ -141,17 +129,10 @@ impl Transport for Quic {
         let local = endpoint.local;
         runtime.spawn(Box::pin(endpoint.clone().accept()));
         let endpoint = Arc::new(CloseOnDrop(endpoint));
-        Ok(Sockets {
-            local,
-            datagrams: Box::new(DatagramSocket {
-                endpoint: endpoint.clone(),
-                received: datagrams,
-                next: None,
-                certificate: None,
-            }),
-            listener: Box::new(Acceptor { endpoint: endpoint.clone(), streams }),
-            dialer: endpoint,
-        })
+        let listener = Box::new(Acceptor { endpoint: endpoint.clone(), streams });
+        let socket =
+            DatagramSocket { endpoint: endpoint.clone(), received: datagrams, next: None, certificate: None };
+        Ok(Sockets { local, datagrams: Box::new(socket), listener, dialer: endpoint })
     }
 }
 
@@ -199,10 +180,9 @@ impl Datagrams for DatagramSocket {
     }
 
     fn close(self: Box<Self>) -> Boxed<()> {
-        Box::pin(async move {
-            let endpoint = &self.endpoint.0;
-            timeout(&*endpoint.runtime, CLOSE_MAX, endpoint.finish()).await;
-        })
+        Box::pin(
+            async move { _ = timeout(&*self.endpoint.0.runtime, CLOSE_MAX, self.endpoint.0.finish()).await },
+        )
     }
 }
 
@@ -215,18 +195,15 @@ impl Listener for Acceptor {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Connecting, Address)>> {
         let stream = ready!(self.streams.poll_recv(cx)).ok_or(io::ErrorKind::NotConnected)?;
         let (endpoint, peer) = (self.endpoint.0.clone(), stream.link.peer.into());
-        let connecting: Connecting =
-            Box::pin(async move { Ok(endpoint.connection(stream.greeted().await?)) });
-        Poll::Ready(Ok((connecting, peer)))
+        Poll::Ready(Ok((Box::pin(async move { Ok(endpoint.connection(stream.greeted().await?)) }), peer)))
     }
 }
 
 impl Dialer for CloseOnDrop {
     fn dial(&self, to: Address, node: Option<Name>) -> Connecting {
         let endpoint = self.0.clone();
-        Box::pin(async move {
-            let stream = endpoint.open(socket_addr(&to)?, node.as_ref()).await?;
-            Ok(endpoint.connection(stream))
-        })
+        Box::pin(
+            async move { Ok(endpoint.connection(endpoint.open(socket_addr(&to)?, node.as_ref()).await?)) },
+        )
     }
 }

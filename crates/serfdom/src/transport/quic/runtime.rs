@@ -1,19 +1,20 @@
 //! Runs `quinn` on the node's runtime.
 
 use std::fmt;
-use std::future::Future;
 use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, UdpPoller};
+use serfdom_proto::swim::LogLimiter;
 
 use crate::driver;
-use crate::driver::{LogLimiter, is_delivery_error};
+use crate::driver::is_delivery_error;
 use crate::net::{Datagrams, for_socket, would_block};
 use crate::runtime::{Alarm, Runtime};
 
@@ -38,8 +39,8 @@ impl quinn::Runtime for QuinnRuntime {
     }
 }
 
-#[derive(Debug)]
-struct Timer(Pin<Box<dyn Alarm>>);
+#[derive(derive_more::Debug)]
+struct Timer(#[debug(skip)] Pin<Box<dyn Alarm>>);
 
 impl AsyncTimer for Timer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
@@ -52,7 +53,8 @@ impl AsyncTimer for Timer {
 }
 
 /// A UDP socket that can be closed while `quinn` still uses it.
-#[derive(Debug)]
+#[derive(derive_more::Debug)]
+#[debug("Socket({local})")]
 pub(super) struct Socket {
     state: Mutex<State>,
     local: SocketAddr,
@@ -61,7 +63,6 @@ pub(super) struct Socket {
     log: Mutex<LogLimiter>,
 }
 
-#[derive(Debug)]
 struct State {
     /// `None` after [`Socket::close`].
     udp: Option<Box<dyn Datagrams>>,
@@ -79,7 +80,7 @@ impl Socket {
     /// Logs a warning about the network or a peer. The rate is limited. A task writes the line, because the
     /// program's logger may read the node, which the caller may have locked.
     pub(super) fn warn(&self, message: fmt::Arguments<'_>) {
-        let admitted = self.log.lock().unwrap_or_else(PoisonError::into_inner).admit(driver::now());
+        let admitted = self.log.lock().admit(driver::now(), 1);
         if let Some(suppressed) = admitted {
             let line = format!("{message}{suppressed}");
             self.runtime.spawn(Box::pin(async move { log::warn!(target: "memberlist", "{line}") }));
@@ -88,13 +89,9 @@ impl Socket {
 
     /// Frees the port. Later packets are dropped.
     pub(super) fn close(&self) {
-        let udp = self.lock().udp.take();
+        let udp = self.state.lock().udp.take();
         // Its wakers may run foreign code when they are dropped, so the lock is released first.
         drop(udp);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -104,7 +101,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let Some(udp) = &mut self.lock().udp else { return Ok(()) };
+        let Some(udp) = &mut self.state.lock().udp else { return Ok(()) };
         match udp.try_send(&transmit.destination.into(), None, transmit.contents) {
             Err(error) if would_block(&error) => Err(error),
             // Any other error would end the connection. QUIC treats the packet as lost instead.
@@ -118,7 +115,7 @@ impl AsyncUdpSocket for Socket {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let State { udp: Some(udp), pause } = &mut *self.lock() else { return Poll::Pending };
+        let State { udp: Some(udp), pause } = &mut *self.state.lock() else { return Poll::Pending };
         loop {
             if let Some(alarm) = pause {
                 ready!(alarm.as_mut().poll(cx));
@@ -162,14 +159,14 @@ struct Poller(Arc<Socket>);
 impl UdpPoller for Poller {
     fn poll_writable(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let writers = &self.0.writers;
-        writers.lock().push(cx.waker().clone());
+        writers.0.lock().push(cx.waker().clone());
         let all = Waker::from(writers.clone());
-        let polled = match &mut self.0.lock().udp {
+        let polled = match &mut self.0.state.lock().udp {
             Some(udp) => udp.poll_writable(&mut Context::from_waker(&all)),
             None => Poll::Ready(Ok(())),
         };
         if polled.is_ready() {
-            writers.lock().retain(|waker| !waker.will_wake(cx.waker()));
+            writers.0.lock().retain(|waker| !waker.will_wake(cx.waker()));
         }
         // `Socket::try_send` handles errors.
         polled.map(|_| Ok(()))
@@ -180,15 +177,9 @@ impl UdpPoller for Poller {
 #[derive(Debug, Default)]
 struct Writers(Mutex<Vec<Waker>>);
 
-impl Writers {
-    fn lock(&self) -> MutexGuard<'_, Vec<Waker>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Wake for Writers {
     fn wake(self: Arc<Self>) {
-        let wakers = std::mem::take(&mut *self.lock());
+        let wakers = std::mem::take(&mut *self.0.lock());
         wakers.into_iter().for_each(Waker::wake);
     }
 }

@@ -37,12 +37,8 @@ pub(crate) async fn start(
     transport: Arc<dyn Transport>,
     runtime: &Arc<dyn Runtime>,
 ) -> (Serf, Events) {
-    let mut config = Config {
-        transport,
-        runtime: Some(runtime.clone()),
-        user_event_size_limit: 9216,
-        ..config(name, bind)
-    };
+    let mut config = Config { transport, runtime: Some(runtime.clone()), ..config(name, bind) };
+    config.user_event_size_limit = 9216;
     // Encryption is slow in debug builds.
     config.gossip.stream_timeout = std::time::Duration::from_secs(10);
     within(Serf::start(config)).await.unwrap()

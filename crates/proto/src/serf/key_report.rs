@@ -1,0 +1,95 @@
+//! The responses of all nodes to a key query.
+
+use crate::prelude::*;
+use crate::swim::Name;
+use crate::wire::serf::KeyResponse;
+use crate::wire::{MessageKind, Reader};
+
+/// Limit for the number of different keys in a report. Nodes have a handful; more come from a faulty node.
+const KEYS_MAX: usize = 4096;
+/// Limit for the bytes of an invalid response that appear in the error message.
+const SHOWN_MAX: usize = 32;
+
+/// The responses to a key query.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyReport<I = Name> {
+    /// Messages by node name: the reason for a failure, or a warning.
+    pub messages: BTreeMap<I, String>,
+    /// Number of nodes when the query began.
+    pub num_nodes: usize,
+    /// Number of nodes that responded.
+    pub num_resp: usize,
+    /// Number of nodes that reported a failure.
+    pub num_err: usize,
+    /// Only for a list: each key in base64, and the number of nodes that have it.
+    pub keys: BTreeMap<String, usize>,
+    /// Only for a list: each primary key in base64, and the number of nodes that encrypt with it.
+    pub primary_keys: BTreeMap<String, usize>,
+}
+
+/// A key query did not succeed on all nodes. The messages are those of HashiCorp's Serf.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe the fields")]
+pub enum KeyError {
+    /// Some nodes failed; [`KeyReport::messages`] has the reasons.
+    #[error("{failed}/{nodes} nodes reported failure")]
+    Failed { failed: usize, nodes: usize },
+    /// Some nodes did not respond.
+    #[error("{responded}/{nodes} nodes reported success")]
+    Missing { responded: usize, nodes: usize },
+}
+
+impl<I: Ord> KeyReport<I> {
+    /// A report for this number of nodes, without responses.
+    pub fn new(num_nodes: usize) -> Self {
+        let (messages, keys, primary_keys) = Default::default();
+        Self { messages, num_nodes, num_resp: 0, num_err: 0, keys, primary_keys }
+    }
+
+    /// Checks that every node responded and succeeded.
+    pub fn check(&self) -> Result<(), KeyError> {
+        let (nodes, responded) = (self.num_nodes, self.num_resp);
+        match self.num_err {
+            0 if responded == nodes => Ok(()),
+            0 => Err(KeyError::Missing { responded, nodes }),
+            failed => Err(KeyError::Failed { failed, nodes }),
+        }
+    }
+
+    /// Adds the response of a node. Returns its warning, if it succeeded with one.
+    pub fn add(&mut self, from: I, payload: &[u8]) -> Option<&str> {
+        let result = self.count_keys(payload);
+        self.num_resp += 1;
+        self.num_err += usize::from(result.is_err());
+        let is_warning = result.is_ok();
+        let message = result.map_or_else(Some, |warning| (!warning.is_empty()).then_some(warning))?;
+        Some(self.messages.entry(from).insert_entry(message).into_mut().as_str()).filter(|_| is_warning)
+    }
+
+    /// Counts the keys in a response. Returns its message, as an error if the node failed.
+    fn count_keys(&mut self, payload: &[u8]) -> Result<String, String> {
+        let Ok((MessageKind::KeyResponse, body)) = MessageKind::split(payload) else {
+            // The first bytes show what kind of message the node sent instead.
+            let beginning: Vec<String> = payload.iter().take(SHOWN_MAX).map(u8::to_string).collect();
+            return Err(format!("Invalid key query response type: [{}]", beginning.join(" ")));
+        };
+        let response = KeyResponse::read(&mut Reader::new(body))
+            .map_err(|why| format!("Failed to decode key query response: {why}"))?;
+        response.keys.iter().for_each(|key| count(&mut self.keys, key));
+        // Only responses to a list have a primary key.
+        if !response.primary_key.is_empty() {
+            count(&mut self.primary_keys, response.primary_key);
+        }
+        let message = String::from_utf8_lossy(response.message).into_owned();
+        if response.result { Ok(message) } else { Err(message) }
+    }
+}
+
+fn count(keys: &mut BTreeMap<String, usize>, key: &[u8]) {
+    let key = String::from_utf8_lossy(key).into_owned();
+    if keys.len() < KEYS_MAX || keys.contains_key(&key) {
+        *keys.entry(key).or_default() += 1;
+    }
+}

@@ -1,0 +1,56 @@
+//! Statistics of a node, and a callback that receives them as they change, without waking the node.
+
+use std::sync::Arc;
+
+use serfdom_proto::serf::{Gauges, Node};
+
+use crate::identity::NodeTypes;
+use crate::{DriverStats, Name};
+
+/// Statistics of a node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stats {
+    /// The current state: members by status, clocks, queues.
+    pub gauges: Gauges,
+    /// Counters of the Serf layer.
+    pub serf: serfdom_proto::serf::Stats,
+    /// Counters of the gossip layer.
+    pub gossip: serfdom_proto::swim::Stats,
+    /// Counters of the driver.
+    pub driver: DriverStats,
+    /// Claims, queries and query responses whose name or address is invalid for this node's [types](crate::Identity).
+    pub rejected_by_type: u64,
+}
+
+impl Stats {
+    pub(crate) fn of(node: &Node, driver: DriverStats, types: &NodeTypes) -> Self {
+        let (serf, gossip) = (*node.stats(), *node.gossip().stats());
+        Self { gauges: node.gauges(), serf, gossip, driver, rejected_by_type: types.rejected() }
+    }
+}
+
+/// Called after every iteration of the driver loop, the only time at which statistics change. Runs on the driver task:
+/// do not block, and do not read the state of the node.
+#[derive(Clone, derive_more::Debug)]
+#[debug("MetricsObserver(..)")]
+pub struct MetricsObserver(pub(crate) Arc<dyn Fn(&MetricsSnapshot<'_>) + Send + Sync>);
+
+impl MetricsObserver {
+    /// An observer that calls this function.
+    pub fn new(observe: impl Fn(&MetricsSnapshot<'_>) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(observe))
+    }
+}
+
+/// The argument of a [`MetricsObserver`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct MetricsSnapshot<'a> {
+    /// All statistics since the start of the node.
+    pub stats: &'a Stats,
+    /// User events received in this iteration, by name. Counts at most 64 names; a new name replaces the rarest one.
+    pub events: &'a [(Name, u64)],
+    /// Queries received in this iteration, counted in the same way.
+    pub queries: &'a [(Name, u64)],
+}
