@@ -46,7 +46,7 @@ impl Weather {
         });
         if is_news {
             // A new report replaces a queued one for the same city.
-            let news = Arc::from(text.as_bytes());
+            let news = text.as_bytes();
             self.0.news.lock().expect("the lock is not poisoned").push(news, Some(city.into()), origin, None);
         }
     }

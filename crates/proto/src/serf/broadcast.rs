@@ -82,7 +82,7 @@ impl Queues {
         waiter: Option<CommandId>,
     ) -> usize {
         let queue = &mut self.queues[queue as usize];
-        queue.push(Arc::from(message), subject, origin, waiter);
+        queue.push(message, subject, origin, waiter);
         let is_full = queue.backlog(0).bytes > BURST_BYTES_MAX;
         queue.prune(if is_full { queue.len() / 8 * 7 } else { BURST_MAX })
     }

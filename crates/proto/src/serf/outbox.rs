@@ -116,6 +116,7 @@ impl Outbox {
         self.member_window.ends = None;
         let mut batches =
             [Join, Leave, Failed, Update, Reap].map(|kind| MemberEvent { kind, members: Vec::new() });
+        let is_burst = self.changes.len() > self.reported.len();
         for (name, change) in mem::take(&mut self.changes) {
             for kind in difference(self.reported.get(&name), &change) {
                 batches[*kind as usize].members.push(Member::new(&change.identity, change.status));
@@ -125,6 +126,10 @@ impl Outbox {
             } else {
                 self.reported.insert(name, change);
             }
+        }
+        if is_burst {
+            // Insertions in ascending order leave the nodes of a tree half empty. Building it anew fills them.
+            self.reported = mem::take(&mut self.reported).into_iter().collect();
         }
         self.events.extend(batches.into_iter().filter(|batch| !batch.members.is_empty()).map(Event::Member));
     }

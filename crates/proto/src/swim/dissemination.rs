@@ -95,7 +95,7 @@ impl Gossip {
             self.stats.oversized += 1;
             self.queue.withdraw(&node, waiter);
         } else {
-            self.queue.push(message.into(), Some(node), from, waiter);
+            self.queue.push(message, Some(node), from, waiter);
         }
     }
 

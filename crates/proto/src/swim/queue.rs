@@ -12,7 +12,8 @@
 
 use core::ops::Bound;
 
-use zeroize::Zeroize;
+use slab::Slab;
+use zeroize::Zeroizing;
 
 use crate::prelude::*;
 use crate::swim::{Backlog, CommandId, Name, Origin, Recipient};
@@ -37,17 +38,12 @@ struct Rank {
     /// after the urgent phase.
     tier: u32,
     age: u64,
+    /// The index of the message in [`TransmitQueue::entries`].
+    index: u32,
 }
 
 /// The tier of the first message without urgent transmissions.
 const REPAIR: u32 = 1 << 31;
-
-impl Rank {
-    /// Whether urgent transmissions are left.
-    fn is_urgent(self) -> bool {
-        self.tier < REPAIR
-    }
-}
 
 /// The messages that a gossip round sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,29 +60,25 @@ pub enum Phase {
 const SKIPPED_MAX: usize = 256;
 /// Maximum number of messages skipped per datagram because they do not fit.
 const MISFITS_MAX: usize = 8;
+/// The most entries for which an empty queue keeps its memory.
+const ENTRIES_KEPT: usize = 8;
 
 #[derive(Debug, Clone)]
 struct Entry {
     /// Later messages have higher ids.
     id: u64,
-    bytes: Arc<[u8]>,
+    /// Erased at the end, because a message may contain encryption keys of the cluster.
+    bytes: Zeroizing<Box<[u8]>>,
     /// Number of transmissions so far.
     sent: u32,
+    /// Whether urgent transmissions are left.
+    is_urgent: bool,
     subject: Option<Name>,
     waiter: Option<CommandId>,
     /// The peer that the message came from.
     origin: Origin,
     /// The last recipient, if the message was piggybacked ([`Recipient::piggybacked`]).
     piggybacked_to: Origin,
-}
-
-/// Erases the message, which may contain encryption keys of the cluster.
-impl Drop for Entry {
-    fn drop(&mut self) {
-        if let Some(bytes) = Arc::get_mut(&mut self.bytes) {
-            bytes.zeroize();
-        }
-    }
 }
 
 impl Entry {
@@ -108,9 +100,11 @@ impl Entry {
 #[derive(Debug, Clone, Default)]
 pub struct TransmitQueue {
     order: Order,
-    entries: BTreeMap<Rank, Entry>,
+    /// The trees hold only indexes. Their nodes are about half empty, which would double the memory of the entries.
+    entries: Slab<Entry>,
+    ranks: BTreeSet<Rank>,
     /// A tree, not a hash table: attackers could choose names that collide.
-    by_subject: BTreeMap<Name, Rank>,
+    by_subject: BTreeMap<Name, u32>,
     next_id: u64,
     /// Total length of all messages.
     bytes: usize,
@@ -118,12 +112,8 @@ pub struct TransmitQueue {
     urgent: usize,
     urgent_bytes: usize,
     finished: Vec<CommandId>,
-    /// The messages taken by one call of [`TransmitQueue::take`], and whether they were sent. Kept to reuse its
-    /// memory.
-    taken: Vec<(Rank, bool)>,
-    /// The same for [`Order::OldestFirst`]. Receivers process the user messages of a datagram last to first, so the oldest one goes to
-    /// its end.
-    oldest_first: Vec<Arc<[u8]>>,
+    /// The messages of one datagram, and whether they are sent. Kept to reuse its memory.
+    taken: Vec<(u32, bool)>,
 }
 
 /// The number of transmissions of each message in a cluster of `n` nodes: `mult` × ⌈log₁₀(n + 1)⌉.
@@ -154,7 +144,7 @@ impl TransmitQueue {
 
     /// The size of the queued messages, with `overhead` bytes for each.
     pub fn backlog(&self, overhead: usize) -> Backlog {
-        let next = self.entries.first_key_value().map_or(0, |(_, entry)| entry.bytes.len() + overhead);
+        let next = self.ranks.first().map_or(0, |rank| self.entry(rank.index).bytes.len() + overhead);
         let urgent = self.urgent_bytes + self.urgent * overhead;
         Backlog { bytes: self.bytes + self.len() * overhead, urgent, next }
     }
@@ -162,19 +152,24 @@ impl TransmitQueue {
     /// Queues a message that came `from` a peer. It replaces the message of the same subject, which is then
     /// finished. [`TransmitQueue::finished`] returns `waiter` when the urgent transmissions are done, or when
     /// the message is replaced or dropped.
-    pub fn push(&mut self, bytes: Arc<[u8]>, subject: Option<Name>, from: Origin, waiter: Option<CommandId>) {
+    pub fn push(&mut self, bytes: &[u8], subject: Option<Name>, from: Origin, waiter: Option<CommandId>) {
         if let Some(subject) = &subject {
             self.withdraw(subject, None);
+            self.by_subject.insert(subject.clone(), self.entries.vacant_key() as u32);
         }
-        let (id, origin, piggybacked_to) = (self.next_id, from, Origin::UNKNOWN);
+        self.bytes += bytes.len();
         self.next_id += 1;
-        self.insert(Entry { id, bytes, sent: 0, subject, waiter, origin, piggybacked_to }, true);
+        let (id, bytes, piggybacked_to) = (self.next_id, Zeroizing::new(bytes.into()), Origin::UNKNOWN);
+        let entry =
+            Entry { id, bytes, sent: 0, is_urgent: true, subject, waiter, origin: from, piggybacked_to };
+        let index = self.entries.insert(entry);
+        self.link(index as u32);
     }
 
     /// Removes the message of a subject. Its waiter and `waiter` are finished.
     pub fn withdraw(&mut self, subject: &Name, waiter: Option<CommandId>) {
-        if let Some(rank) = self.by_subject.get(subject) {
-            self.finish(*rank);
+        if let Some(&index) = self.by_subject.get(subject) {
+            self.finish(index);
         }
         self.finished.extend(waiter);
     }
@@ -192,55 +187,48 @@ impl TransmitQueue {
         overhead: usize,
         mut limit: usize,
         transmissions: u32,
-        mut put: impl FnMut(&Arc<[u8]>),
+        put: impl FnMut(&[u8]),
     ) -> usize {
         let before = limit;
         let (mut skipped, mut misfits) = (0, 0);
-        let repair = Rank { tier: REPAIR, age: 0 };
+        let repair = Rank { tier: REPAIR, age: 0, index: 0 };
         let range = match to.phase {
             None => (Bound::Unbounded, Bound::Unbounded),
             Some(Phase::Urgent) => (Bound::Unbounded, Bound::Excluded(repair)),
             Some(Phase::Repair) => (Bound::Included(repair), Bound::Unbounded),
         };
-        for (rank, entry) in self.entries.range(range) {
+        let mut taken = mem::take(&mut self.taken);
+        for &Rank { index, .. } in self.ranks.range(range) {
+            let entry = self.entry(index);
             if limit <= overhead || misfits == MISFITS_MAX || skipped == SKIPPED_MAX {
                 break;
-            }
-            if overhead + entry.bytes.len() > limit {
+            } else if overhead + entry.bytes.len() > limit {
                 misfits += 1;
-                continue;
-            }
-            if entry.is_skipped(&to) {
+            } else if entry.is_skipped(&to) {
                 skipped += 1;
+            } else {
+                let is_sent = !entry.came_from(&to);
+                limit -= if is_sent { overhead + entry.bytes.len() } else { 0 };
+                taken.push((index, is_sent));
+            }
+        }
+        let sent =
+            taken.iter().filter(|(_, is_sent)| *is_sent).map(|(index, _)| &self.entry(*index).bytes[..]);
+        // Receivers process the user messages of a datagram last to first, so the oldest one goes to its end.
+        if self.order == Order::OldestFirst {
+            sent.rev().for_each(put)
+        } else {
+            sent.for_each(put)
+        }
+        for (index, is_sent) in taken.drain(..) {
+            let entry = &mut self.entries[index as usize];
+            if is_sent && !to.counts && entry.waiter.is_none() {
                 continue;
             }
-            let is_sent = !entry.came_from(&to);
-            if is_sent {
-                limit -= overhead + entry.bytes.len();
-                match self.order {
-                    Order::NewestFirst => put(&entry.bytes),
-                    Order::OldestFirst => self.oldest_first.push(entry.bytes.clone()),
-                }
-            }
-            if to.counts || !is_sent || entry.waiter.is_some() {
-                self.taken.push((*rank, is_sent));
-            }
-        }
-        while let Some(message) = self.oldest_first.pop() {
-            put(&message);
-        }
-        let mut taken = mem::take(&mut self.taken);
-        for (rank, is_sent) in taken.drain(..) {
-            let Some(mut entry) = self.remove(rank) else { continue };
-            entry.sent += 1;
-            let is_urgent = rank.is_urgent() && entry.sent < urgent_transmissions(transmissions);
-            let is_finished = !is_sent || entry.sent >= transmissions;
-            if is_finished || !is_urgent {
-                self.finished.extend(entry.waiter.take());
-            }
-            if !is_finished {
-                entry.piggybacked_to = if to.piggybacked { to.peer } else { Origin::UNKNOWN };
-                self.insert(entry, is_urgent);
+            entry.piggybacked_to = if to.piggybacked { to.peer } else { Origin::UNKNOWN };
+            match entry.sent + 1 {
+                sent if is_sent && sent < transmissions => self.set_sent(index, sent, transmissions),
+                _ => self.finish(index),
             }
         }
         self.taken = taken;
@@ -250,29 +238,23 @@ impl TransmitQueue {
     /// Ends the urgent phase of all messages, except for the one about `subject`. Their urgent transmissions,
     /// out of `transmissions`, count as made. Ordinary gossip ticks send the rest.
     pub fn end_urgent_phase(&mut self, subject: &Name, transmissions: u32) {
-        let urgent = self.entries.iter().take_while(|(rank, _)| rank.is_urgent());
-        let others = urgent.filter(|(_, entry)| entry.subject.as_ref() != Some(subject));
-        let others: Vec<Rank> = others.map(|(rank, _)| *rank).collect();
-        for rank in others {
-            let Some(mut entry) = self.remove(rank) else { continue };
-            entry.sent = urgent_transmissions(transmissions);
-            self.finished.extend(entry.waiter.take());
-            self.insert(entry, false);
+        let urgent = self.indexes().take_while(|index| self.entry(*index).is_urgent);
+        let others: Vec<u32> =
+            urgent.filter(|index| self.entry(*index).subject.as_ref() != Some(subject)).collect();
+        for index in others {
+            self.set_sent(index, urgent_transmissions(transmissions), transmissions);
         }
     }
 
     /// Drops the messages that would be sent last, until at most `max` are left. Returns the number of
     /// dropped messages.
     pub fn prune(&mut self, max: usize) -> usize {
-        let last: Vec<Rank> =
-            self.entries.keys().rev().take(self.len().saturating_sub(max)).copied().collect();
-        self.finish_all(last)
+        self.finish_all(self.indexes().rev().take(self.len().saturating_sub(max)).collect())
     }
 
     /// Drops the messages that are longer than `max` bytes. Returns the number of dropped messages.
     pub fn drop_longer(&mut self, max: usize) -> usize {
-        let longer = self.entries.iter().filter(|(_, entry)| entry.bytes.len() > max);
-        self.finish_all(longer.map(|(rank, _)| *rank).collect())
+        self.finish_all(self.indexes().filter(|index| self.entry(*index).bytes.len() > max).collect())
     }
 
     /// Removes and returns the waiters whose messages are finished.
@@ -280,45 +262,67 @@ impl TransmitQueue {
         self.finished.drain(..)
     }
 
-    fn insert(&mut self, entry: Entry, is_urgent: bool) {
-        let rank = match self.order {
-            Order::OldestFirst if is_urgent => Rank { tier: 0, age: entry.id },
-            _ if is_urgent => Rank { tier: entry.sent, age: !entry.id },
-            _ => Rank { tier: REPAIR.saturating_add(entry.sent), age: !entry.id },
-        };
-        self.bytes += entry.bytes.len();
-        if is_urgent {
-            self.urgent += 1;
-            self.urgent_bytes += entry.bytes.len();
-        }
-        if let Some(subject) = &entry.subject {
-            self.by_subject.insert(subject.clone(), rank);
-        }
-        self.entries.insert(rank, entry);
+    fn entry(&self, index: u32) -> &Entry {
+        &self.entries[index as usize]
     }
 
-    fn remove(&mut self, rank: Rank) -> Option<Entry> {
-        let entry = self.entries.remove(&rank)?;
-        self.bytes -= entry.bytes.len();
-        if rank.is_urgent() {
+    /// The indexes of the messages, in the order in which they are sent.
+    fn indexes(&self) -> impl DoubleEndedIterator<Item = u32> {
+        self.ranks.iter().map(|rank| rank.index)
+    }
+
+    fn rank(&self, index: u32) -> Rank {
+        let &Entry { id, sent, is_urgent, .. } = self.entry(index);
+        match self.order {
+            Order::OldestFirst if is_urgent => Rank { tier: 0, age: id, index },
+            _ => Rank { tier: if is_urgent { sent } else { REPAIR.saturating_add(sent) }, age: !id, index },
+        }
+    }
+
+    /// Adds a message to the order and to the urgent backlog. [`TransmitQueue::unlink`] reverts that.
+    fn link(&mut self, index: u32) {
+        self.ranks.insert(self.rank(index));
+        if self.entry(index).is_urgent {
+            self.urgent += 1;
+            self.urgent_bytes += self.entry(index).bytes.len();
+        }
+    }
+
+    fn unlink(&mut self, index: u32) {
+        self.ranks.remove(&self.rank(index));
+        if self.entry(index).is_urgent {
             self.urgent -= 1;
-            self.urgent_bytes -= entry.bytes.len();
+            self.urgent_bytes -= self.entry(index).bytes.len();
         }
-        if let Some(subject) = &entry.subject {
-            self.by_subject.remove(subject);
-        }
-        Some(entry)
+    }
+
+    /// Records that a message was `sent` this often, out of `transmissions`. The urgent phase ends its waiter.
+    fn set_sent(&mut self, index: u32, sent: u32, transmissions: u32) {
+        self.unlink(index);
+        let entry = &mut self.entries[index as usize];
+        entry.sent = sent;
+        entry.is_urgent &= sent < urgent_transmissions(transmissions);
+        self.finished.extend(entry.waiter.take_if(|_| !entry.is_urgent));
+        self.link(index);
     }
 
     /// Removes a message and finishes its waiter.
-    fn finish(&mut self, rank: Rank) {
-        let waiter = self.remove(rank).and_then(|entry| entry.waiter);
-        self.finished.extend(waiter);
+    fn finish(&mut self, index: u32) {
+        self.unlink(index);
+        let entry = self.entries.remove(index as usize);
+        self.bytes -= entry.bytes.len();
+        self.finished.extend(entry.waiter);
+        if let Some(subject) = &entry.subject {
+            self.by_subject.remove(subject);
+        }
+        if self.entries.is_empty() && self.entries.capacity() > ENTRIES_KEPT {
+            self.entries = Slab::new();
+        }
     }
 
-    fn finish_all(&mut self, ranks: Vec<Rank>) -> usize {
-        ranks.iter().for_each(|rank| self.finish(*rank));
-        ranks.len()
+    fn finish_all(&mut self, indexes: Vec<u32>) -> usize {
+        indexes.iter().for_each(|index| self.finish(*index));
+        indexes.len()
     }
 }
 
@@ -327,8 +331,8 @@ mod tests {
     use super::*;
     use alloc::vec;
 
-    fn text(s: &str) -> Arc<[u8]> {
-        s.as_bytes().into()
+    fn text(s: &str) -> &[u8] {
+        s.as_bytes()
     }
 
     fn take(q: &mut TransmitQueue, overhead: usize, limit: usize, times: u32) -> Vec<Vec<u8>> {
@@ -454,7 +458,7 @@ mod tests {
             for i in 0..4 {
                 q.push(text(&format!("message-number-00{i}")), None, Origin::UNKNOWN, None);
             }
-            assert_eq!(q.entries.values().next().map(|e| e.bytes.len()), Some(18));
+            assert_eq!(q.indexes().next().map(|index| q.entry(index).bytes.len()), Some(18));
             assert_eq!(take(&mut q, overhead, 80, 10).len(), want);
         }
     }
@@ -482,8 +486,8 @@ mod tests {
         let mut q = TransmitQueue::default();
         for (sent, m) in [(0, "x"), (10, "y"), (3, "z"), (4, "w"), (7, "v")] {
             q.push(text(m), None, Origin::UNKNOWN, None);
-            let (rank, entry) = q.entries.pop_first().unwrap();
-            q.entries.insert(Rank { tier: sent + 100, ..rank }, entry);
+            let newest = q.indexes().next().unwrap();
+            q.set_sent(newest, sent + 100, 1000);
         }
         let got = take(&mut q, 0, 100, 1000);
         assert_eq!(got, [b"x", b"z", b"w", b"v", b"y"].map(|m| m.to_vec()));
@@ -494,8 +498,7 @@ mod tests {
         let mut q = TransmitQueue::default();
         let mut rng = crate::swim::Rng::from_seed([3; 32]);
         let all: Vec<Vec<u8>> = (0..100_u8).map(|i| vec![i; 1 + rng.below(60)]).collect();
-        all.iter()
-            .for_each(|m| q.push(m.as_slice().into(), Some(Name::from(&m[..1])), Origin::UNKNOWN, None));
+        all.iter().for_each(|m| q.push(m, Some(Name::from(&m[..1])), Origin::UNKNOWN, None));
         let mut sent = [0; 100];
         while !q.is_empty() {
             let limit = 70 + rng.below(300);
@@ -565,7 +568,8 @@ mod tests {
             let used = q.take(*to, 0, *limit, 9, |m| got.push(m.to_vec()));
             assert_eq!(got, wanted.iter().map(|m| m.as_bytes().to_vec()).collect::<Vec<_>>(), "{row:?}");
             assert_eq!(used, got.iter().map(Vec::len).sum::<usize>(), "{row:?}");
-            let rest: Vec<_> = q.entries.values().map(|e| (e.bytes.to_vec(), e.sent)).collect();
+            let rest: Vec<_> =
+                q.indexes().map(|index| q.entry(index)).map(|e| (e.bytes.to_vec(), e.sent)).collect();
             let left: Vec<_> = left.iter().map(|(m, sent)| (m.as_bytes().to_vec(), *sent)).collect();
             assert_eq!(rest, left, "{row:?}");
             assert_eq!(q.by_subject.len(), left.len(), "{row:?}");

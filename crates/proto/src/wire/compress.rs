@@ -59,7 +59,6 @@ impl Compressor {
     /// to LZW, which every peer can read, if the algorithm is not compiled into this build. Panics above 4 GiB.
     pub fn compress(&mut self, algorithm: Compression, plain: &[u8], out: &mut Vec<u8>) {
         let algorithm = if algorithm.is_built() { algorithm } else { Compression::Lzw };
-        self.packed.clear();
         match algorithm {
             #[cfg(feature = "lz4")]
             Compression::Lz4 => lz4::compress(plain, &mut self.packed),
@@ -74,6 +73,9 @@ impl Compressor {
         out.push(Kind::Compress as u8);
         let envelope = Envelope { algorithm: algorithm as u8, packed: Cow::Borrowed(&self.packed) };
         envelope.write(&mut Writer::new(out, Dialect::Gossip));
+        // A full state can have megabytes. Only datagrams are frequent enough to reuse the memory.
+        self.packed.clear();
+        self.packed.shrink_to(4 << 10);
     }
 
     /// Decompresses `body`, which follows the type byte of a compressed message, into `out`, which is cleared

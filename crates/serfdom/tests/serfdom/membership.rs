@@ -251,7 +251,7 @@ fn delegate_receives_notifications_and_supplies_data() {
         one.tells("b has meta rack 7").await;
         a.send(peer(&b), b"in person").await.unwrap();
         two.tells("message in person").await;
-        two.news.lock().unwrap().push(Arc::from(&b"for all"[..]), None, Origin::UNKNOWN, None);
+        two.news.lock().unwrap().push(b"for all", None, Origin::UNKNOWN, None);
         b.wake().await.unwrap();
         one.tells("message for all").await;
 
