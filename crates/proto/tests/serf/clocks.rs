@@ -75,7 +75,7 @@ fn reported(c: &Cluster, at: At, name: &str) -> usize {
 }
 
 /// Checks that events, queries, tag changes and a leave reach all members.
-fn life_goes_on(c: &mut Cluster, what: &str) {
+fn assert_cluster_works(c: &mut Cluster, what: &str) {
     for (at, name) in [(1, "from-b"), (0, "from-a"), (2, "from-c")] {
         let done = c.command(at, |id| Command::UserEvent {
             id,
@@ -129,7 +129,7 @@ fn cluster_survives_any_time_in_any_field() {
             let story = std::panic::catch_unwind(|| {
                 let mut c = Cluster::joined(1, 3);
                 send(&mut c, 0, time);
-                life_goes_on(&mut c, &what);
+                assert_cluster_works(&mut c, &what);
             });
             if story.is_err() {
                 failed.push(what);
@@ -148,7 +148,7 @@ fn cluster_survives_series_of_rising_times() {
             for n in 0..8 {
                 send(&mut c, 0, (1_u64 << 63).saturating_add(n * step));
             }
-            life_goes_on(&mut c, &format!("{field}, eight times in steps of {step}"));
+            assert_cluster_works(&mut c, &format!("{field}, eight times in steps of {step}"));
         }
     }
 }

@@ -196,7 +196,7 @@ impl Cluster {
     }
 
     /// Resumes a node. Like a real driver, it delivers the held messages before the missed deadlines.
-    pub(crate) fn go_on(&mut self, at: At) {
+    pub(crate) fn resume(&mut self, at: At) {
         for parcel in self.hosts[at].held.take().unwrap_or_default() {
             self.deliver(at, parcel);
         }
@@ -217,7 +217,7 @@ impl Cluster {
     }
 
     /// Restores the connection between two nodes.
-    pub(crate) fn mend(&mut self, a: At, b: At) {
+    pub(crate) fn restore_link(&mut self, a: At, b: At) {
         self.cut.remove(&(a, b));
         self.cut.remove(&(b, a));
     }

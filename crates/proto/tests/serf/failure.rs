@@ -112,14 +112,14 @@ fn partition_heals() {
     c.until("each half is alone", |c| (0..6).all(|i| c.node(i).gauges().failed == 3));
     for i in 0..3 {
         for j in 3..6 {
-            c.mend(i, j);
+            c.restore_link(i, j);
         }
     }
     c.until("all are back", |c| (0..6).all(|i| c.alive(i) == 6));
 }
 
 /// `n` nodes that know each other and reap failed members after a second.
-fn forgetful(seed: u64, n: usize) -> Cluster {
+fn fast_reaping_cluster(seed: u64, n: usize) -> Cluster {
     let mut c = Cluster::new(seed);
     for i in 0..n {
         let mut config = quick(&String::from(char::from(b'a' + i as u8)), i as u8 + 1);
@@ -134,14 +134,14 @@ fn forgetful(seed: u64, n: usize) -> Cluster {
 #[test]
 fn partition_heals_after_the_failed_members_were_reaped() {
     for seed in 0..5 {
-        let mut c = forgetful(seed, 6);
+        let mut c = fast_reaping_cluster(seed, 6);
         let pairs = (0..2).flat_map(|i| (2..6).map(move |j| (i, j)));
         pairs.clone().for_each(|(i, j)| c.cut(i, j));
         c.until("both parts are alone", |c| {
             (0..6).all(|i| c.node(i).member_count() == if i < 2 { 2 } else { 4 })
         });
         c.run(10 * SECOND);
-        pairs.for_each(|(i, j)| c.mend(i, j));
+        pairs.for_each(|(i, j)| c.restore_link(i, j));
         c.until("all are back", |c| (0..6).all(|i| c.alive(i) == 6));
     }
 }
@@ -149,7 +149,7 @@ fn partition_heals_after_the_failed_members_were_reaped() {
 #[test]
 fn calls_to_reaped_members_do_not_grow_with_cluster_size() {
     for n in [4, 16] {
-        let mut c = forgetful(1, n + 6);
+        let mut c = fast_reaping_cluster(1, n + 6);
         (n..n + 6).for_each(|at| c.kill(at));
         c.until("they are reaped", |c| (0..n).all(|i| c.node(i).member_count() == n));
         let calls = |c: &Cluster| (0..n).map(|i| c.node(i).stats().reconnects).sum::<u64>();
@@ -163,7 +163,7 @@ fn calls_to_reaped_members_do_not_grow_with_cluster_size() {
 
 #[test]
 fn reused_address_of_reaped_member_does_not_merge_clusters() {
-    let mut c = forgetful(2, 3);
+    let mut c = fast_reaping_cluster(2, 3);
     c.kill(2);
     c.until("it is reaped", |c| c.node(0).member_count() == 2 && c.node(1).member_count() == 2);
     let (x, y) = (c.add_with(quick("x", 3)), c.add("y"));
@@ -178,7 +178,7 @@ fn reused_address_of_reaped_member_does_not_merge_clusters() {
 fn pruned_member_is_not_called_again() {
     // The member is pruned before it is reaped, and after.
     for is_reaped in [false, true] {
-        let mut c = forgetful(3, 3);
+        let mut c = fast_reaping_cluster(3, 3);
         c.kill(2);
         let gone = if is_reaped { Status::None } else { Status::Failed };
         c.until("it is gone", |c| c.status(0, "c") == gone && c.status(1, "c") == gone);

@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, quick};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn with_a_failed_one(seed: u64) -> Cluster {
+fn cluster_with_failed_member(seed: u64) -> Cluster {
     let mut c = Cluster::joined(seed, 3);
     c.kill(2);
     c.until("it failed", |c| (0..2).all(|i| c.status(i, "c") == Status::Failed));
@@ -19,7 +19,7 @@ fn with_a_failed_one(seed: u64) -> Cluster {
 
 #[test]
 fn failed_member_is_marked_left_on_all_nodes() {
-    let mut c = with_a_failed_one(1);
+    let mut c = cluster_with_failed_member(1);
     assert_eq!(c.force_leave(0, "c", false), Outcome::Ok);
     assert_eq!(c.status(0, "c"), Status::Left);
     c.until("b agrees", |c| c.status(1, "c") == Status::Left);
@@ -33,7 +33,7 @@ fn failed_member_is_marked_left_on_all_nodes() {
 
 #[test]
 fn failed_member_is_pruned_on_all_nodes() {
-    let mut c = with_a_failed_one(2);
+    let mut c = cluster_with_failed_member(2);
     assert_eq!(c.force_leave(0, "c", true), Outcome::Ok);
     c.until("b forgets it", |c| c.node(1).member_count() == 2);
     for i in 0..2 {
@@ -191,6 +191,6 @@ fn member_that_missed_force_leave_is_not_leaving_forever() {
     c.until("all others have received, and reported", |c| {
         (0..3).all(|i| c.status(i, "d") == Status::Leaving && c.node(i).gauges().intent_queue == 0)
     });
-    (0..3).for_each(|i| c.mend(i, 3));
+    (0..3).for_each(|i| c.restore_link(i, 3));
     c.until("all take it for alive", |c| (0..4).all(|i| c.status(i, "d") == Status::Alive));
 }

@@ -189,7 +189,7 @@ fn identity_policy_refuses_node_with_reason() {
 }
 
 #[test]
-fn fresh_node_has_initial_vitals() {
+fn fresh_node_has_initial_gauges() {
     let mut c = Cluster::new(10);
     let a = c.add("a");
     let v = c.node(a).gauges();

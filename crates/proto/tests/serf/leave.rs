@@ -153,7 +153,7 @@ fn two_leaves_of_one_member_do_not_circulate_forever() {
     c.kill(3);
     c.until("a sees it leave", |c| c.status(0, "d") == Status::Left);
     for (i, j) in [(0, 1), (0, 2), (3, 1), (3, 2)] {
-        c.mend(i, j);
+        c.restore_link(i, j);
     }
     for i in [1, 2] {
         c.join(i, 0);

@@ -16,7 +16,7 @@ const N: usize = 100;
 const ROUND: Duration = Duration::from_millis(200);
 
 /// A cluster in which all nodes know each other and all queues are empty.
-fn calm(seed: u64) -> Cluster {
+fn idle_cluster(seed: u64) -> Cluster {
     let mut c = Cluster::new(seed);
     for i in 0..N {
         let addr = Address::new(&[10, 0, 0, i as u8 + 1], 7946);
@@ -44,7 +44,7 @@ fn rounds(c: &mut Cluster, so: impl Fn(&Cluster) -> bool) -> usize {
 
 /// Each node changes its tags, and refutes a suspicion: two hundred changes. In addition, each node gets a
 /// forged join intent.
-fn turmoil(c: &mut Cluster) {
+fn churn_members(c: &mut Cluster) {
     for at in 0..N {
         let tags = Tags::from([("notes".into(), format!("{at:0>150}"))]);
         c.order(at, |id| Command::SetTags { id, tags });
@@ -70,7 +70,7 @@ fn fire(c: &mut Cluster, name: &str, bytes: usize) {
 }
 
 /// Whether all nodes have delivered an event.
-fn is_told(c: &Cluster, name: &str) -> bool {
+fn is_delivered_everywhere(c: &Cluster, name: &str) -> bool {
     let is_it = |e: &Event| matches!(e, Event::User(e) if e.name.as_bytes() == name.as_bytes());
     (0..N).all(|at| c.events(at).iter().any(is_it))
 }
@@ -85,26 +85,31 @@ fn rounds_of_tags(c: &mut Cluster, value: &str) -> usize {
 
 #[test]
 fn events_get_through_many_member_changes() {
-    let mut c = calm(951);
+    let mut c = idle_cluster(951);
     let quiet = [20, 400].map(|bytes| {
         let name = format!("quiet {bytes}");
         fire(&mut c, &name, bytes);
-        let quiet = rounds(&mut c, |c| is_told(c, &name));
+        let quiet = rounds(&mut c, |c| is_delivered_everywhere(c, &name));
         rounds(&mut c, |c| (0..N).all(|at| c.is_quiet(at)));
         quiet
     });
-    turmoil(&mut c);
+    churn_members(&mut c);
     fire(&mut c, "short", 20);
     fire(&mut c, "long", 400);
-    let short = rounds(&mut c, |c| is_told(c, "short"));
-    let long = short + if is_told(&c, "long") { 0 } else { rounds(&mut c, |c| is_told(c, "long")) };
+    let short = rounds(&mut c, |c| is_delivered_everywhere(c, "short"));
+    let long = short
+        + if is_delivered_everywhere(&c, "long") {
+            0
+        } else {
+            rounds(&mut c, |c| is_delivered_everywhere(c, "long"))
+        };
     assert!((0..N).any(|at| c.node(at).gauges().gossip_queue > N / 4), "it was one");
     assert!(short <= 2 * quiet[0] && long <= 2 * quiet[1], "{short} and {long} rounds instead of {quiet:?}");
 }
 
 #[test]
 fn tag_change_gets_through_flood_of_events() {
-    let mut c = calm(953);
+    let mut c = idle_cluster(953);
     let quiet = rounds_of_tags(&mut c, "quiet");
     rounds(&mut c, |c| (0..N).all(|at| c.is_quiet(at)));
     for n in 0..200 {

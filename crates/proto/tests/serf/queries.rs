@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     /// The queries that a node has received.
-    fn asked(&self, at: At) -> Vec<QueryEvent> {
+    fn received_queries(&self, at: At) -> Vec<QueryEvent> {
         let query = |event: &Event| match event {
             Event::Query(query) => Some(query.clone()),
             _ => None,
@@ -58,8 +58,8 @@ impl Cluster {
 
     /// Waits until the node has received `times` queries, and responds to the last one.
     fn respond(&mut self, at: At, times: usize, payload: &[u8]) {
-        self.until("it is asked", |c| c.asked(at).len() == times);
-        let (key, payload) = (self.asked(at)[times - 1].key, payload.to_vec());
+        self.until("it is asked", |c| c.received_queries(at).len() == times);
+        let (key, payload) = (self.received_queries(at)[times - 1].key, payload.to_vec());
         assert_eq!(self.command(at, |id| Command::Respond { id, key, payload }), Outcome::Ok);
     }
 }
@@ -69,7 +69,7 @@ fn all_members_acknowledge_and_one_responds() {
     let mut c = Cluster::joined(1, 2);
     let id = c.ask(0, Query::new("load").with_payload(*b"sup girl").with_acks().with_timeout(SECOND));
     c.respond(1, 1, b"foo");
-    let asked = &c.asked(1)[0];
+    let asked = &c.received_queries(1)[0];
     assert_eq!((asked.source.to_string(), &asked.payload[..]), ("a".into(), &b"sup girl"[..]));
     c.until("it ends", |c| c.end(0, id).is_some());
     assert_eq!(c.end(0, id), Some(QueryOutcome::TimedOut));
@@ -109,21 +109,21 @@ fn query_does_not_wait_for_failed_member() {
 fn lost_response_arrives_by_relay_and_only_once() {
     let mut c = Cluster::joined(4, 3);
     for cut in [false, true] {
-        let asked = c.asked(1).len();
+        let asked = c.received_queries(1).len();
         let query = Query::new("load").to_nodes(["b"]).with_acks().with_relays(1).until_timeout();
         let id = c.ask(0, query);
-        c.until("b is asked", |c| c.asked(1).len() > asked);
+        c.until("b is asked", |c| c.received_queries(1).len() > asked);
         if cut {
             // `b` has received the query. Now its response can only arrive by a relay.
             c.cut(0, 1);
         }
         c.respond(1, asked + 1, b"foo");
         c.until("the response comes", |c| c.answers(0, id).1.len() == 1);
-        c.mend(0, 1);
+        c.restore_link(0, 1);
         c.until("it ends", |c| c.end(0, id).is_some());
         assert_eq!(c.answers(0, id).0, ["b"]);
     }
-    assert_eq!(c.asked(2).len(), 0);
+    assert_eq!(c.received_queries(2).len(), 0);
     let stats: Vec<_> = (0..3).map(|i| *c.node(i).stats()).collect();
     assert_eq!((stats[1].relays_asked, stats[2].relayed), (4, 4), "an ack and a response, each time");
     assert_eq!(stats[0].query_duplicate_acks + stats[0].query_duplicate_responses, 3);
@@ -162,7 +162,7 @@ fn tag_filter_selects_recipients() {
     c.until("it ends", |c| c.end(3, id).is_some());
     assert_eq!(c.end(3, id), Some(QueryOutcome::Complete));
     assert_eq!(c.answers(3, id).1.into_keys().collect::<Vec<_>>(), ["a", "b"]);
-    assert!(c.asked(2).is_empty() && c.asked(3).is_empty());
+    assert!(c.received_queries(2).is_empty() && c.received_queries(3).is_empty());
 }
 
 #[test]
@@ -171,8 +171,8 @@ fn concurrent_queries_receive_their_own_responses() {
     let ids: Vec<(At, CommandId)> =
         (0..30_u8).map(|n| (usize::from(n % 3), c.ask(usize::from(n % 3), Query::new(&[n][..])))).collect();
     for at in 0..3 {
-        c.until("all are received", |c| c.asked(at).len() == 30);
-        for query in c.asked(at) {
+        c.until("all are received", |c| c.received_queries(at).len() == 30);
+        for query in c.received_queries(at) {
             let (key, payload) = (query.key, query.name.as_bytes().to_vec());
             c.order(at, |id| Command::Respond { id, key, payload });
         }

@@ -49,10 +49,10 @@ impl Play {
         let other = self.other(at);
         let what = self.draws.below(21);
         if !self.c.is_up(at) {
-            return self.begin_again(at, what.is_multiple_of(2));
+            return self.restart(at, what.is_multiple_of(2));
         }
         if self.c.is_stopped(at) {
-            return if what.is_multiple_of(3) { self.kill(at) } else { self.c.go_on(at) };
+            return if what.is_multiple_of(3) { self.kill(at) } else { self.c.resume(at) };
         }
         match what {
             0 => self.kill(at),
@@ -73,11 +73,11 @@ impl Play {
                 self.ask(at, |id| Command::SetTags { id, tags });
             }
             10 | 11 => self.c.cut(at, other),
-            12 => self.c.mend(at, other),
+            12 => self.c.restore_link(at, other),
             13 => self.ask(at, |id| Command::Shutdown { id }),
             14 if self.draws.below(4) == 0 => self.c.sleep(3600 * SECOND),
             15 | 16 => {
-                let query = self.question(other);
+                let query = self.random_query(other);
                 self.ask(at, |id| Command::Query { id, query });
             }
             17 => {
@@ -104,7 +104,7 @@ impl Play {
     }
 
     /// A random query with a short timeout, so that it ends before the test does.
-    fn question(&mut self, other: At) -> Query {
+    fn random_query(&mut self, other: At) -> Query {
         let mut query = Query::new("q").with_relays(self.draws.below(4) as u8);
         query.ack = self.draws.below(2) == 0;
         query.timeout = Some(Duration::from_millis(self.draws.below(3000) as u64));
@@ -155,13 +155,13 @@ impl Play {
     }
 
     fn kill(&mut self, at: At) {
-        self.look(at);
+        self.check_invariants(at);
         self.asked.retain(|(owner, _)| *owner != at);
         self.c.kill(at);
     }
 
     /// Restarts a node, perhaps at another address. It joins all nodes that are up.
-    fn begin_again(&mut self, at: At, elsewhere: bool) {
+    fn restart(&mut self, at: At, elsewhere: bool) {
         self.clocks[at] = (0, 0, 0);
         self.believed[at] = (self.c.events(at).len(), BTreeMap::new());
         self.moves = self.moves.wrapping_add(1);
@@ -180,7 +180,7 @@ impl Play {
     }
 
     /// Checks that clocks never go back, and that the member events are consistent.
-    fn look(&mut self, at: At) {
+    fn check_invariants(&mut self, at: At) {
         if !self.c.is_up(at) {
             return;
         }
@@ -247,13 +247,13 @@ impl Play {
         self.c.loss = 0;
         for at in 0..NODES {
             for other in 0..NODES {
-                self.c.mend(at, other);
+                self.c.restore_link(at, other);
             }
         }
         for at in 0..NODES {
-            self.c.go_on(at);
+            self.c.resume(at);
             if !self.c.is_up(at) {
-                self.begin_again(at, false);
+                self.restart(at, false);
             } else if self.c.node(at).state() == NodeState::Alive {
                 self.join_all(at);
             }
@@ -306,10 +306,10 @@ fn play(seed: u64) {
             play.act();
             let pause = Duration::from_millis(play.draws.below(1500) as u64);
             play.c.run(pause);
-            (0..NODES).for_each(|at| play.look(at));
+            (0..NODES).for_each(|at| play.check_invariants(at));
         }
         play.rest();
-        (0..NODES).for_each(|at| play.look(at));
+        (0..NODES).for_each(|at| play.check_invariants(at));
         play.answers();
         // The next round restarts the nodes that have left or were shut down.
         for at in 0..NODES {

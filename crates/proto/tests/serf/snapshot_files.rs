@@ -23,7 +23,7 @@ fn replayed(file: &[u8], rejoin: bool) -> Snapshot {
 }
 
 /// Whether two warnings are of the same kind. HashiCorp's Serf adds a prefix, and other details.
-fn same_complaint(theirs: &str, ours: &str) -> bool {
+fn is_same_warning(theirs: &str, ours: &str) -> bool {
     let theirs = theirs.strip_prefix("[WARN] serf: ").unwrap_or(theirs);
     let kind = |text: &str| text.split(": ").next().unwrap_or_default().to_owned();
     kind(theirs) == kind(ours)
@@ -66,7 +66,7 @@ fn snapshot_files_are_read_as_by_hashicorp_serf() {
             assert_eq!(reported.len(), skipped.len() + bad.len(), "{name}: {reported:?}");
             for theirs in skipped {
                 assert!(
-                    reported.iter().any(|ours| same_complaint(theirs, ours)),
+                    reported.iter().any(|ours| is_same_warning(theirs, ours)),
                     "{name}: {theirs}: {reported:?}"
                 );
             }
