@@ -14,38 +14,20 @@ const BURST_MAX: usize = 1 << 16;
 /// full-size messages as the periodic check allows by default.
 const BURST_BYTES_MAX: usize = 6 << 20;
 
-/// Selects a queue. The most important one is first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Selects a queue, the most important one first. `Own` queues hold the messages of this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display)]
 pub(crate) enum QueueKind {
-    /// Intents of this node, separate so that a flood of other intents does not delay its leave.
-    Own,
-    /// Intents of other nodes.
+    #[display("Intent")]
+    OwnIntent,
     Intent,
-    /// Queries of this node.
+    #[display("Query")]
     OwnQuery,
-    /// Queries of other nodes.
     Query,
-    /// User events of this node.
+    #[display("Event")]
     OwnEvent,
-    /// User events of other nodes.
     Event,
 }
 
-impl QueueKind {
-    /// The queues that the periodic check prunes.
-    const LIMITED: [Self; 5] = [Self::Intent, Self::OwnQuery, Self::Query, Self::OwnEvent, Self::Event];
-
-    /// Name of the queue in log messages.
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Own | Self::Intent => "Intent",
-            Self::OwnQuery | Self::Query => "Query",
-            Self::OwnEvent | Self::Event => "Event",
-        }
-    }
-}
-
-/// The broadcast queues.
 #[derive(Debug)]
 pub(crate) struct Queues {
     queues: [TransmitQueue; 6],
@@ -71,8 +53,7 @@ impl Queues {
         self.queues.iter().all(TransmitQueue::is_empty)
     }
 
-    /// Queues a message that fits into [`Queues::room`], and returns how many messages were dropped for it. See
-    /// [`TransmitQueue::push`] for the arguments.
+    /// Calls [`TransmitQueue::push`], and returns how many messages were dropped to make room.
     pub(crate) fn push(
         &mut self,
         queue: QueueKind,
@@ -87,11 +68,8 @@ impl Queues {
         queue.prune(if is_full { queue.len() / 8 * 7 } else { BURST_MAX })
     }
 
-    /// Fills a datagram for `to`. This node's own intents go first. The other queues share the remaining
-    /// space if not all messages fit.
-    ///
-    /// Each message uses its length and `overhead` bytes of `limit`. It is sent at most `transmissions`
-    /// times.
+    /// Fills a datagram for `to`. This node's own intents go first. The other queues share the remaining space. Each
+    /// message uses its length and `overhead` bytes of `limit`. It is sent at most `transmissions` times.
     pub(crate) fn take(
         &mut self,
         to: Recipient,
@@ -122,7 +100,7 @@ impl Queues {
     /// Returns the waiters whose messages were sent often enough, or dropped, since the last call.
     pub(crate) fn finished(&mut self) -> Vec<CommandId> {
         // Commands only wait for messages of this queue.
-        self.queues[QueueKind::Own as usize].finished().collect()
+        self.queues[QueueKind::OwnIntent as usize].finished().collect()
     }
 }
 
@@ -134,27 +112,28 @@ impl Serf {
             return self.count_dropped(queue, dropped);
         }
         self.stats.dropped_broadcasts += 1;
-        let (len, kind) = (bytes.len(), queue.as_str());
-        let text = format_args!("{kind} of {len} bytes does not fit in a datagram and is not forwarded");
+        let len = bytes.len();
+        let text = format_args!("{queue} of {len} bytes does not fit in a datagram and is not forwarded");
         self.notice(Severity::Warn, Topic::Limit, text);
     }
 
     pub(crate) fn count_dropped(&mut self, queue: QueueKind, dropped: usize) {
         if dropped > 0 {
             self.stats.dropped_broadcasts += dropped as u64;
-            let text = format_args!("{} queue is full, dropped messages: {dropped}", queue.as_str());
+            let text = format_args!("{queue} queue is full, dropped messages: {dropped}");
             self.notice(Severity::Warn, Topic::Limit, text);
         }
     }
 
     /// Logs a warning for long queues, and prunes those above the limit.
     pub(crate) fn check_queues(&mut self) {
+        use QueueKind::{Event, Intent, OwnEvent, OwnQuery, Query};
         let Config { queue_depth_warning, max_queue_depth, min_queue_depth, .. } = self.config;
         let max = depth_max(self.table.len(), max_queue_depth, min_queue_depth);
-        for queue in QueueKind::LIMITED {
+        for queue in [Intent, OwnQuery, Query, OwnEvent, Event] {
             let depth = self.queues.len(queue);
             if depth >= queue_depth_warning {
-                self.log(Severity::Warn, format_args!("{} queue depth: {depth}", queue.as_str()));
+                self.log(Severity::Warn, format_args!("{queue} queue depth: {depth}"));
             }
             let dropped = self.queues.queues[queue as usize].prune(max);
             self.count_dropped(queue, dropped);
@@ -194,7 +173,7 @@ mod tests {
         {
             assert_eq!(push(&mut q, topic, message, None), 0);
         }
-        push(&mut q, QueueKind::Own, b"o", None);
+        push(&mut q, QueueKind::OwnIntent, b"o", None);
         assert_eq!(take(&mut q, 3, 4, 2), [b"o".to_vec()]);
         assert_eq!(take(&mut q, 3, 22, 1), ["o", "iii", "qqq", "eee"].map(|m| m.as_bytes().to_vec()));
         assert!(q.is_empty());
@@ -203,7 +182,7 @@ mod tests {
     #[test]
     fn own_intents_go_first_and_other_queues_share_a_full_datagram() {
         let mut q = queues(100);
-        push(&mut q, QueueKind::Own, &[0; 7], None);
+        push(&mut q, QueueKind::OwnIntent, &[0; 7], None);
         for _ in 0..100 {
             for (topic, byte) in [(QueueKind::Intent, 1), (QueueKind::Query, 2), (QueueKind::Event, 3)] {
                 push(&mut q, topic, &[byte; 7], None);
@@ -234,10 +213,10 @@ mod tests {
     #[test]
     fn waiter_is_returned_once_when_its_message_is_sent_or_dropped() {
         let mut q = queues(100);
-        push(&mut q, QueueKind::Own, b"a", Some(CommandId(1)));
-        push(&mut q, QueueKind::Own, b"b", Some(CommandId(2)));
-        push(&mut q, QueueKind::Own, b"c", None);
-        assert_eq!(q.queues[QueueKind::Own as usize].prune(2), 1);
+        push(&mut q, QueueKind::OwnIntent, b"a", Some(CommandId(1)));
+        push(&mut q, QueueKind::OwnIntent, b"b", Some(CommandId(2)));
+        push(&mut q, QueueKind::OwnIntent, b"c", None);
+        assert_eq!(q.queues[QueueKind::OwnIntent as usize].prune(2), 1);
         assert_eq!(q.finished(), [CommandId(1)]);
         take(&mut q, 3, 100, 2);
         assert_eq!(q.finished(), []);

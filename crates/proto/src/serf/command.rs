@@ -24,8 +24,7 @@ pub enum Command {
     SetTags { id: CommandId, tags: Tags },
     /// Send one UDP ping. Ends with [`Outcome::Pong`], or with [`Failure::Gossip`] after the probe timeout.
     Ping { id: CommandId, peer: Peer },
-    /// Report whether the keys of an [`Event::KeysChanged`](super::Event::KeysChanged) were stored. The node forwards
-    /// the result to the node that sent the key query.
+    /// Answer a key query: report whether the keys of [`Event::KeysChanged`](super::Event::KeysChanged) were stored.
     KeysStored { key: QueryKey, result: Result<(), String> },
     /// Fire a user event, which this node receives too. With `coalesce`, only the latest event of this name matters.
     /// Ends at once. An event that is too long for a datagram spreads only by push/pull, and logs a warning.
@@ -55,8 +54,7 @@ pub enum Outcome {
     Joined { contacted: Vec<Address>, failed: Vec<(Address, ExchangeError)> },
     /// A ping was answered after this time.
     Pong(Duration),
-    /// A query with this Lamport time was queued. Replies are accepted for `timeout`. `present` counts the members,
-    /// including this node.
+    /// A query was queued. Replies are accepted for `timeout`. `present` counts the members, including this node.
     QueryStarted { ltime: u64, timeout: Duration, present: usize },
     /// The command failed.
     Failed(Failure),

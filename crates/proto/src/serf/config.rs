@@ -2,7 +2,7 @@
 
 use crate::prelude::*;
 use crate::sealed::NonExhaustive;
-use crate::serf::{NameError, Policies, Snapshot, Tags, TagsTooLong, USER_EVENT_MAX, names, tags};
+use crate::serf::{NameError, Policies, Snapshot, Tags, TagsTooLong, USER_EVENT_MAX, tags, validate_name};
 
 /// The oldest supported Serf protocol version. It has a role instead of tags.
 pub const PROTOCOL_VERSION_MIN: u8 = 2;
@@ -45,42 +45,34 @@ pub struct Config {
     pub min_queue_depth: usize,
     /// How long an intent about an unknown member is remembered. Default: 5 min.
     pub recent_intent_timeout: Duration,
-    /// Number of Lamport times for which user events are remembered. Should be the same on all nodes.
-    /// Default: 512.
+    /// Number of Lamport times for which user events are remembered. Should be the same on all nodes. Default: 512.
     pub event_buffer: usize,
     /// Like [`Config::event_buffer`], for queries.
     pub query_buffer: usize,
-    /// Whether a node that starts for the first time accepts user events and queries from before its start,
-    /// regardless of which side begins the first push/pull. Off by default. Each [`crate::serf::Command::Join`] has
-    /// its own setting.
+    /// Whether a node that starts for the first time accepts user events and queries from before its start, whichever
+    /// side begins the first push/pull. Off by default. Each [`super::Command::Join`] has its own setting.
     pub replay_events: bool,
     /// Whether the node is about to join a cluster. It then holds user events and queries of other nodes
     /// until the first push/pull shows which ones are old. Off by default: they are accepted at once.
     pub awaits_join: bool,
-    /// How long member events are held at most, to be reported together; see [`Config::quiescent_period`]. If
-    /// a member changes several times meanwhile, only the difference to its last event is reported. Default:
-    /// 0.
+    /// How long member events are held at most, to be reported together; see [`Config::quiescent_period`]. If a member
+    /// changes several times meanwhile, only the difference to its last event is reported. Default: 0.
     pub coalesce_period: Duration,
     /// Held member events are reported early if no further one arrives for this long. If this or
     /// [`Config::coalesce_period`] is zero, each event is reported at once. Default: 0.
     pub quiescent_period: Duration,
-    /// Like [`Config::coalesce_period`], for user events with the `coalesce` flag. Only the latest events of
-    /// each name are reported.
+    /// Like [`Config::coalesce_period`], for user events with the `coalesce` flag. Reports the latest of each name.
     pub user_coalesce_period: Duration,
     /// Like [`Config::quiescent_period`], for user events with the `coalesce` flag.
     pub user_quiescent_period: Duration,
-    /// Size limit in bytes for user events of this node. Applies to name and payload together, and to the
-    /// encoded message. At most [`USER_EVENT_MAX`]; default: 512. Events above about 1.3 kB do not fit in a
-    /// datagram and spread only by push/pull.
+    /// Size limit in bytes for user events of this node, before and after encoding. At most [`USER_EVENT_MAX`];
+    /// default: 512. Events above about 1.3 kB do not fit in a datagram and spread only by push/pull.
     pub user_event_size_limit: usize,
-    /// Default timeout of queries, in gossip intervals for each decimal digit of the number of members.
-    /// Default: 16.
+    /// Default timeout of queries, in gossip intervals for each decimal digit of the number of members. Default: 16.
     pub query_timeout_mult: u32,
-    /// Size limit in bytes for encoded queries of this node. Queries above about 1.3 kB do not fit in a
-    /// datagram and are always rejected. Default: 1024.
+    /// Size limit in bytes for encoded queries of this node. A datagram allows about 1.3 kB at most. Default: 1024.
     pub query_size_limit: usize,
-    /// Size limit in bytes for encoded responses of this node. Also applies to the response with its relay
-    /// header. Default: 1024.
+    /// Size limit in bytes for encoded responses of this node, also with a relay header. Default: 1024.
     pub query_response_size_limit: usize,
     /// Whether the driver stores the keys for the next start. If so, it receives each change as
     /// [`crate::serf::Event::KeysChanged`], and the node answers the key query after the keys are stored.
@@ -88,15 +80,13 @@ pub struct Config {
     /// Whether to query the cluster when another node claims the name of this node. If the majority knows the
     /// other node by that name, this node shuts down. On by default.
     pub enable_name_conflict_resolution: bool,
-    /// Whether the names of all members, this node included, must consist of at most 128 letters, digits,
-    /// dashes and dots. Members with other names are ignored. HashiCorp's Serf checks the names of other
-    /// members only if a merge policy is set.
+    /// Whether names, this node's included, must consist of at most 128 letters, digits, dashes and dots. Members with
+    /// other names are ignored. HashiCorp's Serf checks other members only if a merge policy is set.
     pub validate_node_names: bool,
     /// Whether to disable network coordinates. The node then neither sends its own nor reads those of peers.
     pub disable_coordinates: bool,
-    /// Contents of the snapshot file, or `None` to run without one. The Lamport clocks continue from it. The
-    /// node calls the members in it until one answers, for up to [`Config::reconnect_timeout`].
-    /// [`crate::serf::Node::config`] returns `None` here.
+    /// Contents of the snapshot file, if there is one. The Lamport clocks continue from it. The node calls its members
+    /// until one answers, for up to [`Config::reconnect_timeout`]. [`super::Node::config`] returns `None` here.
     pub snapshot: Option<Snapshot>,
     /// Callbacks that accept or reject members, and make other decisions.
     pub policies: Policies,
@@ -145,8 +135,7 @@ impl Config {
         }
     }
 
-    /// Returns the first invalid setting, in the order of HashiCorp's Serf. [`crate::serf::Node::new`] also
-    /// validates the gossip layer's part.
+    /// Returns the first invalid setting, in the order of HashiCorp's Serf. The gossip layer checks its own part.
     pub fn check(&self) -> Result<(), ConfigError> {
         if !(PROTOCOL_VERSION_MIN..=PROTOCOL_VERSION_MAX).contains(&self.protocol_version) {
             return Err(ConfigError::ProtocolVersion(self.protocol_version));
@@ -156,19 +145,18 @@ impl Config {
         }
         tags::encode(self.protocol_version, &self.tags)?;
         if self.validate_node_names {
-            names::validate(self.gossip.name.as_bytes())?;
+            validate_name(self.gossip.name.as_bytes())?;
         }
         // A buffer needs at least one slot. A zero interval would make a timer due all the time.
-        for (field, is_zero) in [
+        let fields = [
             ("event_buffer", self.event_buffer == 0),
             ("query_buffer", self.query_buffer == 0),
             ("reap_interval", self.reap_interval.is_zero()),
             ("reconnect_interval", self.reconnect_interval.is_zero()),
             ("queue_check_interval", self.queue_check_interval.is_zero()),
-        ] {
-            if is_zero {
-                return Err(ConfigError::Zero(field));
-            }
+        ];
+        if let Some((field, _)) = fields.into_iter().find(|(_, is_zero)| *is_zero) {
+            return Err(ConfigError::Zero(field));
         }
         if self.disable_coordinates && self.policies.ping.is_some() {
             return Err(ConfigError::PingPolicy);

@@ -4,8 +4,7 @@
 //! [`Coordinate`] is such a position, and [`Vivaldi`] computes it from measured round-trip times. A
 //! [`crate::serf::Node`] does so with each ping that it sends. Programs can also use their own measurements.
 //!
-//! All computations use double precision in a fixed order. The same measurements give the same bits on every
-//! platform, and in HashiCorp's Serf.
+//! Computations use `f64` in a fixed order, so they give the same bits on every platform and in HashiCorp's Serf.
 
 use crate::prelude::*;
 use crate::serf::{PING_PAYLOAD_MAX, Serf};
@@ -17,12 +16,10 @@ pub use crate::serf::vivaldi::{Latencies, RTT_MAX, Tuning, Vivaldi};
 /// Number of dimensions of the coordinates that Serf nodes exchange.
 pub const DIMENSIONS: usize = 8;
 
-/// Largest absolute value, in seconds, of any component of a peer's coordinate: a thousand times [`RTT_MAX`],
-/// and far above the values of a healthy node.
+/// Largest absolute value of any component of a peer's coordinate, in seconds: a thousand times [`RTT_MAX`].
 ///
-/// One bad coordinate moves this node by up to a quarter of its distance. Beyond 45,000 s from the origin,
-/// gravity would push the node away instead of pulling it back. This limit keeps peers from moving it that
-/// far.
+/// One bad coordinate moves this node by up to a quarter of its distance. Beyond 45,000 s from the origin, gravity
+/// would push the node away instead of pulling it back. This limit keeps peers from moving it that far.
 pub const COMPONENT_MAX: f64 = 10_000.0;
 
 /// Shortest vector that has a direction, in seconds.
@@ -47,14 +44,12 @@ impl<const D: usize> Coordinate<D> {
         Self { vec: [0.0; D], error: tuning.error_max, adjustment: 0.0, height: tuning.height_min }
     }
 
-    /// The estimated round-trip time between two nodes, in whole nanoseconds. It is the same in both
-    /// directions. The adjustments are ignored if the result would not be positive with them. The result
-    /// saturates, and is zero if it is not a number.
+    /// The estimated round-trip time between two nodes, the same in both directions, in whole nanoseconds. The
+    /// adjustments apply only if the result stays positive. The result saturates, and is zero if it is not a number.
     pub fn distance_to(&self, other: &Self) -> Duration {
         let raw = self.raw_distance_to(other);
         let adjusted = raw + self.adjustment + other.adjustment;
         let seconds = if adjusted > 0.0 { adjusted } else { raw };
-
         Duration::from_nanos((seconds * 1.0e9) as u64)
     }
 
@@ -63,9 +58,8 @@ impl<const D: usize> Coordinate<D> {
         magnitude(&difference(&self.vec, &other.vec)) + self.height + other.height
     }
 
-    /// Returns this coordinate, moved `force` seconds away from `other`, or towards it if `force` is
-    /// negative. The direction is random if both positions are the same. The height does not fall below
-    /// [`Tuning::height_min`].
+    /// Returns this coordinate, moved `force` seconds away from `other`, or towards it if `force` is negative. The
+    /// direction is random if both positions are the same. The height does not fall below [`Tuning::height_min`].
     pub fn apply_force(&self, tuning: &Tuning, force: f64, other: &Self, rng: &mut Rng) -> Self {
         let (direction, length) = direction(&self.vec, &other.vec, rng);
         let mut moved = *self;
@@ -80,8 +74,7 @@ impl<const D: usize> Coordinate<D> {
         moved
     }
 
-    /// Checks that all components are finite, and that error and height are not negative. HashiCorp's Serf accepts
-    /// negative ones, but no node has such values.
+    /// Checks that all components are finite and, unlike HashiCorp's Serf, that error and height are not negative.
     pub fn check(&self) -> Result<(), BadCoordinate> {
         if !self.parts().all(f64::is_finite) {
             return Err(BadCoordinate::NotFinite);
@@ -94,21 +87,18 @@ impl<const D: usize> Coordinate<D> {
 
     /// Parses and validates the coordinate in a peer's ack. `None` if the ack has none.
     pub(crate) fn from_peer(payload: &[u8]) -> Result<Option<Self>, BadCoordinate> {
-        let Some(it) = wire::Coordinate::split_payload(payload)?.0 else { return Ok(None) };
-        if it.vec.len() != D {
-            return Err(BadCoordinate::Dimensions { theirs: it.vec.len(), ours: D });
+        let Some(raw) = wire::Coordinate::split_payload(payload)?.0 else { return Ok(None) };
+        if raw.vec.len() != D {
+            return Err(BadCoordinate::Dimensions { theirs: raw.vec.len(), ours: D });
         }
         let mut vec = [0.0; D];
-        vec.iter_mut().zip(it.vec.iter()).for_each(|(to, from)| *to = from);
-        let it = Self { vec, error: it.error, adjustment: it.adjustment, height: it.height };
-        it.check()?;
-        if it.parts().any(|part| part.abs() > COMPONENT_MAX) {
-            return Err(BadCoordinate::OutOfRange);
-        }
-        Ok(Some(it))
+        vec.iter_mut().zip(raw.vec.iter()).for_each(|(to, from)| *to = from);
+        let coordinate = Self { vec, error: raw.error, adjustment: raw.adjustment, height: raw.height };
+        coordinate.check()?;
+        let is_in_range = coordinate.parts().all(|part| part.abs() <= COMPONENT_MAX);
+        if is_in_range { Ok(Some(coordinate)) } else { Err(BadCoordinate::OutOfRange) }
     }
 
-    /// The coordinate in its wire format.
     pub(crate) fn as_wire(&self) -> wire::Coordinate<'_> {
         let Self { ref vec, error, adjustment, height } = *self;
         wire::Coordinate { vec: List::of(vec), error, adjustment, height }
@@ -163,29 +153,24 @@ fn direction<const D: usize>(a: &[f64; D], b: &[f64; D], rng: &mut Rng) -> ([f64
     })
 }
 
-/// The cached coordinate of a peer, and the latest round-trip times to it. It is part of the member's record. It
-/// is dropped with the record, and a late ack does not restore it.
+/// The latest coordinate of a peer, and the round-trip times to it. It is dropped with the member's record.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CachedCoordinate {
     latencies: Latencies,
-    /// As last received from the peer.
     pub(crate) coordinate: Coordinate,
 }
 
-// Exchange of coordinates. Each ack carries the coordinate of its sender. When a ping of this node is acknowledged,
-// the node updates its own coordinate and caches the peer's.
 impl Serf {
-    /// Appends the payload of an ack: the coordinate of this node, then the payload of the ping policy.
-    /// Returns false if coordinates are disabled.
+    /// Appends the coordinate of this node and the data of the ping policy to an ack. False if coordinates are off.
     pub(crate) fn write_ack(&mut self, out: &mut Vec<u8>) -> bool {
         let Some(vivaldi) = &self.vivaldi else { return false };
         vivaldi.coordinate().as_wire().write_payload(out);
         if let Some(policy) = &self.config.policies.ping {
             // A separate buffer, so that the policy cannot change the coordinate.
-            let mut ours = Vec::new();
-            policy.payload(&mut ours);
-            if ours.len() <= PING_PAYLOAD_MAX {
-                out.extend_from_slice(&ours);
+            let mut payload = Vec::new();
+            policy.payload(&mut payload);
+            if payload.len() <= PING_PAYLOAD_MAX {
+                out.extend_from_slice(&payload);
             } else {
                 self.stats.dropped_ping_payloads += 1;
             }
@@ -193,24 +178,23 @@ impl Serf {
         true
     }
 
-    /// A peer acknowledged a ping of this node directly and in time.
+    /// Updates the local coordinate and caches the peer's, after a direct and timely ack.
     pub(crate) fn ping_completed(&mut self, member: &crate::swim::Member, rtt: Duration, payload: &[u8]) {
         if let Some(policy) = &self.config.policies.ping
             && let Some(at) = self.table.find(member.name.as_bytes())
         {
-            let theirs = wire::Coordinate::split_payload(payload).map_or(&[][..], |(_, behind)| behind);
-            policy.answered(&self.table[at].to_member(), rtt, theirs);
+            let data = wire::Coordinate::split_payload(payload).map_or(&[][..], |(_, rest)| rest);
+            policy.answered(&self.table[at].to_member(), rtt, data);
         }
-        if let Err(why) = self.update_coordinate(member.name.as_bytes(), rtt, payload) {
+        if let Err(err) = self.update_coordinate(member.name.as_bytes(), rtt, payload) {
             self.stats.rejected_coordinates += 1;
             let name = LoggedName(member.name.as_bytes());
-            self.notice(Severity::Warn, Topic::Probe, format_args!("coordinate of '{name}' refused: {why}"));
+            self.notice(Severity::Warn, Topic::Probe, format_args!("coordinate of '{name}' refused: {err}"));
         }
     }
 
     fn update_coordinate(&mut self, name: &[u8], rtt: Duration, payload: &[u8]) -> Result<(), BadCoordinate> {
-        let Some(vivaldi) = &mut self.vivaldi else { return Ok(()) };
-        let Some(at) = self.table.find(name) else { return Ok(()) };
+        let (Some(vivaldi), Some(at)) = (&mut self.vivaldi, self.table.find(name)) else { return Ok(()) };
         let Some(coordinate) = Coordinate::from_peer(payload)? else { return Ok(()) };
         let before = *vivaldi.coordinate();
         let cached = &mut self.table[at].cached_coordinate;
@@ -266,7 +250,7 @@ mod tests {
         let theirs = Coordinate::<16>::default();
         payload.clear();
         theirs.as_wire().write_payload(&mut payload);
-        let why = Coordinate::<8>::from_peer(&payload);
-        assert_eq!(why, Err(BadCoordinate::Dimensions { theirs: 16, ours: 8 }));
+        let err = Coordinate::<8>::from_peer(&payload);
+        assert_eq!(err, Err(BadCoordinate::Dimensions { theirs: 16, ours: 8 }));
     }
 }

@@ -1,8 +1,7 @@
 //! Duplicate detection for user events and queries. Each message arrives many times and is delivered once.
 //!
-//! The cache recognizes a message by a hash of its time and content. The Lamport time alone is not reliable:
-//! a peer can move the clock of one node to any time, and that node must still accept the messages of all
-//! others.
+//! The cache recognizes a message by a hash of its time and content. The Lamport time alone is not reliable: a peer can
+//! move the clock of one node to any time, and that node must still accept the messages of all others.
 
 use core::hash::{BuildHasher, Hash};
 
@@ -12,7 +11,7 @@ use crate::prelude::*;
 use crate::serf::{Clock, Serf};
 use crate::swim::{Instant, Severity, Topic};
 
-/// Cached messages per Lamport time of [`crate::serf::Config::event_buffer`] or [`crate::serf::Config::query_buffer`].
+/// Cached messages per Lamport time of `event_buffer` or `query_buffer`.
 const PER_TIME: usize = 32;
 /// Minimum time between two moves of the old limit.
 ///
@@ -23,7 +22,6 @@ const WINDOW_PAUSE: Duration = Duration::from_secs(60);
 /// Larger moves of the old limit are ignored. No cluster sends that many messages per minute.
 const WINDOW_STEP: u64 = 1 << 32;
 
-/// How a message is distributed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
     /// By gossip, so other nodes receive it too.
@@ -36,19 +34,17 @@ pub(crate) enum Delivery {
 pub(crate) enum Lookup {
     /// The message is new, and is now cached.
     New,
-    /// The message was received before, or is older than [`SeenCache::start`].
+    /// The message was received before, or is older than [`DuplicateCache::start`].
     Known,
     /// The message is so old that an equal one may already be dropped from the cache.
     Old,
 }
 
 /// The latest messages. A full cache drops the oldest one.
-///
-/// Direct messages have their own share of the cache. A peer that fills it does not displace gossiped
-/// messages, and does not change which times are old.
+/// Direct messages have their own share, so they neither displace gossiped ones nor change which times are old.
 #[derive(Debug, Default)]
-pub(crate) struct SeenCache {
-    /// Number of Lamport times of the buffer.
+pub(crate) struct DuplicateCache {
+    /// Size of the buffer, in Lamport times.
     times: usize,
     hasher: foldhash::fast::FixedState,
     known: HashTable<u64>,
@@ -63,26 +59,25 @@ pub(crate) struct SeenCache {
     moved: Option<Instant>,
 }
 
-impl SeenCache {
-    /// Creates a cache for the messages of `times` Lamport times.
+impl DuplicateCache {
     pub(crate) fn new(times: usize, seed: u64) -> Self {
         // Peers choose the content. With a known seed they could create hash collisions.
         Self { times, hasher: foldhash::fast::FixedState::with_seed(seed), ..Self::default() }
     }
 
     /// Looks up a message, and caches it if it is new. `clock` is the clock after it witnessed the message.
-    fn admit(&mut self, now: Instant, clock: u64, ltime: u64, content: impl Hash, by: Delivery) -> Lookup {
+    fn admit(&mut self, now: Instant, clock: u64, ltime: u64, key: impl Hash, via: Delivery) -> Lookup {
         if ltime < self.start {
             return Lookup::Known;
         }
-        let hash = self.hasher.hash_one((ltime, content));
+        let hash = self.hasher.hash_one((ltime, key));
         if self.known.find(hash, |known| *known == hash).is_some() {
             return Lookup::Known;
         }
         if ltime < self.old {
             return Lookup::Old;
         }
-        let messages = if by == Delivery::Gossiped { &mut self.gossiped } else { &mut self.direct };
+        let messages = if via == Delivery::Gossiped { &mut self.gossiped } else { &mut self.direct };
         if messages.len() >= self.times.saturating_mul(PER_TIME)
             && let Some((oldest, time)) = messages.pop_front()
         {
@@ -90,24 +85,19 @@ impl SeenCache {
                 entry.remove();
             }
             // A time that the clock did not follow is not a valid measure for other messages.
-            if by == Delivery::Gossiped && time < clock {
+            if via == Delivery::Gossiped && time < clock {
                 self.old = self.old.max(time.saturating_add(1));
             }
         }
         messages.push_back((hash, ltime));
         self.known.insert_unique(hash, hash, |known| *known);
-        if by == Delivery::Gossiped && ltime < clock {
-            self.move_window(now, ltime.saturating_sub(self.times as u64));
-        }
-        Lookup::New
-    }
-
-    fn move_window(&mut self, now: Instant, old: u64) {
+        let step = ltime.saturating_sub(self.times as u64).saturating_sub(self.old);
         let is_paused = self.moved.is_some_and(|at| now.since(at) < WINDOW_PAUSE);
-        if old > self.old && old - self.old <= WINDOW_STEP && !is_paused {
-            self.old = old;
+        if via == Delivery::Gossiped && ltime < clock && (1..=WINDOW_STEP).contains(&step) && !is_paused {
+            self.old += step;
             self.moved = Some(now);
         }
+        Lookup::New
     }
 }
 
@@ -116,24 +106,18 @@ impl Serf {
     ///
     /// A message is not forwarded if the clock did not follow its time. Such a time is invented: no regular
     /// node is that far ahead. Clocks of other implementations follow any time.
-    pub(crate) fn admit(
-        &mut self,
-        kind: Clock,
-        ltime: u64,
-        content: impl Hash,
-        by: Delivery,
-    ) -> Option<bool> {
+    pub(crate) fn admit(&mut self, kind: Clock, ltime: u64, key: impl Hash, via: Delivery) -> Option<bool> {
         let (clock, seen, what) = match kind {
             Clock::Query => (&mut self.query_clock, &mut self.seen_queries, "query"),
             Clock::Event | Clock::Member => (&mut self.event_clock, &mut self.seen_events, "event"),
         };
-        match by {
+        match via {
             Delivery::Gossiped => clock.witness(ltime),
             // Other nodes may never receive this message, so their clocks would not follow.
             Delivery::Direct => clock.witness_clock(ltime.saturating_add(1), false),
         }
         let clock = clock.time();
-        match seen.admit(self.now, clock, ltime, content, by) {
+        match seen.admit(self.now, clock, ltime, key, via) {
             Lookup::New if ltime < clock => {
                 self.recorder.advance(kind, ltime);
                 Some(true)
@@ -165,7 +149,7 @@ mod tests {
 
     #[test]
     fn messages_with_equal_time_are_distinguished_by_content() {
-        let mut cache = SeenCache::new(8, 1);
+        let mut cache = DuplicateCache::new(8, 1);
         for (ltime, content, want) in [
             (3, "a", Lookup::New),
             (3, "b", Lookup::New),
@@ -179,7 +163,7 @@ mod tests {
 
     #[test]
     fn full_cache_drops_the_oldest_message_and_never_accepts_it_again() {
-        let mut cache = SeenCache::new(1, 1);
+        let mut cache = DuplicateCache::new(1, 1);
         let times = PER_TIME as u64 + 10;
         for ltime in 1..=times {
             assert_eq!(cache.admit(NOW, ltime + 1, ltime, "a", Gossiped), Lookup::New);
@@ -193,7 +177,7 @@ mod tests {
 
     #[test]
     fn private_messages_do_not_displace_gossiped_ones_or_make_times_old() {
-        let mut cache = SeenCache::new(1, 1);
+        let mut cache = DuplicateCache::new(1, 1);
         assert_eq!(cache.admit(NOW, 6, 5, "a", Gossiped), Lookup::New);
         for ltime in 1000..2000 {
             assert_eq!(cache.admit(NOW, ltime + 1, ltime, "flood", Direct), Lookup::New);
@@ -205,7 +189,7 @@ mod tests {
 
     #[test]
     fn times_ahead_of_the_clock_do_not_make_other_messages_old() {
-        let mut cache = SeenCache::new(1, 1);
+        let mut cache = DuplicateCache::new(1, 1);
         for n in 0..1000 {
             assert_eq!(cache.admit(NOW, 5, u64::MAX - n, "flood", Gossiped), Lookup::New);
         }
@@ -214,7 +198,7 @@ mod tests {
 
     #[test]
     fn messages_before_the_start_are_rejected() {
-        let mut cache = SeenCache::new(8, 1);
+        let mut cache = DuplicateCache::new(8, 1);
         cache.start = 9;
         assert_eq!(cache.admit(NOW, 9, 8, "a", Gossiped), Lookup::Known);
         assert_eq!(cache.admit(NOW, 9, 9, "a", Gossiped), Lookup::New);
@@ -222,7 +206,7 @@ mod tests {
 
     #[test]
     fn messages_far_behind_the_latest_are_old() {
-        let mut cache = SeenCache::new(512, 1);
+        let mut cache = DuplicateCache::new(512, 1);
         assert_eq!(cache.admit(NOW, 5001, 5000, "a", Gossiped), Lookup::New);
         assert_eq!(cache.admit(NOW, 5001, 4487, "a", Gossiped), Lookup::Old);
         assert_eq!(cache.admit(NOW, 5001, 4488, "a", Gossiped), Lookup::New);

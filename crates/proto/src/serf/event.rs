@@ -86,8 +86,7 @@ pub struct UserEvent {
     /// The payload. Empty if none was sent.
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::serialize::bytes"))]
     pub payload: Arc<[u8]>,
-    /// Whether only the latest event of this name matters. `false` if the event arrived by push/pull, which
-    /// does not carry this flag.
+    /// Whether only the latest event of this name matters. Always `false` if the event arrived by push/pull.
     pub coalesce: bool,
 }
 

@@ -18,8 +18,7 @@ const LARGE: usize = 256 << 10;
 pub(crate) fn encode(query: &Query) -> Vec<Cow<'static, [u8]>> {
     let names: Vec<&[u8]> = query.nodes.iter().map(Name::as_bytes).collect();
     let nodes = (!names.is_empty()).then_some(Filter::Nodes(List::of(&names)));
-    let tags =
-        query.tags.iter().map(|(tag, expr)| Filter::Tag { tag: tag.as_bytes(), expr: expr.as_bytes() });
+    let tags = query.tags.iter().map(|(k, v)| Filter::Tag { tag: k.as_bytes(), expr: v.as_bytes() });
     let encode = |filter: Filter<'_>| {
         let mut bytes = Vec::new();
         filter.write(&mut bytes);
@@ -29,8 +28,7 @@ pub(crate) fn encode(query: &Query) -> Vec<Cow<'static, [u8]>> {
 }
 
 impl Serf {
-    /// Whether a query with these filters is for this node. A filter that is malformed or of an unknown kind
-    /// matches no node. `by_member` is true if the query names a member as its sender.
+    /// Whether a query is for this node. An invalid filter matches no node. `by_member`: the sender is a member.
     pub(crate) fn is_recipient(&mut self, filters: List<'_, Cow<'_, [u8]>>, by_member: bool) -> bool {
         if filters.len() > FILTERS_MAX {
             self.bad_filter(format_args!("{} filters exceed the limit of {FILTERS_MAX}", filters.len()));
@@ -39,8 +37,8 @@ impl Serf {
         filters.iter().all(|filter| match Filter::read(&filter) {
             Ok(Filter::Nodes(nodes)) => nodes.iter().any(|name| self.is_me(name)),
             Ok(Filter::Tag { tag, expr }) => self.tag_matches(tag, expr, by_member),
-            Err(why) => {
-                self.bad_filter(format_args!("invalid filter: {why}"));
+            Err(err) => {
+                self.bad_filter(format_args!("invalid filter: {err}"));
                 false
             }
         })
@@ -56,38 +54,36 @@ impl Serf {
         };
         match pattern {
             Ok(Some(pattern)) => {
-                let value = core::str::from_utf8(tag).ok().and_then(|tag| self.config.tags.get(tag));
+                let value = str::from_utf8(tag).ok().and_then(|tag| self.config.tags.get(tag));
                 return pattern.matches(value.map_or(&[], |value| value.as_bytes()));
             }
             Ok(None) => self.bad_filter(format_args!("filter regexes are too large or too many")),
-            Err(why) => {
+            Err(err) => {
                 let expr = String::from_utf8_lossy(expr);
-                self.bad_filter(format_args!("failed to compile filter regex ({expr}): {why}"));
+                self.bad_filter(format_args!("failed to compile filter regex ({expr}): {err}"));
             }
         }
         false
     }
 
-    fn bad_filter(&mut self, why: fmt::Arguments<'_>) {
+    fn bad_filter(&mut self, reason: fmt::Arguments<'_>) {
         self.stats.bad_filters += 1;
-        self.notice(Severity::Warn, Topic::Serf, format_args!("{why}; query not answered"));
+        self.notice(Severity::Warn, Topic::Serf, format_args!("{reason}; query not answered"));
     }
 
-    /// The members that should respond to a query: those that are present and match its filters. `None` if
-    /// this node cannot compile a regular expression, since other nodes may be able to.
+    /// The present members that match the filters. `None` if a regex does not compile here: it may on other nodes.
     pub(crate) fn expected_responders(&self, query: &Query) -> Option<BTreeSet<Name>> {
         let nodes: BTreeSet<&Name> = query.nodes.iter().collect();
         let mut tags: Vec<(&String, Pattern)> = Vec::new();
         for (tag, expr) in &query.tags {
             tags.push((tag, Pattern::of_peer(LARGE, expr.as_bytes(), &mut |_| true).ok()??));
         }
-        let meets = |record: &&Record| {
-            if !record.status().is_present() || (!nodes.is_empty() && !nodes.contains(&record.name)) {
-                return false;
-            }
+        let is_recipient = |record: &&Record| {
             let value = |tag: &str| crate::wire::tags::find(&record.meta, tag.as_bytes()).unwrap_or_default();
-            tags.iter().all(|(tag, pattern)| pattern.matches(value(tag)))
+            record.status().is_present()
+                && (nodes.is_empty() || nodes.contains(&record.name))
+                && tags.iter().all(|(tag, pattern)| pattern.matches(value(tag)))
         };
-        Some(self.table.iter().filter(meets).map(|record| record.name.clone()).collect())
+        Some(self.table.iter().filter(is_recipient).map(|record| record.name.clone()).collect())
     }
 }

@@ -1,15 +1,13 @@
-//! Queries of other nodes: which ones can still be answered, and how acks and responses are sent. Other
-//! members relay a copy of a response if the query asks for it, in case the direct datagram is lost.
+//! Queries of other nodes: which ones can still be answered, and how acks and responses are sent and relayed.
 
 use crate::prelude::*;
-use crate::serf::{Certificate, QueryKey, Serf, Status, encode, expect_kind};
+use crate::serf::{Certificate, QueryKey, Serf, Status, decode, encode};
 use crate::swim::{Address, Host, Instant, LoggedName, Name, Peer, Severity, Topic};
 use crate::wire::serf::{QueryResponse, RelayHeader, UdpAddr};
 use crate::wire::{Malformed, MessageKind, Reader};
 
-/// Most queries held for answers: this many from members, and as many from other addresses. At 100 queries a
-/// second they last longer than the default timeout in large clusters. At the limit the oldest query is
-/// dropped.
+/// Most queries held for answers: this many from members, and as many from other addresses. At 100 queries a second
+/// they last longer than the default timeout in large clusters. At the limit the oldest query is dropped.
 const RECEIVED_MAX: usize = 4096;
 /// First gossip protocol version whose members can relay.
 const RELAYS_SINCE: u8 = 5;
@@ -20,8 +18,7 @@ const SMALL: usize = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RespondError {
-    /// The encoded response exceeds this limit, [`crate::serf::Config::query_response_size_limit`]. Nothing
-    /// was sent, and a shorter response is still accepted.
+    /// The encoded response exceeds `query_response_size_limit`. Nothing was sent; a shorter one is still accepted.
     #[error("response exceeds limit of {0} bytes")]
     TooLong(usize),
     /// This node has already responded. Each node may respond once.
@@ -63,12 +60,10 @@ pub(crate) struct ReceivedQueries {
 }
 
 impl ReceivedQueries {
-    /// Stores a query until its timeout.
-    pub(crate) fn hold(&mut self, now: Instant, origin: QueryOrigin, timeout: Duration) -> QueryKey {
+    pub(crate) fn insert(&mut self, now: Instant, origin: QueryOrigin, timeout: Duration) -> QueryKey {
         let queries = if origin.is_member { &mut self.members } else { &mut self.others };
-        while queries.len() >= RECEIVED_MAX
-            || queries.values().next().is_some_and(|first| first.deadline < now)
-        {
+        let is_expired = |query: &Query| query.deadline < now;
+        while queries.len() >= RECEIVED_MAX || queries.values().next().is_some_and(is_expired) {
             queries.pop_first();
         }
         self.last += 1;
@@ -108,7 +103,6 @@ impl Serf {
     }
 
     /// Sends an ack or a response to the address in the query, and through relays if the query asks for them.
-    /// An answer to this node itself is handled directly.
     pub(crate) fn send_answer(&mut self, origin: &QueryOrigin, flags: u32, payload: &[u8]) {
         let me = self.name().clone();
         let answer = origin.answer(&me, flags, payload);
@@ -137,36 +131,29 @@ impl Serf {
         self.table.get(name).is_some_and(|member| member.addr.same_host(addr))
     }
 
-    /// Whether `len` bytes may be sent to an address that a peer chose, in a query or a relay header. There
-    /// is no limit for a member with that name and host. All other addresses share a small quota of bytes per
-    /// second.
-    pub(crate) fn may_send(&mut self, addr: &Address, name: &[u8], len: usize) -> bool {
+    /// Whether `len` bytes may be sent to an address that a peer chose. Addresses of non-members share a small quota.
+    fn may_send(&mut self, addr: &Address, name: &[u8], len: usize) -> bool {
         let is_member = self.is_member_at(addr, name);
-        let has_bad_host = !is_member && matches!(addr.host, Host::Other(_));
-        if addr.port == 0 || has_bad_host {
+        if addr.port == 0 || (!is_member && matches!(addr.host, Host::Other(_))) {
             self.stats.refused_answers += 1;
             let text = format_args!("cannot send to '{}' at {addr}: invalid address", LoggedName(name));
             self.notice(Severity::Debug, Topic::Serf, text);
             return false;
         }
-        if !is_member && !self.unproven.take_many(self.now, len) {
-            self.stats.dropped_answers += 1;
-            return false;
-        }
-        true
+        let is_allowed = is_member || self.unproven.take_many(self.now, len);
+        self.stats.dropped_answers += u64::from(!is_allowed);
+        is_allowed
     }
 
-    /// Sends an answer to as many relays as the query requests. An answer that is too long with the relay
-    /// header is only sent directly.
-    pub(crate) fn relay_to_others(&mut self, origin: &QueryOrigin, answer: &[u8]) {
+    /// Sends an answer to as many relays as the query requests.
+    fn relay_to_others(&mut self, origin: &QueryOrigin, answer: &[u8]) {
         let wanted = usize::from(origin.relay_factor);
         if wanted == 0 || self.table.len() <= wanted {
             return;
         }
-        let addr =
-            UdpAddr { ip: origin.addr.host.as_bytes().into(), port: origin.addr.port.into(), zone: b"" };
-        let mut message =
-            encode(MessageKind::Relay, &RelayHeader { addr, dest_name: origin.name.as_bytes() });
+        let QueryOrigin { addr, name, .. } = origin;
+        let addr = UdpAddr { ip: addr.host.as_bytes().into(), port: addr.port.into(), zone: b"" };
+        let mut message = encode(MessageKind::Relay, &RelayHeader { addr, dest_name: name.as_bytes() });
         message.extend_from_slice(answer);
         if message.len() > self.config.query_response_size_limit {
             let len = message.len();
@@ -182,7 +169,8 @@ impl Serf {
                 return;
             }
             self.stats.relays_asked += 1;
-            self.datagrams.push((self.table[at].peer(), message.clone()));
+            let relay = &self.table[at];
+            self.datagrams.push((Peer::new(relay.addr.clone(), relay.name.clone()), message.clone()));
         }
     }
 
@@ -212,13 +200,12 @@ impl Serf {
         chosen
     }
 
-    /// Forwards an answer of another node. Other message kinds are rejected. Otherwise an attacker could use
-    /// this node to send any message to any address.
+    /// Forwards an answer of another node. Rejects other kinds, or an attacker could send any message to any address.
     pub(crate) fn relay(&mut self, certificate: Certificate<'_>, body: &[u8]) -> Result<(), Malformed> {
         let r = &mut Reader::new(body);
         let header = RelayHeader::read(r)?;
         let message = r.rest();
-        let answer = QueryResponse::read(&mut expect_kind(MessageKind::QueryResponse, message)?)?;
+        let answer = decode(MessageKind::QueryResponse, message)?;
         let addr = Address::new(&header.addr.ip, u16::try_from(header.addr.port).unwrap_or(0));
         if self.is_me(header.dest_name) && self.is_our_address(&addr) {
             self.receive_answer(certificate, None, &answer);
@@ -250,18 +237,18 @@ mod tests {
     fn queries_are_held_until_their_deadline_or_displaced_by_newer_ones() {
         let mut held = ReceivedQueries::default();
         let at = |s| Instant::ZERO + Duration::from_secs(s);
-        let short = held.hold(at(0), origin(1, true), Duration::from_secs(1));
-        let long = held.hold(at(0), origin(2, true), Duration::MAX);
-        held.hold(at(1), origin(3, true), Duration::ZERO);
+        let short = held.insert(at(0), origin(1, true), Duration::from_secs(1));
+        let long = held.insert(at(0), origin(2, true), Duration::MAX);
+        held.insert(at(1), origin(3, true), Duration::ZERO);
         assert!(held.members.contains_key(&short), "at its deadline it may be answered");
-        held.hold(at(2), origin(4, true), Duration::ZERO);
+        held.insert(at(2), origin(4, true), Duration::ZERO);
         assert!(!held.members.contains_key(&short) && held.members.contains_key(&long));
         for id in 0..2 * RECEIVED_MAX as u32 {
-            held.hold(at(3), origin(id, false), Duration::MAX);
+            held.insert(at(3), origin(id, false), Duration::MAX);
         }
         assert!(held.members.contains_key(&long), "others do not displace the queries of members");
         for id in 0..2 * RECEIVED_MAX as u32 {
-            held.hold(at(3), origin(id, true), Duration::MAX);
+            held.insert(at(3), origin(id, true), Duration::MAX);
         }
         assert!(!held.members.contains_key(&long));
         assert_eq!((held.members.len(), held.others.len()), (RECEIVED_MAX, RECEIVED_MAX));

@@ -1,7 +1,6 @@
 //! Join and leave intents. The functions return whether an intent is new and should be gossiped on.
 //!
-//! Intents identify a member only by its name; the wire format has nothing else. An intent from an impostor
-//! therefore applies to the real member too.
+//! The wire format identifies a member only by its name, so an intent of an impostor applies to the real member too.
 //!
 //! Later intents replace earlier ones. Peers choose the Lamport times, so all times from [`TRUSTED_MAX`] on count as
 //! one last time. Otherwise a peer could send a leave that its subject cannot refute with a later join. At
@@ -15,9 +14,7 @@ use crate::time_map::TimeMap;
 use crate::wire::MessageKind;
 use crate::wire::serf::{Join, Leave};
 
-/// Memory limit of [`IntentBuffer`] in bytes. Each intent costs its name and [`ENTRY_BYTES`], so about 40,000
-/// intents with ordinary names fit, several times the size of the largest clusters. At the limit the oldest
-/// intent is dropped.
+/// Memory limit of [`IntentBuffer`] in bytes. About 40,000 intents fit, several times the size of the largest clusters.
 const BYTES_MAX: usize = 6 << 20;
 /// Approximate cost of an intent in bytes, without its name.
 const ENTRY_BYTES: usize = 120;
@@ -39,18 +36,16 @@ pub(crate) struct Intent {
 impl Intent {
     /// Whether this intent replaces the known one, which has the time `known`.
     ///
-    /// It must be later, with one exception. A push/pull has the time of a member's latest intent but not its
-    /// kind, so the receiver assumes a join. If it really was a leave, the leave itself arrives later with
-    /// the same time. Without the exception the member would be shown as failed. The exception applies once,
-    /// because the leave does not come from a push/pull.
+    /// It must be later, with one exception. A push/pull has the time of a member's latest intent but not its kind, so
+    /// the receiver assumes a join. A leave with the same time then replaces it, once. Otherwise the member would be
+    /// shown as failed.
     pub(crate) fn supersedes(&self, known: u64, known_from_push_pull: bool) -> bool {
         let reveals_leave = self.kind == IntentKind::Leave && known_from_push_pull && !self.from_push_pull;
         self.ltime > known || (self.ltime == known && reveals_leave)
     }
 }
 
-/// The latest intents about unknown members. An intent often arrives before the gossip layer reports its
-/// member.
+/// The latest intents about unknown members. An intent often arrives before the gossip layer reports its member.
 #[derive(Debug, Default)]
 pub(crate) struct IntentBuffer {
     intents: TimeMap<Name, Intent>,
@@ -89,11 +84,9 @@ impl IntentBuffer {
 }
 
 impl Serf {
-    /// Applies a leave intent, which the member or an operator sent. `from_push_pull` is true if it was
-    /// derived from a push/pull.
+    /// Applies a leave intent, which the member or an operator sent.
     pub(crate) fn leave_intent(&mut self, leave: &Leave<'_>, from_push_pull: bool) -> bool {
-        let Leave { ltime, node, prune } = *leave;
-        let ltime = ltime.min(TRUSTED_MAX);
+        let (ltime, node, prune) = (leave.ltime.min(TRUSTED_MAX), leave.node, leave.prune);
         self.member_clock.witness(ltime);
         let intent = Intent { kind: IntentKind::Leave, ltime, from_push_pull };
         let Some(at) = self.table.find(node) else {
@@ -118,8 +111,7 @@ impl Serf {
         if !is_new {
             return false;
         }
-        // Update the time even if the status does not change. Otherwise two nodes could send the same leave
-        // to each other without end.
+        // Update the time even if the status stays. Otherwise two nodes could exchange the same leave without end.
         record.status_ltime = ltime;
         record.from_push_pull = from_push_pull;
         match record.status() {
@@ -132,8 +124,7 @@ impl Serf {
         if prune && !is_me {
             match self.table[at].status() {
                 Status::Left => self.erase(at, true),
-                // The gossip layer still lists the member. If it were removed now, it would never be reported
-                // again.
+                // The gossip layer still lists the member, and would never report it again if it were removed now.
                 _ => self.table[at].prune = true,
             }
         }
@@ -142,16 +133,13 @@ impl Serf {
 
     /// Changes a failed member to left.
     pub(crate) fn declare_left(&mut self, at: usize) {
-        // The tombstone starts now, not when the member failed. That may be so long ago that the tombstone
-        // would expire at once.
+        // The tombstone starts now. Counted from the failure, it could expire at once.
         self.mark_gone(at, Status::Left);
         self.report_member(MemberEventKind::Leave, at, true);
     }
 
-    /// Applies a join intent. `from_push_pull` is true if it was derived from a push/pull.
     pub(crate) fn join_intent(&mut self, join: &Join<'_>, from_push_pull: bool) -> bool {
-        let Join { ltime, node } = *join;
-        let ltime = ltime.min(TRUSTED_MAX);
+        let (ltime, node) = (join.ltime.min(TRUSTED_MAX), join.node);
         self.member_clock.witness(ltime);
         let intent = Intent { kind: IntentKind::Join, ltime, from_push_pull };
         let Some(at) = self.table.find(node) else { return self.buffer_intent(node, intent) };
@@ -183,22 +171,20 @@ impl Serf {
 
     /// Broadcasts a join intent of this node, later than all known intents. Returns its Lamport time.
     pub(crate) fn announce_join(&mut self) -> u64 {
-        let ltime = self.member_clock.time();
-        self.member_clock.witness(ltime);
+        let ltime = self.member_clock.tick();
         let me = self.name().clone();
         let join = Join { ltime, node: me.as_bytes() };
         self.join_intent(&join, false);
         let message = encode(MessageKind::Join, &join);
         // With its name as the subject, it replaces an older one that is still queued. Otherwise a peer that
         // repeats false leave intents would fill the queues of the whole cluster with refutations.
-        self.broadcast(QueueKind::Own, &message, Some(me), Origin::UNKNOWN);
+        self.broadcast(QueueKind::OwnIntent, &message, Some(me), Origin::UNKNOWN);
         ltime
     }
 
     /// Applies a new leave intent on this node. Returns the message for the other members.
     pub(crate) fn declare_leave(&mut self, node: &[u8], prune: bool) -> Vec<u8> {
-        let leave = Leave { ltime: self.member_clock.time(), node, prune };
-        self.member_clock.increment();
+        let leave = Leave { ltime: self.member_clock.tick(), node, prune };
         self.leave_intent(&leave, false);
         encode(MessageKind::Leave, &leave)
     }

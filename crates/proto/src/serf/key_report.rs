@@ -76,7 +76,7 @@ impl<I: Ord> KeyReport<I> {
             return Err(format!("Invalid key query response type: [{}]", beginning.join(" ")));
         };
         let response = KeyResponse::read(&mut Reader::new(body))
-            .map_err(|why| format!("Failed to decode key query response: {why}"))?;
+            .map_err(|err| format!("Failed to decode key query response: {err}"))?;
         response.keys.iter().for_each(|key| count(&mut self.keys, key));
         // Only responses to a list have a primary key.
         if !response.primary_key.is_empty() {

@@ -1,5 +1,4 @@
-//! Key management for the whole cluster. A key query makes each node change its own keyring, store the keys
-//! if configured, and respond with the result.
+//! Key management for the whole cluster. A key query makes each node change its own keyring and report the result.
 
 use base64ct::{Base64, Encoding};
 use zeroize::Zeroizing;
@@ -10,8 +9,7 @@ use crate::swim::{KeyChange, KeyringError, Severity, Topic};
 use crate::wire::serf::{KeyRequest, KeyResponse};
 use crate::wire::{Key, List, MessageKind, Reader};
 
-/// The shortest listed key in bytes: 16 bytes in Base64, with a header. Limits how many keys are tried in a
-/// response.
+/// The shortest listed key in bytes: 16 bytes in Base64, with a header. Limits how many keys are tried.
 const KEY_BYTES_MIN: usize = 25;
 /// Most bytes of an error message, so that the response does not become too long to send.
 const REASON_MAX: usize = 256;
@@ -27,10 +25,7 @@ pub enum KeyOperation {
 }
 
 impl KeyOperation {
-    const ALL: [Self; 4] = [Self::Install, Self::Use, Self::Remove, Self::List];
-
-    /// The query that requests this operation from all nodes. `key` is empty for a list. [`super::KeyReport`] collects
-    /// the responses.
+    /// The query for all nodes. `key` is empty for a list. [`super::KeyReport`] collects the responses.
     pub fn query(self, key: &[u8]) -> Query {
         let request = encode(MessageKind::KeyRequest, &KeyRequest { key: Some(key.into()) });
         Query::new(format!("{INTERNAL_PREFIX}{}", self.texts().0)).with_payload(request)
@@ -38,7 +33,8 @@ impl KeyOperation {
 
     /// Parses the name of the internal query, without its prefix.
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
-        Self::ALL.into_iter().find(|operation| operation.texts().0.as_bytes() == name)
+        let all = [Self::Install, Self::Use, Self::Remove, Self::List];
+        all.into_iter().find(|operation| operation.texts().0.as_bytes() == name)
     }
 
     /// The name of the query without its prefix, and the operation as text for error logs.
@@ -72,8 +68,7 @@ impl Node {
                 let keys = self.gossip.keyring().keys().to_vec();
                 self.serf.outbox.push(Event::KeysChanged { key: query, keys });
             }
-            Ok(()) => self.serf.respond_to_key_query(query, Ok(())),
-            Err(why) => self.serf.refuse_key_query(query, action, &why),
+            result => self.serf.respond_to_key_query(query, action, result),
         }
     }
 
@@ -87,69 +82,65 @@ impl Node {
             return Err("No keyring to modify (encryption not enabled)".into());
         }
         let change = match (operation, Key::new(request.key.as_deref().unwrap_or_default())) {
-            (KeyOperation::Install, key) => KeyChange::Install(key.map_err(|why| why.to_string())?),
+            (KeyOperation::Install, key) => KeyChange::Install(key.map_err(|err| err.to_string())?),
             (KeyOperation::Use, Ok(key)) => KeyChange::Use(key),
             (KeyOperation::Use, Err(_)) => return Err(KeyringError::NotInRing.to_string()),
             (KeyOperation::Remove, Ok(key)) => KeyChange::Remove(key),
             // A key of invalid length cannot be in the keyring, so there is nothing to remove.
             (KeyOperation::Remove | KeyOperation::List, _) => return Ok(()),
         };
-        self.gossip.change_keyring(change).map_err(|why| why.to_string())
+        self.gossip.change_keyring(change).map_err(|err| err.to_string())
     }
 
     /// Responds with all keys of this node, or with as many as fit in a response.
     fn list_keys(&mut self, query: QueryKey) {
-        let texts: Vec<String> =
-            self.gossip.keyring().keys().iter().map(|key| Base64::encode_string(key.as_bytes())).collect();
+        let keyring = self.gossip.keyring().keys();
+        let texts: Vec<String> = keyring.iter().map(|key| Base64::encode_string(key.as_bytes())).collect();
         let keys: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
         let Some(&primary_key) = keys.first() else {
-            let why = "Keyring is empty (encryption not enabled)";
-            return self.serf.refuse_key_query(query, KeyOperation::List.texts().1, why);
+            let reason = "Keyring is empty (encryption not enabled)";
+            return self.serf.respond_to_key_query(query, KeyOperation::List.texts().1, Err(reason.into()));
         };
         let limit = self.serf.config.query_response_size_limit;
-        let most = (limit / KEY_BYTES_MIN).min(keys.len());
+        let total = keys.len();
         let mut sent = Err(RespondError::TooLong(limit));
-        for first in (1..=most).rev() {
-            let is_truncated = first < keys.len();
-            let remark =
-                || format!("truncated key list response, showing first {first} of {} keys", keys.len());
-            let message = is_truncated.then(remark).unwrap_or_default();
+        for first in (1..=total.min(limit / KEY_BYTES_MIN)).rev() {
+            let remark = || format!("truncated key list response, showing first {first} of {total} keys");
+            let message = (first < total).then(remark).unwrap_or_default();
             let keys = List::of(&keys[..first]);
             let response = KeyResponse { result: true, message: message.as_bytes(), keys, primary_key };
             sent = self.serf.respond(query, &encode(MessageKind::KeyResponse, &response));
-            if sent.is_ok() && is_truncated {
+            if sent.is_ok() && first < total {
                 self.serf.log(Severity::Warn, format_args!("{message}"));
             }
             if !matches!(sent, Err(RespondError::TooLong(_))) {
                 break;
             }
         }
-        self.serf.log_respond_error(sent);
+        self.serf.log_respond_error("key", sent);
     }
 }
 
 impl Serf {
-    pub(crate) fn respond_to_key_query(&mut self, query: QueryKey, result: Result<(), &str>) {
-        let why = result.err().unwrap_or_default();
-        let message = &why.as_bytes()[..why.floor_char_boundary(REASON_MAX)];
+    /// Responds with the result of `action`, and logs a failure.
+    pub(crate) fn respond_to_key_query(&mut self, query: QueryKey, action: &str, result: Result<(), String>) {
+        let reason = result.as_ref().err().map_or("", String::as_str);
+        if result.is_err() {
+            let sender = self.received_queries.sender(query);
+            // The response has no message in this case, but the log needs one.
+            let logged = if reason.is_empty() { "invalid request" } else { reason };
+            let text = format_args!("Failed to {action}: {logged} (requested by '{sender}')");
+            self.notice(Severity::Error, Topic::Keys, text);
+        }
+        let message = &reason.as_bytes()[..reason.floor_char_boundary(REASON_MAX)];
         let response = KeyResponse { result: result.is_ok(), message, ..KeyResponse::default() };
         let sent = self.respond(query, &encode(MessageKind::KeyResponse, &response));
-        self.log_respond_error(sent);
+        self.log_respond_error("key", sent);
     }
 
-    /// Logs a failed key query, and responds with the error.
-    pub(crate) fn refuse_key_query(&mut self, query: QueryKey, operation: &str, why: &str) {
-        let sender = self.received_queries.sender(query);
-        // The response has no message in this case, but the log needs one.
-        let logged = if why.is_empty() { "invalid request" } else { why };
-        let text = format_args!("Failed to {operation}: {logged} (requested by '{sender}')");
-        self.notice(Severity::Error, Topic::Keys, text);
-        self.respond_to_key_query(query, Err(why));
-    }
-
-    fn log_respond_error(&mut self, sent: Result<(), RespondError>) {
-        if let Err(why) = sent {
-            let text = format_args!("failed to respond to key query: {why}");
+    pub(crate) fn log_respond_error(&mut self, kind: &str, sent: Result<(), RespondError>) {
+        if let Err(err) = sent {
+            let text = format_args!("failed to respond to {kind} query: {err}");
             self.notice(Severity::Error, Topic::Serf, text);
         }
     }

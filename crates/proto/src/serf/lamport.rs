@@ -1,18 +1,15 @@
 //! Lamport clocks.
 //!
-//! Peers send Lamport times, and a node cannot verify them. A clock that followed every time could be moved
-//! to the last one, where it stops. So a clock follows any time up to [`TRUSTED_MAX`], and beyond it only in steps
-//! of at most [`STEP`].
+//! A node cannot verify the times of peers. A clock that followed every time could be moved to the last one, where it
+//! stops. So a clock follows any time up to [`TRUSTED_MAX`], and beyond it only in steps of at most [`STEP`].
 //!
 //! No message is rejected for its time. The detection of repeated messages does not depend on clocks.
 
 /// A clock follows any time up to this one, as in other implementations.
 pub(crate) const TRUSTED_MAX: u64 = 1 << 63;
-/// Beyond [`TRUSTED_MAX`], a clock follows the time of a message only if it is at most this far ahead. The range has
-/// room for 2⁴⁷ such steps.
+/// Longest step beyond [`TRUSTED_MAX`] for the time of a message. The range has room for 2⁴⁷ such steps.
 const STEP: u64 = 1 << 16;
-/// Like [`STEP`], for the clocks in a snapshot file and in a push/pull that this node began. It is larger
-/// because a joining node must be able to catch up.
+/// Like [`STEP`], for a snapshot file and for a push/pull that this node began. A joining node must catch up.
 const CATCH_UP: u64 = 1 << 40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -24,10 +21,10 @@ impl LamportClock {
         self.0
     }
 
-    /// Advances the clock by one, and returns the new time.
-    pub(crate) fn increment(&mut self) -> u64 {
-        self.0 = self.0.saturating_add(1);
-        self.0
+    /// Advances the clock by one, and returns the time before.
+    pub(crate) fn tick(&mut self) -> u64 {
+        let next = self.0.saturating_add(1);
+        core::mem::replace(&mut self.0, next)
     }
 
     /// Advances the clock beyond the time of a received message, unless that time is too far ahead.
@@ -37,8 +34,7 @@ impl LamportClock {
         }
     }
 
-    /// Advances the clock to the clock of a peer, which shows a time that no message has used yet. `catch_up`
-    /// allows it to pass [`TRUSTED_MAX`].
+    /// Advances to a peer's clock, whose time no message has used yet. Only `catch_up` can pass [`TRUSTED_MAX`].
     pub(crate) fn witness_clock(&mut self, shown: u64, catch_up: bool) {
         let limit = if catch_up { self.limit(CATCH_UP) } else { TRUSTED_MAX };
         self.0 = self.0.max(shown.min(limit));
@@ -57,7 +53,7 @@ mod tests {
     fn clock_is_later_than_each_witnessed_time() {
         let mut clock = LamportClock::default();
         assert_eq!(clock.time(), 0);
-        assert_eq!(clock.increment(), 1);
+        assert_eq!(clock.tick(), 0);
         assert_eq!(clock.time(), 1);
         for (used, time) in [(41, 42), (41, 42), (30, 42), (42, 43), (TRUSTED_MAX, TRUSTED_MAX + 1)] {
             clock.witness(used);

@@ -1,21 +1,20 @@
 //! The Serf layer: its state, and its [`Delegate`] for the gossip layer.
 //!
-//! The delegate cannot call back into the gossip layer. It puts events into `outbox` and broadcasts into
-//! `queues`. [`crate::serf::Node`] handles deadlines and commands.
+//! The delegate cannot call back into the gossip layer. It puts events into `outbox` and broadcasts into `queues`.
 
 use crate::prelude::*;
 use crate::serf::{
-    Config, Cutoff, Delivery, EarlyMessages, Event, EventBuffer, IntentBuffer, KeyQuery, LamportClock,
-    MissingMembers, NameCounts, NodeState, Outbox, PendingQueries, QueueKind, Queues, ReceivedQueries,
-    Recorder, SeenCache, Snapshot, Stats, Table, Tuning, Vivaldi, Votes, check_length,
+    Config, Cutoff, Delivery, DuplicateCache, EarlyMessages, Event, EventBuffer, IntentBuffer, KeyQuery,
+    LamportClock, MissingMembers, NameCounts, NodeState, Outbox, PendingQueries, QueueKind, Queues,
+    ReceivedQueries, Recorder, Stats, Table, Tuning, Vivaldi, Votes, check_length,
 };
 use crate::swim::{
     Address, Backlog, Claim, Delegate, Instant, LogLimiter, Name, Notice, Notification, Origin, Peer,
     PeerCertificate, Quota, Recipient, Refusal, Rng, Severity, Suppressed, Topic, TopicLimiter,
     retransmit_limit,
 };
-use crate::wire::serf::{Join, Leave, Query, QueryResponse, UserEvent};
-use crate::wire::{Malformed, MessageKind, Reader, Value, serf};
+use crate::wire::serf::{self, Join, Leave, Query, QueryResponse, UserEvent};
+use crate::wire::{Malformed, MessageKind, Reader, Value};
 
 /// Most acks sent to members per second. The limit is far above the usual number of queries. It stops one
 /// datagram with ten thousand queries from causing as many acks.
@@ -31,8 +30,7 @@ const UNPROVEN_BYTES: u32 = 4 << 10;
 const PATTERN_QUOTA: u32 = 256;
 /// Like [`PATTERN_QUOTA`], for large expressions.
 const LARGE_PATTERN_QUOTA: u32 = 16;
-/// Like [`PATTERN_QUOTA`], for the estimated cost of parsing and case folding, in code points. It allows about
-/// 50 ms, or 256 expressions of 130 bytes.
+/// Like [`PATTERN_QUOTA`], for parsing and case folding, in code points: about 50 ms, or 256 expressions of 130 bytes.
 const PATTERN_COST_QUOTA: u32 = 5_000_000;
 /// Largest query or response accepted. Both are sent in datagrams, so no valid one is longer.
 const DATAGRAM_MAX: usize = 64 << 10;
@@ -40,7 +38,6 @@ const DATAGRAM_MAX: usize = 64 << 10;
 /// The certificate of the peer that sent a message, from transports with certificates.
 pub(crate) type Certificate<'a> = Option<&'a dyn PeerCertificate>;
 
-/// State of the Serf layer.
 pub(crate) struct Serf {
     /// Time of the current input.
     pub(crate) now: Instant,
@@ -53,15 +50,11 @@ pub(crate) struct Serf {
     pub(crate) query_clock: LamportClock,
     /// The latest user events, sent in full states.
     pub(crate) events: EventBuffer,
-    pub(crate) seen_events: SeenCache,
-    pub(crate) seen_queries: SeenCache,
-    /// Whether the first accepted Lamport times of user events and queries are fixed.
+    pub(crate) seen_events: DuplicateCache,
+    pub(crate) seen_queries: DuplicateCache,
     pub(crate) cutoff: Cutoff,
-    /// User events and queries held until the first full state of a peer arrives.
     pub(crate) early: EarlyMessages,
-    /// Received queries that can still be answered.
     pub(crate) received_queries: ReceivedQueries,
-    /// Queries sent by this node.
     pub(crate) pending_queries: PendingQueries,
     /// Messages to send in their own datagrams.
     pub(crate) datagrams: Vec<(Peer, Vec<u8>)>,
@@ -75,20 +68,16 @@ pub(crate) struct Serf {
     pub(crate) lost_name: bool,
     pub(crate) acks: Quota,
     pub(crate) relays: Quota,
-    /// Bytes for addresses that belong to no known member.
     pub(crate) unproven: Quota,
-    /// Quotas for all tag expressions, for large ones, and for their cost. The first three apply to queries of
-    /// others, the rest to queries of members.
+    /// Quotas for all tag expressions, for large ones, and for their cost: for queries of others, then of members.
     pub(crate) patterns: [[Quota; 3]; 2],
     pub(crate) rng: Rng,
     pub(crate) queues: Queues,
     /// Whether the running join of this node ignores older events. None if no join is running.
     pub(crate) join_ignores_old: Option<bool>,
-    /// Members that were reaped or not found again, and are still called.
     pub(crate) missing: MissingMembers,
-    /// The latest call of [`Serf::reap`].
     pub(crate) last_reap: Instant,
-    /// Network coordinate of this node. None if coordinates are disabled.
+    /// None if coordinates are disabled.
     pub(crate) vivaldi: Option<Vivaldi>,
     pub(crate) recorder: Recorder,
     pub(crate) stats: Stats,
@@ -101,9 +90,9 @@ pub(crate) struct Serf {
 
 impl Serf {
     /// Creates an empty state. Its clocks continue from the snapshot, if there is one.
-    pub(crate) fn new(config: Config, mut rng: Rng, now: Instant, snapshot: Option<Snapshot>) -> Self {
+    pub(crate) fn new(config: Config, mut rng: Rng, now: Instant) -> Self {
         let mut clock = LamportClock::default();
-        clock.increment();
+        clock.tick();
         let enabled = !config.disable_coordinates;
         let vivaldi = enabled.then(|| Vivaldi::new(Tuning::default(), Rng::from_seed(rng.seed())));
         let hash_seed = rng.next_u64();
@@ -116,8 +105,8 @@ impl Serf {
             event_clock: clock,
             query_clock: clock,
             events: EventBuffer::new(config.event_buffer),
-            seen_events: SeenCache::new(config.event_buffer, hash_seed),
-            seen_queries: SeenCache::new(config.query_buffer, hash_seed),
+            seen_events: DuplicateCache::new(config.event_buffer, hash_seed),
+            seen_queries: DuplicateCache::new(config.query_buffer, hash_seed),
             cutoff: if config.replay_events { Cutoff::Final } else { Cutoff::Undecided },
             early: EarlyMessages::default(),
             received_queries: ReceivedQueries::default(),
@@ -138,7 +127,7 @@ impl Serf {
             missing: MissingMembers::default(),
             last_reap: Instant::ZERO,
             vivaldi,
-            recorder: Recorder::new(config.gossip.name.clone(), None),
+            recorder: Recorder::default(),
             stats: Stats::default(),
             event_names: NameCounts::default(),
             query_names: NameCounts::default(),
@@ -147,13 +136,12 @@ impl Serf {
             limiter: TopicLimiter::default(),
             config,
         };
-        if let Some(snapshot) = snapshot {
+        if let Some(snapshot) = serf.config.snapshot.take() {
             serf.restore_from(snapshot);
         }
         serf
     }
 
-    /// Name of this node.
     pub(crate) fn name(&self) -> &Name {
         &self.config.gossip.name
     }
@@ -164,25 +152,24 @@ impl Serf {
 
     /// Handles a message from a peer. Unreadable messages are counted and logged.
     pub(crate) fn receive(&mut self, from: &Address, certificate: Certificate<'_>, bytes: &[u8]) {
-        if let Err(why) = self.message(from, certificate, bytes) {
-            self.unreadable(format_args!("message from {from}"), &why);
+        if let Err(err) = self.dispatch(from, certificate, bytes) {
+            self.unreadable(format_args!("message from {from}"), &err);
         }
     }
 
     /// Handles a message. New messages are forwarded byte for byte, which preserves fields of later versions.
-    fn message(&mut self, from: &Address, peer: Certificate<'_>, bytes: &[u8]) -> Result<(), Malformed> {
+    fn dispatch(&mut self, from: &Address, peer: Certificate<'_>, bytes: &[u8]) -> Result<(), Malformed> {
         let (kind, body) = MessageKind::split(bytes)?;
-        if bytes.len() > DATAGRAM_MAX
-            && matches!(kind, MessageKind::Query | MessageKind::QueryResponse | MessageKind::Relay)
-        {
+        let length_max = match kind {
+            MessageKind::Query | MessageKind::QueryResponse | MessageKind::Relay => DATAGRAM_MAX,
+            // A longer intent cannot be gossiped, so its subject could not refute it.
+            MessageKind::Leave | MessageKind::Join => self.queues.room,
+            _ => usize::MAX,
+        };
+        if bytes.len() > length_max {
             return Err(Malformed::TooLong(bytes.len()));
         }
-        // A message that does not fit in a datagram cannot be gossiped. An intent of that size is rejected:
-        // its subject could not refute it.
-        let delivery = if bytes.len() > self.queues.room { Delivery::Direct } else { Delivery::Gossiped };
-        if delivery == Delivery::Direct && matches!(kind, MessageKind::Leave | MessageKind::Join) {
-            return Err(Malformed::TooLong(bytes.len()));
-        }
+        let via = if bytes.len() > self.queues.room { Delivery::Direct } else { Delivery::Gossiped };
         let r = &mut Reader::new(body);
         let (queue, is_news) = match kind {
             MessageKind::Leave => (QueueKind::Intent, self.leave_intent(&Leave::read(r)?, false)),
@@ -190,12 +177,11 @@ impl Serf {
             MessageKind::UserEvent => {
                 let event = UserEvent::read(r)?;
                 check_length(&event)?;
-                (QueueKind::Event, !self.hold_early(from, bytes) && self.user_event(&event, delivery))
+                (QueueKind::Event, !self.hold_early(from, bytes) && self.user_event(&event, via))
             }
             MessageKind::Query => {
                 let query = Query::read(r)?;
-                let is_held = self.hold_early(from, bytes);
-                (QueueKind::Query, !is_held && self.receive_query(Some(from), &query, delivery))
+                (QueueKind::Query, !self.hold_early(from, bytes) && self.receive_query(from, &query, via))
             }
             MessageKind::QueryResponse => {
                 self.receive_answer(peer, Some(from), &QueryResponse::read(r)?);
@@ -211,14 +197,12 @@ impl Serf {
         Ok(())
     }
 
-    /// Counts and logs a message that cannot be read.
-    pub(crate) fn unreadable(&mut self, what: fmt::Arguments<'_>, why: &Malformed) {
+    pub(crate) fn unreadable(&mut self, what: fmt::Arguments<'_>, err: &Malformed) {
         self.stats.bad_messages += 1;
-        self.notice(Severity::Warn, Topic::BadPacket, format_args!("{what} refused: {why}"));
+        self.notice(Severity::Warn, Topic::BadPacket, format_args!("{what} refused: {err}"));
     }
 
-    /// Logs a line, unless there were too many of its kind. `about` only selects the rate limit. The line
-    /// itself always has the topic [`Topic::Serf`].
+    /// Logs a line under [`Topic::Serf`], unless it exceeds the rate limit of the topic `about`.
     pub(crate) fn notice(&mut self, severity: Severity, about: Topic, text: fmt::Arguments<'_>) {
         if let Some(suppressed) = self.limiter.admit(self.now, about) {
             self.outbox.push(Event::Notice(Notice::new(severity, Topic::Serf, text, suppressed)));
@@ -238,21 +222,21 @@ pub(crate) fn encode<'a>(kind: MessageKind, body: &impl Value<'a>) -> Vec<u8> {
     message
 }
 
-/// Returns the content of a message, which must be of this kind.
-pub(crate) fn expect_kind(kind: MessageKind, message: &[u8]) -> Result<Reader<'_>, Malformed> {
+/// Decodes a message, which must be of this kind.
+pub(crate) fn decode<'a, T: Value<'a>>(kind: MessageKind, message: &'a [u8]) -> Result<T, Malformed> {
     match MessageKind::split(message)? {
-        (found, body) if found == kind => Ok(Reader::new(body)),
+        (found, body) if found == kind => T::read(&mut Reader::new(body)),
         (other, _) => Err(Malformed::UnknownSerfKind(other as u8)),
     }
 }
 
 impl Delegate for Serf {
-    fn notify(&mut self, now: Instant, what: Notification<'_>) {
+    fn notify(&mut self, now: Instant, notification: Notification<'_>) {
         self.now = now;
-        match what {
-            Notification::Joined(member) => self.joined(member),
-            Notification::Left(member) => self.gone(member),
-            Notification::Updated(member) => self.updated(member),
+        match notification {
+            Notification::Joined(member) => self.member_joined(member),
+            Notification::Left(member) => self.member_gone(member),
+            Notification::Updated(member) => self.member_updated(member),
             Notification::Conflict { existing, other, .. } => self.conflict(existing, other),
             Notification::Message { bytes: [], .. } => {}
             Notification::Message { bytes, from, certificate } => {
@@ -270,7 +254,6 @@ impl Delegate for Serf {
 
     fn broadcasts(&mut self, to: Recipient, overhead: usize, limit: usize, put: &mut dyn FnMut(&[u8])) {
         let transmissions = retransmit_limit(self.config.gossip.retransmit_mult, self.table.len());
-
         self.queues.take(to, overhead, limit, transmissions, &mut |message| {
             self.stats.messages_sent += 1;
             self.stats.bytes_sent += message.len() as u64;
@@ -291,20 +274,18 @@ impl Delegate for Serf {
     }
 
     fn accept_alive(&mut self, claim: &Claim<'_>) -> Result<(), Refusal> {
-        self.check_alive(claim)
+        self.check_alive(claim).inspect_err(|_| self.stats.refused_claims += 1)
     }
 
     fn accept_merge(&mut self, claims: &[Claim<'_>]) -> Result<(), Refusal> {
-        self.check_merge(claims)
+        self.check_merge(claims).inspect_err(|_| self.stats.refused_claims += 1)
     }
 
     fn filters_merges(&self) -> bool {
-        let policies = &self.config.policies;
-        policies.identity.is_some() || policies.merge.is_some()
+        self.config.policies.identity.is_some() || self.config.policies.merge.is_some()
     }
 
-    /// A peer that the identity policy rejects can never join. It gets the reason instead of the full state,
-    /// so that it does not count the join as successful.
+    /// A peer that the identity policy rejects gets the reason, so that it does not count the join as successful.
     fn explains_refusals(&self) -> bool {
         self.config.policies.identity.is_some()
     }

@@ -96,8 +96,7 @@ impl Member {
 }
 
 impl<I, A> Member<I, A> {
-    /// Decodes the tags on each call. If the encoding is damaged, only the tags before the damage are
-    /// returned.
+    /// Decodes the tags on each call. If the encoding is damaged, returns the tags before the damage.
     pub fn tags(&self) -> Tags {
         tags::decode(&self.meta)
     }
@@ -118,9 +117,8 @@ pub struct Versions {
 }
 
 impl From<[u8; 6]> for Versions {
-    fn from(
-        [protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur]: [u8; 6],
-    ) -> Self {
+    fn from(versions: [u8; 6]) -> Self {
+        let [protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur] = versions;
         Self { protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur }
     }
 }

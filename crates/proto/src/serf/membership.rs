@@ -10,20 +10,18 @@
 //!            gone without a leave
 //! ```
 //!
-//! A member that is gone has left if a leave intent or the member itself announced it. Otherwise it has
-//! failed.
+//! A member that is gone has left if a leave intent or the member itself announced it. Otherwise it has failed.
 
 use crate::prelude::*;
 use crate::serf::{Config, Event, IntentKind, MemberEventKind, Record, Serf, Status};
-use crate::swim::{Address, Instant, LoggedName, Name, Notice, Severity, State, Topic};
+use crate::swim::{self, Address, Instant, LoggedName, Name, Notice, Severity, State, Topic};
 
-/// Log lines about member changes in 10 seconds. All members of a large cluster may start at once, but peers
-/// can also invent members at any rate.
+/// Log lines about member changes in 10 seconds. A large cluster may start at once, but peers can invent members.
 const LINES_MAX: u32 = 10_000;
 
 impl Serf {
     /// The gossip layer reports a member that was unknown or gone. The first one is the local node.
-    pub(crate) fn joined(&mut self, member: &crate::swim::Member) {
+    pub(crate) fn member_joined(&mut self, member: &swim::Member) {
         let name = member.name.as_bytes();
         let at = match self.table.find(name) {
             None => {
@@ -41,11 +39,9 @@ impl Serf {
             }
             Some(at) => {
                 let record = &self.table[at];
-                if record.status() == Status::Failed
-                    && record.gone_since().is_some_and(|at| self.now.since(at) < self.config.flap_timeout)
-                {
-                    self.stats.flaps += 1;
-                }
+                let is_recent = |since| self.now.since(since) < self.config.flap_timeout;
+                let is_flap = record.status() == Status::Failed && record.gone_since().is_some_and(is_recent);
+                self.stats.flaps += u64::from(is_flap);
                 self.table.set_status(at, Status::Alive, self.now);
                 self.table.refresh(at, member);
                 at
@@ -57,11 +53,10 @@ impl Serf {
     }
 
     /// The gossip layer reports that a member is gone. Decides whether it left or failed.
-    pub(crate) fn gone(&mut self, member: &crate::swim::Member) {
+    pub(crate) fn member_gone(&mut self, member: &swim::Member) {
         let Some(at) = self.table.find(member.name.as_bytes()) else { return };
         match self.table[at].status() {
-            // `State::Left` means that the member itself announced its leave to the gossip layer. That
-            // message can arrive before the leave intent.
+            // The member's own leave message in the gossip layer, `State::Left`, can arrive before its leave intent.
             Status::Alive if member.state != State::Left => {
                 self.mark_gone(at, Status::Failed);
                 self.stats.failed += 1;
@@ -84,7 +79,7 @@ impl Serf {
     }
 
     /// The gossip layer reports a member with a new address, new meta data or new versions.
-    pub(crate) fn updated(&mut self, member: &crate::swim::Member) {
+    pub(crate) fn member_updated(&mut self, member: &swim::Member) {
         let Some(at) = self.table.find(member.name.as_bytes()) else { return };
         self.table.refresh(at, member);
         self.stats.updates += 1;
@@ -93,7 +88,7 @@ impl Serf {
     }
 
     /// Two nodes with different addresses claim one name. The gossip layer keeps the known one.
-    pub(crate) fn conflict(&mut self, existing: &crate::swim::Member, other: &Address) {
+    pub(crate) fn conflict(&mut self, existing: &swim::Member, other: &Address) {
         self.stats.conflicts += 1;
         let (name, addr) = (&existing.name, &existing.addr);
         let resolves = self.resolves_conflict(existing, other);
@@ -113,15 +108,12 @@ impl Serf {
         }
     }
 
-    /// Marks a member as failed or left.
     pub(crate) fn mark_gone(&mut self, at: usize, status: Status) {
         self.table.set_status(at, status, self.now);
-        let name = self.table[at].name.clone();
-        self.stop_waiting_for(&name);
+        self.stop_waiting_for(&self.table[at].name.clone());
     }
 
-    /// The next time to call [`Serf::reap`]. None while no member is failed or left, and no intent is
-    /// buffered.
+    /// The next time to call [`Serf::reap`]. None while no member is failed or left, and no intent is buffered.
     pub(crate) fn reap_at(&self) -> Option<Instant> {
         let config = &self.config;
         // A policy can return any time, and another one at each call.
@@ -154,9 +146,7 @@ impl Serf {
         record.gone_since().is_some_and(|since| self.now.since(since) >= timeout)
     }
 
-    /// Removes a member from the list. If the gossip layer still has it, it reports the member when it
-    /// returns. A failed member may be in another part of a split cluster, so this node still tries to reach
-    /// it.
+    /// Removes a member from the list. A failed one may be in another part of a split cluster, so it is still called.
     pub(crate) fn erase(&mut self, at: usize, forced: bool) {
         self.report_member(MemberEventKind::Reap, at, forced);
         let record = self.table.remove(at);
@@ -165,7 +155,6 @@ impl Serf {
         }
     }
 
-    /// Whether another member is alive.
     pub(crate) fn has_alive_peers(&self) -> bool {
         let me = self.table.get(self.name().as_bytes()).is_some_and(|me| me.status() == Status::Alive);
         self.table.count(Status::Alive) > usize::from(me)
@@ -196,23 +185,22 @@ impl Serf {
         self.outbox.member_event(self.now, kind, &self.table[at]);
     }
 
-    fn check_tags(&mut self, at: usize) {
-        let identity = self.table[at].identity.clone();
-        if let Err(why) = crate::wire::tags::for_each(&identity.meta, |_, _| {}) {
-            self.stats.bad_tags += 1;
-            let name = LoggedName(identity.name.as_bytes());
-            let text = format_args!("tags of '{name}' are partly unreadable: {why}");
-            self.notice(Severity::Warn, Topic::RefusedClaim, text);
-        }
-    }
-
-    /// Removes the member that has been gone longest if the table is full. The gossip layer's own limit is
-    /// not enough, because the table keeps gone members longer. Without this limit, a peer could fill the
-    /// memory with invented members that fail.
+    /// Removes the member that has been gone longest if the table is full. The table keeps gone members longer than the
+    /// gossip layer, so a peer could otherwise fill the memory with invented members that fail.
     fn make_room(&mut self) {
         let oldest = self.table.gone().next();
         if let Some(at) = oldest.filter(|_| self.table.len() >= self.config.gossip.limits.max_members) {
             self.erase(at, false);
+        }
+    }
+
+    fn check_tags(&mut self, at: usize) {
+        let identity = self.table[at].identity.clone();
+        if let Err(err) = crate::wire::tags::for_each(&identity.meta, |_, _| {}) {
+            self.stats.bad_tags += 1;
+            let name = LoggedName(identity.name.as_bytes());
+            let text = format_args!("tags of '{name}' are partly unreadable: {err}");
+            self.notice(Severity::Warn, Topic::RefusedClaim, text);
         }
     }
 }

@@ -1,8 +1,6 @@
-//! A Serf node as a state machine without I/O: tags, intents, member states, user events and queries, on top
-//! of the gossip layer in [`crate::swim`].
+//! A Serf node as a state machine without I/O: tags, intents, member states, user events and queries.
 //!
-//! A [`Node`] is a single owned value. Its driver runs it through [`crate::swim::Machine`]. The node contains
-//! the gossip layer and acts as its delegate.
+//! A [`Node`] contains the gossip layer of [`crate::swim`]. Its driver runs it through [`crate::swim::Machine`].
 //!
 //! The gossip layer detects failures. The driver resolves names and accesses files. Behaviour and defaults
 //! are those of HashiCorp's Serf; `docs/coming-from-hashicorp-serf.md` lists the differences.
@@ -21,7 +19,7 @@ mod intents;
 mod member;
 mod membership;
 mod name_conflict;
-pub mod names;
+mod names;
 mod push_pull;
 mod reconnect;
 mod table;
@@ -57,6 +55,7 @@ pub use incoming_query::RespondError;
 pub use key_report::{KeyError, KeyReport};
 pub use keys::KeyOperation;
 pub use member::{Member, NodeState, Status, Versions};
+pub use names::NameError;
 pub use node::Node;
 pub use outgoing_query::{QueryOutcome, QueryReply};
 pub use pattern::{PATTERN_MAX, Pattern, PatternError};
@@ -69,14 +68,14 @@ pub use user_event::{EventTooLong, USER_EVENT_MAX};
 // Internal names, for the other modules.
 use broadcast::{QueueKind, Queues};
 use coordinate::{BadCoordinate, CachedCoordinate, DIMENSIONS, TINY, Tuning, Vivaldi};
-use duplicates::{Delivery, SeenCache};
+use duplicates::{Delivery, DuplicateCache};
 use incoming_query::{QueryOrigin, ReceivedQueries};
 use intents::{IntentBuffer, IntentKind};
 use keys::KeyQuery;
 use lamport::{LamportClock, TRUSTED_MAX};
-use layer::{Certificate, Serf, encode, expect_kind};
+use layer::{Certificate, Serf, decode, encode};
 use name_conflict::Votes;
-use names::NameError;
+use names::validate_name;
 use outbox::Outbox;
 use outgoing_query::{PendingQueries, Requester};
 use push_pull::{Cutoff, EarlyMessages};
@@ -84,5 +83,5 @@ use reconnect::{MissingMembers, Rejoin};
 use snapshot::{Clock, Recorder, Snapshot, Write};
 use stats::NameCounts;
 use table::{Record, Table};
-use tasks::{JoinRequest, Task};
+use tasks::{JoinRequest, Task, Tasks};
 use user_event::{EventBuffer, StoredEvent, check_length};

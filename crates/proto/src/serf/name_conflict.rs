@@ -1,20 +1,18 @@
-//! Name conflict resolution. When another node claims the name of this node, this node queries the members
-//! for the address that they have under the name. It shuts down if more than half of all live members have
-//! another address.
+//! Name conflict resolution. When another node claims the name of this node, this node queries the members for their
+//! address under the name. It shuts down if more than half of all live members have another address.
 //!
 //! Half of the responses would not be enough, because the only one could come from an invented member. Each
 //! member has one vote, which counts only if it comes from the member's own address.
 
 use crate::prelude::*;
-use crate::serf::{Event, NodeState, Query, QueryKey, Requester, Serf, encode, expect_kind};
+use crate::serf::{Event, NodeState, Query, QueryKey, Requester, Serf, Versions, decode, encode};
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
 use crate::wire::serf::ConflictResponse;
-use crate::wire::{List, MessageKind, Value, serf};
+use crate::wire::{List, MessageKind, serf};
 
 /// The internal query for the address of a name.
 const QUERY: &str = "_serf_conflict";
 
-/// The votes received so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Votes {
     /// Members that list a node of this name.
@@ -29,12 +27,11 @@ impl Serf {
         if self.votes.is_some() || self.state != NodeState::Alive {
             return;
         }
-        let name = self.name().as_bytes().to_vec();
-        let query = Query::new(QUERY).with_payload(name).until_timeout();
+        let query = Query::new(QUERY).with_payload(self.name().as_bytes()).until_timeout();
         match self.start_query(Requester::NameConflict, &query) {
             Ok(()) => self.votes = Some(Votes::default()),
-            Err(why) => {
-                let text = format_args!("failed to start name conflict resolution: {why}");
+            Err(err) => {
+                let text = format_args!("failed to start name conflict resolution: {err}");
                 self.notice(Severity::Error, Topic::Conflict, text);
             }
         }
@@ -49,26 +46,23 @@ impl Serf {
         let tags = record.map(|record| crate::wire::tags::decode(&record.meta).0).unwrap_or_default();
         let tags: Vec<(&[u8], &[u8])> = tags.iter().map(|(k, v)| (k.as_slice(), v.as_slice())).collect();
         let member = record.map(|record| {
-            let [protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur] =
-                record.versions;
+            let versions = Versions::from(record.versions);
             serf::Member {
                 name: record.name.as_bytes(),
                 addr: record.addr.host.as_bytes().into(),
                 port: record.addr.port,
                 tags: List::of(&tags),
                 status: record.status() as i64,
-                protocol_min,
-                protocol_max,
-                protocol_cur,
-                delegate_min,
-                delegate_max,
-                delegate_cur,
+                protocol_min: versions.protocol_min,
+                protocol_max: versions.protocol_max,
+                protocol_cur: versions.protocol_cur,
+                delegate_min: versions.delegate_min,
+                delegate_max: versions.delegate_max,
+                delegate_cur: versions.delegate_cur,
             }
         });
-        if let Err(why) = self.respond(query, &encode(MessageKind::ConflictResponse, &member)) {
-            let text = format_args!("failed to respond to name conflict query: {why}");
-            self.notice(Severity::Error, Topic::Serf, text);
-        }
+        let sent = self.respond(query, &encode(MessageKind::ConflictResponse, &member));
+        self.log_respond_error("name conflict", sent);
     }
 
     /// Counts a member's response about the name of this node.
@@ -77,14 +71,13 @@ impl Serf {
         if self.is_me(from.as_bytes()) || !self.is_present(from.as_bytes()) {
             return;
         }
-        let response = expect_kind(MessageKind::ConflictResponse, payload);
-        let member = match response.and_then(|mut r| ConflictResponse::read(&mut r)) {
+        let member = match decode::<ConflictResponse<'_>>(MessageKind::ConflictResponse, payload) {
             Ok(Some(member)) => member,
             // A member that lists no node of this name abstains.
             Ok(None) => return,
-            Err(why) => {
+            Err(err) => {
                 let from = LoggedName(from.as_bytes());
-                return self.unreadable(format_args!("conflict response from '{from}'"), &why);
+                return self.unreadable(format_args!("conflict response from '{from}'"), &err);
             }
         };
         let is_ours = self.is_our_address(&Address::new(&member.addr, member.port));
@@ -103,14 +96,13 @@ impl Serf {
         }
         let me = usize::from(self.is_present(self.name().as_bytes()));
         let others = self.table.present() - me;
-        // A node that has not joined a cluster has one vote for itself. Otherwise a single unknown node could
-        // claim its name and outvote it. A node that has joined is the newcomer, so a single member may
-        // outvote it.
+        // A node that has not joined a cluster votes for itself, so that a single unknown node cannot outvote it. A
+        // node that has joined is the newcomer, so a single member may outvote it.
         let voters = others + usize::from(!self.has_joined);
-        let theirs = all - ours;
-        if theirs <= voters / 2 {
+        let against = all - ours;
+        if against <= voters / 2 {
             let text = format_args!(
-                "name conflict is not resolved: {theirs} of {voters} members report another owner of this \
+                "name conflict is not resolved: {against} of {voters} members report another owner of this \
                  name; this node shuts down only if more than half do"
             );
             return self.log(Severity::Warn, text);

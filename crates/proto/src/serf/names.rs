@@ -1,7 +1,7 @@
 //! Optional validation of node names. By default a name may have any bytes.
 
 /// The longest valid name, in bytes.
-pub const NAME_MAX: usize = 128;
+const NAME_MAX: usize = 128;
 
 /// Why a node name is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -14,7 +14,7 @@ pub enum NameError {
 }
 
 /// Validates the characters of a node name, then its length. An empty name is valid, as in HashiCorp's Serf.
-pub fn validate(name: &[u8]) -> Result<(), NameError> {
+pub(crate) fn validate_name(name: &[u8]) -> Result<(), NameError> {
     if !name.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.')) {
         return Err(NameError::Characters);
     }
@@ -37,7 +37,7 @@ mod tests {
             ("new\nline", "invalid characters"),
             (long.as_str(), "Valid length is between 1 and 128"),
         ] {
-            let error = validate(name.as_bytes()).unwrap_err().to_string();
+            let error = validate_name(name.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(text), "{name}: {error}");
         }
     }
@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn letters_digits_dashes_dots_and_the_empty_name_are_valid() {
         for name in ["", "a", "Web-1.example.com", &"a".repeat(128)] {
-            assert_eq!(validate(name.as_bytes()), Ok(()));
+            assert_eq!(validate_name(name.as_bytes()), Ok(()));
         }
     }
 }

@@ -4,7 +4,7 @@ use crate::prelude::*;
 use crate::serf::{
     Command, Config, ConfigError, Coordinate, Cutoff, Event, Failure, Gauges, JoinRequest, Member, NodeState,
     Outcome, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, QueueKind, Record, Rejoin, Requester, Serf, Stats,
-    Status, Tags, Task, Vivaldi, tags,
+    Status, Tags, Tasks, Vivaldi, tags,
 };
 use crate::swim::{
     self, CommandId, Cx, EVENTS_KEPT, Gossip, Input, Instant, Machine, Name, Output, Reason, Rng, State,
@@ -19,16 +19,7 @@ const GOSSIP_VERSION: u8 = 2;
 pub struct Node {
     pub(crate) gossip: Gossip,
     pub(crate) serf: Serf,
-    /// The running operations, with the timeout of those that wait for a broadcast of this layer. They have
-    /// ids of their own, because the caller chooses the ids of its commands.
-    pub(crate) tasks: BTreeMap<CommandId, (Task, Option<Instant>)>,
-    pub(crate) last_task: u64,
-    /// Joins that wait until the running one ends.
-    pub(crate) joins: VecDeque<JoinRequest>,
-    /// Leave commands that are completed when this node has left.
-    pub(crate) leave_commands: Vec<CommandId>,
-    /// When the propagation delay of the leave is over.
-    pub(crate) leave_at: Option<Instant>,
+    pub(crate) tasks: Tasks,
     /// Calls to the members of the snapshot, while they last.
     pub(crate) rejoin: Option<Rejoin>,
     /// The next call to a lost member. None while there is none.
@@ -52,31 +43,19 @@ impl Node {
         // The gossip layer's keyring holds the only copy of the keys.
         let keys = mem::take(&mut config.gossip.keys);
         let gossip = swim::Config { keys, ..config.gossip.clone() };
-        let snapshot = config.snapshot.take();
-        let known = snapshot.as_ref().map(|snapshot| snapshot.known.clone()).unwrap_or_default();
-        let mut serf = Serf::new(config, rng, now, snapshot);
+        let known = config.snapshot.as_ref().map(|snapshot| snapshot.known.clone()).unwrap_or_default();
+        let mut serf = Serf::new(config, rng, now);
         let gossip = Gossip::new(gossip, gossip_seed, now, &mut serf)?;
         // One byte is the type of a user message. Encryption is never turned on or off, so the result stays valid.
         serf.queues.room = gossip.broadcast_max().saturating_sub(1);
-        let mut node = Self {
-            gossip,
-            serf,
-            tasks: BTreeMap::new(),
-            last_task: 0,
-            joins: VecDeque::new(),
-            leave_commands: Vec::new(),
-            leave_at: None,
-            rejoin: None,
-            reconnect_at: None,
-            queue_check_at: None,
-        };
+        let tasks = Tasks::default();
+        let mut node = Self { gossip, serf, tasks, rejoin: None, reconnect_at: None, queue_check_at: None };
         node.begin_rejoin(known);
         node.serf.record();
         Ok(node)
     }
 
-    /// Adds live members from another source, without gossip and without events. Members that are in the list
-    /// already stay unchanged.
+    /// Adds live members from another source, without gossip and events. Known members stay unchanged.
     pub fn add_members(&mut self, now: Instant, members: &[swim::Member]) {
         self.serf.now = now;
         // The node counts as joined, so no push/pull decides which events are new.
@@ -100,7 +79,7 @@ impl Node {
 
     /// Changes whenever [`Node::members`] changes.
     pub fn members_version(&self) -> u64 {
-        self.serf.table.version()
+        self.serf.table.version
     }
 
     /// Returns the member with this name.
@@ -123,12 +102,12 @@ impl Node {
         self.serf.vivaldi.as_ref().map(|vivaldi| *vivaldi.coordinate())
     }
 
-    /// The latest known network coordinate of a member, or of this node. None if the round trip to the member
-    /// was not measured yet, if the member was reaped, or if coordinates are disabled.
+    /// The latest known network coordinate of a member, or of this node. None if the round trip to the member was not
+    /// measured yet, if the member was reaped, or if coordinates are disabled.
     pub fn cached_coordinate(&self, name: &[u8]) -> Option<Coordinate> {
-        let ours = self.coordinate()?;
-        let theirs = || Some(self.serf.table.get(name)?.cached_coordinate.as_ref()?.coordinate);
-        if self.serf.is_me(name) { Some(ours) } else { theirs() }
+        let local = self.coordinate()?;
+        let cached = || Some(self.serf.table.get(name)?.cached_coordinate.as_ref()?.coordinate);
+        if self.serf.is_me(name) { Some(local) } else { cached() }
     }
 
     /// Number of known members, whatever their status.
@@ -166,15 +145,14 @@ impl Node {
         &self.serf.stats
     }
 
-    /// Returns how many user events of each name were received since the last call. At most 64 names are
-    /// counted. A new name replaces the rarest one.
+    /// Returns how many user events of each name were received since the last call, for at most 64 frequent names.
     pub fn take_event_names(&mut self) -> Vec<(Name, u64)> {
-        self.serf.event_names.take()
+        mem::take(&mut self.serf.event_names.0)
     }
 
     /// Like [`Node::take_event_names`], for queries.
     pub fn take_query_names(&mut self) -> Vec<(Name, u64)> {
-        self.serf.query_names.take()
+        mem::take(&mut self.serf.query_names.0)
     }
 
     /// Current gauges: numbers of members, clocks and queue lengths.
@@ -191,7 +169,7 @@ impl Node {
             member_time: member_clock.time(),
             event_time: event_clock.time(),
             query_time: query_clock.time(),
-            intent_queue: queues.len(QueueKind::Own) + queues.len(QueueKind::Intent),
+            intent_queue: queues.len(QueueKind::OwnIntent) + queues.len(QueueKind::Intent),
             event_queue: queues.len(QueueKind::OwnEvent) + queues.len(QueueKind::Event),
             query_queue: queues.len(QueueKind::OwnQuery) + queues.len(QueueKind::Query),
             gossip_queue: self.gossip.queued(),
@@ -200,8 +178,7 @@ impl Node {
         }
     }
 
-    /// Flushes coalesced events and requests the last write to the snapshot file. The next [`Machine::poll`]
-    /// calls return them.
+    /// Flushes coalesced events and requests the last write to the snapshot file. [`Machine::poll`] returns them.
     ///
     /// For drivers that end a node without [`Command::Shutdown`]. Later changes are not recorded.
     pub fn finish(&mut self) {
@@ -212,8 +189,8 @@ impl Node {
         self.serf.outbox.push(Event::Done { id, outcome });
     }
 
-    pub(crate) fn fail(&mut self, id: CommandId, why: Failure) {
-        self.done(id, Outcome::Failed(why));
+    pub(crate) fn fail(&mut self, id: CommandId, failure: Failure) {
+        self.done(id, Outcome::Failed(failure));
     }
 
     fn command(&mut self, command: Command) {
@@ -237,28 +214,24 @@ impl Node {
             Command::Ping { id, peer } => self.ping(id, peer),
             Command::UserEvent { id, name, payload, coalesce } => {
                 let fired = self.serf.fire_event(&name, &payload, coalesce);
-                self.done(id, outcome(fired));
+                self.done(id, fired.map_or_else(Outcome::Failed, |()| Outcome::Ok));
             }
             Command::Query { id, query } => {
-                if let Err(why) = self.serf.start_query(Requester::Caller(id), &query) {
-                    self.fail(id, why);
+                if let Err(err) = self.serf.start_query(Requester::Caller(id), &query) {
+                    self.fail(id, err);
                 }
             }
             Command::Respond { id, key, payload } => {
-                let sent = self.serf.respond(key, &payload);
-                self.done(id, outcome(sent));
+                let sent = self.serf.respond(key, &payload).map_err(Failure::Respond);
+                self.done(id, sent.map_or_else(Outcome::Failed, |()| Outcome::Ok));
             }
-            Command::KeysStored { key, result: Ok(()) } => self.serf.respond_to_key_query(key, Ok(())),
-            Command::KeysStored { key, result: Err(why) } => {
-                self.serf.refuse_key_query(key, "store keys", &why)
-            }
+            Command::KeysStored { key, result } => self.serf.respond_to_key_query(key, "store keys", result),
             Command::SnapshotWritten { done } => {
                 self.serf.recorder.write_ended(self.serf.now, done, &mut self.serf.stats);
             }
         }
     }
 
-    /// Does the work of this layer whose time has come.
     fn handle_deadlines(&mut self) {
         let now = self.serf.now;
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
@@ -288,16 +261,14 @@ impl Node {
             (self.rejoin.as_ref().and_then(|rejoin| rejoin.next_round), Reason::Reconnect),
             (self.queue_check_at, Reason::Queue),
             (serf.outbox.due(), Reason::Queue),
-            (serf.pending_queries.due(), Reason::Command),
-            (self.tasks.values().filter_map(|(_, timeout)| *timeout).min(), Reason::Command),
-            (self.leave_due(), Reason::Command),
+            (serf.pending_queries.deadlines.first().map(|(due, _)| due), Reason::Command),
+            (self.tasks_due(), Reason::Command),
             (serf.recorder.due(), Reason::Record),
         ];
         deadlines.into_iter().filter_map(|(due, reason)| Some((due?, reason))).min_by_key(|(due, _)| *due)
     }
 
-    /// Runs after each input: completes finished broadcasts, sends queued datagrams, updates the deadlines,
-    /// and lets the gossip layer check for new broadcasts.
+    /// Completes finished broadcasts, sends queued datagrams, updates the deadlines, and wakes the gossip layer.
     fn after_input(&mut self) {
         if self.state() == NodeState::Shutdown {
             return;
@@ -325,10 +296,6 @@ impl Node {
         serf.record();
         gossip.wake(now, serf);
     }
-}
-
-fn outcome(result: Result<(), impl Into<Failure>>) -> Outcome {
-    result.map_or_else(|why| Outcome::Failed(why.into()), |()| Outcome::Ok)
 }
 
 impl Machine for Node {
@@ -368,7 +335,7 @@ impl Machine for Node {
                 Output::Datagram(transmit) => return Output::Datagram(transmit),
                 Output::Stream { id, action } => return Output::Stream { id, action },
                 Output::Timeout(gossip, reason) => {
-                    let earlier = self.next_deadline().filter(|(due, _)| gossip.is_none_or(|it| *due < it));
+                    let earlier = self.next_deadline().filter(|(due, _)| gossip.is_none_or(|at| *due < at));
                     let (due, reason) = earlier.map_or((gossip, reason), |(due, reason)| (Some(due), reason));
                     return Output::Timeout(due, reason);
                 }

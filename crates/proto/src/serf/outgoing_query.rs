@@ -7,18 +7,17 @@ use zeroize::Zeroizing;
 
 use crate::prelude::*;
 use crate::serf::{Certificate, Delivery, Event, Failure, Outcome, Query, QueueKind, Serf, filter};
-use crate::swim::{Address, CommandId, Instant, LoggedName, Name, Origin, Severity, Topic, retransmit_limit};
+use crate::swim::{Address, CommandId, LoggedName, Name, Origin, Severity, Topic, retransmit_limit};
 use crate::time_map::TimeMap;
 use crate::wire::serf::{FLAG_ACK, QueryResponse};
 use crate::wire::{List, MessageKind, serf};
 
 /// First version of the Serf protocol with queries.
 const QUERIES_SINCE: u8 = 4;
-/// Most names stored for running queries, at about 40 bytes each. A query itself counts as [`QUERY_NAMES`].
-/// The limit allows a hundred concurrent queries in a cluster of ten thousand nodes, and thousands in a small
-/// one. At the limit, a new query ends the oldest one.
+/// Most names stored for running queries, at about 40 bytes each. It allows a hundred concurrent queries in a cluster
+/// of ten thousand nodes, and thousands in a small one. At the limit, a new query ends the oldest one.
 const NAMES_MAX: usize = 1 << 20;
-/// See [`NAMES_MAX`].
+/// Cost of a query itself, in names.
 const QUERY_NAMES: usize = 16;
 /// Most response bytes accepted for one query: six times what ten thousand nodes send at most by default.
 const BYTES_MAX: usize = 64 << 20;
@@ -50,12 +49,10 @@ pub enum QueryOutcome {
     Complete,
     /// The timeout expired.
     TimedOut,
-    /// The caller closed the query, the node was shut down, or a new query exceeded the limit of running
-    /// queries.
+    /// The caller closed the query, the node was shut down, or a new query exceeded the limit of running queries.
     Closed,
 }
 
-/// What started a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Requester {
     /// A [`crate::serf::Command::Query`] with this id.
@@ -64,17 +61,14 @@ pub(crate) enum Requester {
     NameConflict,
 }
 
-/// A running query.
 #[derive(Debug)]
 pub(crate) struct PendingQuery {
     requester: Requester,
     wants_acks: bool,
-    /// Expected responders with missing replies. If there are none left, the query ends. None: it runs until
-    /// its timeout.
+    /// Expected responders with missing replies. The query ends when none is left. None: it runs until its timeout.
     missing: Option<BTreeSet<Name>>,
-    /// Members that sent an ack, whether expected or not.
+    /// Unlike `missing`, this and `responded` include members that were not expected.
     acked: BTreeSet<Name>,
-    /// Members that sent a response.
     responded: BTreeSet<Name>,
     /// Response bytes received so far.
     bytes: usize,
@@ -104,24 +98,16 @@ impl PendingQuery {
     }
 }
 
-/// The running queries of this node.
 #[derive(Debug, Default)]
 pub(crate) struct PendingQueries {
     pub(crate) queries: BTreeMap<Key, PendingQuery>,
-    deadlines: TimeMap<Key>,
+    pub(crate) deadlines: TimeMap<Key>,
     /// Number of stored names, as counted for [`NAMES_MAX`].
     names: usize,
 }
 
 /// Lamport time and number of a query. The pair is unique.
 type Key = (u64, u32);
-
-impl PendingQueries {
-    /// Next timeout of a query.
-    pub(crate) fn due(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(deadline, _)| deadline)
-    }
-}
 
 impl Serf {
     /// Timeout of queries that do not set one, with this number of members present.
@@ -168,14 +154,9 @@ impl Serf {
         if let Some(limit) = limits.into_iter().find(|limit| message.len() > *limit) {
             return Err(Failure::QueryTooLong(limit));
         }
-        let query = PendingQuery {
-            requester,
-            wants_acks: query.ack,
-            missing: if query.until_timeout { None } else { self.expected_responders(query) },
-            acked: BTreeSet::new(),
-            responded: BTreeSet::new(),
-            bytes: 0,
-        };
+        let missing = if query.until_timeout { None } else { self.expected_responders(query) };
+        let (acked, responded) = (BTreeSet::new(), BTreeSet::new());
+        let query = PendingQuery { requester, wants_acks: query.ack, missing, acked, responded, bytes: 0 };
         while self.pending_queries.names + query.cost() > NAMES_MAX {
             let mut queries = self.pending_queries.queries.iter();
             let oldest = queries.find(|(_, query)| query.requester != Requester::NameConflict);
@@ -192,14 +173,13 @@ impl Serf {
         }
         self.broadcast(QueueKind::OwnQuery, &message, None, Origin::UNKNOWN);
         // This comes last, because the local node may be the only recipient and answer immediately.
-        self.receive_query(None, &wire, Delivery::Gossiped);
+        self.receive_query(&Address::new(&wire.addr, wire.port), &wire, Delivery::Gossiped);
         self.end_if_complete(key);
         Ok(())
     }
 
-    /// Handles a reply. `sender` is the address of its datagram, or None if the reply was relayed or is from
-    /// this node. A peer with a certificate can only answer for itself, so relayed replies do not count where
-    /// names are verified.
+    /// Handles a reply. `sender` is the address of its datagram, or None if it was relayed or is from this node. A peer
+    /// with a certificate can only answer for itself, so relayed replies do not count where names are verified.
     pub(crate) fn receive_answer(
         &mut self,
         certificate: Certificate<'_>,
@@ -218,11 +198,9 @@ impl Serf {
             return self.refuse_answer(answer, "the sender is not a member");
         };
         let from = member.name.clone();
-
         // Only the host is compared: NAT can change the port.
-        if query.requester == Requester::NameConflict
-            && !sender.is_some_and(|sender| member.addr.same_host(sender))
-        {
+        let is_from_member = || sender.is_some_and(|sender| member.addr.same_host(sender));
+        if query.requester == Requester::NameConflict && !is_from_member() {
             return self.refuse_answer(answer, "the vote was not sent from the address of the member");
         }
         let is_ack = answer.flags & FLAG_ACK != 0;
@@ -255,10 +233,10 @@ impl Serf {
         self.end_if_complete(key);
     }
 
-    fn refuse_answer(&mut self, answer: &QueryResponse<'_>, why: &str) {
+    fn refuse_answer(&mut self, answer: &QueryResponse<'_>, reason: &str) {
         self.stats.refused_answers += 1;
         let from = LoggedName(answer.from);
-        self.notice(Severity::Debug, Topic::Serf, format_args!("response from '{from}' refused: {why}"));
+        self.notice(Severity::Debug, Topic::Serf, format_args!("response from '{from}' refused: {reason}"));
     }
 
     /// Stops waiting for replies of a member that failed or left.
@@ -272,14 +250,12 @@ impl Serf {
         complete.into_iter().for_each(|key| self.end(key, QueryOutcome::Complete));
     }
 
-    /// Ends the queries whose timeout has expired.
     pub(crate) fn end_due_queries(&mut self) {
         while let Some((_, key, ())) = self.pending_queries.deadlines.pop_if(|due| due <= self.now) {
             self.end(key, QueryOutcome::TimedOut);
         }
     }
 
-    /// Ends the query that was started by this command.
     pub(crate) fn close_query(&mut self, id: CommandId) {
         let mut queries = self.pending_queries.queries.iter();
         if let Some((&key, _)) = queries.find(|(_, query)| query.requester == Requester::Caller(id)) {
@@ -287,7 +263,6 @@ impl Serf {
         }
     }
 
-    /// Ends all queries.
     pub(crate) fn close_queries(&mut self) {
         while let Some((&key, _)) = self.pending_queries.queries.first_key_value() {
             self.end(key, QueryOutcome::Closed);

@@ -13,13 +13,11 @@ use crate::prelude::*;
 
 /// Longest accepted expression, in bytes.
 pub const PATTERN_MAX: usize = 4096;
-/// Largest compiled expression, in bytes. A list of 300 host names fits. Matching one tag takes at most a few
-/// dozen milliseconds.
+/// Largest compiled expression, in bytes. 300 host names fit. Matching a tag takes at most a few dozen milliseconds.
 const COMPILED_MAX: usize = 256 << 10;
 /// The number of Unicode code points. Case folding of a class with all of them takes about 10 ms.
 const CODE_POINTS: u64 = char::MAX as u64 + 1;
-/// The [`ClassCost`] that is allowed for each byte of the size limit. [`COMPILED_MAX`] allows two classes
-/// with all code points.
+/// The [`ClassCost`] allowed per byte of the size limit. [`COMPILED_MAX`] allows two classes with all code points.
 const COST_PER_BYTE: u64 = 9;
 /// The cost of parsing one byte of a translated expression, in the unit of [`ClassCost`].
 const PARSE_COST: u64 = 144;
@@ -41,8 +39,7 @@ impl Pattern {
             .ok_or_else(|| PatternError(too_large.into()))
     }
 
-    /// Compiles `^expression$`, as HashiCorp's Serf does. With `a|b`, the first alternative matches only at
-    /// the start of the text, and the second only at its end.
+    /// Compiles `^expression$`, as HashiCorp's Serf does. So `a|b` means `(^a)|(b$)`.
     pub fn anchored(expression: &str) -> Result<Self, PatternError> {
         Self::new(&format!("^{expression}$"))
     }
@@ -159,12 +156,6 @@ impl ast::Visitor for ClassCost {
     }
 }
 
-/// The names of classes such as `[:alpha:]`.
-const CLASSES: [&str; 14] = [
-    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space",
-    "upper", "word", "xdigit",
-];
-
 /// Translates what the crate `regex` understands differently from RE2. A class may contain other classes, so the
 /// replacements are valid inside brackets too.
 fn translate(expression: &str) -> Result<String, PatternError> {
@@ -178,7 +169,7 @@ fn translate(expression: &str) -> Result<String, PatternError> {
             (']', Some(1..)) => class = None,
             ('[', Some(_)) if chars.as_str().starts_with(':') && chars.as_str()[1..].contains(":]") => {
                 let name = chars.as_str()[1..].split(":]").next().unwrap_or_default();
-                if !CLASSES.contains(&name.trim_start_matches('^')) {
+                if ast::ClassAsciiKind::from_name(name.trim_start_matches('^')).is_none() {
                     return Err(PatternError(format!("unknown class [:{name}:]: `{expression}`")));
                 }
                 out.push('[');

@@ -1,18 +1,15 @@
-//! Policies: decisions that a program can make in place of the node. A policy must return the same result for
-//! the same input. Otherwise a run cannot be repeated.
+//! Decisions that a program makes in place of the node. A run is repeatable only if policies are deterministic.
 
 use crate::prelude::*;
-use crate::serf::{Member, Serf, Status, TagsTooLong, names};
+use crate::serf::{Member, Serf, Status, TagsTooLong, validate_name};
 use crate::swim::{Address, Claim, META_MAX, Refusal, State};
 
-/// Most bytes that a [`PingPolicy`] may add to an ack. Together with a coordinate and the rest of the ack,
-/// they leave more than half of a datagram for gossip.
+/// Most bytes that a [`PingPolicy`] may add to an ack. More than half of the datagram then remains for gossip.
 pub const PING_PAYLOAD_MAX: usize = 512;
 
 /// Adds data of the program to the acks of pings, and receives the data of other members.
 ///
-/// The data follows the coordinate in the ack, where other implementations ignore it. It therefore needs no
-/// extra packet, and does not disturb round trip estimates.
+/// The data follows the coordinate in the ack, where other implementations ignore it. It needs no extra packet.
 ///
 /// Each node pings about one member per [`crate::swim::Config::probe_interval`]. Acks that arrive through
 /// other members or over a stream carry no data.
@@ -44,11 +41,10 @@ pub struct Policies {
     /// Decides whether a node that a peer reports as alive, or the local node, may be a member. A join continues
     /// without rejected nodes, and a known member stays unchanged. With `merge`, both must accept.
     pub alive: Option<Arc<dyn Fn(&Member) -> Result<(), Refusal> + Send + Sync>>,
-    /// Returns how long to keep a failed or left member, given the configured timeout for its status. Called for all
-    /// such members at each reap.
+    /// Returns how long to keep a failed or left member, given the timeout for its status. Called at each reap.
     pub reap: Option<Arc<dyn Fn(&Member, Duration) -> Duration + Send + Sync>>,
-    /// Called when a node at this other address claims the name of a member, which keeps its address. The third argument
-    /// is `enable_name_conflict_resolution`.
+    /// Called when a node at this other address claims the name of a member, which keeps its address. The third
+    /// argument is `enable_name_conflict_resolution`.
     ///
     /// For the local node, the result decides whether the cluster votes on the owner of the name. This node shuts down
     /// if it loses. For other members the result is ignored: they resolve the conflict themselves.
@@ -61,33 +57,23 @@ pub struct Policies {
 
 impl Serf {
     /// Applies the policies to a node that a peer reports as alive.
-    pub(crate) fn check_alive(&mut self, claim: &Claim<'_>) -> Result<(), Refusal> {
+    pub(crate) fn check_alive(&self, claim: &Claim<'_>) -> Result<(), Refusal> {
         self.check_merge(core::slice::from_ref(claim))?;
-        let Some(policy) = &self.config.policies.alive else { return Ok(()) };
-        let accepted = to_member(claim).and_then(|member| policy(&member));
-        self.stats.refused_claims += u64::from(accepted.is_err());
-        accepted
+        self.config.policies.alive.as_ref().map_or(Ok(()), |policy| policy(&to_member(claim)?))
     }
 
     /// Applies the policies to the member list of a peer.
-    pub(crate) fn check_merge(&mut self, claims: &[Claim<'_>]) -> Result<(), Refusal> {
-        let accepted = self.check_claims(claims);
-        self.stats.refused_claims += u64::from(accepted.is_err());
-        accepted
-    }
-
-    fn check_claims(&self, claims: &[Claim<'_>]) -> Result<(), Refusal> {
+    pub(crate) fn check_merge(&self, claims: &[Claim<'_>]) -> Result<(), Refusal> {
         if self.config.validate_node_names {
             for claim in claims {
-                names::validate(claim.name).map_err(|why| Refusal(why.to_string()))?;
+                validate_name(claim.name).map_err(|err| Refusal(err.to_string()))?;
             }
         }
         if let Some(policy) = &self.config.policies.identity {
             claims.iter().try_for_each(|claim| policy(claim))?;
         }
         let Some(policy) = &self.config.policies.merge else { return Ok(()) };
-        let members: Vec<Member> = claims.iter().map(to_member).collect::<Result<_, _>>()?;
-        policy(&members)
+        policy(&claims.iter().map(to_member).collect::<Result<Vec<_>, _>>()?)
     }
 
     /// Whether to query the cluster for the owner of a name that a node at another address also claims.

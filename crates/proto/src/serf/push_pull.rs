@@ -3,23 +3,19 @@
 //! The state has the Lamport time of the latest intent of each member. Only for members that left does it
 //! also have the kind of intent. Nothing in it is gossiped on.
 //!
-//! The first push/pull of a node also decides which user events and queries are new. An attacker on the
-//! network can record messages and send them again. A node recognizes messages that it has received before.
-//! After a join it also recognizes those from before the join. Until then, a node that is about to join holds
-//! them all.
+//! The first push/pull of a node also decides which user events and queries are new, because an attacker can replay
+//! recorded ones. Until then, a node that is about to join holds them all.
 
 use crate::prelude::*;
-use crate::serf::{Delivery, NodeState, Serf, Status, StoredEvent, TRUSTED_MAX, check_length, expect_kind};
+use crate::serf::{Delivery, NodeState, Serf, Status, StoredEvent, TRUSTED_MAX, check_length, decode};
 use crate::swim::{Address, Instant};
 use crate::wire::serf::{Event, Join, Leave, PushPull, UserEvent, UserEvents};
 use crate::wire::{List, MessageKind, serf};
 
-/// Number of Lamport times of a peer's event buffer that are sorted at once: eight times the default size of
-/// the buffer. A longer one is processed in parts, because a state with many empty entries would expand in
-/// memory.
+/// Lamport times of a peer's event buffer that are sorted at once: eight times its default size. A longer buffer is
+/// processed in parts, because a state with many empty entries would expand in memory.
 const SORTED_MAX: usize = 4096;
-/// Most bytes of held messages. Each one costs its length and [`MESSAGE_BYTES`]. At the limit the oldest
-/// message is dropped.
+/// Most bytes of held messages. At the limit the oldest message is dropped.
 const EARLY_BYTES_MAX: usize = 1 << 20;
 /// Approximate cost of a held message in bytes, without its length.
 const MESSAGE_BYTES: usize = 64;
@@ -29,11 +25,10 @@ const EARLY_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 /// Whether the first accepted Lamport times of user events and queries are decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cutoff {
-    /// Undecided. The first push/pull decides.
+    /// The first push/pull decides.
     Undecided,
     /// Decided by a push/pull that a peer began. The first join of this node may replace it.
     Provisional,
-    /// Final.
     Final,
 }
 
@@ -45,12 +40,9 @@ pub(crate) struct EarlyMessages {
 }
 
 impl Serf {
-    /// Appends the state of this node.
     pub(crate) fn write_local_state(&self, out: &mut Vec<u8>) {
-        let status_ltimes: Vec<(&[u8], u64)> =
-            self.table.iter().map(|record| (record.name.as_bytes(), record.status_ltime)).collect();
-        let left_members: Vec<&[u8]> =
-            self.table.with(Status::Left).map(|record| record.name.as_bytes()).collect();
+        let times: Vec<_> = self.table.iter().map(|r| (r.name.as_bytes(), r.status_ltime)).collect();
+        let left: Vec<_> = self.table.with(Status::Left).map(|record| record.name.as_bytes()).collect();
         let to_wire = |slot| VecDeque::iter(slot).map(StoredEvent::to_wire).collect();
         let stored: Vec<(u64, Vec<Event<'_>>)> =
             self.events.slots.iter().map(|(ltime, slot)| (*ltime, to_wire(slot))).collect();
@@ -71,8 +63,8 @@ impl Serf {
         }
         let state = PushPull {
             ltime: self.member_clock.time(),
-            status_ltimes: List::of(&status_ltimes),
-            left_members: List::of(&left_members),
+            status_ltimes: List::of(&times),
+            left_members: List::of(&left),
             event_ltime: self.event_clock.time(),
             events: List::of(&events),
             query_ltime: self.query_clock.time(),
@@ -80,23 +72,12 @@ impl Serf {
         serf::put(out, MessageKind::PushPull, |w| state.write(w));
     }
 
-    /// Merges the state of a peer. The gossip layer has already merged the peer's member list. `initiated` is
-    /// true if this node began the exchange.
+    /// Merges the state of a peer, after the gossip layer has merged its list. `initiated`: this node began.
     pub(crate) fn merge_remote_state(&mut self, bytes: &[u8], join: bool, initiated: bool) {
-        let state = expect_kind(MessageKind::PushPull, bytes).and_then(|mut r| PushPull::read(&mut r));
-        match state {
-            Ok(state) => {
-                // `join` is also set on a reconnect to a failed member, but then this node was in the cluster
-                // before.
-                let own_join = join && initiated && self.join_ignores_old.is_some();
-                self.merge(&state, own_join, initiated);
-                self.release_early();
-            }
-            Err(why) => self.unreadable(format_args!("remote state"), &why),
-        }
-    }
-
-    fn merge(&mut self, state: &PushPull<'_>, own_join: bool, initiated: bool) {
+        let state: PushPull<'_> = match decode(MessageKind::PushPull, bytes) {
+            Ok(state) => state,
+            Err(err) => return self.unreadable(format_args!("remote state"), &err),
+        };
         // A clock shows the time of the next message, which no message has used yet.
         self.member_clock.witness_clock(state.ltime, initiated);
         self.event_clock.witness_clock(state.event_ltime, initiated);
@@ -117,7 +98,8 @@ impl Serf {
             }
         }
 
-        self.choose_cutoff(state, own_join);
+        // `join` is also set on a reconnect to a failed member, but then this node was in the cluster before.
+        self.choose_cutoff(&state, join && initiated && self.join_ignores_old.is_some());
         // The slots of a ring buffer are not in the order of time after it has wrapped.
         let mut slots = state.events.iter().flatten().peekable();
         while slots.peek().is_some() {
@@ -125,28 +107,24 @@ impl Serf {
             batch.sort_by_key(|slot| slot.ltime);
             batch.iter().for_each(|slot| self.replay(slot));
         }
+        self.release_early();
     }
 
     /// Decides from which Lamport times on user events and queries are accepted, unless that is final. The
     /// local clocks must have witnessed the peer's clocks before.
     ///
-    /// A node that starts for the first time accepts nothing from before, regardless of which side begins the
-    /// first exchange. An unknown node can begin one with an invented state, so the first join of this node
-    /// replaces that decision.
+    /// A new node accepts nothing from before, whichever side begins the first exchange. An unknown node can begin one
+    /// with an invented state, so the first join of this node replaces that decision.
     fn choose_cutoff(&mut self, state: &PushPull<'_>, own_join: bool) {
         let events = state.event_ltime.min(self.event_clock.time());
         let queries = state.query_ltime.min(self.query_clock.time());
-        match self.cutoff {
-            Cutoff::Final if own_join && self.join_ignores_old == Some(true) => {
-                self.seen_events.start = self.seen_events.start.max(events);
-                return;
-            }
-            Cutoff::Final => return,
-            Cutoff::Provisional if !own_join => return,
-            Cutoff::Undecided | Cutoff::Provisional => {}
+        if self.cutoff == Cutoff::Final && own_join && self.join_ignores_old == Some(true) {
+            self.seen_events.start = self.seen_events.start.max(events);
         }
-        // While a join that asks for old events is running, they are accepted even if another node began this
-        // exchange.
+        if self.cutoff == Cutoff::Final || (self.cutoff == Cutoff::Provisional && !own_join) {
+            return;
+        }
+        // A running join that asks for old events gets them even if another node began this exchange.
         let from_now = self.join_ignores_old != Some(false);
         self.seen_events.start = if from_now { events } else { 0 };
         self.seen_queries.start = if from_now { queries } else { 0 };
@@ -192,16 +170,15 @@ impl Serf {
             let event = UserEvent { ltime: slot_events.ltime, name, payload, coalesce: false };
             match check_length(&event) {
                 Ok(()) => _ = self.user_event(&event, Delivery::Direct),
-                Err(why) => self.unreadable(format_args!("user event in a remote state"), &why),
+                Err(err) => self.unreadable(format_args!("user event in a remote state"), &err),
             }
         }
     }
 
     /// The peer reports the Lamport time of the latest intent of a member that has not left.
     ///
-    /// A later time than the known one for this node itself has two possible causes: a leave that this node
-    /// did not receive, or a join from before a restart. Peers that received such a leave show this node as
-    /// leaving until it refutes.
+    /// A later time for this node itself is from a join before a restart, or from a leave that it did not receive.
+    /// Peers that received such a leave show this node as leaving until it refutes.
     fn merge_intent_time(&mut self, node: &[u8], ltime: u64) {
         let ltime = ltime.min(TRUSTED_MAX);
         let missed = self.is_me(node)
@@ -218,17 +195,15 @@ impl Serf {
     /// The peer reports that a member has left. `ltime` is the time of the latest intent that the peer
     /// received. That is the leave, or a later join if the peer has not yet seen the member return.
     ///
-    /// HashiCorp's Serf adds one to the time, because a leave is later than the join that it ends. That is
-    /// not done here for other members: a leave with a time that is too late would hide that the member has
-    /// returned.
+    /// HashiCorp's Serf adds one to the time, because a leave is later than the join that it ends. This node does so
+    /// only for itself: for another member, a time that is too late would hide that it has returned.
     fn merge_left(&mut self, node: &[u8], ltime: u64) {
         let ltime = ltime.min(TRUSTED_MAX);
         let mut leave = Leave { ltime, node, prune: false };
         let Some(at) = self.table.find(node).filter(|_| !self.is_me(node)) else {
             if self.is_me(node) && self.state == NodeState::Alive {
-                // A leave is later than the join that it ends. This node refutes the leave, and its new join
-                // must be later for all peers that accepted the leave. If this node did leave, the time stays
-                // as it is.
+                // This node refutes the leave, and its new join must be later for all peers that accepted the leave. If
+                // this node did leave, the time stays as it is.
                 leave.ltime = ltime.saturating_add(1);
             }
             self.leave_intent(&leave, true);

@@ -1,11 +1,9 @@
-//! The public query types, and the handling of received queries. A received query is forwarded once,
-//! acknowledged if requested, and reported to the driver if it is for this node.
+//! The public query types, and the handling of received queries.
 
 use crate::prelude::*;
 use crate::serf::{Clock, Delivery, Event, KeyOperation, KeyQuery, QueryOrigin, Serf};
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
-use crate::wire::serf;
-use crate::wire::serf::{FLAG_ACK, FLAG_NO_BROADCAST};
+use crate::wire::serf::{self, FLAG_ACK, FLAG_NO_BROADCAST};
 
 /// Name prefix of internal queries. The receiving node answers them itself and reports no event.
 pub const INTERNAL_PREFIX: &str = "_serf_";
@@ -18,10 +16,10 @@ pub const INTERNAL_PREFIX: &str = "_serf_";
 /// assert_eq!(query.tags["role"], "^web");
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[must_use]
 #[non_exhaustive]
 pub struct Query {
-    /// Name of the query. Any bytes are valid, also none. The receiving nodes answer names with
-    /// [`INTERNAL_PREFIX`] themselves.
+    /// Any bytes, also none. The receiving nodes answer names with [`INTERNAL_PREFIX`] themselves.
     pub name: Name,
     /// Payload of the query.
     pub payload: Vec<u8>,
@@ -47,45 +45,38 @@ impl Query {
     }
 
     /// Sets the payload.
-    #[must_use]
     pub fn with_payload(self, payload: impl Into<Vec<u8>>) -> Self {
         Self { payload: payload.into(), ..self }
     }
 
     /// Restricts the query to these nodes, in addition to those added before.
-    #[must_use]
     pub fn to_nodes<N: Into<Name>>(mut self, nodes: impl IntoIterator<Item = N>) -> Self {
         self.nodes.extend(nodes.into_iter().map(Into::into));
         self
     }
 
     /// Restricts the query to nodes whose tag matches, see [`Query::tags`].
-    #[must_use]
     pub fn to_tag(mut self, tag: impl Into<String>, expression: impl Into<String>) -> Self {
         self.tags.insert(tag.into(), expression.into());
         self
     }
 
     /// Requests acks, see [`Query::ack`].
-    #[must_use]
     pub fn with_acks(self) -> Self {
         Self { ack: true, ..self }
     }
 
     /// Sets [`Query::relay_factor`].
-    #[must_use]
     pub fn with_relays(self, relay_factor: u8) -> Self {
         Self { relay_factor, ..self }
     }
 
     /// Sets [`Query::timeout`].
-    #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
 
     /// Sets [`Query::until_timeout`].
-    #[must_use]
     pub fn until_timeout(self) -> Self {
         Self { until_timeout: true, ..self }
     }
@@ -114,39 +105,28 @@ pub struct QueryEvent {
 
 impl Serf {
     /// Receives a query: answers or reports it if it is new and for this node. Returns whether to forward it.
-    pub(crate) fn receive_query(
-        &mut self,
-        from: Option<&Address>,
-        query: &serf::Query<'_>,
-        delivery: Delivery,
-    ) -> bool {
+    pub(crate) fn receive_query(&mut self, from: &Address, query: &serf::Query<'_>, via: Delivery) -> bool {
         let &serf::Query { ltime, id, flags, .. } = query;
-        let delivery = if flags & FLAG_NO_BROADCAST == 0 { delivery } else { Delivery::Direct };
-        let Some(is_plausible) = self.admit(Clock::Query, ltime, id, delivery) else { return false };
+        let via = if flags & FLAG_NO_BROADCAST == 0 { via } else { Delivery::Direct };
+        let Some(is_plausible) = self.admit(Clock::Query, ltime, id, via) else { return false };
         self.stats.queries += 1;
         self.query_names.count(query.name);
-        let by_member = self.is_member_at(&Address::new(&query.addr, query.port), query.source_node);
-        if self.is_recipient(query.filters, by_member) {
-            self.handle_query(from, query, by_member);
+        let is_member = self.is_member_at(&Address::new(&query.addr, query.port), query.source_node);
+        if self.is_recipient(query.filters, is_member) {
+            self.handle_query(from, query, is_member);
         }
         is_plausible && flags & FLAG_NO_BROADCAST == 0
     }
 
-    /// Handles a new query that is for this node. `by_member` is true if it names a member as its sender.
-    fn handle_query(&mut self, from: Option<&Address>, query: &serf::Query<'_>, by_member: bool) {
-        let addr = Address::new(&query.addr, query.port);
-        let origin = QueryOrigin {
-            ltime: query.ltime,
-            id: query.id,
-            is_sender: from.is_none_or(|from| from.same_socket(&addr)),
-            is_member: by_member,
-            addr,
-            name: query.source_node.into(),
-            relay_factor: query.relay_factor,
-        };
+    /// Handles a new query that is for this node. `is_member` is true if it names a member as its sender.
+    fn handle_query(&mut self, from: &Address, query: &serf::Query<'_>, is_member: bool) {
+        let &serf::Query { ltime, id, relay_factor, .. } = query;
+        let (addr, name) = (Address::new(&query.addr, query.port), query.source_node.into());
+        let is_sender = from.same_socket(&addr);
+        let origin = QueryOrigin { ltime, id, addr, is_sender, is_member, name, relay_factor };
         if query.flags & FLAG_ACK != 0 {
             // Acks to other addresses are limited in `may_send`. They must not use up the quota for members.
-            if by_member && !self.acks.take(self.now) {
+            if is_member && !self.acks.take(self.now) {
                 self.stats.dropped_answers += 1;
             } else {
                 self.send_answer(&origin, FLAG_ACK, &[]);
@@ -159,9 +139,9 @@ impl Serf {
         }
         let timeout = Duration::from_nanos(query.timeout.try_into().unwrap_or(0));
         let payload = query.payload.as_deref().unwrap_or_default();
-        let key = self.received_queries.hold(self.now, origin, timeout);
+        let key = self.received_queries.insert(self.now, origin, timeout);
         let Some(name) = internal else {
-            let (ltime, name, source) = (query.ltime, query.name.into(), query.source_node.into());
+            let (name, source) = (query.name.into(), query.source_node.into());
             let event = QueryEvent { key, ltime, name, payload: payload.into(), source, timeout };
             return self.outbox.push(Event::Query(event));
         };

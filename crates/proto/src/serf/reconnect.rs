@@ -2,14 +2,12 @@
 //!
 //! - After a restart, this node calls the members of the snapshot one after another. It repeats this in
 //!   rounds until one answers, or until another member is present.
-//! - The whole cluster calls each failed member about once per
-//!   [`reconnect_interval`](crate::serf::Config::reconnect_interval).
+//! - The whole cluster calls each failed member about once per `reconnect_interval`.
 //! - A missing member failed and was reaped, or was in the snapshot but not in the cluster after the restart.
 //!   The whole cluster makes [`MISSING_CALLS`] calls to missing members per interval, without a time limit.
 //!   So two parts of a split cluster find each other after any time.
 //!
-//! Each call contains the name of the called member. A different node that now uses the address does not
-//! answer, so a reused address does not merge two clusters.
+//! Each call names the called member, so a different node at a reused address does not answer and merge two clusters.
 
 use crate::prelude::*;
 use crate::serf::{IntentKind, Node, Serf, Status, Task};
@@ -18,15 +16,12 @@ use crate::swim::{Address, Instant, LoggedName, Name, Peer, Rng, Severity};
 /// Pause after the first failed round. It doubles up to [`PAUSE_MAX`]. Each pause is randomly shortened by up
 /// to half, so that nodes restarted together do not call in step.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// Longest pause between two rounds.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Calls to missing members per `reconnect_interval` by the whole cluster. The default is one call per 10
-/// seconds.
+/// Calls to missing members per `reconnect_interval` by the whole cluster: by default one per 10 seconds.
 const MISSING_CALLS: usize = 3;
 /// Most missing members that are stored. The oldest entry is dropped first.
 const MISSING_MAX: usize = 256;
-/// Most bytes of the name and the host of a missing member together. With [`MISSING_MAX`], this bounds the
-/// memory.
+/// Most bytes of the name and the host of a missing member together.
 const MISSING_LEN_MAX: usize = 512;
 
 /// The calls to the members of a snapshot.
@@ -43,14 +38,10 @@ pub(crate) struct Rejoin {
 }
 
 /// Members that are no longer listed and are not known to have left. The newest entry is the last.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Deref)]
 pub(crate) struct MissingMembers(VecDeque<(Name, Address)>);
 
 impl MissingMembers {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     pub(crate) fn insert(&mut self, name: &Name, addr: &Address) {
         let len = name.as_bytes().len();
         // Without a name, any node at the address would answer.
@@ -76,36 +67,32 @@ impl MissingMembers {
     }
 }
 
-impl Serf {
-    /// Chooses a failed or missing member to call, or none. The probability falls with the number of present
-    /// members, because each of them does the same.
+impl Node {
+    /// Chooses a failed or missing member to call. The chance falls with the cluster size, as each member does this.
     fn lost_member(&mut self) -> Option<(Severity, Name, Address)> {
-        let table = &self.table;
+        let Serf { table, missing, rng, .. } = &mut self.serf;
         let failed = table.count(Status::Failed);
-        let calls = failed + self.missing.0.len().min(MISSING_CALLS);
-        if self.rng.unit() > calls as f64 / table.present().max(1) as f64 {
+        let calls = failed + missing.len().min(MISSING_CALLS);
+        if rng.unit() > calls as f64 / table.present().max(1) as f64 {
             return None;
         }
-        let at = self.rng.below(calls);
+        let at = rng.below(calls);
         if at < failed {
             let record = table.with(Status::Failed).nth(at)?;
             return Some((Severity::Info, record.name.clone(), record.addr.clone()));
         }
-        let at = self.missing.draw(&mut self.rng);
-        let (name, addr) = self.missing.0.get(at)?.clone();
+        let at = missing.draw(rng);
+        let (name, addr) = missing.0.get(at)?.clone();
         if table.iter().any(|record| record.status().is_present() && record.addr == addr) {
             // Another member now uses the address.
-            self.missing.0.remove(at);
+            missing.0.remove(at);
             return None;
         }
         Some((Severity::Debug, name, addr))
     }
-}
 
-impl Node {
-    /// Calls one of the failed or missing members, with a certain probability.
     pub(crate) fn reconnect(&mut self) {
-        let Some((severity, name, addr)) = self.serf.lost_member() else { return };
+        let Some((severity, name, addr)) = self.lost_member() else { return };
         self.serf.stats.reconnects += 1;
         let logged = LoggedName(name.as_bytes());
         self.serf.log(severity, format_args!("attempting reconnect to {logged} {addr}"));
@@ -160,7 +147,6 @@ impl Node {
         self.serf.log(Severity::Warn, text);
     }
 
-    /// Handles the end of a call to a member of the snapshot.
     pub(crate) fn rejoin_call_ended(&mut self, has_joined: bool) {
         let Some(rejoin) = &self.rejoin else { return };
         if !has_joined {
@@ -181,9 +167,8 @@ impl Node {
         let Some(rejoin) = self.rejoin.take() else { return };
         let Serf { table, intents, missing, .. } = &mut self.serf;
         for (name, addr) in rejoin.known {
-            let has_left =
-                intents.get(name.as_bytes()).is_some_and(|intent| intent.kind == IntentKind::Leave);
-            if !has_left && table.find(name.as_bytes()).is_none() {
+            let intent = intents.get(name.as_bytes()).map(|intent| intent.kind);
+            if intent != Some(IntentKind::Leave) && table.find(name.as_bytes()).is_none() {
                 missing.insert(&name, &addr);
             }
         }

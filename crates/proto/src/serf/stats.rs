@@ -3,8 +3,7 @@
 use crate::prelude::*;
 use crate::swim::{Histogram, Name};
 
-/// Most names counted between two calls of [`NameCounts::take`]. Clusters use fewer names, and a linear
-/// search is still fast.
+/// Most names in [`NameCounts`]. Clusters use fewer names, and a linear search is still fast.
 const NAMES_MAX: usize = 64;
 /// Longest counted name, in bytes. Longer names are ignored.
 const NAME_MAX: usize = 128;
@@ -15,8 +14,7 @@ const NAME_MAX: usize = 128;
 pub struct Stats {
     /// Members that joined or returned.
     pub joins: u64,
-    /// Members that returned within [`crate::serf::Config::flap_timeout`] after they failed. Also counted in
-    /// `joins`.
+    /// Members that returned within `flap_timeout` after they failed. Also counted in `joins`.
     pub flaps: u64,
     /// Members that left on their own. Failed members that were forced to leave are not counted.
     pub left: u64,
@@ -72,8 +70,7 @@ pub struct Stats {
     pub dropped_intents: u64,
     /// User events and queries that were dropped at a limit before this node joined.
     pub dropped_events: u64,
-    /// Broadcasts not sent: the queue was full, the message did not fit in a datagram, or its time was too
-    /// far ahead.
+    /// Broadcasts not sent: the queue was full, the message did not fit in a datagram, or its time was too far ahead.
     pub dropped_broadcasts: u64,
     /// Calls to failed and missing members.
     pub reconnects: u64,
@@ -131,15 +128,13 @@ pub struct Gauges {
     pub gossip_queue: usize,
     /// Whether gossip is encrypted.
     pub encrypted: bool,
-    /// How often the network coordinate became invalid and was reset to the origin. None if coordinates are
-    /// disabled.
+    /// How often the network coordinate became invalid and was reset to the origin. None if coordinates are disabled.
     pub coordinate_resets: Option<u64>,
 }
 
-/// How often each event or query name was received. Peers choose the names, so their number is limited: a new
-/// name replaces the one with the lowest count.
+/// How often each event or query name was received. Peers choose the names, so a new one replaces the rarest.
 #[derive(Debug, Default)]
-pub(crate) struct NameCounts(Vec<(Name, u64)>);
+pub(crate) struct NameCounts(pub(crate) Vec<(Name, u64)>);
 
 impl NameCounts {
     pub(crate) fn count(&mut self, name: &[u8]) {
@@ -153,11 +148,6 @@ impl NameCounts {
             }
             self.0.push((name.into(), 1));
         }
-    }
-
-    /// Returns the counts since the last call.
-    pub(crate) fn take(&mut self) -> Vec<(Name, u64)> {
-        mem::take(&mut self.0)
     }
 }
 
@@ -175,10 +165,10 @@ mod tests {
             name_counts.count(&[n]);
         }
         name_counts.count(b"deploy");
-        let taken = name_counts.take();
+        let taken = mem::take(&mut name_counts.0);
         assert_eq!(taken.len(), NAMES_MAX);
         assert_eq!(taken[0], ("deploy".into(), 3));
         assert_eq!(taken[NAMES_MAX - 1], (Name::from(&[199][..]), 1));
-        assert_eq!(name_counts.take(), []);
+        assert_eq!(name_counts.0, []);
     }
 }

@@ -1,7 +1,4 @@
-//! The member table of the Serf layer: a dense vector of records with a hash index by name. It also counts
-//! the members of each status.
-//!
-//! Failed and left members are in the same table. Only their status differs.
+//! All members, failed and left ones included: a dense vector with a hash index by name, and counts by status.
 
 use core::hash::BuildHasher;
 
@@ -9,7 +6,7 @@ use hashbrown::HashTable;
 
 use crate::prelude::*;
 use crate::serf::{CachedCoordinate, Member, Status};
-use crate::swim::{Identity, Instant, Name, Peer};
+use crate::swim::{Identity, Instant, Name};
 
 #[derive(Debug, Clone, Deref)]
 pub(crate) struct Record {
@@ -17,8 +14,7 @@ pub(crate) struct Record {
     #[deref(forward)]
     pub(crate) identity: Arc<Identity>,
     status: Status,
-    /// Lamport time of the latest intent about the member. Intents with the same or an earlier time are
-    /// ignored.
+    /// Lamport time of the latest intent about the member.
     pub(crate) status_ltime: u64,
     /// Whether that time is from a full state. Full states do not distinguish join times from leave times.
     pub(crate) from_push_pull: bool,
@@ -31,16 +27,8 @@ pub(crate) struct Record {
 
 impl Record {
     pub(crate) fn new(identity: Arc<Identity>, status: Status) -> Self {
-        let (status_ltime, gone_since, cached_coordinate) = (0, None, None);
-        Self {
-            identity,
-            status,
-            status_ltime,
-            from_push_pull: false,
-            prune: false,
-            gone_since,
-            cached_coordinate,
-        }
+        let (status_ltime, from_push_pull, prune, gone_since, cached_coordinate) = Default::default();
+        Self { identity, status, status_ltime, from_push_pull, prune, gone_since, cached_coordinate }
     }
 
     pub(crate) fn status(&self) -> Status {
@@ -54,10 +42,6 @@ impl Record {
 
     pub(crate) fn to_member(&self) -> Member {
         Member::new(&self.identity, self.status)
-    }
-
-    pub(crate) fn peer(&self) -> Peer {
-        Peer::new(self.addr.clone(), self.name.clone())
     }
 }
 
@@ -73,7 +57,7 @@ pub(crate) struct Table {
     /// Failed and left members, by the time of that change.
     gone: BTreeSet<(Instant, Name)>,
     /// Incremented whenever the public data of a member changes.
-    version: u64,
+    pub(crate) version: u64,
 }
 
 impl Table {
@@ -100,12 +84,10 @@ impl Table {
         self.find(name).map(|at| &self.records[at])
     }
 
-    /// The members with this status.
     pub(crate) fn with(&self, status: Status) -> impl Iterator<Item = &Record> {
         self.records.iter().filter(move |r| r.status == status)
     }
 
-    /// Reserves memory for this many more records.
     pub(crate) fn reserve(&mut self, more: usize) {
         self.records.reserve_exact(more);
         self.by_name.reserve(more, |at| self.hasher.hash_one(self.records[*at as usize].name.as_bytes()));
@@ -172,9 +154,5 @@ impl Table {
         self.counts[record.status as usize] -= 1;
         self.version += 1;
         record
-    }
-
-    pub(crate) fn version(&self) -> u64 {
-        self.version
     }
 }

@@ -1,11 +1,8 @@
-//! Commands that take more than one step. A task is a running operation of such a command. It ends when the
-//! gossip layer reports its outcome, when its broadcast has been sent often enough, or with a timeout.
+//! Commands that take more than one step. Each step is a task: a command to the gossip layer, or a broadcast.
 
 use crate::prelude::*;
 use crate::serf::{Failure, Node, NodeState, Outcome, QueueKind, Tags, tags};
-use crate::swim::{
-    self as gossip, Address, CommandId, ExchangeError, Instant, Name, Origin, Peer, Severity, Topic,
-};
+use crate::swim::{self, Address, CommandId, ExchangeError, Instant, Name, Origin, Peer, Severity, Topic};
 
 /// Most joins that wait for the running one. Without a limit, a program that repeats joins to unreachable
 /// addresses would keep this node busy for hours after the program has given up.
@@ -18,7 +15,6 @@ pub(crate) struct JoinRequest {
     pub(crate) ignore_old: bool,
 }
 
-/// A running operation, with the command that waits for it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Task {
     Join(CommandId),
@@ -26,7 +22,6 @@ pub(crate) enum Task {
     Reconnect,
     /// A call to a member of the snapshot.
     Rejoin,
-    /// The leave intent of this node.
     LeaveIntent,
     /// The leave message of this node in the gossip layer.
     GossipLeave,
@@ -35,42 +30,49 @@ pub(crate) enum Task {
     Ping(CommandId),
 }
 
+#[derive(Debug, Default)]
+pub(crate) struct Tasks {
+    /// Each with a timeout if it waits for a broadcast. The ids are separate from those that the caller chooses.
+    running: BTreeMap<CommandId, (Task, Option<Instant>)>,
+    last_id: u64,
+    /// Joins that wait until the running one ends.
+    joins: VecDeque<JoinRequest>,
+    /// Leave commands that are completed when this node has left.
+    leaves: Vec<CommandId>,
+    /// When the propagation delay of the leave is over.
+    leave_at: Option<Instant>,
+}
+
 impl Node {
     pub(crate) fn join(&mut self, request: JoinRequest) {
-        if self.serf.join_ignores_old.is_none() {
-            self.begin_join(request);
-        } else if self.joins.len() < JOINS_MAX {
-            self.joins.push_back(request);
-        } else {
-            self.fail(request.id, Failure::TooManyJoins);
+        match self.serf.join_ignores_old {
+            Some(_) if self.tasks.joins.len() < JOINS_MAX => self.tasks.joins.push_back(request),
+            Some(_) => self.fail(request.id, Failure::TooManyJoins),
+            None if self.state() != NodeState::Alive => self.fail(request.id, Failure::CannotJoin),
+            None => {
+                self.serf.join_ignores_old = Some(request.ignore_old);
+                self.gossip_join(Task::Join(request.id), request.peers);
+            }
         }
-    }
-
-    fn begin_join(&mut self, request: JoinRequest) {
-        if self.state() != NodeState::Alive {
-            return self.fail(request.id, Failure::CannotJoin);
-        }
-        self.serf.join_ignores_old = Some(request.ignore_old);
-        self.gossip_join(Task::Join(request.id), request.peers);
     }
 
     pub(crate) fn gossip_join(&mut self, task: Task, peers: Vec<Peer>) {
-        self.gossip_command(task, |id| gossip::Command::Join { id, peers });
+        self.gossip_command(task, |id| swim::Command::Join { id, peers });
     }
 
-    /// Leaves the cluster in three steps. The leave intent comes first, so that other members do not treat
-    /// this node as failed. Then the gossip layer sends its leave message. Finally, this node still answers
-    /// peers for [`crate::serf::Config::leave_propagate_delay`].
+    /// Leaves in three steps. The leave intent comes first, so that other members do not treat this node as failed. The
+    /// gossip layer's leave message follows. Then this node still answers peers for `leave_propagate_delay`.
     pub(crate) fn leave(&mut self, id: CommandId) {
         match self.state() {
             NodeState::Left => self.done(id, Outcome::Ok),
             NodeState::Shutdown => self.fail(id, Failure::CannotLeave),
-            NodeState::Leaving => self.leave_commands.push(id),
+            NodeState::Leaving => self.tasks.leaves.push(id),
             NodeState::Alive => {
-                self.leave_commands.push(id);
+                self.tasks.leaves.push(id);
                 self.serf.state = NodeState::Leaving;
                 self.rejoin = None;
-                self.serf.record_leave();
+                self.serf.record_member_clock();
+                self.serf.recorder.leave();
                 let me = self.name().clone();
                 let message = self.serf.declare_leave(me.as_bytes(), false);
                 if !self.serf.has_alive_peers() || !self.broadcast(&message, Task::LeaveIntent) {
@@ -82,31 +84,33 @@ impl Node {
 
     fn gossip_leave(&mut self) {
         let timeout = self.serf.config.broadcast_timeout;
-        self.gossip_command(Task::GossipLeave, |id| gossip::Command::Leave { id, timeout });
+        self.gossip_command(Task::GossipLeave, |id| swim::Command::Leave { id, timeout });
     }
 
     /// Completes the leave when its propagation delay is over. The operator may switch the machine off then. So
     /// the snapshot must be on disk before, but this node waits for it only up to a timeout.
     pub(crate) fn end_leave(&mut self) {
-        let Some(at) = self.leave_at.filter(|at| *at <= self.serf.now) else { return };
+        let Some(at) = self.tasks.leave_at.filter(|at| *at <= self.serf.now) else { return };
         if self.serf.recorder.is_leaving() {
             if self.serf.now < at + self.serf.config.broadcast_timeout {
                 return;
             }
             self.serf.log(Severity::Warn, format_args!("timeout while recording the leave in the snapshot"));
         }
-        self.leave_at = None;
+        self.tasks.leave_at = None;
         self.serf.state = NodeState::Left;
         // A caller may stop reading events once the leave is complete, so report coalesced events first.
         self.serf.outbox.flush();
-        for id in mem::take(&mut self.leave_commands) {
+        for id in mem::take(&mut self.tasks.leaves) {
             self.done(id, Outcome::Ok);
         }
     }
 
-    /// The next time to call [`Node::end_leave`].
-    pub(crate) fn leave_due(&self) -> Option<Instant> {
-        self.leave_at.map(|at| if at <= self.serf.now { at + self.serf.config.broadcast_timeout } else { at })
+    /// The next time to call [`Node::end_leave`] or [`Node::end_due_broadcasts`].
+    pub(crate) fn tasks_due(&self) -> Option<Instant> {
+        let (now, timeout) = (self.serf.now, self.serf.config.broadcast_timeout);
+        let leave = self.tasks.leave_at.map(|at| if at <= now { at + timeout } else { at });
+        self.tasks.running.values().filter_map(|(_, timeout)| *timeout).chain(leave).min()
     }
 
     pub(crate) fn force_leave(&mut self, id: CommandId, name: &Name, prune: bool) {
@@ -127,7 +131,7 @@ impl Node {
             Err(too_long) => return self.fail(id, too_long.into()),
         };
         let (new, timeout) = (meta.clone(), self.serf.config.broadcast_timeout);
-        self.gossip_command(Task::SetTags(id), |id| gossip::Command::UpdateMeta { id, meta: new, timeout });
+        self.gossip_command(Task::SetTags(id), |id| swim::Command::UpdateMeta { id, meta: new, timeout });
         // The gossip layer rejects new tags if the local policy does, or if this node has left.
         if *self.gossip.local().meta == *meta {
             self.serf.config.tags = tags;
@@ -135,7 +139,7 @@ impl Node {
     }
 
     pub(crate) fn ping(&mut self, id: CommandId, peer: Peer) {
-        self.gossip_command(Task::Ping(id), |id| gossip::Command::Ping { id, peer });
+        self.gossip_command(Task::Ping(id), |id| swim::Command::Ping { id, peer });
     }
 
     pub(crate) fn shutdown(&mut self, id: CommandId) {
@@ -152,29 +156,27 @@ impl Node {
         self.serf.join_ignores_old = None;
         self.serf.finish();
         self.serf.close_queries();
-        let mut waiting = Vec::new();
-        for (task, _) in mem::take(&mut self.tasks).into_values() {
+        for (task, _) in mem::take(&mut self.tasks.running).into_values() {
             if let Task::Join(id) | Task::ForceLeave(id) | Task::SetTags(id) | Task::Ping(id) = task {
-                waiting.push(id);
+                self.fail(id, Failure::Shutdown);
             }
         }
-        waiting.extend(self.joins.drain(..).map(|join| join.id));
-        waiting.append(&mut self.leave_commands);
-        for id in waiting {
+        let joins = mem::take(&mut self.tasks.joins).into_iter().map(|join| join.id);
+        for id in joins.chain(mem::take(&mut self.tasks.leaves)) {
             self.fail(id, Failure::Shutdown);
         }
     }
 
     fn add_task(&mut self, task: Task, timeout: Option<Instant>) -> CommandId {
-        self.last_task += 1;
-        self.tasks.insert(CommandId(self.last_task), (task, timeout));
-        CommandId(self.last_task)
+        self.tasks.last_id += 1;
+        self.tasks.running.insert(CommandId(self.tasks.last_id), (task, timeout));
+        CommandId(self.tasks.last_id)
     }
 
     /// Starts a task with a command to the gossip layer.
-    fn gossip_command(&mut self, task: Task, command: impl FnOnce(CommandId) -> gossip::Command) {
+    fn gossip_command(&mut self, task: Task, command: impl FnOnce(CommandId) -> swim::Command) {
         let id = self.add_task(task, None);
-        self.gossip.handle(self.serf.now, gossip::Input::Command(command(id)), &mut self.serf);
+        self.gossip.handle(self.serf.now, swim::Input::Command(command(id)), &mut self.serf);
     }
 
     /// Starts a task with the broadcast of an intent. Returns false if the intent does not fit in a datagram.
@@ -183,23 +185,22 @@ impl Node {
             return false;
         }
         let id = self.add_task(task, Some(self.serf.now + self.serf.config.broadcast_timeout));
-        let dropped = self.serf.queues.push(QueueKind::Own, message, None, Origin::UNKNOWN, Some(id));
-        self.serf.count_dropped(QueueKind::Own, dropped);
+        let dropped = self.serf.queues.push(QueueKind::OwnIntent, message, None, Origin::UNKNOWN, Some(id));
+        self.serf.count_dropped(QueueKind::OwnIntent, dropped);
         true
     }
 
     pub(crate) fn end_due_broadcasts(&mut self) {
-        let is_due = |timeout: Option<Instant>| timeout.is_some_and(|at| at <= self.serf.now);
-        let due: Vec<CommandId> =
-            self.tasks.iter().filter(|(_, (_, timeout))| is_due(*timeout)).map(|(id, _)| *id).collect();
-        for id in due {
+        let now = self.serf.now;
+        let is_due = |timeout: Option<Instant>| timeout.is_some_and(|at| at <= now);
+        while let Some((&id, _)) = self.tasks.running.iter().find(|(_, (_, timeout))| is_due(*timeout)) {
             self.broadcast_ended(id, false);
         }
     }
 
     /// Handles a broadcast that was sent often enough or dropped, or that timed out.
     pub(crate) fn broadcast_ended(&mut self, id: CommandId, in_time: bool) {
-        match self.tasks.remove(&id) {
+        match self.tasks.running.remove(&id) {
             Some((Task::ForceLeave(id), _)) if in_time => self.done(id, Outcome::Ok),
             Some((Task::ForceLeave(id), _)) => self.fail(id, Failure::ForceLeaveTimeout),
             Some((Task::LeaveIntent, _)) => {
@@ -212,30 +213,22 @@ impl Node {
         }
     }
 
-    /// Handles the end of a command to the gossip layer.
-    pub(crate) fn gossip_command_ended(&mut self, id: CommandId, outcome: gossip::Outcome) {
-        let Some((task, _)) = self.tasks.remove(&id) else { return };
+    pub(crate) fn gossip_command_ended(&mut self, id: CommandId, outcome: swim::Outcome) {
+        use swim::Outcome::{Failed, Joined, Pong};
+        let Some((task, _)) = self.tasks.running.remove(&id) else { return };
         match (task, outcome) {
-            (Task::Join(id), gossip::Outcome::Joined { contacted, failed }) => {
-                self.join_ended(id, contacted, failed);
-            }
-            (Task::Rejoin, gossip::Outcome::Joined { contacted, .. }) => {
-                self.rejoin_call_ended(!contacted.is_empty());
-            }
+            (Task::Join(id), Joined { contacted, failed }) => self.join_ended(id, contacted, failed),
+            (Task::Rejoin, Joined { contacted, .. }) => self.rejoin_call_ended(!contacted.is_empty()),
             (Task::GossipLeave, outcome) => {
-                if let gossip::Outcome::Failed(why) = outcome {
-                    let text = format_args!("timeout waiting for leave broadcast: {why}");
+                if let Failed(err) = outcome {
+                    let text = format_args!("timeout waiting for leave broadcast: {err}");
                     self.serf.notice(Severity::Warn, Topic::Membership, text);
                 }
-                self.leave_at = Some(self.serf.now + self.serf.config.leave_propagate_delay);
+                self.tasks.leave_at = Some(self.serf.now + self.serf.config.leave_propagate_delay);
             }
-            (Task::SetTags(id), gossip::Outcome::Failed(gossip::Failure::Timeout)) => {
-                self.fail(id, Failure::TagsTimeout);
-            }
-            (Task::Ping(id), gossip::Outcome::Pong(time)) => self.done(id, Outcome::Pong(time)),
-            (Task::SetTags(id) | Task::Ping(id), gossip::Outcome::Failed(why)) => {
-                self.fail(id, Failure::Gossip(why))
-            }
+            (Task::SetTags(id), Failed(swim::Failure::Timeout)) => self.fail(id, Failure::TagsTimeout),
+            (Task::Ping(id), Pong(time)) => self.done(id, Outcome::Pong(time)),
+            (Task::SetTags(id) | Task::Ping(id), Failed(err)) => self.fail(id, Failure::Gossip(err)),
             (Task::SetTags(id), _) => self.done(id, Outcome::Ok),
             _ => {}
         }
@@ -250,9 +243,9 @@ impl Node {
         }
         self.done(id, Outcome::Joined { contacted, failed });
         while self.serf.join_ignores_old.is_none()
-            && let Some(next) = self.joins.pop_front()
+            && let Some(next) = self.tasks.joins.pop_front()
         {
-            self.begin_join(next);
+            self.join(next);
         }
     }
 }

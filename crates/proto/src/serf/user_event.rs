@@ -1,13 +1,12 @@
 //! User events of this node and of other nodes. Each event is stored, reported and forwarded once.
 
 use crate::prelude::*;
-use crate::serf::{Clock, Delivery, QueueKind, Serf, encode, event};
+use crate::serf::{Clock, Delivery, Failure, QueueKind, Serf, encode, event};
 use crate::swim::{Name, Origin, Severity, Topic};
 use crate::wire::serf::UserEvent;
 use crate::wire::{Malformed, MessageKind, serf};
 
-/// Upper limit for the name and payload of a user event together, in bytes, whatever the configuration.
-/// Longer events of other nodes are rejected.
+/// Most bytes of the name and payload of a user event together, whatever the configuration. Also applies to peers.
 pub const USER_EVENT_MAX: usize = 9 * 1024;
 
 /// The user event is too long. The messages are those of HashiCorp's Serf.
@@ -44,21 +43,21 @@ impl StoredEvent {
 
     /// The approximate memory of the event, in bytes.
     fn size(&self) -> usize {
-        self.name.as_bytes().len() + self.payload.as_ref().map_or(0, |it| it.len()) + OVERHEAD_BYTES
+        self.name.as_bytes().len() + self.payload.as_ref().map_or(0, |payload| payload.len()) + OVERHEAD_BYTES
     }
 }
 
 /// Events by Lamport time. At a limit, the earliest times are dropped.
 #[derive(Debug)]
 pub(crate) struct EventBuffer {
+    /// Most Lamport times kept.
     size: usize,
-    /// Events by Lamport time. Empty on an idle node, to save memory.
+    /// Empty on an idle node, to save memory.
     pub(crate) slots: BTreeMap<u64, VecDeque<StoredEvent>>,
     bytes: usize,
 }
 
 impl EventBuffer {
-    /// Creates a buffer for the events of `size` Lamport times.
     pub(crate) fn new(size: usize) -> Self {
         Self { size, slots: BTreeMap::new(), bytes: 0 }
     }
@@ -79,22 +78,17 @@ impl EventBuffer {
 
 impl Serf {
     /// Fires an event of this node: reports it locally and broadcasts it.
-    pub(crate) fn fire_event(
-        &mut self,
-        name: &Name,
-        payload: &[u8],
-        coalesce: bool,
-    ) -> Result<(), EventTooLong> {
+    pub(crate) fn fire_event(&mut self, name: &Name, payload: &[u8], coalesce: bool) -> Result<(), Failure> {
         let limit = self.config.user_event_size_limit;
         if name.as_bytes().len() + payload.len() > limit {
-            return Err(EventTooLong::Configured(limit));
+            return Err(EventTooLong::Configured(limit).into());
         }
         let payload = (!payload.is_empty()).then_some(Cow::Borrowed(payload));
         let ltime = self.event_clock.time();
         let event = UserEvent { ltime, name: name.as_bytes(), payload, coalesce };
         let message = encode(MessageKind::UserEvent, &event);
         if message.len() > limit {
-            return Err(EventTooLong::EncodedConfigured(limit));
+            return Err(EventTooLong::EncodedConfigured(limit).into());
         }
         // The event is always new, because the clock is later than all times that it has witnessed.
         self.user_event(&event, Delivery::Gossiped);
@@ -114,10 +108,10 @@ impl Serf {
     }
 
     /// Handles a user event, and reports it if it is new. Returns whether to forward it.
-    pub(crate) fn user_event(&mut self, event: &UserEvent<'_>, delivery: Delivery) -> bool {
+    pub(crate) fn user_event(&mut self, event: &UserEvent<'_>, via: Delivery) -> bool {
         let &UserEvent { ltime, name, ref payload, coalesce } = event;
         let plain = payload.as_deref().unwrap_or_default();
-        let Some(is_plausible) = self.admit(Clock::Event, ltime, (name, plain), delivery) else {
+        let Some(is_plausible) = self.admit(Clock::Event, ltime, (name, plain), via) else {
             return false;
         };
         self.stats.events += 1;
@@ -129,9 +123,8 @@ impl Serf {
         self.events.push(ltime, StoredEvent { name: name.clone(), payload });
         // Coalescing keeps only the latest events by Lamport time. An event whose time other nodes may not
         // follow is reported at once, so that it does not displace theirs.
-        let coalesce = coalesce && is_plausible && delivery == Delivery::Gossiped;
-        let event = event::UserEvent { ltime, name, payload: shared, coalesce };
-        self.outbox.user_event(self.now, event);
+        let coalesce = coalesce && is_plausible && via == Delivery::Gossiped;
+        self.outbox.user_event(self.now, event::UserEvent { ltime, name, payload: shared, coalesce });
         is_plausible
     }
 }

@@ -24,8 +24,7 @@ pub struct Tuning {
     pub adjustment_window: usize,
     /// Minimum height, in seconds.
     pub height_min: f64,
-    /// Divisor for gravity: at the distance `d` from the origin, its force is `(d / gravity_rho)²`, in
-    /// seconds. A higher value weakens gravity.
+    /// Weakens gravity: at the distance `d` from the origin, its force is `(d / gravity_rho)²`, in seconds.
     pub gravity_rho: f64,
 }
 
@@ -42,8 +41,7 @@ impl Default for Tuning {
     }
 }
 
-/// A median filter for the latest `N` round trip times to one peer. It ignores single outliers. To reset it,
-/// replace it with a new one.
+/// A median filter for the latest `N` round trip times to one peer. It ignores single outliers.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Latencies<const N: usize = 3> {
     /// In seconds. The latest sample is the last.
@@ -59,8 +57,7 @@ impl<const N: usize> Default for Latencies<N> {
 }
 
 impl<const N: usize> Latencies<N> {
-    /// Adds a round trip time, and returns the median in seconds. For an even number of samples, this is the
-    /// higher one of the two in the middle.
+    /// Adds a round trip time, and returns the median in seconds: the upper one for an even number of samples.
     pub fn push(&mut self, rtt: Duration) -> f64 {
         if self.count == N {
             self.samples.rotate_left(1);
@@ -69,8 +66,7 @@ impl<const N: usize> Latencies<N> {
         }
         self.samples[self.count - 1] = rtt.as_secs_f64();
         let mut sorted = self.samples;
-        let sorted = &mut sorted[..self.count];
-        sorted.sort_unstable_by(f64::total_cmp);
+        sorted[..self.count].sort_unstable_by(f64::total_cmp);
         sorted[self.count / 2]
     }
 }
@@ -80,7 +76,6 @@ impl<const N: usize> Latencies<N> {
 pub struct Vivaldi<const D: usize = DIMENSIONS> {
     tuning: Tuning,
     coordinate: Coordinate<D>,
-    origin: Coordinate<D>,
     /// Deviations of the latest measurements, in seconds, each from the coordinate at that time.
     deviations: Vec<f64>,
     next: usize,
@@ -95,7 +90,7 @@ impl<const D: usize> Vivaldi<D> {
         const { assert!(D > 0, "the number of dimensions must not be 0") }
         let coordinate = Coordinate::new(&tuning);
         let deviations = vec![0.0; tuning.adjustment_window];
-        Self { tuning, coordinate, origin: coordinate, deviations, next: 0, resets: 0, rng }
+        Self { tuning, coordinate, deviations, next: 0, resets: 0, rng }
     }
 
     /// The current coordinate.
@@ -133,7 +128,7 @@ impl<const D: usize> Vivaldi<D> {
         self.apply_gravity();
         if self.coordinate.check().is_err() {
             self.resets += 1;
-            self.coordinate = self.origin;
+            self.coordinate = Coordinate::new(&self.tuning);
             // Clear the deviations too. An invalid one would cause another reset until it leaves the window.
             self.deviations.fill(0.0);
         }
@@ -148,8 +143,8 @@ impl<const D: usize> Vivaldi<D> {
         let relative_error = (distance - rtt).abs() / rtt;
         // The node with the larger error moves more.
         let weight = self.coordinate.error / (self.coordinate.error + peer.error).max(TINY);
-        let error =
-            error_gain * weight * relative_error + self.coordinate.error * (1.0 - error_gain * weight);
+        let gain = error_gain * weight;
+        let error = gain * relative_error + self.coordinate.error * (1.0 - gain);
         self.coordinate.error = if error > error_max { error_max } else { error };
         let force = force_gain * weight * (rtt - distance);
         self.coordinate = self.coordinate.apply_force(&self.tuning, force, peer, &mut self.rng);
@@ -158,17 +153,17 @@ impl<const D: usize> Vivaldi<D> {
     /// Updates the adjustment with the remaining deviation of the measurement.
     fn adjust(&mut self, peer: &Coordinate<D>, rtt: f64) {
         let window = self.deviations.len();
-        let Some(deviations) = self.deviations.get_mut(self.next) else { return };
-        *deviations = rtt - self.coordinate.raw_distance_to(peer);
+        let Some(deviation) = self.deviations.get_mut(self.next) else { return };
+        *deviation = rtt - self.coordinate.raw_distance_to(peer);
         self.next = (self.next + 1) % window;
         self.coordinate.adjustment = self.deviations.iter().sum::<f64>() / (2.0 * window as f64);
     }
 
     /// Applies gravity, which prevents all nodes from drifting away together.
     fn apply_gravity(&mut self) {
-        let pull = self.origin.distance_to(&self.coordinate).as_secs_f64() / self.tuning.gravity_rho;
-        self.coordinate =
-            self.coordinate.apply_force(&self.tuning, -(pull * pull), &self.origin, &mut self.rng);
+        let origin = Coordinate::new(&self.tuning);
+        let pull = origin.distance_to(&self.coordinate).as_secs_f64() / self.tuning.gravity_rho;
+        self.coordinate = self.coordinate.apply_force(&self.tuning, -(pull * pull), &origin, &mut self.rng);
     }
 }
 

@@ -1,5 +1,4 @@
-//! The snapshot file. It stores the members and the Lamport clocks, so that a restarted node can rejoin and
-//! recognizes old messages.
+//! The snapshot file. With its members and Lamport clocks, a restarted node rejoins and recognizes old messages.
 //!
 //! This module defines the format, and when records are written. The driver accesses the file: it reads it
 //! with [`Replay`] before it creates the node, and runs the writes of [`crate::serf::Event::Snapshot`].
@@ -9,8 +8,6 @@ mod recorder;
 mod replay;
 
 use core::cmp::Reverse;
-
-use recorder::KEPT_MAX;
 
 use crate::prelude::*;
 use crate::serf::{Cutoff, Event, MemberEventKind, Serf, Status};
@@ -33,8 +30,7 @@ impl Serf {
             (&mut self.event_clock, &mut snapshot.event_clock),
             (&mut self.query_clock, &mut snapshot.query_clock),
         ] {
-            // Other implementations can write the maximum for a clock that was at 0, because of an integer
-            // underflow.
+            // Other implementations can write the maximum for a clock that was at 0, by an integer underflow.
             if *recorded == u64::MAX {
                 *recorded = 0;
             }
@@ -47,44 +43,31 @@ impl Serf {
         if knows_others || snapshot.event_clock > 0 || snapshot.query_clock > 0 {
             self.cutoff = Cutoff::Final;
         }
-        self.recorder = Recorder::new(self.name().clone(), Some(snapshot));
+        self.recorder = Recorder::new(self.name().clone(), snapshot);
     }
 
     pub(crate) fn record_member(&mut self, kind: MemberEventKind, at: usize) {
         let Self { recorder, table, .. } = self;
         let record = &table[at];
-        match kind {
-            MemberEventKind::Join => {
-                if !recorder.joined(&record.name, &record.addr) {
-                    self.stats.snapshot_refused += 1;
-                    let name = record.name.clone();
-                    let name = LoggedName(name.as_bytes());
-                    let text =
-                        format_args!("the snapshot omits '{name}': its name or address cannot be stored");
-                    self.notice(Severity::Warn, Topic::Membership, text);
-                }
+        if kind == MemberEventKind::Join && !recorder.add_member(&record.name, &record.addr) {
+            self.stats.snapshot_refused += 1;
+            let name = record.name.clone();
+            let name = LoggedName(name.as_bytes());
+            let text = format_args!("the snapshot omits '{name}': its name or address cannot be stored");
+            return self.notice(Severity::Warn, Topic::Membership, text);
+        }
+        let is_gone = matches!(kind, MemberEventKind::Leave | MemberEventKind::Failed);
+        if is_gone && recorder.remove_member(&record.name) && table.present() <= 1 {
+            // Only the local node is still present. Members that failed last are the most likely to return.
+            let mut failed: Vec<_> = table.with(Status::Failed).collect();
+            failed.sort_by_key(|record| Reverse(record.gone_since()));
+            for record in failed.iter().take(recorder::KEPT_MAX) {
+                recorder.keep(&record.name, &record.addr);
             }
-            MemberEventKind::Leave | MemberEventKind::Failed => {
-                // Only the local node is still present.
-                if recorder.gone(&record.name) && table.present() <= 1 {
-                    let mut failed: Vec<_> = table.with(Status::Failed).collect();
-                    // Members that failed last are the most likely to return.
-                    failed.sort_by_key(|record| Reverse(record.gone_since()));
-                    for record in failed.iter().take(KEPT_MAX) {
-                        recorder.keep(&record.name, &record.addr);
-                    }
-                }
-            }
-            MemberEventKind::Update | MemberEventKind::Reap => {}
         }
     }
 
-    pub(crate) fn record_leave(&mut self) {
-        self.record_member_clock();
-        self.recorder.leave();
-    }
-
-    fn record_member_clock(&mut self) {
+    pub(crate) fn record_member_clock(&mut self) {
         // The clock shows a time that no message has used yet.
         self.recorder.advance(Clock::Member, self.member_clock.time().saturating_sub(1));
     }

@@ -10,10 +10,7 @@ pub(super) const LINE_MAX: usize = 32 << 10;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Record<'a> {
-    Alive {
-        name: &'a [u8],
-        addr: Address,
-    },
+    Alive(&'a [u8], Address),
     NotAlive(&'a [u8]),
     Clock(Clock, u64),
     Leave,
@@ -21,7 +18,6 @@ pub(super) enum Record<'a> {
     Nothing,
 }
 
-/// Identifies a Lamport clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Clock {
     Member,
@@ -54,8 +50,7 @@ pub enum LineError {
     EventClock,
     #[error("Failed to convert query clock time")]
     QueryClock,
-    /// The line contains zero bytes, which a crash leaves in place of a lost write. The rest of the line
-    /// could be a fragment that looks like another record.
+    /// A crash left zero bytes in place of a lost write. The rest of the line could look like another record.
     #[error("Damaged snapshot line")]
     Damaged,
     #[error("Snapshot line is too long")]
@@ -73,9 +68,9 @@ impl<'a> Record<'a> {
         if let Some(rest) = line.strip_prefix(b"alive: ") {
             // Names may contain spaces, addresses do not.
             let space = rest.iter().rposition(|b| *b == b' ').ok_or(LineError::Address)?;
-            let addr = core::str::from_utf8(&rest[space + 1..]).ok().and_then(|text| text.parse().ok());
+            let addr = str::from_utf8(&rest[space + 1..]).ok().and_then(|text| text.parse().ok());
             let addr: SocketAddr = addr.ok_or(LineError::Address)?;
-            return Ok(Self::Alive { name: &rest[..space], addr: addr.into() });
+            return Ok(Self::Alive(&rest[..space], addr.into()));
         }
         if let Some(name) = line.strip_prefix(b"not-alive: ") {
             return Ok(Self::NotAlive(name));
@@ -97,7 +92,7 @@ impl<'a> Record<'a> {
     /// Appends the line with its line end.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let (prefix, name, suffix) = match *self {
-            Self::Alive { name, ref addr } => ("alive: ", name, format!(" {addr}\n")),
+            Self::Alive(name, ref addr) => ("alive: ", name, format!(" {addr}\n")),
             Self::NotAlive(name) => ("not-alive: ", name, "\n".into()),
             Self::Clock(clock, time) => (clock.prefix(), &[][..], format!("{time}\n")),
             Self::Leave => ("leave", &[][..], "\n".into()),
@@ -110,11 +105,10 @@ impl<'a> Record<'a> {
 /// Parses decimal digits. Signs and spaces are invalid.
 fn number(digits: &[u8]) -> Option<u64> {
     digits.first().filter(|b| b.is_ascii_digit())?;
-    core::str::from_utf8(digits).ok()?.parse().ok()
+    str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// Whether a line can store this name. Names with line breaks or zero bytes, and overlong names, cannot be
-/// stored.
+/// Whether a line can store this name.
 pub(super) fn can_hold(name: &Name) -> bool {
     let name = name.as_bytes();
     name.len() <= LINE_MAX - 128 && !name.iter().any(|b| matches!(b, b'\n' | 0))
@@ -134,10 +128,10 @@ mod tests {
     fn written_records_are_read_unchanged() {
         let addr = |text: &str| text.parse::<SocketAddr>().unwrap().into();
         for (record, line) in [
-            (Record::Alive { name: b"a", addr: addr("1.2.3.4:7946") }, &b"alive: a 1.2.3.4:7946\n"[..]),
-            (Record::Alive { name: b" a b ", addr: addr("[fd00::1]:0") }, b"alive:  a b  [fd00::1]:0\n"),
-            (Record::Alive { name: b"", addr: addr("1.2.3.4:5") }, b"alive:  1.2.3.4:5\n"),
-            (Record::Alive { name: b"\xff\r", addr: addr("1.2.3.4:5") }, b"alive: \xff\r 1.2.3.4:5\n"),
+            (Record::Alive(b"a", addr("1.2.3.4:7946")), &b"alive: a 1.2.3.4:7946\n"[..]),
+            (Record::Alive(b" a b ", addr("[fd00::1]:0")), b"alive:  a b  [fd00::1]:0\n"),
+            (Record::Alive(b"", addr("1.2.3.4:5")), b"alive:  1.2.3.4:5\n"),
+            (Record::Alive(b"\xff\r", addr("1.2.3.4:5")), b"alive: \xff\r 1.2.3.4:5\n"),
             (Record::NotAlive(b"alive: a 1.2.3.4:5"), b"not-alive: alive: a 1.2.3.4:5\n"),
             (Record::NotAlive(b""), b"not-alive: \n"),
             (Record::Clock(Clock::Member, 0), b"clock: 0\n"),

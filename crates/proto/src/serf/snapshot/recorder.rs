@@ -1,11 +1,9 @@
 //! Decides what is written to the snapshot file, and when.
 //!
-//! The recorder requests one write at a time. Records that arrive during a write, or while the disk fails,
-//! wait in memory. If they become too many, a rewrite of the whole file replaces them. So no record is lost,
-//! and the node never blocks on the disk.
+//! One write runs at a time. Records that arrive meanwhile, or while the disk fails, wait in memory. If they become too
+//! many, a rewrite of the file replaces them. So no record is lost, and the node never blocks on the disk.
 //!
 //! The first record after a pause is written at once, later ones [`FLUSH_INTERVAL`] after the previous write.
-//! A deadline is set only while records wait.
 
 use super::record::{self, Clock, Record};
 use super::replay::Snapshot;
@@ -17,10 +15,9 @@ use crate::swim::{Address, Instant, Name};
 const FLUSH_INTERVAL: Duration = Duration::from_millis(50);
 /// Time between two attempts to recover from an error by a rewrite, or to rewrite a file that is too long.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// The file is rewritten when it is longer than all of these limits: this one, [`BYTES_PER_MEMBER`] for each
-/// member in it, and twice its size after the last rewrite.
+/// The file is rewritten when it exceeds this size, [`BYTES_PER_MEMBER`], and twice its size after the last rewrite.
 const REWRITE_MIN: u64 = 128 << 10;
-/// See [`REWRITE_MIN`].
+/// Size of the file that is tolerated for each member in it.
 const BYTES_PER_MEMBER: u64 = 256;
 /// Most bytes of waiting lines. Above it they are dropped, and the next write replaces the whole file.
 const WAITING_MAX: usize = 1 << 20;
@@ -29,8 +26,7 @@ pub(crate) const KEPT_MAX: usize = 128;
 
 /// A write of complete lines to the snapshot file. Report its result with [`crate::serf::Command::SnapshotWritten`].
 ///
-/// The next write follows only after that. The exception is the last write, when the node ends: it does not
-/// wait for the result of the previous one.
+/// The next write follows only after that, except for the last one when the node ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Write {
@@ -54,7 +50,7 @@ pub(crate) struct Recorder {
     clocks: [u64; 3],
     /// The recorded member clock when this node left. None if it has not left.
     left: Option<u64>,
-    closed: bool,
+    is_open: bool,
     lines: Vec<u8>,
     /// Number of all lines recorded so far.
     pub(crate) line_count: u64,
@@ -95,16 +91,14 @@ enum Kind {
 }
 
 impl Recorder {
-    /// Creates a recorder for the file with this content. None: the node has no file, and nothing is recorded.
-    pub(crate) fn new(me: Name, snapshot: Option<Snapshot>) -> Self {
-        let closed = snapshot.is_none();
-        let snapshot = snapshot.unwrap_or_default();
+    /// Creates a recorder for the file with this content. The default one has no file, and records nothing.
+    pub(crate) fn new(me: Name, snapshot: Snapshot) -> Self {
         Self {
             me,
             rejoin_after_leave: snapshot.rejoin_after_leave,
             known: snapshot.known.into_iter().collect(),
             clocks: [snapshot.member_clock, snapshot.event_clock, snapshot.query_clock],
-            closed,
+            is_open: true,
             size: snapshot.whole,
             rewrite_min: REWRITE_MIN,
             ..Self::default()
@@ -112,11 +106,11 @@ impl Recorder {
     }
 
     fn is_recording(&self) -> bool {
-        self.left.is_none() && !self.closed
+        self.left.is_none() && self.is_open
     }
 
     /// Records a present member. Returns false if the file cannot store it.
-    pub(crate) fn joined(&mut self, name: &Name, addr: &Address) -> bool {
+    pub(crate) fn add_member(&mut self, name: &Name, addr: &Address) -> bool {
         if !self.is_recording() {
             return true;
         }
@@ -132,7 +126,7 @@ impl Recorder {
     }
 
     /// Records that a member left or failed. Returns whether it was recorded as present.
-    pub(crate) fn gone(&mut self, name: &Name) -> bool {
+    pub(crate) fn remove_member(&mut self, name: &Name) -> bool {
         if !self.is_recording() || !record::can_hold(name) {
             return false;
         }
@@ -152,7 +146,7 @@ impl Recorder {
 
     /// Records the latest Lamport time of an intent, a user event or a query.
     pub(crate) fn advance(&mut self, clock: Clock, ltime: u64) {
-        let is_recorded = self.is_recording() || (clock == Clock::Member && !self.closed);
+        let is_recorded = self.is_recording() || (clock == Clock::Member && self.is_open);
         if is_recorded && ltime > self.clocks[clock as usize] {
             self.clocks[clock as usize] = ltime;
             self.write(&Record::Clock(clock, ltime));
@@ -178,13 +172,11 @@ impl Recorder {
         self.left.is_some() && (self.sync || self.running.as_ref().is_some_and(|job| job.sync))
     }
 
-    /// Returns the last write. It does not wait for the running write, but repeats its lines in case that
-    /// fails.
+    /// Returns the last write. It does not wait for the running write, but repeats its lines in case that fails.
     pub(crate) fn close(&mut self) -> Option<Write> {
-        if self.closed {
+        if !mem::take(&mut self.is_open) {
             return None;
         }
-        self.closed = true;
         if let Some(job) = self.running.take() {
             self.restore(&job);
         }
@@ -208,14 +200,12 @@ impl Recorder {
 
     /// When [`Recorder::poll_write`] returns the next write. None while nothing waits.
     pub(crate) fn due(&self) -> Option<Instant> {
-        if self.running.is_some() || self.closed {
+        if self.running.is_some() || !self.is_open {
             return None;
         }
-        if self.sync || self.retry == Some(Kind::Append) {
-            return Some(Instant::ZERO);
-        }
-        if self.retry == Some(Kind::Replace) {
-            return Some(self.rewrite_after);
+        if self.sync || self.retry.is_some() {
+            let is_delayed = self.retry == Some(Kind::Replace) && !self.sync;
+            return Some(if is_delayed { self.rewrite_after } else { Instant::ZERO });
         }
         let next = self.last_write.map_or(Instant::ZERO, |last| last + FLUSH_INTERVAL);
         let flush = (!self.lines.is_empty() || self.overflowed).then_some(next);
@@ -223,7 +213,6 @@ impl Recorder {
         [flush, rewrite].into_iter().flatten().min()
     }
 
-    /// Handles the result of the running write.
     pub(crate) fn write_ended(&mut self, now: Instant, done: bool, stats: &mut Stats) {
         let Some(job) = self.running.take() else { return };
         if !done {
@@ -287,7 +276,7 @@ impl Recorder {
         let mut out = Vec::new();
         let mut put = |record: Record<'_>| record.write(&mut out);
         for (name, addr) in &self.known {
-            put(Record::Alive { name: name.as_bytes(), addr: addr.clone() });
+            put(Record::Alive(name.as_bytes(), addr.clone()));
         }
         let [member_clock, event_clock, query_clock] = self.clocks;
         if self.left.is_none() || self.rejoin_after_leave {
@@ -306,7 +295,7 @@ impl Recorder {
 
     fn remember(&mut self, name: &Name, addr: &Address) {
         self.known.insert(name.clone(), addr.clone());
-        self.write(&Record::Alive { name: name.as_bytes(), addr: addr.clone() });
+        self.write(&Record::Alive(name.as_bytes(), addr.clone()));
     }
 
     fn forget(&mut self, name: &Name) {
@@ -344,7 +333,7 @@ mod tests {
         stats: Stats,
         now: Instant,
         file: Vec<u8>,
-        asked: Option<Write>,
+        pending: Option<Write>,
     }
 
     fn addr(port: u16) -> Address {
@@ -359,27 +348,27 @@ mod tests {
 
     impl Rig {
         fn new(file: &str, rejoin: bool) -> Self {
-            let recorder = Recorder::new("me".into(), Some(replayed(file.as_bytes(), rejoin)));
+            let recorder = Recorder::new("me".into(), replayed(file.as_bytes(), rejoin));
             let now = Instant::from_nanos(1 << 40);
-            Self { recorder, stats: Stats::default(), now, file: file.as_bytes().to_vec(), asked: None }
+            Self { recorder, stats: Stats::default(), now, file: file.as_bytes().to_vec(), pending: None }
         }
 
         fn joined(&mut self, name: &str, port: u16) {
-            self.recorder.joined(&name.into(), &addr(port));
+            self.recorder.add_member(&name.into(), &addr(port));
         }
 
         fn gone(&mut self, name: &str) -> bool {
-            self.recorder.gone(&name.into())
+            self.recorder.remove_member(&name.into())
         }
 
         /// Starts the next write, if one is due.
         fn poll_write(&mut self) -> Option<Write> {
-            self.asked = self.recorder.poll_write(self.now);
-            self.asked.clone()
+            self.pending = self.recorder.poll_write(self.now);
+            self.pending.clone()
         }
 
         fn answer(&mut self, done: bool) {
-            match self.asked.take() {
+            match self.pending.take() {
                 Some(Write::Append { lines, .. }) if done => self.file.extend_from_slice(&lines),
                 Some(Write::Replace { content }) if done => self.file = content.to_vec(),
                 _ => {}
@@ -409,7 +398,7 @@ mod tests {
         /// The shortest file with the same content.
         fn short(&self) -> Vec<u8> {
             let rejoin = self.recorder.rejoin_after_leave;
-            Recorder::new("me".into(), Some(replayed(&self.file, rejoin))).content()
+            Recorder::new("me".into(), replayed(&self.file, rejoin)).content()
         }
     }
 
@@ -647,11 +636,11 @@ mod tests {
     fn names_and_addresses_that_a_line_cannot_store_are_refused() {
         let mut rig = Rig::new("", false);
         for name in ["a\nleave", "a\0b", "\n"] {
-            assert!(!rig.recorder.joined(&name.into(), &addr(1)));
+            assert!(!rig.recorder.add_member(&name.into(), &addr(1)));
             assert!(!rig.gone(name));
         }
         let nowhere = Address::new(b"?", 1);
-        assert!(!rig.recorder.joined(&"b".into(), &nowhere));
+        assert!(!rig.recorder.add_member(&"b".into(), &nowhere));
         rig.recorder.keep(&"b".into(), &nowhere);
         assert_eq!(rig.recorder.due(), None);
     }
@@ -703,13 +692,13 @@ mod tests {
                     4 => rig.recorder.advance(Clock::Event, rng.below(1000) as u64),
                     5 => rig.recorder.advance(Clock::Member, rng.below(1000) as u64),
                     6 => rig.now += Duration::from_millis(rng.below(2000) as u64),
-                    _ if rig.asked.is_some() => rig.answer(rng.below(3) > 0),
+                    _ if rig.pending.is_some() => rig.answer(rng.below(3) > 0),
                     _ => {
                         rig.poll_write();
                     }
                 }
             }
-            if rig.asked.is_some() {
+            if rig.pending.is_some() {
                 rig.answer(true);
             }
             if story % 3 == 0 {
@@ -718,7 +707,7 @@ mod tests {
             rig.rest();
             let rejoin = rig.recorder.rejoin_after_leave;
             let again = replayed(&rig.recorder.content(), rejoin);
-            let expected = Recorder::new("me".into(), Some(again)).content();
+            let expected = Recorder::new("me".into(), again).content();
             assert_eq!(rig.short(), expected, "story {story}");
         }
     }

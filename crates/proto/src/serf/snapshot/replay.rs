@@ -4,8 +4,7 @@ use super::record::{Clock, LINE_MAX, LineError, Record};
 use crate::prelude::*;
 use crate::swim::{Address, Escaped, Name};
 
-/// Most bytes used for the members of a file: their names, and [`MEMBER_BYTES`] for each. About half a
-/// million members fit, more than a cluster has.
+/// Most bytes used for the members of a file. About half a million members fit, more than a cluster has.
 const KNOWN_BYTES_MAX: usize = 64 << 20;
 /// Approximate memory of a member, besides its name.
 const MEMBER_BYTES: usize = 128;
@@ -32,8 +31,7 @@ pub struct Snapshot {
     pub ignored_leaves: u64,
     /// Size of all complete lines, in bytes.
     pub whole: u64,
-    /// Size of an incomplete last line, in bytes. It was ignored. The driver must truncate the file by this
-    /// size, otherwise the next appended line is damaged.
+    /// Size of an ignored, incomplete last line, in bytes. The driver must cut it off before it appends a line.
     pub torn: u64,
     /// The first skipped lines, at most 16.
     pub skipped: Vec<Skipped>,
@@ -80,16 +78,15 @@ impl Replay {
     /// Parses the next chunk of the file.
     pub fn feed(&mut self, mut bytes: &[u8]) {
         while let Some(end) = bytes.iter().position(|b| *b == b'\n') {
-            self.keep(&bytes[..end]);
+            self.buffer(&bytes[..end]);
             let mut line = mem::take(&mut self.line);
-            self.take(&line);
+            self.parse_line(&line);
             line.clear();
             self.line = line;
-            self.snapshot.whole += self.line_len + 1;
-            self.line_len = 0;
+            self.snapshot.whole += mem::take(&mut self.line_len) + 1;
             bytes = &bytes[end + 1..];
         }
-        self.keep(bytes);
+        self.buffer(bytes);
     }
 
     /// Returns the result at the end of the file.
@@ -98,14 +95,14 @@ impl Replay {
         Snapshot { known: self.known.into_iter().collect(), torn: self.line_len, ..self.snapshot }
     }
 
-    fn keep(&mut self, bytes: &[u8]) {
+    fn buffer(&mut self, bytes: &[u8]) {
         self.line_len += bytes.len() as u64;
         let room = (LINE_MAX + 1).saturating_sub(self.line.len());
         self.line.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
 
-    /// Parses a line. Of an overlong line, only the start is passed.
-    fn take(&mut self, line: &[u8]) {
+    /// Of an overlong line, only the start is passed.
+    fn parse_line(&mut self, line: &[u8]) {
         self.lines += 1;
         let record = if line.len() > LINE_MAX { Err(LineError::TooLong) } else { Record::read(line) };
         let Err(why) = record.and_then(|record| self.apply(record)) else { return };
@@ -118,11 +115,8 @@ impl Replay {
 
     fn apply(&mut self, record: Record<'_>) -> Result<(), LineError> {
         match record {
-            Record::Alive { name, addr } => {
-                if let Some(known) = self.known.get_mut(name) {
-                    *known = addr;
-                    return Ok(());
-                }
+            Record::Alive(name, addr) if let Some(known) = self.known.get_mut(name) => *known = addr,
+            Record::Alive(name, addr) => {
                 let bytes = self.known_bytes + name.len() + MEMBER_BYTES;
                 if bytes > KNOWN_BYTES_MAX {
                     return Err(LineError::TooMany);

@@ -17,7 +17,7 @@ fn fresh(awaits_join: bool) -> Config {
 }
 
 impl Bench {
-    fn taken(&mut self) -> Vec<String> {
+    fn delivered(&mut self) -> Vec<String> {
         let taken = |event| match event {
             Event::User(event) => Some(event.name.to_string()),
             Event::Query(query) => Some(alloc::format!("query {}", query.ltime)),
@@ -63,15 +63,15 @@ fn new_node_ignores_old_messages_after_any_kind_of_exchange() {
         bench.first_state(join, initiated);
         bench.message(&event(9, "recorded", None));
         bench.message(&query(9, 1, 0));
-        assert_eq!(bench.taken(), [""; 0], "{join} {initiated}");
+        assert_eq!(bench.delivered(), [""; 0], "{join} {initiated}");
         bench.message(&event(10, "new", None));
         bench.message(&query(10, 1, 0));
-        assert_eq!(bench.taken(), ["new", "query 10"]);
+        assert_eq!(bench.delivered(), ["new", "query 10"]);
         // Later states deliver missed events.
         let events = [serf::Event { name: b"missed", payload: None }];
         let slots = [Some(UserEvents { ltime: 12, events: List::of(&events) })];
         bench.merge(&PushPull { event_ltime: 20, events: List::of(&slots), ..PushPull::default() }, false);
-        assert_eq!(bench.taken(), ["missed"]);
+        assert_eq!(bench.delivered(), ["missed"]);
     }
 }
 
@@ -79,13 +79,13 @@ fn new_node_ignores_old_messages_after_any_kind_of_exchange() {
 fn new_node_with_replay_accepts_old_events() {
     let mut bench = Bench::with(Config { replay_events: true, ..fresh(true) });
     bench.first_state(true, false);
-    assert_eq!(bench.taken(), ["old"]);
+    assert_eq!(bench.delivered(), ["old"]);
     // The node's own join replays old events, even if a peer has exchanged states before.
     let mut bench = Bench::with(fresh(false));
     bench.first_state(true, false);
     bench.node.serf.join_ignores_old = Some(false);
     bench.first_state(true, true);
-    assert_eq!(bench.taken(), ["old"]);
+    assert_eq!(bench.delivered(), ["old"]);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn node_restored_from_snapshot_accepts_missed_events() {
         replay.feed(file);
         let mut bench = Bench::with(Config { snapshot: Some(replay.finish()), ..fresh(true) });
         bench.first_state(true, false);
-        assert_eq!(bench.taken(), want, "{}", String::from_utf8_lossy(file));
+        assert_eq!(bench.delivered(), want, "{}", String::from_utf8_lossy(file));
     }
 }
 
@@ -111,7 +111,7 @@ fn node_joined_by_peer_without_state_accepts_missed_events() {
     let nothing = crate::swim::Notification::RemoteState { bytes: &[], join: true, initiated: false };
     crate::swim::Delegate::notify(&mut bench.node.serf, bench.now, nothing);
     bench.first_state(false, true);
-    assert_eq!(bench.taken(), ["old"]);
+    assert_eq!(bench.delivered(), ["old"]);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn reconnecting_node_accepts_missed_events() {
     bench.merge(&PushPull { event_ltime: 1, query_ltime: 1, ..PushPull::default() }, false);
     // A reconnect exchanges states like a join, but belongs to no command.
     bench.exchange(10, true, true);
-    assert_eq!(bench.taken(), ["old"]);
+    assert_eq!(bench.delivered(), ["old"]);
 }
 
 // A stranger can invent the clocks of the first state.
@@ -131,7 +131,7 @@ fn start_time_from_stranger_is_replaced_by_own_join() {
     bench.first_state(true, true);
     bench.message(&event(9, "recorded", None));
     bench.message(&event(10, "new", None));
-    assert_eq!(bench.taken(), ["new"]);
+    assert_eq!(bench.delivered(), ["new"]);
 }
 
 #[test]
@@ -140,16 +140,16 @@ fn messages_before_join_are_held_until_it_completes() {
     for message in [event(9, "recorded", None), event(10, "new", None), query(9, 1, 0), query(11, 1, 0)] {
         assert!(!bench.message(&message));
     }
-    assert_eq!(bench.taken(), [""; 0]);
+    assert_eq!(bench.delivered(), [""; 0]);
     // Events of the local node are not held.
     let (name, payload) = ("ours".into(), Vec::new());
     bench.command(Command::UserEvent { id: CommandId(1), name, payload, coalesce: false });
-    assert_eq!(bench.taken(), ["ours"]);
+    assert_eq!(bench.delivered(), ["ours"]);
     bench.first_state(true, true);
-    assert_eq!(bench.taken(), ["new", "query 11"]);
+    assert_eq!(bench.delivered(), ["new", "query 11"]);
     assert_eq!(bench.broadcasts().len(), 3, "ours, and what is new");
     bench.message(&event(12, "later", None));
-    assert_eq!(bench.taken(), ["later"]);
+    assert_eq!(bench.delivered(), ["later"]);
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn held_messages_are_bounded_and_oldest_are_dropped() {
         bench.message(&event(10 + n, &n.to_string(), Some(&[7; 1000])));
     }
     bench.first_state(true, true);
-    let taken = bench.taken();
+    let taken = bench.delivered();
     assert!((500..1100).contains(&taken.len()), "{}", taken.len());
     assert_eq!(taken.last().map(String::as_str), Some("2999"));
     assert_eq!(taken.len() as u64 + bench.node.stats().dropped_events, 3000);
@@ -168,12 +168,12 @@ fn held_messages_are_bounded_and_oldest_are_dropped() {
     bench.message(&event(10, "stale", None));
     bench.wait(core::time::Duration::from_secs(301));
     bench.first_state(true, true);
-    assert_eq!(bench.taken(), [""; 0]);
+    assert_eq!(bench.delivered(), [""; 0]);
 }
 
 #[test]
 fn node_that_awaits_no_join_accepts_messages_immediately() {
     let mut bench = Bench::with(fresh(false));
     bench.message(&event(9, "now", None));
-    assert_eq!(bench.taken(), ["now"]);
+    assert_eq!(bench.delivered(), ["now"]);
 }

@@ -15,7 +15,7 @@ use crate::serf::{Command, Config, Event, Outcome, Status};
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Holds member events for 3 s, or until none arrives for 1 s. User events are held for half of these times.
-fn patient() -> Config {
+fn coalescing_config() -> Config {
     Config {
         coalesce_period: 3 * SECOND,
         quiescent_period: SECOND,
@@ -28,7 +28,7 @@ fn patient() -> Config {
 
 impl Bench {
     /// Returns the events since the last call as text, without log lines.
-    fn words(&mut self) -> Vec<String> {
+    fn event_texts(&mut self) -> Vec<String> {
         let word = |event| match event {
             Event::Member(event) => {
                 let names: Vec<String> = event.members.iter().map(|m| format!("{}", m.name)).collect();
@@ -51,33 +51,33 @@ impl Bench {
 
 #[test]
 fn joins_within_window_are_reported_together() {
-    let mut bench = Bench::with(patient());
+    let mut bench = Bench::with(coalescing_config());
     bench.wait(SECOND);
-    assert_eq!(bench.words(), ["member-join me"]);
+    assert_eq!(bench.event_texts(), ["member-join me"]);
     for name in ["c", "a", "b"] {
         bench.alive(name);
         bench.wait(SECOND / 2);
     }
-    assert_eq!(bench.words(), [""; 0]);
+    assert_eq!(bench.event_texts(), [""; 0]);
     bench.wait(SECOND / 2);
-    assert_eq!(bench.words(), ["member-join a b c"]);
+    assert_eq!(bench.event_texts(), ["member-join a b c"]);
 }
 
 #[test]
 fn node_wakes_only_for_held_events() {
-    let mut bench = Bench::with(patient());
+    let mut bench = Bench::with(coalescing_config());
     // The join of the local node is held from the start.
-    assert_eq!(bench.words(), [""; 0]);
+    assert_eq!(bench.event_texts(), [""; 0]);
     let Output::Timeout(due, reason) = bench.node.poll() else { unreachable!() };
     assert_eq!((due, reason), (Some(bench.now + SECOND), Reason::Queue));
     bench.wait(SECOND);
-    assert_eq!(bench.words(), ["member-join me"]);
+    assert_eq!(bench.event_texts(), ["member-join me"]);
     assert_eq!(bench.next_due(), None);
 }
 
 #[test]
 fn command_results_and_log_lines_are_not_held() {
-    let mut bench = Bench::with(patient());
+    let mut bench = Bench::with(coalescing_config());
     bench.wait(SECOND);
     bench.events();
     bench.alive("a");
@@ -86,36 +86,36 @@ fn command_results_and_log_lines_are_not_held() {
     bench.fire_coalesced(2, "deploy");
     let id = CommandId(3);
     bench.command(Command::UserEvent { id, name: "now".into(), payload: vec![], coalesce: false });
-    assert_eq!(bench.words(), ["done 1", "done 2", "user-event: now 3", "done 3"]);
+    assert_eq!(bench.event_texts(), ["done 1", "done 2", "user-event: now 3", "done 3"]);
     bench.wait(SECOND);
-    assert_eq!(bench.words(), ["user-event: deploy 2", "member-join a"]);
+    assert_eq!(bench.event_texts(), ["user-event: deploy 2", "member-join a"]);
 }
 
 #[test]
 fn held_events_are_reported_before_leave_or_shutdown_completes() {
-    let mut bench = Bench::with(patient());
+    let mut bench = Bench::with(coalescing_config());
     bench.fire_coalesced(1, "deploy");
     bench.command(Command::Leave { id: CommandId(2) });
     bench.wait(Duration::ZERO);
-    assert_eq!(bench.words(), ["done 1", "member-leave me", "user-event: deploy 1", "done 2"]);
+    assert_eq!(bench.event_texts(), ["done 1", "member-leave me", "user-event: deploy 1", "done 2"]);
     bench.fire_coalesced(3, "late");
     bench.command(Command::Shutdown { id: CommandId(4) });
-    assert_eq!(bench.words(), ["done 3", "user-event: late 2", "done 4"]);
+    assert_eq!(bench.event_texts(), ["done 3", "user-event: late 2", "done 4"]);
     assert_eq!(bench.next_due(), None);
 }
 
 #[test]
 fn finish_reports_held_events_immediately() {
-    let mut bench = Bench::with(patient());
+    let mut bench = Bench::with(coalescing_config());
     bench.node.finish();
-    assert_eq!(bench.words(), ["member-join me"]);
+    assert_eq!(bench.event_texts(), ["member-join me"]);
     assert_eq!(bench.next_due(), None);
 }
 
 // Each member is held once, however often it joins and fails. Reaped members are forgotten.
 #[test]
 fn held_events_are_bounded_by_member_count() {
-    let mut bench = Bench::with(patient());
+    let mut bench = Bench::with(coalescing_config());
     for _ in 0..50 {
         for name in ["a", "b", "c"] {
             bench.alive(name);
@@ -125,13 +125,13 @@ fn held_events_are_bounded_by_member_count() {
         }
     }
     bench.wait(SECOND);
-    assert_eq!(bench.words(), ["member-join me", "member-failed a b c"]);
+    assert_eq!(bench.event_texts(), ["member-join me", "member-failed a b c"]);
     assert_eq!(bench.node.serf.outbox.reported_members(), 4);
     for (ltime, name) in [(10, "a"), (11, "b"), (12, "c")] {
         bench.prune(name, ltime);
     }
     bench.wait(SECOND);
-    assert_eq!(bench.words(), ["member-reap a b c"]);
+    assert_eq!(bench.event_texts(), ["member-reap a b c"]);
     assert_eq!((bench.node.member_count(), bench.node.serf.outbox.reported_members()), (1, 1));
 }
 
@@ -203,19 +203,19 @@ fn events_are_difference_to_last_reported_state() {
     for (reported, row) in table {
         for (now, kinds) in columns.into_iter().zip(row) {
             for between in columns {
-                let mut config = patient();
+                let mut config = coalescing_config();
                 config.gossip.dead_node_reclaim = Duration::from_nanos(1);
                 let mut bench = Bench::with(config);
                 bench.change(Known::Nothing, ALIVE);
                 bench.wait(SECOND);
                 bench.change(ALIVE, reported);
                 bench.wait(SECOND);
-                bench.words();
+                bench.event_texts();
                 bench.change(reported, between);
                 bench.change(between, now);
                 bench.wait(SECOND);
                 let kinds: Vec<String> = kinds.iter().map(|kind| format!("member-{kind} x")).collect();
-                assert_eq!(bench.words(), kinds, "{reported:?} -> {between:?} -> {now:?}");
+                assert_eq!(bench.event_texts(), kinds, "{reported:?} -> {between:?} -> {now:?}");
             }
         }
     }
@@ -223,7 +223,7 @@ fn events_are_difference_to_last_reported_state() {
 
 #[test]
 fn join_followed_by_new_tags_is_one_join_with_new_tags() {
-    let mut bench = Bench::with(patient());
+    let mut bench = Bench::with(coalescing_config());
     bench.change(Known::Nothing, ALIVE);
     bench.change(ALIVE, OTHER_TAGS);
     bench.wait(SECOND);

@@ -33,7 +33,7 @@ impl Bench {
         (outcomes.remove(0), reported)
     }
 
-    fn told_user_events(&mut self) -> Vec<(u64, String)> {
+    fn delivered_user_events(&mut self) -> Vec<(u64, String)> {
         let user = |event| match event {
             Event::User(event) => Some((event.ltime, event.name.to_string())),
             _ => None,
@@ -73,7 +73,7 @@ fn own_event_is_delivered_once_and_gossiped() {
     assert_eq!((wire.ltime, wire.name, wire.coalesce), (1, &b"deploy"[..], true));
     // The node ignores its own event when a peer sends it back.
     assert!(!bench.message(&sent[0]));
-    assert_eq!(bench.told_user_events(), []);
+    assert_eq!(bench.delivered_user_events(), []);
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn event_too_long_for_datagram_is_logged_and_spread_by_push_pull() {
     bench.node.serf.write_local_state(&mut state);
     let mut peer = Bench::new();
     peer.node.serf.merge_remote_state(&state, false, false);
-    assert_eq!(peer.told_user_events(), [(1, "long".into())]);
+    assert_eq!(peer.delivered_user_events(), [(1, "long".into())]);
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn replayed_events_are_sorted_by_time() {
     peer.node.serf.write_local_state(&mut state);
     let mut bench = Bench::new();
     bench.node.serf.merge_remote_state(&state, true, true);
-    let times: Vec<u64> = bench.told_user_events().into_iter().map(|(ltime, _)| ltime).collect();
+    let times: Vec<u64> = bench.delivered_user_events().into_iter().map(|(ltime, _)| ltime).collect();
     assert_eq!(times, [510, 511, 512, 513, 600]);
 }
 
@@ -197,5 +197,5 @@ fn ring_longer_than_own_is_replayed_completely() {
     let slots: Vec<_> =
         (0..10_000).rev().map(|ltime| Some(UserEvents { ltime, events: List::of(&events) })).collect();
     bench.merge(&PushPull { event_ltime: 10_000, events: List::of(&slots), ..PushPull::default() }, false);
-    assert_eq!(bench.told_user_events().len(), 10_000);
+    assert_eq!(bench.delivered_user_events().len(), 10_000);
 }

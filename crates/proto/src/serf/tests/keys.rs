@@ -61,10 +61,10 @@ impl Bench {
         let ltime = self.node.gauges().query_time;
         let query = serf::Query { name: name.as_bytes(), payload: Some(payload.into()), ..wire(ltime) };
         self.message(&encode(&query));
-        self.said()
+        self.key_response()
     }
 
-    fn said(&mut self) -> Option<Said> {
+    fn key_response(&mut self) -> Option<Said> {
         let posts = self.posts();
         assert!(posts.len() < 2);
         let answer = read_answer(&posts.first()?.1);
@@ -86,7 +86,7 @@ impl Bench {
     }
 
     /// Returns the keyring changes that the driver must store.
-    fn keeps(&mut self) -> Vec<(QueryKey, Vec<Key>)> {
+    fn keys_to_store(&mut self) -> Vec<(QueryKey, Vec<Key>)> {
         let changed = |event| match event {
             Event::KeysChanged { key, keys } => Some((key, keys)),
             _ => None,
@@ -198,32 +198,32 @@ fn key_change_is_confirmed_after_driver_has_stored_it() {
     let mut bench = Bench::with_keys(vec![key(1)], |config| config.store_keys = true);
     assert_eq!(bench.key_query("_serf_install-key", &request(&[2; 32])), None);
     assert_eq!(bench.key_query("_serf_use-key", &request(&[2; 32])), None);
-    let changes = bench.keeps();
+    let changes = bench.keys_to_store();
     let keys: Vec<Vec<Key>> = changes.iter().map(|(_, keys)| keys.clone()).collect();
     assert_eq!(keys, [[key(1), key(2)], [key(2), key(1)]]);
     bench.command(Command::KeysStored { key: changes[0].0, result: Ok(()) });
-    assert_eq!(bench.said(), Some(done()));
+    assert_eq!(bench.key_response(), Some(done()));
     let why = "Failed to write keyring file: open /x: permission denied";
     bench.command(Command::KeysStored { key: changes[1].0, result: Err(why.into()) });
-    assert_eq!(bench.said(), Some(refused(why)));
+    assert_eq!(bench.key_response(), Some(refused(why)));
     assert_eq!(bench.keyring(), [key(2), key(1)], "the change stays");
     // Requests that fail or change nothing are answered immediately.
     assert_eq!(bench.key_query("_serf_use-key", &request(&[3; 32])), Some(refused(REFUSALS[3])));
-    assert_eq!(bench.keeps(), []);
+    assert_eq!(bench.keys_to_store(), []);
 }
 
 #[test]
 fn late_duplicate_or_long_store_results_are_harmless() {
     let mut bench = Bench::with_keys(vec![key(1)], |config| config.store_keys = true);
     bench.key_query("_serf_install-key", &request(&[2; 32]));
-    let change = bench.keeps().remove(0).0;
+    let change = bench.keys_to_store().remove(0).0;
     for _ in 0..2 {
         bench.command(Command::KeysStored { key: change, result: Err("é".repeat(9999)) });
     }
-    assert_eq!(bench.said().unwrap().message, "é".repeat(128));
+    assert_eq!(bench.key_response().unwrap().message, "é".repeat(128));
     bench.key_query("_serf_install-key", &request(&[3; 32]));
-    let change = bench.keeps().remove(0).0;
+    let change = bench.keys_to_store().remove(0).0;
     bench.wait(SECOND * 2);
     bench.command(Command::KeysStored { key: change, result: Ok(()) });
-    assert_eq!(bench.said(), None);
+    assert_eq!(bench.key_response(), None);
 }

@@ -395,8 +395,7 @@ fn members_are_found_after_others_were_pruned() {
 
 #[test]
 fn member_record_is_small() {
-    // Its entry in the map takes a few more bytes. The name and the metadata are shared with the gossip
-    // layer.
+    // Its entry in the map takes a few more bytes. The name and the metadata are shared with the gossip layer.
     assert!(size_of::<Record>() <= 104, "{}", size_of::<Record>());
 }
 

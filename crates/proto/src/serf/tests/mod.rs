@@ -88,8 +88,7 @@ impl Bench {
         self.datagram(&bytes);
     }
 
-    /// Delivers a `dead` message about `name`. If `from` is `name` itself, the member has left by its own
-    /// choice.
+    /// Delivers a `dead` message about `name`. If `from` is `name` itself, the member has left by its own choice.
     pub(crate) fn dead(&mut self, name: &str, from: &str) {
         let dead = Accusation { incarnation: self.incarnation, node: name.as_bytes(), from: from.as_bytes() };
         let mut bytes = Vec::new();

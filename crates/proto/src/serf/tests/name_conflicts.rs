@@ -244,7 +244,7 @@ fn conflict_query_is_answered_with_known_member() {
         let ltime = bench.node.gauges().query_time;
         let payload = Some(name.as_bytes().into());
         bench.message(&encode(&serf::Query { name: b"_serf_conflict", payload, ..wire(ltime) }));
-        assert_eq!(bench.asked(), []);
+        assert_eq!(bench.received_queries(), []);
         bench.posts().first().map(|(_, answer)| read_answer(answer).payload.unwrap().into_owned())
     };
     assert_eq!(ask("me"), None);

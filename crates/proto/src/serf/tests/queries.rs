@@ -83,7 +83,7 @@ impl Bench {
         self.events().into_iter().filter_map(received).collect()
     }
 
-    pub(super) fn asked(&mut self) -> Vec<QueryEvent> {
+    pub(super) fn received_queries(&mut self) -> Vec<QueryEvent> {
         let query = |event| match event {
             Event::Query(query) => Some(query),
             _ => None,
@@ -164,13 +164,13 @@ fn nodes(names: &[&str]) -> Vec<u8> {
 }
 
 /// Returns whether a query with these filters is delivered.
-fn is_for_us(bench: &mut Bench, filters: &[Vec<u8>]) -> bool {
+fn is_delivered(bench: &mut Bench, filters: &[Vec<u8>]) -> bool {
     let ltime = bench.node.gauges().query_time;
     let filters: Vec<Cow<'_, [u8]>> = filters.iter().map(|filter| filter.as_slice().into()).collect();
     let bytes = encode(&serf::Query { filters: List::of(&filters), ..wire(ltime) });
     let may_pass = bytes.len() <= bench.node.serf.queues.room;
     assert_eq!(bench.message(&bytes), may_pass, "it is forwarded in any case");
-    !bench.asked().is_empty()
+    !bench.received_queries().is_empty()
 }
 
 #[test]
@@ -430,7 +430,7 @@ fn received_query_is_delivered_once_with_all_fields() {
     for id in [1, 2, 1] {
         bench.datagram(&[&[8], &*encode(&serf::Query { id, ..query.clone() })].concat());
     }
-    let reported = bench.asked();
+    let reported = bench.received_queries();
     assert_eq!(reported.len(), 2);
     let QueryEvent { ltime, name, payload, source, timeout, .. } = &reported[0];
     assert_eq!(
@@ -457,7 +457,7 @@ fn query_is_delivered_only_if_all_filters_match() {
         (vec![me(), tag("role", "db")], false),
         (vec![me(), tag("role", "")], true),
     ] {
-        assert_eq!(is_for_us(&mut bench, &filters), want, "{filters:?}");
+        assert_eq!(is_delivered(&mut bench, &filters), want, "{filters:?}");
     }
     assert_eq!(bench.node.stats().bad_filters, 0);
 }
@@ -477,10 +477,10 @@ fn invalid_filter_matches_no_node() {
         &many,
     ];
     for (n, filters) in bad.into_iter().enumerate() {
-        assert!(!is_for_us(&mut bench, filters), "{n}");
+        assert!(!is_delivered(&mut bench, filters), "{n}");
         assert_eq!(bench.node.stats().bad_filters, n as u64 + 1);
     }
-    assert!(is_for_us(&mut bench, &[]));
+    assert!(is_delivered(&mut bench, &[]));
     bench.wait(SECOND * 10);
     let filters = [tag("role", "(").into()];
     bench.message(&encode(&serf::Query { filters: List::of(&filters), ..wire(50) }));
@@ -492,15 +492,15 @@ fn invalid_filter_matches_no_node() {
 #[test]
 fn regex_filters_are_rate_limited() {
     let mut bench = Bench::of_three();
-    let matched = (0..1000).filter(|_| is_for_us(&mut bench, &[tag("role", "^$")])).count();
+    let matched = (0..1000).filter(|_| is_delivered(&mut bench, &[tag("role", "^$")])).count();
     assert!((100..1000).contains(&matched), "{matched}");
     // Members and strangers have separate limits.
     let filters = [tag("role", "^$").into()];
     let stranger = serf::Query { source_node: b"stranger", filters: List::of(&filters), ..wire(5000) };
     bench.message(&encode(&stranger));
-    assert_eq!(bench.asked().len(), 1);
+    assert_eq!(bench.received_queries().len(), 1);
     bench.wait(SECOND);
-    assert!(is_for_us(&mut bench, &[tag("role", "^$")]));
+    assert!(is_delivered(&mut bench, &[tag("role", "^$")]));
 }
 
 #[test]
@@ -508,9 +508,9 @@ fn large_regex_filters_have_lower_rate_limit() {
     let tags = [("role".into(), "ε".repeat(200))].into();
     let mut bench = Bench::of_three_with(Config { tags, ..config() });
     let large = tag("role", r"^\pL{1,5}");
-    let matched = (0..100).filter(|_| is_for_us(&mut bench, core::slice::from_ref(&large))).count();
+    let matched = (0..100).filter(|_| is_delivered(&mut bench, core::slice::from_ref(&large))).count();
     assert!((10..30).contains(&matched), "{matched}");
-    assert!(is_for_us(&mut bench, &[tag("role", "ε$")]), "others are still looked at");
+    assert!(is_delivered(&mut bench, &[tag("role", "ε$")]), "others are still looked at");
 }
 
 #[test]
@@ -518,10 +518,10 @@ fn regex_filters_that_are_slow_to_compile_have_lowest_rate_limit() {
     for expression in [r"(?i)\p{Any}?\p{Any}?".into(), alloc::format!("[{}]?", r"\W".repeat(1200))] {
         let mut bench = Bench::of_three();
         let slow = [tag("role", &expression)];
-        let matched = (0..20).filter(|_| is_for_us(&mut bench, &slow)).count();
+        let matched = (0..20).filter(|_| is_delivered(&mut bench, &slow)).count();
         assert_eq!(matched, 2, "{expression}");
         bench.wait(SECOND);
-        assert!(is_for_us(&mut bench, &slow));
+        assert!(is_delivered(&mut bench, &slow));
     }
 }
 
@@ -532,7 +532,7 @@ fn acks_and_responses_are_sent_to_address_in_query() {
     let posts = bench.posts();
     let want = QueryResponse { ltime: 5, id: 75, from: b"me", flags: FLAG_ACK, payload: None };
     assert_eq!(posts.iter().map(|(to, m)| (to.clone(), read_answer(m))).collect::<Vec<_>>(), [(foo(), want)]);
-    let query = bench.asked().remove(0);
+    let query = bench.received_queries().remove(0);
     assert_eq!(bench.respond(&query, b"\xff"), Ok(()));
     let posts = bench.posts();
     let want =
@@ -545,7 +545,7 @@ fn query_accepts_one_response_until_its_deadline() {
     let mut bench = Bench::of_three();
     let mut ask = |ltime| {
         bench.message(&encode(&wire(ltime)));
-        bench.asked().remove(0)
+        bench.received_queries().remove(0)
     };
     let queries: Vec<QueryEvent> = (5..9).map(&mut ask).collect();
     let room = 1024 - (answer_to(&wire(5), "me", 0, Some(&[0; 100])).len() - 100);
@@ -575,12 +575,12 @@ fn query_with_expired_timeout_is_delivered_and_acknowledged() {
     for (ltime, timeout) in [(5, 0), (6, -1), (7, i64::MIN)] {
         bench.message(&encode(&serf::Query { timeout, flags: FLAG_ACK, ..wire(ltime) }));
         assert_eq!(bench.posts().len(), 1);
-        let query = bench.asked().remove(0);
+        let query = bench.received_queries().remove(0);
         bench.wait(Duration::from_nanos(1));
         assert_eq!(bench.respond(&query, b"x"), Err(RespondError::PastDeadline));
     }
     bench.message(&encode(&serf::Query { timeout: i64::MAX, ..wire(8) }));
-    let query = bench.asked().remove(0);
+    let query = bench.received_queries().remove(0);
     bench.wait(SECOND);
     assert_eq!(bench.respond(&query, b"x"), Ok(()));
 }
@@ -590,7 +590,7 @@ fn response_to_own_query_needs_no_network() {
     let mut bench = Bench::new();
     bench.events();
     bench.ask(Query::new("q").with_acks().with_relays(3));
-    let query = bench.asked().remove(0);
+    let query = bench.received_queries().remove(0);
     assert_eq!(bench.respond(&query, b"x"), Ok(()));
     assert_eq!(bench.posts(), []);
     assert_eq!((bench.node.stats().query_acks, bench.node.stats().query_responses), (1, 1));
@@ -602,10 +602,10 @@ fn internal_queries_are_not_delivered() {
     for (n, name) in [&b"_serf_ping"[..], b"_serf_nonsense", b"_serf_"].into_iter().enumerate() {
         assert!(bench.message(&encode(&serf::Query { name, flags: FLAG_ACK, ..wire(5 + n as u64) })));
         assert_eq!(bench.posts().len(), 1, "the ack is the answer");
-        assert_eq!(bench.asked(), []);
+        assert_eq!(bench.received_queries(), []);
     }
     bench.message(&encode(&serf::Query { name: b"_serf", ..wire(9) }));
-    assert_eq!(bench.asked().len(), 1);
+    assert_eq!(bench.received_queries().len(), 1);
     bench.ask(Query::new("_serf_ping").with_acks().to_nodes(["me"]));
     assert_eq!(bench.received(), [ack("me")]);
 }

@@ -25,7 +25,7 @@ use crate::serf::{Command, Event, NodeState, Outcome, Query, QueryKey, QueryRepl
 const NAMES: [&str; 4] = ["me", "foo", "bar", ""];
 
 #[derive(Debug, Clone)]
-enum Happening {
+enum Action {
     Alive(usize),
     Dead(usize, usize),
     Join(usize, u64),
@@ -64,35 +64,35 @@ const QUERIES: [&str; 9] = [
 /// Expressions of tag filters.
 const EXPRESSIONS: [&str; 4] = ["", "^$", "x", "("];
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn any_action() -> impl Strategy<Value = Action> {
     let name = || 0..NAMES.len();
     let time = || prop_oneof![8 => 0..12_u64, 1 => Just(u64::MAX), 1 => Just(TRUSTED_MAX)];
     prop_oneof![
-        4 => name().prop_map(Happening::Alive),
-        3 => (name(), name()).prop_map(|(name, from)| Happening::Dead(name, from)),
-        3 => (name(), time()).prop_map(|(name, time)| Happening::Join(name, time)),
-        4 => (name(), time(), any::<bool>()).prop_map(|(n, t, prune)| Happening::Leave(n, t, prune)),
+        4 => name().prop_map(Action::Alive),
+        3 => (name(), name()).prop_map(|(name, from)| Action::Dead(name, from)),
+        3 => (name(), time()).prop_map(|(name, time)| Action::Join(name, time)),
+        4 => (name(), time(), any::<bool>()).prop_map(|(n, t, prune)| Action::Leave(n, t, prune)),
         2 => (many((name(), time()), 0..4), many(name(), 0..3), time())
-            .prop_map(|(times, left, clock)| Happening::State(times, left, clock)),
-        1 => time().prop_map(Happening::Event),
-        1 => time().prop_map(Happening::Query),
-        1 => many(any::<u8>(), 0..40).prop_map(Happening::Bytes),
-        1 => many(any::<u8>(), 0..40).prop_map(Happening::StateBytes),
-        3 => (0..20_u64).prop_map(Happening::Wait),
-        1 => (name(), any::<bool>()).prop_map(|(name, prune)| Happening::ForceLeave(name, prune)),
-        1 => Just(Happening::OwnLeave),
+            .prop_map(|(times, left, clock)| Action::State(times, left, clock)),
+        1 => time().prop_map(Action::Event),
+        1 => time().prop_map(Action::Query),
+        1 => many(any::<u8>(), 0..40).prop_map(Action::Bytes),
+        1 => many(any::<u8>(), 0..40).prop_map(Action::StateBytes),
+        3 => (0..20_u64).prop_map(Action::Wait),
+        1 => (name(), any::<bool>()).prop_map(|(name, prune)| Action::ForceLeave(name, prune)),
+        1 => Just(Action::OwnLeave),
         3 => (many(name(), 0..3), proptest::option::of(0..EXPRESSIONS.len()), any::<bool>(), 0..9_u64)
-            .prop_map(|(nodes, tag, ack, seconds)| Happening::Ask(nodes, tag, ack, seconds)),
-        1 => (0..4_usize).prop_map(Happening::Close),
+            .prop_map(|(nodes, tag, ack, seconds)| Action::Ask(nodes, tag, ack, seconds)),
+        1 => (0..4_usize).prop_map(Action::Close),
         5 => (0..4_usize, name(), any::<bool>(), many(any::<u8>(), 0..9))
-            .prop_map(|(which, from, ack, payload)| Happening::QueryReply(which, from, ack, payload)),
-        2 => (0..4_usize, name(), any::<bool>()).prop_map(|(w, from, ours)| Happening::Vote(w, from, ours)),
+            .prop_map(|(which, from, ack, payload)| Action::QueryReply(which, from, ack, payload)),
+        2 => (0..4_usize, name(), any::<bool>()).prop_map(|(w, from, ours)| Action::Vote(w, from, ours)),
         4 => (time(), 0..QUERIES.len(), payload(), 0..4_u8)
-            .prop_map(|(time, name, payload, relays)| Happening::Asked(time, name, payload, relays)),
+            .prop_map(|(time, name, payload, relays)| Action::Asked(time, name, payload, relays)),
         3 => (0..4_usize, prop_oneof![0..9_usize, 900..1100_usize])
-            .prop_map(|(which, len)| Happening::Respond(which, len)),
-        1 => (name(), many(any::<u8>(), 0..20)).prop_map(|(to, inner)| Happening::Relay(to, inner)),
-        1 => Just(Happening::Claim),
+            .prop_map(|(which, len)| Action::Respond(which, len)),
+        1 => (name(), many(any::<u8>(), 0..20)).prop_map(|(to, inner)| Action::Relay(to, inner)),
+        1 => Just(Action::Claim),
     ]
 }
 
@@ -122,8 +122,7 @@ struct Talk {
 }
 
 impl Talk {
-    /// Checks that replies belong to a pending query, that none is reported twice, and that each query ends
-    /// once.
+    /// Checks that replies belong to a pending query, that none is reported twice, and that each query ends once.
     fn listen(&mut self, bench: &mut Bench, event: &Event) {
         match event {
             Event::Done { id, outcome: Outcome::QueryStarted { .. } } => {
@@ -166,43 +165,43 @@ impl Talk {
     }
 }
 
-fn happen(bench: &mut Bench, talk: &mut Talk, what: &Happening) {
+fn apply_action(bench: &mut Bench, talk: &mut Talk, what: &Action) {
     match what {
-        Happening::Ask(nodes, tag, ack, seconds) => {
+        Action::Ask(nodes, tag, ack, seconds) => {
             let mut query = Query::new("q").to_nodes(nodes.iter().map(|name| NAMES[*name]));
             query.timeout = Some(Duration::from_secs(*seconds));
             query.ack = *ack;
             query.tags = tag.iter().map(|tag| ("tag".into(), EXPRESSIONS[*tag].into())).collect();
             talk.ask(bench, query);
         }
-        Happening::Close(which) => {
+        Action::Close(which) => {
             let id = CommandId(1000 + talk.asked.saturating_sub(*which as u64));
             bench.command(Command::CloseQuery { id });
         }
-        Happening::QueryReply(which, from, ack, payload) => {
+        Action::QueryReply(which, from, ack, payload) => {
             let Some(query) = talk.recent(*which) else { return };
             let answer = answer_to(&read_query(&query), NAMES[*from], u32::from(*ack), Some(payload));
             bench.datagram(&[&[8], &*answer].concat());
         }
-        Happening::Vote(which, from, ours) => {
+        Action::Vote(which, from, ours) => {
             let Some(query) = talk.recent(*which) else { return };
             let addr = if *ours { [10, 0, 0, 1] } else { [10, 6, 6, 6] };
             let payload = known((addr, 7946));
             let answer = answer_to(&read_query(&query), NAMES[*from], 0, Some(&payload));
             bench.datagram(&[&[8], &*answer].concat());
         }
-        Happening::Asked(time, name, payload, relay_factor) => {
+        Action::Asked(time, name, payload, relay_factor) => {
             let (name, payload) = (QUERIES[*name].as_bytes(), Some(payload.as_slice().into()));
             let flags = u32::from(*relay_factor) % 2;
             let query =
                 serf::Query { name, payload, flags, relay_factor: *relay_factor, ..wire(*time % 1000) };
-            passed_on_once(bench, &encode(&query));
+            assert_forwarded_once(bench, &encode(&query));
         }
-        Happening::Respond(which, len) => {
+        Action::Respond(which, len) => {
             let Some(key) = talk.received.iter().rev().nth(*which).copied() else { return };
             bench.command(Command::Respond { id: CommandId(4), key, payload: vec![7; *len] });
         }
-        Happening::Relay(to, inner) => {
+        Action::Relay(to, inner) => {
             let header = RelayHeader {
                 addr: UdpAddr { ip: (&[10, 0, 0, 2][..]).into(), port: 7946, zone: b"" },
                 dest_name: NAMES[*to].as_bytes(),
@@ -211,14 +210,14 @@ fn happen(bench: &mut Bench, talk: &mut Talk, what: &Happening) {
             bytes.extend_from_slice(inner);
             bench.message(&bytes);
         }
-        Happening::Claim => talk.sent.extend(bench.claimed()),
-        Happening::Alive(name) => bench.alive(NAMES[*name]),
-        Happening::Dead(name, from) => bench.dead(NAMES[*name], NAMES[*from]),
-        Happening::Join(name, time) => passed_on_once(bench, &super::join(NAMES[*name], *time)),
-        Happening::Leave(name, time, prune) => {
-            passed_on_once(bench, &super::leave(NAMES[*name], *time, *prune));
+        Action::Claim => talk.sent.extend(bench.claimed()),
+        Action::Alive(name) => bench.alive(NAMES[*name]),
+        Action::Dead(name, from) => bench.dead(NAMES[*name], NAMES[*from]),
+        Action::Join(name, time) => assert_forwarded_once(bench, &super::join(NAMES[*name], *time)),
+        Action::Leave(name, time, prune) => {
+            assert_forwarded_once(bench, &super::leave(NAMES[*name], *time, *prune));
         }
-        Happening::State(times, left, clock) => {
+        Action::State(times, left, clock) => {
             let times: Vec<(&[u8], u64)> = times.iter().map(|(n, t)| (NAMES[*n].as_bytes(), *t)).collect();
             let left: Vec<&[u8]> = left.iter().map(|n| NAMES[*n].as_bytes()).collect();
             let state = PushPull {
@@ -229,28 +228,28 @@ fn happen(bench: &mut Bench, talk: &mut Talk, what: &Happening) {
             };
             bench.merge(&state, true);
         }
-        Happening::Event(time) => passed_on_once(bench, &event(*time, "e", None)),
-        Happening::Query(time) => passed_on_once(bench, &query(*time, 1, 0)),
-        Happening::Bytes(bytes) => {
+        Action::Event(time) => assert_forwarded_once(bench, &event(*time, "e", None)),
+        Action::Query(time) => assert_forwarded_once(bench, &query(*time, 1, 0)),
+        Action::Bytes(bytes) => {
             bench.message(bytes);
             bench.datagram(bytes);
         }
-        Happening::StateBytes(bytes) => {
+        Action::StateBytes(bytes) => {
             let bytes = [&[2][..], bytes].concat();
             bench.node.serf.merge_remote_state(&bytes, false, false);
         }
-        Happening::Wait(seconds) => bench.wait(Duration::from_secs(*seconds)),
-        Happening::ForceLeave(name, prune) => {
+        Action::Wait(seconds) => bench.wait(Duration::from_secs(*seconds)),
+        Action::ForceLeave(name, prune) => {
             let name = Name::from(NAMES[*name]);
             bench.command(Command::ForceLeave { id: CommandId(1), name, prune: *prune });
         }
-        Happening::OwnLeave => bench.command(Command::Leave { id: CommandId(2) }),
+        Action::OwnLeave => bench.command(Command::Leave { id: CommandId(2) }),
     }
 }
 
 /// Delivers a message repeatedly. It must be rebroadcast only once, or it would circulate forever. A prune
 /// may be rebroadcast twice, because the node removes the member and keeps no record of the first one.
-fn passed_on_once(bench: &mut Bench, bytes: &[u8]) {
+fn assert_forwarded_once(bench: &mut Bench, bytes: &[u8]) {
     let is_prune = bytes[0] == 0 && bytes.ends_with(b"\xa5Prune\xc3");
     bench.message(bytes);
     if is_prune {
@@ -276,7 +275,7 @@ fn listen(believed: &mut BTreeMap<String, Status>, kind: MemberEventKind, name: 
     };
 }
 
-fn play(happenings: &[Happening]) {
+fn play(actions: &[Action]) {
     let mut config = config();
     config.reap_interval = Duration::from_secs(1);
     config.reconnect_interval = Duration::from_secs(1);
@@ -286,14 +285,14 @@ fn play(happenings: &[Happening]) {
     config.gossip.keys = vec![Key::new(&[1; 16]).unwrap()];
     config.gossip.verify_incoming = false;
     config.gossip.verify_outgoing = false;
-    config.store_keys = happenings.len().is_multiple_of(2);
+    config.store_keys = actions.len().is_multiple_of(2);
     let mut bench = Bench::with(config);
     let mut believed = BTreeMap::new();
     let mut talk = Talk::default();
     let mut clocks = (0, 0, 0);
-    for what in happenings {
-        happen(&mut bench, &mut talk, what);
-        clocks = look(&mut bench, clocks, &mut believed, &mut talk);
+    for what in actions {
+        apply_action(&mut bench, &mut talk, what);
+        clocks = check_invariants(&mut bench, clocks, &mut believed, &mut talk);
         if bench.node.state() == NodeState::Shutdown {
             // The node has lost its name.
             assert!(talk.open.is_empty() && bench.next_due().is_none());
@@ -312,7 +311,7 @@ fn play(happenings: &[Happening]) {
     assert!(matches!(bench.node.state(), NodeState::Left | NodeState::Shutdown));
 }
 
-fn look(
+fn check_invariants(
     bench: &mut Bench,
     clocks: (u64, u64, u64),
     believed: &mut BTreeMap<String, Status>,
@@ -362,13 +361,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn invariants_hold_after_random_input(happenings in many(happening(), 1..60)) {
-        play(&happenings);
+    fn invariants_hold_after_random_input(actions in many(any_action(), 1..60)) {
+        play(&actions);
     }
 }
 
 #[test]
 fn node_is_send() {
-    fn movable<T: Send>(_: &T) {}
-    movable(&Bench::new().node);
+    fn assert_send<T: Send>(_: &T) {}
+    assert_send(&Bench::new().node);
 }

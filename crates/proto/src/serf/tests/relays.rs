@@ -16,7 +16,7 @@ use super::{Bench, message};
 use crate::serf::Query;
 
 /// The relay requests among these messages: the port of the relaying member, the header, and the response.
-fn wrapped(posts: &[(Address, Vec<u8>)]) -> Vec<(u16, RelayHeader<'_>, QueryResponse<'_>)> {
+fn relay_requests(posts: &[(Address, Vec<u8>)]) -> Vec<(u16, RelayHeader<'_>, QueryResponse<'_>)> {
     let mut all = vec![];
     for (to, bytes) in posts {
         if let (MessageKind::Relay, body) = MessageKind::split(bytes).unwrap() {
@@ -40,7 +40,7 @@ fn relay(host: &[u8], port: i64, name: &str, inner: &[u8]) -> Vec<u8> {
 impl Bench {
     /// A node with the member `foo`, and `n` members on the ports 1, 2, …. Of the latter, one third has
     /// failed and one third has left.
-    fn crowd(n: u16) -> Self {
+    fn with_members(n: u16) -> Self {
         let mut bench = Self::new();
         bench.alive("foo");
         for port in 1..=n {
@@ -61,12 +61,12 @@ impl Bench {
     }
 
     /// Delivers a query. Returns the ports of the members that are asked to relay the ack.
-    fn helpers(&mut self, query: &serf::Query<'_>) -> BTreeSet<u16> {
+    fn relay_ports(&mut self, query: &serf::Query<'_>) -> BTreeSet<u16> {
         self.message(&encode(&serf::Query { flags: FLAG_ACK, ..query.clone() }));
         let posts = self.posts();
         assert_eq!(posts.iter().filter(|(to, _)| *to == foo()).count(), 1, "directly once");
         let mut helpers = BTreeSet::new();
-        for (port, header, answer) in wrapped(&posts) {
+        for (port, header, answer) in relay_requests(&posts) {
             assert_eq!((&*header.addr.ip, header.addr.port), (foo().host.as_bytes(), 7946));
             assert_eq!((header.addr.zone, header.dest_name), (&b""[..], &b"foo"[..]));
             assert_eq!((answer.from, answer.flags, answer.ltime), (&b"me"[..], FLAG_ACK, query.ltime));
@@ -79,9 +79,9 @@ impl Bench {
 // The sender of the query is not chosen either.
 #[test]
 fn relays_are_random_alive_members() {
-    let mut bench = Bench::crowd(90);
+    let mut bench = Bench::with_members(90);
     let draws: Vec<BTreeSet<u16>> =
-        (5..8).map(|ltime| bench.helpers(&serf::Query { relay_factor: 3, ..wire(ltime) })).collect();
+        (5..8).map(|ltime| bench.relay_ports(&serf::Query { relay_factor: 3, ..wire(ltime) })).collect();
     assert!(draws[0] != draws[1] && draws[1] != draws[2] && draws[0] != draws[2], "{draws:?}");
     for draw in &draws {
         assert_eq!(draw.len(), 3);
@@ -89,11 +89,11 @@ fn relays_are_random_alive_members() {
     }
     assert_eq!(bench.node.stats().relays_asked, 9);
     // In a small cluster, all suitable members are found.
-    let mut bench = Bench::crowd(6);
+    let mut bench = Bench::with_members(6);
     for ltime in 5..50 {
         let factor = 1 + (ltime % 2) as u8;
         assert_eq!(
-            bench.helpers(&serf::Query { relay_factor: factor, ..wire(ltime) }).len(),
+            bench.relay_ports(&serf::Query { relay_factor: factor, ..wire(ltime) }).len(),
             usize::from(factor)
         );
     }
@@ -101,36 +101,36 @@ fn relays_are_random_alive_members() {
 
 #[test]
 fn relay_factor_of_at_least_the_member_count_disables_relays() {
-    let mut bench = Bench::crowd(6);
-    assert_eq!(bench.helpers(&serf::Query { relay_factor: 8, ..wire(5) }), [].into());
-    assert_eq!(bench.helpers(&serf::Query { relay_factor: 7, ..wire(6) }), [3, 6].into());
+    let mut bench = Bench::with_members(6);
+    assert_eq!(bench.relay_ports(&serf::Query { relay_factor: 8, ..wire(5) }), [].into());
+    assert_eq!(bench.relay_ports(&serf::Query { relay_factor: 7, ..wire(6) }), [3, 6].into());
 }
 
 #[test]
 fn members_without_relay_support_are_not_asked() {
-    let mut bench = Bench::crowd(3);
+    let mut bench = Bench::with_members(3);
     for record in 0..bench.node.serf.table.len() {
         Arc::make_mut(&mut bench.node.serf.table[record].identity).versions[1] = 4;
     }
-    assert_eq!(bench.helpers(&serf::Query { relay_factor: 2, ..wire(5) }), [].into());
+    assert_eq!(bench.relay_ports(&serf::Query { relay_factor: 2, ..wire(5) }), [].into());
 }
 
 #[test]
 fn response_too_long_for_relay_is_sent_directly() {
-    let mut bench = Bench::crowd(6);
+    let mut bench = Bench::with_members(6);
     for (ltime, len, relays) in [(5, 800, 1), (6, 980, 0)] {
         bench.message(&encode(&serf::Query { relay_factor: 1, ..wire(ltime) }));
-        let query = bench.asked().remove(0);
+        let query = bench.received_queries().remove(0);
         assert_eq!(bench.respond(&query, &vec![0; len]), Ok(()));
         let posts = bench.posts();
-        assert_eq!((posts.len(), wrapped(&posts).len()), (1 + relays, relays));
+        assert_eq!((posts.len(), relay_requests(&posts).len()), (1 + relays, relays));
     }
     assert_eq!(bench.node.stats().dropped_relays, 1);
 }
 
 #[test]
 fn relay_requests_are_rate_limited() {
-    let mut bench = Bench::crowd(600);
+    let mut bench = Bench::with_members(600);
     let mut sent = 0;
     for ltime in 5..105 {
         bench.message(&encode(&serf::Query { relay_factor: 255, flags: FLAG_ACK, ..wire(ltime) }));
@@ -139,7 +139,7 @@ fn relay_requests_are_rate_limited() {
     assert!(sent < 1200, "{sent} datagrams");
     assert!(bench.node.stats().dropped_relays > 0);
     bench.wait(SECOND);
-    assert!(bench.helpers(&serf::Query { relay_factor: 255, ..wire(200) }).len() > 100);
+    assert!(bench.relay_ports(&serf::Query { relay_factor: 255, ..wire(200) }).len() > 100);
 }
 
 #[test]

@@ -1,5 +1,4 @@
-//! Recording the state of a node, and restoring it after a restart. The snapshot file is a vector of bytes
-//! here.
+//! Recording the state of a node, and restoring it after a restart. The snapshot file is a vector of bytes here.
 
 use alloc::format;
 use alloc::string::String;
