@@ -3,13 +3,12 @@
 //! One task follows the loop in [`serfdom_proto::swim::machine`]: wait, feed, drain. It sleeps until input
 //! arrives or the machine's deadline is reached. It has no interval of its own.
 //!
-//! Each iteration checks all sources in a fixed order, each up to a limit: requests of the program, streams,
-//! datagrams, the deadline. So a flood of packets delays neither a leave nor a probe, and a program with many
-//! requests does not keep its node from receiving. The deadline comes last, because a timeout must not count an
-//! ack as missing that is already in the socket buffer. If the driver is late for a deadline, because the process
-//! was stopped or starved, it first reads more datagrams than usual.
+//! Each iteration checks all sources in a fixed order, each up to a limit: requests of the program, streams, datagrams,
+//! the deadline. So a flood of packets delays neither a leave nor a probe, and many requests do not keep a node from
+//! receiving. The deadline comes last, because a timeout must not count an ack as missing that is already in the socket
+//! buffer. A driver that is late, because the process was stopped or starved, first reads more datagrams than usual.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
@@ -18,20 +17,20 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serfdom_proto::swim::{
-    Histogram, Input, Instant, LogLimiter, Machine, Notice, Output, Reason, Severity, StreamEvent, StreamId,
-    Topic, Transmit,
+    CommandId, Histogram, Input, Instant, LogLimiter, Machine, Notice, Output, Reason, Severity, StreamEvent,
+    StreamId, Topic, Transmit,
 };
-use tokio::sync::mpsc;
+use tokio::sync::oneshot;
 
-use crate::handle::{Local, Request, Shared};
+use crate::handle::{CommandResult, Handle, Requests, Shared};
 use crate::net::{Datagrams, would_block};
-use crate::runtime::{Alarm, Runtime};
+use crate::runtime::Alarm;
 use crate::streams::{Report, Streams};
 use crate::transport::Sockets;
 use crate::{Effect, Service, error_text};
 
-/// Limit for the requests, the stream reports and the datagrams that one iteration handles, for each of them.
-/// Reading several datagrams saves wake-ups under load. The limit keeps an iteration to about a millisecond.
+/// Limit for the requests, for the stream reports and for the datagrams of one iteration. Reading several datagrams
+/// saves wake-ups under load. The limit keeps an iteration to about a millisecond.
 const INPUTS_PER_TURN: usize = 64;
 /// A driver that is this late for a deadline reads more datagrams than usual first.
 const LATE: Duration = Duration::from_millis(100);
@@ -42,8 +41,7 @@ const STALL: Duration = Duration::from_millis(500);
 const CATCH_UP_BURSTS: usize = 64;
 /// Size of the receive buffer. The largest possible datagram fits.
 const DATAGRAM_MAX: usize = 64 << 10;
-/// Limit for the datagrams that wait until the kernel accepts more. Beyond it the oldest is dropped, because
-/// gossip repeats messages.
+/// Limit for the datagrams that wait for the kernel. Beyond it the oldest is dropped, because gossip repeats messages.
 const UNSENT_MAX: usize = 1024;
 /// Pause after a failed receive or accept. It doubles with each failure, up to [`PAUSE_MAX`].
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -82,21 +80,11 @@ pub struct DriverStats {
     pub round_time: Histogram,
 }
 
-/// The task of a node.
+/// The task of a node, with its sockets and timers.
 pub(crate) struct Driver<S: Service> {
-    io: Io,
-    local: Local<S>,
-    shared: Arc<Shared<S::Machine>>,
-    /// Dropped last, which notifies the handles that the driver has stopped.
-    requests: mpsc::UnboundedReceiver<Request<S>>,
-}
-
-/// The sockets and timers of a driver.
-struct Io {
     streams: Streams,
     datagrams: Box<dyn Datagrams>,
-    /// Receive buffer for datagrams.
-    buffer: Box<[u8]>,
+    receive_buffer: Box<[u8]>,
     /// Datagrams that wait until the kernel accepts more.
     unsent: VecDeque<Transmit>,
     alarm: Pin<Box<dyn Alarm>>,
@@ -111,26 +99,25 @@ struct Io {
     receive_retry_at: Option<Instant>,
     receive_pause: Duration,
     log_limiter: LogLimiter,
-    /// Lines for the log. They are written after the lock is released, because the logger may be code of the
-    /// program.
+    /// Lines for the log. They are written after the lock is released, because the logger may be the program's code.
     notices: Vec<Notice>,
     stats: DriverStats,
+    pub(crate) service: S,
+    /// The callers that wait for the outcomes of their commands.
+    pub(crate) callers: HashMap<CommandId, oneshot::Sender<CommandResult<S>>>,
+    pub(crate) must_stop: bool,
+    shared: Arc<Shared<S::Machine>>,
+    /// Dropped last, which notifies the handles that the driver has stopped.
+    requests: Requests<S>,
 }
 
 impl<S: Service> Driver<S> {
-    /// Runs the service in a task.
-    pub(crate) fn spawn(
-        local: Local<S>,
-        shared: Arc<Shared<S::Machine>>,
-        requests: mpsc::UnboundedReceiver<Request<S>>,
-        sockets: Sockets,
-        runtime: &Arc<dyn Runtime>,
-    ) {
-        let Sockets { datagrams, listener, dialer, .. } = sockets;
-        let io = Io {
-            streams: Streams::new(runtime.clone(), listener, dialer),
-            datagrams,
-            buffer: vec![0; DATAGRAM_MAX].into(),
+    pub(crate) fn spawn(handle: &Handle<S>, service: S, requests: Requests<S>, sockets: Sockets) {
+        let runtime = &handle.runtime;
+        let mut driver = Self {
+            streams: Streams::new(runtime.clone(), sockets.listener, sockets.dialer),
+            datagrams: sockets.datagrams,
+            receive_buffer: vec![0; DATAGRAM_MAX].into(),
             unsent: VecDeque::new(),
             alarm: runtime.alarm(std::time::Instant::now()),
             alarm_at: None,
@@ -142,69 +129,69 @@ impl<S: Service> Driver<S> {
             log_limiter: LogLimiter::default(),
             notices: Vec::new(),
             stats: DriverStats::default(),
+            service,
+            callers: HashMap::new(),
+            must_stop: false,
+            shared: handle.shared.clone(),
+            requests,
         };
-        let mut driver = Self { io, local, shared, requests };
         // The first subscriber gets the first events now. Later subscribers must not get them.
-        driver.step(Io::finish_turn);
+        driver.step(Self::finish_turn);
         runtime.spawn(Box::pin(driver.run()));
     }
 
     async fn run(mut self) {
         while self.turn().await {
-            // Under a flood of packets this loop never waits, and the program's own tasks may share the
-            // thread.
+            // Under a flood of packets this loop never waits, and the program's own tasks may share the thread.
             yield_now().await;
         }
-        self.step(|io, local, machine| {
-            local.service.before_end(machine);
-            io.drain(local, machine);
-            local.service.after_turn(machine, io.stats);
+        self.step(|driver, machine| {
+            driver.service.before_end(machine);
+            driver.drain(machine);
+            driver.service.after_turn(machine, driver.stats);
         });
         // Variables are dropped in reverse order, also if the runtime drops this task.
-        let Self { mut requests, local, io, .. } = self;
-        io.datagrams.close().await;
-        io.streams.stop().await;
-        drop(local);
+        let Self { mut requests, callers, service, streams, datagrams, .. } = self;
+        datagrams.close().await;
+        streams.stop().await;
+        drop((service, callers));
         // Also drop requests that are being sent right now. Their callers would wait forever.
         requests.close();
         while requests.recv().await.is_some() {}
     }
 
     /// Runs a part of an iteration under the lock. Returns false if the driver must stop.
-    fn step(&mut self, step: impl FnOnce(&mut Io, &mut Local<S>, &mut S::Machine)) -> bool {
-        let Self { io, local, shared, .. } = self;
-        shared.lock(|machine| step(io, local, machine));
-        *shared.stats.lock() = io.stats;
-        std::mem::take(&mut io.notices).iter().for_each(log);
-        !local.is_finished
+    fn step(&mut self, step: impl FnOnce(&mut Self, &mut S::Machine)) -> bool {
+        self.shared.clone().lock(|machine| step(self, machine));
+        *self.shared.stats.lock() = self.stats;
+        std::mem::take(&mut self.notices).iter().for_each(log);
+        !self.must_stop
     }
 
     /// Waits for input and feeds it to the machine. Returns false when the driver must stop.
     async fn turn(&mut self) -> bool {
         let mut requests = Vec::new();
-        let mut report =
-            poll_fn(|cx| match self.requests.poll_recv_many(cx, &mut requests, INPUTS_PER_TURN) {
-                Poll::Ready(_) => Poll::Ready(None),
-                Poll::Pending => self.io.poll_input(cx),
-            })
-            .await;
-        self.io.stats.wakes += 1;
-        let (now, due) = (now(), self.io.due);
+        let input = poll_fn(|cx| match self.requests.poll_recv_many(cx, &mut requests, INPUTS_PER_TURN) {
+            Poll::Ready(_) => Poll::Ready(None),
+            Poll::Pending => self.poll_input(cx),
+        });
+        let mut report = input.await;
+        self.stats.wakes += 1;
+        let now = now();
         // A deadline can lie in the past when the machine sets it. That is no stall.
-        let previous = std::mem::replace(&mut self.io.woke_at, now);
-        self.io.stats.stalls += u64::from(due.is_some_and(|due| due.max(previous) + STALL < now));
-        let mut bursts = if due.is_some_and(|due| due + LATE <= now) { CATCH_UP_BURSTS } else { 1 };
+        self.stats.stalls += u64::from(self.due.is_some_and(|due| due.max(self.woke_at) + STALL < now));
+        self.woke_at = now;
+        let mut bursts = if self.due.is_some_and(|due| due + LATE <= now) { CATCH_UP_BURSTS } else { 1 };
         loop {
             bursts -= 1;
-            let keeps_running = self.step(|io, local, machine| {
-                requests.drain(..).for_each(|request| request(local, machine));
-                io.reports(machine, report.take());
-                let may_have_more = io.receive(machine);
-                if may_have_more && bursts > 0 {
-                    return io.drain(local, machine);
+            let keeps_running = self.step(|driver, machine| {
+                requests.drain(..).for_each(|request| request(driver, machine));
+                driver.reports(machine, report.take());
+                if driver.receive(machine) && bursts > 0 {
+                    return driver.drain(machine);
                 }
                 bursts = 0;
-                io.finish_turn(local, machine);
+                driver.finish_turn(machine);
             });
             if !keeps_running || bursts == 0 {
                 return keeps_running;
@@ -212,9 +199,7 @@ impl<S: Service> Driver<S> {
             yield_now().await;
         }
     }
-}
 
-impl Io {
     fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<Option<Report>> {
         // Runtimes round timers up to milliseconds, so check the clock too.
         if self.alarm_at.is_some_and(|at| at <= now() || self.alarm.as_mut().poll(cx).is_ready()) {
@@ -231,7 +216,7 @@ impl Io {
     }
 
     /// Feeds the first report of a stream, and those that are waiting, to the machine.
-    fn reports<M: Machine>(&mut self, machine: &mut M, mut first: Option<Report>) {
+    fn reports(&mut self, machine: &mut S::Machine, mut first: Option<Report>) {
         let mut random = [0; 8];
         if getrandom::fill(&mut random).is_ok() {
             machine.add_entropy(random);
@@ -250,24 +235,23 @@ impl Io {
         }
     }
 
-    fn stream_event<M: Machine>(&mut self, machine: &mut M, id: StreamId, event: StreamEvent<'_>) {
+    fn stream_event(&mut self, machine: &mut S::Machine, id: StreamId, event: StreamEvent<'_>) {
         if self.streams.is_open(id, &event) {
             machine.handle(now(), Input::Stream { id, event });
         }
     }
 
-    /// Feeds waiting datagrams to the machine. Returns true if it reached the limit, so that more may be
-    /// waiting.
-    fn receive<M: Machine>(&mut self, machine: &mut M) -> bool {
+    /// Feeds waiting datagrams to the machine. Returns true if it reached the limit, so that more may be waiting.
+    fn receive(&mut self, machine: &mut S::Machine) -> bool {
         if self.receive_retry_at.is_some_and(|at| now() < at) {
             return false;
         }
         self.receive_retry_at = None;
         for _ in 0..INPUTS_PER_TURN {
-            match self.datagrams.try_receive(&mut self.buffer) {
+            match self.datagrams.try_receive(&mut self.receive_buffer) {
                 Ok((len, from)) => {
                     self.receive_pause = PAUSE_MIN;
-                    let bytes = &mut self.buffer[..len];
+                    let bytes = &mut self.receive_buffer[..len];
                     let input = match self.datagrams.certificate() {
                         Some(certificate) => Input::CertifiedDatagram { from, certificate, bytes },
                         None => Input::Datagram { from, bytes },
@@ -275,15 +259,12 @@ impl Io {
                     machine.handle(now(), input);
                 }
                 Err(error) if would_block(&error) => return false,
-                // Some systems report here that an earlier datagram could not be delivered. The socket still
-                // works.
+                // Some systems report here that an earlier datagram could not be delivered. The socket still works.
                 Err(error) if is_delivery_error(&error) => {}
                 Err(error) => {
                     self.stats.receive_errors += 1;
-                    self.log_error(format!(
-                        "Error reading UDP packet: {}",
-                        error_text::call("recvfrom", &error)
-                    ));
+                    let cause = error_text::call("recvfrom", &error);
+                    self.log_error(format!("Error reading UDP packet: {cause}"));
                     self.receive_retry_at = Some(now() + self.receive_pause);
                     self.receive_pause = (self.receive_pause * 2).min(PAUSE_MAX);
                     return false;
@@ -294,7 +275,7 @@ impl Io {
     }
 
     /// Ends an iteration: runs the machine if its deadline has passed, and handles its output.
-    fn finish_turn<S: Service>(&mut self, local: &mut Local<S>, machine: &mut S::Machine) {
+    fn finish_turn(&mut self, machine: &mut S::Machine) {
         let began = now();
         let is_due = self.due.is_some_and(|due| due <= began);
         let is_round = is_due && self.reason == Reason::Gossip;
@@ -302,25 +283,25 @@ impl Io {
             machine.handle(began, Input::Timeout);
         }
         self.send(machine);
-        self.drain(local, machine);
+        self.drain(machine);
         if is_round {
             self.stats.round_time.record(now().since(began));
         }
-        local.service.after_turn(machine, self.stats);
+        self.service.after_turn(machine, self.stats);
     }
 
     /// Handles all output of the machine.
-    fn drain<S: Service>(&mut self, local: &mut Local<S>, machine: &mut S::Machine) {
+    fn drain(&mut self, machine: &mut S::Machine) {
         loop {
             match machine.poll() {
                 Output::Datagram(transmit) => self.transmit(machine, transmit),
                 Output::Stream { id, action } => self.streams.act(id, action),
-                Output::Event(event) => match local.service.on_event(event) {
+                Output::Event(event) => match self.service.on_event(event) {
                     Effect::None => {}
                     Effect::Log(notice) => self.notices.push(notice),
                     // The caller may have stopped waiting.
-                    Effect::Complete(id, outcome) => _ = local.callers.remove(&id).map(|it| it.send(outcome)),
-                    Effect::Stop => local.is_finished = true,
+                    Effect::Complete(id, result) => _ = self.callers.remove(&id).map(|to| to.send(result)),
+                    Effect::Stop => self.must_stop = true,
                 },
                 Output::Timeout(due, reason) => {
                     (self.due, self.reason) = (due, reason);
@@ -341,7 +322,7 @@ impl Io {
         self.alarm_at = at.and(next);
     }
 
-    fn transmit<M: Machine>(&mut self, machine: &mut M, transmit: Transmit) {
+    fn transmit(&mut self, machine: &mut S::Machine, transmit: Transmit) {
         self.unsent.push_back(transmit);
         if self.unsent.len() == 1 {
             self.send(machine);
@@ -352,7 +333,7 @@ impl Io {
     }
 
     /// Hands waiting datagrams to the kernel, in their order, until it accepts no more.
-    fn send<M: Machine>(&mut self, machine: &mut M) {
+    fn send(&mut self, machine: &mut S::Machine) {
         while let Some(transmit) = self.unsent.pop_front() {
             let Transmit { to, node, bytes } = &transmit;
             match self.datagrams.try_send(to, node.as_ref(), bytes) {
@@ -361,8 +342,8 @@ impl Io {
                 // The machine's probes detect unreachable members.
                 Err(error) => {
                     self.stats.send_errors += 1;
-                    let why = error_text::call("sendto", &error);
-                    self.log_error(format!("Failed to send UDP packet to {to}: {why}"));
+                    let cause = error_text::call("sendto", &error);
+                    self.log_error(format!("Failed to send UDP packet to {to}: {cause}"));
                 }
             }
             machine.recycle(transmit.bytes);
@@ -371,8 +352,8 @@ impl Io {
 
     /// Logs a failed send or receive, at most one in 10 seconds.
     fn log_error(&mut self, text: String) {
-        let admitted = self.log_limiter.admit(now(), 1);
-        self.notices.extend(admitted.map(|it| Notice::new(Severity::Error, Topic::BadPacket, text, it)));
+        let notice = |suppressed| Notice::new(Severity::Error, Topic::BadPacket, text, suppressed);
+        self.notices.extend(self.log_limiter.admit(now(), 1).map(notice));
     }
 }
 

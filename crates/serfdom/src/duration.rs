@@ -27,19 +27,11 @@ impl GoDuration {
     }
 
     /// The duration in nanoseconds.
-    #[must_use]
     pub const fn as_nanos(self) -> i64 {
         self.0
     }
 
-    /// Whether the duration is zero. For most settings this means "not set".
-    #[must_use]
-    pub const fn is_zero(self) -> bool {
-        self.0 == 0
-    }
-
     /// Converts to a [`Duration`]. A negative duration becomes zero.
-    #[must_use]
     pub const fn to_std(self) -> Duration {
         if self.0 < 0 { Duration::ZERO } else { Duration::from_nanos(self.0.unsigned_abs()) }
     }
@@ -55,54 +47,44 @@ impl FromStr for GoDuration {
     type Err = DurationError;
 
     fn from_str(text: &str) -> Result<Self, DurationError> {
-        let invalid = || DurationError(format!("invalid duration {}", quoted(text)));
+        let error = |problem: &str| DurationError(format!("{problem} duration {}", quoted(text)));
         let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
         if rest == "0" {
             return Ok(Self(0));
         }
         if rest.is_empty() {
-            return Err(invalid());
+            return Err(error("invalid"));
         }
         let mut total: i128 = 0;
         while !rest.is_empty() {
             let (whole, tail) = split_digits(rest);
             let (fraction, tail) = tail.strip_prefix('.').map_or(("", tail), split_digits);
             if whole.is_empty() && fraction.is_empty() {
-                return Err(invalid());
+                return Err(error("invalid"));
             }
             let unit_len = tail.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(tail.len());
-            let (unit, tail) = tail.split_at(unit_len);
-            if unit.is_empty() {
-                return Err(DurationError(format!("missing unit in duration {}", quoted(text))));
-            }
-            let scale = scale_of(unit).ok_or_else(|| {
-                DurationError(format!("unknown unit {} in duration {}", quoted(unit), quoted(text)))
-            })?;
-            total = total.saturating_add(scaled(whole, fraction, scale).ok_or_else(invalid)?);
-            rest = tail;
+            let scale = match &tail[..unit_len] {
+                "ns" => 1,
+                // The micro sign and the Greek letter mu look alike, and both are in use.
+                "us" | "\u{b5}s" | "\u{3bc}s" => MICROSECOND,
+                "ms" => MILLISECOND,
+                "s" => SECOND,
+                "m" => MINUTE,
+                "h" => HOUR,
+                "" => return Err(error("missing unit in")),
+                unit => return Err(error(&format!("unknown unit {} in", quoted(unit)))),
+            };
+            total = total.saturating_add(scaled(whole, fraction, scale).ok_or_else(|| error("invalid"))?);
+            rest = &tail[unit_len..];
         }
         let total = if text.starts_with('-') { -total } else { total };
-        i64::try_from(total).map(Self).map_err(|_| invalid())
+        i64::try_from(total).map(Self).map_err(|_| error("invalid"))
     }
 }
 
 /// Splits a text after its leading digits.
 fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
-}
-
-/// The length of a unit in nanoseconds.
-fn scale_of(unit: &str) -> Option<u64> {
-    Some(match unit {
-        "ns" => 1,
-        // The micro sign and the Greek letter mu look alike, and both are in use.
-        "us" | "\u{b5}s" | "\u{3bc}s" => MICROSECOND,
-        "ms" => MILLISECOND,
-        "s" => SECOND,
-        "m" => MINUTE,
-        "h" => HOUR,
-        _ => return None,
-    })
 }
 
 /// `whole.fraction` times `scale`, truncated to nanoseconds. `None` if the number is too large.
@@ -117,6 +99,7 @@ fn scaled(whole: &str, fraction: &str, scale: u64) -> Option<i128> {
 impl fmt::Display for GoDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nanos = self.0.unsigned_abs();
+        let seconds = || decimal(nanos % MINUTE, SECOND);
         f.write_str(if self.0 < 0 { "-" } else { "" })?;
         // Below a second, the largest unit with a whole part is used. From a second on, h, m and s are used.
         match nanos {
@@ -124,15 +107,9 @@ impl fmt::Display for GoDuration {
             1..MICROSECOND => write!(f, "{nanos}ns"),
             MICROSECOND..MILLISECOND => write!(f, "{}\u{b5}s", decimal(nanos, MICROSECOND)),
             MILLISECOND..SECOND => write!(f, "{}ms", decimal(nanos, MILLISECOND)),
-            SECOND.. => {
-                if nanos >= HOUR {
-                    write!(f, "{}h", nanos / HOUR)?;
-                }
-                if nanos >= MINUTE {
-                    write!(f, "{}m", nanos % HOUR / MINUTE)?;
-                }
-                write!(f, "{}s", decimal(nanos % MINUTE, SECOND))
-            }
+            SECOND..MINUTE => write!(f, "{}s", seconds()),
+            MINUTE..HOUR => write!(f, "{}m{}s", nanos / MINUTE, seconds()),
+            HOUR.. => write!(f, "{}h{}m{}s", nanos / HOUR, nanos % HOUR / MINUTE, seconds()),
         }
     }
 }
@@ -146,16 +123,12 @@ fn decimal(nanos: u64, unit: u64) -> String {
 
 /// Quotes a text as Go does: bytes that are not printable ASCII become `\x` escapes.
 fn quoted(text: &str) -> String {
-    let mut out = String::from("\"");
-    for byte in text.bytes() {
-        match byte {
-            b'"' | b'\\' => out.extend(['\\', char::from(byte)]),
-            b' '..=0x7f => out.push(char::from(byte)),
-            _ => out.push_str(&format!("\\x{byte:02x}")),
-        }
-    }
-    out.push('"');
-    out
+    let escape = |byte| match byte {
+        b'"' | b'\\' => format!("\\{}", char::from(byte)),
+        b' '..=0x7f => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    format!("\"{}\"", text.bytes().map(escape).collect::<String>())
 }
 
 #[cfg(test)]

@@ -3,17 +3,10 @@
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
 
-/// A connection that could not be made: `dial tcp 127.0.0.1:7946: connect: connection refused`.
-pub(crate) fn dial(to: impl std::fmt::Display, error: &Error) -> String {
-    format!("dial tcp {to}: {}", call("connect", error))
-}
-
 /// A connection that broke: `read tcp 127.0.0.1:40000->127.0.0.1:7946: read: connection reset by peer`.
-pub(crate) fn broken(what: &str, ends: Option<(SocketAddr, SocketAddr)>, error: &Error) -> String {
-    match ends {
-        Some((ours, theirs)) => format!("{what} tcp {ours}->{theirs}: {}", call(what, error)),
-        None => format!("{what} tcp: {}", call(what, error)),
-    }
+pub(crate) fn broken(name: &str, ends: Option<(SocketAddr, SocketAddr)>, error: &Error) -> String {
+    let ends = ends.map_or_else(String::new, |(local, peer)| format!(" {local}->{peer}"));
+    format!("{name} tcp{ends}: {}", call(name, error))
 }
 
 /// The text of an error of a system call. Errors of this library are not prefixed with the call.
@@ -28,7 +21,7 @@ pub(crate) fn call(name: &str, error: &Error) -> String {
 /// The text of an error of the resolver: `no such host` for an unknown name.
 pub(crate) fn lookup(error: &Error) -> String {
     let text = error.to_string();
-    let why = text.strip_prefix("failed to lookup address information: ").unwrap_or(&text);
+    let cause = text.strip_prefix("failed to lookup address information: ").unwrap_or(&text);
     let unknown = [
         "Name or service not known",
         "nodename nor servname",
@@ -36,11 +29,8 @@ pub(crate) fn lookup(error: &Error) -> String {
         "Name does not resolve",
         "Name has no usable address",
     ];
-    if unknown.iter().any(|unknown| why.starts_with(unknown)) {
-        "no such host".to_owned()
-    } else {
-        plain(why)
-    }
+    let is_unknown = unknown.iter().any(|prefix| cause.starts_with(prefix));
+    if is_unknown { "no such host".to_owned() } else { plain(cause) }
 }
 
 /// The text of a system error. Common errors have the same text on every system.
@@ -95,12 +85,12 @@ mod tests {
 
     #[test]
     fn unknown_name_is_no_such_host() {
-        let said =
+        let text_of =
             |text: &str| lookup(&Error::other(format!("failed to lookup address information: {text}")));
         for unknown in ["Name or service not known", "Name does not resolve", "Name has no usable address"] {
-            assert_eq!(said(unknown), "no such host");
+            assert_eq!(text_of(unknown), "no such host");
         }
-        assert_eq!(said("Temporary failure in name resolution"), "temporary failure in name resolution");
+        assert_eq!(text_of("Temporary failure in name resolution"), "temporary failure in name resolution");
     }
 
     #[test]

@@ -2,87 +2,50 @@
 #![cfg_attr(not(unix), allow(unused_variables, unused_mut, reason = "modes and owners exist only on Unix"))]
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::path::Path;
-use std::time::Duration;
-
-use tokio::sync::watch;
-
-use crate::runtime::{Runtime, timeout};
-
+use std::io::{self, ErrorKind, Write};
 #[cfg(unix)]
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::Path;
 
-/// How long the shutdown of a node waits for each of its files.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Notifies when the writer of a file has ended, with all writes done.
-#[derive(Debug)]
-pub(crate) struct Flushed {
-    pub(crate) file: &'static str,
-    /// The writer drops the sender when it ends.
-    pub(crate) ended: watch::Receiver<()>,
-}
-
-impl Flushed {
-    /// Waits for the end of the writer, at most [`FLUSH_TIMEOUT`].
-    pub(crate) async fn wait(&self, runtime: &dyn Runtime) {
-        if timeout(runtime, FLUSH_TIMEOUT, self.ended.clone().changed()).await.is_none() {
-            log::error!(target: "serf", "timed out writing the {}: its last changes may be missing", self.file);
-        }
-    }
-}
-
-/// Replaces the content of a file atomically: readers see either the old or the new content, even after a
-/// crash. A new file can be read by its owner only. An existing file keeps its mode and owner. A symbolic
-/// link stays a link.
+/// Replaces the content of a file atomically: readers see either the old or the new content, even after a crash. A new
+/// file can be read by its owner only. An existing file keeps its mode and owner. A symbolic link stays a link.
 ///
 /// If the file cannot be replaced, it is overwritten in place. This happens if the directory is not writable,
 /// the file has another owner, or it is a mount point. Only such a file may be written in part after an error.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    write(path, content, 0)
+    replace_revoking(path, content, 0)
 }
 
-/// Like [`replace`], for a file with secrets. An existing file keeps the permissions of its owner and group;
-/// all other users lose theirs.
-pub(crate) fn replace_secret(path: &Path, content: &[u8]) -> io::Result<()> {
-    write(path, content, 0o007)
-}
-
-/// Replaces a file. If it exists, it loses the permissions `revoked`.
-fn write(path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
-    let is_new = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
-    let path =
-        fs::canonicalize(path).or_else(|error| if is_new(&error) { Ok(path.into()) } else { Err(error) })?;
-    let mut temporary = path.clone().into_os_string();
-    temporary.push(format!(".tmp.{}", std::process::id()));
-    let temporary = Path::new(&temporary);
-    let replaced = write_new(temporary, &path, content, revoked).and_then(|()| fs::rename(temporary, &path));
-    if let Err(error) = replaced {
+/// Like [`replace`], but an existing file loses the permissions `revoked`.
+pub(crate) fn replace_revoking(path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
+    let path = match fs::canonicalize(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => path.into(),
+        target => target?,
+    };
+    let mut temporary = path.clone();
+    temporary.as_mut_os_string().push(format!(".tmp.{}", std::process::id()));
+    let written = write_new(&temporary, &path, content, revoked);
+    if let Err(error) = written.and_then(|()| fs::rename(&temporary, &path)) {
         drop(fs::remove_file(temporary));
-        return if allows_overwrite(&error) { overwrite(&path, content, revoked) } else { Err(error) };
+        return if allows_overwrite(error.kind()) { overwrite(&path, content, revoked) } else { Err(error) };
     }
     // Even if this fails, the file has its old or its new content after a power failure.
     let _ = sync_directory(&path);
     Ok(())
 }
 
-/// The permissions `old` without those in `revoked`. Other systems than Unix have no such permissions.
-fn revoke(old: fs::Permissions, revoked: u32) -> fs::Permissions {
+/// Removes the permissions in `revoked`. Other systems than Unix have no such permissions.
+fn revoke(mut permissions: fs::Permissions, revoked: u32) -> fs::Permissions {
     #[cfg(unix)]
-    let old = PermissionsExt::from_mode(old.mode() & !revoked);
-
-    old
+    permissions.set_mode(permissions.mode() & !revoked);
+    permissions
 }
 
 /// Whether the file may still be writable in place. That is the case if its directory or owner belongs to
 /// another user, no file can be created beside it, or it is a mount point, as in containers.
-fn allows_overwrite(error: &io::Error) -> bool {
-    use io::ErrorKind::*;
-    matches!(
-        error.kind(),
-        PermissionDenied | ReadOnlyFilesystem | ResourceBusy | CrossesDevices | InvalidFilename
-    )
+fn allows_overwrite(kind: ErrorKind) -> bool {
+    use ErrorKind::{CrossesDevices, InvalidFilename, PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+    matches!(kind, PermissionDenied | ReadOnlyFilesystem | ResourceBusy | CrossesDevices | InvalidFilename)
 }
 
 fn write_new(temporary: &Path, path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
@@ -137,12 +100,13 @@ pub(crate) fn with_mode(mode: u32) -> OpenOptions {
 
 /// Waits until the name of a file is on the disk, so that it survives a power failure. Only Unix supports this.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    let directory = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
+    let directory = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     // A writable directory may not be readable, and some file systems cannot sync directories.
     let Some(directory) = File::open(directory).ok().filter(|_| cfg!(unix)) else { return Ok(()) };
-    let is_unsupported = |kind| matches!(kind, io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported);
+    let is_unsupported = |kind| matches!(kind, ErrorKind::InvalidInput | ErrorKind::Unsupported);
     directory.sync_all().or_else(|error| if is_unsupported(error.kind()) { Ok(()) } else { Err(error) })
 }
+
 #[cfg(all(test, unix))]
 mod tests {
     use std::os::unix::fs::{chown, symlink};
@@ -172,12 +136,12 @@ mod tests {
         // The second name is as long as possible, so there is no room for a temporary file beside it.
         for name in ["ring", &"x".repeat(255)] {
             let path = directory.path().join(name);
-            replace_secret(&path, b"one").expect("written");
+            replace_revoking(&path, b"one", 0o007).expect("written");
             assert_eq!(mode(&path), 0o600, "a new file");
             for (before, after) in [(0o666, 0o660), (0o644, 0o640), (0o640, 0o640), (0o400, 0o400)] {
                 fs::set_permissions(&path, fs::Permissions::from_mode(before)).expect("changed");
                 // Only root can write to a file without write permission.
-                if replace_secret(&path, b"two").is_ok() {
+                if replace_revoking(&path, b"two", 0o007).is_ok() {
                     assert_eq!(mode(&path), after, "{before:o}");
                 }
             }
@@ -208,10 +172,10 @@ mod tests {
         replace(&path, b"new").expect("written");
         assert_eq!(fs::read(&path).expect("read"), b"new");
         assert_eq!(fs::metadata(&path).expect("it exists").ino(), before);
-        for kind in [io::ErrorKind::ResourceBusy, io::ErrorKind::ReadOnlyFilesystem] {
-            assert!(allows_overwrite(&kind.into()), "{kind}");
+        for kind in [ErrorKind::ResourceBusy, ErrorKind::ReadOnlyFilesystem] {
+            assert!(allows_overwrite(kind), "{kind}");
         }
-        assert!(!allows_overwrite(&io::ErrorKind::StorageFull.into()));
+        assert!(!allows_overwrite(ErrorKind::StorageFull));
     }
 
     #[test]

@@ -5,28 +5,26 @@
 //! iteration. So a program can send requests from callbacks, and while it holds locks of its own.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use derive_more::Deref;
 use parking_lot::{Mutex, ReentrantMutex};
 use serfdom_proto::swim::{self, CommandId, Input, Machine, Notice};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::driver::Driver;
-use crate::runtime::Runtime;
+use crate::driver::{self, Driver};
+use crate::resolve::resolve_all;
+use crate::runtime::{self, Runtime};
 use crate::transport::advertise;
-use crate::{Address, DriverStats, MembershipConfig, Name, Resolver, StartError, driver, runtime};
+use crate::{Address, DriverStats, JoinTargets, MembershipConfig, Name, Resolver, StartError};
 
 /// Handles the events of a state machine. Dropped when the driver stops.
 pub(crate) trait Service: Sized + Send + 'static {
     type Machine: Machine<Command: Send + 'static, Event: Send> + Send + 'static;
     /// The result of a command that succeeded.
     type Outcome: Send + 'static;
-    /// Why a command failed.
     type Error: From<Closed> + Send + 'static;
 
     fn on_event(&mut self, event: <Self::Machine as Machine>::Event) -> Effect<Self>;
@@ -41,7 +39,6 @@ pub(crate) trait Service: Sized + Send + 'static {
 /// What the driver does after an event.
 pub(crate) enum Effect<S: Service> {
     None,
-    /// Writes a line to the log.
     Log(Notice),
     /// Sends the outcome of a command to its caller.
     Complete(CommandId, CommandResult<S>),
@@ -49,8 +46,7 @@ pub(crate) enum Effect<S: Service> {
     Stop,
 }
 
-/// The node has stopped: it was shut down, its runtime was shut down, or it panicked. The call was not
-/// handled, or its result is lost.
+/// The node or its runtime was shut down, or the node panicked. The call was not handled, or its result is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the node was shut down")]
 pub struct Closed;
@@ -73,17 +69,10 @@ impl<M> Shared<M> {
     }
 }
 
-/// The part of a node that only its driver uses.
-pub(crate) struct Local<S: Service> {
-    pub(crate) service: S,
-    /// The callers that wait for the outcomes of their commands.
-    pub(crate) callers: HashMap<CommandId, oneshot::Sender<CommandResult<S>>>,
-    /// The driver must stop.
-    pub(crate) is_finished: bool,
-}
-
 /// A change of the node. It is dropped if the driver stops before it runs.
-pub(crate) type Request<S> = Box<dyn FnOnce(&mut Local<S>, &mut <S as Service>::Machine) + Send>;
+type Request<S> = Box<dyn FnOnce(&mut Driver<S>, &mut <S as Service>::Machine) + Send>;
+
+pub(crate) type Requests<S> = mpsc::UnboundedReceiver<Request<S>>;
 
 type Command<S> = <<S as Service>::Machine as Machine>::Command;
 
@@ -101,9 +90,9 @@ impl<S: Service> Clone for RequestSender<S> {
 impl<S: Service> RequestSender<S> {
     pub(crate) fn request(
         &self,
-        it: impl FnOnce(&mut Local<S>, &mut S::Machine) + Send + 'static,
+        request: impl FnOnce(&mut Driver<S>, &mut S::Machine) + Send + 'static,
     ) -> Result<(), Closed> {
-        self.0.send(Box::new(it)).map_err(|_| Closed)
+        self.0.send(Box::new(request)).map_err(|_| Closed)
     }
 
     /// Runs a command that has no outcome.
@@ -114,11 +103,11 @@ impl<S: Service> RequestSender<S> {
     /// Runs a command with a new ID and waits for its outcome.
     pub(crate) async fn command(&self, make: impl FnOnce(CommandId) -> Command<S>) -> CommandResult<S> {
         static LAST: AtomicU64 = AtomicU64::new(0);
-        let id = CommandId(LAST.fetch_add(1, Relaxed) + 1);
+        let id = CommandId(LAST.fetch_add(1, Ordering::Relaxed) + 1);
         let command = make(id);
         let (caller, outcome) = oneshot::channel();
-        self.request(move |local, machine| {
-            local.callers.insert(id, caller);
+        self.request(move |driver, machine| {
+            driver.callers.insert(id, caller);
             machine.handle(driver::now(), Input::Command(command));
         })?;
         outcome.await.map_err(|_| Closed)?
@@ -169,9 +158,15 @@ impl<S: Service> Handle<S> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let requests = RequestSender(sender);
         let service = service(requests.clone(), &runtime);
-        let local = Local { service, callers: HashMap::new(), is_finished: false };
-        Driver::spawn(local, shared.clone(), receiver, sockets, &runtime);
-        Ok(Arc::new(Self { requests, shared, runtime, resolver, event_queue, name, local_addr, advertise }))
+        let handle = Self { requests, shared, runtime, resolver, event_queue, name, local_addr, advertise };
+        Driver::spawn(&handle, service, receiver, sockets);
+        Ok(Arc::new(handle))
+    }
+
+    /// Resolves the addresses of a join. The default port is that of this node.
+    pub(crate) async fn resolve(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> JoinTargets {
+        let texts = addresses.into_iter().map(|address| address.as_ref().to_owned()).collect();
+        resolve_all(texts, self.local_addr.port(), &self.resolver, &self.runtime).await
     }
 
     /// Reads the machine, also after the node has stopped.
@@ -181,7 +176,7 @@ impl<S: Service> Handle<S> {
 
     /// Lets the driver run the waiting requests and then stop.
     fn stop(&self) {
-        let _ = self.request(|local, _| local.is_finished = true);
+        let _ = self.request(|driver, _| driver.must_stop = true);
     }
 
     /// Stops the node, and waits until its sockets are closed and its tasks have ended.
@@ -190,12 +185,10 @@ impl<S: Service> Handle<S> {
         self.closed().await;
     }
 
-    /// Whether the node has stopped.
     pub(crate) fn is_closed(&self) -> bool {
         self.requests.0.is_closed()
     }
 
-    /// Waits until the node has stopped.
     pub(crate) async fn closed(&self) {
         self.requests.0.closed().await;
     }

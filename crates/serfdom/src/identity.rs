@@ -5,8 +5,7 @@ use std::fmt;
 use std::hash::Hash;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use serfdom_proto::swim::Host;
 
@@ -15,8 +14,7 @@ use crate::{Address, Event, Member, MemberEvent, Name, Policies, QueryReply, Ref
 /// Limit for the bytes of a rejected name in a message.
 const SHOWN_MAX: usize = 128;
 
-/// The program's type for node names, such as a UUID, a public key or a number. It is the first parameter of
-/// [`crate::Serf`].
+/// The program's type for node names, such as a UUID, a public key or a number. It is `I` in [`crate::Serf`].
 ///
 /// The encoding must be canonical: `from_name(n)?.to_name() == n`. Names that do not round-trip are rejected,
 /// so two names never map to one identity. Names should have up to 128 letters, digits, dashes and dots, as
@@ -79,7 +77,7 @@ impl Identity for String {
     }
 
     fn from_name(name: &Name) -> Result<Self, ConversionError> {
-        String::from_utf8(name.as_bytes().to_vec()).map_err(|_| ConversionError::new("not valid UTF-8"))
+        Self::from_utf8(name.as_bytes().to_vec()).map_err(|_| ConversionError::new("not valid UTF-8"))
     }
 }
 
@@ -148,7 +146,6 @@ pub(crate) fn identity<I: Identity>(name: &Name) -> Result<I, ConversionError> {
 /// What the driver task needs to know of the program's types.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeTypes {
-    /// Whether a name can be converted.
     is_valid: fn(&Name) -> bool,
     /// The claims, queries and query responses that were rejected because of the program's types.
     rejected: Arc<AtomicU64>,
@@ -165,11 +162,11 @@ impl NodeTypes {
         policies.identity = Some(Arc::new(move |claim| {
             let address = Address::new(claim.host, claim.port);
             let invalid = match (identity::<I>(&claim.name.into()), A::from_address(&address)) {
-                (Err(why), _) => format!("name: {why}"),
-                (_, Err(why)) => format!("address {address}: {why}"),
+                (Err(error), _) => format!("name: {error}"),
+                (_, Err(error)) => format!("address {address}: {error}"),
                 _ => return other.as_ref().map_or(Ok(()), |other| other(claim)),
             };
-            counter.fetch_add(1, Relaxed);
+            counter.fetch_add(1, Ordering::Relaxed);
             let name = Name::from(&claim.name[..claim.name.len().min(SHOWN_MAX)]);
             Err(Refusal(format!("member '{name}' has an invalid {invalid}")))
         }));
@@ -179,12 +176,12 @@ impl NodeTypes {
     /// Whether a name can be converted. Counts the name if not.
     pub(crate) fn accept(&self, name: &Name) -> bool {
         let is_valid = (self.is_valid)(name);
-        self.rejected.fetch_add(u64::from(!is_valid), Relaxed);
+        self.rejected.fetch_add(u64::from(!is_valid), Ordering::Relaxed);
         is_valid
     }
 
     pub(crate) fn rejected(&self) -> u64 {
-        self.rejected.load(Relaxed)
+        self.rejected.load(Ordering::Relaxed)
     }
 }
 
@@ -211,11 +208,10 @@ pub(crate) fn event<I: Identity, A: NodeAddress>(event: &Event) -> Option<Event<
 }
 
 pub(crate) fn reply<I: Identity>(reply: QueryReply) -> Option<QueryReply<I>> {
+    let from = identity(reply.sender()).ok()?;
     match reply {
-        QueryReply::Ack { from } => Some(QueryReply::Ack { from: identity(&from).ok()? }),
-        QueryReply::Response { from, payload } => {
-            Some(QueryReply::Response { from: identity(&from).ok()?, payload })
-        }
+        QueryReply::Ack { .. } => Some(QueryReply::Ack { from }),
+        QueryReply::Response { payload, .. } => Some(QueryReply::Response { from, payload }),
         _ => None,
     }
 }
@@ -261,13 +257,13 @@ mod tests {
 
     #[test]
     fn names_round_trip_or_are_rejected() {
-        let back = |name: &[u8]| identity::<String>(&name.into()).map(|name| name.to_name());
+        let round_trip = |name: &[u8]| identity::<String>(&name.into()).map(|name| name.to_name());
         for name in ["", "web-1", "Hürbel", &"x".repeat(128)] {
             assert_eq!(identity::<Name>(&name.into()), Ok(name.into()));
-            assert_eq!(back(name.as_bytes()), Ok(name.into()));
+            assert_eq!(round_trip(name.as_bytes()), Ok(name.into()));
         }
         assert_eq!(identity::<Name>(&b"\xff"[..].into()), Ok(Name::from(&b"\xff"[..])));
-        assert_eq!(back(b"\xff").unwrap_err().to_string(), "not valid UTF-8");
+        assert_eq!(round_trip(b"\xff").unwrap_err().to_string(), "not valid UTF-8");
         for (name, number) in [
             ("0", Ok(0)),
             ("4294967295", Ok(u32::MAX)),
@@ -284,13 +280,12 @@ mod tests {
 
     #[test]
     fn addresses_round_trip_or_are_rejected() {
-        fn back<A: NodeAddress>(address: &Address) -> Option<String> {
+        fn round_trip<A: NodeAddress>(address: &Address) -> Option<String> {
             A::from_address(address).ok().map(|a| format!("{a} = {:?}", a.to_address().host.as_bytes().len()))
         }
         let v6 = "[fd00::1]:7946".parse::<SocketAddr>().unwrap().into();
         let mapped = Address::new(&Ipv6Addr::from_bits(0xffff_0a00_0001).octets(), 7946);
-        // Each row: the address, then the result for any IP address, IPv4 and IPv6, with the length on the
-        // wire.
+        // Each row: the address, then the result for any IP address, IPv4 and IPv6, with the length on the wire.
         for (address, ip, four, six) in [
             (Address::new(&[10, 0, 0, 1], 7946), Some("10.0.0.1:7946 = 4"), Some("10.0.0.1:7946 = 4"), None),
             (
@@ -303,9 +298,9 @@ mod tests {
             (Address::new(b"", 7946), None, None, None),
             (Address::new(&[1; 32], 7946), None, None, None),
         ] {
-            assert_eq!(back::<SocketAddr>(&address).as_deref(), ip, "{address}");
-            assert_eq!(back::<SocketAddrV4>(&address).as_deref(), four, "{address}");
-            assert_eq!(back::<SocketAddrV6>(&address).as_deref(), six, "{address}");
+            assert_eq!(round_trip::<SocketAddr>(&address).as_deref(), ip, "{address}");
+            assert_eq!(round_trip::<SocketAddrV4>(&address).as_deref(), four, "{address}");
+            assert_eq!(round_trip::<SocketAddrV6>(&address).as_deref(), six, "{address}");
             assert_eq!(Address::from_address(&address), Ok(address));
         }
     }
@@ -336,7 +331,7 @@ mod tests {
         let mut policies = Policies { identity: Some(Arc::new(not_three)), ..Policies::default() };
         let types = NodeTypes::of::<Number, SocketAddrV4>(&mut policies);
         let policy = policies.identity.unwrap();
-        let asked = |name: &[u8], host: &[u8]| {
+        let check = |name: &[u8], host: &[u8]| {
             let claim = Claim {
                 name,
                 host,
@@ -350,21 +345,21 @@ mod tests {
         };
         let here = [127, 0, 0, 1];
         let refused = |text: &str| Err(text.to_owned());
-        assert_eq!(asked(b"1", &here), Ok(()));
-        assert_eq!(asked(b"3", &here), refused("not three"));
+        assert_eq!(check(b"1", &here), Ok(()));
+        assert_eq!(check(b"3", &here), refused("not three"));
         assert_eq!(types.rejected(), 0);
         assert_eq!(
-            asked(b"web-1", &here),
+            check(b"web-1", &here),
             refused("member 'web-1' has an invalid name: invalid digit found in string")
         );
         assert_eq!(
-            asked(b"2", &[1; 16]),
+            check(b"2", &[1; 16]),
             refused(
                 "member '2' has an invalid address [101:101:101:101:101:101:101:101]:7946: \
                  not an IPv4 address"
             )
         );
-        let long = asked(&[b'x'; 60_000], &here).unwrap_err();
+        let long = check(&[b'x'; 60_000], &here).unwrap_err();
         assert!(long.len() < 300, "{}", long.len());
         assert_eq!(types.rejected(), 3);
         assert!(types.accept(&"1".into()) && !types.accept(&"01".into()) && !types.accept(&"".into()));
@@ -377,8 +372,8 @@ mod tests {
         let event_in = Event::Member(MemberEvent { kind: MemberEventKind::Join, members });
         let Some(Event::Member(event)) = event::<Number, SocketAddr>(&event_in) else { panic!("no event") };
         assert_eq!(event.members.iter().map(|m| m.name.0).collect::<Vec<_>>(), [1]);
-        let strangers = MemberEvent { kind: MemberEventKind::Join, members: vec![plain("x", b"")] };
-        assert!(super::event::<Number, SocketAddr>(&Event::Member(strangers)).is_none());
+        let unconvertible = MemberEvent { kind: MemberEventKind::Join, members: vec![plain("x", b"")] };
+        assert!(super::event::<Number, SocketAddr>(&Event::Member(unconvertible)).is_none());
         assert_eq!(reply(QueryReply::Ack { from: "7".into() }), Some(QueryReply::Ack { from: Number(7) }));
         assert_eq!(reply::<Number>(QueryReply::Ack { from: "x".into() }), None);
         let payload = b"hello".to_vec();

@@ -1,11 +1,9 @@
-//! Joins: resolves the addresses and reports which nodes were contacted.
+//! The targets of a join, and the report about which nodes were contacted.
 
 use std::fmt;
-use std::sync::Arc;
 
-use crate::resolve::resolve_all;
-use crate::runtime::Runtime;
-use crate::{Address, ConversionError, ExchangeError, Peer, ResolveError, Resolver};
+use crate::resolve::Found;
+use crate::{Address, ConversionError, ExchangeError, Peer, ResolveError};
 
 /// The result of a join that contacted at least one node, or that had no addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,31 +41,16 @@ impl fmt::Display for JoinFailures {
 }
 
 /// The addresses of a join and the peers they resolve to.
-pub(crate) struct JoinTargets {
-    texts: Vec<String>,
-    resolved: Vec<Result<Vec<Peer>, ResolveError>>,
-}
+pub(crate) struct JoinTargets(pub(crate) Vec<(String, Found)>);
 
 impl JoinTargets {
-    pub(crate) async fn resolve<S: AsRef<str>>(
-        addresses: impl IntoIterator<Item = S>,
-        port: u16,
-        resolver: &Arc<dyn Resolver>,
-        runtime: &Arc<dyn Runtime>,
-    ) -> Self {
-        let texts: Vec<String> = addresses.into_iter().map(|a| a.as_ref().to_owned()).collect();
-        let resolved = resolve_all(&texts, port, resolver, runtime).await;
-        Self { texts, resolved }
-    }
-
     /// Removes peers whose address does not fit. An address without any other peer becomes a failure.
     pub(crate) fn only(mut self, fits: impl Fn(&Address) -> Result<(), ConversionError>) -> Self {
-        for found in &mut self.resolved {
+        for (_, found) in &mut self.0 {
             let Ok(peers) = found else { continue };
-            let first = peers.extract_if(.., |peer| fits(&peer.addr).is_err()).reduce(|first, _| first);
-            if let Some(Peer { addr: address, .. }) = first.filter(|_| peers.is_empty())
-                && let Err(why) = fits(&address)
-            {
+            let Some(address) = peers.first().map(|first| first.addr.clone()) else { continue };
+            peers.retain(|peer| fits(&peer.addr).is_ok());
+            if let ([], Err(why)) = (peers.as_slice(), fits(&address)) {
                 *found = Err(ResolveError::Conversion { address, why });
             }
         }
@@ -76,7 +59,7 @@ impl JoinTargets {
 
     /// The peers to contact.
     pub(crate) fn peers(&self) -> Vec<Peer> {
-        self.resolved.iter().flatten().flatten().cloned().collect()
+        self.0.iter().flat_map(|(_, found)| found).flatten().cloned().collect()
     }
 
     /// Combines the results. Failures are in the order of the addresses.
@@ -85,18 +68,17 @@ impl JoinTargets {
         contacted: Vec<Address>,
         mut failed: Vec<(Address, ExchangeError)>,
     ) -> Result<Joined, JoinFailures> {
+        let not_contacted = |(address, why)| JoinFailure::Contact { address, why };
         let mut failures = Vec::new();
-        for (text, resolved) in self.texts.into_iter().zip(self.resolved) {
-            match resolved {
+        for (text, found) in self.0 {
+            match found {
                 Ok(peers) => failures.extend(peers.iter().filter_map(|peer| {
-                    let at = failed.iter().position(|(addr, _)| *addr == peer.addr)?;
-                    let (address, why) = failed.remove(at);
-                    Some(JoinFailure::Contact { address, why })
+                    failed.extract_if(.., |(address, _)| *address == peer.addr).next().map(not_contacted)
                 })),
                 Err(why) => failures.push(JoinFailure::Resolve { address: text, why }),
             }
         }
-        failures.extend(failed.into_iter().map(|(address, why)| JoinFailure::Contact { address, why }));
+        failures.extend(failed.into_iter().map(not_contacted));
         if contacted.is_empty() && !failures.is_empty() {
             return Err(JoinFailures(failures));
         }
@@ -106,24 +88,26 @@ impl JoinTargets {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
-    use crate::resolve::SocketResolver;
+    use crate::resolve::{Resolver, SocketResolver, resolve_all};
 
     fn refused(port: u16) -> (Address, ExchangeError) {
         (Address::new(&[127, 0, 0, 1], port), ExchangeError::ConnectionRefused("refused".to_owned()))
     }
 
-    async fn plan(texts: &[&str]) -> JoinTargets {
+    async fn targets(texts: &[&str]) -> JoinTargets {
         let runtime = crate::runtime::current().unwrap();
         let resolver: Arc<dyn Resolver> = Arc::new(SocketResolver);
-        JoinTargets::resolve(texts, 7946, &resolver, &runtime).await
+        resolve_all(texts.iter().map(|&text| text.to_owned()).collect(), 7946, &resolver, &runtime).await
     }
 
     #[tokio::test]
     async fn failures_are_in_the_order_of_the_addresses() {
-        let plan = plan(&["127.0.0.1:1", "/x", "127.0.0.1:2"]).await;
-        assert_eq!(plan.peers().len(), 2);
-        let error = plan.finish(vec![], vec![refused(2), refused(1)]).unwrap_err();
+        let targets = targets(&["127.0.0.1:1", "/x", "127.0.0.1:2"]).await;
+        assert_eq!(targets.peers().len(), 2);
+        let error = targets.finish(vec![], vec![refused(2), refused(1)]).unwrap_err();
         assert_eq!(
             error.to_string(),
             "3 errors occurred:\n\t* failed to join 127.0.0.1:1: refused\n\
@@ -138,9 +122,9 @@ mod tests {
             0 => Err(ConversionError::new("even")),
             _ => Ok(()),
         };
-        let plan = plan(&["127.0.0.1:1", "127.0.0.1:2"]).await.only(odd);
-        assert_eq!(plan.peers().len(), 1);
-        let error = plan.finish(vec![], vec![refused(1)]).unwrap_err();
+        let targets = targets(&["127.0.0.1:1", "127.0.0.1:2"]).await.only(odd);
+        assert_eq!(targets.peers().len(), 1);
+        let error = targets.finish(vec![], vec![refused(1)]).unwrap_err();
         assert_eq!(
             error.to_string(),
             "2 errors occurred:\n\t* failed to join 127.0.0.1:1: refused\n\
@@ -150,9 +134,14 @@ mod tests {
 
     #[tokio::test]
     async fn join_succeeds_with_one_contact_or_without_addresses() {
-        let joined =
-            plan(&["127.0.0.1:1", "127.0.0.1:2"]).await.finish(vec![refused(2).0], vec![refused(1)]).unwrap();
+        let joined = targets(&["127.0.0.1:1", "127.0.0.1:2"])
+            .await
+            .finish(vec![refused(2).0], vec![refused(1)])
+            .unwrap();
         assert_eq!((joined.contacted.len(), joined.failed.len()), (1, 1));
-        assert_eq!(plan(&[]).await.finish(vec![], vec![]), Ok(Joined { contacted: vec![], failed: vec![] }));
+        assert_eq!(
+            targets(&[]).await.finish(vec![], vec![]),
+            Ok(Joined { contacted: vec![], failed: vec![] })
+        );
     }
 }

@@ -1,5 +1,4 @@
-//! The keyring file, which stores the keys for the next start. It is rewritten whenever a key query changes
-//! them.
+//! The keyring file, which stores the keys for the next start. It is rewritten whenever a key query changes them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use zeroize::Zeroizing;
 
 use crate::runtime::{Runtime, unblock};
-use crate::{Flushed, Key, NodeService, RequestSender, error_text, files};
+use crate::{Key, NodeService, RequestSender, error_text, files};
 
 /// Limit for the changes that wait for the disk. Further changes are not written, and their key queries get
 /// no response. Key changes are rare, so this is never reached in normal use.
@@ -20,9 +19,8 @@ const WAITING_MAX: usize = 64;
 /// Limit for the bytes of a line: 44 for the longest key in base64, and 6 for the punctuation.
 const LINE_MAX: usize = 50;
 
-/// Writes keys to a file atomically, as [`files::replace`] does. The file is a JSON list of the keys in
-/// base64, with the primary key first. A new file can be read by its owner only. An existing file keeps its
-/// mode, but users outside its group lose their access.
+/// Writes keys with [`files::replace`], as a JSON list in base64 with the primary key first. A new file can be read by
+/// its owner only. An existing file keeps its mode, but users outside its group lose their access.
 pub fn write_keyring(path: &Path, keys: &[Key]) -> io::Result<()> {
     // Allocated at full size: a growing string would leave copies of the keys in memory.
     let mut content = Zeroizing::new(String::with_capacity(3 + LINE_MAX * keys.len()));
@@ -32,47 +30,42 @@ pub fn write_keyring(path: &Path, keys: &[Key]) -> io::Result<()> {
         content.extend([if n == 0 { "\n  \"" } else { ",\n  \"" }, &key, "\""]);
     }
     content.push_str(if keys.is_empty() { "]" } else { "\n]" });
-    files::replace_secret(path, content.as_bytes())
+    files::replace_revoking(path, content.as_bytes(), 0o007)
 }
 
-/// Writes key changes in a task of their own, one after another, and reports each result to the node.
-pub(crate) struct KeyringWriter(mpsc::Sender<(QueryKey, Vec<Key>)>);
+/// Queues the keys that a key query has changed.
+pub(crate) type KeyringWriter = Box<dyn Fn(QueryKey, Vec<Key>) + Send>;
 
-impl KeyringWriter {
-    /// Starts the task. It ends when the writer is dropped.
-    pub(crate) fn start(
-        path: PathBuf,
-        node: RequestSender<NodeService>,
-        runtime: &Arc<dyn Runtime>,
-    ) -> (Self, Flushed) {
-        let (ending, ended) = watch::channel(());
-        let (sender, mut changes) = mpsc::channel::<(QueryKey, Vec<Key>)>(WAITING_MAX);
-        let files = runtime.clone();
-        runtime.spawn(Box::pin(async move {
-            while let Some((key, keys)) = changes.recv().await {
-                let file = path.clone();
-                let result = match unblock(&*files, move || write_keyring(&file, &keys)).await {
-                    Some(Ok(())) => Ok(()),
-                    Some(Err(error)) => {
-                        Err(format!("open {}: {}", path.display(), error_text::errno(&error)))
-                    }
-                    None => Err("interrupted".to_owned()),
-                };
-                let result = result.map_err(|why| format!("Failed to write keyring file: {why}"));
-                // After the node has shut down, the remaining changes are written nevertheless.
-                let _ = node.send_command(Command::KeysStored { key, result });
-            }
-            drop(ending);
-        }));
-        (Self(sender), Flushed { file: "keyring", ended })
-    }
-
-    /// Queues keys to be written.
-    pub(crate) fn write(&self, key: QueryKey, keys: Vec<Key>) {
-        if self.0.try_send((key, keys)).is_err() {
+/// Starts a task that writes key changes one after another, and reports each result to the node. It ends after the
+/// writer is dropped, which closes the returned channel.
+pub(crate) fn start(
+    path: PathBuf,
+    node: RequestSender<NodeService>,
+    runtime: &Arc<dyn Runtime>,
+) -> (KeyringWriter, watch::Receiver<&'static str>) {
+    let (ending, ended) = watch::channel("keyring");
+    let (sender, mut changes) = mpsc::channel::<(QueryKey, Vec<Key>)>(WAITING_MAX);
+    let task_runtime = runtime.clone();
+    runtime.spawn(Box::pin(async move {
+        while let Some((key, keys)) = changes.recv().await {
+            let file = path.clone();
+            let result = match unblock(&*task_runtime, move || write_keyring(&file, &keys)).await {
+                Some(Ok(())) => Ok(()),
+                Some(Err(error)) => Err(format!("open {}: {}", path.display(), error_text::errno(&error))),
+                None => Err("interrupted".to_owned()),
+            };
+            let result = result.map_err(|cause| format!("Failed to write keyring file: {cause}"));
+            // After the node has shut down, the remaining changes are written nevertheless.
+            let _ = node.send_command(Command::KeysStored { key, result });
+        }
+        drop(ending);
+    }));
+    let write = move |key, keys| {
+        if sender.try_send((key, keys)).is_err() {
             log::error!(target: "serf", "dropped a key change: too many wait for the keyring file");
         }
-    }
+    };
+    (Box::new(write), ended)
 }
 
 #[cfg(test)]

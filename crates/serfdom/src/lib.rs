@@ -129,7 +129,6 @@ pub use serfdom_proto::wire::encrypt::Key;
 
 // Internal names, for the other modules.
 
-use files::Flushed;
 use handle::{Effect, Handle, RequestSender, Service};
 use join::JoinTargets;
 use service::NodeService;

@@ -5,15 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serfdom_proto::swim::{
-    Command, Gossip, Input, Machine as _, Member, Membership as Machine, Outcome, Stats,
-};
+use serfdom_proto::swim::{Command, Input, Machine as _, Member, Membership as Machine, Outcome, Stats};
 use tokio::sync::oneshot;
 
 use crate::{
-    Address, Closed, ConfigError, Delegate, DriverStats, Effect, Error, EventSender, Events, Handle,
-    JoinTargets, Joined, MembershipConfig, MembershipError, MembershipEvent, Name, Peer, Service, StartError,
-    driver, subscription,
+    Address, Closed, ConfigError, Delegate, DriverStats, Effect, Error, EventSender, Events, Handle, Joined,
+    MembershipConfig, MembershipError, MembershipEvent, Name, Peer, Service, StartError, driver,
+    subscription,
 };
 
 /// A member of a gossip pool: the member list, failure detection, and messages between members. For tags,
@@ -30,16 +28,10 @@ pub struct Membership {
     members: Arc<Mutex<(Version, Arc<[Member]>)>>,
 }
 
-/// The subscribers of a member.
 struct Subscribers(Vec<EventSender<MembershipEvent>>);
 
 /// Changes whenever a claim about a member is accepted or a member is removed.
 type Version = (u64, u64, u64, usize);
-
-fn version(gossip: &Gossip) -> Version {
-    let stats = gossip.stats();
-    (stats.alive, stats.suspect, stats.dead, gossip.members().known())
-}
 
 impl Membership {
     /// Starts a member on [`MembershipConfig::runtime`] or, by default, on the current tokio runtime. It
@@ -62,14 +54,12 @@ impl Membership {
         Ok((Self { handle, members: Arc::default() }, events))
     }
 
-    /// Joins a pool by a push/pull with each of these members. Addresses, time limits, cancellation and errors are
-    /// those of [`crate::Serf::join`].
+    /// Joins a pool by a push/pull with each address. See [`crate::Serf::join`] for formats, time limits and errors.
     pub async fn join(
         &self,
         addresses: impl IntoIterator<Item: AsRef<str>>,
     ) -> Result<Joined, MembershipError> {
-        let Handle { local_addr, resolver, runtime, .. } = &*self.handle;
-        let targets = JoinTargets::resolve(addresses, local_addr.port(), resolver, runtime).await;
+        let targets = self.handle.resolve(addresses).await;
         let outcome = self.handle.command(|id| Command::Join { id, peers: targets.peers() }).await?;
         let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
         Ok(targets.finish(contacted, failed)?)
@@ -81,8 +71,7 @@ impl Membership {
         self.handle.command(|id| Command::Leave { id, timeout }).await.map(drop)
     }
 
-    /// Stops the member and waits until its port is free. Peers are not notified and consider the member
-    /// failed, unless it left before.
+    /// Stops the member and waits until its port is free. Unless it left before, peers consider it failed.
     pub async fn shutdown(&self) {
         self.handle.shutdown().await;
     }
@@ -92,17 +81,16 @@ impl Membership {
         self.handle.closed().await;
     }
 
-    /// All members that are alive or suspected, sorted by name. The list is shared between callers and only
-    /// rebuilt after a change.
+    /// All alive or suspected members, sorted by name. The list is shared, and only rebuilt after a change.
     pub fn members(&self) -> Arc<[Member]> {
         self.handle.read(|machine| {
-            let gossip = machine.gossip();
+            let (table, stats) = (machine.gossip().members(), machine.gossip().stats());
+            let version = (stats.alive, stats.suspect, stats.dead, table.known());
             let mut cached = self.members.lock();
-            if cached.0 != version(gossip) {
-                let mut members: Vec<Member> =
-                    gossip.members().iter().filter(|m| !m.state.is_gone()).cloned().collect();
+            if cached.0 != version {
+                let mut members: Vec<Member> = table.iter().filter(|m| !m.state.is_gone()).cloned().collect();
                 members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-                *cached = (version(gossip), members.into());
+                *cached = (version, members.into());
             }
             cached.1.clone()
         })
@@ -142,9 +130,8 @@ impl Membership {
         self.handle.command(|id| Command::SendReliable { id, to, bytes }).await.map(drop)
     }
 
-    /// Starts gossiping broadcasts that the [`Delegate`] has queued outside of its calls. Without this call
-    /// they wait until the member does something else. That takes at most one
-    /// [`probe_interval`](crate::proto::swim::Config::probe_interval) if there are other members.
+    /// Starts gossiping broadcasts that the [`Delegate`] has queued outside of its calls. Otherwise they wait for the
+    /// member's next activity: with peers, at most one [`probe_interval`](crate::proto::swim::Config::probe_interval).
     ///
     /// Gossip sends each message to a few members, as many times as the limit passed to the
     /// [`TransmitQueue`](crate::proto::swim::TransmitQueue). That reaches all members of a small pool. In a large pool,
@@ -153,14 +140,12 @@ impl Membership {
         self.send_command(Command::Wake).await
     }
 
-    /// Subscribes to all events from now on. Each subscription has its own queue of
-    /// [`MembershipConfig::event_queue`] events. Results of commands and log lines are not part of it.
-    ///
-    /// After the member has stopped, the subscription ends at once.
+    /// Subscribes to all events from now on, with a queue of [`MembershipConfig::event_queue`] events. Results of
+    /// commands and log lines are not part of it. After the member has stopped, the subscription ends at once.
     pub fn subscribe(&self) -> Events<MembershipEvent> {
         let (subscriber, events) = subscription(self.handle.event_queue);
         // Without a member, the subscriber is dropped, which ends the subscription.
-        let _ = self.handle.request(|local, _| local.service.0.push(subscriber));
+        let _ = self.handle.request(|driver, _| driver.service.0.push(subscriber));
         events
     }
 
@@ -189,15 +174,14 @@ impl Membership {
         &self.handle.advertise
     }
 
-    /// Runs a command without an outcome. Waits until the driver has run it, so that callers cannot fill the
-    /// memory.
+    /// Runs a command without an outcome. Waits until the driver has run it, so that callers cannot fill the memory.
     async fn send_command(&self, command: Command) -> Result<(), Closed> {
-        let (done, is_done) = oneshot::channel();
+        let (sender, done) = oneshot::channel();
         self.handle.request(move |_, machine| {
             machine.handle(driver::now(), Input::Command(command));
-            let _ = done.send(());
+            let _ = sender.send(());
         })?;
-        is_done.await.map_err(|_| Closed)
+        done.await.map_err(|_| Closed)
     }
 }
 
@@ -212,8 +196,8 @@ impl Service for Subscribers {
 
     fn on_event(&mut self, event: MembershipEvent) -> Effect<Self> {
         match event {
-            MembershipEvent::Done { id, outcome: Outcome::Failed(why) } => {
-                Effect::Complete(id, Err(Error::Failed(why)))
+            MembershipEvent::Done { id, outcome: Outcome::Failed(failure) } => {
+                Effect::Complete(id, Err(Error::Failed(failure)))
             }
             MembershipEvent::Done { id, outcome } => Effect::Complete(id, Ok(outcome)),
             MembershipEvent::Notice(notice) => Effect::Log(notice),

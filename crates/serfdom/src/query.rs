@@ -16,7 +16,6 @@ use crate::{
 };
 
 /// A result of a running query.
-#[derive(Debug)]
 pub(crate) enum QueryPart {
     Reply(QueryReply),
     End(QueryOutcome),
@@ -27,7 +26,6 @@ pub(crate) enum QueryPart {
 #[derive(derive_more::Debug)]
 pub struct QueryResponses<I = Name> {
     results: Events<QueryPart>,
-    /// Dropped to end the query.
     #[debug(skip)]
     running: Option<RunningQuery>,
     ltime: u64,
@@ -56,30 +54,27 @@ impl<I: Identity> QueryResponses<I> {
         let start = |id| {
             running = Some(RunningQuery { id, node: node.clone() });
             // If the node has stopped, the command fails too.
-            let _ = node.request(move |local, node| {
-                // An ack and a response from each member, and the end. There is room for 64 members that join
-                // while the query is running.
+            let _ = node.request(move |driver, node| {
+                // An ack and a response from each member, including 64 that join during the query, and the end.
                 sender.capacity = 2 * (node.gossip().members().present() + 64) + 1;
-                local.service.queries.insert(id, sender);
+                driver.service.queries.insert(id, sender);
             });
             Command::Query { id, query }
         };
         let outcome = node.command(start).await?;
         let Outcome::QueryStarted { ltime, timeout, present } = outcome else { return Err(Closed.into()) };
-        let deadline = later(timeout);
+        let deadline = deadline_after(timeout);
         Ok(Self { results, running, ltime, deadline, present, end: None, convert: identity::reply })
     }
 }
 
 impl<I> QueryResponses<I> {
-    /// The next ack or response. None when all members have answered or the timeout has expired. This method
-    /// is cancel safe.
+    /// The next ack or response. None when all members have answered or the timeout has expired. Cancel safe.
     pub async fn next(&mut self) -> Option<QueryReply<I>> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Why the query ended, once [`QueryResponses::next`] has returned None. None before that, or if the node
-    /// has shut down.
+    /// Why the query ended. None until [`QueryResponses::next`] has returned None, or if the node has shut down.
     pub fn end(&self) -> Option<QueryOutcome> {
         self.end
     }
@@ -94,8 +89,7 @@ impl<I> QueryResponses<I> {
         self.deadline
     }
 
-    /// Number of members when the query began, including this node. An unfiltered query can expect this many
-    /// responses.
+    /// Number of members when the query began, including this node. An unfiltered query can expect this many responses.
     pub fn present(&self) -> usize {
         self.present
     }
@@ -112,7 +106,7 @@ impl<I> Stream for QueryResponses<I> {
                         return Poll::Ready(Some(reply));
                     }
                 }
-                Some(QueryPart::End(why)) => (self.end, self.running) = (Some(why), None),
+                Some(QueryPart::End(outcome)) => (self.end, self.running) = (Some(outcome), None),
                 None => break,
             }
         }
@@ -150,7 +144,7 @@ pub struct QueryEvent<I = Name> {
 impl QueryEvent {
     pub(crate) fn new(event: serfdom_proto::serf::QueryEvent, node: RequestSender<NodeService>) -> Self {
         let serfdom_proto::serf::QueryEvent { key, ltime, name, payload, source, timeout, .. } = event;
-        Self { ltime, name, payload, source, deadline: later(timeout), key, node }
+        Self { ltime, name, payload, source, deadline: deadline_after(timeout), key, node }
     }
 
     /// The event with a name in the program's type.
@@ -179,7 +173,7 @@ fn serialize_bytes<S: serde::Serializer>(bytes: &Arc<[u8]>, serializer: S) -> Re
 }
 
 /// A peer can send any timeout. One beyond the range of the clock is replaced by about 136 years.
-fn later(timeout: Duration) -> Instant {
+fn deadline_after(timeout: Duration) -> Instant {
     const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
     let now = Instant::now();
     now.checked_add(timeout).or_else(|| now.checked_add(NEVER)).unwrap_or(now)

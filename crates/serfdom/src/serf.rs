@@ -11,23 +11,24 @@ use serfdom_proto::swim;
 use tokio::sync::{RwLock, watch};
 
 use crate::identity::NodeTypes;
-use crate::keyring_file::KeyringWriter;
+use crate::runtime::timeout;
 use crate::service::Subscriber;
 use crate::{
-    Address, Closed, Config, Coordinate, Error, Event, Events, Flushed, Handle, Identity, JoinTargets,
-    Joined, KeyManager, Member, Name, NodeAddress, NodeService, NodeState, Peer, Query, QueryResponses,
-    Resolver, StartError, Stats, Tags, driver, handle, identity, snapshot, subscription,
+    Address, Closed, Config, Coordinate, Error, Event, Events, Handle, Identity, JoinTargets, Joined,
+    KeyManager, Member, Name, NodeAddress, NodeService, NodeState, Peer, Query, QueryResponses, StartError,
+    Stats, Tags, driver, handle, identity, keyring_file, snapshot, subscription,
 };
 
-/// A node of a Serf cluster: members with tags, user events and queries, on top of the gossip of
-/// [`crate::Membership`].
+/// How long the shutdown of a node waits for each of its files.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A node of a Serf cluster: members with tags, user events and queries, on top of the gossip of [`crate::Membership`].
 ///
 /// This is a handle. It is cheap to clone, and all clones refer to the same node. Dropping the last one stops
 /// the node and frees its port. Peers then consider the node failed, unless it [left](Serf::leave) before. The
 /// [front page](crate) has an example. Every call that waits fails with [`Error::Closed`] after a shutdown.
 ///
-/// The type parameters are the program's types for names and addresses; see [`Identity`] and [`NodeAddress`].
-/// The defaults represent them as they are on the wire.
+/// `I` is the type of [names](Identity), and `A` that of [addresses](NodeAddress). The defaults are the wire forms.
 #[derive(Clone, derive_more::Debug)]
 #[debug("Serf({handle:?})")]
 pub struct Serf<I = Name, A = Address> {
@@ -46,8 +47,8 @@ pub(crate) struct Shared<I, A> {
     /// The version of the member list.
     changes: watch::Receiver<u64>,
     types: NodeTypes,
-    /// The snapshot and the keyring, if the node has them.
-    files: Vec<Flushed>,
+    /// A channel for each file, with its name. The writer of the file closes it when all writes are done.
+    files: Vec<watch::Receiver<&'static str>>,
 }
 
 type Members<I, A> = Arc<[Member<I, A>]>;
@@ -57,7 +58,7 @@ impl<I: Identity, A: NodeAddress> Shared<I, A> {
     fn members(&self, node: &handle::Shared<Node>) -> Members<I, A> {
         let mut list = self.members.lock();
         let changed =
-            node.lock(|it| (list.0 != it.members_version()).then(|| (it.members_version(), it.members())));
+            node.lock(|n| (list.0 != n.members_version()).then(|| (n.members_version(), n.members())));
         if let Some((version, members)) = changed {
             *list = (version, members.iter().filter_map(identity::member).collect());
         }
@@ -88,22 +89,19 @@ impl Serf {
     /// Starts a node on [`Config::runtime`] or, by default, on the current tokio runtime. A new node has no
     /// other members until it [joins](Serf::join) a cluster. The first event is the node's own join.
     ///
-    /// With a [`Config::snapshot_path`] whose file a former run has written, the node continues from there.
-    /// It does not deliver user events and queries from before again. It tries to rejoin the cluster through
-    /// the members in the file until one answers, for at most `reconnect_timeout`. A node that has
-    /// left does not rejoin, unless [`Config::rejoin_after_leave`] is set.
+    /// If a former run has written [`Config::snapshot_path`], the node does not deliver earlier user events and queries
+    /// again. It tries to rejoin the cluster through the members in the file until one answers, for at most
+    /// `reconnect_timeout`. A node that has left does not rejoin, unless [`Config::rejoin_after_leave`] is set.
     ///
     /// # Errors
-    /// A setting is invalid, an address cannot be bound, the snapshot file cannot be opened or read, or there
-    /// is no runtime.
+    /// A setting is invalid, an address cannot be bound, the snapshot cannot be opened or read, or there is no runtime.
     pub async fn start(config: Config) -> Result<(Self, Events), StartError> {
         Self::start_typed(config).await
     }
 }
 
 impl<I: Identity, A: NodeAddress> Serf<I, A> {
-    /// Like [`Serf::start`], for a node that uses the program's own types for names and addresses. Also fails if the
-    /// node's own name or address cannot be converted.
+    /// Like [`Serf::start`], with custom types. Also fails if the node's own name or address cannot be converted.
     ///
     /// Members whose name or address cannot be converted to `I` or `A` are rejected. They cannot join this
     /// node, and this node cannot join a cluster that contains one. Such a join fails with an error that
@@ -117,9 +115,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let types = NodeTypes::of::<I, A>(&mut config.policies);
         // Checked before the sockets are bound, so that an invalid setting is not reported as a network error.
         config.check()?;
-        let (keyring_file, metrics) = (config.keyring_file.take(), config.metrics.take());
-        let mut serf =
-            serf::Config { store_keys: keyring_file.is_some(), snapshot: None, ..config.serf.clone() };
+        let (keyring_path, metrics) = (config.keyring_file.take(), config.metrics.take());
+        let store_keys = keyring_path.is_some();
+        let mut serf = serf::Config { store_keys, snapshot: None, ..config.serf.clone() };
         let (mut snapshot, mut files) = (None, Vec::new());
         if let Some(path) = config.snapshot_path.take() {
             let (writer, flushed, content) = snapshot::open(path, config.rejoin_after_leave).await?;
@@ -135,7 +133,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let (subscriber, events) = subscription(config.event_queue);
         let (members, changes) = watch::channel(0);
         let handle = Handle::start(config.into(), create, |requests, runtime| {
-            let keyring = keyring_file.map(|path| KeyringWriter::start(path, requests.clone(), runtime));
+            let keyring = keyring_path.map(|path| keyring_file::start(path, requests.clone(), runtime));
             let (keyring, flushed) = keyring.unzip();
             files.extend(flushed);
             let (queries, subscribers, types) = (HashMap::new(), vec![subscriber], types.clone());
@@ -148,60 +146,52 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     /// Joins the cluster of these nodes. An address has the form `[name/]host[:port]`, or any form that
-    /// [`Config::resolver`] accepts. The port defaults to this node's port. User events from before the join
-    /// are not delivered.
+    /// [`Config::resolver`] accepts. The default port is this node's. Earlier user events are not delivered.
     ///
-    /// The node contacts all addresses, and the join succeeds if one of them answers. It takes at most 10
-    /// seconds for every 16 names to resolve, and three times [`serfdom_proto::swim::Config::stream_timeout`] for
-    /// every 8 addresses. Concurrent joins run one after another. Dropping the future cancels name
-    /// resolution, but the node may still join peers that it is already contacting.
+    /// The join contacts all addresses, and succeeds if one answers. It takes at most 10 seconds per 16 names to
+    /// resolve, and three times [`serfdom_proto::swim::Config::stream_timeout`] per 8 addresses. Concurrent joins run
+    /// one after another. Dropping the future cancels name resolution, but not contacts that have begun.
     ///
     /// # Errors
     /// No node could be contacted, or this node is leaving. The message has the reason for each address.
     pub async fn join(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> Result<Joined<A>, Error> {
-        self.join_as(addresses, true).await
+        self.join_targets(self.handle.resolve(addresses).await, true).await
     }
 
-    /// Like [`Serf::join`], but also delivers user events from before the join, as far as peers still have
-    /// them.
+    /// Like [`Serf::join`], but also delivers user events from before the join, as far as peers still have them.
     pub async fn join_and_replay(
         &self,
         addresses: impl IntoIterator<Item: AsRef<str>>,
     ) -> Result<Joined<A>, Error> {
-        self.join_as(addresses, false).await
+        self.join_targets(self.handle.resolve(addresses).await, false).await
     }
 
-    async fn join_as<S: AsRef<str>>(
-        &self,
-        addresses: impl IntoIterator<Item = S>,
-        ignore_old: bool,
-    ) -> Result<Joined<A>, Error> {
-        let Handle { local_addr, resolver, runtime, .. } = &*self.handle;
-        let targets = JoinTargets::resolve(addresses, local_addr.port(), resolver, runtime).await;
+    async fn join_targets(&self, targets: JoinTargets, ignore_old: bool) -> Result<Joined<A>, Error> {
         let targets = targets.only(|address| A::from_address(address).map(drop));
-        let outcome =
-            self.handle.command(|id| Command::Join { id, peers: targets.peers(), ignore_old }).await?;
+        let peers = targets.peers();
+        let outcome = self.handle.command(|id| Command::Join { id, peers, ignore_old }).await?;
         let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
         let Joined { contacted, failed } = targets.finish(contacted, failed)?;
-        Ok(Joined { contacted: contacted.iter().filter_map(|it| A::from_address(it).ok()).collect(), failed })
+        Ok(Joined { contacted: contacted.iter().filter_map(|a| A::from_address(a).ok()).collect(), failed })
     }
 
-    /// Leaves the cluster and announces it, so that peers do not consider this node failed. The node keeps
-    /// answering peers until it is [shut down](Serf::shutdown) or dropped. This takes at most two
-    /// `broadcast_timeout`s and one `leave_propagate_delay`. A second call waits for the
-    /// first.
+    /// Leaves the cluster and announces it, so that peers do not consider this node failed. The node keeps answering
+    /// peers until it is [shut down](Serf::shutdown) or dropped. This takes at most two `broadcast_timeout`s and one
+    /// `leave_propagate_delay`. A second call waits for the first.
     pub async fn leave(&self) -> Result<(), Error> {
         self.handle.command(|id| Command::Leave { id }).await.map(drop)
     }
 
-    /// Stops the node, and waits until its port is free, and its snapshot and keyring are written. The wait
-    /// for each file is limited to five seconds. Peers are not notified and consider the node failed, unless it
-    /// left before. Pending calls return [`Error::Closed`]. The last
-    /// state of the node can still be read.
+    /// Stops the node, and waits until its port is free, and its snapshot and keyring are written. The wait for each
+    /// file is limited to five seconds. Unless the node left before, peers consider it failed. Pending calls return
+    /// [`Error::Closed`]. The last state of the node can still be read.
     pub async fn shutdown(&self) {
         self.handle.shutdown().await;
-        for file in &self.shared.files {
-            file.wait(&*self.handle.runtime).await;
+        for mut file in self.shared.files.clone() {
+            if timeout(&*self.handle.runtime, FLUSH_TIMEOUT, file.changed()).await.is_none() {
+                let name = *file.borrow();
+                log::error!(target: "serf", "timed out writing the {name}: its last changes may be missing");
+            }
         }
     }
 
@@ -210,8 +200,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         self.handle.closed().await;
     }
 
-    /// All known members with any status, sorted by name. The list is shared between callers and only rebuilt
-    /// after a change.
+    /// All known members with any status, sorted by name. The list is shared, and only rebuilt after a change.
     pub fn members(&self) -> Arc<[Member<I, A>]> {
         self.shared.members(&self.handle.shared)
     }
@@ -231,21 +220,18 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// The local node as a member. None if this node's own merge policy rejected it.
     pub fn local_member(&self) -> Option<Member<I, A>> {
-        self.handle.read(|node| node.local_member()).as_ref().and_then(identity::member)
+        self.handle.read(Node::local_member).as_ref().and_then(identity::member)
     }
 
-    /// This node's network coordinate, estimated from the round-trip times of its probes; see
-    /// [`crate::proto::serf::coordinate`]. None if coordinates are disabled.
+    /// This node's [network coordinate](crate::proto::serf::coordinate), estimated from its probes. None if disabled.
     pub fn coordinate(&self) -> Option<Coordinate> {
-        self.handle.read(|node| node.coordinate())
+        self.handle.read(Node::coordinate)
     }
 
-    /// The coordinate that a member reported with its last probe reply. For this node's own name, the current
-    /// coordinate.
+    /// The coordinate that a member reported with its last probe reply. For this node's own name, the current one.
     ///
-    /// None if the member has not been probed yet, which takes one [`serfdom_proto::swim::Config::probe_interval`]
-    /// per member. Also None if coordinates are disabled on either node. The coordinate is dropped together
-    /// with the member.
+    /// None if the member has not been probed yet, which takes one [`serfdom_proto::swim::Config::probe_interval`] per
+    /// member. Also None if either node has coordinates disabled. The coordinate is dropped with the member.
     pub fn cached_coordinate(&self, name: impl Into<I>) -> Option<Coordinate> {
         let name = name.into().to_name();
         self.handle.read(|node| node.cached_coordinate(name.as_bytes()))
@@ -268,19 +254,16 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         Some(self.cached_coordinate(a)?.distance_to(&self.cached_coordinate(b)?))
     }
 
-    /// Replaces all tags of this node. They take effect at once. The call returns when they have been
-    /// gossiped.
+    /// Replaces all tags of this node. They take effect at once. The call returns when they have been gossiped.
     ///
     /// # Errors
-    /// The tags are too long, and nothing was changed. Or they were not gossiped in time; the node continues
-    /// to gossip them.
+    /// The tags are too long, and nothing changed. Or they were not gossiped in time; the node keeps gossiping them.
     pub async fn set_tags(&self, tags: Tags) -> Result<(), Error> {
         self.handle.command(|id| Command::SetTags { id, tags }).await.map(drop)
     }
 
-    /// Sends a user event. Every node, this one included, delivers it once to its subscribers. With
-    /// `coalesce`, nodes may deliver only the latest of several events with the same name; see
-    /// `user_coalesce_period`.
+    /// Sends a user event. Every node, this one included, delivers it once to its subscribers. With `coalesce`, nodes
+    /// may deliver only the latest of several events with the same name; see `user_coalesce_period`.
     ///
     /// Does not wait until the event has been gossiped. Gossip is best effort. A node that misses the event
     /// receives it with the next push/pull, if it is still among the last `event_buffer`.
@@ -319,7 +302,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// The default timeout of a [query](Serf::query). It grows with the number of members.
     pub fn default_query_timeout(&self) -> Duration {
-        self.handle.read(|node| node.default_query_timeout())
+        self.handle.read(Node::default_query_timeout)
     }
 
     /// Marks a failed member as left, so that nodes stop trying to reconnect to it. A member that is alive
@@ -348,13 +331,12 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         if let Outcome::Pong(rtt) = outcome { Ok(rtt) } else { Err(Closed.into()) }
     }
 
-    /// Subscribes to all events from now on. Each subscription has its own queue of [`Config::event_queue`]
-    /// events. Results of commands and log lines are not part of it. After the node has stopped, the
-    /// subscription ends at once.
+    /// Subscribes to all events from now on. Each subscription has its own queue of [`Config::event_queue`] events.
+    /// Results of commands and log lines are not part of it. After the node has stopped, the subscription ends at once.
     pub fn subscribe(&self) -> Events<Event<I, A>> {
         let (subscriber, events) = subscription(self.handle.event_queue);
         // Without a node, the subscriber is dropped, which ends the subscription.
-        let _ = self.handle.request(|local, _| local.service.subscribers.push(subscriber));
+        let _ = self.handle.request(|driver, _| driver.service.subscribers.push(subscriber));
         events
     }
 

@@ -27,21 +27,13 @@ pub(crate) struct NodeService {
     pub(crate) members: watch::Sender<u64>,
     pub(crate) types: NodeTypes,
     pub(crate) metrics: Option<MetricsObserver>,
-    /// Only for a node with a snapshot file.
     pub(crate) snapshot: Option<SnapshotWriter>,
-    /// Only for a node with a keyring file.
     pub(crate) keyring: Option<KeyringWriter>,
 }
 
 impl NodeService {
     fn publish(&mut self, event: &Event) {
         self.subscribers.retain(|send| send(event));
-    }
-
-    fn query_result(&mut self, id: CommandId, part: QueryPart) {
-        if self.queries.get(&id).is_some_and(|results| !results.send(part)) {
-            self.queries.remove(&id);
-        }
     }
 }
 
@@ -52,9 +44,9 @@ impl Service for NodeService {
 
     fn on_event(&mut self, event: NodeEvent) -> Effect<Self> {
         match event {
-            NodeEvent::Done { id, outcome: Outcome::Failed(why) } => {
+            NodeEvent::Done { id, outcome: Outcome::Failed(failure) } => {
                 self.queries.remove(&id);
-                return Effect::Complete(id, Err(Error::Failed(why)));
+                return Effect::Complete(id, Err(Error::Failed(failure)));
             }
             NodeEvent::Done { id, outcome } => return Effect::Complete(id, Ok(outcome)),
             NodeEvent::Notice(notice) => return Effect::Log(notice),
@@ -64,20 +56,23 @@ impl Service for NodeService {
                 self.publish(&Event::Query(QueryEvent::new(event, self.requests.clone())));
             }
             NodeEvent::QueryReply { id, answer } if self.types.accept(answer.sender()) => {
-                self.query_result(id, QueryPart::Reply(answer));
+                let reply = QueryPart::Reply(answer);
+                if self.queries.get(&id).is_some_and(|results| !results.send(reply)) {
+                    self.queries.remove(&id);
+                }
             }
             NodeEvent::QueryEnded { id, why } => {
-                self.query_result(id, QueryPart::End(why));
-                self.queries.remove(&id);
+                self.queries.remove(&id).map(|results| results.send(QueryPart::End(why)));
             }
             NodeEvent::NameLost { ours, all } => {
                 self.publish(&Event::NameLost { ours, all });
                 return Effect::Stop;
             }
-            NodeEvent::Snapshot(write) if let Some(file) = &self.snapshot => {
-                file.write(write, &self.requests)
+            NodeEvent::Snapshot(write) if let Some(writer) = &self.snapshot => {
+                // Cannot fail, because the writer thread outlives this sender.
+                let _ = writer.send((write, self.requests.clone()));
             }
-            NodeEvent::KeysChanged { key, keys } if let Some(file) = &self.keyring => file.write(key, keys),
+            NodeEvent::KeysChanged { key, keys } if let Some(writer) = &self.keyring => writer(key, keys),
             _ => {}
         }
         Effect::None

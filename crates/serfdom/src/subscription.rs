@@ -9,12 +9,11 @@ use std::task::{Context, Poll, Waker};
 use futures_core::Stream;
 use parking_lot::Mutex;
 
-/// A subscription to events, with a queue of its own, so a slow subscriber does not delay others. A full
-/// queue drops its oldest event. User events and queries are dropped before member events. The next event
-/// that a subscriber of [`crate::Serf`] receives is then [`crate::Event::Lagged`] with the number of dropped
-/// events. For [`crate::Membership`], only [`Events::dropped`] counts them.
+/// A subscription to events, which is also a [`Stream`]. It has its own queue, so a slow subscriber delays no others.
 ///
-/// The subscription is also a [`Stream`].
+/// A full queue drops its oldest event. User events and queries are dropped before member events. The next event that a
+/// subscriber of [`crate::Serf`] receives is then [`crate::Event::Lagged`] with the number of dropped events. For
+/// [`crate::Membership`], only [`Events::dropped`] counts them.
 #[derive(derive_more::Debug)]
 #[debug("Events({} waiting)", self.0.lock().events.len())]
 pub struct Events<E = crate::Event>(Arc<Mutex<Queue<E>>>);
@@ -23,14 +22,20 @@ struct Queue<E> {
     /// Makes the event that reports a number of dropped events.
     lagged: fn(u64) -> Option<E>,
     events: VecDeque<E>,
-    /// Events dropped so far.
     dropped: u64,
     /// The part of `dropped` that the next event reports.
     unreported: u64,
     /// Woken by the next event.
     reader: Option<Waker>,
-    /// No more events will follow.
     is_closed: bool,
+}
+
+impl<E> Queue<E> {
+    /// Takes the next event: first the report about dropped ones, if there are any.
+    fn pop(&mut self) -> Option<E> {
+        let dropped = Some(std::mem::take(&mut self.unreported)).filter(|dropped| *dropped > 0);
+        dropped.and_then(self.lagged).or_else(|| self.events.pop_front())
+    }
 }
 
 /// The sending side of a queue. Dropping it ends the subscription.
@@ -40,8 +45,7 @@ pub(crate) struct EventSender<E> {
     is_minor: fn(&E) -> bool,
 }
 
-/// Creates a queue for `capacity` events, at least one. Events for which `is_minor` is true are dropped
-/// first.
+/// Creates a queue for `capacity` events, at least one. Events for which `is_minor` is true are dropped first.
 pub(crate) fn queue<E>(
     capacity: usize,
     is_minor: fn(&E) -> bool,
@@ -78,14 +82,6 @@ impl<E> EventSender<E> {
     }
 }
 
-impl<E> Queue<E> {
-    /// Takes the next event: first the report about dropped ones, if there are any.
-    fn pop(&mut self) -> Option<E> {
-        let dropped = Some(std::mem::take(&mut self.unreported)).filter(|dropped| *dropped > 0);
-        dropped.and_then(self.lagged).or_else(|| self.events.pop_front())
-    }
-}
-
 impl<E> Drop for EventSender<E> {
     fn drop(&mut self) {
         self.change(|queue| queue.is_closed = true);
@@ -93,8 +89,7 @@ impl<E> Drop for EventSender<E> {
 }
 
 impl<E> Events<E> {
-    /// The next event. None when the node has shut down and all events have been read. This method is cancel
-    /// safe.
+    /// The next event. None when the node has shut down and all events have been read. This method is cancel safe.
     pub async fn recv(&mut self) -> Option<E> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
@@ -104,8 +99,7 @@ impl<E> Events<E> {
         self.0.lock().pop()
     }
 
-    /// Number of events dropped so far because the queue was full. It also counts those that no
-    /// [`crate::Event::Lagged`] has reported yet.
+    /// Number of events that the full queue has dropped, including those that no [`crate::Event::Lagged`] has reported.
     pub fn dropped(&self) -> u64 {
         self.0.lock().dropped
     }

@@ -61,10 +61,7 @@ fn has_port(text: &str) -> bool {
 }
 
 fn unbracket(host: &str) -> Result<&str, AddressError> {
-    let inner = match host.strip_prefix('[') {
-        Some(rest) => rest.strip_suffix(']').ok_or(AddressError::Bracket)?,
-        None => host,
-    };
+    let inner = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
     if inner.contains(['[', ']']) { Err(AddressError::Bracket) } else { Ok(inner) }
 }
 

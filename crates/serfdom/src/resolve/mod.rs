@@ -11,28 +11,25 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::net::Boxed;
 use crate::runtime::{Runtime, timeout};
-use crate::{Address, ConversionError, Peer};
+use crate::{Address, ConversionError, JoinTargets, Peer};
 
 pub use self::address::{AddressError, JoinAddress};
 pub use self::system::{SocketResolver, SystemResolver};
 
-/// Limit for the addresses of one name. A name with more addresses stands for a whole cluster, and a few
-/// members are enough to join it.
+/// Limit for the addresses of one name. A name with more stands for a whole cluster, and a few are enough to join it.
 const ADDRESSES_MAX: usize = 64;
 /// Limit for a lookup. The timeouts of the system's resolvers are often longer.
 const LOOKUP_MAX: Duration = Duration::from_secs(10);
 /// Limit for concurrent lookups, because each may occupy a thread.
 const LOOKUPS_MAX: usize = 16;
 
-/// Resolves the addresses passed to [`crate::Serf::join`]. Use [`SystemResolver`], [`SocketResolver`] or an
-/// implementation of your own.
+/// Resolves the addresses passed to [`crate::Serf::join`]. [`SystemResolver`] and [`SocketResolver`] are built in.
 ///
 /// A join resolves up to 16 addresses concurrently, waits at most 10 seconds for each, and uses the first 64
 /// peers of each. The example `custom_identity` has a resolver.
 pub trait Resolver: fmt::Debug + Send + Sync + 'static {
-    /// Returns the peers to contact, the best first. `port` is the default port. The call must return at
-    /// once; slow work belongs in the future. The future runs as a task on `runtime`, and is dropped if the
-    /// join is cancelled.
+    /// Returns the peers to contact, the best first. `port` is the default port. The call must return at once; slow
+    /// work belongs in the future. The future runs as a task on `runtime`, and is dropped if the join is cancelled.
     fn resolve(&self, text: &str, port: u16, runtime: &Arc<dyn Runtime>) -> Boxed<Found>;
 }
 
@@ -67,20 +64,20 @@ impl ResolveError {
 
 /// Resolves all texts concurrently. The results are in the order of the texts.
 pub(crate) async fn resolve_all(
-    texts: &[String],
+    texts: Vec<String>,
     port: u16,
     resolver: &Arc<dyn Resolver>,
     runtime: &Arc<dyn Runtime>,
-) -> Vec<Found> {
+) -> JoinTargets {
     let permits = Arc::new(Semaphore::new(LOOKUPS_MAX));
     let look_up = |text: &String| {
         let (mut sender, found) = oneshot::channel();
         let (text, permits) = (text.clone(), permits.clone());
-        let (resolver, clock) = (resolver.clone(), runtime.clone());
+        let (resolver, task_runtime) = (resolver.clone(), runtime.clone());
         runtime.spawn(Box::pin(async move {
             let lookup = async {
                 let _permit = permits.acquire().await;
-                resolve(&text, port, &*resolver, &clock).await
+                resolve(&text, port, &*resolver, &task_runtime).await
             };
             tokio::select! {
                 // The join was cancelled.
@@ -92,11 +89,12 @@ pub(crate) async fn resolve_all(
     };
     let lookups: Vec<_> = texts.iter().map(look_up).collect();
     let mut results = Vec::new();
-    for (text, found) in texts.iter().zip(lookups) {
+    for (text, found) in texts.into_iter().zip(lookups) {
         // The task ends early if the runtime shuts down or the resolver panics.
-        results.push(found.await.unwrap_or_else(|_| Err(ResolveError::lookup(text, "interrupted"))));
+        let found = found.await.unwrap_or_else(|_| Err(ResolveError::lookup(&text, "interrupted")));
+        results.push((text, found));
     }
-    results
+    JoinTargets(results)
 }
 
 /// Resolves one text, within the limits.
@@ -127,9 +125,9 @@ mod tests {
 
     async fn all(texts: &[String], port: u16, resolver: impl Resolver) -> Vec<Result<Vec<String>, String>> {
         let (resolver, runtime): (Arc<dyn Resolver>, _) = (Arc::new(resolver), crate::runtime::current());
-        let results = resolve_all(texts, port, &resolver, &runtime.unwrap()).await;
-        let told = |peers: Vec<Peer>| peers.iter().map(|p| p.addr.to_string()).collect();
-        results.into_iter().map(|result| result.map(told).map_err(|why| why.to_string())).collect()
+        let results = resolve_all(texts.to_vec(), port, &resolver, &runtime.unwrap()).await.0;
+        let addresses = |peers: Vec<Peer>| peers.iter().map(|p| p.addr.to_string()).collect();
+        results.into_iter().map(|(_, result)| result.map(addresses).map_err(|why| why.to_string())).collect()
     }
 
     async fn resolved(text: &str, resolver: impl Resolver) -> Result<Vec<String>, String> {
@@ -180,9 +178,9 @@ mod tests {
 
     /// Resolves every text to 1000 peers.
     #[derive(Debug)]
-    struct Everybody;
+    struct ManyPeers;
 
-    impl Resolver for Everybody {
+    impl Resolver for ManyPeers {
         fn resolve(&self, _: &str, port: u16, _: &Arc<dyn Runtime>) -> Boxed<Found> {
             Box::pin(async move { Ok((0..1000).map(|n| peer(port + n)).collect()) })
         }
@@ -190,7 +188,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_first_addresses_of_a_name_are_used() {
-        let found = resolved("all", Everybody).await.unwrap();
+        let found = resolved("all", ManyPeers).await.unwrap();
         assert_eq!((found.len(), found[63].as_str()), (64, "127.0.0.1:8009"));
     }
 
@@ -198,7 +196,7 @@ mod tests {
     #[derive(Debug, Clone, Default)]
     struct Endless {
         waiting: Arc<AtomicUsize>,
-        most: Arc<AtomicUsize>,
+        peak: Arc<AtomicUsize>,
         changed: Arc<Notify>,
     }
 
@@ -214,7 +212,7 @@ mod tests {
     impl Resolver for Endless {
         fn resolve(&self, _: &str, _: u16, _: &Arc<dyn Runtime>) -> Boxed<Found> {
             let now = self.waiting.fetch_add(1, SeqCst) + 1;
-            self.most.fetch_max(now, SeqCst);
+            self.peak.fetch_max(now, SeqCst);
             self.changed.notify_one();
             let waiting = Waiting(self.clone());
             Box::pin(async move {
@@ -241,7 +239,7 @@ mod tests {
         until(&endless, 16).await;
         lookups.abort();
         until(&endless, 0).await;
-        assert_eq!(endless.most.load(SeqCst), 16);
+        assert_eq!(endless.peak.load(SeqCst), 16);
     }
 
     /// A runtime whose timers fire at once.
@@ -293,8 +291,8 @@ mod tests {
         let texts: Vec<String> = (0..40).map(|n| format!("x/host-{n}:80")).collect();
         let (endless, runtime) = (Endless::default(), Impatient(crate::runtime::current().unwrap()));
         let resolver: Arc<dyn Resolver> = Arc::new(endless.clone());
-        let results = resolve_all(&texts, 1, &resolver, &(Arc::new(runtime) as _)).await;
-        for (at, result) in results.into_iter().enumerate() {
+        let results = resolve_all(texts, 1, &resolver, &(Arc::new(runtime) as _)).await.0;
+        for (at, (_, result)) in results.into_iter().enumerate() {
             assert_eq!(result, Err(ResolveError::lookup(format!("host-{at}"), "i/o timeout")));
         }
         until(&endless, 0).await;

@@ -8,12 +8,10 @@ use crate::net::Boxed;
 use crate::runtime::{Runtime, unblock};
 use crate::{Peer, error_text};
 
-/// Accepts `[name/]host[:port]`, where the host is an IP address or a host name. Names are looked up by the
-/// system's resolver, for example in `/etc/hosts` or DNS. All addresses of a name are used, in the system's
-/// order.
+/// Accepts `[name/]host[:port]`, where the host is an IP address or a host name. Names are looked up by the system's
+/// resolver, for example in `/etc/hosts` or DNS. All addresses of a name are used, in the system's order.
 ///
-/// HashiCorp's Serf first sends a DNS query of type ANY over TCP. This resolver does not, because most name
-/// servers now refuse such queries (RFC 8482).
+/// Unlike HashiCorp's Serf, it sends no DNS query of type ANY over TCP first: most servers refuse those (RFC 8482).
 ///
 /// A lookup that has timed out occupies its thread until the system's resolver returns.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,8 +29,8 @@ impl Resolver for SystemResolver {
             if let Some(peer) = literal(&address, port) {
                 return Ok(vec![peer]);
             }
-            let JoinAddress { name, host, port: own } = address;
-            let target = (host.clone(), own.unwrap_or(port));
+            let JoinAddress { name, host, .. } = address;
+            let target = (host.clone(), address.port.unwrap_or(port));
             let peer = |addr: SocketAddr| Peer { addr: addr.into(), name: name.clone() };
             match unblock(&*runtime, move || target.to_socket_addrs()).await {
                 Some(Ok(found)) if found.len() > 0 => Ok(found.take(ADDRESSES_MAX).map(peer).collect()),

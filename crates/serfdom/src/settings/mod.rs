@@ -1,9 +1,9 @@
-//! Settings from a file in the agent's format and from the environment. They are merged key by key.
-//! `docs/configuration.md` describes the keys.
+//! Settings from files in the agent's format and from the environment. `docs/configuration.md` describes the keys.
 
 mod table;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
@@ -21,9 +21,8 @@ pub use self::table::{InvalidValue, Setting};
 /// Limit for the size of a settings file, in bytes. Real files are far smaller.
 const FILE_MAX: u64 = 1 << 20;
 
-/// Values for a [`Config`], read from files and environment variables. A later value replaces an earlier one
-/// for the same key, but tags are merged. `null`, an empty duration and, outside of `gossip`, zero and empty
-/// strings leave the default.
+/// Values for a [`Config`] from files and the environment. A later value replaces an earlier one for the same key, but
+/// tags are merged. `null`, an empty duration and, outside of `gossip`, zero and empty strings leave the default.
 ///
 /// The keys are those of the agent's configuration files that concern a node, such as `node_name`, `bind`,
 /// `profile`, `tags`, `encrypt_key` or `gossip.probe_interval`; see [`Settings::keys`]. An agent's file can
@@ -70,24 +69,20 @@ impl Settings {
 
     /// Adds settings from a JSON object. Fails if a key does not exist, or a value is invalid.
     pub fn json(self, text: &str) -> Result<Self, SettingsError> {
-        self.object("", text)
+        self.object("settings", "", text)
     }
 
     /// Adds settings from a JSON file of at most 1 MiB; see [`Settings::json`].
     pub fn file(self, path: impl AsRef<Path>) -> Result<Self, SettingsError> {
-        let path = path.as_ref();
-        let failed = |why: &dyn fmt::Display| SettingsError::new(path.display().to_string(), why);
-        let text = read(path).map_err(|why| failed(&why))?;
-        self.object(&format!("{}: ", path.display()), &text)
+        let name = path.as_ref().display().to_string();
+        let text = read(path.as_ref()).map_err(|error| SettingsError::new(&name, error))?;
+        self.object(&name, &format!("{name}: "), &text)
     }
 
     /// Adds settings from the environment. Fails if a value is invalid or not UTF-8. Unknown variables that begin with
     /// `SERF_` are ignored, unless they begin with `SERF_GOSSIP_`.
     pub fn env(self) -> Result<Self, SettingsError> {
-        self.variables(env::vars_os().filter_map(|(name, value)| {
-            let name = name.into_string().ok()?;
-            name.starts_with("SERF_").then(|| (name, value.into_string().map_err(drop)))
-        }))
+        self.variables(env::vars_os())
     }
 
     /// All keys, with their values and help texts.
@@ -97,11 +92,8 @@ impl Settings {
 
     /// Adds one value. Fails if the key does not exist, or the value is invalid.
     pub fn set(&mut self, key: &str, value: impl Into<Value>) -> Result<(), InvalidValue> {
-        let setting = find(key).ok_or_else(|| UNKNOWN.to_owned())?;
-        if let Some(value) = setting.check(value.into())? {
-            self.insert(setting.key, setting.key.to_owned(), value);
-        }
-        Ok(())
+        let setting = find(key).ok_or_else(unknown_key)?;
+        self.add(setting, setting.key, value.into())
     }
 
     /// The value of a key, if it is set.
@@ -119,12 +111,10 @@ impl Settings {
         }
     }
 
-    /// Creates the configuration of a node. The settings replace the values of the profile, which is `lan` by
-    /// default. The default name is the host name.
+    /// Applies the settings to their profile. The default profile is `lan`, and the default name is the host name.
     ///
     /// # Errors
-    /// Two values contradict each other, or the keyring file cannot be read. Other conflicts are only reported
-    /// when the node starts.
+    /// Two values contradict each other, or the keyring file cannot be read. Other conflicts fail the node's start.
     pub fn config(&self) -> Result<Config, SettingsError> {
         let text = |key: &str| self.get(key).and_then(Value::as_str);
         let host = || gethostname::gethostname().to_string_lossy().into_owned();
@@ -136,120 +126,102 @@ impl Settings {
         Ok(config)
     }
 
-    /// Writes the values into a configuration. Fails if two durations contradict each other. Does not read files, and
-    /// ignores `profile`.
+    /// Writes the values into a configuration, except `profile`. Reads no files. Fails if two durations conflict.
     pub fn apply(&self, config: &mut Config) -> Result<(), SettingsError> {
         for setting in SETTINGS {
             if let Some((place, value)) = self.values.get(setting.key) {
                 setting.set(config, value).map_err(|why| SettingsError::new(place, why))?;
             }
         }
-        let gossip = &config.gossip;
         // Indirect probes use the time between the probe timeout and the end of the probe interval.
-        self.compare(
-            ("probe_timeout", gossip.probe_timeout),
-            ("probe_interval", gossip.probe_interval),
-            false,
-        )?;
-        let (quiescent, coalesce) = (config.quiescent_period, config.coalesce_period);
-        self.compare(("quiescent_period", quiescent), ("coalesce_period", coalesce), true)?;
-        let (quiescent, coalesce) = (config.user_quiescent_period, config.user_coalesce_period);
-        self.compare(("user_quiescent_period", quiescent), ("user_coalesce_period", coalesce), true)
+        let probe = [config.gossip.probe_timeout, config.gossip.probe_interval];
+        self.compare(["probe_timeout", "probe_interval"], probe, false)?;
+        let member_events = [config.quiescent_period, config.coalesce_period];
+        self.compare(["quiescent_period", "coalesce_period"], member_events, true)?;
+        let user_events = [config.user_quiescent_period, config.user_coalesce_period];
+        self.compare(["user_quiescent_period", "user_coalesce_period"], user_events, true)
     }
 
-    /// Checks that one duration is shorter than another. Zero disables a duration, so it always fits.
-    fn compare(
-        &self,
-        (shorter, is): Named,
-        (longer, than): Named,
-        may_equal: bool,
-    ) -> Result<(), SettingsError> {
-        if is.is_zero() || than.is_zero() || is < than || may_equal && is == than {
+    /// Checks that the first duration is shorter than the second. Zero disables a duration, so it always fits.
+    fn compare(&self, keys: [&str; 2], times: [Duration; 2], may_equal: bool) -> Result<(), SettingsError> {
+        if times.contains(&Duration::ZERO) || times[0] < times[1] || may_equal && times[0] == times[1] {
             return Ok(());
         }
-        let (is, than) = (GoDuration::from(is), GoDuration::from(than));
+        let ([shorter, longer], [first, second]) = (keys, times.map(GoDuration::from));
         let or_equal = if may_equal { ", or the same" } else { "" };
-        let mut why = format!(
-            "'gossip.{shorter}' must be shorter than 'gossip.{longer}'{or_equal}, but {is} is not shorter than {than}"
-        );
+        let rule = format!("'gossip.{shorter}' must be shorter than 'gossip.{longer}'{or_equal}");
+        let mut why = format!("{rule}, but {first} is not shorter than {second}");
         let place = |key: &str| self.values.get(format!("gossip.{key}").as_str()).map(|(place, _)| place);
-        if let Some(default) = [shorter, longer].into_iter().find(|key| place(key).is_none()) {
+        if let Some(default) = keys.into_iter().find(|key| place(key).is_none()) {
             why += &format!("; '{default}' has the profile's value; set both");
         }
         let place = place(shorter).or_else(|| place(longer));
         Err(SettingsError::new(place.map_or("gossip", String::as_str), why))
     }
 
-    fn object(mut self, before: &str, text: &str) -> Result<Self, SettingsError> {
-        let place = before.trim_end_matches(": ");
-        let place = if place.is_empty() { "settings" } else { place };
-        let value: Value = serde_json::from_str(text).map_err(|why| SettingsError::new(place, why))?;
+    /// Adds a JSON object. Errors name the `source` of the text, or a key after its `prefix`.
+    fn object(mut self, source: &str, prefix: &str, text: &str) -> Result<Self, SettingsError> {
+        let value = serde_json::from_str(text).map_err(|error| SettingsError::new(source, error))?;
         let Value::Object(object) = value else {
-            return Err(SettingsError::new(place, "must be an object: {\"node_name\": ...}"));
+            return Err(SettingsError::new(source, "must be an object: {\"node_name\": ...}"));
         };
         for (key, value) in object {
             match value {
-                value if !key.eq_ignore_ascii_case("gossip") => self.read(&key, before, value)?,
+                value if !key.eq_ignore_ascii_case("gossip") => self.entry(prefix, &key, value)?,
                 Value::Object(gossip) => {
-                    gossip
-                        .into_iter()
-                        .try_for_each(|(key, it)| self.read(&format!("gossip.{key}"), before, it))?;
+                    for (key, value) in gossip {
+                        self.entry(prefix, &format!("gossip.{key}"), value)?;
+                    }
                 }
                 Value::Null => {}
-                _ => return Err(SettingsError::new(format!("{before}gossip"), "must be an object")),
+                _ => return Err(SettingsError::new(format!("{prefix}gossip"), "must be an object")),
             }
         }
         Ok(self)
     }
 
-    fn variables(
-        mut self,
-        all: impl Iterator<Item = (String, Result<String, ()>)>,
-    ) -> Result<Self, SettingsError> {
-        for (variable, value) in all {
-            let Some(setting) = SETTINGS.iter().find(|setting| variable_of(setting.key) == variable) else {
-                if variable.starts_with("SERF_GOSSIP_") {
-                    return Err(SettingsError::new(variable, UNKNOWN));
-                }
-                if let Some((_, remedy)) = REJECTED_KEYS.iter().find(|(key, _)| variable_of(key) == variable)
-                    && value != Ok(String::new())
-                {
-                    return Err(SettingsError::new(variable, only_in_agent(remedy)));
-                }
-                continue;
+    fn entry(&mut self, prefix: &str, key: &str, value: Value) -> Result<(), SettingsError> {
+        let place = format!("{prefix}{key}");
+        let is_key = |known: &str| known.eq_ignore_ascii_case(key);
+        let result = match (find(key), agent_only(is_key)) {
+            (Some(setting), _) => self.add(setting, &place, value),
+            (_, Some(_)) if value.is_null() || value == "" => Ok(()),
+            (_, Some(error)) => Err(error),
+            _ if IGNORED_KEYS.iter().copied().any(is_key) => Ok(()),
+            _ => Err(unknown_key()),
+        };
+        result.map_err(|error| SettingsError::new(place, error))
+    }
+
+    fn variables(mut self, all: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, SettingsError> {
+        for (name, value) in all {
+            let Some(name) = name.to_str().filter(|name| name.starts_with("SERF_")) else { continue };
+            let is_key = |key: &str| variable_of(key) == name;
+            let result = match SETTINGS.iter().find(|setting| is_key(setting.key)) {
+                None if name.starts_with("SERF_GOSSIP_") => Err(unknown_key()),
+                _ if value.is_empty() => Ok(()),
+                None => agent_only(is_key).map_or(Ok(()), Err),
+                Some(setting) => setting.parse(&value).and_then(|value| self.add(setting, name, value)),
             };
-            let Ok(value) = value else { return Err(SettingsError::new(variable, "is not UTF-8")) };
-            if !value.is_empty() {
-                let value = setting.parse(&value).and_then(|value| setting.check(value));
-                let value = value.map_err(|why| SettingsError::new(&variable, why))?;
-                value.into_iter().for_each(|value| self.insert(setting.key, variable.clone(), value));
-            }
+            result.map_err(|error| SettingsError::new(name, error))?;
         }
         Ok(self)
     }
 
-    fn read(&mut self, key: &str, before: &str, value: Value) -> Result<(), SettingsError> {
-        let place = format!("{before}{key}");
-        let is = |known: &&str| known.eq_ignore_ascii_case(key);
-        if let Some(setting) = find(key) {
-            if let Some(value) = setting.check(value).map_err(|why| SettingsError::new(&place, why))? {
-                self.insert(setting.key, place, value);
-            }
-        } else if let Some((_, remedy)) = REJECTED_KEYS.iter().find(|(known, _)| is(known)) {
-            if !value.is_null() && value != "" {
-                return Err(SettingsError::new(place, only_in_agent(remedy)));
-            }
-        } else if !IGNORED_KEYS.iter().any(is) {
-            return Err(SettingsError::new(place, UNKNOWN));
+    /// Validates a value, and stores it as it is written in a file, unless it leaves the default.
+    fn add(&mut self, setting: &Setting, place: &str, value: Value) -> Result<(), InvalidValue> {
+        if !setting.is_unset(&value) {
+            let mut config = Config::lan("");
+            setting.set(&mut config, &value)?;
+            self.insert(setting.key, place.to_owned(), setting.get(&mut config).unwrap_or(value));
         }
         Ok(())
     }
 
     fn insert(&mut self, key: &'static str, place: String, mut value: Value) {
-        if let (Some((_, Value::Object(mut tags))), Value::Object(more)) =
-            (self.values.remove(key), &mut value)
-        {
-            tags.append(more);
+        let earlier = self.values.remove(key);
+        if let (Some((_, Value::Object(mut tags))), Value::Object(later)) = (earlier, &mut value) {
+            tags.append(later);
             value = tags.into();
         }
         self.values.insert(key, (place, value));
@@ -272,10 +244,10 @@ impl Settings {
         if !keys.is_empty() && !create {
             return Err(failed(&"conflicts with 'encrypt_key': remove one, or set 'keyring_create'"));
         }
-        let texts: Vec<String> =
-            serde_json::from_str(&text).map_err(|_| failed(&"must be a JSON list of keys in base64"))?;
+        let texts = serde_json::from_str::<Vec<String>>(&text);
+        let texts = texts.map_err(|_| failed(&"must be a JSON list of keys in base64"))?;
         *keys =
-            texts.iter().map(|it| table::key(it).map_err(|why| failed(&why))).collect::<Result<_, _>>()?;
+            texts.iter().map(|text| table::key(text)).collect::<Result<_, _>>().map_err(|e| failed(&e))?;
         if keys.is_empty() { Err(failed(&"has no keys: add one, or remove 'keyring_file'")) } else { Ok(()) }
     }
 }
@@ -297,15 +269,11 @@ impl Config {
     }
 }
 
-/// A duration with its key.
-type Named = (&'static str, Duration);
-
-/// Keys that only the agent supports, but that would change the node. They are rejected with a remedy.
-const REJECTED_KEYS: &[(&str, &str)] =
-    &[("interface", "set 'bind' to the address"), ("tags_file", "copy its content to 'tags'")];
-
-fn only_in_agent(remedy: &str) -> String {
-    format!("only the agent supports this key; {remedy}")
+/// The error for a key that only the agent supports, but that would change the node. None for all other keys.
+fn agent_only(is_key: impl Fn(&str) -> bool) -> Option<InvalidValue> {
+    let remedies = [("interface", "set 'bind' to the address"), ("tags_file", "copy its content to 'tags'")];
+    let (_, remedy) = remedies.into_iter().find(|(key, _)| is_key(key))?;
+    Some(format!("only the agent supports this key; {remedy}").into())
 }
 
 /// Keys that only concern the agent. They are ignored.
@@ -327,7 +295,9 @@ fn read(path: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-const UNKNOWN: &str = "unknown key; see Settings::keys";
+fn unknown_key() -> InvalidValue {
+    InvalidValue::Other("unknown key; see Settings::keys".to_owned())
+}
 
 fn find(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key.eq_ignore_ascii_case(key))
@@ -346,7 +316,7 @@ mod tests {
     use super::*;
     use crate::testing::Directory;
 
-    fn of(text: &str) -> Config {
+    fn config_of(text: &str) -> Config {
         Config::from_json(text).unwrap_or_else(|why| panic!("{text}: {why}"))
     }
 
@@ -355,7 +325,7 @@ mod tests {
     }
 
     fn env(pairs: &[(&str, &str)]) -> Result<Config, SettingsError> {
-        let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), Ok((*value).to_owned())));
+        let pairs = pairs.iter().map(|(name, value)| (name.into(), value.into()));
         Settings::new().variables(pairs)?.config()
     }
 
@@ -363,7 +333,8 @@ mod tests {
 
     #[test]
     fn agent_file_configures_a_node() {
-        let config = of(r#"{
+        let config = config_of(
+            r#"{
             "node_name": "web-1", "bind": "127.0.0.1", "advertise": "10.0.0.1:7000", "profile": "wan", "protocol": 5,
             "tags": {"rack": "7"}, "role": "web", "encrypt_key": "MDEyMzQ1Njc4OWFiY2RlZg==",
             "snapshot_path": "/s", "rejoin_after_leave": true, "disable_name_resolution": true,
@@ -371,7 +342,8 @@ mod tests {
             "rpc_addr": "127.0.0.1:7373", "event_handlers": ["x"], "mdns": {"interface": "eth0"}, "log_level": "debug",
             "gossip": {"label": "blue", "cidrs_allowed": ["10.0.0.0/8"], "probe_timeout": "250ms",
                        "suspicion_mult": 5, "Buddy": false}
-        }"#);
+        }"#,
+        );
         assert_eq!(
             (config.gossip.name.clone(), config.bind),
             ("web-1".into(), "127.0.0.1:7946".parse().unwrap())
@@ -399,7 +371,7 @@ mod tests {
             let (json, text) = setting.sample();
             let mut file = Settings::new();
             file.set(setting.key, json).expect(setting.key);
-            let variable = [(variable_of(setting.key), Ok(text))];
+            let variable = [(variable_of(setting.key).into(), text.into())];
             let variable = Settings::new().variables(variable.into_iter()).expect(setting.key);
             assert_eq!(file.get(setting.key), variable.get(setting.key), "{}", setting.key);
             let mut config = Config::lan("n");
@@ -445,7 +417,7 @@ mod tests {
 
     #[test]
     fn node_name_defaults_to_host_name() {
-        assert!(!of("{}").gossip.name.as_bytes().is_empty());
+        assert!(!config_of("{}").gossip.name.as_bytes().is_empty());
     }
 
     #[test]
@@ -560,8 +532,10 @@ mod tests {
     /// HashiCorp's agent accepts such values, so files may contain them.
     #[test]
     fn keys_outside_of_gossip_follow_hashicorps_agent() {
-        let config = of(r#"{"reconnect_timeout": "-5s", "tombstone_timeout": "0s", "protocol": -1,
-            "query_size_limit": 99.9, "query_response_size_limit": -1}"#);
+        let config = config_of(
+            r#"{"reconnect_timeout": "-5s", "tombstone_timeout": "0s", "protocol": -1,
+            "query_size_limit": 99.9, "query_response_size_limit": -1}"#,
+        );
         assert_eq!((config.reconnect_timeout, config.protocol_version), (Duration::ZERO, 4));
         assert_eq!(config.tombstone_timeout, Duration::from_secs(24 * 3600));
         assert_eq!((config.query_size_limit, config.query_response_size_limit), (99, 0));

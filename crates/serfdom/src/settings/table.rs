@@ -1,5 +1,6 @@
 //! The settings of a node: the key, values, field and help text of each.
 
+use std::ffi::OsStr;
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
@@ -24,7 +25,7 @@ pub struct Setting {
 }
 
 /// The type of the values, their least and greatest one or their description, and the field that they set.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 enum Kind {
     Time(Duration, Duration, Field<Duration>),
     /// Zero is also allowed. It means never or at once, depending on the key.
@@ -46,20 +47,14 @@ enum Kind {
 type Field<T> = fn(&mut Config) -> &mut T;
 
 /// Why a value is invalid. The message does not include the key.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::From, thiserror::Error)]
 pub enum InvalidValue {
     /// The text is not a duration.
     #[error("must be a duration such as \"200ms\" or \"1m30s\": {0}")]
-    Duration(#[from] DurationError),
+    Duration(#[source] DurationError),
     /// The value has the wrong type, is out of range, or is invalid in another way.
     #[error("{0}")]
     Other(String),
-}
-
-impl From<String> for InvalidValue {
-    fn from(why: String) -> Self {
-        Self::Other(why)
-    }
 }
 
 impl Setting {
@@ -67,10 +62,10 @@ impl Setting {
     pub fn values(&self) -> String {
         match self.kind {
             Time(_, Duration::MAX, _) => "duration".to_owned(),
-            Time(least, most, _) => format!("{} to {}", brief(least), brief(most)),
-            ZeroOrTime(least, most, _) => format!("0s, or {} to {}", brief(least), brief(most)),
+            Time(min, max, _) => format!("{} to {}", brief(min), brief(max)),
+            ZeroOrTime(min, max, _) => format!("0s, or {} to {}", brief(min), brief(max)),
             Size(_, u64::MAX, _) => "number".to_owned(),
-            Size(least, most, _) | Factor(least, most, _) => format!("{least} to {most}"),
+            Size(min, max, _) | Factor(min, max, _) => format!("{min} to {max}"),
             Version => "2 to 5".to_owned(),
             Switch(_) | Off(_) | Flag => "true or false".to_owned(),
             Text(values, _) | List(values, _) => values.to_owned(),
@@ -91,42 +86,27 @@ impl Setting {
         })
     }
 
-    /// Validates a value. Returns it as it is written in a file, or `None` if it leaves the default.
-    pub(super) fn check(&self, value: Value) -> Result<Option<Value>, InvalidValue> {
-        if self.is_unset(&value) {
-            return Ok(None);
-        }
-        let mut config = Config::lan("");
-        self.set(&mut config, &value)?;
-        Ok(Some(self.get(&mut config).unwrap_or(value)))
-    }
-
     /// Writes a value into its field.
     pub(super) fn set(&self, config: &mut Config, value: &Value) -> Result<(), InvalidValue> {
-        match (&self.kind, value) {
-            (Time(least, most, field) | ZeroOrTime(least, most, field), Value::String(text)) => {
+        match (self.kind, value) {
+            (Time(min, max, field) | ZeroOrTime(min, max, field), Value::String(text)) => {
                 let given: GoDuration = text.parse()?;
-                let is_zero = given.is_zero() && matches!(self.kind, ZeroOrTime(..));
-                if self.is_strict() && !is_zero && !((*least).into()..=(*most).into()).contains(&given) {
+                let is_zero = given.as_nanos() == 0 && matches!(self.kind, ZeroOrTime(..));
+                if self.is_strict() && !is_zero && !(min.into()..=max.into()).contains(&given) {
                     return Err(format!("must be {}, not {given}", self.values()).into());
                 }
                 *field(config) = given.to_std();
             }
-            (Size(least, most, field), Value::Number(n)) => {
-                *field(config) = self.number(n, *least, *most, usize::MAX)?
-            }
-            (Factor(least, most, field), Value::Number(n)) => {
-                *field(config) = self.number(n, *least, *most, u32::MAX)?
-            }
-            (Version, Value::Number(n)) => config.protocol_version = self.number(n, 2, 5, u8::MAX)?,
+            (Size(min, max, field), Value::Number(n)) => *field(config) = self.number(n, min, max)? as usize,
+            (Factor(min, max, field), Value::Number(n)) => *field(config) = self.number(n, min, max)? as u32,
+            (Version, Value::Number(n)) => config.protocol_version = self.number(n, 2, 5)? as u8,
             (Switch(field), Value::Bool(on)) => *field(config) = *on,
             (Off(field), Value::Bool(on)) => *field(config) = !*on,
             (Flag, Value::Bool(_)) => {}
             (Text(_, set), Value::String(text)) => set(config, text)?,
             (List(_, set), Value::Array(items)) => {
-                let texts: Result<Vec<_>, _> =
-                    items.iter().enumerate().map(|(n, it)| string(n, it)).collect();
-                set(config, &texts?)?;
+                let texts = items.iter().enumerate().map(|(index, item)| string(index, item));
+                set(config, &texts.collect::<Result<Vec<_>, _>>()?)?;
             }
             (Tags, Value::Object(tags)) => {
                 for (key, value) in tags {
@@ -138,35 +118,33 @@ impl Setting {
         Ok(())
     }
 
-    /// Converts a number to the type of its field. It saturates at `max`.
-    fn number<T: TryFrom<u64>>(&self, given: &Number, least: u64, most: u64, max: T) -> Result<T, String> {
+    /// Validates a number. A cast to the type of its field saturates, and drops the fraction.
+    fn number(&self, given: &Number, min: u64, max: u64) -> Result<f64, String> {
         let given = given.as_f64().unwrap_or(f64::MAX);
-        let fits = given >= 0.0 && given.fract() == 0.0 && (least..=most).contains(&(given as u64));
+        let fits = given >= 0.0 && given.fract() == 0.0 && (min..=max).contains(&(given as u64));
         if self.is_strict() && !fits {
             return Err(format!("must be a whole number, {}, not {given}", self.values()));
         }
-        let is_valid = given.abs() < i64::MAX as f64;
-        if is_valid { Ok((given as u64).try_into().unwrap_or(max)) } else { Err("is out of range".into()) }
+        if given.abs() < i64::MAX as f64 { Ok(given) } else { Err("is out of range".into()) }
     }
 
-    /// Whether values out of range are rejected, and zero is a value. Keys outside of `gossip` follow
-    /// HashiCorp's agent instead: zero leaves the default, a negative value counts as zero, fractions are
-    /// dropped, and the range is checked when the node starts.
+    /// Whether the range is enforced, and zero is a value. Keys outside of `gossip` follow HashiCorp's agent instead:
+    /// zero leaves the default, negative means zero, fractions are dropped, and the node checks the range at its start.
     fn is_strict(&self) -> bool {
         self.key.starts_with("gossip.")
     }
 
     /// Whether a value leaves the default.
-    fn is_unset(&self, value: &Value) -> bool {
-        match (&self.kind, value) {
+    pub(super) fn is_unset(&self, value: &Value) -> bool {
+        match (self.kind, value) {
             (_, Value::Null) => true,
             (Time(..) | ZeroOrTime(..), Value::String(text)) if text.is_empty() => true,
             _ if self.is_strict() => false,
-            (Time(..), Value::String(text)) => text.parse().is_ok_and(GoDuration::is_zero),
+            (Time(..), Value::String(text)) => text.parse() == Ok(GoDuration::default()),
             (Text(..), Value::String(text)) => text.is_empty(),
-            (Size(..), Value::Number(number)) => number.as_f64().is_some_and(|it| it.trunc() == 0.0),
+            (Size(..), Value::Number(number)) => number.as_f64().is_some_and(|n| n.trunc() == 0.0),
             // A negative protocol version selects the default, too.
-            (Version, Value::Number(number)) => number.as_f64().is_some_and(|it| it < 1.0),
+            (Version, Value::Number(number)) => number.as_f64().is_some_and(|n| n < 1.0),
             _ => false,
         }
     }
@@ -183,18 +161,16 @@ impl Setting {
     }
 
     /// Converts the text of an environment variable.
-    pub(super) fn parse(&self, text: &str) -> Result<Value, InvalidValue> {
+    pub(super) fn parse(&self, text: &OsStr) -> Result<Value, InvalidValue> {
+        let text = text.to_str().ok_or_else(|| "is not UTF-8".to_owned())?;
         let wrong = || format!("must be {}, not {text:?}", self.values());
         Ok(match self.kind {
             Size(..) | Factor(..) | Version => text.parse::<i64>().map_err(|_| wrong())?.into(),
             Switch(_) | Off(_) | Flag => text.parse::<bool>().map_err(|_| wrong())?.into(),
             List(..) => text.split(',').map(str::trim).collect(),
             Tags => {
-                let pair = |pair: &str| {
-                    let (key, value) = pair.split_once('=')?;
-                    Some((key.trim().to_owned(), Value::from(value)))
-                };
-                let tags: Option<Map<_, _>> = text.split(',').map(pair).collect();
+                let tag = |(key, value): (&str, &str)| (key.trim().to_owned(), Value::from(value));
+                let tags: Option<Map<_, _>> = text.split(',').map(|t| t.split_once('=').map(tag)).collect();
                 tags.ok_or_else(|| format!("must be tags such as role=web,rack=7, not {text:?}"))?.into()
             }
             _ => text.into(),
@@ -233,7 +209,6 @@ const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -247,8 +222,7 @@ fn assign<T>(field: &mut T, value: T) -> Result<(), String> {
     Ok(())
 }
 
-/// All settings of a node. A range excludes values that cannot work, and values so extreme that they are
-/// probably mistakes.
+/// All settings of a node. A range excludes values that cannot work, or are so extreme that they are probably mistakes.
 #[rustfmt::skip]
 pub(super) static SETTINGS: &[Setting] = &[
     row("node_name", Text("string", |c, name| assign(&mut c.gossip.name, name.into())),
@@ -365,7 +339,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "time between removals of expired members"),
     row("gossip.flap_timeout", ZeroOrTime(ms(1), WEEK, |c| &mut c.flap_timeout),
         "a failed member that returns within this time counts as flapping, in metrics only"),
-    row("gossip.recent_intent_timeout", Time(SECOND, WEEK, |c| &mut c.recent_intent_timeout),
+    row("gossip.recent_intent_timeout", Time(ms(1000), WEEK, |c| &mut c.recent_intent_timeout),
         "how long the join or leave of an unknown member is kept"),
     row("gossip.queue_check_interval", Time(ms(100), HOUR, |c| &mut c.queue_check_interval),
         "time between checks of the message queues"),
@@ -402,7 +376,7 @@ pub(super) fn profile(profile: &str, node_name: &str) -> Result<Config, String> 
 }
 
 fn parse_all<T: FromStr<Err: Display>>(texts: &[&str]) -> Result<Vec<T>, String> {
-    texts.iter().map(|text| text.parse().map_err(|why| format!("has an {why}"))).collect()
+    texts.iter().map(|text| text.parse().map_err(|error| format!("has an {error}"))).collect()
 }
 
 fn advertise(config: &mut Config, text: &str) -> Result<(), String> {
@@ -419,10 +393,8 @@ fn label(config: &mut Config, label: &str) -> Result<(), String> {
 fn network(text: &&str) -> Result<IpNet, String> {
     let expected = "expected an address and a prefix length, such as 10.0.0.0/8";
     let parse = |(ip, bits): (&str, &str)| IpNet::new(ip.parse().ok()?, bits.parse().ok()?).ok();
-    text.trim()
-        .split_once('/')
-        .and_then(parse)
-        .ok_or_else(|| format!("has an invalid network {text:?}: {expected}"))
+    let network = text.trim().split_once('/').and_then(parse);
+    network.ok_or_else(|| format!("has an invalid network {text:?}: {expected}"))
 }
 
 /// An IP address with or without a port, or a port after a colon. Host names are not resolved.
@@ -436,11 +408,10 @@ fn address(text: &str) -> Result<SocketAddr, String> {
 
 /// Parses an encryption key. Errors do not contain its text.
 pub(super) fn key(text: &str) -> Result<Key, String> {
-    let text: String = text.chars().filter(|c| !matches!(c, '\r' | '\n')).collect();
-    let bytes =
-        Base64::decode_vec(&text).map_err(|_| "must be a key in base64; create one with `serf keygen`")?;
-    Key::new(&bytes)
-        .map_err(|_| format!("must be a key of 16, 24 or 32 bytes in base64, not {}", bytes.len()))
+    let bytes = Base64::decode_vec(&text.replace(['\r', '\n'], ""));
+    let bytes = bytes.map_err(|_| "must be a key in base64; create one with `serf keygen`")?;
+    let len = bytes.len();
+    Key::new(&bytes).map_err(|_| format!("must be a key of 16, 24 or 32 bytes in base64, not {len}"))
 }
 
 #[cfg(test)]
@@ -451,16 +422,13 @@ mod tests {
         /// A valid value that differs from the default, and the same as the text of a variable.
         pub(in crate::settings) fn sample(&self) -> (Value, String) {
             let default = self.get(&mut Config::lan("n"));
-            let other =
-                |least: Value, most: Value| if default.as_ref() == Some(&most) { least } else { most };
+            let other = |min: Value, max: Value| if default.as_ref() == Some(&max) { min } else { max };
             let value = match self.kind {
-                Time(_, most, _) if most == Duration::MAX => "7s".into(),
-                Time(least, most, _) | ZeroOrTime(least, most, _) => {
-                    other(brief(least).into(), brief(most).into())
-                }
+                Time(_, max, _) if max == Duration::MAX => "7s".into(),
+                Time(min, max, _) | ZeroOrTime(min, max, _) => other(brief(min).into(), brief(max).into()),
                 Version => 5.into(),
                 Size(_, u64::MAX, _) => 7.into(),
-                Size(least, most, _) | Factor(least, most, _) => other(least.into(), most.into()),
+                Size(min, max, _) | Factor(min, max, _) => other(min.into(), max.into()),
                 Switch(_) | Off(_) | Flag => (default != Some(true.into())).into(),
                 Tags => return (serde_json::json!({"a": "b", "c": ""}), "a=b, c=".to_owned()),
                 Text(..) | List(..) => {

@@ -1,5 +1,4 @@
-//! The file system operations that a snapshot needs, and their implementation. Tests replace it to simulate
-//! failures.
+//! The file system operations that a snapshot needs. Tests replace their implementation to simulate failures.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -7,23 +6,18 @@ use std::path::{Path, PathBuf};
 
 use crate::files;
 
-/// A file system. Appended data survives the end of the process. Only synced data survives a power failure,
-/// and only under a synced file name.
+/// A file system. Appended data survives the process. Only synced data under a synced name survives a power failure.
 pub(crate) trait Disk {
-    type File;
+    /// An open file. Writes append to it. After an error, any part of the bytes may have been written.
+    type File: Read + Write;
 
     /// Resolves symbolic links.
     fn target(&mut self, path: &Path) -> PathBuf;
     fn exists(&mut self, path: &Path) -> bool;
     /// Opens a file for reading from the start and appending at the end. Creates it if it is missing.
     fn open(&mut self, path: &Path) -> io::Result<Self::File>;
-    /// Creates a file to append to, with the permissions of `like` and, if possible, its owner. Fails if the
-    /// path exists.
+    /// Creates a file to append to, with the permissions of `like` and, if possible, its owner. Fails if it exists.
     fn create(&mut self, path: &Path, like: &Self::File) -> io::Result<Self::File>;
-    /// Reads the next bytes. Returns 0 at the end of the file.
-    fn read(&mut self, file: &mut Self::File, buffer: &mut [u8]) -> io::Result<usize>;
-    /// Appends all bytes. After an error, any part of them may have been written.
-    fn append(&mut self, file: &mut Self::File, bytes: &[u8]) -> io::Result<()>;
     fn truncate(&mut self, file: &mut Self::File, len: u64) -> io::Result<()>;
     /// Waits until the content of a file is on the disk.
     fn sync(&mut self, file: &mut Self::File) -> io::Result<()>;
@@ -62,24 +56,10 @@ impl Disk for FileSystem {
     fn create(&mut self, path: &Path, like: &File) -> io::Result<File> {
         let file = files::create_private(path)?;
         let like = like.metadata()?;
-        // Continue if the owner cannot be kept. Otherwise the snapshot could not be rewritten, and would grow
-        // without limit.
+        // Continue if the owner cannot be kept. A snapshot that is never rewritten would grow without limit.
         let _ = files::keep_owner(&file, &like);
         file.set_permissions(like.permissions())?;
         Ok(file)
-    }
-
-    fn read(&mut self, file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
-        loop {
-            match file.read(buffer) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                result => return result,
-            }
-        }
-    }
-
-    fn append(&mut self, file: &mut File, bytes: &[u8]) -> io::Result<()> {
-        file.write_all(bytes)
     }
 
     fn truncate(&mut self, file: &mut File, len: u64) -> io::Result<()> {

@@ -1,8 +1,7 @@
 //! The snapshot file on disk. It is read before the node is created, and written by a separate thread, so
 //! that a slow disk does not delay the node. `serfdom_proto::serf::snapshot` decides what is written, and when.
 //!
-//! The writer uses a thread instead of a task, so that it can write the last records after the runtime has
-//! ended.
+//! The writer uses a thread instead of a task, so that it can write the last records after the runtime has ended.
 
 mod disk;
 #[cfg(test)]
@@ -19,11 +18,10 @@ use serfdom_proto::serf::snapshot::{Snapshot, Write};
 use tokio::sync::{oneshot, watch};
 
 use self::disk::FileSystem;
-use self::writer::{Failed, Found, Writer};
-use crate::{Flushed, NodeService, RequestSender, error_text};
+use self::writer::{Failed, Writer};
+use crate::{NodeService, RequestSender, error_text};
 
-/// Failures of the same kind are logged at most once in this time. It is shorter than the pause between two
-/// attempts to recover.
+/// Failures of one kind are logged at most once in this time. It is shorter than the pause between recovery attempts.
 const FAILURE_WINDOW: Duration = Duration::from_secs(20);
 
 /// The snapshot file cannot be opened or read. It was not changed.
@@ -38,41 +36,44 @@ pub struct SnapshotError {
     pub error: io::Error,
 }
 
+/// Sends writes to the thread, each with the node that receives its result. The thread ends after this is dropped and
+/// all writes are done. It needs no limit: the state machine has at most one pending write, and one more at the end.
+pub(crate) type SnapshotWriter = mpsc::Sender<(Write, RequestSender<NodeService>)>;
+
 /// Starts the writer thread, which opens and reads the file. Logs problems with its content.
 pub(crate) async fn open(
     path: PathBuf,
     rejoin_after_leave: bool,
-) -> Result<(SnapshotWriter, Flushed, Snapshot), SnapshotError> {
-    let (writes, writes_received) = mpsc::channel();
+) -> Result<(SnapshotWriter, watch::Receiver<&'static str>, Snapshot), SnapshotError> {
+    let (writes, queue) = mpsc::channel();
     let (opening, opened) = oneshot::channel();
-    let (ending, ended) = watch::channel(());
+    let (ending, ended) = watch::channel("snapshot");
     let file = path.clone();
     let work = move || {
-        // Dropped last, which notifies [`Flushed`].
+        // Dropped last, which closes the returned channel.
         let _ending = ending;
         match Writer::open(FileSystem, &file, rejoin_after_leave) {
-            Ok((writer, found)) => {
-                log_content(&file, &found, writer.is_shared);
-                if opening.send(Ok(found.snapshot)).is_ok() {
-                    run_writer(writer, &writes_received);
+            Ok((writer, snapshot)) => {
+                log_content(&file, &writer, &snapshot);
+                if opening.send(Ok(snapshot)).is_ok() {
+                    run_writer(writer, queue);
                 }
             }
             Err(failed) => drop(opening.send(Err(failed))),
         }
     };
-    let failed = |Failed { step, error }| SnapshotError { path, step, error };
-    if let Err(error) = thread::Builder::new().name("serf-snapshot".to_owned()).spawn(work) {
-        return Err(failed(Failed { step: "open", error }));
-    }
-    let interrupted = || Failed { step: "read", error: io::ErrorKind::Interrupted.into() };
-    let snapshot = opened.await.unwrap_or_else(|_| Err(interrupted())).map_err(failed)?;
-    Ok((SnapshotWriter(writes), Flushed { file: "snapshot", ended }, snapshot))
+    let result = match thread::Builder::new().name("serf-snapshot".to_owned()).spawn(work) {
+        Ok(_) => opened.await.unwrap_or_else(|_| Err(("read", io::ErrorKind::Interrupted.into()))),
+        Err(error) => Err(("open", error)),
+    };
+    let snapshot = result.map_err(|(step, error)| SnapshotError { path, step, error })?;
+    Ok((writes, ended, snapshot))
 }
 
 /// Writes until all senders are dropped.
-fn run_writer(mut writer: Writer<FileSystem>, writes_received: &mpsc::Receiver<(Write, ResultReceiver)>) {
+fn run_writer(mut writer: Writer<FileSystem>, queue: mpsc::Receiver<(Write, RequestSender<NodeService>)>) {
     let mut log = FailureLog::default();
-    while let Ok((write, node)) = writes_received.recv() {
+    for (write, node) in queue {
         let result = writer.write(&write);
         if log.admit(&result, Instant::now()) {
             log_result(&writer.path, &result);
@@ -82,9 +83,8 @@ fn run_writer(mut writer: Writer<FileSystem>, writes_received: &mpsc::Receiver<(
     }
 }
 
-/// Decides which results are logged. After a failure the state machine tries several ways to recover at once,
-/// and on a full disk all of them fail.
-#[derive(Debug, Default)]
+/// Limits the log. After a failure the state machine tries several ways to recover at once. On a full disk, all fail.
+#[derive(Default)]
 struct FailureLog {
     /// The last logged failure.
     last: Option<(io::ErrorKind, Instant)>,
@@ -95,8 +95,8 @@ struct FailureLog {
 impl FailureLog {
     /// Admits the first failure of a kind in a [`FAILURE_WINDOW`], and the first success after it.
     fn admit(&mut self, result: &Result<(), Failed>, now: Instant) -> bool {
-        let Err(failed) = result else { return std::mem::take(&mut self.is_failing) };
-        let kind = failed.error.kind();
+        let Err((_, error)) = result else { return std::mem::take(&mut self.is_failing) };
+        let kind = error.kind();
         if self.last.is_some_and(|(last, at)| last == kind && now.duration_since(at) < FAILURE_WINDOW) {
             return false;
         }
@@ -106,20 +106,18 @@ impl FailureLog {
     }
 }
 
-fn log_content(path: &Path, found: &Found, is_shared: bool) {
-    let Found { snapshot, is_recovered } = found;
+fn log_content(path: &Path, writer: &Writer<FileSystem>, snapshot: &Snapshot) {
     let path = path.display();
-    if *is_recovered {
+    if writer.is_recovered {
         log::info!(target: "serf", "snapshot {path} is missing, restored it from {path}.compact");
     }
-    if is_shared {
+    if writer.is_shared {
         log::error!(target: "serf", "another process also writes snapshot {path}: give each node its own file");
     }
     for skipped in &snapshot.skipped {
         log::warn!(target: "serf", "{skipped} ({path}:{})", skipped.line);
     }
-    let more = snapshot.skipped_lines - snapshot.skipped.len() as u64;
-    if more > 0 {
+    if let more @ 1.. = snapshot.skipped_lines - snapshot.skipped.len() as u64 {
         log::warn!(target: "serf", "skipped {more} more lines of snapshot {path}");
     }
     if let torn @ 1.. = snapshot.torn {
@@ -127,44 +125,19 @@ fn log_content(path: &Path, found: &Found, is_shared: bool) {
     }
 }
 
-/// Sends writes to the writer thread. The thread ends after this is dropped and all writes are done.
-#[derive(Debug)]
-pub(crate) struct SnapshotWriter(
-    // Needs no limit: the state machine has at most one pending write, and one more at the end.
-    mpsc::Sender<(Write, ResultReceiver)>,
-);
-
-/// The node that receives the result of a write.
-type ResultReceiver = RequestSender<NodeService>;
-
-impl SnapshotWriter {
-    /// Queues a write.
-    pub(crate) fn write(&self, write: Write, node: &ResultReceiver) {
-        // Cannot fail, because the thread outlives this sender.
-        let _ = self.0.send((write, node.clone()));
-    }
-}
-
 /// Logs a failed write, or the first success after one.
 fn log_result(path: &Path, result: &Result<(), Failed>) {
     let path = path.display();
-    match result {
-        Ok(()) => log::info!(target: "serf", "snapshot {path} is writable again"),
-        Err(Failed { step, error }) => log::error!(
-            target: "serf",
-            "failed to {step} snapshot {path}: {}; {}. The node retries; data is lost only if it stops first",
-            error_text::errno(error),
-            remedy(error)
-        ),
-    }
-}
-
-fn remedy(error: &io::Error) -> &'static str {
-    match error.kind() {
+    let Err((step, error)) = result else {
+        return log::info!(target: "serf", "snapshot {path} is writable again");
+    };
+    let remedy = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free space on its disk",
         io::ErrorKind::PermissionDenied => "allow this process to write to the file and its directory",
         io::ErrorKind::ReadOnlyFilesystem => "mount its file system read-write",
         io::ErrorKind::NotFound => "create its directory",
         _ => "check its disk",
-    }
+    };
+    let failure = format!("failed to {step} snapshot {path}: {}", error_text::errno(error));
+    log::error!(target: "serf", "{failure}; {remedy}. The node retries; data is lost only if it stops first");
 }

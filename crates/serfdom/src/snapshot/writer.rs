@@ -1,7 +1,7 @@
 //! Reads, repairs and writes one snapshot file. After each step, and if it is interrupted at any byte, the
 //! file system has a file from which a node can restart.
 
-use std::io;
+use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use serfdom_proto::serf::snapshot::{Replay, Snapshot, Write};
@@ -21,50 +21,39 @@ pub(super) struct Writer<D: Disk> {
     file: D::File,
     /// With links resolved.
     pub(super) path: PathBuf,
-    temporary: PathBuf,
-    /// Length of the complete lines in the file. None if it is not certain, or if another process writes to
-    /// the file. Then the file is never truncated.
+    /// Length of the complete lines. None if it is uncertain or the file is shared. Then the file is never truncated.
     whole: Option<u64>,
     /// The file ends with an incomplete line that could not be removed.
     is_torn: bool,
     /// Whether another process writes to the file, too.
     pub(super) is_shared: bool,
-}
-
-/// The content of the file at the start.
-#[derive(Debug)]
-pub(super) struct Found {
-    pub(super) snapshot: Snapshot,
-    /// The file was missing, and a finished rewrite has taken its place.
+    /// The file was missing at the start, and a finished rewrite has taken its place.
     pub(super) is_recovered: bool,
 }
 
 /// An operation that failed, with its error.
-#[derive(Debug)]
-pub(super) struct Failed {
-    pub(super) step: &'static str,
-    pub(super) error: io::Error,
-}
+pub(super) type Failed = (&'static str, io::Error);
 
 fn at(step: &'static str) -> impl FnOnce(io::Error) -> Failed {
-    move |error| Failed { step, error }
+    move |error| (step, error)
 }
 
 impl<D: Disk> Writer<D> {
     /// Opens and reads the file. Removes an incomplete last line, so that the next line begins correctly.
-    pub(super) fn open(mut disk: D, path: &Path, rejoin_after_leave: bool) -> Result<(Self, Found), Failed> {
+    pub(super) fn open(
+        mut disk: D,
+        path: &Path,
+        rejoin_after_leave: bool,
+    ) -> Result<(Self, Snapshot), Failed> {
         let mut path = disk.target(path);
-        let temporary = temporary(&path);
-        let mut is_recovered = false;
-        if disk.exists(&temporary) {
-            if disk.exists(&path) {
-                // An unfinished rewrite. The old file still has all its content.
-                let _ = disk.remove(&temporary);
-            } else {
-                // A finished rewrite whose old file was already removed.
-                is_recovered = disk.rename(&temporary, &path).is_ok();
-            }
+        let temporary = path.with_added_extension(EXTENSION);
+        let (has_rewrite, has_file) = (disk.exists(&temporary), disk.exists(&path));
+        if has_rewrite && has_file {
+            // An unfinished rewrite. The old file still has all its content.
+            let _ = disk.remove(&temporary);
         }
+        // A finished rewrite whose old file was already removed.
+        let is_recovered = has_rewrite && !has_file && disk.rename(&temporary, &path).is_ok();
         let is_new = !disk.exists(&path);
         let mut file = disk.open(&path).map_err(at("open"))?;
         path = disk.target(&path);
@@ -74,21 +63,22 @@ impl<D: Disk> Writer<D> {
         }
         let mut replay = Replay::new(rejoin_after_leave);
         let mut buffer = vec![0; READ_BUFFER];
-        while let n @ 1.. = disk.read(&mut file, &mut buffer).map_err(at("read"))? {
-            replay.feed(&buffer[..n]);
+        loop {
+            match file.read(&mut buffer) {
+                Ok(0) => break,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                len => replay.feed(&buffer[..len.map_err(at("read"))?]),
+            }
         }
         let snapshot = replay.finish();
         let is_shared = !disk.try_lock(&file);
-        let temporary = self::temporary(&path);
         let whole = (!is_shared).then_some(snapshot.whole);
-        let mut writer = Self { disk, file, path, temporary, whole, is_torn: false, is_shared };
-        // Remove the incomplete line instead of terminating it, because a part of a line may look like a
-        // complete one.
+        let mut writer = Self { disk, file, path, whole, is_torn: false, is_shared, is_recovered };
+        // Remove the incomplete line instead of terminating it, because a part of a line may look like a complete one.
         writer.is_torn = snapshot.torn > 0 && !writer.truncate_torn_line();
-        Ok((writer, Found { snapshot, is_recovered }))
+        Ok((writer, snapshot))
     }
 
-    /// Performs a write of the state machine.
     pub(super) fn write(&mut self, write: &Write) -> Result<(), Failed> {
         match write {
             Write::Append { lines, sync } => {
@@ -105,15 +95,15 @@ impl<D: Disk> Writer<D> {
         }
         if self.is_torn && !self.truncate_torn_line() {
             // Terminate the incomplete line. The blank at its end marks it as invalid for readers.
-            self.disk.append(&mut self.file, b" \n")?;
+            self.file.write_all(b" \n")?;
             self.whole = None;
         }
-        let done = self.disk.append(&mut self.file, lines);
-        if done.is_ok() {
-            self.whole = self.whole.map(|len| len + lines.len() as u64);
+        let result = self.file.write_all(lines);
+        if let (Ok(()), Some(whole)) = (&result, &mut self.whole) {
+            *whole += lines.len() as u64;
         }
-        self.is_torn = done.is_err() && !self.truncate_torn_line();
-        done
+        self.is_torn = result.is_err() && !self.truncate_torn_line();
+        result
     }
 
     /// Removes an incomplete last line. Returns false if that is not possible.
@@ -122,36 +112,27 @@ impl<D: Disk> Writer<D> {
     }
 
     fn replace(&mut self, content: &[u8]) -> Result<(), Failed> {
-        let Self { disk, file, path, temporary, .. } = self;
+        let Self { disk, file, path, .. } = self;
+        let temporary = &path.with_added_extension(EXTENSION);
         // A failed rewrite may have left this file.
         let _ = disk.remove(temporary);
         let mut new = disk.create(temporary, file).map_err(at("create"))?;
-        let written = disk
-            .append(&mut new, content)
-            .map_err(at("write"))
-            .and_then(|()| disk.sync(&mut new).map_err(at("sync")))
-            .and_then(|()| {
-                disk.try_lock(&new);
-                let mut renamed = disk.rename(temporary, path);
-                if cfg!(windows) && renamed.is_err() {
-                    // FAT and network drives cannot replace an open file. This closes it for a second attempt.
-                    *file = disk.open(temporary).map_err(at("open"))?;
-                    renamed = disk.rename(temporary, path);
-                    *file = disk.open(path).map_err(at("open"))?;
-                }
-                renamed.map_err(at("rename"))
-            });
-        if let Err(why) = written {
-            let _ = disk.remove(temporary);
-            return Err(why);
-        }
+        let replaced = new.write_all(content).map_err(at("write")).and_then(|()| {
+            disk.sync(&mut new).map_err(at("sync"))?;
+            disk.try_lock(&new);
+            let mut renamed = disk.rename(temporary, path);
+            if cfg!(windows) && renamed.is_err() {
+                // FAT and network drives cannot replace an open file. This closes it for a second attempt.
+                *file = disk.open(temporary).map_err(at("open"))?;
+                renamed = disk.rename(temporary, path);
+                *file = disk.open(path).map_err(at("open"))?;
+            }
+            renamed.map_err(at("rename"))
+        });
+        replaced.inspect_err(|_| _ = disk.remove(temporary))?;
         *file = new;
         self.whole = Some(content.len() as u64);
         self.is_torn = false;
         self.disk.sync_name(&self.path).map_err(at("sync the directory of"))
     }
-}
-
-fn temporary(path: &Path) -> PathBuf {
-    path.with_added_extension(EXTENSION)
 }

@@ -10,9 +10,9 @@ use super::{PATH, append, open, replace};
 use crate::snapshot::writer::Writer;
 
 /// The content of a snapshot: known members, and the Lamport clocks of members, events and queries.
-type Says = (Vec<(String, String)>, [u64; 3]);
+type Content = (Vec<(String, String)>, [u64; 3]);
 
-fn says(snapshot: &Snapshot) -> Says {
+fn content_of(snapshot: &Snapshot) -> Content {
     let known = snapshot.known.iter().map(|(name, addr)| (name.to_string(), addr.to_string())).collect();
     (known, [snapshot.member_clock, snapshot.event_clock, snapshot.query_clock])
 }
@@ -43,7 +43,7 @@ fn story() -> Vec<Write> {
         ("", true),
     ] {
         if lines.is_empty() && !sync {
-            let (known, [member, event, query]) = says(&read(&total));
+            let (known, [member, event, query]) = content_of(&read(&total));
             let alive: String = known.iter().map(|(name, addr)| format!("alive: {name} {addr}\n")).collect();
             writes.push(replace(&format!(
                 "{alive}clock: {member}\nevent-clock: {event}\nquery-clock: {query}\n"
@@ -57,15 +57,15 @@ fn story() -> Vec<Write> {
 }
 
 /// The content of the file after each line of the story.
-fn states() -> Vec<Says> {
+fn states() -> Vec<Content> {
     let mut text = BEGIN.to_owned();
-    let mut states = vec![says(&read(&text))];
+    let mut states = vec![content_of(&read(&text))];
     for write in story() {
         if let Write::Append { lines, .. } = write {
             for line in std::str::from_utf8(&lines).unwrap().lines() {
                 text += line;
                 text += "\n";
-                states.push(says(&read(&text)));
+                states.push(content_of(&read(&text)));
             }
         }
     }
@@ -96,17 +96,17 @@ fn play(world: &World) -> (usize, usize, usize) {
 }
 
 /// Restarts the writer. The content must be one of `allowed`, and the next line must be written correctly.
-fn restart(world: &World, allowed: &[Says], told: &dyn Fn() -> String) {
-    let (mut writer, found) = Writer::open(world.clone(), Path::new(PATH), false).expect("it starts");
-    let got = says(&found.snapshot);
-    assert!(allowed.contains(&got), "{}: {got:?} is none of {allowed:?}", told());
+fn restart(world: &World, allowed: &[Content], context: &dyn Fn() -> String) {
+    let (mut writer, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).expect("it starts");
+    let got = content_of(&snapshot);
+    assert!(allowed.contains(&got), "{}: {got:?} is none of {allowed:?}", context());
     writer.write(&append("event-clock: 77\n", true)).expect("it goes on");
     let mut expected = got;
     expected.1[1] = 77;
-    let (_, found) = Writer::open(world.clone(), Path::new(PATH), false).expect("it starts again");
-    assert_eq!(says(&found.snapshot), expected, "{}", told());
-    assert_eq!(found.snapshot.torn, 0, "{}", told());
-    assert!(world.file(&format!("{PATH}.compact")).is_none(), "{}: nothing is left behind", told());
+    let (_, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).expect("it starts again");
+    assert_eq!(content_of(&snapshot), expected, "{}", context());
+    assert_eq!(snapshot.torn, 0, "{}", context());
+    assert!(world.file(&format!("{PATH}.compact")).is_none(), "{}: nothing is left behind", context());
 }
 
 fn begin() -> World {
@@ -141,7 +141,7 @@ fn crash_at_first_start_does_not_affect_next_start() {
         if let Ok((mut writer, _)) = Writer::open(world.clone(), Path::new(PATH), false) {
             let _ = writer.write(&append("event-clock: 1\n", true));
         }
-        let nothing = says(&Snapshot::default());
+        let nothing = content_of(&Snapshot::default());
         let mut something = nothing.clone();
         something.1[1] = 1;
         let done = fuel > 0 && !world.has_stopped();
@@ -195,22 +195,22 @@ fn failed_step_loses_no_written_lines() {
                         (Err(_), _) if kept => {}
                         (Err(_), _) => {
                             let left = world.after_kill();
-                            let (_, found) = Writer::open(left, Path::new(PATH), false).unwrap();
-                            let got = says(&found.snapshot);
+                            let (_, snapshot) = Writer::open(left, Path::new(PATH), false).unwrap();
+                            let got = content_of(&snapshot);
                             let all = match &write {
                                 Write::Append { .. } => format!("{text}{waiting}"),
                                 Write::Replace { content } => String::from_utf8(content.to_vec()).unwrap(),
                             };
-                            let allowed = [says(&before), says(&read(&all))];
+                            let allowed = [content_of(&before), content_of(&read(&all))];
                             assert!(allowed.contains(&got), "step {failing}, {after}: {got:?} {allowed:?}");
                         }
                     }
                 }
                 world.heal();
                 writer.write(&append(&waiting, true)).unwrap();
-                let (_, found) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
+                let (_, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
                 assert_eq!(
-                    says(&found.snapshot),
+                    content_of(&snapshot),
                     *states().last().unwrap(),
                     "step {failing}, {after}, {kept}"
                 );
@@ -249,8 +249,8 @@ fn partial_line_is_terminated_if_truncation_fails() {
 fn file_shared_by_two_processes_is_not_truncated() {
     let world = begin();
     world.share();
-    let (mut writer, found) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
-    assert!(writer.is_shared && found.snapshot.torn == 15);
+    let (mut writer, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
+    assert!(writer.is_shared && snapshot.torn == 15);
     writer.write(&append("clock: 6\n", false)).unwrap();
     let file = String::from_utf8(world.file(PATH).unwrap()).unwrap();
     assert_eq!(file, format!("{BEGIN}event-clock: 99 \nclock: 6\n"));
@@ -261,13 +261,13 @@ fn leftover_rewrite_is_removed_or_recovered() {
     let left = format!("{PATH}.compact");
     let world = World::with(PATH, BEGIN.as_bytes());
     world.put(&left, b"clock: 1\nclo");
-    let (_, found) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
-    assert_eq!((found.snapshot.member_clock, found.is_recovered), (5, false));
+    let (writer, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
+    assert_eq!((snapshot.member_clock, writer.is_recovered), (5, false));
     assert_eq!(world.file(&left), None);
 
     let world = World::with(&left, BEGIN.as_bytes());
-    let (_, found) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
-    assert_eq!((found.snapshot.member_clock, found.is_recovered), (5, true));
+    let (writer, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
+    assert_eq!((snapshot.member_clock, writer.is_recovered), (5, true));
     assert_eq!((world.file(&left), world.file(PATH)), (None, Some(BEGIN.into())));
 
     // If the leftover file cannot be removed, the node still starts, and a later rewrite works.
@@ -277,7 +277,7 @@ fn leftover_rewrite_is_removed_or_recovered() {
         (step == Step::Remove).then_some(Fault { kind: std::io::ErrorKind::PermissionDenied, after: 0 })
     });
     let mut writer = open(&world);
-    assert_eq!(writer.write(&replace("clock: 7\n")).unwrap_err().step, "create");
+    assert_eq!(writer.write(&replace("clock: 7\n")).unwrap_err().0, "create");
     world.heal();
     writer.write(&replace("clock: 7\n")).unwrap();
     assert_eq!((world.file(&left), world.file(PATH)), (None, Some(b"clock: 7\n".to_vec())));
@@ -297,8 +297,8 @@ fn failed_rewrite_step_is_named_and_keeps_the_file() {
         world.fail(move |step, _| {
             (step == failing).then_some(Fault { kind: std::io::ErrorKind::StorageFull, after: 3 })
         });
-        let failed = writer.write(&replace("clock: 7\n")).unwrap_err();
-        assert_eq!((failed.step, failed.error.kind()), (name, std::io::ErrorKind::StorageFull));
+        let (failed_step, error) = writer.write(&replace("clock: 7\n")).unwrap_err();
+        assert_eq!((failed_step, error.kind()), (name, std::io::ErrorKind::StorageFull));
         let file = if replaced { "clock: 7\n" } else { BEGIN };
         assert_eq!(world.file(PATH), Some(file.into()));
         assert_eq!(world.file(&format!("{PATH}.compact")), None);

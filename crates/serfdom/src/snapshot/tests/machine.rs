@@ -31,8 +31,8 @@ fn config() -> Config {
 
 impl Rig {
     fn start(world: World, now: Instant) -> Self {
-        let (writer, found) = Writer::open(world.clone(), Path::new(PATH), false).expect("it opens");
-        let node = Node::new(Config { snapshot: Some(found.snapshot), ..config() }, [3; 32], now).unwrap();
+        let (writer, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).expect("it opens");
+        let node = Node::new(Config { snapshot: Some(snapshot), ..config() }, [3; 32], now).unwrap();
         let mut rig = Self { node, writer, world, now, done: 0, due: None };
         rig.drain();
         rig
@@ -62,8 +62,8 @@ impl Rig {
     /// Checks that a restart would find all written data, and no later data.
     fn check(&self) {
         let left = self.world.after_kill();
-        let (_, found) = Writer::open(left, Path::new(PATH), false).expect("it opens");
-        let known = found.snapshot.event_clock;
+        let (_, snapshot) = Writer::open(left, Path::new(PATH), false).expect("it opens");
+        let known = snapshot.event_clock;
         assert!((self.done..self.node.gauges().event_time).contains(&known), "{known} {}", self.done);
     }
 
@@ -108,10 +108,10 @@ fn node_on_failing_disk_loses_no_recorded_data() {
         let world = World::default();
         let mut rng = Rng::from_seed([story; 32]);
         let mut rig = Rig::start(world.clone(), Instant::from_nanos(1));
-        let mut luck = Rng::from_seed([story + 1; 32]);
+        let mut faults = Rng::from_seed([story + 1; 32]);
         world.fail(move |_, bytes| {
             let kind = std::io::ErrorKind::StorageFull;
-            (luck.below(3) == 0).then(|| Fault { kind, after: luck.below(bytes + 1) })
+            (faults.below(3) == 0).then(|| Fault { kind, after: faults.below(bytes + 1) })
         });
         for _ in 0..300 {
             match rng.below(4) {
@@ -127,12 +127,8 @@ fn node_on_failing_disk_loses_no_recorded_data() {
         let (members, clock) = (rig.node.member_count(), rig.node.gauges().event_time);
         let failures = rig.node.stats().snapshot_failures;
         assert!(failures > 0 && clock > 100, "story {story}: {failures} {clock}");
-        let (_, found) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
-        assert_eq!(
-            (found.snapshot.known.len(), found.snapshot.event_clock),
-            (members, clock - 1),
-            "story {story}"
-        );
+        let (_, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
+        assert_eq!((snapshot.known.len(), snapshot.event_clock), (members, clock - 1), "story {story}");
         assert_eq!(rig.due.filter(|due| *due < rig.now + Duration::from_secs(1)), None, "and nothing waits");
         let again = Rig::start(world, rig.now);
         assert_eq!(again.node.gauges().event_time, clock);

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use serfdom_proto::serf::snapshot::Write;
 
 use self::world::World;
-use super::writer::{Failed, Writer};
+use super::writer::Writer;
 use super::{FAILURE_WINDOW, FailureLog};
 
 /// Path of the snapshot in the simulated file system.
@@ -33,7 +33,7 @@ fn replace(content: &str) -> Write {
 
 #[test]
 fn same_failure_is_logged_once_in_a_window() {
-    let failed = |step, kind: io::ErrorKind| Err(Failed { step, error: kind.into() });
+    let failed = |step, kind: io::ErrorKind| Err((step, kind.into()));
     let full = |step| failed(step, io::ErrorKind::StorageFull);
     let start = Instant::now();
     let mut log = FailureLog::default();

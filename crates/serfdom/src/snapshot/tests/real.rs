@@ -98,9 +98,9 @@ fn path_that_is_not_a_regular_file_is_rejected() {
         (directory.path().to_owned(), "Is a directory"),
         ("/dev/null".into(), "not a regular file"),
     ] {
-        let failed = Writer::open(FileSystem, &path, false).unwrap_err();
-        assert_eq!(failed.step, "open");
-        assert!(failed.error.to_string().starts_with(why), "{}", failed.error);
+        let (step, error) = Writer::open(FileSystem, &path, false).unwrap_err();
+        assert_eq!(step, "open");
+        assert!(error.to_string().starts_with(why), "{}", error);
     }
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
 }

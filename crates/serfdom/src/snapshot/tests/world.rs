@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -30,7 +30,7 @@ pub(super) struct Fault {
     pub(super) after: usize,
 }
 
-type Judge = dyn FnMut(Step, usize) -> Option<Fault>;
+type FaultInjector = dyn FnMut(Step, usize) -> Option<Fault>;
 type Names = BTreeMap<PathBuf, usize>;
 
 #[derive(Default)]
@@ -42,7 +42,7 @@ struct State {
     /// The number of steps and appended bytes until everything stops.
     fuel: Option<u64>,
     spent: u64,
-    fault: Option<Box<Judge>>,
+    fault: Option<Box<FaultInjector>>,
     is_shared: bool,
 }
 
@@ -165,8 +165,8 @@ impl World {
 }
 
 /// An open file.
-#[derive(Debug)]
 pub(super) struct Open {
+    world: World,
     at: usize,
     read: usize,
 }
@@ -190,7 +190,7 @@ impl Disk for World {
         if at == next {
             state.files.push(Content::default());
         }
-        Ok(Open { at, read: 0 })
+        Ok(Open { world: self.clone(), at, read: 0 })
     }
 
     fn create(&mut self, path: &Path, _like: &Open) -> io::Result<Open> {
@@ -201,35 +201,7 @@ impl Disk for World {
         }
         state.files.push(Content::default());
         state.names.insert(path.to_owned(), state.files.len() - 1);
-        Ok(Open { at: state.files.len() - 1, read: 0 })
-    }
-
-    fn read(&mut self, file: &mut Open, buffer: &mut [u8]) -> io::Result<usize> {
-        self.plain(Step::Read)?;
-        let state = self.0.borrow();
-        let rest = &state.files[file.at].bytes[file.read..];
-        // Short reads: at most 7 bytes at a time.
-        let n = rest.len().min(buffer.len()).min(7);
-        buffer[..n].copy_from_slice(&rest[..n]);
-        file.read += n;
-        Ok(n)
-    }
-
-    fn append(&mut self, file: &mut Open, bytes: &[u8]) -> io::Result<()> {
-        let fault = self.step(Step::Append, bytes.len()).err();
-        let state = &mut *self.0.borrow_mut();
-        let mut n = fault.map_or(bytes.len(), |fault| fault.after.min(bytes.len()));
-        if let Some(fuel) = &mut state.fuel {
-            n = n.min(usize::try_from(*fuel).unwrap());
-            *fuel -= n as u64;
-        }
-        state.spent += n as u64;
-        state.files[file.at].bytes.extend_from_slice(&bytes[..n]);
-        match fault {
-            Some(fault) => Err(fault.kind.into()),
-            None if n < bytes.len() => Err(ErrorKind::Other.into()),
-            None => Ok(()),
-        }
+        Ok(Open { world: self.clone(), at: state.files.len() - 1, read: 0 })
     }
 
     fn truncate(&mut self, file: &mut Open, len: u64) -> io::Result<()> {
@@ -271,5 +243,41 @@ impl Disk for World {
 
     fn try_lock(&mut self, _file: &Open) -> bool {
         !self.0.borrow().is_shared
+    }
+}
+
+impl Read for Open {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.world.plain(Step::Read)?;
+        let state = self.world.0.borrow();
+        let rest = &state.files[self.at].bytes[self.read..];
+        // Short reads: at most 7 bytes at a time.
+        let n = rest.len().min(buffer.len()).min(7);
+        buffer[..n].copy_from_slice(&rest[..n]);
+        self.read += n;
+        Ok(n)
+    }
+}
+
+impl Write for Open {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let fault = self.world.step(Step::Append, bytes.len()).err();
+        let state = &mut *self.world.0.borrow_mut();
+        let mut n = fault.map_or(bytes.len(), |fault| fault.after.min(bytes.len()));
+        if let Some(fuel) = &mut state.fuel {
+            n = n.min(usize::try_from(*fuel).unwrap());
+            *fuel -= n as u64;
+        }
+        state.spent += n as u64;
+        state.files[self.at].bytes.extend_from_slice(&bytes[..n]);
+        match fault {
+            Some(fault) => Err(fault.kind.into()),
+            None if n < bytes.len() => Err(ErrorKind::Other.into()),
+            None => Ok(n),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
