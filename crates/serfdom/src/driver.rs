@@ -12,7 +12,6 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -24,8 +23,8 @@ use serfdom_proto::swim::{
 use tokio::sync::mpsc;
 
 use crate::handle::{Local, Request, Shared};
-use crate::net::{Datagrams, would_block};
-use crate::runtime::{Alarm, Runtime};
+use crate::net::{Boxed, Datagrams, would_block};
+use crate::runtime::Runtime;
 use crate::streams::{Report, Streams};
 use crate::transport::Sockets;
 use crate::{Effect, Service, error_text};
@@ -99,7 +98,8 @@ struct Io {
     buffer: Box<[u8]>,
     /// Datagrams that wait until the kernel accepts more.
     unsent: VecDeque<Transmit>,
-    alarm: Pin<Box<dyn Alarm>>,
+    runtime: Arc<dyn Runtime>,
+    alarm: Boxed<()>,
     /// The time to which the alarm is set. None after it has fired.
     alarm_at: Option<Instant>,
     /// The machine's deadline, and what is due then.
@@ -132,7 +132,8 @@ impl<S: Service> Driver<S> {
             datagrams,
             buffer: vec![0; DATAGRAM_MAX].into(),
             unsent: VecDeque::new(),
-            alarm: runtime.alarm(std::time::Instant::now()),
+            runtime: runtime.clone(),
+            alarm: runtime.sleep_until(std::time::Instant::now()),
             alarm_at: None,
             due: None,
             reason: Reason::Idle,
@@ -336,7 +337,7 @@ impl Io {
         // A time beyond the range of the clock is never reached.
         let at = next.and_then(system_time);
         if let Some(at) = at.filter(|_| next != self.alarm_at) {
-            self.alarm.as_mut().reset(at);
+            self.alarm = self.runtime.sleep_until(at);
         }
         self.alarm_at = at.and(next);
     }

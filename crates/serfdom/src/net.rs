@@ -20,16 +20,13 @@ pub trait Datagrams: Send {
     /// Waits until [`Datagrams::try_receive`] may return a datagram or an error. Spurious readiness is allowed.
     fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
 
-    /// Receives the next datagram and returns its length and its sender. A datagram that is larger than the
-    /// buffer is truncated.
+    /// Receives the next datagram, truncated to the size of the buffer. Returns its length and its sender.
     ///
     /// # Errors
-    /// [`io::ErrorKind::WouldBlock`] if no datagram is queued. The driver counts and logs all other errors,
-    /// pauses, and retries.
+    /// [`io::ErrorKind::WouldBlock`] if no datagram is queued. The driver counts and logs others, pauses, and retries.
     fn try_receive(&mut self, buffer: &mut [u8]) -> io::Result<(usize, Address)>;
 
-    /// The certificate of the sender of the last received datagram. `None` if the transport has no
-    /// certificates or does not verify the names in them.
+    /// The certificate of the sender of the last received datagram. `None` unless the transport verifies names.
     fn certificate(&self) -> Option<Arc<dyn PeerCertificate>> {
         None
     }
@@ -42,8 +39,7 @@ pub trait Datagrams: Send {
     /// Sends a datagram. `node` is the name of the intended recipient, if it is known.
     ///
     /// # Errors
-    /// [`io::ErrorKind::WouldBlock`] if the socket has no room; the driver retries. After any other error the
-    /// driver counts the datagram as lost.
+    /// [`io::ErrorKind::WouldBlock`] if the socket is full; the driver retries. Other errors count as a lost datagram.
     fn try_send(&mut self, to: &Address, node: Option<&Name>, bytes: &[u8]) -> io::Result<()>;
 
     /// Closes the socket. A transport with connections may send queued datagrams and notify its peers first.
@@ -65,8 +61,7 @@ pub struct Connection {
     /// The bytes of both directions.
     #[debug(skip)]
     pub stream: Box<dyn Stream>,
-    /// The certificate of the peer. `None` if the transport has no certificates or does not verify the names
-    /// in them.
+    /// The certificate of the peer. `None` unless the transport verifies the names in certificates.
     pub certificate: Option<Arc<dyn PeerCertificate>>,
     /// The local address and the peer's address, for error messages.
     pub ends: Option<(SocketAddr, SocketAddr)>,
@@ -77,9 +72,8 @@ pub type Connecting = Boxed<io::Result<Connection>>;
 
 /// Accepts connections from peers.
 pub trait Listener: Send {
-    /// Waits for the next connection and returns it with the address of the peer. A handshake, if there is
-    /// one, runs in the returned future. So a slow peer does not delay others. The driver counts and logs an error,
-    /// pauses, and retries.
+    /// Waits for the next connection and returns it with the address of the peer. A handshake runs in the returned
+    /// future, so a slow peer does not delay others. The driver counts and logs an error, pauses, and retries.
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Connecting, Address)>>;
 }
 

@@ -114,16 +114,13 @@ async fn resolve(text: &str, port: u16, resolver: &dyn Resolver, runtime: &Arc<d
 mod tests {
     use std::io;
     use std::net::{SocketAddr, TcpListener, UdpSocket};
-    use std::pin::Pin;
     use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-    use std::task::{Context, Poll};
     use std::time::Instant;
 
     use tokio::sync::Notify;
 
     use super::*;
     use crate::net::{Connecting, Datagrams, Listener};
-    use crate::runtime::Alarm;
 
     async fn all(texts: &[String], port: u16, resolver: impl Resolver) -> Vec<Result<Vec<String>, String>> {
         let (resolver, runtime): (Arc<dyn Resolver>, _) = (Arc::new(resolver), crate::runtime::current());
@@ -248,20 +245,6 @@ mod tests {
     #[derive(Debug)]
     struct Impatient(Arc<dyn Runtime>);
 
-    struct Now;
-
-    impl Future for Now {
-        type Output = ();
-
-        fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<()> {
-            Poll::Ready(())
-        }
-    }
-
-    impl Alarm for Now {
-        fn reset(self: Pin<&mut Self>, _: Instant) {}
-    }
-
     impl Runtime for Impatient {
         fn spawn(&self, task: Boxed<()>) {
             self.0.spawn(task);
@@ -271,8 +254,8 @@ mod tests {
             self.0.unblock(work);
         }
 
-        fn alarm(&self, _: Instant) -> Pin<Box<dyn Alarm>> {
-            Box::pin(Now)
+        fn sleep_until(&self, _: Instant) -> Boxed<()> {
+            Box::pin(async {})
         }
 
         fn udp(&self, socket: UdpSocket) -> io::Result<Box<dyn Datagrams>> {

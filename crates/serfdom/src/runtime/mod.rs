@@ -10,7 +10,6 @@ mod smol;
 mod tokio;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
@@ -33,7 +32,7 @@ pub trait Runtime: fmt::Debug + Send + Sync + 'static {
     fn unblock(&self, work: Box<dyn FnOnce() + Send>);
 
     /// Returns a future that is ready at the given time.
-    fn alarm(&self, at: Instant) -> Pin<Box<dyn Alarm>>;
+    fn sleep_until(&self, at: Instant) -> Boxed<()>;
 
     /// Takes over a bound UDP socket, which is in non-blocking mode. Addresses to send to need a conversion
     /// with [`for_socket`](crate::net::for_socket).
@@ -44,12 +43,6 @@ pub trait Runtime: fmt::Debug + Send + Sync + 'static {
 
     /// Connects to a TCP port.
     fn connect(&self, to: SocketAddr) -> Connecting;
-}
-
-/// A timer that can be set again. See [`Runtime::alarm`].
-pub trait Alarm: Future<Output = ()> + Send {
-    /// Sets a new time. This also works after the timer has fired.
-    fn reset(self: Pin<&mut Self>, at: Instant);
 }
 
 /// No runtime was configured, and the node was not started in a tokio runtime.
@@ -76,7 +69,7 @@ pub(crate) async fn timeout<F: Future>(runtime: &dyn Runtime, limit: Duration, t
 }
 
 pub(crate) async fn sleep(runtime: &dyn Runtime, pause: Duration) {
-    runtime.alarm(Instant::now() + pause).await;
+    runtime.sleep_until(Instant::now() + pause).await;
 }
 
 /// Runs work that may block, and returns its result. Returns `None` if the work panicked or the runtime has

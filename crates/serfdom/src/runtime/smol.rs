@@ -3,7 +3,6 @@
 use std::future::ready;
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
@@ -11,7 +10,7 @@ use smol::net::TcpStream;
 use smol::{Async, Timer};
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
-use super::{Alarm, Runtime};
+use super::Runtime;
 use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket, would_block};
 use crate::{Address, Name};
 
@@ -29,8 +28,8 @@ impl Runtime for Smol {
         smol::unblock(work).detach();
     }
 
-    fn alarm(&self, at: Instant) -> Pin<Box<dyn Alarm>> {
-        Box::pin(SmolTimer(Timer::at(at)))
+    fn sleep_until(&self, at: Instant) -> Boxed<()> {
+        Box::pin(async move { _ = Timer::at(at).await })
     }
 
     fn udp(&self, socket: UdpSocket) -> io::Result<Box<dyn Datagrams>> {
@@ -47,28 +46,11 @@ impl Runtime for Smol {
     }
 }
 
-/// Converts a TCP stream to a connection.
 fn connection(stream: TcpStream) -> Connection {
     // Requests and replies are written whole, so Nagle's algorithm would only delay them.
     let _ = stream.set_nodelay(true);
     let ends = stream.local_addr().ok().zip(stream.peer_addr().ok());
     Connection { ends, ..Connection::new(stream.compat()) }
-}
-
-struct SmolTimer(Timer);
-
-impl Future for SmolTimer {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        Pin::new(&mut self.0).poll(cx).map(drop)
-    }
-}
-
-impl Alarm for SmolTimer {
-    fn reset(mut self: Pin<&mut Self>, at: Instant) {
-        self.0.set_at(at);
-    }
 }
 
 struct Udp {
@@ -102,8 +84,8 @@ impl Listener for Async<TcpListener> {
                     let connected = Async::new(stream).map(|stream| connection(stream.into()));
                     return Poll::Ready(Ok((Box::pin(ready(connected)), from.into())));
                 }
-                Err(e) if would_block(&e) => ready!(Self::poll_readable(self, cx))?,
-                Err(e) => return Poll::Ready(Err(e)),
+                Err(error) if would_block(&error) => ready!(Self::poll_readable(self, cx))?,
+                Err(error) => return Poll::Ready(Err(error)),
             }
         }
     }

@@ -3,15 +3,13 @@
 use std::future::{poll_fn, ready};
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::Handle;
-use tokio::time::Sleep;
 
-use super::{Alarm, Runtime};
+use super::Runtime;
 use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket};
 use crate::{Address, Name};
 
@@ -40,7 +38,7 @@ impl Runtime for Tokio {
         self.0.spawn_blocking(work);
     }
 
-    fn alarm(&self, at: Instant) -> Pin<Box<dyn Alarm>> {
+    fn sleep_until(&self, at: Instant) -> Boxed<()> {
         let _inside = self.0.enter();
         Box::pin(tokio::time::sleep_until(at.into()))
     }
@@ -67,18 +65,11 @@ impl Runtime for Tokio {
     }
 }
 
-/// Converts a TCP stream to a connection.
 fn connection(stream: TcpStream) -> Connection {
     // Requests and replies are written whole, so Nagle's algorithm would only delay them.
     let _ = stream.set_nodelay(true);
     let ends = stream.local_addr().ok().zip(stream.peer_addr().ok());
     Connection { ends, ..Connection::new(stream) }
-}
-
-impl Alarm for Sleep {
-    fn reset(self: Pin<&mut Self>, at: Instant) {
-        Self::reset(self, at.into());
-    }
 }
 
 struct Udp {
@@ -111,12 +102,9 @@ struct Tcp {
 
 impl Listener for Tcp {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Connecting, Address)>> {
-        // The accepted socket registers with the current runtime. The caller may be in another one, or in
-        // none.
+        // The accepted socket registers with the current runtime. The caller may be in another one, or in none.
         let _inside = self.runtime.enter();
-        self.listener.poll_accept(cx).map_ok(|(stream, from)| {
-            let connecting: Connecting = Box::pin(ready(Ok(connection(stream))));
-            (connecting, from.into())
-        })
+        let (stream, from) = ready!(self.listener.poll_accept(cx))?;
+        Poll::Ready(Ok((Box::pin(ready(Ok(connection(stream)))), from.into())))
     }
 }

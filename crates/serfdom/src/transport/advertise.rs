@@ -1,5 +1,4 @@
-//! Chooses the address that a node advertises: the configured one, the bound one, or a private address of the
-//! host.
+//! Chooses the address that a node advertises: the configured one, the bound one, or a private address of the host.
 //!
 //! The encoding of the address matters, since peers compare addresses byte by byte. A configured or bound
 //! IPv4 address has 4 bytes, and one that was found on an interface has 16.
@@ -34,9 +33,8 @@ pub enum AdvertiseError {
     NoPrivateAddress,
 }
 
-/// Chooses the address to advertise. `ip` and `port` are the configured values. `bound` is the requested
-/// address with the port that was bound. `interfaces` is called only if `ip` is `None` and `bound` is a
-/// wildcard address.
+/// Chooses the address to advertise. `ip` and `port` are the configured values. `bound` is the requested address with
+/// the port that was bound. `interfaces` is called only if `ip` is `None` and `bound` is a wildcard address.
 pub(crate) fn choose(
     ip: Option<IpAddr>,
     port: Option<u16>,
@@ -47,8 +45,7 @@ pub(crate) fn choose(
     if let Some(ip) = ip.or_else(|| Some(bound.ip()).filter(|ip| !ip.is_unspecified())) {
         return Ok(SocketAddr::new(ip, port).into());
     }
-    // HashiCorp's Serf does this only for the IPv4 wildcard. For the IPv6 wildcard it advertises `::`, which
-    // is unreachable.
+    // HashiCorp's Serf does this only for the IPv4 wildcard. For IPv6 it advertises `::`, which is unreachable.
     let host = match private_ip(&interfaces()?).ok_or(AdvertiseError::NoPrivateAddress)? {
         IpAddr::V4(ip) => ip.to_ipv6_mapped(),
         IpAddr::V6(ip) => ip,
@@ -72,15 +69,14 @@ pub fn interfaces() -> io::Result<Vec<Interface>> {
     let all = if_addrs::get_if_addrs()?;
     // A socket that is connected to a remote address gets the address of the default route's interface.
     let defaults = [default_source("0.0.0.0:0", "192.0.2.1:9"), default_source("[::]:0", "[2001:db8::1]:9")];
-    let default_names: Vec<&String> =
-        all.iter().filter(|i| defaults.contains(&Some(i.ip()))).map(|i| &i.name).collect();
+    let is_default = |name: &str| all.iter().any(|i| i.name == name && defaults.contains(&Some(i.ip())));
     let up = all.iter().filter(|i| i.is_oper_up()).map(|i| Interface {
         ip: i.ip(),
         prefix: match &i.addr {
             if_addrs::IfAddr::V4(v4) => v4.prefixlen,
             if_addrs::IfAddr::V6(v6) => v6.prefixlen,
         },
-        default_route: default_names.contains(&&i.name),
+        default_route: is_default(&i.name),
     });
     Ok(up.collect())
 }
@@ -141,7 +137,7 @@ mod tests {
     #[test]
     fn chosen_address_has_expected_text_and_length() {
         let eth0 = || Ok(vec![interface("127.0.0.1/8", false), interface("10.0.0.7/24", true)]);
-        for (ip, port, bound, told, len) in [
+        for (ip, port, bound, text, len) in [
             (None, None, "0.0.0.0:7946", "10.0.0.7:7946", 16),
             (None, None, "[::]:7946", "10.0.0.7:7946", 16),
             (None, Some(80), "0.0.0.0:7946", "10.0.0.7:80", 16),
@@ -154,7 +150,7 @@ mod tests {
         ] {
             let ip = ip.map(|ip: &str| ip.parse().unwrap());
             let address = choose(ip, port, bound.parse().unwrap(), eth0).unwrap();
-            assert_eq!((address.to_string().as_str(), address.host.as_bytes().len()), (told, len), "{bound}");
+            assert_eq!((address.to_string().as_str(), address.host.as_bytes().len()), (text, len), "{bound}");
         }
     }
 

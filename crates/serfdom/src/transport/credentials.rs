@@ -1,8 +1,7 @@
 //! Certificates of a node, and verification of the certificates of its peers.
 //!
-//! Both ends of every connection present a certificate. Each end checks that the other's certificate is
-//! signed by its certificate authority, has not expired, and allows this use. It can also check that the
-//! certificate names the expected node, see [`Credentials::bind_names`].
+//! Both ends of every connection present a certificate. Each end checks that the other's is signed by its certificate
+//! authority, has not expired, and allows this use. With [`Credentials::bind_names`], it also checks the name.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -15,15 +14,12 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
-use rustls::{
-    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
-    ServerConfig, SignatureScheme,
-};
+use rustls::{AlertDescription as Alert, CertificateError, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serfdom_proto::swim::PeerCertificate;
 use tokio::sync::watch;
 
 use crate::Name;
-
 #[cfg(feature = "quic")]
 use crate::runtime::{Runtime, sleep};
 
@@ -38,18 +34,22 @@ use crate::runtime::{Runtime, sleep};
 /// ```
 #[derive(Clone, derive_more::Debug)]
 pub struct Credentials {
-    /// Shared by all clones and by the transports made from them.
     #[debug(skip)]
     current: Arc<watch::Sender<Arc<Loaded>>>,
     pub(super) binds_names: bool,
 }
 
-struct Loaded {
+/// The parsed PEM data.
+struct Parsed {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     roots: Arc<RootCertStore>,
     /// The source of the certificate, for error messages.
     place: String,
+}
+
+struct Loaded {
+    parsed: Arc<Parsed>,
     clients: Arc<dyn ClientCertVerifier>,
     servers: Arc<AnyName>,
     server: ServerConfig,
@@ -83,36 +83,26 @@ pub struct PeerVerificationError {
 impl PeerVerificationError {
     fn hint(&self) -> &'static str {
         match &self.source {
-            Error::InvalidCertificate(why) => hint(why.clone().into()),
-            Error::NoCertificatesPresented => hint(AlertDescription::CertificateRequired),
+            Error::InvalidCertificate(err) => hint(err.clone().into()),
+            Error::NoCertificatesPresented => hint(Alert::CertificateRequired),
             _ => "",
         }
-    }
-
-    /// Adds the hint to the error of a handshake.
-    #[cfg(feature = "tls")]
-    pub(super) fn explain(error: io::Error) -> io::Error {
-        error.downcast::<Error>().map_or_else(|error| error, |why| Self::from(why).into())
     }
 }
 
 impl From<PeerVerificationError> for io::Error {
-    fn from(why: PeerVerificationError) -> Self {
-        Self::new(io::ErrorKind::InvalidData, why)
+    fn from(err: PeerVerificationError) -> Self {
+        Self::new(io::ErrorKind::InvalidData, err)
     }
 }
 
 /// A hint for the errors that operators meet, by the TLS alert that the error causes.
-pub(super) fn hint(alert: AlertDescription) -> &'static str {
+pub(super) fn hint(alert: Alert) -> &'static str {
     match alert {
-        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-            " (not signed by the certificate authority of this node)"
-        }
-        AlertDescription::CertificateExpired => " (renew the certificate, or correct the clock)",
-        AlertDescription::BadCertificate => {
-            " (another node uses this address, or its certificate lacks the name)"
-        }
-        AlertDescription::CertificateRequired => " (every node needs a certificate)",
+        Alert::UnknownCA | Alert::DecryptError => " (not signed by the certificate authority of this node)",
+        Alert::CertificateExpired => " (renew the certificate, or correct the clock)",
+        Alert::BadCertificate => " (another node uses this address, or its certificate lacks the name)",
+        Alert::CertificateRequired => " (every node needs a certificate)",
         _ => "",
     }
 }
@@ -122,8 +112,7 @@ impl Credentials {
     ///
     /// - `certificate`: the node's certificate, followed by any intermediate certificates.
     /// - `key`: the private key, without a passphrase.
-    /// - `authority`: the certificate of the authority. While the authority is being replaced, there can be
-    ///   several.
+    /// - `authority`: the certificate of the authority, or several while the authority is being replaced.
     ///
     /// The files are read once. To apply new files later, call [`Credentials::replace`].
     ///
@@ -137,7 +126,7 @@ impl Credentials {
     ) -> Result<Self, CredentialsError> {
         let read = |path: &Path| {
             let place = path.display().to_string();
-            let pem = std::fs::read(path).map_err(|why| CredentialsError::new(&place, why))?;
+            let pem = std::fs::read(path).map_err(|err| CredentialsError::new(&place, err))?;
             Ok::<_, CredentialsError>((pem, place))
         };
         Self::load([read(certificate.as_ref())?, read(key.as_ref())?, read(authority.as_ref())?])
@@ -158,42 +147,38 @@ impl Credentials {
     fn load(sources: [(Vec<u8>, String); 3]) -> Result<Self, CredentialsError> {
         let [(certificate, place), (key, key_place), (authority, authority_place)] = sources;
         let chain = parse_all(&certificate, &place, "a certificate")?;
-        let key = PrivateKeyDer::from_pem_slice(&key).map_err(|why| {
+        let key = PrivateKeyDer::from_pem_slice(&key).map_err(|err| {
             let expected = "expected a private key in PEM, without a passphrase (`openssl pkey` removes it)";
-            CredentialsError::new(&key_place, format!("{expected}: {why}"))
+            CredentialsError::new(&key_place, format!("{expected}: {err}"))
         })?;
         let mut roots = RootCertStore::empty();
         for root in parse_all(&authority, &authority_place, "a certificate")? {
-            roots.add(root).map_err(|why| CredentialsError::new(&authority_place, why))?;
+            roots.add(root).map_err(|err| CredentialsError::new(&authority_place, err))?;
         }
-        let loaded = Loaded::new(chain, key, Arc::new(roots), Vec::new(), place.clone());
-        let loaded = loaded.map_err(|why| CredentialsError::new(&format!("{place} and {key_place}"), why))?;
-        Self::new(loaded, false)
+        let places = format!("{place} and {key_place}");
+        let loaded = Loaded::new(Arc::new(Parsed { chain, key, roots: Arc::new(roots), place }), Vec::new());
+        Self::new(loaded.map_err(|err| CredentialsError::new(&places, err))?, false)
     }
 
     /// Checks that peers would accept the node's certificate.
     fn new(loaded: Loaded, binds_names: bool) -> Result<Self, CredentialsError> {
-        let verified = loaded.verify(&loaded.chain, UnixTime::now());
-        verified.map_err(|why| CredentialsError::new(&loaded.place, PeerVerificationError::from(why)))?;
+        let verified = loaded.verify(&loaded.parsed.chain, UnixTime::now());
+        verified.map_err(|err| CredentialsError::new(&loaded.parsed.place, err))?;
         Ok(Self { current: Arc::new(watch::Sender::new(Arc::new(loaded))), binds_names })
     }
 
     /// Rejects certificates that the authority has revoked. `lists` contains one or more certificate
     /// revocation lists in PEM. They replace earlier lists.
     ///
-    /// A certificate is accepted if its authority has no list here. A list stays in force after the date of
-    /// its next update.
+    /// A certificate is accepted if its authority has no list here. A list stays in force after its next update is due.
     ///
     /// # Errors
-    /// The data contains no list, a list is damaged or not signed by the authority, or the node's own
-    /// certificate is revoked.
+    /// There is no list, a list is damaged or not signed by the authority, or the node's own certificate is revoked.
     pub fn with_revocations(self, lists: impl AsRef<[u8]>) -> Result<Self, CredentialsError> {
         let place = "the revocation list";
         let lists = parse_all(lists.as_ref(), place, "a revocation list")?;
-        let old = self.loaded();
-        let (chain, key, roots) = (old.chain.clone(), old.key.clone_key(), old.roots.clone());
-        let loaded = Loaded::new(chain, key, roots, lists, old.place.clone());
-        Self::new(loaded.map_err(|why| CredentialsError::new(place, why))?, self.binds_names)
+        let loaded = Loaded::new(self.loaded().parsed.clone(), lists);
+        Self::new(loaded.map_err(|err| CredentialsError::new(place, err))?, self.binds_names)
     }
 
     /// Applies the certificate, the key, the authorities and the revocation lists of `new` to all clones of
@@ -208,10 +193,9 @@ impl Credentials {
     /// a subject alternative name: a DNS name, or an IP address if the node's name is one. Off by default:
     /// then a node with any certificate of the authority may use any name.
     ///
-    /// If this is on, this node sends to a member only if the certificate at its address carries the member's
-    /// name. A join checks the name if the address includes one (`web-1/10.0.0.7:7946`). A new member is
-    /// accepted only after it has presented its certificate to this node. Messages of a node about itself
-    /// count only on its own connection.
+    /// If this is on, this node sends to a member only if the certificate at its address carries the member's name. A
+    /// join checks the name if the address includes one (`web-1/10.0.0.7:7946`). A new member is accepted only after it
+    /// has presented its certificate to this node. Messages of a node about itself count only on its own connection.
     ///
     /// DNS names are case-insensitive, and a certificate for `*.example.com` carries all names of that form.
     /// A node whose name cannot be in a certificate cannot be a member.
@@ -220,26 +204,23 @@ impl Credentials {
         Self { binds_names: bind, ..self }
     }
 
-    /// Whether the node's own certificate carries a name. If not, peers that bind names reject a node with
-    /// that name.
+    /// Whether the node's own certificate carries a name. If not, peers that bind names reject a node with that name.
     pub fn carries(&self, name: &str) -> bool {
-        verify_name(&self.loaded().chain, &name.into()).is_ok()
+        verify_name(&self.loaded().parsed.chain, &name.into()).is_ok()
     }
 
     fn loaded(&self) -> Arc<Loaded> {
         self.current.borrow().clone()
     }
 
-    /// TLS configuration for accepted connections. `protocol` (ALPN) separates applications that use the same
-    /// authority.
+    /// TLS configuration for accepted connections. `protocol` (ALPN) separates applications with the same authority.
     pub(super) fn server(&self, protocol: &[u8]) -> Arc<ServerConfig> {
         let mut config = self.loaded().server.clone();
         config.alpn_protocols = vec![protocol.to_vec()];
         Arc::new(config)
     }
 
-    /// TLS configuration for outgoing connections. It does not check the name of the peer: see
-    /// [`Credentials::admit`].
+    /// TLS configuration for outgoing connections. It does not check the name of the peer: see [`Credentials::admit`].
     pub(super) fn client(&self, protocol: &[u8]) -> Arc<ClientConfig> {
         let mut config = self.loaded().client.clone();
         config.alpn_protocols = vec![protocol.to_vec()];
@@ -247,10 +228,7 @@ impl Credentials {
     }
 
     /// The certificate of a peer for the driver, if names are bound.
-    pub(super) fn peer_certificate(
-        &self,
-        peer: impl Into<Arc<PeerChain>>,
-    ) -> Option<Arc<dyn PeerCertificate>> {
+    pub(super) fn certificate(&self, peer: impl Into<Arc<PeerChain>>) -> Option<Arc<dyn PeerCertificate>> {
         self.binds_names.then(|| peer.into() as Arc<dyn PeerCertificate>)
     }
 
@@ -267,16 +245,15 @@ impl Credentials {
         let mut replaced = self.current.subscribe();
         loop {
             let loaded = self.loaded();
-            if let Err(why) = loaded.verify(&peer.0, UnixTime::now()) {
-                return why.into();
+            if let Err(err) = loaded.verify(&peer.0, UnixTime::now()) {
+                return err;
             }
             // Timers may not reach the end of a certificate that is valid for centuries.
             let mut next = Duration::from_secs(24 * 60 * 60);
             // The verifier checks the time first, and its error contains the expiry time.
             let end_of_time = UnixTime::since_unix_epoch(Duration::from_secs(1 << 40));
-            if let Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) =
-                loaded.verify(&peer.0, end_of_time)
-            {
+            let late = loaded.verify(&peer.0, end_of_time).map_err(|err| err.source);
+            if let Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) = late {
                 // The certificate is valid until the end of its last second.
                 let left = not_after.as_secs().saturating_sub(UnixTime::now().as_secs()) + 1;
                 next = next.min(Duration::from_secs(left));
@@ -288,27 +265,21 @@ impl Credentials {
         }
     }
 
-    /// Derives a secret key from the node's private key. It is the same after a restart. Each `purpose` gives
-    /// another key.
+    /// Derives a secret key for each `purpose` from the node's private key. It is the same after a restart.
     #[cfg(feature = "quic")]
     pub(super) fn derive(&self, purpose: &str) -> ring::hmac::Key {
-        let secret = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, self.loaded().key.secret_der());
+        let secret = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, self.loaded().parsed.key.secret_der());
         let key = ring::hmac::sign(&secret, purpose.as_bytes());
         ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key.as_ref())
     }
 }
 
 impl Loaded {
-    fn new(
-        chain: Vec<CertificateDer<'static>>,
-        key: PrivateKeyDer<'static>,
-        roots: Arc<RootCertStore>,
-        revoked: Vec<CertificateRevocationListDer<'static>>,
-        place: String,
-    ) -> Result<Self, Error> {
-        let invalid = |why| match why {
-            VerifierBuilderError::InvalidCrl(why) => why.into(),
-            why => Error::General(why.to_string()),
+    fn new(parsed: Arc<Parsed>, revoked: Vec<CertificateRevocationListDer<'static>>) -> Result<Self, Error> {
+        let Parsed { chain, key, roots, .. } = &*parsed;
+        let invalid = |err| match err {
+            VerifierBuilderError::InvalidCrl(err) => err.into(),
+            err => Error::General(err.to_string()),
         };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
@@ -340,15 +311,15 @@ impl Loaded {
         client.resumption = Resumption::disabled();
         // A node has only one certificate, so SNI is not needed. It would also reveal names in cleartext.
         client.enable_sni = false;
-        Ok(Self { chain, key, roots, place, clients, servers, server, client })
+        Ok(Self { parsed, clients, servers, server, client })
     }
 
     /// Verifies the certificates of a node, without its name. They must be valid at both ends of a connection.
-    fn verify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
-        let (own, between) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-        let any = Ipv4Addr::UNSPECIFIED.into();
-        self.clients.verify_client_cert(own, between, now)?;
-        self.servers.verify_server_cert(own, between, &any, &[], now).map(drop)
+    fn verify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), PeerVerificationError> {
+        let (own, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+        self.clients.verify_client_cert(own, intermediates, now)?;
+        self.servers.verify_server_cert(own, intermediates, &Ipv4Addr::UNSPECIFIED.into(), &[], now)?;
+        Ok(())
     }
 }
 
@@ -360,12 +331,12 @@ impl ServerCertVerifier for AnyName {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.0.verify_server_cert(own, between, name, ocsp, now) {
+        match self.0.verify_server_cert(own, intermediates, name, ocsp, now) {
             // The verifier checks the name last, so everything else is valid.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
@@ -409,18 +380,18 @@ impl PeerCertificate for PeerChain {
 
 /// Checks that a certificate carries the name of a node.
 fn verify_name(chain: &[CertificateDer<'_>], node: &Name) -> io::Result<()> {
-    let why = "cannot be in a certificate: it is neither a DNS name nor an IP address";
+    let reason = "cannot be in a certificate: it is neither a DNS name nor an IP address";
     let invalid =
-        |_| format!("node name {:?} {why}; rename the node, or disable `bind_names`", node.to_string());
+        |_| format!("node name {:?} {reason}; rename the node, or disable `bind_names`", node.to_string());
     let name = ServerName::try_from(node.as_bytes()).map_err(invalid).map_err(io::Error::other)?;
     let own = chain.first().ok_or(Error::NoCertificatesPresented);
     own.and_then(|own| verify_server_name(&ParsedCertificate::try_from(own)?, &name))
-        .map_err(|why| PeerVerificationError::from(why).into())
+        .map_err(|err| PeerVerificationError::from(err).into())
 }
 
 /// Parses all items of one kind in PEM data. There must be at least one.
 fn parse_all<T: PemObject>(text: &[u8], place: &str, expected: &str) -> Result<Vec<T>, CredentialsError> {
     let all: Result<Vec<T>, _> = T::pem_slice_iter(text).collect();
     let all = all.and_then(|all| if all.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(all) });
-    all.map_err(|why| CredentialsError::new(place, format!("expected {expected} in PEM: {why}")))
+    all.map_err(|err| CredentialsError::new(place, format!("expected {expected} in PEM: {err}")))
 }

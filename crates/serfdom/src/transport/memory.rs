@@ -45,7 +45,6 @@ impl Memory {
         Self::default()
     }
 
-    /// Returns the port that is bound to an address.
     fn port(&self, to: &Address) -> Option<Port> {
         self.0.lock().get(&to.socket_addr()?).cloned()
     }
@@ -53,9 +52,9 @@ impl Memory {
 
 impl Transport for Memory {
     fn bind(&self, addr: SocketAddr, _runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
-        let taken = |kind: io::ErrorKind| BindError::Tcp { addr, source: kind.into() };
+        let error = |kind: io::ErrorKind| BindError::Tcp { addr, source: kind.into() };
         if addr.ip().is_unspecified() {
-            return Err(taken(io::ErrorKind::AddrNotAvailable));
+            return Err(error(io::ErrorKind::AddrNotAvailable));
         }
         let mut ports = self.0.lock();
         ports.retain(|_, port| !port.datagrams.is_closed() || !port.connections.is_closed());
@@ -64,7 +63,7 @@ impl Transport for Memory {
             0 => FREE_PORTS.map(|port| SocketAddr::new(addr.ip(), port)).find(is_free),
             _ => Some(addr).filter(is_free),
         };
-        let local = local.ok_or_else(|| taken(io::ErrorKind::AddrInUse))?;
+        let local = local.ok_or_else(|| error(io::ErrorKind::AddrInUse))?;
         let (datagrams, received) = mpsc::channel(DATAGRAMS_MAX);
         let (connections, accepted) = mpsc::channel(BACKLOG);
         ports.insert(local, Port { datagrams, connections });

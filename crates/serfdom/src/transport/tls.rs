@@ -3,10 +3,10 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::{Context, Poll, ready};
 
+use rustls::Side;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::credentials::PeerChain;
@@ -15,8 +15,7 @@ use crate::net::{Connecting, Connection, Dialer, Listener, Stream};
 use crate::runtime::Runtime;
 use crate::{Address, Name};
 
-/// The ALPN protocol name. It separates gossip from other applications whose certificates are from the same
-/// authority.
+/// The ALPN protocol name. See [`Credentials::server`].
 const PROTOCOL: &[u8] = b"serf-tls/1";
 
 /// TLS 1.3 over TCP with certificates at both ends, and plain UDP on the same port.
@@ -25,8 +24,8 @@ const PROTOCOL: &[u8] = b"serf-tls/1";
 /// [`stream_timeout`](serfdom_proto::swim::Config::stream_timeout). Before that, a connection needs only a
 /// socket and a few hundred bytes. Sessions are not resumed, so every stream verifies the certificates again.
 ///
-/// TLS does not protect datagrams, and most gossip is datagrams. Encrypt them with `gossip.keys`, or use QUIC. Otherwise
-/// any host that can send to the port can forge gossip. [`Credentials`] has an example.
+/// TLS does not protect datagrams, and most gossip is datagrams. Encrypt them with `gossip.keys`, or use QUIC.
+/// Otherwise any host that can send to the port can forge gossip. [`Credentials`] has an example.
 #[derive(Debug, Clone)]
 pub struct Tls {
     credentials: Credentials,
@@ -43,6 +42,32 @@ impl Tls {
     /// to the caller that needed the connection. Clones share the counter.
     pub fn refusals(&self) -> u64 {
         self.refusals.load(Relaxed)
+    }
+
+    /// Runs the handshake with a peer that should be `node`.
+    async fn handshake(self, side: Side, tcp: Connecting, node: Option<Name>) -> io::Result<Connection> {
+        let Connection { stream, ends, .. } = tcp.await?;
+        let checked = async {
+            let stream = self.negotiate(side, stream).await.map_err(explain)?;
+            let (_, session) = stream.get_ref();
+            // Only QUIC requires both ends to name a protocol.
+            if session.alpn_protocol() != Some(PROTOCOL) {
+                return Err(PeerVerificationError::from(rustls::Error::NoApplicationProtocol).into());
+            }
+            let peer = PeerChain(session.peer_certificates().unwrap_or_default().to_vec());
+            self.credentials.admit(&peer, node.as_ref())?;
+            Ok(Connection { stream: Box::new(stream), certificate: self.credentials.certificate(peer), ends })
+        };
+        checked.await.inspect_err(|_| _ = self.refusals.fetch_add(1, Relaxed))
+    }
+
+    async fn negotiate<S: Stream>(&self, side: Side, tcp: S) -> io::Result<TlsStream<S>> {
+        // This name is neither sent nor checked.
+        let (credentials, name) = (&self.credentials, Ipv4Addr::UNSPECIFIED.into());
+        Ok(match side {
+            Side::Client => TlsConnector::from(credentials.client(PROTOCOL)).connect(name, tcp).await?.into(),
+            Side::Server => TlsAcceptor::from(credentials.server(PROTOCOL)).accept(tcp).await?.into(),
+        })
     }
 }
 
@@ -66,15 +91,8 @@ struct TlsListener(Box<dyn Listener>, Tls);
 
 impl Listener for TlsListener {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Connecting, Address)>> {
-        self.0.poll_accept(cx).map_ok(|(tcp, from)| {
-            let tls = self.1.clone();
-            let connecting: Connecting = Box::pin(async move {
-                let Connection { stream, ends, .. } = tcp.await?;
-                let acceptor = TlsAcceptor::from(tls.credentials.server(PROTOCOL));
-                tls.connection(acceptor.accept(stream).await, None, ends)
-            });
-            (connecting, from)
-        })
+        let (tcp, from) = ready!(self.0.poll_accept(cx))?;
+        Poll::Ready(Ok((Box::pin(self.1.clone().handshake(Side::Server, tcp, None)), from)))
     }
 }
 
@@ -82,39 +100,11 @@ struct TlsDialer(Arc<dyn Dialer>, Tls);
 
 impl Dialer for TlsDialer {
     fn dial(&self, to: Address, node: Option<Name>) -> Connecting {
-        let (tcp, tls) = (self.0.dial(to, node.clone()), self.1.clone());
-        Box::pin(async move {
-            let Connection { stream, ends, .. } = tcp.await?;
-            let connector = TlsConnector::from(tls.credentials.client(PROTOCOL));
-            // This name is neither sent nor checked.
-            let name = Ipv4Addr::UNSPECIFIED.into();
-            tls.connection(connector.connect(name, stream).await, node.as_ref(), ends)
-        })
+        Box::pin(self.1.clone().handshake(Side::Client, self.0.dial(to, node.clone()), node))
     }
 }
 
-impl Tls {
-    /// Checks the result of a handshake with a peer that should be `node`.
-    fn connection(
-        &self,
-        handshake: io::Result<impl Into<TlsStream<Box<dyn Stream>>>>,
-        node: Option<&Name>,
-        ends: Option<(SocketAddr, SocketAddr)>,
-    ) -> io::Result<Connection> {
-        let checked = handshake.map_err(PeerVerificationError::explain).and_then(|stream| {
-            let stream = stream.into();
-            // Only QUIC requires both ends to name a protocol.
-            if stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
-                return Err(PeerVerificationError::from(rustls::Error::NoApplicationProtocol).into());
-            }
-            let peer = PeerChain(stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec());
-            self.credentials.admit(&peer, node)?;
-            Ok(Connection {
-                stream: Box::new(stream),
-                certificate: self.credentials.peer_certificate(peer),
-                ends,
-            })
-        });
-        checked.inspect_err(|_| _ = self.refusals.fetch_add(1, Relaxed))
-    }
+/// Adds a hint to the error of a handshake.
+fn explain(error: io::Error) -> io::Error {
+    error.downcast().map_or_else(|other| other, |tls: rustls::Error| PeerVerificationError::from(tls).into())
 }

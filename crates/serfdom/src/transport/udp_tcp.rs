@@ -3,7 +3,7 @@
 //! Link-local IPv6 addresses do not work: they need an interface, and the wire format has no field for it.
 
 use std::future::ready;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
@@ -16,8 +16,7 @@ use crate::{Address, Name};
 
 /// Number of attempts if port 0 is requested. The kernel chooses a port for TCP, which may be in use for UDP.
 const ATTEMPTS: usize = 10;
-/// Requested size of the UDP receive buffer in bytes, so that bursts are not lost. Halved until the kernel
-/// accepts it.
+/// Requested size of the UDP receive buffer in bytes, so that bursts are not lost. Halved until the kernel accepts it.
 const RECEIVE_BUFFER: usize = 2 << 20;
 /// Connections that the kernel queues until they are accepted. Its own limit is usually lower.
 const BACKLOG: i32 = 1024;
@@ -44,14 +43,14 @@ fn bind(addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindErr
         local,
         datagrams: runtime.udp(udp).map_err(|source| BindError::Udp { addr: local, source })?,
         listener: runtime.listen(tcp).map_err(tcp_error)?,
-        dialer: Arc::new(Tcp(runtime.clone())),
+        dialer: Arc::new(TcpDialer(runtime.clone())),
     })
 }
 
 /// Binds a UDP socket with a large receive buffer.
 pub(super) fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, BindError> {
     let udp = open(addr, Type::DGRAM).map_err(|source| BindError::Udp { addr, source })?;
-    negotiate_size(RECEIVE_BUFFER, |bytes| udp.set_recv_buffer_size(bytes))
+    negotiate_size(RECEIVE_BUFFER, |size| udp.set_recv_buffer_size(size))
         .map_err(BindError::ReceiveBuffer)?;
     if cfg!(target_os = "macos") {
         // By default, macOS sends no datagram above 9216 bytes.
@@ -60,10 +59,9 @@ pub(super) fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, BindError> {
     Ok(udp.into())
 }
 
-/// Opens TCP connections.
-struct Tcp(Arc<dyn Runtime>);
+struct TcpDialer(Arc<dyn Runtime>);
 
-impl Dialer for Tcp {
+impl Dialer for TcpDialer {
     fn dial(&self, to: Address, _node: Option<Name>) -> Connecting {
         match socket_addr(&to) {
             Ok(addr) => self.0.connect(addr),
@@ -76,8 +74,7 @@ impl Dialer for Tcp {
 fn open(addr: SocketAddr, kind: Type) -> io::Result<Socket> {
     if addr.ip().is_unspecified() {
         match open_one(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), addr.port()), kind, true) {
-            Err(error)
-                if !matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::PermissionDenied) => {}
+            Err(error) if !matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied) => {}
             result => return result,
         }
     }
@@ -90,10 +87,8 @@ fn open_one(addr: SocketAddr, kind: Type, is_dual: bool) -> io::Result<Socket> {
     if addr.is_ipv6() {
         socket.set_only_v6(!is_dual)?;
     }
-    if kind == Type::STREAM {
-        // Allows a restart while old connections are in TIME_WAIT. On Windows the option would share the
-        // port.
-        #[cfg(not(windows))]
+    if kind == Type::STREAM && cfg!(not(windows)) {
+        // Allows a restart while old connections are in TIME_WAIT. On Windows the option would share the port.
         socket.set_reuse_address(true)?;
     }
     socket.bind(&addr.into())?;
@@ -124,13 +119,13 @@ mod tests {
 
     #[test]
     fn buffer_size_is_halved_until_granted() {
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         negotiate_size(RECEIVE_BUFFER, |bytes| {
-            asked.push(bytes);
+            requested.push(bytes);
             if bytes > 400_000 { Err(io::Error::other("too large")) } else { Ok(()) }
         })
         .unwrap();
-        assert_eq!(asked, [2_097_152, 1_048_576, 524_288, 262_144]);
+        assert_eq!(requested, [2_097_152, 1_048_576, 524_288, 262_144]);
         assert!(negotiate_size(RECEIVE_BUFFER, |_| Err(io::Error::other("never"))).is_err());
     }
 

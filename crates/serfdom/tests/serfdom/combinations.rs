@@ -106,7 +106,7 @@ impl World {
 
     async fn for_at_most<F: Future>(&self, time: Duration, future: F) -> Option<F::Output> {
         let mut future = pin!(future);
-        let mut alarm = self.runtime.alarm(Instant::now() + time);
+        let mut alarm = self.runtime.sleep_until(Instant::now() + time);
         poll_fn(|cx| match future.as_mut().poll(cx) {
             Poll::Ready(output) => Poll::Ready(Some(output)),
             Poll::Pending => alarm.as_mut().poll(cx).map(|()| None),
@@ -368,7 +368,7 @@ impl World {
                 if serf.member(name).is_some_and(|member| is(&member)) {
                     return;
                 }
-                self.runtime.alarm(Instant::now() + Duration::from_millis(5)).await;
+                self.runtime.sleep_until(Instant::now() + Duration::from_millis(5)).await;
             }
         })
         .await;

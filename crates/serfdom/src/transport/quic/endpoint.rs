@@ -4,27 +4,27 @@ use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
-use std::fmt::Display;
-use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quinn::{Connecting, Connection, ConnectionError, EndpointConfig, Incoming, Side, VarInt};
+use quinn::ConnectionError::{ApplicationClosed, ConnectionClosed, LocallyClosed, TimedOut, TransportError};
+use quinn::{Connecting, ConnectionError, EndpointConfig, Incoming, Side, VarInt};
 use quinn_proto::RandomConnectionIdGenerator;
-use rustls::AlertDescription;
+use rustls::{AlertDescription, Error::AlertReceived};
 use serfdom_proto::swim::{Host, PeerCertificate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use super::runtime::{QuinnRuntime, Socket};
 use super::stream::Stream;
 use super::{CLOSE_MAX, DATAGRAMS_WINDOW, Quic};
+use crate::net::{Connection, socket_addr};
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::transport::credentials::{PeerChain, hint};
 use crate::transport::{BindError, udp_tcp};
@@ -32,8 +32,7 @@ use crate::{Address, Name};
 
 /// Maximum number of established connections. A further one closes the oldest one without streams.
 const CONNECTIONS_MAX: usize = 1024;
-/// Maximum number of incoming connections in the handshake. A further one closes the oldest one of the host
-/// that has most of them.
+/// Maximum number of incoming connections in the handshake. See [`Endpoint::close_handshake`].
 const HANDSHAKES_MAX: usize = 256;
 /// With this many incoming handshakes, new clients must first prove that they receive at their address.
 const HANDSHAKES_UNVALIDATED: usize = 32;
@@ -49,8 +48,7 @@ const WAITING_MAX: usize = 32;
 const DATAGRAM_MAX: usize = 64 << 10;
 /// Timeout of a datagram that arrives as a stream.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum size of the queue of received datagrams, in bytes. Equal to the requested receive buffer of a UDP
-/// socket.
+/// Maximum size of the queue of received datagrams, in bytes. Equal to the requested receive buffer of a UDP socket.
 const RECEIVED_MAX: usize = 2 << 20;
 /// Size that each queued datagram counts in addition to its bytes, so that empty ones are limited too.
 const ENTRY_BYTES: usize = 64;
@@ -65,8 +63,7 @@ pub(super) struct Endpoint {
     /// Free bytes in the queue of received datagrams.
     room: Arc<Semaphore>,
     accepted: mpsc::Sender<Stream>,
-    /// The number of the next connection.
-    next: AtomicU64,
+    next_id: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -94,15 +91,14 @@ type Done = watch::Sender<Option<Result<Arc<Link>, ConnectionError>>>;
 
 /// An established connection.
 pub(super) struct Link {
-    pub(super) id: u64,
-    pub(super) connection: Connection,
+    id: u64,
+    pub(super) connection: quinn::Connection,
     pub(super) peer: SocketAddr,
     certificate: Arc<PeerChain>,
     /// Each stream holds a clone.
     pub(super) in_use: Arc<()>,
 }
 
-/// A received datagram.
 pub(super) struct Received {
     pub(super) from: SocketAddr,
     pub(super) certificate: Option<Arc<dyn PeerCertificate>>,
@@ -129,7 +125,7 @@ impl Endpoint {
         let mut config = EndpointConfig::new(Arc::new(reset_key));
         // The default generator would ignore packets of earlier connections.
         config.cid_generator(|| Box::new(RandomConnectionIdGenerator::default()));
-        let server = quic.server().map_err(|why| BindError::Transport { addr, source: why.into() })?;
+        let server = quic.server().map_err(|err| BindError::Transport { addr, source: err.into() })?;
         let executor = Arc::new(QuinnRuntime(runtime.clone()));
         let quinn = quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket.clone(), executor);
 
@@ -142,7 +138,7 @@ impl Endpoint {
             received,
             room: Arc::new(Semaphore::new(RECEIVED_MAX)),
             accepted,
-            next: AtomicU64::new(0),
+            next_id: AtomicU64::new(0),
             state: Mutex::default(),
         })
     }
@@ -152,9 +148,8 @@ impl Endpoint {
         let links: Vec<_> = self.state.lock().links.values().cloned().collect();
         let sent = async {
             for link in links {
-                while link.connection.datagram_send_buffer_space() < DATAGRAMS_WINDOW
-                    && link.connection.close_reason().is_none()
-                {
+                let peer = &link.connection;
+                while peer.datagram_send_buffer_space() < DATAGRAMS_WINDOW && peer.close_reason().is_none() {
                     sleep(&*self.runtime, Duration::from_millis(1)).await;
                 }
             }
@@ -190,13 +185,13 @@ impl Endpoint {
         let Ok(config) = self.quic.server() else { return };
         let connecting = match incoming.accept_with(Arc::new(config)) {
             Ok(connecting) => connecting,
-            Err(why) => {
+            Err(err) => {
                 drop(state);
-                return self.socket.warn(format_args!("QUIC connection from {peer} failed: {}", error(&why)));
+                return self.socket.warn(format_args!("QUIC connection from {peer} failed: {}", error(&err)));
             }
         };
         let (done, outcome) = watch::channel(None);
-        let id = self.next.fetch_add(1, Relaxed);
+        let id = self.next_id.fetch_add(1, Relaxed);
         state.handshakes.insert(id, (Address::from(peer).host.network(), outcome));
         if state.handshakes.len() > HANDSHAKES_MAX {
             self.close_handshake(&mut state);
@@ -208,12 +203,11 @@ impl Endpoint {
     /// Closes the oldest incoming handshake of the host that has most of them. So new peers can connect while
     /// an attacker starts many handshakes and completes none.
     fn close_handshake(&self, state: &mut State) {
-        let mut hosts: BTreeMap<Host, (usize, u64)> = BTreeMap::new();
+        let mut hosts: BTreeMap<Host, (usize, Reverse<u64>)> = BTreeMap::new();
         for (id, (host, _)) in &state.handshakes {
-            hosts.entry(host.clone()).or_insert((0, *id)).0 += 1;
+            hosts.entry(host.clone()).or_insert((0, Reverse(*id))).0 += 1;
         }
-        let busiest = hosts.into_iter().max_by_key(|(_, (count, id))| (*count, Reverse(*id)));
-        if let Some((host, (_, id))) = busiest {
+        if let Some((host, (_, Reverse(id)))) = hosts.into_iter().max_by_key(|(_, rank)| *rank) {
             state.handshakes.remove(&id);
             self.quic.stats.lock().refused += 1;
             self.socket.warn(format_args!("Too many incoming QUIC handshakes, closed one from={host}"));
@@ -222,20 +216,16 @@ impl Endpoint {
 
     /// Returns the newest connection to a peer, or begins one.
     fn peer<'s>(self: &Arc<Self>, state: &'s mut State, to: SocketAddr) -> io::Result<&'s mut Peer> {
-        Ok(match state.peers.entry(to) {
-            Entry::Occupied(peer) => peer.into_mut(),
-            Entry::Vacant(place) => place.insert(self.connect(to)?),
-        })
-    }
-
-    /// Begins a connection to a peer.
-    fn connect(self: &Arc<Self>, to: SocketAddr) -> io::Result<Peer> {
+        let vacant = match state.peers.entry(to) {
+            Entry::Occupied(peer) => return Ok(peer.into_mut()),
+            Entry::Vacant(vacant) => vacant,
+        };
         // This name is neither sent nor checked. `Endpoint::admit` checks the name of the node.
         let name = to.ip().to_string();
         let config = self.quic.client().map_err(io::Error::other)?;
         let connecting = self.quinn.connect_with(config, to, &name).map_err(io::Error::other)?;
         let (done, outcome) = watch::channel(None);
-        let id = self.next.fetch_add(1, Relaxed);
+        let id = self.next_id.fetch_add(1, Relaxed);
         // A connection from the peer may replace this `Peer`. That must not cancel the handshake: if both ends
         // cancelled theirs, no connection would be left.
         let (run, keep) = (self.clone().run(id, to, connecting, done), outcome.clone());
@@ -243,41 +233,45 @@ impl Endpoint {
             run.await;
             drop(keep);
         }));
-        Ok(Peer { id, outcome, waiting: Vec::new() })
+        Ok(vacant.insert(Peer { id, outcome, waiting: Vec::new() }))
     }
 
     /// Runs a connection from the handshake to its end. Cancels the handshake if `done` has no receivers.
     async fn run(self: Arc<Self>, id: u64, peer: SocketAddr, connecting: Connecting, done: Done) {
+        let handshake = timeout(&*self.runtime, HANDSHAKE_MAX, connecting);
         let result = tokio::select! {
-            result = timeout(&*self.runtime, HANDSHAKE_MAX, connecting) => {
-                result.unwrap_or(Err(ConnectionError::TimedOut))
-            }
-            () = done.closed() => Err(ConnectionError::LocallyClosed),
+            result = handshake => result.unwrap_or(Err(TimedOut)),
+            () = done.closed() => Err(LocallyClosed),
         };
         self.state.lock().handshakes.remove(&id);
-        let why = match result {
+        let err = match result {
             Ok(connection) => {
-                let link = self.established(id, peer, connection, &done);
+                let link = self.register(id, peer, connection, &done);
                 tokio::select! {
-                    Err(why) = self.receive(&link) => why,
-                    why = self.rejected(&link) => why,
+                    Err(err) = self.receive(&link) => err,
+                    err = self.quic.credentials.rejected(&link.certificate, &*self.runtime) => {
+                        self.refuse(peer, &err);
+                        link.connection.close(VarInt::from_u32(0), b"");
+                        LocallyClosed
+                    }
                 }
             }
-            Err(why) => why,
+            Err(err) => err,
         };
-        let rejected = rejection(&why);
-        if let Some(why) = &rejected {
-            self.refuse(peer, why);
+        let rejected = rejection(&err);
+        if let Some(err) = &rejected {
+            self.refuse(peer, err);
         }
-        done.send_replace(Some(Err(why)));
+        done.send_replace(Some(Err(err)));
         let was_established = self.state.lock().links.remove(&id).is_some();
-        if self.is_newest(id, peer) && (!was_established || rejected.is_some()) {
+        let is_newest = self.state.lock().peers.get(&peer).is_some_and(|newest| newest.id == id);
+        if is_newest && (!was_established || rejected.is_some()) {
             sleep(&*self.runtime, PAUSE).await;
         }
         self.forget(id, peer);
     }
 
-    fn established(&self, id: u64, peer: SocketAddr, connection: Connection, done: &Done) -> Arc<Link> {
+    fn register(&self, id: u64, peer: SocketAddr, connection: quinn::Connection, done: &Done) -> Arc<Link> {
         let chain = connection.peer_identity().and_then(|chain| chain.downcast().ok());
         let certificate = Arc::new(PeerChain(chain.map_or_else(Vec::new, |chain| *chain)));
         match connection.side() {
@@ -287,10 +281,8 @@ impl Endpoint {
         let link = Arc::new(Link { id, connection, peer, certificate, in_use: Arc::default() });
         let mut state = self.state.lock();
         if state.links.len() >= CONNECTIONS_MAX {
-            let is_idle = |link: &&Arc<Link>| {
-                Arc::strong_count(&link.in_use) == 1 && link.connection.close_reason().is_none()
-            };
-            if let Some(idle) = state.links.values().find(is_idle) {
+            let mut unused = state.links.values().filter(|link| Arc::strong_count(&link.in_use) == 1);
+            if let Some(idle) = unused.find(|link| link.connection.close_reason().is_none()) {
                 idle.connection.close(VarInt::from_u32(0), b"");
             }
         }
@@ -350,18 +342,6 @@ impl Endpoint {
         let _ = self.received.send(received);
     }
 
-    /// Closes the connection when the peer's certificate is no longer accepted.
-    async fn rejected(&self, link: &Link) -> ConnectionError {
-        let why = self.quic.credentials.rejected(&link.certificate, &*self.runtime).await;
-        self.refuse(link.peer, &why);
-        link.connection.close(VarInt::from_u32(0), b"");
-        ConnectionError::LocallyClosed
-    }
-
-    fn is_newest(&self, id: u64, peer: SocketAddr) -> bool {
-        self.state.lock().peers.get(&peer).is_some_and(|newest| newest.id == id)
-    }
-
     /// Removes a connection from use for new datagrams and streams.
     fn forget(&self, id: u64, peer: SocketAddr) {
         if let Entry::Occupied(newest) = self.state.lock().peers.entry(peer)
@@ -375,22 +355,20 @@ impl Endpoint {
         self.quic.stats.lock().datagrams_lost += datagrams as u64;
     }
 
-    fn refuse(&self, peer: SocketAddr, why: &dyn Display) {
+    fn refuse(&self, peer: SocketAddr, err: &dyn fmt::Display) {
         self.quic.stats.lock().refusals += 1;
-        self.socket.warn(format_args!("QUIC connection with {peer} failed: {why}"));
+        self.socket.warn(format_args!("QUIC connection with {peer} failed: {err}"));
     }
 
-    /// The certificate of the peer, if names are bound.
     fn certificate(&self, link: &Link) -> Option<Arc<dyn PeerCertificate>> {
-        self.quic.credentials.peer_certificate(link.certificate.clone())
+        self.quic.credentials.certificate(link.certificate.clone())
     }
 
-    /// Checks that the peer's certificate carries the expected name. If not, the connection stays open for
-    /// other names, since a peer may claim any name at any address. Another node that takes over the address
-    /// opens its own connection.
+    /// Checks that the peer's certificate carries the expected name. If not, the connection stays open for other names,
+    /// since a peer may claim any name at any address. A node that takes over the address opens its own connection.
     fn admit(&self, link: &Link, node: Option<&Name>) -> io::Result<()> {
         let admitted = self.quic.credentials.admit(&link.certificate, node);
-        admitted.inspect_err(|why| self.refuse(link.peer, why))
+        admitted.inspect_err(|err| self.refuse(link.peer, err))
     }
 
     /// Sends a datagram, or queues it until a connection is established.
@@ -399,12 +377,12 @@ impl Endpoint {
         let mut state = self.state.lock();
         let peer = self.peer(&mut state, to).inspect_err(|_| self.lost(1))?;
         let outcome = peer.outcome.borrow().clone();
-        let why = match outcome {
+        let err = match outcome {
             Some(Ok(link)) => {
                 drop(state);
                 return self.send_on(&link, node, bytes);
             }
-            Some(Err(why)) => error(&why),
+            Some(Err(err)) => error(&err),
             None if peer.waiting.len() < WAITING_MAX => {
                 peer.waiting.push((node.cloned(), bytes));
                 return Ok(());
@@ -412,7 +390,7 @@ impl Endpoint {
             None => io::Error::other("too many datagrams wait for the QUIC connection"),
         };
         self.lost(1);
-        Err(why)
+        Err(err)
     }
 
     fn send_on(&self, link: &Link, node: Option<&Name>, bytes: Bytes) -> io::Result<()> {
@@ -430,9 +408,9 @@ impl Endpoint {
     }
 
     /// Sends a datagram that is too large for a packet as a separate stream.
-    fn send_as_stream(&self, connection: &Connection, bytes: &[u8]) -> io::Result<()> {
+    fn send_as_stream(&self, connection: &quinn::Connection, bytes: &[u8]) -> io::Result<()> {
         let full = || io::Error::other("too many large datagrams wait in the QUIC connection");
-        let mut stream = now(connection.open_uni()).ok_or_else(full)?.map_err(|why| error(&why))?;
+        let mut stream = now(connection.open_uni()).ok_or_else(full)?.map_err(|err| error(&err))?;
         if !matches!(now(stream.write(bytes)), Some(Ok(len)) if len == bytes.len()) {
             let _ = stream.reset(VarInt::from_u32(0));
             return Err(full());
@@ -442,31 +420,30 @@ impl Endpoint {
     }
 
     /// Opens a stream and waits for the greeting of the peer.
-    pub(super) async fn open(self: &Arc<Self>, to: SocketAddr, node: Option<&Name>) -> io::Result<Stream> {
-        let to = canonical(to);
+    pub(super) async fn open(self: Arc<Self>, to: Address, node: Option<Name>) -> io::Result<Connection> {
+        let to = canonical(socket_addr(&to)?);
         loop {
             let (link, was_open) = self.link(to).await?;
-            // An open connection may lead to a node that is gone. A new one reaches the node that has the address
-            // now.
-            let unanswered = was_open.then(|| ForgetOnDrop { endpoint: self, id: link.id, to });
+            // An open connection may lead to a node that is gone. A new one reaches the node that has the address now.
+            let unanswered = was_open.then(|| ForgetOnDrop { endpoint: &self, id: link.id, to });
             let greeted = timeout(&*self.runtime, GREETING_MAX, async {
-                let ends = link.connection.open_bi().await.map_err(|why| error(&why))?;
+                let ends = link.connection.open_bi().await.map_err(|err| error(&err))?;
                 Stream::new(&link, ends).greeted().await
             });
             match greeted.await.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(stream) => {
                     std::mem::forget(unanswered);
-                    return self.admit(&link, node).map(|()| stream);
+                    return self.admit(&link, node.as_ref()).map(|()| self.connection(stream));
                 }
                 Err(_) if was_open => {}
-                Err(why) => return Err(why),
+                Err(err) => return Err(err),
             }
         }
     }
 
-    pub(super) fn connection(&self, stream: Stream) -> crate::net::Connection {
+    pub(super) fn connection(&self, stream: Stream) -> Connection {
         let (certificate, ends) = (self.certificate(&stream.link), Some((self.local, stream.link.peer)));
-        crate::net::Connection { stream: Box::new(stream), certificate, ends }
+        Connection { stream: Box::new(stream), certificate, ends }
     }
 
     /// Returns the connection to a peer, and whether it was open before.
@@ -480,7 +457,7 @@ impl Endpoint {
         let was_open = outcome.borrow().is_some();
         match outcome.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(Ok(link))) => Ok((link.clone(), was_open)),
-            Ok(Some(Err(why))) => Err(error(why)),
+            Ok(Some(Err(err))) => Err(error(err)),
             _ => Err(io::ErrorKind::NotConnected.into()),
         }
     }
@@ -493,10 +470,8 @@ fn canonical(addr: SocketAddr) -> SocketAddr {
 
 /// The output of a future, if it is ready at once.
 fn now<F: Future>(future: F) -> Option<F::Output> {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(output) => Some(output),
-        Poll::Pending => None,
-    }
+    let cx = &mut Context::from_waker(Waker::noop());
+    if let Poll::Ready(output) = pin!(future).poll(cx) { Some(output) } else { None }
 }
 
 /// Forgets a connection whose peer has not answered, also if the caller gives up earlier.
@@ -514,25 +489,21 @@ impl Drop for ForgetOnDrop<'_> {
 
 /// Converts the reason for the end of a connection.
 pub(super) fn error(reason: &ConnectionError) -> io::Error {
-    let why = match reason {
-        ConnectionError::TimedOut => "i/o timeout".to_owned(),
-        ConnectionError::ApplicationClosed(_) => "the peer has shut down".to_owned(),
+    let text = match reason {
+        TimedOut => "i/o timeout".to_owned(),
+        ApplicationClosed(_) => "the peer has shut down".to_owned(),
         // Other texts may contain data from the peer.
         reason => rejection(reason).unwrap_or_else(|| reason.to_string().escape_debug().to_string()),
     };
-    io::Error::new(io::Error::from(reason.clone()).kind(), why)
+    io::Error::new(io::Error::from(reason.clone()).kind(), text)
 }
 
 /// The reason if a TLS alert has ended the connection.
 fn rejection(reason: &ConnectionError) -> Option<String> {
     let alert = |code: u64| u8::try_from(code.checked_sub(0x100)?).ok().map(AlertDescription::from);
     match reason {
-        ConnectionError::TransportError(error) => {
-            Some(format!("{}{}", error.reason, hint(alert(error.code.into())?)))
-        }
-        ConnectionError::ConnectionClosed(close) => {
-            Some(rustls::Error::AlertReceived(alert(close.error_code.into())?).to_string())
-        }
+        TransportError(error) => Some(format!("{}{}", error.reason, hint(alert(error.code.into())?))),
+        ConnectionClosed(close) => Some(AlertReceived(alert(close.error_code.into())?).to_string()),
         _ => None,
     }
 }

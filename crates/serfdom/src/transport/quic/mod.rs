@@ -27,11 +27,9 @@ use crate::net::{Boxed, Connecting, Datagrams, Dialer, Listener, socket_addr};
 use crate::runtime::{Runtime, timeout};
 use crate::{Address, Name};
 
-/// The ALPN protocol name. It separates gossip from other applications whose certificates are from the same
-/// authority.
+/// The ALPN protocol name. See [`Credentials::server`].
 const PROTOCOL: &[u8] = b"serf-quic/1";
-/// Time in milliseconds after which an idle connection is closed. A peer that disappears without closing its
-/// connection is noticed after the same time.
+/// Time in milliseconds after which an idle connection is closed, and a peer that has disappeared is noticed.
 const IDLE_MAX: u32 = 30_000;
 /// Streams that a peer may have open on one connection. At this limit the peer waits.
 const STREAMS_MAX: u32 = 64;
@@ -39,8 +37,7 @@ const STREAMS_MAX: u32 = 64;
 const DATAGRAM_STREAMS_MAX: u32 = 32;
 /// Unread bytes on one stream. At this limit the peer waits.
 const STREAM_WINDOW: u32 = 256 << 10;
-/// Unread bytes on all streams of one connection. Also the limit for unacknowledged bytes that this node
-/// sends.
+/// Unread bytes on all streams of one connection. Also the limit for unacknowledged bytes that this node sends.
 const WINDOW: u32 = 1 << 20;
 /// Queued bytes of datagrams on one connection, in each direction.
 const DATAGRAMS_WINDOW: usize = 128 << 10;
@@ -70,8 +67,7 @@ pub struct QuicStats {
     pub refusals: u64,
     /// Incoming connections and streams that were closed because there were too many.
     pub refused: u64,
-    /// Datagrams in both directions that were dropped for lack of room or of a connection. Datagrams lost in
-    /// the network are not included.
+    /// Datagrams in both directions that were dropped for lack of room or of a connection, not those lost in transit.
     pub datagrams_lost: u64,
     /// Datagrams that were too large for a packet and were sent as a stream.
     pub datagrams_as_streams: u64,
@@ -123,20 +119,19 @@ impl Transport for Quic {
 
     /// Binds a UDP socket only. A wildcard address listens on both IPv4 and IPv6 if the system supports that.
     fn bind(&self, addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
-        let (received, datagrams) = mpsc::unbounded_channel();
-        let (accepted, streams) = mpsc::channel(BACKLOG);
-        let endpoint = Arc::new(Endpoint::new(self, addr, runtime, received, accepted)?);
-        let local = endpoint.local;
+        let (datagrams, received) = mpsc::unbounded_channel();
+        let (streams, accepted) = mpsc::channel(BACKLOG);
+        let endpoint = Arc::new(Endpoint::new(self, addr, runtime, datagrams, streams)?);
         runtime.spawn(Box::pin(endpoint.clone().accept()));
         let endpoint = Arc::new(CloseOnDrop(endpoint));
-        let listener = Box::new(Acceptor { endpoint: endpoint.clone(), streams });
-        let socket =
-            DatagramSocket { endpoint: endpoint.clone(), received: datagrams, next: None, certificate: None };
-        Ok(Sockets { local, datagrams: Box::new(socket), listener, dialer: endpoint })
+        let listener = Box::new(Acceptor { endpoint: endpoint.clone(), accepted });
+        let socket = DatagramSocket { endpoint: endpoint.clone(), received, next: None, certificate: None };
+        Ok(Sockets { local: endpoint.local, datagrams: Box::new(socket), listener, dialer: endpoint })
     }
 }
 
 /// The sockets of a node share it. Its tasks do not, so that they end with the sockets.
+#[derive(derive_more::Deref)]
 struct CloseOnDrop(Arc<Endpoint>);
 
 impl Drop for CloseOnDrop {
@@ -176,24 +171,22 @@ impl Datagrams for DatagramSocket {
 
     /// Drops datagrams for which there is no room.
     fn try_send(&mut self, to: &Address, node: Option<&Name>, bytes: &[u8]) -> io::Result<()> {
-        self.endpoint.0.send(socket_addr(to)?, node, bytes)
+        self.endpoint.send(socket_addr(to)?, node, bytes)
     }
 
     fn close(self: Box<Self>) -> Boxed<()> {
-        Box::pin(
-            async move { _ = timeout(&*self.endpoint.0.runtime, CLOSE_MAX, self.endpoint.0.finish()).await },
-        )
+        Box::pin(async move { _ = timeout(&*self.endpoint.runtime, CLOSE_MAX, self.endpoint.finish()).await })
     }
 }
 
 struct Acceptor {
     endpoint: Arc<CloseOnDrop>,
-    streams: mpsc::Receiver<Stream>,
+    accepted: mpsc::Receiver<Stream>,
 }
 
 impl Listener for Acceptor {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Connecting, Address)>> {
-        let stream = ready!(self.streams.poll_recv(cx)).ok_or(io::ErrorKind::NotConnected)?;
+        let stream = ready!(self.accepted.poll_recv(cx)).ok_or(io::ErrorKind::NotConnected)?;
         let (endpoint, peer) = (self.endpoint.0.clone(), stream.link.peer.into());
         Poll::Ready(Ok((Box::pin(async move { Ok(endpoint.connection(stream.greeted().await?)) }), peer)))
     }
@@ -201,9 +194,6 @@ impl Listener for Acceptor {
 
 impl Dialer for CloseOnDrop {
     fn dial(&self, to: Address, node: Option<Name>) -> Connecting {
-        let endpoint = self.0.clone();
-        Box::pin(
-            async move { Ok(endpoint.connection(endpoint.open(socket_addr(&to)?, node.as_ref()).await?)) },
-        )
+        Box::pin(self.0.clone().open(to, node))
     }
 }

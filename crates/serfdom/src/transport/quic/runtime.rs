@@ -13,10 +13,9 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, UdpPoller};
 use serfdom_proto::swim::LogLimiter;
 
-use crate::driver;
-use crate::driver::is_delivery_error;
-use crate::net::{Datagrams, for_socket, would_block};
-use crate::runtime::{Alarm, Runtime};
+use crate::driver::{self, is_delivery_error};
+use crate::net::{Boxed, Datagrams, for_socket, would_block};
+use crate::runtime::Runtime;
 
 /// Pause after an error of the socket while receiving.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -26,10 +25,10 @@ pub(super) struct QuinnRuntime(pub(super) Arc<dyn Runtime>);
 
 impl quinn::Runtime for QuinnRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        Box::pin(Timer(self.0.alarm(at)))
+        Box::pin(Timer { runtime: self.0.clone(), sleep: self.0.sleep_until(at) })
     }
 
-    fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+    fn spawn(&self, task: Boxed<()>) {
         self.0.spawn(task);
     }
 
@@ -40,15 +39,19 @@ impl quinn::Runtime for QuinnRuntime {
 }
 
 #[derive(derive_more::Debug)]
-struct Timer(#[debug(skip)] Pin<Box<dyn Alarm>>);
+#[debug("Timer")]
+struct Timer {
+    runtime: Arc<dyn Runtime>,
+    sleep: Boxed<()>,
+}
 
 impl AsyncTimer for Timer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
-        self.0.as_mut().reset(at);
+        self.sleep = self.runtime.sleep_until(at);
     }
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        self.0.as_mut().poll(cx)
+        self.sleep.as_mut().poll(cx)
     }
 }
 
@@ -67,7 +70,7 @@ struct State {
     /// `None` after [`Socket::close`].
     udp: Option<Box<dyn Datagrams>>,
     /// Set after an error while receiving.
-    pause: Option<Pin<Box<dyn Alarm>>>,
+    pause: Option<Boxed<()>>,
 }
 
 impl Socket {
@@ -117,8 +120,8 @@ impl AsyncUdpSocket for Socket {
     ) -> Poll<io::Result<usize>> {
         let State { udp: Some(udp), pause } = &mut *self.state.lock() else { return Poll::Pending };
         loop {
-            if let Some(alarm) = pause {
-                ready!(alarm.as_mut().poll(cx));
+            if let Some(sleep) = pause {
+                ready!(sleep.as_mut().poll(cx));
                 *pause = None;
             }
             let error = match udp.try_receive(&mut buffers[0]) {
@@ -135,9 +138,9 @@ impl AsyncUdpSocket for Socket {
             };
             if !is_delivery_error(&error) {
                 // Returning the error would end the endpoint.
-                let why = crate::error_text::call("recvfrom", &error);
-                self.warn(format_args!("Error reading QUIC packet: {why}"));
-                *pause = Some(self.runtime.alarm(Instant::now() + RETRY_PAUSE));
+                let reason = crate::error_text::call("recvfrom", &error);
+                self.warn(format_args!("Error reading QUIC packet: {reason}"));
+                *pause = Some(self.runtime.sleep_until(Instant::now() + RETRY_PAUSE));
             }
         }
     }

@@ -10,8 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::endpoint::{Link, error};
 
-/// First byte in each direction of a stream. It proves that the other end is there, as the handshake of TCP
-/// does.
+/// First byte in each direction of a stream. It proves that the other end is there, as the handshake of TCP does.
 const GREETING: u8 = 1;
 
 pub(super) struct Stream {
@@ -37,8 +36,8 @@ impl Stream {
     }
 
     /// Replaces the error of a stream by the reason why its connection was lost.
-    fn explain(&self, why: io::Error) -> io::Error {
-        self.link.connection.close_reason().map_or(why, |reason| error(&reason))
+    fn explain(&self, err: io::Error) -> io::Error {
+        self.link.connection.close_reason().map_or(err, |reason| error(&reason))
     }
 }
 
@@ -51,18 +50,15 @@ impl Drop for Stream {
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        AsyncRead::poll_read(Pin::new(&mut self.receive), cx, buffer).map_err(|why| self.explain(why))
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        AsyncRead::poll_read(Pin::new(&mut this.receive), cx, buf).map_err(|err| this.explain(err))
     }
 }
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        AsyncWrite::poll_write(Pin::new(&mut self.send), cx, bytes).map_err(|why| self.explain(why))
+        AsyncWrite::poll_write(Pin::new(&mut self.send), cx, bytes).map_err(|err| self.explain(err))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {

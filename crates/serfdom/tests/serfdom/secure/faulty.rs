@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use serfdom::net::{Boxed, Connecting, Connection, Datagrams, Listener, Stream};
-use serfdom::runtime::{Alarm, Runtime};
+use serfdom::runtime::Runtime;
 use serfdom::{Address, Name};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -57,8 +57,8 @@ impl Runtime for Faulty {
         self.0.unblock(work);
     }
 
-    fn alarm(&self, at: Instant) -> Pin<Box<dyn Alarm>> {
-        self.0.alarm(at)
+    fn sleep_until(&self, at: Instant) -> Boxed<()> {
+        self.0.sleep_until(at)
     }
 
     fn udp(&self, socket: UdpSocket) -> io::Result<Box<dyn Datagrams>> {
