@@ -13,7 +13,7 @@ use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::compress::Compressor;
 use serfdom_proto::wire::encrypt::Key;
 use serfdom_proto::wire::msgpack::{Reader, Writer};
-use serfdom_proto::wire::packet::{Inbound, Outbound, PacketMessage, Unpacker, open_packet, seal_packet};
+use serfdom_proto::wire::packet::{Inbound, Outbound, Unpacker, open_packet, seal_packet};
 use serfdom_proto::wire::stream::{StreamMessage, StreamReader, StreamSeal, seal_stream};
 use serfdom_proto::wire::swim::{self, Ack, IndirectPing, Kind, Ping, PushPullHeader, Source};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -200,7 +200,7 @@ impl Prober {
             socket.recv_buf_from(&mut buffer).await?;
             let Ok(opened) = open_packet(&mut buffer, &self.inbound()) else { continue };
             Unpacker::default().for_each_message(opened.payload, DATAGRAM_MAX, &mut |message| {
-                if let PacketMessage::Message(Kind::Ack, body) = message {
+                if let Ok((Kind::Ack, body)) = message {
                     is_found |= Ack::read(&mut Reader::new(body)).is_ok_and(|ack| ack.seq == SEQ);
                 }
             });

@@ -158,7 +158,7 @@ impl Session {
         self.service.telemetry.count(|agent| agent.invalid_rpc_connections += 1);
         let hint = match reason {
             CloseReason::BadHeader(BadMessage::Malformed(Malformed::WrongType(first)))
-                if Kind::from_byte(*first).is_some() =>
+                if Kind::try_from(*first).is_ok() =>
             {
                 " (a member may be joining at this RPC port; it needs the gossip port)"
             }

@@ -74,7 +74,7 @@ fn captured_messages_round_trip() {
 fn again<V: Value + ToJson>(bytes: &[u8], dialect: Dialect) -> (Json, Vec<u8>) {
     let mut reader = Reader::new(bytes);
     let value = V::decode(&mut reader).unwrap();
-    assert!(reader.is_empty(), "bytes are left");
+    assert!(reader.rest().is_empty(), "bytes are left");
     let mut out = vec![];
     value.encode(&mut Writer::new(&mut out, dialect));
     (value.json(), out)

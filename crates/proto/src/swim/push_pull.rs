@@ -81,8 +81,8 @@ impl Gossip {
             // urgent.
             self.queue.end_urgent_phase(&me, self.transmissions());
         }
-        if join || !remote.user_state().is_empty() {
-            cx.notify(Notification::RemoteState { bytes: remote.user_state(), join, initiated });
+        if join || !remote.user_state.is_empty() {
+            cx.notify(Notification::RemoteState { bytes: remote.user_state, join, initiated });
         }
         self.stats.push_pulls += 1;
         Ok(())

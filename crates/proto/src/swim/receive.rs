@@ -2,7 +2,7 @@
 
 use crate::prelude::*;
 use crate::swim::{Address, Claim, Cx, Gossip, Origin, Severity, State, Topic};
-use crate::wire::packet::{PacketMessage, open_packet};
+use crate::wire::packet::open_packet;
 use crate::wire::swim::{Ack, IndirectPing, Nack, Ping};
 use crate::wire::{Kind, Malformed, Reader, swim};
 
@@ -29,10 +29,7 @@ impl Gossip {
         let mut unpacker = mem::take(&mut self.unpacker);
         let most = self.config.limits.max_inflated_packet;
         unpacker.for_each_message(opened.payload, most, &mut |message| {
-            let result = match message {
-                PacketMessage::Message(kind, body) => self.message(cx, from, authentic, kind, body),
-                PacketMessage::Malformed(what) => Err(what),
-            };
+            let result = message.and_then(|(kind, body)| self.message(cx, from, authentic, kind, body));
             if let Err(what) = result {
                 self.stats.bad_messages += 1;
                 let text = format_args!("message refused: {what} from={from}");

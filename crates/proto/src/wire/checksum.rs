@@ -4,8 +4,6 @@
 //! 0c | u32be CRC-32 | payload                       supported by HashiCorp's memberlist
 //! f0 | u8 algorithm | digest, big-endian | payload  sent only to peers that announced support
 //! ```
-//!
-//! `docs/internals/codecs.md` lists the algorithms.
 
 #[cfg(feature = "murmur3")]
 mod murmur3;
@@ -55,20 +53,13 @@ impl Checksum {
         }
     }
 
-    /// Reserves space for the header. Append the payload next, then call [`finish`](Self::finish).
-    pub(crate) fn begin(self, out: &mut Vec<u8>) {
-        out.resize(out.len() + self.or_crc32().overhead(), 0);
-    }
-
-    /// Fills in the header for which [`begin`](Self::begin) reserved space. The payload begins at index
-    /// `payload`.
-    pub(crate) fn finish(self, out: &mut [u8], payload: usize) {
-        let it = self.or_crc32();
-        let digest = it.digest(&out[payload..]).to_be_bytes();
-        let header = &mut out[payload - it.overhead()..payload];
-        let kind: &[u8] = match it {
+    /// Fills in the header at the start of `bytes`. The payload follows it.
+    pub(crate) fn write_header(self, bytes: &mut [u8]) {
+        let (header, payload) = bytes.split_at_mut(self.overhead());
+        let digest = self.digest(payload).to_be_bytes();
+        let kind: &[u8] = match self {
             Self::Crc32 => &[Kind::HasCrc as u8],
-            _ => &[Kind::HasChecksum as u8, it as u8],
+            _ => &[Kind::HasChecksum as u8, self as u8],
         };
         let (start, end) = header.split_at_mut(kind.len());
         start.copy_from_slice(kind);
@@ -76,7 +67,7 @@ impl Checksum {
     }
 
     /// Falls back to CRC-32, which every peer can read, if the algorithm is not compiled into this build.
-    fn or_crc32(self) -> Self {
+    pub(crate) fn or_crc32(self) -> Self {
         if self.is_built() { self } else { Self::Crc32 }
     }
 }
@@ -84,12 +75,11 @@ impl Checksum {
 /// Verifies and removes the checksum header, if there is one.
 pub(crate) fn strip(bytes: &[u8]) -> Result<&[u8], Malformed> {
     let (checksum, kind_bytes) = match *bytes {
-        // Like HashiCorp's memberlist, ignore the header in shorter packets. They are then rejected as
-        // messages.
+        // Like HashiCorp's memberlist, ignore the header in shorter packets. They are then rejected as messages.
         [head, _, _, _, _, ..] if head == Kind::HasCrc as u8 => (Checksum::Crc32, 1),
         [head, algorithm, ..] if head == Kind::HasChecksum as u8 => {
             // CRC-32 has its own header without an algorithm byte.
-            let checksum = Checksum::from_byte(algorithm).filter(|&it| it != Checksum::Crc32);
+            let checksum = Checksum::try_from(algorithm).ok().filter(|&checksum| checksum != Checksum::Crc32);
             (checksum.ok_or(Malformed::ChecksumAlgorithm(algorithm))?, 2)
         }
         _ => return Ok(bytes),

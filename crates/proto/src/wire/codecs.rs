@@ -1,8 +1,7 @@
-//! The set of compression and checksum algorithms that a node supports in addition to LZW and CRC-32. Nodes
-//! announce it to each other as described in `docs/internals/codecs.md`.
+//! The sets of algorithms that nodes announce to each other, as described in `docs/internals/codecs.md`.
 
 use crate::prelude::*;
-use crate::wire::{Checksum, Compression};
+use crate::wire::{Checksum, Compression, Malformed, Reader, Value, Writer};
 
 /// Defines an enum of algorithms, and everything that follows from its table.
 ///
@@ -12,12 +11,12 @@ macro_rules! algorithms {
     ($(#[$about:meta])* $type:ident, $what:literal {
         $($(#[$doc:meta])* $variant:ident = $number:literal, $name:literal, $bit:literal $(, $feature:tt)?;)+
     }) => {
-        $crate::wire::value::kinds! {
-            $(#[$about])*
-            #[derive(derive_more::Display)]
-            #[display("{}", self.name())]
-            $type { $($(#[$doc])* $variant = $number,)+ }
-        }
+        $(#[$about])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display, derive_more::TryFrom)]
+        #[display("{}", self.name())]
+        #[try_from(repr)]
+        #[repr(u8)]
+        pub enum $type { $($(#[$doc])* $variant = $number,)+ }
 
         impl $type {
             /// All algorithms, including those not compiled into this build.
@@ -48,10 +47,10 @@ macro_rules! algorithms {
             type Err = $crate::wire::codecs::CodecError;
 
             fn from_str(name: &str) -> Result<Self, Self::Err> {
-                let text = match Self::ALL.into_iter().find(|it| it.name() == name) {
-                    Some(it) if it.is_built() => return Ok(it),
-                    Some(it) => {
-                        let feature = it.feature().unwrap_or_default();
+                let text = match Self::ALL.into_iter().find(|algorithm| algorithm.name() == name) {
+                    Some(algorithm) if algorithm.is_built() => return Ok(algorithm),
+                    Some(algorithm) => {
+                        let feature = algorithm.feature().unwrap_or_default();
                         format!("unavailable {} {name:?}: this build lacks the feature '{feature}'", $what)
                     }
                     None => {
@@ -62,7 +61,6 @@ macro_rules! algorithms {
                 Err($crate::wire::codecs::CodecError(text))
             }
         }
-
     };
 }
 
@@ -90,11 +88,6 @@ impl Codecs {
         Self(number as u8)
     }
 
-    /// The number on the wire.
-    pub fn to_wire(self) -> u64 {
-        self.0.into()
-    }
-
     /// Whether the set is empty.
     pub fn is_empty(self) -> bool {
         self.0 == 0
@@ -113,6 +106,16 @@ impl Codecs {
     /// The intersection of both sets.
     pub fn and(self, other: Self) -> Self {
         Self(self.0 & other.0)
+    }
+}
+
+impl<'a> Value<'a> for Codecs {
+    fn read(r: &mut Reader<'a>) -> Result<Self, Malformed> {
+        r.uint().map(Self::from_wire)
+    }
+
+    fn write(&self, w: &mut Writer<'_>) {
+        w.uint(self.0.into());
     }
 }
 

@@ -18,13 +18,12 @@ use self::lzw::Lzw;
 use crate::prelude::*;
 use crate::wire::codecs::algorithms;
 use crate::wire::value::messages;
-use crate::wire::{Dialect, Kind, Malformed, Reader, Writer};
+use crate::wire::{Kind, Malformed, Reader, swim};
 
 algorithms! {
     /// A compression algorithm. The value is its number in the envelope.
     ///
-    /// Algorithms that HashiCorp's memberlist does not support use ASCII letters, to avoid numbers that it may
-    /// assign next.
+    /// Those that HashiCorp's memberlist lacks use ASCII letters, to avoid numbers that it may assign next.
     Compression, "compression" {
         /// LZW as in GIF files. The only algorithm of HashiCorp's memberlist.
         Lzw = 0, "lzw", 0;
@@ -71,9 +70,8 @@ impl Compressor {
             Compression::Brotli => brotli::compress(plain, &mut self.packed),
             _ => self.lzw.compress(plain, &mut self.packed),
         }
-        out.push(Kind::Compress as u8);
         let envelope = Envelope { algorithm: algorithm as u8, packed: Cow::Borrowed(&self.packed) };
-        envelope.write(&mut Writer::new(out, Dialect::Gossip));
+        swim::put(out, Kind::Compress, |w| envelope.write(w));
     }
 
     /// Decompresses `body`, which follows the type byte of a compressed message, into `out`, which is cleared
@@ -83,9 +81,8 @@ impl Compressor {
     pub fn decompress(&mut self, body: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<usize, Malformed> {
         out.clear();
         let mut r = Reader::new(body);
-        let Envelope { algorithm, packed } = Envelope::read(&mut r)?;
-        let algorithm =
-            Compression::from_byte(algorithm).ok_or(Malformed::CompressionAlgorithm(algorithm))?;
+        let Envelope { algorithm: number, packed } = Envelope::read(&mut r)?;
+        let algorithm = Compression::try_from(number).map_err(|_| Malformed::CompressionAlgorithm(number))?;
         if !algorithm.is_built() {
             return Err(Malformed::CompressionNotBuilt(algorithm));
         }

@@ -5,11 +5,10 @@ use crate::wire::value::messages;
 use crate::wire::{Dialect, List, Malformed, Reader, Writer};
 
 /// First byte of the payload that Serf adds to acks.
-pub const PING_PAYLOAD_VERSION: u8 = 1;
+const PING_PAYLOAD_VERSION: u8 = 1;
 
 messages! {
-    /// A network coordinate. Received values are not validated: they can be NaN or infinite, and the caller must
-    /// reject those.
+    /// A network coordinate. Received values are not validated: the caller must reject NaN and infinity.
     #[derive(Copy)]
     pub struct Coordinate<'a> {
         /// Position in seconds, usually with eight dimensions.

@@ -6,10 +6,9 @@
 
 use core::ops::Range;
 
-use aes_gcm::aead::KeyInit;
-use aes_gcm::aead::consts::U12;
+use aes_gcm::aead::{KeyInit, consts::U12};
 use aes_gcm::aes::Aes192;
-use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, Nonce, Tag};
+use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, Tag};
 use zeroize::Zeroizing;
 
 use crate::prelude::*;
@@ -71,23 +70,12 @@ impl Key {
         &self.0.bytes
     }
 
-    fn encrypt(&self, nonce: &[u8; NONCE_BYTES], aad: &[u8], text: &mut [u8]) -> Tag {
-        let nonce = Nonce::from(*nonce);
-        match &self.0.cipher {
-            Cipher::Aes128(cipher) => cipher.encrypt_inout_detached(&nonce, aad, text.into()),
-            Cipher::Aes192(cipher) => cipher.encrypt_inout_detached(&nonce, aad, text.into()),
-            Cipher::Aes256(cipher) => cipher.encrypt_inout_detached(&nonce, aad, text.into()),
-        }
-        .expect("AES-GCM accepts up to 64 GiB")
-    }
-
     /// Returns whether the tag is valid. If not, `text` is unchanged.
     fn decrypt(&self, nonce: &[u8; NONCE_BYTES], aad: &[u8], text: &mut [u8], tag: &Tag) -> bool {
-        let nonce = Nonce::from(*nonce);
         match &self.0.cipher {
-            Cipher::Aes128(cipher) => cipher.decrypt_inout_detached(&nonce, aad, text.into(), tag),
-            Cipher::Aes192(cipher) => cipher.decrypt_inout_detached(&nonce, aad, text.into(), tag),
-            Cipher::Aes256(cipher) => cipher.decrypt_inout_detached(&nonce, aad, text.into(), tag),
+            Cipher::Aes128(cipher) => cipher.decrypt_inout_detached(nonce.into(), aad, text.into(), tag),
+            Cipher::Aes192(cipher) => cipher.decrypt_inout_detached(nonce.into(), aad, text.into(), tag),
+            Cipher::Aes256(cipher) => cipher.decrypt_inout_detached(nonce.into(), aad, text.into(), tag),
         }
         .is_ok()
     }
@@ -96,8 +84,8 @@ impl Key {
 impl PartialEq for Key {
     /// Compares in constant time.
     fn eq(&self, other: &Self) -> bool {
-        let (ours, theirs) = (self.as_bytes(), other.as_bytes());
-        ours.len() == theirs.len() && ours.iter().zip(theirs).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
+        let (left, right) = (self.as_bytes(), other.as_bytes());
+        left.len() == right.len() && left.iter().zip(right).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
     }
 }
 
@@ -111,8 +99,13 @@ pub(crate) fn begin(nonce: &[u8; NONCE_BYTES], out: &mut Vec<u8>) {
 
 /// Encrypts `out[from..]`, which follows version and nonce, and appends the tag.
 pub(crate) fn finish(key: &Key, nonce: &[u8; NONCE_BYTES], aad: &[u8], out: &mut Vec<u8>, from: usize) {
-    let tag = key.encrypt(nonce, aad, &mut out[from..]);
-    out.extend_from_slice(&tag);
+    let text = &mut out[from..];
+    let tag = match &key.0.cipher {
+        Cipher::Aes128(cipher) => cipher.encrypt_inout_detached(nonce.into(), aad, text.into()),
+        Cipher::Aes192(cipher) => cipher.encrypt_inout_detached(nonce.into(), aad, text.into()),
+        Cipher::Aes256(cipher) => cipher.encrypt_inout_detached(nonce.into(), aad, text.into()),
+    };
+    out.extend_from_slice(&tag.expect("AES-GCM accepts up to 64 GiB"));
 }
 
 /// Decrypts an envelope in place with the first of `keys` that authenticates it. Returns the position of the
@@ -126,8 +119,7 @@ pub fn open(keys: &[Key], aad: &[u8], sealed: &mut [u8]) -> Result<Range<usize>,
     let too_short = Malformed::EncryptedTooShort(sealed.len());
     let ([_, nonce @ ..], rest) = sealed.split_first_chunk_mut::<HEADER_BYTES>().ok_or(too_short)?;
     let (text, tag) = rest.split_last_chunk_mut::<TAG_BYTES>().ok_or(too_short)?;
-    let tag = Tag::from(*tag);
-    if !keys.iter().any(|key| key.decrypt(nonce, aad, text, &tag)) {
+    if !keys.iter().any(|key| key.decrypt(nonce, aad, text, &Tag::from(*tag))) {
         return Err(Malformed::NoMatchingKey);
     }
     Ok(HEADER_BYTES..HEADER_BYTES + text.len())

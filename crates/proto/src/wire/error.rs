@@ -69,8 +69,7 @@ pub enum Malformed {
     /// A compound message that ends inside its list of lengths. All parts are dropped.
     #[error("truncated len slice")]
     CompoundLengths,
-    /// A compound message that ends inside one of its parts. That part and all later ones are dropped;
-    /// contains their number. Earlier parts are processed.
+    /// A compound message that ends inside a part. That part and all later ones are dropped; contains their number.
     #[error("compound request had {0} truncated messages")]
     CompoundTruncated(usize),
     /// An empty message: a datagram, compound part, decompression result or Serf message.
@@ -83,8 +82,6 @@ pub enum Malformed {
     // Compression
     #[error("cannot decompress unknown algorithm {0}")]
     CompressionAlgorithm(u8),
-    /// A compression algorithm that is not compiled into this build. See
-    /// [`ChecksumNotBuilt`](Self::ChecksumNotBuilt).
     #[error(
         "cannot decompress unknown algorithm {byte}: {0} requires a build with the feature '{feature}'",
         byte = *.0 as u8, feature = .0.feature().unwrap_or_default()
@@ -93,8 +90,7 @@ pub enum Malformed {
     /// Includes LZW data without an end code, and an announced length that the data cannot reach.
     #[error("invalid {0} data")]
     BadCompression(Compression),
-    /// The decompressed message exceeds the limit, at which decompression stopped. Contains the limit in
-    /// bytes.
+    /// Contains the limit in bytes, at which decompression stopped.
     #[error("decompressed message is larger than limit ({0})")]
     InflatedTooLarge(usize),
     #[error("decompressed message is empty")]

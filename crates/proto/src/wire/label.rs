@@ -1,29 +1,25 @@
-//! The label header, which separates clusters on the same network. The label is also authenticated by
-//! [`encrypt`](crate::wire::encrypt), to which the callers pass it.
+//! The label header, which separates clusters on the same network. Encryption also authenticates the label.
 
 use crate::prelude::*;
 use crate::wire::{Kind, Malformed};
 
 /// Appends the header for `label`, or nothing for an empty label.
 pub(crate) fn put_label(out: &mut Vec<u8>, label: &[u8]) {
-    if label.is_empty() {
-        return;
+    if !label.is_empty() {
+        let length = u8::try_from(label.len()).expect("labels have 255 bytes at most");
+        out.extend_from_slice(&[Kind::HasLabel as u8, length]);
+        out.extend_from_slice(label);
     }
-    let length = u8::try_from(label.len()).expect("labels have 255 bytes at most");
-    out.extend_from_slice(&[Kind::HasLabel as u8, length]);
-    out.extend_from_slice(label);
 }
 
 /// Splits `bytes` into the label and the rest. The label is empty if there is no header. Fails if the header is
 /// truncated, or has an empty label.
 pub fn split_label(bytes: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
-    match bytes {
-        [head, 0, ..] if *head == Kind::HasLabel as u8 => Err(Malformed::LabelEmpty),
-        [head, length, rest @ ..] if *head == Kind::HasLabel as u8 => {
-            rest.split_at_checked(usize::from(*length)).ok_or(Malformed::LabelTruncated)
-        }
-        [head] if *head == Kind::HasLabel as u8 => Err(Malformed::LabelTruncated),
-        _ => Ok((&[], bytes)),
+    const HAS_LABEL: u8 = Kind::HasLabel as u8;
+    let [HAS_LABEL, rest @ ..] = bytes else { return Ok((&[], bytes)) };
+    match rest.split_first().ok_or(Malformed::LabelTruncated)? {
+        (0, _) => Err(Malformed::LabelEmpty),
+        (&length, rest) => rest.split_at_checked(length.into()).ok_or(Malformed::LabelTruncated),
     }
 }
 

@@ -6,9 +6,9 @@ use crate::wire::{Malformed, Reader, Value, Writer};
 
 /// An array of values, or a map if `T` is a pair.
 ///
-/// Received lists are validated once, and decoded again by every [`iter`](Self::iter) without storing the
-/// elements. Lists to be sent borrow a slice. An absent list is nil on the wire. Receivers treat it like an
-/// empty one, but its bytes differ.
+/// Received lists are validated once, and decoded again by every [`iter`](Self::iter). Lists to be sent borrow a slice.
+/// An absent list is nil on the wire. Receivers treat it like an empty one, but its bytes differ.
+#[derive(Clone, Default)]
 pub struct List<'a, T> {
     /// The number of elements. `None` for an absent list.
     count: Option<usize>,
@@ -21,7 +21,7 @@ pub struct List<'a, T> {
 impl<'a, T: Value<'a>> List<'a, T> {
     /// Creates an absent list.
     pub fn absent() -> Self {
-        Self::default()
+        Self { count: None, given: &[], received: &[] }
     }
 
     /// Creates a list to be sent.
@@ -46,11 +46,6 @@ impl<'a, T: Value<'a>> List<'a, T> {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-
-    /// Whether the list is absent, which is nil on the wire.
-    pub fn is_absent(&self) -> bool {
-        self.count.is_none()
-    }
 }
 
 impl<'a, T: Value<'a>> Value<'a> for List<'a, T> {
@@ -73,20 +68,8 @@ impl<'a, T: Value<'a>> Value<'a> for List<'a, T> {
     }
 }
 
-// Manual implementations: derived ones would have bounds on `T`.
-impl<T> Clone for List<'_, T> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<T> Copy for List<'_, T> {}
-
-impl<T> Default for List<'_, T> {
-    fn default() -> Self {
-        Self { count: None, given: &[], received: &[] }
-    }
-}
+// Not derived, because that would require `T: Copy`.
+impl<T: Clone> Copy for List<'_, T> {}
 
 /// Two lists are equal if both are absent, or if both are present and have equal elements.
 impl<'a, T: Value<'a> + PartialEq> PartialEq for List<'a, T> {
@@ -97,6 +80,10 @@ impl<'a, T: Value<'a> + PartialEq> PartialEq for List<'a, T> {
 
 impl<'a, T: Value<'a> + fmt::Debug> fmt::Debug for List<'a, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_absent() { f.write_str("absent") } else { f.debug_list().entries(self.iter()).finish() }
+        if self.count.is_none() {
+            f.write_str("absent")
+        } else {
+            f.debug_list().entries(self.iter()).finish()
+        }
     }
 }

@@ -1,31 +1,13 @@
-//! Wire formats of Serf: encodes and decodes everything that is sent over sockets. This module has no
-//! node state.
+//! Wire formats of Serf: encodes and decodes everything that is sent over sockets. This module has no node state.
 //!
-//! The modules, from the outermost layer to the innermost:
+//! A [`packet`] or a [`stream`] wraps the gossip messages of [`swim`], which carry the messages of [`serf`].
 //!
-//! | Module | Content |
-//! |---|---|
-//! | [`packet`] | datagrams: label, encryption, checksum, compression, compound messages |
-//! | [`stream`] | stream connections: one message per direction, parsed as its bytes arrive |
-//! | [`label`], [`encrypt`], [`checksum`], [`compress`] | one layer each |
-//! | [`codecs`] | the compression and checksum algorithms that a node announces |
-//! | [`swim`] | messages of the gossip protocol |
-//! | [`serf`] | Serf messages inside gossip messages |
-//! | [`tags`], [`coordinate`] | node metadata and ack payloads |
-//! | [`msgpack`], [`list`] | MessagePack in the dialects of gossip and RPC |
-//! | [`value`] | the types of message fields, and the macro that describes a message |
-//! | [`error`] | the reasons why received bytes are rejected |
-//! | [`host`] | hosts in addresses that operators enter, parsed alike in all crates |
+//! To receive a datagram, call [`packet::open_packet`] and [`packet::Unpacker::for_each_message`], then read each
+//! message with the struct of its kind. To receive from a stream, call [`stream::StreamReader::push`]. To send, write a
+//! message with [`swim::put`] or [`serf::put`], and wrap it with [`packet::seal_packet`] or [`stream::seal_stream`].
 //!
-//! To receive a datagram, call [`packet::open_packet`] and [`packet::Unpacker::for_each_message`], then read
-//! each message with the struct of its kind. To receive from a stream, call [`stream::StreamReader::push`].
-//!
-//! To send, write a message with [`swim::put`] or [`serf::put`]. Then wrap it with [`packet::seal_packet`] or
-//! [`stream::seal_stream`].
-//!
-//! Received bytes are untrusted. Invalid input returns an error and never panics. Announced sizes never cause
-//! an allocation before they are checked. Where Go releases differ, this module reads both forms and writes
-//! the newer one.
+//! Received bytes are untrusted. Invalid input returns an error and never panics. Announced sizes never cause an
+//! allocation before they are checked. Where Go releases differ, this module reads both forms and writes the newer one.
 
 pub mod checksum;
 pub mod codecs;

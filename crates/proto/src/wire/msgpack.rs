@@ -6,8 +6,7 @@ use crate::wire::Malformed;
 /// The formats in which values are written. Readers accept all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
-    /// Gossip messages. Old peers reject extended formats, so strings and byte strings both take the old "raw"
-    /// formats `a0..bf`, `da`, `db`.
+    /// Gossip messages. Old peers reject extended formats, so all strings are "raw": `a0..bf`, `da`, `db`.
     Gossip,
     /// RPC messages. Strings may also be `d9`, and byte strings are `c4`, `c5`, `c6`.
     Rpc,
@@ -20,9 +19,8 @@ const MAP: [u8; 3] = [0x80, 0xde, 0xdf];
 
 /// A cursor over MessagePack values. It borrows from the input and does not recurse.
 ///
-/// Every method reads exactly one value, or one array or map header. Nil is the zero value of every type, as
-/// in Go. Announced lengths and counts are checked against the available bytes and never used to reserve
-/// memory.
+/// Every method reads exactly one value, or one array or map header. Nil is the zero value of every type, as in Go.
+/// Announced lengths and counts are checked against the available bytes and never used to reserve memory.
 ///
 /// # Errors
 /// All methods return [`Malformed::Truncated`] at the end of the input, [`Malformed::WrongType`] for a value
@@ -48,10 +46,8 @@ impl<'a> Reader<'a> {
     ///
     /// `fields` are the field names in declaration order. `f` is called once per field that is present, with
     /// the index of its name. It must read exactly one value. Accepted forms are
-    /// - a map, in any order. A repeated name calls `f` again, so the last value wins. Unknown names are
-    ///   skipped with their values.
-    /// - an array with the fields in declaration order. Missing fields are not reported. Surplus elements are
-    ///   skipped.
+    /// - a map, in any order. A repeated name calls `f` again, so the last value wins. Unknown fields are skipped.
+    /// - an array with the fields in declaration order. Missing fields are not reported. Surplus elements are skipped.
     /// - nil, for which `f` is not called.
     pub fn record(
         &mut self,
@@ -73,9 +69,7 @@ impl<'a> Reader<'a> {
         }
         let Some(count) = self.count(head, ARRAY)? else { return nil_only(head) };
         let known = count.min(fields.len());
-        for index in 0..known {
-            f(self, index)?;
-        }
+        (0..known).try_for_each(|index| f(self, index))?;
         self.skip_values(count - known)
     }
 
@@ -89,8 +83,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads an integer of any width and signedness. An unsigned value above `i64::MAX` wraps to a negative
-    /// one, as in both Go codecs.
+    /// Reads an integer of any width and signedness. A value above `i64::MAX` wraps around, as in both Go codecs.
     pub fn i64(&mut self) -> Result<i64, Malformed> {
         let head = self.take()?;
         self.integer(head).map(|value| value as i64)
@@ -133,21 +126,17 @@ impl<'a> Reader<'a> {
         if let Some(length) = self.text_length(head)? {
             return self.slice(length).map(|bytes| Some(Cow::Borrowed(bytes)));
         }
-        let Some(count) = self.count(head, ARRAY)? else {
-            return nil_only(head).map(|()| None);
-        };
+        let Some(count) = self.count(head, ARRAY)? else { return nil_only(head).map(|()| None) };
         (0..count).map(|_| self.uint()).collect::<Result<Vec<u8>, _>>().map(|octets| Some(octets.into()))
     }
 
     /// Reads the header of an array and returns the number of values that follow. Nil gives `None`.
-    ///
     /// The number is not validated. Do not reserve memory for it.
     pub fn array(&mut self) -> Result<Option<usize>, Malformed> {
         self.header(ARRAY)
     }
 
-    /// Reads the header of a map and returns the number of pairs that follow. Otherwise like
-    /// [`array`](Self::array).
+    /// Like [`array`](Self::array), for a map. Returns the number of pairs.
     pub fn map(&mut self) -> Result<Option<usize>, Malformed> {
         self.header(MAP)
     }
@@ -167,11 +156,6 @@ impl<'a> Reader<'a> {
         &self.bytes[self.position..]
     }
 
-    /// Whether every byte has been read.
-    pub fn is_empty(&self) -> bool {
-        self.position == self.bytes.len()
-    }
-
     /// Whether the next value is nil. Does not read it.
     pub fn is_nil(&self) -> bool {
         self.bytes.get(self.position) == Some(&0xc0)
@@ -187,8 +171,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads the first bytes of any value. Returns what follows them: a number of bytes, and then a number of
-    /// nested values.
+    /// Reads the first bytes of any value. Returns the number of bytes, and then of nested values, that follow them.
     fn extent(&mut self) -> Result<(u64, u64), Malformed> {
         let head = self.take()?;
         if let Some(octets) = self.text_length(head)? {
@@ -255,15 +238,12 @@ impl<'a> Reader<'a> {
 
     /// The count of an array or map that begins with `head`. `None` for other types.
     fn count(&mut self, head: u8, [short, in16, in32]: [u8; 3]) -> Result<Option<usize>, Malformed> {
-        Ok(if head & 0xf0 == short {
-            Some(usize::from(head & 0x0f))
-        } else if head == in16 {
-            Some(self.be::<2>()? as usize)
-        } else if head == in32 {
-            Some(self.be::<4>()? as usize)
-        } else {
-            None
-        })
+        Ok(Some(match head {
+            _ if head & 0xf0 == short => usize::from(head & 0x0f),
+            _ if head == in16 => self.be::<2>()? as usize,
+            _ if head == in32 => self.be::<4>()? as usize,
+            _ => return Ok(None),
+        }))
     }
 
     fn take(&mut self) -> Result<u8, Malformed> {
@@ -292,12 +272,9 @@ fn wrong_type(head: u8) -> Malformed {
     if head == 0xc1 { Malformed::Reserved } else { Malformed::WrongType(head) }
 }
 
-/// Finds the end of some values while their bytes are still arriving.
-///
-/// It resumes where it stopped, so each byte is scanned once. It uses no memory for nesting.
+/// Finds the end of some values while their bytes arrive. It scans each byte once, and uses no memory for nesting.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Scan {
-    /// The position up to which the input has been scanned.
     pub(crate) position: usize,
     pending: u64,
 }
@@ -308,23 +285,21 @@ impl Scan {
         Self { position, pending: values as u64 }
     }
 
-    /// Scans the available `bytes`. Returns whether the values are complete; they then end at `position`. Every
-    /// call must pass the bytes of the previous call again, followed by any new ones. Fails as soon as it is certain
-    /// that the values end after `max`.
+    /// Returns whether the values are complete; they then end at `position`. `bytes` must begin with the bytes of the
+    /// previous call. Fails as soon as it is certain that the values end after `max`.
     pub(crate) fn advance(&mut self, bytes: &[u8], max: usize) -> Result<bool, Malformed> {
         while self.pending > 0 {
             let mut r = Reader::at(bytes, self.position);
             let (octets, values) = match r.extent() {
-                Ok(extent) => extent,
                 Err(Malformed::Truncated) => return Ok(false),
-                Err(error) => return Err(error),
+                extent => extent?,
             };
             let end = r.position as u64 + octets;
             let pending = self.pending - 1 + values;
             // Each pending value takes at least one byte.
-            let least = end + pending;
-            if least > max as u64 {
-                return Err(Malformed::FrameTooLarge(u32::try_from(least).unwrap_or(u32::MAX)));
+            let min_end = end + pending;
+            if min_end > max as u64 {
+                return Err(Malformed::FrameTooLarge(u32::try_from(min_end).unwrap_or(u32::MAX)));
             }
             if end > bytes.len() as u64 {
                 return Ok(false);
@@ -338,8 +313,7 @@ impl Scan {
 /// Appends MessagePack values to a buffer, each in the shortest form of its dialect.
 ///
 /// To write a struct, call [`map`](Self::map) with the number of fields. Then call [`key`](Self::key) and
-/// write the value for each field, in ascending byte order of the names. This is the order in which Go writes
-/// structs.
+/// write the value for each field, in ascending byte order of the names, as Go does.
 ///
 /// # Panics
 /// All methods that take a length or a count panic if it exceeds 32 bits, the limit of MessagePack.

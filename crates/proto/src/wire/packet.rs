@@ -9,13 +9,13 @@ use crate::wire::{Checksum, Compression, Compressor, Key, Kind, Malformed, check
 /// Maximum number of nested compound and compression layers in a datagram. HashiCorp's memberlist sends two.
 pub const MAX_NESTING: usize = 4;
 
-/// Maximum number of parts in a compound message. The format allows 255, but Serf versions before 0.2.4
-/// cannot read more than 127.
+/// Maximum number of parts in a compound message. The format allows 255, but Serf before 0.2.4 reads only 127.
 pub const MAX_PARTS: usize = 127;
 
-/// Buffer capacity kept between packets. Valid packets need less. Larger buffers are shrunk, so that a
-/// hostile packet cannot hold memory.
+/// Buffer capacity kept between packets, so that a hostile packet cannot hold memory. Valid packets need less.
 const KEPT_BYTES: usize = 128 << 10;
+/// Maximum number of parts that are decompressed per datagram. A tiny part can cost as much as a large one.
+const DECOMPRESSIONS_MAX: usize = 16;
 
 /// What a receiver accepts in datagrams and on streams.
 #[derive(Debug, Clone, Copy)]
@@ -24,8 +24,7 @@ pub struct Inbound<'k> {
     pub label: &'k [u8],
     /// Decryption keys, tried in this order. If empty, datagrams are treated as plaintext.
     pub keys: &'k [Key],
-    /// Require encryption if there are keys. If false, datagrams that cannot be decrypted are treated as
-    /// plaintext.
+    /// Require encryption if there are keys. If false, datagrams that cannot be decrypted are treated as plaintext.
     pub verify_incoming: bool,
 }
 
@@ -42,8 +41,8 @@ pub struct Opened<'b> {
 pub fn open_packet<'b>(bytes: &'b mut [u8], cfg: &Inbound<'_>) -> Result<Opened<'b>, Malformed> {
     let label_header = check_label(bytes, cfg.label)?;
     let sealed = &mut bytes[label_header..];
-    let (plain, encrypted) = match (!cfg.keys.is_empty()).then(|| encrypt::open(cfg.keys, cfg.label, sealed))
-    {
+    let decrypted = (!cfg.keys.is_empty()).then(|| encrypt::open(cfg.keys, cfg.label, sealed));
+    let (plain, encrypted) = match decrypted {
         Some(Ok(plain)) => (plain, true),
         Some(Err(error)) if cfg.verify_incoming => return Err(error),
         _ => (0..sealed.len(), false),
@@ -51,17 +50,8 @@ pub fn open_packet<'b>(bytes: &'b mut [u8], cfg: &Inbound<'_>) -> Result<Opened<
     Ok(Opened { payload: checksum::strip(&sealed[plain])?, encrypted })
 }
 
-/// Maximum number of parts that are decompressed per datagram. A tiny part can cost as much as a large one.
-const DECOMPRESSIONS_MAX: usize = 16;
-
-/// One message found in a datagram.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PacketMessage<'a> {
-    /// A message that is valid in a datagram: its type and its body.
-    Message(Kind, &'a [u8]),
-    /// The reason why one or more messages were dropped.
-    Malformed(Malformed),
-}
+/// Receives the type and body of a message that is valid in a datagram, or the reason why messages were dropped.
+pub type Visitor<'f> = dyn FnMut(Result<(Kind, &[u8]), Malformed>) + 'f;
 
 /// Unpacks compound and compressed messages. Its buffers are reused for every packet.
 #[derive(Debug, Default)]
@@ -72,23 +62,16 @@ pub struct Unpacker {
 }
 
 impl Unpacker {
-    /// Calls `f` for every message in `payload`, and for every error. Returns the number of dropped messages,
-    /// as far as it is known.
+    /// Calls `f` for every message in `payload`, and for every error. Returns the known number of dropped messages.
     ///
-    /// The parts of a compound message are processed last to first. Senders put the newest message first, and
-    /// HashiCorp's memberlist also starts at the end. So events usually arrive in the order in which they
-    /// were fired.
+    /// The parts of a compound message are processed last to first, as by HashiCorp's memberlist. Senders put the
+    /// newest message first, so events usually arrive in the order in which they were fired.
     ///
     /// `max_inflated` limits the total decompressed size of the datagram, in bytes. Senders compress only
     /// once, around everything. Decompression therefore stops after the first failure, and after 16 parts.
     ///
     /// Allocates only for compressed messages, and only until the buffers have grown.
-    pub fn for_each_message(
-        &mut self,
-        payload: &[u8],
-        max_inflated: usize,
-        f: &mut dyn FnMut(PacketMessage<'_>),
-    ) -> usize {
+    pub fn for_each_message(&mut self, payload: &[u8], max_inflated: usize, f: &mut Visitor<'_>) -> usize {
         let (compressor, decompressions) = (&mut self.compressor, DECOMPRESSIONS_MAX);
         let mut walk = Walk { compressor, budget: max_inflated, decompressions, dropped: 0, f };
         walk.message(payload, &mut self.inflated);
@@ -108,44 +91,39 @@ struct Walk<'w> {
     /// Parts that may still be decompressed.
     decompressions: usize,
     dropped: usize,
-    f: &'w mut dyn FnMut(PacketMessage<'_>),
+    f: &'w mut Visitor<'w>,
 }
 
 impl Walk<'_> {
     /// Processes one message. `buffers` has one buffer for each nesting level that is still allowed.
     fn message(&mut self, message: &[u8], buffers: &mut [Vec<u8>]) {
-        let Some((&kind, body)) = message.split_first() else {
-            return self.drop(Malformed::EmptyMessage, 1);
-        };
-        let Some(kind) = Kind::from_byte(kind) else {
-            return self.drop(Malformed::UnknownKind(kind), 1);
+        let (kind, body) = match *message {
+            [] => return self.reject(Malformed::EmptyMessage, 1),
+            [byte, ref body @ ..] if let Ok(kind) = Kind::try_from(byte) => (kind, body),
+            [byte, ..] => return self.reject(Malformed::UnknownKind(byte), 1),
         };
         match (kind, buffers.split_first_mut()) {
-            (Kind::Compound | Kind::Compress, None) => self.drop(Malformed::NestedTooDeep, 1),
+            (Kind::Compound | Kind::Compress, None) => self.reject(Malformed::NestedTooDeep, 1),
             (Kind::Compound, Some((_, inner))) => self.compound(body, inner),
             (Kind::Compress, Some((buffer, inner))) => self.compressed(body, buffer, inner),
             (Kind::Ping | Kind::IndirectPing | Kind::Ack | Kind::Nack, _)
-            | (Kind::Suspect | Kind::Alive | Kind::Dead | Kind::User, _) => {
-                (self.f)(PacketMessage::Message(kind, body));
-            }
-            _ => self.drop(Malformed::UnexpectedKind(kind), 1),
+            | (Kind::Suspect | Kind::Alive | Kind::Dead | Kind::User, _) => (self.f)(Ok((kind, body))),
+            _ => self.reject(Malformed::UnexpectedKind(kind), 1),
         }
     }
 
     fn compound(&mut self, body: &[u8], buffers: &mut [Vec<u8>]) {
-        let Some((&count, rest)) = body.split_first() else {
-            return self.drop(Malformed::CompoundCount, 1);
-        };
+        let [count, ref rest @ ..] = *body else { return self.reject(Malformed::CompoundCount, 1) };
         let count = usize::from(count);
         let Some((lengths, parts)) = rest.split_at_checked(2 * count) else {
-            return self.drop(Malformed::CompoundLengths, count);
+            return self.reject(Malformed::CompoundLengths, count);
         };
-        let lengths = lengths.chunks_exact(2).map(|n| usize::from(u16::from_be_bytes([n[0], n[1]])));
+        let lengths = lengths.as_chunks().0.iter().map(|&length| usize::from(u16::from_be_bytes(length)));
         let (mut whole, mut end) = (0, 0);
         for length in lengths.clone() {
             if end + length > parts.len() {
                 let lost = count - whole;
-                self.drop(Malformed::CompoundTruncated(lost), lost);
+                self.reject(Malformed::CompoundTruncated(lost), lost);
                 break;
             }
             (whole, end) = (whole + 1, end + length);
@@ -157,10 +135,10 @@ impl Walk<'_> {
     }
 
     fn compressed(&mut self, body: &[u8], buffer: &mut Vec<u8>, buffers: &mut [Vec<u8>]) {
-        let Some(left) = self.decompressions.checked_sub(1) else {
-            return self.drop(Malformed::InflatedTooLarge(0), 1);
-        };
-        self.decompressions = left;
+        if self.decompressions == 0 {
+            return self.reject(Malformed::InflatedTooLarge(0), 1);
+        }
+        self.decompressions -= 1;
         match self.compressor.decompress(body, self.budget, buffer) {
             Ok(_) => {
                 self.budget -= buffer.len();
@@ -169,22 +147,21 @@ impl Walk<'_> {
             Err(error) => {
                 // The failed attempt may have used the whole remaining budget.
                 self.budget = 0;
-                self.drop(error, 1);
+                self.reject(error, 1);
             }
         }
     }
 
-    fn drop(&mut self, why: Malformed, messages: usize) {
+    fn reject(&mut self, error: Malformed, messages: usize) {
         self.dropped += messages;
-        (self.f)(PacketMessage::Malformed(why));
+        (self.f)(Err(error));
     }
 }
 
 /// Appends a compound message of `parts`. Each part is a complete message with its type byte.
 ///
 /// # Panics
-/// If there are more than [`MAX_PARTS`] parts, or if a part is empty or longer than 65535 bytes. Peers could
-/// not read it.
+/// If peers could not read it: it has more than [`MAX_PARTS`] parts, or a part is empty or above 65535 bytes.
 pub fn pack_compound(parts: &[&[u8]], out: &mut Vec<u8>) {
     assert!(parts.len() <= MAX_PARTS, "compound message has {} parts, the limit is {MAX_PARTS}", parts.len());
     out.extend_from_slice(&[Kind::Compound as u8, parts.len() as u8]);
@@ -203,11 +180,9 @@ pub struct Outbound<'k> {
     pub label: &'k [u8],
     /// The encryption key. `None` sends plaintext.
     pub key: Option<&'k Key>,
-    /// Compression algorithm, used only if it makes the packet smaller. Use any other than LZW only for peers
-    /// that are known to support it.
+    /// Compression algorithm that the peer supports. It is used only if it makes the packet smaller.
     pub compress: Option<Compression>,
-    /// Checksum to add. Use CRC-32 only for peers that support gossip protocol version 5. Use others only for
-    /// peers that are known to support them.
+    /// Checksum that the peer supports. CRC-32 requires gossip protocol version 5.
     pub checksum: Option<Checksum>,
 }
 
@@ -227,10 +202,9 @@ pub fn seal_packet(
         encrypt::begin(nonce, out);
     }
     let plain = out.len();
-    if let Some(checksum) = cfg.checksum {
-        checksum.begin(out);
-    }
-    let message = out.len();
+    let checksum = cfg.checksum.map(Checksum::or_crc32);
+    let message = plain + checksum.map_or(0, Checksum::overhead);
+    out.resize(message, 0);
     if let Some(algorithm) = cfg.compress {
         compressor.compress(algorithm, payload, out);
     }
@@ -238,8 +212,8 @@ pub fn seal_packet(
         out.truncate(message);
         out.extend_from_slice(payload);
     }
-    if let Some(checksum) = cfg.checksum {
-        checksum.finish(out, message);
+    if let Some(checksum) = checksum {
+        checksum.write_header(&mut out[plain..]);
     }
     if let Some(key) = cfg.key {
         encrypt::finish(key, nonce, cfg.label, out, plain);

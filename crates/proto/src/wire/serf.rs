@@ -1,49 +1,48 @@
-//! Serf's own messages. They travel in gossip user messages, as the user state of a push/pull, and as
-//! payloads of internal queries.
+//! Serf's own messages: in gossip user messages, as the user state of a push/pull, and as payloads of queries.
 //!
 //! As in [`swim`](crate::wire::swim), `read` and `write` handle the body after the type byte, names are byte
 //! strings, IP addresses have 4 or 16 bytes, and everything is borrowed.
 
 use crate::prelude::*;
-use crate::wire::value::{kinds, messages};
+use crate::wire::value::messages;
 use crate::wire::{Dialect, List, Malformed, Reader, Value, Writer};
 
-kinds! {
-    /// The type byte of a Serf message.
-    MessageKind {
-        /// [`Leave`], sent by gossip.
-        Leave = 0,
-        /// [`Join`], sent by gossip.
-        Join = 1,
-        /// [`PushPull`], sent only as the user state of a push/pull.
-        PushPull = 2,
-        /// [`UserEvent`], sent by gossip.
-        UserEvent = 3,
-        /// [`Query`], sent by gossip.
-        Query = 4,
-        /// [`QueryResponse`], sent as a separate datagram or inside a relay message.
-        QueryResponse = 5,
-        /// [`ConflictResponse`], sent only as the payload of a query response.
-        ConflictResponse = 6,
-        /// [`KeyRequest`], sent only as the payload of a query.
-        KeyRequest = 7,
-        /// [`KeyResponse`], sent only as the payload of a query response.
-        KeyResponse = 8,
-        /// [`RelayHeader`] and a complete message to forward, sent as a separate datagram.
-        Relay = 9,
-    }
+/// The type byte of a Serf message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::TryFrom)]
+#[try_from(repr)]
+#[repr(u8)]
+pub enum MessageKind {
+    /// [`Leave`], sent by gossip.
+    Leave = 0,
+    /// [`Join`], sent by gossip.
+    Join = 1,
+    /// [`PushPull`], sent only as the user state of a push/pull.
+    PushPull = 2,
+    /// [`UserEvent`], sent by gossip.
+    UserEvent = 3,
+    /// [`Query`], sent by gossip.
+    Query = 4,
+    /// [`QueryResponse`], sent as a separate datagram or inside a relay message.
+    QueryResponse = 5,
+    /// [`ConflictResponse`], sent only as the payload of a query response.
+    ConflictResponse = 6,
+    /// [`KeyRequest`], sent only as the payload of a query.
+    KeyRequest = 7,
+    /// [`KeyResponse`], sent only as the payload of a query response.
+    KeyResponse = 8,
+    /// [`RelayHeader`] and a complete message to forward, sent as a separate datagram.
+    Relay = 9,
 }
 
 impl MessageKind {
     /// Splits a message into its kind and its body. Fails if it is empty, or of an unknown kind.
     pub fn split(message: &[u8]) -> Result<(Self, &[u8]), Malformed> {
         let (&kind, body) = message.split_first().ok_or(Malformed::EmptyMessage)?;
-        Ok((Self::from_byte(kind).ok_or(Malformed::UnknownSerfKind(kind))?, body))
+        Ok((Self::try_from(kind).map_err(|_| Malformed::UnknownSerfKind(kind))?, body))
     }
 }
 
-/// Appends a complete message in the current gossip dialect: the type byte of `kind`, then the output of
-/// `body`.
+/// Appends a complete message in the current gossip dialect: the type byte of `kind`, then the output of `body`.
 pub fn put(out: &mut Vec<u8>, kind: MessageKind, body: impl FnOnce(&mut Writer<'_>)) {
     out.push(kind as u8);
     body(&mut Writer::new(out, Dialect::Gossip));
@@ -56,8 +55,7 @@ pub const FLAG_ACK: u32 = 1;
 pub const FLAG_NO_BROADCAST: u32 = 2;
 
 messages! {
-    /// A leave intent (type 0), with a time of the member clock.
-    /// The leaving node sends it, or another node in order to remove a failed member.
+    /// A leave intent (type 0), with a time of the member clock. Another node sends it to remove a failed member.
     #[derive(Copy)]
     pub struct Leave<'a> {
         pub ltime: u64 = LTime,
@@ -81,8 +79,7 @@ messages! {
         pub status_ltimes: List<'a, (&'a [u8], u64)> = StatusLTimes,
         pub left_members: List<'a, &'a [u8]> = LeftMembers,
         pub event_ltime: u64 = EventLTime,
-        /// Recent events: the sender's ring buffer, including empty slots. Positions have no meaning for the
-        /// receiver.
+        /// Recent events: the sender's ring buffer, including empty slots. Positions have no meaning for the receiver.
         pub events: List<'a, Option<UserEvents<'a>>> = Events,
         pub query_ltime: u64 = QueryLTime,
     }
@@ -105,7 +102,7 @@ messages! {
         pub ltime: u64 = LTime,
         pub name: &'a [u8] = Name,
         pub payload: Option<Cow<'a, [u8]>> = Payload,
-        /// Whether a later event with the same name may replace this one. `CC` on the wire.
+        /// Whether a later event with the same name may replace this one.
         pub coalesce: bool = CC,
     }
 
@@ -137,9 +134,8 @@ messages! {
         pub ltime: u64 = LTime,
         pub id: u32 = ID,
         pub from: &'a [u8] = From,
-        /// [`FLAG_ACK`] for an ack.
+        /// [`FLAG_ACK`] for an ack, which has no payload.
         pub flags: u32 = Flags,
-        /// Payload of the response. Acks have none.
         pub payload: Option<Cow<'a, [u8]>> = Payload,
     }
 
@@ -173,8 +169,7 @@ messages! {
         pub message: &'a [u8] = Message,
         /// All keys, in base64. Only in the response to a list request.
         pub keys: List<'a, &'a [u8]> = Keys,
-        /// The primary key, in base64. Only in the response to a list request. Empty for Serf versions before
-        /// 0.9.4.
+        /// The primary key, likewise. Empty for Serf versions before 0.9.4.
         pub primary_key: &'a [u8] = PrimaryKey,
     }
 
@@ -202,8 +197,7 @@ messages! {
     }
 }
 
-/// The response to the internal query of a name conflict (type 6): the member that the responding node has under
-/// the queried name, if any.
+/// The response to a name conflict query (type 6): the member that the responding node has under that name, if any.
 pub type ConflictResponse<'a> = Option<Member<'a>>;
 
 /// A condition that a node must match to respond to a query.

@@ -1,5 +1,4 @@
-//! Stream connections. Each direction carries one message, which is parsed as its bytes arrive and written in
-//! one piece. This module does no I/O and no timing.
+//! Stream connections. Each direction carries one message, which is parsed as its bytes arrive. There is no I/O here.
 //!
 //! Layers from outside to inside: label, encryption, compression, message.
 
@@ -28,9 +27,8 @@ const USER_BYTES_MAX: usize = 20 << 20;
 pub struct StreamError {
     /// The cause.
     pub what: Malformed,
-    /// Whether to send an [`ErrReply`] with the text of `what` before closing the connection. HashiCorp's
-    /// memberlist replies to every failure in the encryption and compression layers. Otherwise, close without
-    /// a reply.
+    /// Whether to send an [`ErrReply`] with the text of `what` before closing the connection. HashiCorp's memberlist
+    /// replies to every failure in the encryption and compression layers.
     pub reply: bool,
 }
 
@@ -54,11 +52,12 @@ pub enum StreamMessage<'a> {
 pub struct PushPull<'a> {
     /// Whether this exchange is part of a join. False for the periodic exchange.
     pub join: bool,
-    /// Codecs that the sender supports in addition to those of HashiCorp's memberlist.
+    /// Codecs of the sender.
     pub codecs: Codecs,
+    /// Opaque state of the application layer, possibly empty.
+    pub user_state: &'a [u8],
     count: usize,
     nodes: &'a [u8],
-    user_state: &'a [u8],
 }
 
 impl<'a> PushPull<'a> {
@@ -67,17 +66,11 @@ impl<'a> PushPull<'a> {
         let mut r = Reader::new(self.nodes);
         (0..self.count).map_while(move |_| NodeState::read(&mut r).ok())
     }
-
-    /// Opaque state of the application layer, possibly empty.
-    pub fn user_state(&self) -> &'a [u8] {
-        self.user_state
-    }
 }
 
 /// Reads the single message of one direction of a stream.
 ///
-/// The reader resumes where it stopped, so each byte is scanned once, however the input is split. An
-/// announced length is checked against the limits immediately. It never causes an allocation.
+/// Each byte is scanned once, however the input is split. An announced length is checked against the limits at once.
 #[derive(Debug, Default)]
 pub struct StreamReader {
     /// The message as received, then decrypted in place, then decompressed.
@@ -132,9 +125,7 @@ impl StreamReader {
             let is_done = match self.stage {
                 Stage::Outer => self.outer(rules)?,
                 Stage::Inner(at) => self.inner(at).map_err(without_reply)?,
-                Stage::Compressed(start, scan) => {
-                    self.compressed(start, scan, compressor).map_err(with_reply)?
-                }
+                Stage::Compressed(at, scan) => self.inflate(at, scan, compressor).map_err(with_reply)?,
                 Stage::Body(body) => break body,
             };
             if !is_done {
@@ -185,7 +176,7 @@ impl StreamReader {
             return Err(Malformed::FrameTooLarge(announced));
         }
         let Some(sealed) = rest.get_mut(..announced as usize) else { return Ok(false) };
-        let plain = encrypt::open(rules.keys, &frame_aad(*header, rules.label), sealed)?;
+        let plain = encrypt::open(rules.keys, &[header, rules.label].concat(), sealed)?;
         if plain.is_empty() {
             return Err(Malformed::DecryptedEmpty);
         }
@@ -197,26 +188,19 @@ impl StreamReader {
     }
 
     fn inner(&mut self, at: usize) -> Result<bool, Malformed> {
-        let kind = self.bytes[at];
-        let kind = Kind::from_byte(kind).ok_or(Malformed::UnknownKind(kind))?;
+        let (byte, body) = (self.bytes[at], at + 1);
+        let kind = Kind::try_from(byte).map_err(|_| Malformed::UnknownKind(byte))?;
         self.stage = match kind {
-            Kind::Compress if self.layer != Layer::Inflated => {
-                Stage::Compressed(at + 1, Scan::new(at + 1, 1))
-            }
+            Kind::Compress if self.layer != Layer::Inflated => Stage::Compressed(body, Scan::new(body, 1)),
             Kind::Ping | Kind::Ack | Kind::Err | Kind::User | Kind::PushPull => {
-                Stage::Body(Body::new(kind, at + 1))
+                Stage::Body(Body::new(kind, body))
             }
             _ => return Err(Malformed::UnexpectedKind(kind)),
         };
         Ok(true)
     }
 
-    fn compressed(
-        &mut self,
-        start: usize,
-        mut scan: Scan,
-        codec: &mut Compressor,
-    ) -> Result<bool, Malformed> {
+    fn inflate(&mut self, start: usize, mut scan: Scan, codec: &mut Compressor) -> Result<bool, Malformed> {
         if self.layer == Layer::Received {
             // LZW emits up to 12 bits per byte. The constant covers the MessagePack map around the data.
             let complete = scan.advance(&self.bytes, start + MESSAGE_MAX + MESSAGE_MAX / 2 + 64)?;
@@ -313,23 +297,16 @@ fn with_reply(what: Malformed) -> StreamError {
     StreamError { what, reply: what != Malformed::Truncated }
 }
 
-/// Additional authenticated data of an encrypted stream message.
-fn frame_aad(header: [u8; FRAME_HEADER_BYTES], label: &[u8]) -> Vec<u8> {
-    [&header[..], label].concat()
-}
-
 /// How a sender wraps a message on a stream.
 #[derive(Debug, Clone, Copy)]
 pub struct StreamSeal<'k> {
-    /// Label of the local node, at most 255 bytes. Empty if it has none. It is authenticated even if it is
-    /// not sent.
+    /// Label of the local node, at most 255 bytes, or empty. It is authenticated even if it is not sent.
     pub label: &'k [u8],
     /// Begin with the label header. True for outgoing connections, false for replies.
     pub send_label_header: bool,
     /// The encryption key. `None` sends plaintext.
     pub key: Option<&'k Key>,
-    /// Compression algorithm. On streams it is used even if the result is longer. Use any other than LZW only
-    /// for peers that are known to support it.
+    /// Compression algorithm that the peer supports. On streams it is used even if the result is longer.
     pub compress: Option<Compression>,
 }
 
@@ -360,10 +337,10 @@ pub fn seal_stream(
     }
     if let Some(key) = cfg.key {
         let length = out.len() - message + encrypt::OVERHEAD;
-        let length = u32::try_from(length).expect("an encrypted message has less than 4 GiB").to_be_bytes();
-        let header = [Kind::Encrypt as u8, length[0], length[1], length[2], length[3]];
-        out[frame..frame + FRAME_HEADER_BYTES].copy_from_slice(&header);
-        encrypt::finish(key, nonce, &frame_aad(header, cfg.label), out, message);
+        let length = u32::try_from(length).expect("an encrypted message has less than 4 GiB");
+        let header = &mut out[frame..][..FRAME_HEADER_BYTES];
+        header[1..].copy_from_slice(&length.to_be_bytes());
+        encrypt::finish(key, nonce, &[header, cfg.label].concat(), out, message);
     }
 }
 

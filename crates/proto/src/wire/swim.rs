@@ -5,50 +5,50 @@
 //! byte strings and are never converted.
 
 use crate::prelude::*;
-use crate::wire::value::{kinds, message_fields, messages};
+use crate::wire::value::messages;
 use crate::wire::{Codecs, Dialect, Writer};
 
-kinds! {
-    /// The type byte of a gossip message.
-    Kind {
-        /// A direct probe, [`Ping`].
-        Ping = 0,
-        /// A request to probe another node, [`IndirectPing`].
-        IndirectPing = 1,
-        /// The reply to a ping, [`Ack`].
-        Ack = 2,
-        /// A suspicion that a node has failed, [`Accusation`].
-        Suspect = 3,
-        /// A node joined, changed or refuted a suspicion, [`Alive`].
-        Alive = 4,
-        /// A node has failed or left, [`Accusation`].
-        Dead = 5,
-        /// An exchange of full states: [`PushPullHeader`], nodes and user state. Streams only.
-        PushPull = 6,
-        /// Several messages in one packet. Datagrams only.
-        Compound = 7,
-        /// An application message, opaque to this layer.
-        User = 8,
-        /// A compressed message.
-        Compress = 9,
-        /// An encrypted message. Streams only: encrypted datagrams have no type byte.
-        Encrypt = 10,
-        /// The target of an indirect ping did not reply, [`Nack`].
-        Nack = 11,
-        /// A CRC-32 and the rest of the packet. Datagrams only, around compression and inside encryption.
-        HasCrc = 12,
-        /// The sender's message could not be read, [`ErrReply`]. Streams only.
-        Err = 13,
-        /// A checksum that HashiCorp's memberlist does not support, and the rest of the packet. It replaces
-        /// `HasCrc`, and is sent only to peers that announced support for it (`docs/internals/codecs.md`).
-        HasChecksum = 240,
-        /// A label and the rest of the packet or stream. Outermost layer only.
-        HasLabel = 244,
-    }
+/// The type byte of a gossip message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::TryFrom)]
+#[try_from(repr)]
+#[repr(u8)]
+pub enum Kind {
+    /// A direct probe, [`Ping`].
+    Ping = 0,
+    /// A request to probe another node, [`IndirectPing`].
+    IndirectPing = 1,
+    /// The reply to a ping, [`Ack`].
+    Ack = 2,
+    /// A suspicion that a node has failed, [`Accusation`].
+    Suspect = 3,
+    /// A node joined, changed or refuted a suspicion, [`Alive`].
+    Alive = 4,
+    /// A node has failed or left, [`Accusation`].
+    Dead = 5,
+    /// An exchange of full states: [`PushPullHeader`], nodes and user state. Streams only.
+    PushPull = 6,
+    /// Several messages in one packet. Datagrams only.
+    Compound = 7,
+    /// An application message, opaque to this layer.
+    User = 8,
+    /// A compressed message.
+    Compress = 9,
+    /// An encrypted message. Streams only: encrypted datagrams have no type byte.
+    Encrypt = 10,
+    /// The target of an indirect ping did not reply, [`Nack`].
+    Nack = 11,
+    /// A CRC-32 and the rest of the packet. Datagrams only, around compression and inside encryption.
+    HasCrc = 12,
+    /// The sender's message could not be read, [`ErrReply`]. Streams only.
+    Err = 13,
+    /// A checksum that HashiCorp's memberlist does not support, and the rest of the packet. It replaces
+    /// `HasCrc`, and is sent only to peers that announced support for it (`docs/internals/codecs.md`).
+    HasChecksum = 240,
+    /// A label and the rest of the packet or stream. Outermost layer only.
+    HasLabel = 244,
 }
 
-/// Appends a complete message in the current gossip dialect: the type byte of `kind`, then the output of
-/// `body`.
+/// Appends a complete message in the gossip dialect: the type byte of `kind`, then the output of `body`.
 pub fn put(out: &mut Vec<u8>, kind: Kind, body: impl FnOnce(&mut Writer<'_>)) {
     out.push(kind as u8);
     body(&mut Writer::new(out, Dialect::Gossip));
@@ -65,67 +65,40 @@ pub struct Source<'a> {
     pub node: &'a [u8],
 }
 
-/// A direct probe (type 0), sent as a datagram, or on a stream as fallback.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct Ping<'a> {
-    /// Sequence number chosen by the sender. The ack repeats it.
-    pub seq: u32,
-    /// Name of the intended target. If it is set and differs from the receiver's name, the receiver does not
-    /// reply. Empty matches every receiver.
-    pub node: &'a [u8],
-    /// The node that sent the ping.
-    pub source: Source<'a>,
-    /// Codecs that the sender supports in addition to those of HashiCorp's memberlist. If not empty, the ack
-    /// returns the receiver's codecs. HashiCorp's memberlist ignores this key, like all unknown keys.
-    pub codecs: Codecs,
-}
-
-message_fields!(Ping<'a> {
-    SeqNo: seq,
-    Node: node,
-    SourceAddr: source.addr if is_set,
-    SourcePort: source.port if is_set,
-    SourceNode: source.node if is_set,
-    Codecs: codecs if is_set,
-});
-
-/// A request to probe another node (type 1).
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct IndirectPing<'a> {
-    /// Sequence number chosen by the requester. The ack or nack repeats it.
-    pub seq: u32,
-    /// IP address of the node to probe, 4 or 16 bytes.
-    pub target: Cow<'a, [u8]>,
-    /// Gossip port of that node. 0 means the gossip port of the receiver of this request.
-    pub port: u16,
-    /// Name of that node.
-    pub node: &'a [u8],
-    /// Whether the requester wants a [`Nack`] if the probe fails.
-    pub nack: bool,
-    /// The node that sent the request.
-    pub source: Source<'a>,
-}
-
-message_fields!(IndirectPing<'a> {
-    SeqNo: seq,
-    Target: target,
-    Port: port,
-    Node: node,
-    Nack: nack,
-    SourceAddr: source.addr if is_set,
-    SourcePort: source.port if is_set,
-    SourceNode: source.node if is_set,
-});
-
 messages! {
+    /// A direct probe (type 0), sent as a datagram, or on a stream as fallback.
+    pub struct Ping<'a> {
+        /// Sequence number chosen by the sender. The ack repeats it.
+        pub seq: u32 = SeqNo,
+        /// Name of the intended target. A receiver with another name does not reply. Empty matches every receiver.
+        pub node: &'a [u8] = Node,
+        pub source: Source<'a> =
+            SourceAddr(addr) if is_set | SourcePort(port) if is_set | SourceNode(node) if is_set,
+        /// Codecs of the sender. HashiCorp's memberlist ignores this key, like all unknown keys.
+        pub codecs: Codecs = Codecs if is_set,
+    }
+
+    /// A request to probe another node (type 1).
+    pub struct IndirectPing<'a> {
+        /// Sequence number chosen by the requester. The ack or nack repeats it.
+        pub seq: u32 = SeqNo,
+        /// IP address of `node`, the node to probe: 4 or 16 bytes.
+        pub target: Cow<'a, [u8]> = Target,
+        /// Gossip port of that node. 0 means the gossip port of the receiver of this request.
+        pub port: u16 = Port,
+        pub node: &'a [u8] = Node,
+        /// Whether the requester wants a [`Nack`] if the probe fails.
+        pub nack: bool = Nack,
+        pub source: Source<'a> =
+            SourceAddr(addr) if is_set | SourcePort(port) if is_set | SourceNode(node) if is_set,
+    }
+
     /// The reply to a ping (type 2), with its sequence number.
     pub struct Ack<'a> {
         pub seq: u32 = SeqNo,
-        /// Application data; Serf sends a network coordinate. Only the ack to a direct ping on a datagram carries
-        /// it.
+        /// Application data; Serf sends a network coordinate. Only the ack to a direct ping on a datagram carries it.
         pub payload: Option<Cow<'a, [u8]>> = Payload,
-        /// Codecs that the replying node supports in addition to those of HashiCorp's memberlist. Sent only if
-        /// the ping had codecs.
+        /// Codecs of the replying node. Sent only if the ping had codecs.
         pub codecs: Codecs = Codecs if is_set,
     }
 
@@ -166,17 +139,16 @@ messages! {
         pub vsn: Option<Cow<'a, [u8]>> = Vsn,
     }
 
-    /// The header of a push/pull (type 6). The nodes and the user state follow it.
+    /// The header of a push/pull (type 6). The sizes of what follows it are signed on the wire and not validated here.
     #[derive(Copy)]
     pub struct PushPullHeader {
-        /// Number of [`NodeState`]s that follow. Signed on the wire and not validated here.
+        /// Number of [`NodeState`]s that follow.
         pub nodes: i64 = Nodes,
-        /// Number of bytes of user state after the nodes. Signed on the wire and not validated here.
+        /// Number of bytes of user state after the nodes.
         pub user_state_len: i64 = UserStateLen,
         /// Whether this exchange is part of a join. False for the periodic exchange.
         pub join: bool = Join,
-        /// Codecs that the sender supports in addition to those of HashiCorp's memberlist. A reply has them only
-        /// if the request had them.
+        /// Codecs of the sender. A reply has them only if the request had them.
         pub codecs: Codecs = Codecs if is_set,
     }
 
@@ -193,10 +165,9 @@ messages! {
         pub vsn: Option<Cow<'a, [u8]>> = Vsn,
     }
 
-    /// The header of a user message on a stream (type 8).
+    /// The header of a user message on a stream (type 8): the number of bytes that follow, signed and not validated.
     #[derive(Copy)]
     pub struct UserHeader {
-        /// Number of bytes that follow. Signed on the wire and not validated here.
         pub len: i64 = UserMsgLen,
     }
 }

@@ -1,5 +1,4 @@
-//! Encodes tags as node metadata, which is sent in the `meta` field of alive messages. The caller enforces
-//! the limit of 512 bytes.
+//! Encodes tags as node metadata, the `meta` field of alive messages. The caller enforces the limit of 512 bytes.
 
 use crate::prelude::*;
 use crate::wire::{Dialect, Malformed, Reader, Writer};
@@ -19,18 +18,12 @@ const ROLE: &[u8] = b"role";
 /// Encodes tags for a Serf protocol version from 2 to 5, in the given order. Version 2 has only the `role` tag.
 ///
 /// Peers compare the encoded bytes, so nodes must pass their tags in a fixed order.
-pub fn encode_pairs<T: AsRef<[u8]>>(
-    protocol: u8,
-    mut tags: impl ExactSizeIterator<Item = (T, T)>,
-) -> Vec<u8> {
-    let mut out = Vec::new();
-    if protocol < PROTOCOL_WITH_TAGS {
-        if let Some((_, role)) = tags.find(|(name, _)| name.as_ref() == ROLE) {
-            out.extend_from_slice(role.as_ref());
-        }
-        return out;
+pub fn encode_pairs<T: AsRef<[u8]>>(version: u8, mut tags: impl ExactSizeIterator<Item = (T, T)>) -> Vec<u8> {
+    if version < PROTOCOL_WITH_TAGS {
+        let role = tags.find(|(name, _)| name.as_ref() == ROLE);
+        return role.map_or_else(Vec::new, |(_, role)| role.as_ref().to_vec());
     }
-    out.push(MAGIC);
+    let mut out = vec![MAGIC];
     let mut w = Writer::new(&mut out, Dialect::Gossip);
     w.map(tags.len());
     for (name, value) in tags {
@@ -40,11 +33,9 @@ pub fn encode_pairs<T: AsRef<[u8]>>(
     out
 }
 
-/// Decodes metadata of any Serf protocol version. On an error, returns the tags decoded before it together
-/// with the error.
+/// Decodes metadata of any Serf protocol version. After an error, returns it with the tags decoded before it.
 ///
-/// The last value of a repeated name wins. Metadata without the magic byte is the value of the `role` tag,
-/// even if it is empty.
+/// The last value of a repeated name wins. Metadata without the magic byte is the `role` tag, even if it is empty.
 pub fn decode(meta: &[u8]) -> (Tags, Option<Malformed>) {
     let mut tags = Tags::new();
     let error = for_each(meta, |name, value| drop(tags.insert(name.to_vec(), value.to_vec()))).err();
@@ -59,13 +50,10 @@ pub fn find<'a>(meta: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     found
 }
 
-/// Passes each name and value to `visit`, up to the first error.
-pub(crate) fn for_each<'a>(
-    meta: &'a [u8],
-    mut visit: impl FnMut(&'a [u8], &'a [u8]),
-) -> Result<(), Malformed> {
+/// Passes each name and value to `f`, up to the first error.
+pub(crate) fn for_each<'a>(meta: &'a [u8], mut f: impl FnMut(&'a [u8], &'a [u8])) -> Result<(), Malformed> {
     let Some((&MAGIC, map)) = meta.split_first() else {
-        visit(ROLE, meta);
+        f(ROLE, meta);
         return Ok(());
     };
     let mut r = Reader::new(map);
@@ -78,7 +66,7 @@ pub(crate) fn for_each<'a>(
         pairs => pairs?,
     };
     for _ in 0..pairs.unwrap_or(0) {
-        visit(r.str()?, r.str()?);
+        f(r.str()?, r.str()?);
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The types of message fields, and the macro that describes a message.
 
 use crate::prelude::*;
-use crate::wire::{Codecs, Malformed, Reader, Writer};
+use crate::wire::{Malformed, Reader, Writer};
 
 /// A type that is sent as one MessagePack value, or as one pair of a map.
 pub trait Value<'a>: Clone {
@@ -82,16 +82,6 @@ impl<'a> Value<'a> for Option<Cow<'a, [u8]>> {
     }
 }
 
-impl<'a> Value<'a> for Codecs {
-    fn read(r: &mut Reader<'a>) -> Result<Self, Malformed> {
-        r.uint().map(Self::from_wire)
-    }
-
-    fn write(&self, w: &mut Writer<'_>) {
-        w.uint(self.to_wire());
-    }
-}
-
 impl<'a, V: Value<'a>> Value<'a> for (&'a [u8], V) {
     const IS_PAIR: bool = true;
 
@@ -105,36 +95,16 @@ impl<'a, V: Value<'a>> Value<'a> for (&'a [u8], V) {
     }
 }
 
-/// Defines an enum whose variants are bytes on the wire.
-macro_rules! kinds {
-    ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $kind:ident = $byte:literal,)+ }) => {
-        $(#[$about])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-        #[repr(u8)]
-        pub enum $name {
-            $($(#[$doc])* $kind = $byte,)+
-        }
-
-        impl $name {
-            /// The variant with this value. `None` if it is undefined.
-            pub fn from_byte(byte: u8) -> Option<Self> {
-                match byte {
-                    $($byte => Some(Self::$kind),)+
-                    _ => None,
-                }
-            }
-        }
-    };
-}
-
 /// Defines message structs, with `read` and `write`.
 ///
 /// The fields are in the order of the Go struct, which is also their order in an array. Each field ends with its
-/// name on the wire. A field with `if is_set` is omitted if it is zero or empty.
+/// name on the wire. A field with `if is_set` is omitted if it is zero or empty. A nested struct is flattened if it has
+/// a name for each of its own fields: `Name(field) | Name(field)`.
 macro_rules! messages {
-    ($($(#[$about:meta])* $vis:vis struct $name:ident $(<$life:lifetime>)? {
-        $($(#[$doc:meta])* $field_vis:vis $field:ident: $type:ty = $key:ident $(if $is_set:ident)?,)+
-    })+) => {$(
+    ($($(#[$about:meta])* $vis:vis struct $name:ident $(<$life:lifetime>)? {$(
+        $(#[$doc:meta])* $field_vis:vis $field:ident: $type:ty =
+            $($key:ident $(($part:ident))? $(if $is_set:ident)?)|+,
+    )+})+) => {$(
         $(#[$about])*
         #[derive(Debug, Clone, PartialEq, Default)]
         #[allow(missing_docs, reason = "the names of most fields say everything")]
@@ -142,71 +112,59 @@ macro_rules! messages {
             $($(#[$doc])* $field_vis $field: $type,)+
         }
 
-        $crate::wire::value::message_fields!($name $(<$life>)? { $($key: $field $(if $is_set)?,)+ });
-    )+};
-}
+        const _: () = {
+            use $crate::wire::{Malformed, Reader, Value, Writer, value};
 
-/// Implements `read` and `write` for a message struct whose fields are not all its own. Otherwise like
-/// [`messages`].
-macro_rules! message_fields {
-    ($name:ident $(<$life:lifetime>)? {
-        $($key:ident: $($field:ident).+ $(if $is_set:ident)?,)+
-    }) => {const _: () = {
-        use $crate::wire::error::Malformed;
-        use $crate::wire::msgpack::{Reader, Writer};
-        use $crate::wire::value::{Message, Value, byte_order, message_fields};
+            #[derive(Clone, Copy)]
+            enum Field { $($($key,)+)+ }
 
-        #[derive(Clone, Copy)]
-        enum Field { $($key),+ }
+            const FIELDS: &[Field] = &[$($(Field::$key,)+)+];
+            const NAMES: [&str; FIELDS.len()] = [$($(stringify!($key),)+)+];
 
-        const FIELDS: &[Field] = &[$(Field::$key),+];
-        const NAMES: [&str; FIELDS.len()] = [$(stringify!($key)),+];
+            impl<'a> $name $(<$life>)? {
+                /// Reads the message without its type byte. Missing fields are zero or empty.
+                $vis fn read(r: &mut Reader<'a>) -> Result<Self, Malformed> {
+                    let mut message = Self::default();
+                    r.record(&NAMES, |r, position| match FIELDS[position] {
+                        $($(Field::$key => Value::read(r).map(|value| message.$field$(.$part)? = value),)+)+
+                    })?;
+                    Ok(message)
+                }
 
-        #[allow(unreachable_pub, reason = "some messages are private")]
-        impl<'a> $name $(<$life>)? {
-            /// Reads the message without its type byte. Missing fields are zero or empty.
-            pub fn read(r: &mut Reader<'a>) -> Result<Self, Malformed> {
-                let mut it = Self::default();
-                r.record(&NAMES, |r, position| {
-                    match FIELDS[position] {
-                        $(Field::$key => it.$($field).+ = Value::read(r)?,)+
-                    }
-                    Ok(())
-                })?;
-                Ok(it)
-            }
-
-            /// Writes the message without its type byte.
-            pub fn write(&self, w: &mut Writer<'_>) {
-                w.map(0 $(+ usize::from(message_fields!(@is_written &self.$($field).+ $(, $is_set)?)))+);
-                for position in const { byte_order(NAMES) } {
-                    match FIELDS[position] {
-                        $(Field::$key => if message_fields!(@is_written &self.$($field).+ $(, $is_set)?) {
-                            w.key(stringify!($key));
-                            Value::write(&self.$($field).+, w);
-                        })+
+                /// Writes the message without its type byte.
+                $vis fn write(&self, w: &mut Writer<'_>) {
+                    let is_written = [$($({
+                        let _value = &self.$field$(.$part)?;
+                        true $(&& value::$is_set(_value))?
+                    },)+)+];
+                    w.map(is_written.into_iter().map(usize::from).sum());
+                    for position in const { value::byte_order(NAMES) } {
+                        match FIELDS[position] {
+                            $($(Field::$key => if is_written[position] {
+                                w.key(stringify!($key));
+                                Value::write(&self.$field$(.$part)?, w);
+                            })+)+
+                        }
                     }
                 }
             }
-        }
 
-        impl<'a> Value<'a> for $name $(<$life>)? {
-            fn read(r: &mut Reader<'a>) -> Result<Self, Malformed> {
-                Self::read(r)
+            impl<'a> Value<'a> for $name $(<$life>)? {
+                fn read(r: &mut Reader<'a>) -> Result<Self, Malformed> {
+                    Self::read(r)
+                }
+
+                fn write(&self, w: &mut Writer<'_>) {
+                    self.write(w);
+                }
             }
 
-            fn write(&self, w: &mut Writer<'_>) {
-                self.write(w);
-            }
-        }
-
-        impl<'a> Message<'a> for $name $(<$life>)? {}
-    };};
-    (@is_written $value:expr) => { true };
-    (@is_written $value:expr, $is_set:ident) => { $crate::wire::value::$is_set($value) };
+            impl<'a> value::Message<'a> for $name $(<$life>)? {}
+        };
+    )+};
 }
 
-pub(crate) use {kinds, message_fields, messages};
+pub(crate) use messages;
 
 /// Whether the value is not zero or empty.
 pub(crate) fn is_set<T: Default + PartialEq>(value: &T) -> bool {

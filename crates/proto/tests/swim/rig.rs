@@ -14,7 +14,7 @@ use serfdom_proto::wire::checksum::Checksum;
 use serfdom_proto::wire::compress::{Compression, Compressor};
 use serfdom_proto::wire::encrypt::Key;
 use serfdom_proto::wire::msgpack::{Dialect, Reader, Writer};
-use serfdom_proto::wire::packet::{Inbound, Outbound, PacketMessage, Unpacker, open_packet, seal_packet};
+use serfdom_proto::wire::packet::{Inbound, Outbound, Unpacker, open_packet, seal_packet};
 use serfdom_proto::wire::stream::{StreamMessage, StreamReader, StreamSeal, seal_stream};
 use serfdom_proto::wire::swim::{
     self, Accusation, Ack, Alive, IndirectPing, Kind, Nack, NodeState, Ping, PushPullHeader, Source,
@@ -658,7 +658,7 @@ pub(crate) fn read_stream(bytes: &[u8], label: &[u8], keys: &[Key], request: boo
                     (text(n.name), addr, n.incarnation, n.state, meta, n.vsn.unwrap_or_default().to_vec())
                 })
                 .collect(),
-            user: p.user_state().to_vec(),
+            user: p.user_state.to_vec(),
         },
     }
 }
@@ -669,8 +669,8 @@ pub(crate) fn open(bytes: &[u8], label: &[u8], keys: &[Key]) -> Vec<Decoded> {
     let opened = open_packet(&mut bytes, &rules).unwrap();
     let mut decoded = Vec::new();
     Unpacker::default().for_each_message(opened.payload, 1 << 24, &mut |leaf| match leaf {
-        PacketMessage::Message(kind, body) => decoded.push(read(kind, body)),
-        PacketMessage::Malformed(what) => panic!("we sent something unreadable: {what}"),
+        Ok((kind, body)) => decoded.push(read(kind, body)),
+        Err(what) => panic!("we sent something unreadable: {what}"),
     });
     // The unpacker returns the last message first.
     decoded.reverse();

@@ -13,7 +13,7 @@ use serfdom_proto::wire::label::split_label;
 use serfdom_proto::wire::list::List;
 use serfdom_proto::wire::msgpack::{Dialect, Reader, Writer};
 use serfdom_proto::wire::packet::{
-    Inbound, MAX_PARTS, Outbound, PacketMessage, Unpacker, open_packet, pack_compound, seal_packet,
+    Inbound, MAX_PARTS, Outbound, Unpacker, open_packet, pack_compound, seal_packet,
 };
 use serfdom_proto::wire::serf::{
     ConflictResponse, Event, Filter, Join, KeyRequest, KeyResponse, Leave, Member, PushPull, Query,
@@ -59,7 +59,7 @@ macro_rules! assert_written {
             value.write(&mut Writer::new(&mut out, dialect));
             let mut r = Reader::new(&out);
             assert_eq!($record::read(&mut r).as_ref(), Ok(&value));
-            assert!(r.is_empty());
+            assert!(r.rest().is_empty());
         }
     }};
 }
@@ -125,7 +125,7 @@ fn skip(bytes: &[u8]) {
     let value = &bytes[..r.position()];
     let mut alone = Reader::new(value);
     assert_eq!(alone.skip(), Ok(()));
-    assert!(alone.is_empty());
+    assert!(alone.rest().is_empty());
     for end in (0..value.len()).rev().take(40) {
         assert_eq!(Reader::new(&value[..end]).skip(), Err(Malformed::Truncated));
     }
@@ -180,7 +180,7 @@ pub(crate) fn packet(bytes: &[u8]) {
 fn messages(unpacker: &mut Unpacker, payload: &[u8]) -> Vec<Result<(Kind, Vec<u8>), Malformed>> {
     let mut messages = Vec::new();
     let dropped = unpacker.for_each_message(payload, INFLATED_MAX, &mut |message| match message {
-        PacketMessage::Message(kind, body) => {
+        Ok((kind, body)) => {
             match kind {
                 Kind::Ping => assert_record!(Ping, body),
                 Kind::IndirectPing => assert_record!(IndirectPing, body),
@@ -193,7 +193,7 @@ fn messages(unpacker: &mut Unpacker, payload: &[u8]) -> Vec<Result<(Kind, Vec<u8
             }
             messages.push(Ok((kind, body.to_vec())));
         }
-        PacketMessage::Malformed(why) => messages.push(Err(why)),
+        Err(why) => messages.push(Err(why)),
     });
     assert!(dropped >= messages.iter().filter(|message| message.is_err()).count().min(1));
     messages
@@ -395,10 +395,7 @@ pub(crate) fn sealed(bytes: &[u8]) {
     // The parts arrive last to first.
     let mut expected = parts.iter().rev();
     Unpacker::default().for_each_message(opened.payload, INFLATED_MAX, &mut |message| {
-        assert_eq!(
-            message,
-            PacketMessage::Message(Kind::User, &expected.next().expect("no more than went in")[1..])
-        );
+        assert_eq!(message, Ok((Kind::User, &expected.next().expect("no more than went in")[1..])));
     });
     assert_eq!(expected.count(), 0);
 

@@ -359,9 +359,9 @@ fn codecs_are_sent_as_one_key_and_omitted_if_empty() {
         out
     }
     let all = Codecs::of(&Compression::ALL, &Checksum::ALL);
-    assert_eq!(all.to_wire(), 0xff);
+    assert_eq!(all, Codecs::from_wire(0xff));
     let some = Codecs::of(&[Compression::Lz4, Compression::Lzw], &[Checksum::Xxh3]);
-    assert_eq!(some.to_wire(), 0x41);
+    assert_eq!(some, Codecs::from_wire(0x41));
     let ping = |codecs| written(|w| Ping { seq: 1, node: b"n", codecs, ..Ping::default() }.write(w));
     assert_eq!(ping(Codecs::NONE), hex("82a44e6f6465a16ea55365714e6f01"));
     assert_eq!(ping(some), hex("83a6436f6465637341a44e6f6465a16ea55365714e6f01"));

@@ -325,7 +325,7 @@ fn stream_message_encodings_match() {
     };
     assert!(it.join);
     assert!(it.nodes().eq(nodes));
-    assert_eq!(it.user_state(), b"STATE");
+    assert_eq!(it.user_state, b"STATE");
 
     let mut user = message(Kind::User, |w| UserHeader { len: 5 }.write(w));
     user.extend_from_slice(b"hello");

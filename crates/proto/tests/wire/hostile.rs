@@ -5,9 +5,7 @@ use serfdom_proto::wire::compress::{Compression, Compressor};
 use serfdom_proto::wire::encrypt::Key;
 use serfdom_proto::wire::error::Malformed;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
-use serfdom_proto::wire::packet::{
-    Inbound, MAX_NESTING, Outbound, PacketMessage, Unpacker, open_packet, seal_packet,
-};
+use serfdom_proto::wire::packet::{Inbound, MAX_NESTING, Outbound, Unpacker, open_packet, seal_packet};
 use serfdom_proto::wire::stream::{StreamMessage, StreamReader, StreamSeal, seal_stream};
 use serfdom_proto::wire::swim::{Kind, Nack, PushPullHeader, UserHeader, put};
 
@@ -100,10 +98,7 @@ fn key_debug_output_hides_the_key() {
 fn unpack(payload: &[u8], budget: usize) -> (Vec<Result<Kind, Malformed>>, usize) {
     let mut messages = Vec::new();
     let dropped = Unpacker::default().for_each_message(payload, budget, &mut |message| {
-        messages.push(match message {
-            PacketMessage::Message(kind, _) => Ok(kind),
-            PacketMessage::Malformed(why) => Err(why),
-        });
+        messages.push(message.map(|(kind, _)| kind));
     });
     (messages, dropped)
 }
@@ -322,7 +317,7 @@ fn push_pull_at_the_node_limit_is_accepted_in_pieces() {
         assert_eq!(reader.push(piece, &PLAIN, &mut compressor), Ok(None));
     }
     let Ok(Some(StreamMessage::PushPull(it))) = reader.push(last, &PLAIN, &mut compressor) else { panic!() };
-    assert_eq!((it.nodes().count(), it.user_state()), (1 << 20, &b"end"[..]));
+    assert_eq!((it.nodes().count(), it.user_state), (1 << 20, &b"end"[..]));
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn codes(message: &[u8]) -> Vec<u8> {
         Ok(())
     })
     .unwrap();
-    assert!(r.is_empty());
+    assert!(r.rest().is_empty());
     codes
 }
 

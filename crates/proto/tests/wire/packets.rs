@@ -10,7 +10,7 @@ use serfdom_proto::wire::encrypt::Key;
 use serfdom_proto::wire::error::Malformed;
 use serfdom_proto::wire::msgpack::{Dialect, Reader};
 use serfdom_proto::wire::packet::{
-    Inbound, MAX_PARTS, Outbound, PacketMessage, Unpacker, open_packet, pack_compound, seal_packet,
+    Inbound, MAX_PARTS, Outbound, Unpacker, open_packet, pack_compound, seal_packet,
 };
 use serfdom_proto::wire::swim::{Accusation, Ack, Alive, IndirectPing, Kind, Nack, Ping};
 
@@ -170,10 +170,10 @@ fn captured_datagrams_decode() {
         // The parts arrive last to first.
         let mut expected = expected.into_iter().rev();
         let dropped = unpacker.for_each_message(opened.payload, INFLATED_MAX, &mut |message| match message {
-            PacketMessage::Message(kind, body) => {
+            Ok((kind, body)) => {
                 check_leaf(entry.name, kind, body, expected.next().expect(entry.name));
             }
-            PacketMessage::Malformed(why) => {
+            Err(why) => {
                 assert_eq!(why, Malformed::CompoundTruncated(lost), "{}", entry.name)
             }
         });

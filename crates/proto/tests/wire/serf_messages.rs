@@ -78,5 +78,5 @@ pub(crate) fn check(name: &str, bytes: &[u8], expected: &Value) {
         }
         (kind, expected) => panic!("{name}: {kind:?} instead of {expected}"),
     }
-    assert!(r.is_empty(), "{name}: bytes left over");
+    assert!(r.rest().is_empty(), "{name}: bytes left over");
 }

@@ -110,12 +110,12 @@ fn check(name: &str, is: &StreamMessage<'_>, expected: &Value) {
                     tags::check(name, node.meta.as_deref().unwrap_or_default(), &expected["meta_tags"]);
                 }
             }
-            assert_eq!(it.user_state().len() as i64, header.user_state_len, "{name}");
+            assert_eq!(it.user_state.len() as i64, header.user_state_len, "{name}");
             let state = &expected["user_state"];
             if state.get("serf_type").is_some() {
-                serf_messages::check(name, it.user_state(), state);
+                serf_messages::check(name, it.user_state, state);
             } else {
-                assert_eq!(it.user_state(), user_state(state, Dialect::Gossip), "{name}");
+                assert_eq!(it.user_state, user_state(state, Dialect::Gossip), "{name}");
             }
         }
         (is, expected) => panic!("{name}: {is:?} instead of {expected}"),

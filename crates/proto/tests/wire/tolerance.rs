@@ -8,7 +8,7 @@ use serfdom_proto::wire::encrypt;
 use serfdom_proto::wire::error::Malformed;
 use serfdom_proto::wire::label::split_label;
 use serfdom_proto::wire::msgpack::Reader;
-use serfdom_proto::wire::packet::{PacketMessage, Unpacker};
+use serfdom_proto::wire::packet::Unpacker;
 use serfdom_proto::wire::serf::{Filter, Join, Leave, PushPull, Query, RelayHeader, UserEvent};
 use serfdom_proto::wire::swim::{Ack, Alive, Kind, NodeState, Ping, PushPullHeader};
 use serfdom_proto::wire::tags;
@@ -101,11 +101,11 @@ impl Entry {
         let (mut parts, mut refused, mut truncated) = (Vec::new(), None, 0);
         let packet = [&[Kind::Compound as u8], self.bytes].concat();
         Unpacker::default().for_each_message(&packet, 0, &mut |leaf| match leaf {
-            PacketMessage::Malformed(Malformed::UnknownKind(kind)) => parts.push(Some(kind)),
-            PacketMessage::Malformed(Malformed::EmptyMessage) => parts.push(None),
-            PacketMessage::Malformed(Malformed::CompoundTruncated(lost)) => truncated = lost,
-            PacketMessage::Malformed(why) => refused = Some(why),
-            PacketMessage::Message(..) => panic!("{}: there are no messages in there", self.name),
+            Err(Malformed::UnknownKind(kind)) => parts.push(Some(kind)),
+            Err(Malformed::EmptyMessage) => parts.push(None),
+            Err(Malformed::CompoundTruncated(lost)) => truncated = lost,
+            Err(why) => refused = Some(why),
+            Ok(_) => panic!("{}: there are no messages in there", self.name),
         });
         // The parts arrive last to first.
         parts.reverse();

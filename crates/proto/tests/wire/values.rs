@@ -223,7 +223,7 @@ fn deeply_nested_values_are_skipped() {
     complete.push(0xc0);
     let mut r = Reader::new(&complete);
     assert_eq!(r.skip(), Ok(()));
-    assert!(r.is_empty());
+    assert!(r.rest().is_empty());
     let wide = [&[0xdf, 0xff, 0xff, 0xff, 0xff][..], &[0xdd, 0xff, 0xff, 0xff, 0xff].repeat(1000)].concat();
     assert_eq!(Reader::new(&wide).skip(), Err(Malformed::Truncated));
 }

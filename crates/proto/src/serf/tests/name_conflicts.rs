@@ -82,7 +82,7 @@ impl Bench {
         let query = self.claimed().unwrap();
         let query = read_query(&query);
         assert_eq!((query.name, query.payload.as_deref()), (&b"_serf_conflict"[..], Some(&b"me"[..])));
-        assert!(query.filters.is_absent() && query.flags == 0 && query.relay_factor == 0);
+        assert!(query.filters == List::absent() && query.flags == 0 && query.relay_factor == 0);
         for (from, answer) in answers {
             self.datagram_from(host, &[&[8], &*answer_to(&query, from, 0, Some(answer))].concat());
         }

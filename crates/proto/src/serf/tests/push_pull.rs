@@ -80,7 +80,7 @@ fn local_state_contains_clocks_members_and_whole_ring() {
     );
     assert_eq!((state.event_ltime, state.query_ltime), (8, 10));
     assert_eq!(state.status_ltimes.iter().collect::<Vec<_>>(), [(&b"me"[..], 0)]);
-    assert!(state.left_members.is_empty() && !state.left_members.is_absent());
+    assert_eq!(state.left_members, List::of(&[]));
     assert_eq!(state.events.len(), 512);
     assert_eq!(state.events.iter().position(|slot| slot.is_some()), Some(7));
 }

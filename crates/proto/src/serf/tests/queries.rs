@@ -206,7 +206,7 @@ fn query_is_gossiped_with_all_options() {
 
     let bare = bench.ask(Query::new(""));
     let bare = read_query(&bare);
-    assert!(bare.filters.is_absent() && bare.payload.is_none() && bare.flags == 0 && bare.ltime == 2);
+    assert!(bare.filters == List::absent() && bare.payload.is_none() && bare.flags == 0 && bare.ltime == 2);
 }
 
 // For a single node this is `gossip_interval` × `query_timeout_mult`.

@@ -10,9 +10,7 @@ pub(super) fn hash(bytes: &[u8]) -> u32 {
         h ^= scramble(u32::from_le_bytes(*block));
         h = h.rotate_left(13).wrapping_mul(5).wrapping_add(0xe654_6b64);
     }
-    if !tail.is_empty() {
-        h ^= scramble(tail.iter().rev().fold(0, |k, &b| k << 8 | u32::from(b)));
-    }
+    h ^= scramble(tail.iter().rev().fold(0, |k, &b| k << 8 | u32::from(b)));
     h ^= bytes.len() as u32;
     h = (h ^ h >> 16).wrapping_mul(0x85eb_ca6b);
     h = (h ^ h >> 13).wrapping_mul(0xc2b2_ae35);

@@ -1,12 +1,13 @@
 //! Brotli streams. Uses the `brotli` crate with memory from `alloc`.
 
 use brotli::enc::BrotliAlloc;
-use brotli::enc::encode::{BrotliEncoderOperation, BrotliEncoderStateStruct};
+use brotli::enc::encode::{
+    BrotliEncoderOperation::BROTLI_OPERATION_FINISH as FINISH, BrotliEncoderStateStruct,
+};
 use brotli::{Allocator, BrotliDecompressStream, BrotliResult, BrotliState, SliceWrapper, SliceWrapperMut};
 
-use super::{Compression, check_size, grow};
+use super::{Compression, Malformed, check_size, grow};
 use crate::prelude::*;
-use crate::wire::Malformed;
 
 /// Quality level, from 0 to 11. Higher levels take several times as long and save little on gossip messages.
 const QUALITY: i32 = 4;
@@ -19,24 +20,15 @@ pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) {
     encoder.params.quality = QUALITY;
     encoder.params.lgwin = window(plain.len()) as i32;
     encoder.params.size_hint = plain.len();
-    let (mut left, mut read, mut written) = (plain.len(), 0, 0);
+    let (left, read, done, total) = (&mut plain.len(), &mut 0, &mut 0, &mut None);
     while !encoder.is_finished() {
-        out.resize(written + written.clamp(4 << 10, 1 << 20), 0);
-        let mut room = out.len() - written;
-        let accepted = encoder.compress_stream(
-            BrotliEncoderOperation::BROTLI_OPERATION_FINISH,
-            &mut left,
-            plain,
-            &mut read,
-            &mut room,
-            out,
-            &mut written,
-            &mut None,
-            &mut |_, _, _, _| (),
-        );
+        out.resize(*done + (*done).clamp(4 << 10, 1 << 20), 0);
+        let room = &mut (out.len() - *done);
+        let accepted =
+            encoder.compress_stream(FINISH, left, plain, read, room, out, done, total, &mut |_, _, _, _| ());
         assert!(accepted, "the encoder accepts every input");
     }
-    out.truncate(written);
+    out.truncate(*done);
 }
 
 /// Rejects windows larger than `limit` requires, because the decoder can allocate the whole announced window at once.
@@ -46,22 +38,19 @@ pub(super) fn inflate(packed: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<
         return Err(Malformed::InflatedTooLarge(limit));
     }
     let mut decoder = BrotliState::new_strict(Heap, Heap, Heap);
-    let (mut left, mut read, mut done, mut total) = (packed.len(), 0, 0, 0);
+    let (left, read, done, total) = (&mut packed.len(), &mut 0, &mut 0, &mut 0);
     loop {
-        grow(out, done, limit)?;
-        let mut room = out.len() - done;
-        let (input, state) = (&mut read, &mut decoder);
-        let step =
-            BrotliDecompressStream(&mut left, input, packed, &mut room, &mut done, out, &mut total, state);
-        match step {
+        grow(out, *done, limit)?;
+        let room = &mut (out.len() - *done);
+        match BrotliDecompressStream(left, read, packed, room, done, out, total, &mut decoder) {
             BrotliResult::ResultSuccess => break,
             BrotliResult::NeedsMoreOutput => {}
             BrotliResult::NeedsMoreInput | BrotliResult::ResultFailure => return Err(BAD),
         }
     }
-    check_size(done, limit)?;
-    out.truncate(done);
-    if left == 0 { Ok(()) } else { Err(BAD) }
+    check_size(*done, limit)?;
+    out.truncate(*done);
+    if *left == 0 { Ok(()) } else { Err(BAD) }
 }
 
 /// Base-2 logarithm of the smallest window that holds `length` bytes.
@@ -69,8 +58,7 @@ fn window(length: usize) -> u32 {
     length.max(1).next_power_of_two().ilog2().clamp(WINDOW_MIN, WINDOW_MAX)
 }
 
-/// Base-2 logarithm of the window size in the first byte of a stream (RFC 7932 §9.1). `None` if it is
-/// invalid.
+/// Base-2 logarithm of the window size in the first byte of a stream (RFC 7932 §9.1). `None` if it is invalid.
 fn announced_window(first: u8) -> Option<u32> {
     let (short, long) = (u32::from(first >> 1 & 7), u32::from(first >> 4 & 7));
     Some(match (first & 1, short, long) {

@@ -2,9 +2,8 @@
 
 use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 
-use super::{Compression, check_size};
+use super::{Compression, Malformed, check_size};
 use crate::prelude::*;
-use crate::wire::Malformed;
 
 const LENGTH_BYTES: usize = 4;
 /// Maximum number of uncompressed bytes per byte of a block.

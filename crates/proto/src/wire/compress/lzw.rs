@@ -1,13 +1,11 @@
-//! LZW as in GIF files. Uses the `weezl` crate. It clears a full table at another moment than Go does, but
-//! each can read the output of the other.
+//! LZW as in GIF files. `weezl` clears a full table at another moment than Go does, but each reads the other's output.
 
 use weezl::decode::Decoder;
 use weezl::encode::Encoder;
 use weezl::{BitOrder, LzwStatus};
 
-use super::{Compression, check_size, grow};
+use super::{Compression, Malformed, check_size, grow};
 use crate::prelude::*;
-use crate::wire::Malformed;
 
 const LITERAL_BITS: u8 = 8;
 

@@ -2,12 +2,10 @@
 
 use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
-use super::{Compression, check_size};
+use super::{Compression, Malformed, check_size};
 use crate::prelude::*;
-use crate::wire::Malformed;
 
-/// Upper bound on the uncompressed bytes per byte of a stream. A copy of 64 bytes takes three, one of 11
-/// bytes takes two.
+/// Upper bound on the uncompressed bytes per byte of a stream. A copy of 64 bytes takes three, one of 11 takes two.
 const RATIO_MAX: usize = 64;
 
 pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) {
@@ -19,10 +17,6 @@ pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) {
 /// Rejects an announced length that the stream is too short to produce.
 pub(super) fn inflate(packed: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Malformed> {
     const BAD: Malformed = Malformed::BadCompression(Compression::Snappy);
-    // `decompress_len` accepts an empty stream, although it lacks the length.
-    if packed.is_empty() {
-        return Err(BAD);
-    }
     let length = decompress_len(packed).map_err(|_| BAD)?;
     check_size(length, limit)?;
     if length > packed.len().saturating_mul(RATIO_MAX) {

@@ -1,11 +1,10 @@
 //! Zstandard, one frame per message. Uses the `ruzstd` crate.
 
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+use ruzstd::decoding::{BlockDecodingStrategy::UptoBlocks, FrameDecoder};
 use ruzstd::encoding::{CompressionLevel, compress as encode};
 
-use super::{Compression, check_size};
+use super::{Compression, Malformed, check_size};
 use crate::prelude::*;
-use crate::wire::Malformed;
 
 /// Window size that the encoder of `ruzstd` announces, even for short messages.
 const WINDOW_MIN: usize = 128 << 10;
@@ -27,8 +26,7 @@ pub(super) fn inflate(mut packed: &[u8], limit: usize, out: &mut Vec<u8>) -> Res
     }
     let mut complete = false;
     while !complete {
-        complete =
-            decoder.decode_blocks(&mut packed, BlockDecodingStrategy::UptoBlocks(1)).map_err(|_| BAD)?;
+        complete = decoder.decode_blocks(&mut packed, UptoBlocks(1)).map_err(|_| BAD)?;
         // Until the frame ends, the decoder keeps the bytes of the window.
         check_size(out.len().saturating_add(decoder.can_collect()), limit)?;
         decoder.collect_to_writer(&mut *out).map_err(|_| BAD)?;
