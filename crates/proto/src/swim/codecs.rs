@@ -1,5 +1,4 @@
-//! Negotiation of compression algorithms and checksums that HashiCorp's Serf does not have. See
-//! `docs/internals/codecs.md`.
+//! Negotiation of compression algorithms and checksums that HashiCorp's Serf lacks (`docs/internals/codecs.md`).
 //!
 //! A node that is configured to use any of these codecs announces them in every ping and in every push/pull
 //! request. The receiver returns its own in the ack or the reply. Other peers ignore the field.
@@ -37,21 +36,18 @@ impl Gossip {
         Encoding { checksum: checks.then_some(Checksum::Crc32), ..Encoding::COMMON }
     }
 
-    /// The encoding for gossip. Suspected members and members that are gone get the common encoding: they
-    /// must be able to read the claim to refute it.
+    /// The encoding for gossip. Members that are not alive get the common one: they must read a claim to refute it.
     pub(crate) fn encoding(&self, slot: Slot) -> Encoding {
-        let common = self.common_encoding(slot);
         let member = &self.members[slot];
         let codecs = if member.state == State::Alive { member.codecs } else { Codecs::NONE };
-        let checksum = common
-            .checksum
-            .map(|crc| self.config.checksums.iter().copied().find(|&c| codecs.check(c)).unwrap_or(crc));
+        let preferred = self.config.checksums.iter().copied().find(|&checksum| codecs.check(checksum));
+        let checksum = self.common_encoding(slot).checksum.map(|common| preferred.unwrap_or(common));
         Encoding { algorithm: self.algorithm(codecs), checksum }
     }
 
-    /// The codecs to announce to a peer that announced `theirs`. None if it announced none.
-    pub(crate) fn codecs_for(&self, theirs: Codecs) -> Codecs {
-        if theirs.is_empty() { Codecs::NONE } else { self.config.codecs() }
+    /// The codecs to announce to a peer. None if the peer `announced` none.
+    pub(crate) fn codecs_for(&self, announced: Codecs) -> Codecs {
+        if announced.is_empty() { Codecs::NONE } else { self.config.codecs() }
     }
 
     pub(crate) fn algorithm(&self, codecs: Codecs) -> Compression {
@@ -65,8 +61,7 @@ impl Gossip {
         }
     }
 
-    /// Applies the codecs in a ping. They can only remove codecs of the member: a forged ping then has no
-    /// effect but the use of the common encoding.
+    /// Removes the codecs of a member that its ping does not announce.
     pub(crate) fn restrict_codecs(&mut self, name: &[u8], from: &Address, codecs: Codecs) {
         if let Some(slot) = self.members.find(name) {
             self.set_codecs(slot, from, self.members[slot].codecs.and(codecs));

@@ -130,6 +130,8 @@ pub enum Failure {
     Key(#[from] KeyringError),
 }
 
+pub(crate) type ExchangeResult = Result<(), ExchangeError>;
+
 /// Why an exchange over a stream failed. The messages are those of HashiCorp's Serf, where it has one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

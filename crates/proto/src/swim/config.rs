@@ -19,9 +19,8 @@ pub const PROTOCOL_MAX: u8 = 5;
 pub struct Config {
     /// Name of this node, unique in the cluster. It may be any bytes: peers compare names byte by byte.
     pub name: Name,
-    /// The address at which peers reach this node. It is announced to all members and sent in pings. Keep its
-    /// byte form across restarts: for peers, the 4-byte and the 16-byte form of an IPv4 address are different
-    /// addresses.
+    /// The address at which peers reach this node. It is announced to all members and sent in pings. Keep its byte form
+    /// across restarts: for peers, the 4-byte and the 16-byte form of an IPv4 address are different addresses.
     pub advertise: Address,
     /// Replaces port 0 in messages of peers.
     pub bind_port: u16,
@@ -41,30 +40,25 @@ pub struct Config {
     pub indirect_checks: usize,
     /// Multiplier for the transmissions of each message: it is sent this many times ⌈log₁₀(n + 1)⌉.
     pub retransmit_mult: u32,
-    /// Multiplier for the minimum duration of a suspicion: this × max(1, log₁₀ n) ×
-    /// [`Config::probe_interval`].
+    /// Multiplier for the minimum duration of a suspicion: this × max(1, log₁₀ n) × [`Config::probe_interval`].
     pub suspicion_mult: u32,
     /// Maximum duration of a suspicion, as a multiple of the minimum.
     pub suspicion_max_timeout_mult: u32,
-    /// Time between push/pulls with a random member. It grows with the cluster ([`crate::swim::push_pull_scale`]).
-    /// Zero disables them.
+    /// Time between push/pulls with a random member, scaled by [`crate::swim::push_pull_scale`]. Zero disables them.
     pub push_pull_interval: Duration,
     /// Time to wait for a direct ack before other members are asked.
     pub probe_timeout: Duration,
     /// Time between probes, and the time limit of each probe. Zero disables probes.
     pub probe_interval: Duration,
-    /// Number of observers of each member. They check the member when a peer cannot reach it. 0 disables
-    /// these checks.
+    /// Number of observers of each member. They check the member when a peer cannot reach it. 0 disables these checks.
     pub observers: usize,
-    /// Whether the ping to a suspected member contains the suspicion, so that the member can refute it at
-    /// once (Lifeguard's buddy system).
+    /// Whether a ping to a suspected member carries the suspicion, for a prompt refutation (Lifeguard's buddy system).
     pub buddy: bool,
     /// Disables pings over streams, which are sent when a member does not answer datagrams.
     pub disable_stream_pings: bool,
     /// Names of members that are never pinged over a stream.
     pub stream_ping_exempt: Vec<Name>,
-    /// Upper limit of the health score (Lifeguard), exclusive. A probe takes up to this many times
-    /// [`Config::probe_interval`].
+    /// Exclusive upper limit of the health score (Lifeguard). A probe takes up to this many probe intervals.
     pub awareness_max_multiplier: u32,
     /// Time between ordinary gossip rounds while messages are queued. Zero disables gossip.
     pub gossip_interval: Duration,
@@ -81,10 +75,9 @@ pub struct Config {
     pub verify_outgoing: bool,
     /// Whether to compress. Packets are compressed only if that makes them smaller, streams always.
     pub compression: bool,
-    /// Compression algorithms to use in addition to LZW, the preferred one first. Each member gets the first
-    /// one that it supports, too. Only algorithms of this build are allowed ([`Compression::is_built`]). All
-    /// profiles leave the list empty: then only LZW is used, and nothing is announced. See
-    /// `docs/internals/codecs.md` for the negotiation.
+    /// Compression algorithms to use in addition to LZW, the preferred one first. Each member gets the first one that
+    /// it supports, too. Only algorithms of this build are allowed ([`Compression::is_built`]). All profiles leave the
+    /// list empty: then only LZW is used, and nothing is announced. See `docs/internals/codecs.md` for the negotiation.
     pub algorithms: Vec<Compression>,
     /// Checksums of datagrams to use in addition to CRC-32. The rules of [`Config::algorithms`] apply.
     pub checksums: Vec<Checksum>,
@@ -95,9 +88,8 @@ pub struct Config {
     pub packet_size: usize,
     /// Time after which a node at another address may take over the name of a dead node. Zero for never.
     pub dead_node_reclaim: Duration,
-    /// Whether a new member is accepted only after a connection on which its certificate carries its name.
-    /// This needs a transport that verifies certificates. With any other transport, the node would accept no
-    /// members.
+    /// Whether a new member is accepted only after a connection on which its certificate carries its name. This needs a
+    /// transport that verifies certificates. With any other transport, the node would accept no members.
     pub verify_names: bool,
     /// Whether to refuse to send to a node without a known name.
     pub require_node_names: bool,
@@ -105,8 +97,7 @@ pub struct Config {
     pub allowed_networks: Vec<IpNet>,
     /// Limits that protect against floods and invented members.
     pub limits: Limits,
-    /// Storage for the identities of members, shared by many nodes of one process. Without it, each node has
-    /// its own copies.
+    /// Storage for the identities of members, shared by the nodes of one process. Without it, each node has copies.
     pub interner: Option<Arc<dyn Interner>>,
     #[doc(hidden)]
     pub _non_exhaustive: NonExhaustive,
@@ -167,8 +158,7 @@ impl Config {
             push_pull_interval: Duration::from_secs(30),
             probe_timeout: Duration::from_millis(500),
             probe_interval: Duration::from_secs(1),
-            // More observers than a suspicion needs confirmations: in a mixed cluster, not every observer
-            // checks.
+            // More observers than a suspicion needs confirmations: in a mixed cluster, not every observer checks.
             observers: 6,
             buddy: true,
             disable_stream_pings: false,
@@ -242,8 +232,7 @@ impl Config {
         }
     }
 
-    /// The version bytes that this node announces: minimum, maximum and current version of the gossip
-    /// protocol, then of the layer above.
+    /// The [`Identity::versions`] that this node announces.
     pub(crate) fn versions(&self) -> [u8; 6] {
         let [min, max, current] = self.delegate_versions;
         [PROTOCOL_MIN, PROTOCOL_MAX, self.protocol_version, min, max, current]
@@ -279,8 +268,8 @@ impl Config {
             (name > CLAIM_MAX).then_some(NameTooLong(name)),
             (!(128..=65_507).contains(&size)).then_some(PacketSize(size)),
             (self.awareness_max_multiplier == 0).then_some(Zero("awareness_max_multiplier")),
-            self.algorithms.iter().copied().find(|it| !it.is_built()).map(AlgorithmNotBuilt),
-            self.checksums.iter().copied().find(|it| !it.is_built()).map(ChecksumNotBuilt),
+            self.algorithms.iter().copied().find(|algorithm| !algorithm.is_built()).map(AlgorithmNotBuilt),
+            self.checksums.iter().copied().find(|checksum| !checksum.is_built()).map(ChecksumNotBuilt),
         ];
         errors.into_iter().flatten().next().map_or(Ok(()), Err)
     }

@@ -1,5 +1,4 @@
-//! Crash detection by refused connections. If a process is gone but its host is up, the host refuses
-//! connections at once.
+//! Crash detection. If a process is gone but its host is up, the host refuses connections at once.
 //!
 //! Each member has observers: the next few members in the ring. They record whether its stream port accepts
 //! connections. They check the member as soon as a peer suspects it or cannot reach it:
@@ -11,12 +10,11 @@
 //!   suspect, with evidence                   confirm the suspicion
 //! ```
 //!
-//! An observer with evidence declares the member dead as soon as enough peers have confirmed the suspicion. A
-//! refusal is evidence only if the port accepted a connection from this node before. Otherwise a firewall may
-//! be the reason.
+//! An observer with evidence declares the member dead as soon as enough peers have confirmed the suspicion. A refusal
+//! is evidence only if the port accepted a connection from this node before. Otherwise a firewall may be the reason.
 
 use crate::prelude::*;
-use crate::swim::{Cx, Gossip, Instant, Name, Purpose, Slot, State, StreamId, Timer};
+use crate::swim::{Cx, Gossip, Instant, Name, Probe, Purpose, Slot, State, StreamId, Timer};
 
 /// Untested stream ports of observed members that are dialled in each probe interval.
 const FIRST_DIALS: usize = 2;
@@ -48,11 +46,6 @@ impl Gossip {
         self.config.probe_timeout / 10
     }
 
-    /// The observers of a member, the nearest in the ring first.
-    pub(crate) fn observers(&self, subject: Slot) -> impl Iterator<Item = Slot> {
-        self.members.neighbours(subject, true).take(self.config.observers)
-    }
-
     /// The members that this node observes.
     fn subjects(&self) -> impl Iterator<Item = Slot> {
         self.members.neighbours(self.me, false).take(self.config.observers)
@@ -81,78 +74,64 @@ impl Gossip {
     /// Checks a member that a peer cannot reach, if this node observes it.
     pub(crate) fn check(&mut self, cx: &mut Cx<'_>, subject: Slot) {
         let member = &self.members[subject];
-        if subject == self.me
-            || member.state.is_gone()
-            || !self.subjects().any(|slot| slot == subject)
-            || self.checks.values().any(|check| check.node == member.name)
-        {
+        let is_observed = !member.state.is_gone() && self.subjects().any(|slot| slot == subject);
+        if !is_observed || self.check_of(subject).is_some() {
             return;
         }
         let (peer, node, incarnation) = (member.peer(), member.name.clone(), member.incarnation);
         let seq = self.next_seq();
         self.ping_member(cx, subject, seq);
-        let stream = self.answers_streams(subject).then(|| {
-            let due = cx.now + self.config.probe_timeout;
-            self.stream_ping(cx.now, peer, Purpose::Ping(seq), due)
-        });
+        let (purpose, due) = (Purpose::Ping(seq), cx.now + self.config.probe_timeout);
+        let stream = self.answers_streams(subject).then(|| self.stream_ping(cx.now, peer, purpose, due));
         self.timers.set(Timer::Check(seq), cx.now + self.first_wait());
         self.checks.insert(seq, Check { node, incarnation, began: cx.now, stream, is_refused: false });
     }
 
-    /// Ends the check of a member that has answered a probe, maybe through a relay.
-    pub(crate) fn end_check_of(&mut self, member: Slot) {
-        let name = &self.members[member].name;
-        let check = self.checks.iter().find(|(_, check)| check.node == *name);
-        if let Some(seq) = check.map(|(seq, _)| *seq) {
-            self.end_check(seq);
-        }
+    /// The sequence number of the running check of a member.
+    pub(crate) fn check_of(&self, member: Slot) -> Option<u32> {
+        self.checks.iter().find(|(_, check)| check.node == self.members[member].name).map(|(seq, _)| *seq)
     }
 
-    /// Ends a check after the member has sent an ack. Returns false if there is no such check.
-    pub(crate) fn end_check(&mut self, seq: u32) -> bool {
-        let Some(check) = self.checks.remove(&seq) else { return false };
+    pub(crate) fn take_check(&mut self, seq: u32) -> Option<Check> {
         self.timers.cancel(Timer::Check(seq));
+        self.checks.remove(&seq)
+    }
+
+    /// Ends a check after the member has sent an ack, maybe to a probe or through a relay.
+    pub(crate) fn end_check(&mut self, seq: u32) {
+        let Some(check) = self.take_check(seq) else { return };
         if let Some(stream) = check.stream {
             self.abort(stream);
         }
         if let Some(slot) = self.members.find(check.node.as_bytes()).filter(|_| check.is_refused) {
-            // A firewall refuses connections, or the process restarted. The port must accept a connection
-            // before the next refusal counts as evidence.
+            // The cause was a firewall or a restart. Refusals are no evidence until the port accepts a connection.
             self.members.stream_ports.insert(slot, StreamPort::Dialled(0));
-        }
-        true
-    }
-
-    /// Ends the check to which a new connection belongs, if any: the member's process is running.
-    pub(crate) fn check_connected(&mut self, seq: u32) {
-        if self.checks.remove(&seq).is_some() {
-            self.timers.cancel(Timer::Check(seq));
         }
     }
 
     /// Handles the two timeouts of a check. After the first one, a refused connection counts as evidence.
     /// After the second one, this node confirms an existing suspicion.
     pub(crate) fn check_timed_out(&mut self, cx: &mut Cx<'_>, seq: u32) {
-        let Some(check) = self.checks.remove(&seq) else { return };
+        let Some(check) = self.take_check(seq) else { return };
         let Some(subject) = self.members.find(check.node.as_bytes()) else { return };
-        if check.is_refused {
-            return self.refused(cx, subject, check.incarnation);
-        }
         let end = check.began + self.config.probe_timeout;
-        if cx.now < end {
+        if check.is_refused {
+            if self.members[subject].incarnation > check.incarnation {
+                return;
+            }
+            self.suspect_member(cx, subject, check.incarnation);
+            self.update_suspicion(cx.now, subject, |suspicion| suspicion.has_evidence = true);
+        } else if cx.now < end {
             self.timers.set(Timer::Check(seq), end);
             self.checks.insert(seq, check);
-            return;
-        }
-        // If this node's own probes fail too, its connection may be the cause.
-        if self.members[subject].state == State::Suspect && self.health == 0 {
-            let me = self.my_name();
-            self.suspect(cx, check.incarnation, check.node.as_bytes(), me.as_bytes());
+        } else if self.members[subject].state == State::Suspect && self.health == 0 {
+            // Only a healthy node confirms: if its own probes fail too, its connection may be the cause.
+            self.suspect_member(cx, subject, check.incarnation);
         }
     }
 
     pub(crate) fn stream_refused(&mut self, cx: &mut Cx<'_>, seq: u32) {
-        if let Some(target) = self.probe.as_ref().filter(|probe| probe.seq == seq).map(|probe| probe.target) {
+        if let Some(&Probe { target, .. }) = self.probe.as_ref().filter(|probe| probe.seq == seq) {
             self.ping_indirectly(cx, true);
             return self.check(cx, target);
         }
@@ -165,21 +144,7 @@ impl Gossip {
         }
         check.is_refused = true;
         if cx.now.since(check.began) >= first_wait {
-            self.timers.cancel(Timer::Check(seq));
             self.check_timed_out(cx, seq);
-        }
-    }
-
-    /// Suspects a member with evidence, unless it has restarted with a higher incarnation.
-    fn refused(&mut self, cx: &mut Cx<'_>, subject: Slot, incarnation: u32) {
-        if self.members[subject].incarnation > incarnation {
-            return;
-        }
-        let (name, me) = (self.members[subject].name.clone(), self.my_name());
-        self.suspect(cx, incarnation, name.as_bytes(), me.as_bytes());
-        if let Some(suspicion) = self.members.suspicions.get_mut(&subject) {
-            suspicion.has_evidence = true;
-            self.reset_suspicion_timer(cx.now, subject);
         }
     }
 }

@@ -4,12 +4,11 @@
 use crate::prelude::*;
 use crate::swim::{Address, Backlog, Identity, Instant, Member, PeerCertificate, Recipient, State};
 
-/// The layer above. All methods have defaults that do nothing, so a program that needs only membership
-/// implements none.
+/// The layer above. All methods have defaults that do nothing, so a program that needs only membership implements none.
 #[expect(unused_variables, reason = "the defaults do nothing")]
 pub trait Delegate {
     /// Reports an event. Events are reported in the order in which they happen.
-    fn notify(&mut self, now: Instant, what: Notification<'_>) {}
+    fn notify(&mut self, now: Instant, notification: Notification<'_>) {}
 
     /// Adds messages of the layer above to a datagram for `to`, as many as fit. Each costs its length and
     /// `overhead` bytes of `limit`. A [`crate::swim::TransmitQueue`] skips the messages that came from `to`.
@@ -29,15 +28,13 @@ pub trait Delegate {
     /// Appends the state of the layer above to a push/pull. `join` is true if a node is joining.
     fn local_state(&mut self, join: bool, out: &mut Vec<u8>) {}
 
-    /// Whether to accept a claim that a node is alive. Called for all such claims, also for those of the
-    /// local node. Claims without all six versions are rejected before. An error leaves the member list
-    /// unchanged.
+    /// Whether to accept a claim that a node is alive. Called for all such claims, also for those of the local node.
+    /// Claims without all six versions are rejected before. An error leaves the member list unchanged.
     fn accept_alive(&mut self, claim: &Claim<'_>) -> Result<(), Refusal> {
         Ok(())
     }
 
-    /// Whether to merge the state of a peer when a node joins. `claims` has all its members. An error cancels
-    /// the merge.
+    /// Whether to merge the state of a peer, with all its members in `claims`, when a node joins. An error cancels it.
     fn accept_merge(&mut self, claims: &[Claim<'_>]) -> Result<(), Refusal> {
         Ok(())
     }
@@ -62,8 +59,7 @@ pub trait Delegate {
 /// A delegate that does nothing.
 impl Delegate for () {}
 
-/// A claim of a peer about a node, as received. `host` and `versions` may have any length; see [`Identity`] for
-/// their meaning.
+/// A claim of a peer about a node, as received. `host` and `versions` (see [`Identity`]) may have any length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of a member")]
 pub struct Claim<'a> {

@@ -12,8 +12,7 @@ use crate::wire::{Checksum, Compression, Kind, Value, Writer, encrypt, swim};
 pub(crate) const PART_OVERHEAD: usize = 2;
 /// Length of the header of a compound message, in bytes.
 const COMPOUND_OVERHEAD: usize = 2;
-/// Shorter datagrams are not compressed. A lone ping or ack never gets shorter, and the attempts took most of
-/// the CPU time of an idle node.
+/// Shorter datagrams are not compressed: a lone ping or ack never shrinks, and trying dominates the idle CPU time.
 const COMPRESS_MIN: usize = 256;
 /// Largest payload of a UDP datagram over IPv4, in bytes.
 const DATAGRAM_MAX: usize = 65_507;
@@ -49,7 +48,6 @@ impl Parts {
         self.bytes.len() - start
     }
 
-    /// Removes the last message.
     pub(crate) fn pop(&mut self) {
         self.ends.pop();
         self.bytes.truncate(self.ends.last().copied().unwrap_or_default());
@@ -73,7 +71,6 @@ impl Gossip {
         if piggyback {
             let sealed = !self.keyring.is_empty() && self.config.verify_outgoing;
             let parts = self.parts.bytes.len() + self.parts.ends.len() * PART_OVERHEAD;
-
             let recipient = self.recipient(&to.addr, self.find_at(to));
             let recipient = Recipient { piggybacked: true, counts: true, ..recipient };
             self.add_broadcasts(cx, recipient, self.room(sealed, parts));
@@ -87,9 +84,8 @@ impl Gossip {
         (self.members[slot].addr == peer.addr).then_some(slot)
     }
 
-    /// Queues a message about a node, in place of an older one. A message that fits into no gossip datagram
-    /// is not queued: it would never be sent, but keep the gossip rounds going. Push/pull still transfers its
-    /// content.
+    /// Queues a message about a node, in place of an older one. A message that fits into no gossip datagram is not
+    /// queued: it would never be sent, but keep the gossip rounds going. Push/pull still transfers its content.
     pub(crate) fn broadcast(&mut self, message: &[u8], node: Name, from: Origin, waiter: Option<CommandId>) {
         if message.len() > self.broadcast_max() {
             self.stats.oversized += 1;
@@ -112,19 +108,15 @@ impl Gossip {
         let (me, now) = (self.me, cx.now);
         let mut targets: Vec<Slot> = Vec::new();
         if phase == Phase::Urgent {
-            // Each node also sends new messages to a neighbour in the ring. Random recipients alone miss a
-            // few members.
-            self.schedule.urgent_rounds = self.schedule.urgent_rounds.wrapping_add(1);
-            let after = self.schedule.urgent_rounds.is_multiple_of(2);
-            targets.extend(self.members.neighbours(me, after).next());
+            // Each node also sends new messages to a neighbour in the ring. Random recipients alone miss a few members.
+            self.schedule.sent_backwards = !self.schedule.sent_backwards;
+            targets.extend(self.members.neighbours(me, !self.schedule.sent_backwards).next());
         }
         let (keep, more) = (self.config.gossip_to_the_dead, self.config.gossip_nodes - targets.len());
         let fit = |slot: Slot, m: &Member| !targets.contains(&slot) && gets_gossip(now, m, keep);
-        let others = self.members.walk(me, &mut self.schedule.recipient, more, &fit);
-        targets.extend(others);
+        targets.extend(self.members.walk(me, &mut self.schedule.recipient, more, &fit));
         let backlog = self.queue.backlog(PART_OVERHEAD).and(cx.delegate.backlog(PART_OVERHEAD));
-        // Under load the ordinary ticks cannot send all repairs, so these also fill the rest of urgent
-        // datagrams.
+        // Under load the ordinary ticks cannot send all repairs, so these also fill the rest of urgent datagrams.
         let repairs = backlog.in_phase(Some(Phase::Repair)).bytes;
         let sends_all = phase == Phase::Urgent && repairs > self.config.packet_size;
         for target in targets {
@@ -142,17 +134,16 @@ impl Gossip {
             self.send_parts(&to, encoding);
         }
         if phase == Phase::Urgent {
-            self.pacer.sent(now, self.stats.packets_sent - sent_before, self.config.gossip_interval);
+            self.schedule.pacer.sent(now, self.stats.packets_sent - sent_before, self.config.gossip_interval);
         }
     }
 
-    /// Describes the recipient of a datagram to this address. `member` is the member there, if known.
+    /// `member` is the member at this address, if known.
     fn recipient(&self, addr: &Address, member: Option<Slot>) -> Recipient {
-        let lives = |slot: Slot| !self.members[slot].state.is_gone();
-        let there = [Some(self.me), member.filter(|slot| *slot != self.me)];
-        let there = there.into_iter().flatten().filter(|slot| lives(*slot)).count();
-        let others = self.members.present() - there;
-        let counts = others == 0 || member.is_none_or(lives);
+        let is_present = |slot: Slot| !self.members[slot].state.is_gone();
+        let is_peer = member.is_some_and(|slot| slot != self.me && is_present(slot));
+        let others = self.members.present() - usize::from(is_present(self.me)) - usize::from(is_peer);
+        let counts = others == 0 || member.is_none_or(is_present);
         Recipient { peer: Origin::at(addr), others, counts, piggybacked: false, phase: None }
     }
 
@@ -166,19 +157,18 @@ impl Gossip {
     /// Adds broadcasts of the gossip layer and of the layer above to `parts`, up to `limit` bytes.
     fn add_broadcasts(&mut self, cx: &mut Cx<'_>, to: Recipient, limit: usize) {
         let times = self.transmissions();
-        let Self { parts, queue, .. } = self;
         let overhead = PART_OVERHEAD + 1;
-        let waiting = [queue.backlog(PART_OVERHEAD), cx.delegate.backlog(overhead)];
+        let waiting = [self.queue.backlog(PART_OVERHEAD), cx.delegate.backlog(overhead)];
         let waiting = waiting.map(|backlog| backlog.in_phase(to.phase));
         self.fair_share.divide(limit, waiting, |queue_index, room| {
             if queue_index == 0 {
-                return queue.take(to, PART_OVERHEAD, room, times, |m| parts.push(&[m]));
+                return self.queue.take(to, PART_OVERHEAD, room, times, |m| self.parts.push(&[m]));
             }
             let mut used = 0;
             if room > overhead {
                 cx.delegate.broadcasts(to, overhead, room, &mut |m| {
                     used += overhead + m.len();
-                    parts.push(&[&[Kind::User as u8], m]);
+                    self.parts.push(&[&[Kind::User as u8], m]);
                 });
             }
             used
@@ -210,37 +200,31 @@ impl Gossip {
         self.packed = packed;
     }
 
-    fn transmit(&mut self, to: &Peer, payload: &[u8], encoding: Encoding) {
+    fn transmit(&mut self, to: &Peer, payload: &[u8], Encoding { algorithm, checksum }: Encoding) {
         if self.config.require_node_names && to.name().is_empty() {
             self.stats.bad_messages += 1;
             return;
         }
         let mut bytes = self.buffers.pop().unwrap_or_default();
-        let nonce = self.nonce.next(&mut self.rng);
-        let rules = Outbound {
-            label: &self.config.label,
-            key: if self.config.verify_outgoing { self.keyring.primary() } else { None },
-            compress: (self.config.compression && payload.len() >= COMPRESS_MIN)
-                .then_some(encoding.algorithm),
-            checksum: encoding.checksum,
-        };
-        seal_packet(payload, &rules, &nonce, &mut self.compressor, &mut bytes);
+        let key = self.keyring.primary().filter(|_| self.config.verify_outgoing);
+        let compress = (self.config.compression && payload.len() >= COMPRESS_MIN).then_some(algorithm);
+        let rules = Outbound { label: &self.config.label, key, compress, checksum };
+        seal_packet(payload, &rules, &self.nonce.next(&mut self.rng), &mut self.compressor, &mut bytes);
         if bytes.len() > DATAGRAM_MAX {
             self.stats.oversized += 1;
             return;
         }
         self.stats.packets_sent += 1;
         self.stats.udp_sent += bytes.len() as u64;
-        let special = rules.compress.is_some_and(|c| c != Compression::Lzw)
-            || rules.checksum.is_some_and(|c| c != Checksum::Crc32);
-        self.stats.additional_codec_sent += u64::from(special);
+        let is_additional =
+            compress.is_some_and(|c| c != Compression::Lzw) || checksum.is_some_and(|c| c != Checksum::Crc32);
+        self.stats.additional_codec_sent += u64::from(is_additional);
         let Peer { addr, name } = to.clone();
         self.outputs.push_back(Output::Datagram(Transmit { to: addr, node: name, bytes }));
     }
 
     pub(crate) fn send_user(&mut self, to: &Peer, message: &[u8]) {
-        // Use the encoding that every member reads: a message that cannot be read would be lost without
-        // notice.
+        // Use the encoding that every member reads: a message that cannot be read would be lost without notice.
         let encoding = self.find_at(to).map_or(Encoding::COMMON, |slot| self.common_encoding(slot));
         self.send_messages(to, &[&[&[Kind::User as u8], message].concat()], encoding);
     }
@@ -255,7 +239,6 @@ pub(crate) fn gets_gossip(now: Instant, m: &Member, keep: Duration) -> bool {
     }
 }
 
-/// Encodes a message in a new buffer.
 pub(crate) fn encode<'a>(kind: Kind, message: &impl Value<'a>) -> Vec<u8> {
     let mut out = Vec::with_capacity(128);
     swim::put(&mut out, kind, |w| message.write(w));

@@ -1,6 +1,5 @@
-//! Fair division of datagrams between several queues. Thousands of membership changes do not block events,
-//! and a flood of events does not block membership changes. In HashiCorp's Serf, events wait until no
-//! membership change is left.
+//! Fair division of datagrams between several queues. Thousands of membership changes do not block events, and a flood
+//! of events does not block membership changes. In HashiCorp's Serf, events wait until no membership change is left.
 
 use crate::swim::Phase;
 
@@ -9,8 +8,7 @@ use crate::swim::Phase;
 pub struct Backlog {
     /// Bytes of all messages.
     pub bytes: usize,
-    /// Bytes of messages with urgent transmissions left. For these, the next gossip round does not wait for
-    /// the tick.
+    /// Bytes of messages with urgent transmissions left. For these, the next gossip round does not wait for the tick.
     pub urgent: usize,
     /// Bytes of the message that is sent next. The longest one, if several queues are added up.
     pub next: usize,
@@ -56,9 +54,8 @@ impl<const N: usize> Default for FairScheduler<N> {
 }
 
 impl<const N: usize> FairScheduler<N> {
-    /// Divides `limit` bytes between queues with these backlogs, the most important queue first. Calls `take`
-    /// for each queue with its index and the number of bytes it may fill. `take` returns the number of bytes
-    /// it filled.
+    /// Divides `limit` bytes between queues with these backlogs, the most important queue first. Calls `take` for each
+    /// queue with its index and the number of bytes it may fill. `take` returns the number of bytes it filled.
     pub(crate) fn divide(
         &mut self,
         mut limit: usize,

@@ -5,8 +5,8 @@ use crate::swim::{
     AckBatch, Address, Check, Claim, Command, CommandId, Config, ConfigError, Delegate, Departed, Event,
     Exchange, Failure, FairScheduler, INCARNATION_RAISES, Identity, Input, Instant, JoinTask, KeyChange,
     Keyring, KeyringError, META_MAX, Member, Members, Name, Notice, Notification, Origin, Outcome, Output,
-    PART_OVERHEAD, Pacer, Parts, PeerCertificate, Phase, Probe, Quota, REFUTATIONS_ASKED, Reason, Relay, Rng,
-    Severity, Slot, Stats, StreamId, TimeMap, Timer, Topic, TopicLimiter, TransmitQueue, UNPROVEN_BYTES,
+    PART_OVERHEAD, Pacer, Parts, PeerCertificate, Phase, Probe, Quota, REFUTATION_REQUESTS, Reason, Relay,
+    Rng, Severity, Slot, Stats, StreamId, TimeMap, Timer, Topic, TopicLimiter, TransmitQueue, UNPROVEN_BYTES,
     Unverified, gets_gossip, retransmit_limit,
 };
 use crate::wire::Compressor;
@@ -23,21 +23,17 @@ pub struct Gossip {
     pub(crate) departed: Departed,
     pub(crate) me: Slot,
     /// Claims that may raise an incarnation above [`INCARNATION_TRUSTED`](crate::swim::limits::INCARNATION_TRUSTED).
-    pub(crate) incarnation_raises: Quota,
-    /// The same for claims about this node, so that claims about others cannot prevent a refutation.
-    pub(crate) own_incarnation_raises: Quota,
+    /// The second quota is for claims about this node, so that claims about others cannot prevent a refutation.
+    pub(crate) incarnation_raises: [Quota; 2],
     pub(crate) seq: u32,
-    /// Whether the local node has left.
     pub(crate) left: bool,
-    /// The health score of the local node (the local health multiplier of Lifeguard): 0 is healthy. Each point
-    /// extends a probe by one interval.
+    /// The local health multiplier of Lifeguard: 0 is healthy. Each point extends a probe by one interval.
     pub(crate) health: u32,
     pub(crate) queue: TransmitQueue,
     /// Divides datagrams between membership changes and messages of the layer above.
     pub(crate) fair_share: FairScheduler<2>,
     pub(crate) timers: TimeMap<Timer>,
     pub(crate) schedule: Schedule,
-    pub(crate) pacer: Pacer,
     pub(crate) probe: Option<Probe>,
     /// Pings on behalf of other nodes, by sequence number.
     pub(crate) relays: BTreeMap<u32, Relay>,
@@ -58,7 +54,7 @@ pub struct Gossip {
     pub(crate) compressor: Compressor,
     /// Limits the bytes sent to addresses without a known member, beyond the bytes received from them.
     pub(crate) unproven: Quota,
-    pub(crate) refutations_asked: Quota,
+    pub(crate) refutation_requests: Quota,
     pub(crate) acks: AckBatch,
     pub(crate) unpacker: Unpacker,
     // Buffers that are kept to reuse their memory.
@@ -89,11 +85,11 @@ impl<'a> Cx<'a> {
         Self { now, delegate, origin, events, connected_host, certificate, awaits_refutation: false }
     }
 
-    pub(crate) fn notify(&mut self, what: Notification<'_>) {
+    pub(crate) fn notify(&mut self, notification: Notification<'_>) {
         if let Some(events) = &mut self.events {
-            events.extend(what.to_event());
+            events.extend(notification.to_event());
         }
-        self.delegate.notify(self.now, what);
+        self.delegate.notify(self.now, notification);
     }
 
     pub(crate) fn notify_message(&mut self, from: &Address, bytes: &[u8]) {
@@ -103,6 +99,7 @@ impl<'a> Cx<'a> {
 }
 
 type Events = VecDeque<Event>;
+type CommandHandler<C> = fn(&mut Gossip, &mut Cx<'_>, C);
 
 /// The state of the recurring tasks.
 #[derive(Debug, Default)]
@@ -111,8 +108,9 @@ pub(crate) struct Schedule {
     pub(crate) members_at_push_pull: usize,
     /// Random offset of all ticks, so that nodes started together do not act at the same time.
     phase: Instant,
-    /// Number of urgent gossip rounds so far.
-    pub(crate) urgent_rounds: usize,
+    pub(crate) pacer: Pacer,
+    /// Whether the last urgent gossip round went to the previous neighbour in the ring, or to the next one.
+    pub(crate) sent_backwards: bool,
     /// Position of the next gossip recipient ([`Members::walk`]).
     pub(crate) recipient: usize,
     /// Number of probes since members that are long gone were last removed.
@@ -121,9 +119,8 @@ pub(crate) struct Schedule {
     pub(crate) probe_overdue: bool,
 }
 
-/// Generates cipher nonces: eight random bytes and a four-byte counter. The random part changes with each
-/// call of [`Gossip::add_entropy`], and when the counter overflows. Fully random nonces would repeat sooner,
-/// because all nodes of a cluster share one key.
+/// Generates cipher nonces from eight random bytes and a counter. The bytes change with [`Gossip::add_entropy`] and
+/// when the counter overflows. Fully random nonces would repeat sooner, because all nodes share one key.
 #[derive(Debug)]
 pub(crate) struct NonceSource {
     prefix: u64,
@@ -163,24 +160,20 @@ impl Gossip {
         let me = Identity { name, addr, meta: Arc::default(), versions: config.versions() };
         // Insert the local record first: it must exist even if the delegate rejects this node.
         let me = members.insert(Member::new(config.share(me)));
+        // Random, so that attackers cannot guess the numbers and forge acks.
+        let seq = rng.next_u32();
+        let phase = cx.now + rng.duration(config.probe_interval.max(config.gossip_interval));
         let mut machine = Self {
             keyring: Keyring::new(config.keys.iter().cloned()),
             me,
-            incarnation_raises: Quota::new(INCARNATION_RAISES),
-            own_incarnation_raises: Quota::new(INCARNATION_RAISES),
-            // Random, so that attackers cannot guess the numbers and forge acks.
-            seq: rng.next_u32(),
+            incarnation_raises: [INCARNATION_RAISES; 2].map(Quota::new),
+            seq,
             left: false,
             health: 0,
             queue: TransmitQueue::default(),
             fair_share: FairScheduler::default(),
             timers: TimeMap::default(),
-            schedule: Schedule {
-                phase: cx.now + rng.duration(config.probe_interval.max(config.gossip_interval)),
-                recipient: rng.next_u32() as usize,
-                ..Schedule::default()
-            },
-            pacer: Pacer::default(),
+            schedule: Schedule { phase, recipient: rng.next_u32() as usize, ..Schedule::default() },
             probe: None,
             relays: BTreeMap::new(),
             checks: BTreeMap::new(),
@@ -197,7 +190,7 @@ impl Gossip {
             compressor: Compressor::default(),
             departed: Departed::default(),
             unproven: Quota::new(UNPROVEN_BYTES),
-            refutations_asked: Quota::new(REFUTATIONS_ASKED),
+            refutation_requests: Quota::new(REFUTATION_REQUESTS),
             acks: AckBatch::default(),
             unpacker: Unpacker::default(),
             parts: Parts::default(),
@@ -219,13 +212,8 @@ impl Gossip {
         self.run(&mut Cx::new(now, delegate, None), input, Self::command);
     }
 
-    /// Processes one input. `command` runs a command, whose type may belong to the layer above.
-    pub(crate) fn run<C>(
-        &mut self,
-        cx: &mut Cx<'_>,
-        input: Input<'_, C>,
-        command: fn(&mut Self, &mut Cx<'_>, C),
-    ) {
+    /// Processes one input. `handler` runs a command, whose type may belong to the layer above.
+    pub(crate) fn run<C>(&mut self, cx: &mut Cx<'_>, input: Input<'_, C>, handler: CommandHandler<C>) {
         match input {
             Input::Timeout => {
                 while let Some((due, timer, ())) = self.timers.pop_if(|due| due <= cx.now) {
@@ -238,13 +226,12 @@ impl Gossip {
                 self.datagram(cx, &from, bytes);
             }
             Input::Stream { id, event } => self.stream_event(cx, id, event),
-            Input::Command(it) => command(self, cx, it),
+            Input::Command(command) => handler(self, cx, command),
         }
         self.after_input(cx);
     }
 
-    /// Returns the next action for the driver. [`Output::Timeout`] means that there is none until the next
-    /// input.
+    /// See [`crate::swim::Machine::poll`].
     pub fn poll(&mut self) -> Output<Event> {
         self.outputs.pop_front().unwrap_or_else(|| match self.timers.first() {
             Some((due, timer)) => Output::Timeout(Some(due), timer.reason()),
@@ -260,15 +247,7 @@ impl Gossip {
     /// Adds members that the owner knows from elsewhere, without gossip and without notifying the delegate.
     /// Members that this node knows already stay unchanged. Call [`Gossip::wake`] afterwards.
     pub fn add_members(&mut self, members: &[Member]) {
-        self.members.reserve(members.len());
-        for member in members {
-            if self.members.known() < self.config.limits.max_members
-                && self.members.find(member.name.as_bytes()).is_none()
-            {
-                self.members.append(member.clone());
-            }
-        }
-        self.members.sort();
+        self.members.extend(members, self.config.limits.max_members);
         self.schedule.members_at_push_pull = self.members.known();
     }
 
@@ -322,17 +301,14 @@ impl Gossip {
     }
 
     pub(crate) fn my_name(&self) -> Name {
-        self.members[self.me].name.clone()
+        self.config.name.clone()
     }
 
     /// Broadcasts the local node as alive with a new incarnation: at the start, and after a change of its
     /// meta data. Returns the reason as an error if the node's own policy rejects the claim.
     fn announce(&mut self, cx: &mut Cx<'_>, waiter: Option<CommandId>) -> Result<(), String> {
-        let me = &self.members[self.me];
-        let incarnation = me.incarnation.saturating_add(1);
-        let meta = self.config.meta.as_slice().into();
-        let identity = Identity { meta, ..Identity::clone(&me.identity) };
-        let claim = Claim::alive(&identity, incarnation);
+        let identity = Identity { meta: self.config.meta[..].into(), ..Identity::clone(self.local()) };
+        let claim = Claim::alive(&identity, self.local().incarnation.saturating_add(1));
         let result = match cx.delegate.accept_alive(&claim) {
             Ok(()) if self.config.allows(&identity.addr.host) => Ok(()),
             Ok(()) => Err("its address is not in an allowed network".into()),
@@ -340,7 +316,7 @@ impl Gossip {
         };
         match &result {
             Ok(()) => self.set_alive(cx, self.me, &claim, waiter),
-            Err(why) => self.refuse(cx, &claim, why),
+            Err(reason) => self.refuse(cx, &claim, reason),
         }
         result
     }
@@ -348,28 +324,24 @@ impl Gossip {
     pub(crate) fn command(&mut self, cx: &mut Cx<'_>, command: Command) {
         match command {
             Command::Join { id, peers } => self.join(cx, id, peers),
+            Command::Leave { id, .. } if self.left => self.done(id, Outcome::Ok),
             Command::Leave { id, timeout } => {
-                if mem::replace(&mut self.left, true) {
-                    return self.done(id, Outcome::Ok);
-                }
-
+                self.left = true;
                 let (name, incarnation) = (self.my_name(), self.members[self.me].incarnation);
                 let wait = self.has_peers() && !self.members[self.me].state.is_gone();
                 self.dead(cx, incarnation, name.as_bytes(), name.as_bytes(), wait.then_some(id));
                 self.await_broadcast(cx, id, wait, timeout);
             }
+            Command::UpdateMeta { id, meta, .. } if meta.len() > META_MAX => {
+                self.done(id, Outcome::Failed(Failure::MetaTooLong(meta.len())));
+            }
+            Command::UpdateMeta { id, .. } if self.left => self.done(id, Outcome::Failed(Failure::Left)),
             Command::UpdateMeta { id, meta, timeout } => {
-                if meta.len() > META_MAX {
-                    return self.done(id, Outcome::Failed(Failure::MetaTooLong(meta.len())));
-                }
-                if self.left {
-                    return self.done(id, Outcome::Failed(Failure::Left));
-                }
                 let old = mem::replace(&mut self.config.meta, meta);
                 let wait = self.has_peers();
-                if let Err(why) = self.announce(cx, wait.then_some(id)) {
+                if let Err(reason) = self.announce(cx, wait.then_some(id)) {
                     self.config.meta = old;
-                    return self.done(id, Outcome::Failed(Failure::Refused(why)));
+                    return self.done(id, Outcome::Failed(Failure::Refused(reason)));
                 }
                 self.await_broadcast(cx, id, wait, timeout);
             }
@@ -401,8 +373,7 @@ impl Gossip {
     }
 
     pub(crate) fn has_peers(&self) -> bool {
-        let us = usize::from(!self.members[self.me].state.is_gone());
-        self.members.present() > us
+        self.members.present() > usize::from(!self.local().state.is_gone())
     }
 
     fn await_broadcast(&mut self, cx: &Cx<'_>, id: CommandId, wait: bool, timeout: Duration) {
@@ -415,11 +386,17 @@ impl Gossip {
         self.broadcasting.insert(id);
     }
 
+    fn end_broadcast(&mut self, id: CommandId, outcome: Outcome) {
+        if self.broadcasting.remove(&id) {
+            self.timers.cancel(Timer::Command(id));
+            self.done(id, outcome);
+        }
+    }
+
     pub(crate) fn done(&mut self, id: CommandId, outcome: Outcome) {
         self.outputs.push_back(Output::Event(Event::Done { id, outcome }));
     }
 
-    /// Handles a timer that was due at this time.
     fn handle_timer(&mut self, cx: &mut Cx<'_>, due: Instant, timer: Timer) {
         match timer {
             Timer::ProbeTick => self.probe_tick(cx),
@@ -429,9 +406,8 @@ impl Gossip {
             Timer::Relay(seq) => self.relay_timed_out(cx, seq),
             Timer::Check(seq) => self.check_timed_out(cx, seq),
             Timer::Ping(seq) => {
-                if let Some((id, _)) = self.pings.remove(&seq) {
-                    self.done(id, Outcome::Failed(Failure::NoResponse));
-                }
+                let Some((id, _)) = self.pings.remove(&seq) else { return };
+                self.done(id, Outcome::Failed(Failure::NoResponse));
             }
             Timer::Suspicion(slot) => self.suspicion_ended(cx, due, slot),
             Timer::GossipTick => self.gossip_round(cx, Phase::Repair),
@@ -440,23 +416,14 @@ impl Gossip {
             Timer::Verification => self.call_unverified(cx.now),
             Timer::Stream(id) => self.stream_timed_out(cx, id),
             Timer::JoinAgain(id) => self.join_again(cx, id),
-            Timer::Command(id) => {
-                if self.broadcasting.remove(&id) {
-                    self.done(id, Outcome::Failed(Failure::Timeout));
-                }
-            }
+            Timer::Command(id) => self.end_broadcast(id, Outcome::Failed(Failure::Timeout)),
         }
     }
 
-    /// Runs after every call. Completes commands whose broadcast is finished, and sets or cancels the
-    /// recurring timers.
+    /// Runs after every call. Completes commands whose broadcast is finished, and sets or cancels the recurring timers.
     fn after_input(&mut self, cx: &mut Cx<'_>) {
-        let finished: Vec<CommandId> = self.queue.finished().collect();
-        for id in finished {
-            if self.broadcasting.remove(&id) {
-                self.timers.cancel(Timer::Command(id));
-                self.done(id, Outcome::Ok);
-            }
+        for id in self.queue.finished().collect::<Vec<_>>() {
+            self.end_broadcast(id, Outcome::Ok);
         }
         let (now, has_others) = (cx.now, self.members.known() > 1);
         let interval = self.config.probe_interval;
@@ -478,8 +445,7 @@ impl Gossip {
         }
     }
 
-    /// Sets the timer of a recurring task if there is work for it, and cancels it otherwise. Ticks are
-    /// multiples of the interval, shifted by the phase of this node.
+    /// Sets a recurring timer to the next multiple of `interval`, shifted by this node's phase, or cancels it.
     fn set_tick(&mut self, now: Instant, timer: Timer, interval: Duration, has_work: bool) {
         if !has_work {
             self.timers.cancel(timer);
@@ -497,19 +463,17 @@ impl Gossip {
         let changes = self.queue.backlog(PART_OVERHEAD);
         let urgent = changes.and(cx.delegate.backlog(PART_OVERHEAD)).urgent;
         if urgent == 0 {
-            self.timers.cancel(Timer::UrgentGossip);
-            return;
+            return self.timers.cancel(Timer::UrgentGossip);
         }
         // Membership changes do not wait for credit (`pacing.rs`). If the queue never empties, some members
         // miss a join until the next push/pull.
         let needs_credit = changes.urgent == 0 && urgent < self.config.packet_size;
-        let due = self.pacer.next_round(self.config.gossip_pause, needs_credit).max(cx.now);
+        let due = self.schedule.pacer.next_round(self.config.gossip_pause, needs_credit).max(cx.now);
         if self.timers.get(&Timer::UrgentGossip).is_none_or(|(set, ())| set > due) {
             self.timers.set(Timer::UrgentGossip, due);
         }
     }
 
-    /// The number of transmissions of each message.
     pub(crate) fn transmissions(&self) -> u32 {
         retransmit_limit(self.config.retransmit_mult, self.members.known())
     }
@@ -531,32 +495,29 @@ impl Gossip {
     }
 
     pub(crate) fn set_push_pull(&mut self, from: Instant) {
-        let interval = self.config.push_pull_interval;
-        let wait = interval.saturating_mul(push_pull_scale(self.members.known()));
+        let wait = self.config.push_pull_interval.saturating_mul(push_pull_scale(self.members.known()));
         self.timers.set(Timer::PushPull, from + wait);
     }
 
     fn can_gossip(&self, now: Instant) -> bool {
-        if self.config.gossip_interval.is_zero() || self.config.gossip_nodes == 0 {
-            return false;
-        }
-        let (me, keep) = (self.local(), self.config.gossip_to_the_dead);
-        self.has_peers() || self.members.iter().any(|m| m.name != me.name && gets_gossip(now, m, keep))
+        let Config { name, gossip_interval, gossip_nodes, gossip_to_the_dead, .. } = &self.config;
+        let is_recipient = |m: &Member| m.name != *name && gets_gossip(now, m, *gossip_to_the_dead);
+        let is_enabled = !gossip_interval.is_zero() && *gossip_nodes > 0;
+        is_enabled && (self.has_peers() || self.members.iter().any(is_recipient))
     }
 
     /// Emits a notice, unless the rate limit of its topic is exceeded.
     pub(crate) fn notice(&mut self, now: Instant, level: Severity, topic: Topic, text: fmt::Arguments<'_>) {
-        let notice =
-            self.limiter.admit(now, topic).map(|suppressed| Notice::new(level, topic, text, suppressed));
-        self.stats.notices_suppressed += u64::from(notice.is_none());
+        let suppressed = self.limiter.admit(now, topic);
+        self.stats.notices_suppressed += u64::from(suppressed.is_none());
+        let notice = suppressed.map(|suppressed| Notice::new(level, topic, text, suppressed));
         self.outputs.extend(notice.map(|notice| Output::Event(Event::Notice(notice))));
     }
 
     /// Warns about a public address without encryption. Encryption is off by default, as in HashiCorp's Serf.
     fn warn_of_exposure(&mut self, now: Instant) {
-        let public = self.config.advertise.host.ip().is_some_and(crate::swim::limits::is_public);
-        if public && self.keyring.is_empty() {
-            let addr = self.config.advertise.clone();
+        let addr = self.config.advertise.clone();
+        if self.keyring.is_empty() && addr.host.ip().is_some_and(crate::swim::limits::is_public) {
             let text = format_args!(
                 "advertising the public address {addr} without encryption: any host can read and change \
                      the membership; set an encryption key"
@@ -569,8 +530,7 @@ impl Gossip {
 /// See [`Gossip::push_pull_after_growth`]. Gossip reaches all members of very small clusters directly.
 const GROWTH_MIN: usize = 2;
 
-/// The factor by which a cluster of `n` nodes extends the time between push/pulls: 1 for up to 32 nodes, and
-/// 1 more for each doubling beyond that.
+/// The factor of the time between push/pulls for `n` nodes: 1 for up to 32, and 1 more for each doubling.
 pub fn push_pull_scale(n: usize) -> u32 {
     1 + n.div_ceil(32).next_power_of_two().ilog2()
 }

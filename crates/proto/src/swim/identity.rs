@@ -1,19 +1,19 @@
-//! Names, addresses and announcements of nodes. Names and addresses are opaque bytes, stored exactly as
-//! received.
+//! Names, addresses and announcements of nodes. Names and addresses are opaque bytes, stored exactly as received.
 
 use core::borrow::Borrow;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use derive_more::{AsRef, Debug, From};
 
 use crate::prelude::*;
 
 /// The name of a node: bytes, usually text, that are compared and forwarded verbatim. Cloning does not copy
 /// them. Bytes that are not UTF-8 are shown as U+FFFD.
-#[derive(
-    Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Display, derive_more::Debug, derive_more::AsRef,
-)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Display, Debug, AsRef, From)]
 #[display("{}", String::from_utf8_lossy(_0))]
 #[debug("\"{self}\"")]
 #[as_ref([u8])]
+#[from(&[u8])]
 pub struct Name(Arc<[u8]>);
 
 impl Name {
@@ -26,12 +26,6 @@ impl Name {
 impl From<&str> for Name {
     fn from(text: &str) -> Self {
         Self(text.as_bytes().into())
-    }
-}
-
-impl From<&[u8]> for Name {
-    fn from(bytes: &[u8]) -> Self {
-        Self(bytes.into())
     }
 }
 
@@ -72,8 +66,7 @@ impl fmt::Display for LoggedName<'_> {
     }
 }
 
-/// The host of an address. Peers compare it byte by byte: the 4-byte and the 16-byte form of an IPv4 address
-/// are different hosts.
+/// The host of an address. Peers compare bytes: the 4-byte and the 16-byte form of an IPv4 address are different.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Host {
     /// Four bytes: IPv4.
@@ -93,8 +86,7 @@ pub struct Identity {
     pub addr: Address,
     /// The meta data of the node: opaque bytes of the layer above.
     pub meta: Arc<[u8]>,
-    /// Protocol versions: minimum, maximum and current version of the gossip protocol, then of the layer
-    /// above.
+    /// Protocol versions: minimum, maximum and current version of the gossip protocol, then of the layer above.
     pub versions: [u8; 6],
 }
 
@@ -112,7 +104,7 @@ pub trait Interner: fmt::Debug + Send + Sync {
 }
 
 /// The address of a node: a host and a port.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[debug("{self}")]
 pub struct Address {
     /// The host.

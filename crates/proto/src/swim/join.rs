@@ -6,13 +6,11 @@ use crate::swim::{Address, CommandId, Cx, ExchangeError, Gossip, Instant, Outcom
 /// Peers that one join contacts at the same time, so that an unreachable address delays the others little.
 const JOIN_WIDTH: usize = 8;
 
-/// A join in progress.
 #[derive(Debug, Default)]
 pub(crate) struct JoinTask {
     pub(crate) waiting: VecDeque<Peer>,
     pub(crate) active: usize,
-    /// The peer of the second state exchange, and the start of its first exchange. See
-    /// [`Gossip::join_again`].
+    /// The peer of the second state exchange, and the start of its first exchange. See [`Gossip::join_again`].
     pub(crate) second: Option<(Peer, Instant)>,
     pub(crate) contacted: Vec<Address>,
     pub(crate) failed: Vec<(Address, ExchangeError)>,
@@ -50,9 +48,8 @@ impl Gossip {
         }
     }
 
-    /// Exchanges states with a peer a second time. After a long partition, each side has recorded the other's
-    /// members as dead and asks them to refute that. The first exchange ends before the refutations arrive,
-    /// so it adds no members.
+    /// Exchanges states with a peer a second time. After a long partition, each side lists the other's members as dead
+    /// and asks them to refute that. The first exchange ends before the refutations arrive, and adds no members.
     pub(crate) fn join_again(&mut self, cx: &mut Cx<'_>, id: CommandId) {
         if let Some((peer, began)) = self.joins.get(&id).and_then(|task| task.second.clone()) {
             self.push_pull(cx, peer, Purpose::Join(id), began);

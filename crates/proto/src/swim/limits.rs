@@ -20,32 +20,28 @@ pub(crate) const INCARNATION_RAISES: u32 = 4;
 /// accusation, which both contain the name, must fit into one datagram.
 pub(crate) const CLAIM_MAX: usize = 16 << 10;
 
-/// Members that releases of Serf can announce have fewer bytes than this in name, meta data and address
-/// together.
+/// Members that releases of Serf can announce have fewer bytes than this in name, meta data and address together.
 pub(crate) const USUAL_CLAIM_MAX: usize = 1 << 10;
 
-/// Maximum number of bytes for all members above [`USUAL_CLAIM_MAX`] together. HashiCorp's Serf accepts such
-/// members, so a few are accepted here, too. Without a limit they would fill the memory, and make states
-/// larger than peers accept.
+/// Maximum total size of the members above [`USUAL_CLAIM_MAX`], in bytes. HashiCorp's Serf accepts such members, so
+/// this node accepts a few. More would fill the memory, and make states larger than peers accept.
 pub(crate) const OVERSIZED_MAX: usize = 64 << 10;
 
 /// Maximum length of an accuser's name, in bytes. A suspicion stores the names of its accusers.
 pub(crate) const ACCUSER_MAX: usize = 512;
 
-/// How long the incarnation of a member that left or died is stored. Serf lists such members for the same
-/// time.
+/// How long the incarnation of a member that left or died is stored. Serf lists such members for the same time.
 const DEPARTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// Maximum number of stored members that left or died. The oldest entry is dropped first.
 const DEPARTED_MAX: usize = 1 << 16;
 
-/// Bytes per second that all addresses without a known member get beyond the bytes they sent. The source
-/// address of a datagram is easily forged: without this limit, an attacker could amplify traffic to a third
-/// party.
+/// Bytes per second that all addresses without a known member get beyond the bytes they sent. The source address of a
+/// datagram is easily forged: without this limit, an attacker could amplify traffic to a third party.
 pub(crate) const UNPROVEN_BYTES: u32 = 256;
 
 /// Maximum number of requests per second to refute a stored state, for nodes whose address is not proven.
-pub(crate) const REFUTATIONS_ASKED: u32 = 16;
+pub(crate) const REFUTATION_REQUESTS: u32 = 16;
 
 /// Hosts without a known member share one 64th of [`crate::swim::Limits::max_stream_bytes`]: 2 MiB by default.
 pub(crate) const UNKNOWN_HOSTS_PART: usize = 64;
@@ -79,15 +75,13 @@ impl Quota {
     }
 }
 
-/// The last incarnations of members that left or died and are no longer in the table. Without them an old
-/// claim would bring such a member back: a replayed message, or a claim from a virtual machine that was
-/// suspended.
+/// The last incarnations of members that left or died and are no longer in the table. Without them an old claim would
+/// bring such a member back: a replayed message, or a claim from a virtual machine that was suspended.
 #[derive(Debug, Default)]
 pub(crate) struct Departed(TimeMap<Name, u32>);
 
 impl Departed {
-    /// Stores a member that left or died. Names longer than [`ACCUSER_MAX`] are ignored: they come from false
-    /// claims and would only fill the memory.
+    /// Ignores names longer than [`ACCUSER_MAX`]: they come from false claims and would only fill the memory.
     pub(crate) fn insert(&mut self, now: Instant, name: Name, incarnation: u32) {
         if name.as_bytes().len() <= ACCUSER_MAX {
             self.0.insert(name, now, incarnation);
@@ -99,7 +93,7 @@ impl Departed {
 
     /// Returns the last incarnation of a member that left or died within [`DEPARTED_FOR`].
     pub(crate) fn get(&self, now: Instant, name: &[u8]) -> Option<u32> {
-        self.0.get(name).filter(|(since, _)| now.since(*since) <= DEPARTED_FOR).map(|(_, it)| *it)
+        self.0.get(name).filter(|(since, _)| now.since(*since) <= DEPARTED_FOR).map(|(_, last)| *last)
     }
 
     pub(crate) fn remove(&mut self, name: &[u8]) {
@@ -111,9 +105,8 @@ impl Departed {
 pub(crate) fn is_public(ip: IpAddr) -> bool {
     let is_special = match ip {
         IpAddr::V4(ip) => {
-            let is_reserved =
-                matches!(ip.octets(), [100, 64..128, ..] | [198, 18 | 19, ..] | [240..=255, ..]);
-            is_reserved || ip.is_private() || ip.is_link_local() || ip.is_documentation()
+            let is_unrouted = ip.is_private() || ip.is_link_local() || ip.is_documentation();
+            is_unrouted || matches!(ip.octets(), [100, 64..128, ..] | [198, 18 | 19, ..] | [240..=255, ..])
         }
         IpAddr::V6(ip) => {
             ip.is_unique_local() || ip.is_unicast_link_local() || matches!(ip.segments(), [0x2001, 0xdb8, ..])

@@ -68,8 +68,7 @@ pub struct LogLimiter {
 }
 
 impl LogLimiter {
-    /// Allows at most `max` lines within 10 seconds. Returns what the line must report about suppressed ones,
-    /// or `None` if it is suppressed itself.
+    /// Allows `max` lines within 10 seconds. Returns the line's remark about suppressed ones, or `None` to suppress it.
     pub fn admit(&mut self, now: Instant, max: u32) -> Option<Suppressed> {
         if now.since(self.began) >= WINDOW {
             self.began = now;
@@ -89,8 +88,7 @@ impl LogLimiter {
 pub struct Suppressed {
     /// Number of lines that were suppressed before this one.
     pub suppressed: u64,
-    /// Whether the next lines will be suppressed. The line announces this, so that silence is not mistaken
-    /// for the end of the problem.
+    /// Whether the next lines are suppressed. Announced so that silence is not mistaken for the end of the problem.
     pub last: bool,
 }
 

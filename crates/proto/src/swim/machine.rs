@@ -19,13 +19,11 @@ pub trait Machine {
     /// Processes one input. `now` must never decrease between calls.
     fn handle(&mut self, now: Instant, input: Input<'_, Self::Command>);
 
-    /// Returns the next action for the driver. [`Output::Timeout`] means that there is none until the next
-    /// input.
+    /// Returns the next action for the driver. [`Output::Timeout`] means that there is none until the next input.
     fn poll(&mut self) -> Output<Self::Event>;
 
-    /// Takes 8 bytes of randomness from the operating system, for the nonces of the cipher. A driver should
-    /// call this each time it wakes up. Then the copies of a running virtual machine do not use the same
-    /// nonces.
+    /// Takes 8 bytes of randomness from the operating system, for the nonces of the cipher. A driver should call this
+    /// each time it wakes up. Then the copies of a running virtual machine do not use the same nonces.
     fn add_entropy(&mut self, _random: [u8; 8]) {}
 
     /// Takes back the buffer of a sent datagram, which saves an allocation. Optional.
@@ -86,8 +84,7 @@ pub enum StreamEvent<'a> {
     Accepted { from: Address },
     /// A dialled stream is connected.
     Connected,
-    /// The peer presented this certificate. Reported before the first [`StreamEvent::Data`], and only by
-    /// transports with certificates.
+    /// The peer presented this certificate. Only some transports report it, before the first [`StreamEvent::Data`].
     Certificate(Arc<dyn PeerCertificate>),
     /// Bytes were received.
     Data(&'a [u8]),
@@ -101,8 +98,7 @@ pub enum StreamEvent<'a> {
     Refused(String),
 }
 
-/// An action on a stream. Every stream ends with `Close` or `Abort`, or with [`StreamEvent::Failed`] or
-/// [`StreamEvent::Refused`].
+/// An action on a stream. Every stream ends with `Close`, `Abort`, [`StreamEvent::Failed`] or [`StreamEvent::Refused`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum StreamAction {

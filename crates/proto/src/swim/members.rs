@@ -3,8 +3,7 @@
 //! The ring orders the members by a hash of their names, which is the same on every node. So all nodes agree
 //! on each member's neighbours, and nodes that choose a member at the same time can choose different ones.
 //!
-//! The table holds every known member. Dead members and members that left stay until they are forgotten. The
-//! rules for state changes are in `state.rs`.
+//! Members that died or left stay until they are forgotten. The rules for state changes are in `state.rs`.
 
 use core::hash::BuildHasher;
 use core::ops::{Index, IndexMut};
@@ -33,18 +32,16 @@ pub enum State {
 impl State {
     /// Converts the number used on the wire. Returns `None` if it is unknown.
     pub fn from_wire(state: i64) -> Option<Self> {
-        [Self::Alive, Self::Suspect, Self::Dead, Self::Left].into_iter().find(|it| *it as i64 == state)
+        [Self::Alive, Self::Suspect, Self::Dead, Self::Left].into_iter().find(|known| *known as i64 == state)
     }
 
     /// Whether the member is dead or has left.
-    #[must_use]
     pub fn is_gone(self) -> bool {
         matches!(self, Self::Dead | Self::Left)
     }
 }
 
-/// A member as this node knows it. Dereferences to the [`Identity`] that the member announced, so
-/// `member.name` works.
+/// A member as this node knows it. Dereferences to the [`Identity`] that the member announced, so `member.name` works.
 #[derive(Debug, Clone, Deref)]
 pub struct Member {
     /// The name, address, meta data and versions that the member announced. Cheap to clone.
@@ -57,8 +54,7 @@ pub struct Member {
     /// Compression and checksums that the member supports beyond HashiCorp's Serf, as it last reported. Empty
     /// unless this node asked for them.
     pub codecs: Codecs,
-    /// When the state last changed. `None` for a record that has not changed since it was added; such a
-    /// record counts as infinitely old.
+    /// When the state last changed. `None` if it never has; such a record counts as infinitely old.
     pub since: Option<Instant>,
 }
 
@@ -74,7 +70,7 @@ impl Member {
 }
 
 /// The index of a member in the table. Valid until the member is forgotten.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Slot(u32);
 
 fn ring_hash(name: &[u8]) -> u32 {
@@ -89,11 +85,9 @@ fn ring_hash(name: &[u8]) -> u32 {
 #[derive(Debug, Default)]
 pub struct Members {
     slots: Slab<Member>,
-    /// Kept outside the slots, since few members are suspected.
+    // Kept outside the slots, since few members have them.
     pub(crate) suspicions: BTreeMap<Slot, Suspicion>,
-    /// Kept outside the slots, since a node knows the stream ports of few members.
     pub(crate) stream_ports: BTreeMap<Slot, StreamPort>,
-
     ring: Vec<Slot>,
     by_name: HashTable<Slot>,
     /// Index by host. Built on first use: when a limit is reached, or when streams hold many bytes.
@@ -147,8 +141,7 @@ impl Members {
         self.by_host = Some(by_host);
     }
 
-    /// Whether a member that is not gone has this host. Returns false if the index is missing; see
-    /// [`Members::index_hosts`].
+    /// Whether a member that is not gone has this host. Always false without [`Members::index_hosts`].
     pub(crate) fn has_host(&self, addr: &Address) -> bool {
         let hash = self.hasher.hash_one(addr.host.ip());
         let is_here = |slot: &Slot| !self[*slot].state.is_gone() && self[*slot].addr.same_host(addr);
@@ -186,24 +179,31 @@ impl Members {
         self.ring.iter().map(|slot| &self[*slot])
     }
 
-    /// Reserves space for `more` members.
-    pub(crate) fn reserve(&mut self, more: usize) {
+    /// Adds the unknown ones of `members`, until `max` are known. Sorts the ring only once.
+    pub(crate) fn extend(&mut self, members: &[Member], max: usize) {
+        let more = members.len();
         self.slots.reserve_exact(more);
         self.ring.reserve_exact(more);
         self.by_name.reserve(more, |slot| self.hasher.hash_one(self.slots[slot.0 as usize].name.as_bytes()));
+        let mut ring = mem::take(&mut self.ring);
+        for member in members {
+            if ring.len() < max && self.find(member.name.as_bytes()).is_none() {
+                ring.push(self.store(member.clone()));
+            }
+        }
+        ring.sort_by_cached_key(|slot| self.ring_key(*slot));
+        self.ring = ring;
     }
 
     /// Adds a member at its position in the ring.
     pub(crate) fn insert(&mut self, member: Member) -> Slot {
-        let slot = self.append(member);
-        self.ring.pop();
-        let at = self.position(slot);
-        self.ring.insert(at, slot);
+        let slot = self.store(member);
+        self.ring.insert(self.position(slot), slot);
         slot
     }
 
-    /// Adds a member at the end of the ring. After adding many members this way, call [`Members::sort`] once.
-    pub(crate) fn append(&mut self, member: Member) -> Slot {
+    /// Adds a member to the slots and the indexes, but not to the ring.
+    fn store(&mut self, member: Member) -> Slot {
         self.counts[member.state as usize] += 1;
         self.oversized += oversized(&member.identity);
         let slot = Slot(self.slots.insert(member) as u32);
@@ -213,36 +213,25 @@ impl Members {
             let hash = |slot: &Slot| self.hasher.hash_one(self.slots[slot.0 as usize].addr.host.ip());
             by_host.insert_unique(hash(&slot), slot, hash);
         }
-        self.ring.push(slot);
         slot
-    }
-
-    /// Sorts the ring after calls of [`Members::append`].
-    pub(crate) fn sort(&mut self) {
-        let mut ring = mem::take(&mut self.ring);
-        ring.sort_by_cached_key(|slot| self.ring_key(*slot));
-        self.ring = ring;
     }
 
     /// Sets the state of a member. If the state changes, `since` is set to `at`.
     pub(crate) fn set_state(&mut self, slot: Slot, state: State, at: Instant) {
-        let member = &mut self[slot];
-        if member.state == state {
-            return;
+        let old = mem::replace(&mut self[slot].state, state);
+        if old != state {
+            self[slot].since = Some(at);
+            self.counts[old as usize] -= 1;
+            self.counts[state as usize] += 1;
         }
-        let was = mem::replace(&mut member.state, state);
-        member.since = Some(at);
-        self.counts[was as usize] -= 1;
-        self.counts[state as usize] += 1;
     }
 
-    /// Removes the members for which `forget` returns true.
     pub(crate) fn forget(&mut self, mut forget: impl FnMut(&Member) -> bool) {
-        for slot in self.ring.extract_if(.., |slot| forget(&self.slots[slot.0 as usize])).collect::<Vec<_>>()
-        {
+        let forgotten = self.ring.extract_if(.., |slot| forget(&self.slots[slot.0 as usize]));
+        for slot in forgotten.collect::<Vec<_>>() {
             let member = self.slots.remove(slot.0 as usize);
             let hash = self.hasher.hash_one(member.name.as_bytes());
-            if let Ok(entry) = self.by_name.find_entry(hash, |it| *it == slot) {
+            if let Ok(entry) = self.by_name.find_entry(hash, |other| *other == slot) {
                 entry.remove();
             }
             self.suspicions.remove(&slot);
@@ -253,8 +242,7 @@ impl Members {
         }
     }
 
-    /// Iterates over the other members that are not gone, starting next to `from` in the ring. Goes forwards if
-    /// `after` is true, else backwards.
+    /// The other members that are not gone, by their distance from `from` in the ring: forwards if `after`.
     pub(crate) fn neighbours(&self, from: Slot, after: bool) -> impl Iterator<Item = Slot> {
         let (n, at) = (self.ring.len(), self.position(from));
         let positions = (1..n).map(move |distance| if after { at + distance } else { at + n - distance });
@@ -272,19 +260,12 @@ impl Members {
         let first = (others as f64 * 0.618) as usize;
         let step = (first.max(1)..=others).find(|step| gcd(*step, others) == 1).unwrap_or(1);
         let at = self.position(from);
-        let mut found = Vec::new();
-        for _ in 0..others {
-            if found.len() >= k {
-                break;
-            }
+        let sequence = (0..others).map(|_| {
             let distance = 1 + (*cursor % others) * step % others;
             *cursor = cursor.wrapping_add(1);
-            let slot = self.ring[(at + distance) % (others + 1)];
-            if fit(slot, &self[slot]) {
-                found.push(slot);
-            }
-        }
-        found
+            self.ring[(at + distance) % (others + 1)]
+        });
+        sequence.filter(|slot| fit(*slot, &self[*slot])).take(k).collect()
     }
 
     /// Like [`Members::walk`], from a random position.
@@ -298,8 +279,8 @@ impl Members {
     }
 
     fn position(&self, slot: Slot) -> usize {
-        let ring_key = self.ring_key(slot);
-        self.ring.partition_point(|other| self.ring_key(*other) < ring_key)
+        let key = self.ring_key(slot);
+        self.ring.partition_point(|other| self.ring_key(*other) < key)
     }
 }
 
@@ -399,10 +380,7 @@ mod tests {
     fn ring_order_is_independent_of_insertion_order() {
         let (members, _) = table(20);
         let mut reversed = Members::new(2);
-        (0..20).rev().for_each(|i| {
-            reversed.append(member(i, State::Alive));
-        });
-        reversed.sort();
+        reversed.extend(&(0..20).rev().map(|i| member(i, State::Alive)).collect::<Vec<_>>(), 20);
         assert_eq!(names(&members), names(&reversed));
     }
 

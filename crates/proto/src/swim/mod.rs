@@ -1,5 +1,4 @@
-//! SWIM gossip membership with the Lifeguard extensions, as a state machine without I/O. Wire-compatible with
-//! HashiCorp's Serf.
+//! SWIM membership with the Lifeguard extensions, as a state machine without I/O. Compatible with HashiCorp's Serf.
 //!
 //! A [`Gossip`] opens no socket, reads no clock, spawns no task and takes its randomness from a seed. See
 //! [`machine`] for the two calls that run it. [`Membership`] is a complete machine for programs that need
@@ -64,19 +63,19 @@ pub use time::Instant;
 
 // Internal names, for the other modules.
 use codecs::Encoding;
+use command::ExchangeResult;
 use crash::{Check, StreamPort};
 use dissemination::{PART_OVERHEAD, Parts, encode, gets_gossip};
 pub(crate) use gossip::Cx;
 use join::JoinTask;
 use limits::{
     ACCUSER_MAX, CLAIM_MAX, Departed, INCARNATION_RAISES, INCARNATION_STEP, INCARNATION_TRUSTED,
-    OVERSIZED_MAX, REFUTATIONS_ASKED, UNKNOWN_HOSTS_PART, UNPROVEN_BYTES, USUAL_CLAIM_MAX,
+    OVERSIZED_MAX, REFUTATION_REQUESTS, UNKNOWN_HOSTS_PART, UNPROVEN_BYTES, USUAL_CLAIM_MAX,
 };
 use origin::fnv1a;
 use pacing::Pacer;
 use peer_certificate::Unverified;
 use probe::{AckBatch, Probe, Relay};
-
 use state::accusation;
 use stream::{Exchange, Purpose};
 use stream_limit::stream_to_close;

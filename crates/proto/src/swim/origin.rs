@@ -34,14 +34,12 @@ pub(crate) fn fnv1a<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
 pub struct Recipient {
     /// The recipient's address. Messages that came from it are not sent to it.
     pub peer: Origin,
-    /// Number of other members that are not gone. If it is 0, messages that came from the recipient are
-    /// finished.
+    /// Number of other members that are not gone. If it is 0, messages that came from the recipient are finished.
     pub others: usize,
     /// Whether messages sent to it count as transmitted. False for a dead member while others are alive: it
     /// gets gossip so that it can refute, but most likely does not receive it.
     pub counts: bool,
-    /// Whether the messages are piggybacked on a ping or an ack. Gossip rounds choose different recipients by
-    /// themselves.
+    /// Whether the messages are piggybacked on a ping or an ack. Gossip rounds vary their recipients by themselves.
     pub piggybacked: bool,
     /// The messages to send. `None` for all.
     pub phase: Option<Phase>,

@@ -12,8 +12,7 @@ use crate::swim::Instant;
 const PARTIAL_PER_SECOND: u32 = 120;
 /// The most credit that accumulates while idle, as time at [`PARTIAL_PER_SECOND`]: 60 datagrams.
 const CREDIT: Duration = Duration::from_millis(500);
-/// Shortest time between two rounds without credit. Rounds of three datagrams then send at most 500 per
-/// second.
+/// Shortest time between two rounds without credit. Rounds of three datagrams then send at most 500 per second.
 const ROUND_PAUSE: Duration = Duration::from_millis(6);
 
 /// Decides when urgent gossip rounds start.

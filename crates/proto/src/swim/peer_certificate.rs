@@ -24,10 +24,8 @@ const CALLS_MAX: usize = 32;
 /// Maximum number of claims that wait for a call or a retry. A joining node learns at most this many members
 /// from its first peer, and the others from later push/pulls.
 const CLAIMS_MAX: usize = 16_384;
-/// Maximum number of calls for one claim. The pause between them starts at twice the probe interval, and
-/// doubles.
+/// Maximum number of calls for one claim. The pause between them starts at twice the probe interval, and doubles.
 const ATTEMPTS_MAX: u32 = 4;
-
 /// Minimum time for which a failed call keeps its place, whatever the probe interval is.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 
@@ -37,7 +35,6 @@ pub trait PeerCertificate: fmt::Debug + Send + Sync {
     fn carries(&self, name: &[u8]) -> bool;
 }
 
-/// The name and the address in a claim.
 type Subject = (Name, Address);
 
 /// Claims of peers about other nodes that are not verified yet.
@@ -48,8 +45,7 @@ pub(crate) struct Unverified {
     waiting: BTreeSet<(Rank, Subject)>,
     /// Claims whose last call failed, ordered by the time of the next attempt.
     paused: TimeMap<Subject>,
-    /// Number of calls in progress.
-    calls: usize,
+    active_calls: usize,
     /// When the places of failed calls become free, in ascending order.
     reserved_until: VecDeque<Instant>,
     /// The number of claims of each peer.
@@ -72,31 +68,18 @@ struct UnverifiedClaim {
 }
 
 impl Unverified {
-    fn insert(&mut self, subject: Subject, identity: Identity, incarnation: u32, origin: Origin) {
-        let per_peer = self.per_peer.entry(origin.0).or_default();
-        let rank = (*per_peer, self.count);
-        *per_peer += 1;
-        self.count += 1;
-        let claim = UnverifiedClaim { identity, incarnation, origin, rank, failures: 0 };
-        self.claims.insert(subject.clone(), claim);
-        self.waiting.insert((rank, subject));
-    }
-
     fn remove(&mut self, subject: &Subject) -> Option<UnverifiedClaim> {
         let claim = self.claims.remove(subject)?;
         self.paused.remove(subject);
         self.waiting.remove(&(claim.rank, subject.clone()));
-        if let Some(per_peer) = self.per_peer.get_mut(&claim.origin.0) {
-            *per_peer -= 1;
-            if *per_peer == 0 {
-                self.per_peer.remove(&claim.origin.0);
-            }
+        match self.per_peer.get_mut(&claim.origin.0) {
+            Some(claims @ 2..) => *claims -= 1,
+            _ => drop(self.per_peer.remove(&claim.origin.0)),
         }
         Some(claim)
     }
 
-    /// Drops a claim if there are too many: one whose call failed, or else one of the peer with the most
-    /// claims.
+    /// Drops a claim if there are too many: one whose call failed, or else one of the peer with the most claims.
     fn make_room(&mut self) -> bool {
         if self.claims.len() < CLAIMS_MAX {
             return false;
@@ -112,7 +95,7 @@ impl Unverified {
             self.waiting.extend(self.claims.get(&subject).map(|claim| (claim.rank, subject)));
         }
         while self.reserved_until.pop_front_if(|until| *until <= now).is_some() {}
-        if self.calls + self.reserved_until.len() >= CALLS_MAX {
+        if self.active_calls + self.reserved_until.len() >= CALLS_MAX {
             return None;
         }
         self.waiting.pop_first().map(|(_, subject)| subject)
@@ -138,8 +121,7 @@ impl Unverified {
 }
 
 impl Cx<'_> {
-    /// Whether the peer may make claims for the node of this name. Always true for connections without a
-    /// certificate.
+    /// Whether the peer may make claims for the node of this name. Always true for connections without a certificate.
     pub(crate) fn may_claim_for(&self, name: &[u8]) -> bool {
         self.certificate.as_ref().is_none_or(|certificate| certificate.carries(name))
     }
@@ -178,7 +160,14 @@ impl Gossip {
             return;
         }
         self.stats.unverified_claims += u64::from(self.unverified.make_room());
-        self.unverified.insert(subject, identity, claim.incarnation, cx.origin);
+        let Unverified { claims, waiting, per_peer, count, .. } = &mut self.unverified;
+        let (incarnation, origin) = (claim.incarnation, cx.origin);
+        let per_peer = per_peer.entry(origin.0).or_default();
+        let rank = (*per_peer, *count);
+        *per_peer += 1;
+        *count += 1;
+        claims.insert(subject.clone(), UnverifiedClaim { identity, incarnation, origin, rank, failures: 0 });
+        waiting.insert((rank, subject));
         self.call_unverified(cx.now);
     }
 
@@ -187,7 +176,7 @@ impl Gossip {
         while let Some((name, addr)) = self.unverified.next(now) {
             let peer = Peer { addr, name: Some(name) };
             self.stream_ping(now, peer, Purpose::Verify, now + self.config.stream_timeout);
-            self.unverified.calls += 1;
+            self.unverified.active_calls += 1;
         }
         match self.unverified.due() {
             Some(due) => self.timers.set(Timer::Verification, due.max(now)),
@@ -197,10 +186,10 @@ impl Gossip {
 
     /// Handles the end of a call. Its claim is accepted, or called again later.
     pub(crate) fn call_ended(&mut self, cx: &mut Cx<'_>, peer: &Peer, answered: bool) {
-        self.unverified.calls -= 1;
-        let Some(name) = &peer.name else { return };
-        let subject = (name.clone(), peer.addr.clone());
-        if answered && cx.is_certified(subject.0.as_bytes()) {
+        self.unverified.active_calls -= 1;
+        let Peer { addr, name: Some(name) } = peer else { return };
+        let subject = (name.clone(), addr.clone());
+        if answered && cx.is_certified(name.as_bytes()) {
             if let Some(claim) = self.unverified.remove(&subject) {
                 cx.origin = claim.origin;
                 self.alive(cx, &Claim::alive(&claim.identity, claim.incarnation));
@@ -208,15 +197,14 @@ impl Gossip {
         } else if let Some(claim) = self.unverified.claims.get_mut(&subject) {
             claim.failures += 1;
             let interval = self.config.probe_interval.min(self.config.stream_timeout).max(RETRY_MIN);
-            let pause = interval.saturating_mul(1 << claim.failures);
             self.unverified.reserved_until.push_back(cx.now + interval);
             if claim.failures < ATTEMPTS_MAX {
                 self.unverified.waiting.remove(&(claim.rank, subject.clone()));
-                self.unverified.paused.insert(subject, cx.now + pause, ());
+                let due = cx.now + interval.saturating_mul(1 << claim.failures);
+                self.unverified.paused.insert(subject, due, ());
             } else {
                 self.unverified.remove(&subject);
                 self.stats.unverified_claims += 1;
-                let (name, addr) = subject;
                 let text = format_args!(
                     "ignoring the claim that '{}' is alive: no node with a certificate for that name answers at {addr}",
                     LoggedName(name.as_bytes())

@@ -19,15 +19,14 @@
 
 use crate::prelude::*;
 use crate::swim::{
-    Address, CLAIM_MAX, CommandId, Cx, Gossip, Host, Instant, LoggedName, Member, Name, Notification,
+    Address, CLAIM_MAX, CommandId, Cx, Gossip, Host, Identity, Instant, LoggedName, Member, Notification,
     Outcome, PART_OVERHEAD, Parts, Peer, Purpose, Severity, Slot, State, StreamId, Timer, Topic, accusation,
     encode,
 };
 use crate::wire::Kind;
 use crate::wire::swim::{Ack, IndirectPing, Nack, Ping, Source};
 
-/// Most acks to one datagram: as many as one compound message can hold pings. Nested compound messages could
-/// hold thousands.
+/// Most acks to one datagram: the capacity of one compound message. Nested ones could hold thousands of pings.
 const ACKS_MAX: usize = 255;
 /// First gossip protocol version whose nodes answer pings over a stream.
 const STREAM_PING_SINCE: u8 = 3;
@@ -36,19 +35,18 @@ const NACK_SINCE: u8 = 4;
 /// Largest ack that this node relays, in bytes.
 const RELAYED_ACK_LEN: usize = 32;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Probe {
     pub(crate) seq: u32,
     pub(crate) target: Slot,
     incarnation: u32,
     sent: Instant,
     deadline: Instant,
-    /// Whether no relay has been asked yet.
-    is_direct: bool,
+    has_asked_relays: bool,
     expected_nacks: usize,
-    /// The relays that sent a nack. Each counts once.
+    /// The relays that sent a nack.
     nacks: Vec<Address>,
-    pub(crate) stream: Option<StreamId>,
+    stream: Option<StreamId>,
     stream_answered: bool,
     /// An ack for the target came from a peer whose certificate does not carry the target's name.
     has_relayed_ack: bool,
@@ -57,17 +55,16 @@ pub(crate) struct Probe {
 /// The response to the datagram being processed: the acks to all its pings, in one datagram to one address.
 #[derive(Debug, Default)]
 pub(crate) struct AckBatch {
-    to: Option<Peer>,
-    /// Whether broadcasts are piggybacked.
-    piggyback: bool,
+    /// The recipient, and whether broadcasts are piggybacked.
+    to: Option<(Peer, bool)>,
     parts: Parts,
-    /// Buffer for the payload of an ack.
     payload: Vec<u8>,
-    /// Bytes that acks to an address without a known member may still use. Starts at three quarters of the
-    /// received datagram's size.
+    /// Bytes that acks to an address without a known member may still use.
     pub(crate) allowance: usize,
     /// Whether the datagram has caused an indirect ping already. It may cause only one.
     pub(crate) relays: bool,
+    /// Whether the datagram was encrypted.
+    pub(crate) is_authentic: bool,
 }
 
 /// A ping on behalf of another node.
@@ -95,9 +92,8 @@ impl Gossip {
         }
     }
 
-    /// Returns the member to probe next. Nodes with equal member lists and synchronized clocks probe
-    /// different members in each interval, so each member is probed once. Otherwise the choice is effectively
-    /// random.
+    /// Returns the member to probe next. Nodes with equal member lists and synchronized clocks probe different members
+    /// in each interval, so each member is probed once. Otherwise the choice is effectively random.
     fn next_target(&mut self, cx: &Cx<'_>) -> Option<Slot> {
         self.schedule.probes += 1;
         if self.schedule.probes >= self.members.present() {
@@ -112,7 +108,6 @@ impl Gossip {
     pub(crate) fn forget_gone_for(&mut self, now: Instant, keep: Duration) {
         let me = self.my_name();
         let probed = self.probe.as_ref().map(|probe| self.members[probe.target].name.clone());
-        let Self { queue, departed, .. } = self;
         self.members.forget(|m| {
             let forget = m.state.is_gone()
                 && m.name != me
@@ -120,8 +115,8 @@ impl Gossip {
                 && m.since.is_none_or(|since| now.since(since) > keep);
             if forget {
                 // Drop the broadcasts about a forgotten member. Without recipients they would accumulate.
-                queue.withdraw(&m.name, None);
-                departed.insert(now, m.name.clone(), m.incarnation);
+                self.queue.withdraw(&m.name, None);
+                self.departed.insert(now, m.name.clone(), m.incarnation);
             }
             forget
         });
@@ -132,31 +127,17 @@ impl Gossip {
         let interval = self.config.probe_interval.saturating_mul(self.health + 1);
         self.stats.degraded_probes += u64::from(interval > self.config.probe_interval);
         let seq = self.next_seq();
-        let incarnation = self.members[target].incarnation;
+        let (incarnation, sent) = (self.members[target].incarnation, cx.now);
         self.ping_member(cx, target, seq);
-        let direct_ends = cx.now + self.config.probe_timeout;
-        let deadline = cx.now + interval;
-        let allowance = cx.now + self.first_wait();
-        if allowance < direct_ends.min(deadline) && self.answers_streams(target) {
-            self.timers.set(Timer::ProbeUnanswered, allowance);
+        let (timeout, deadline) = (sent + self.config.probe_timeout, sent + interval);
+        if sent + self.first_wait() < timeout.min(deadline) && self.answers_streams(target) {
+            self.timers.set(Timer::ProbeUnanswered, sent + self.first_wait());
         }
-        if direct_ends < deadline {
-            self.timers.set(Timer::ProbeTimeout, direct_ends);
+        if timeout < deadline {
+            self.timers.set(Timer::ProbeTimeout, timeout);
         }
         self.timers.set(Timer::ProbeDeadline, deadline);
-        self.probe = Some(Probe {
-            seq,
-            target,
-            incarnation,
-            sent: cx.now,
-            deadline,
-            is_direct: true,
-            expected_nacks: 0,
-            nacks: Vec::new(),
-            stream: None,
-            stream_answered: false,
-            has_relayed_ack: false,
-        });
+        self.probe = Some(Probe { seq, target, incarnation, sent, deadline, ..Probe::default() });
     }
 
     pub(crate) fn answers_streams(&self, slot: Slot) -> bool {
@@ -166,60 +147,46 @@ impl Gossip {
             && !self.config.stream_ping_exempt.contains(&member.name)
     }
 
-    /// Pings a member. With [`crate::swim::Config::buddy`], the ping of a suspected member carries the accusation,
-    /// so that the member can refute it at once.
+    /// Pings a member. With [`crate::swim::Config::buddy`], the ping of a suspected member carries the accusation.
     pub(crate) fn ping_member(&mut self, cx: &mut Cx<'_>, target: Slot, seq: u32) {
         let member = &self.members[target];
-        let (to, state, incarnation) = (member.peer(), member.state, member.incarnation);
-        let ping = self.ping_message(seq, member.name.as_bytes());
-        if state == State::Alive || !self.config.buddy {
-            self.send_direct(cx, &to, &ping, true);
-        } else {
-            let (node, me) = (self.members[target].name.as_bytes(), self.members[self.me].name.as_bytes());
-            let suspect = accusation(Kind::Suspect, incarnation, node, me);
-            self.send_messages(&to, &[&ping, &suspect], self.common_encoding(target));
+        let (to, name) = (member.peer(), member.name.as_bytes());
+        let ping = self.ping_message(seq, name);
+        if member.state == State::Alive || !self.config.buddy {
+            return self.send_direct(cx, &to, &ping, true);
         }
+        let suspect = accusation(Kind::Suspect, member.incarnation, name, self.config.name.as_bytes());
+        self.send_messages(&to, &[&ping, &suspect], self.common_encoding(target));
     }
 
-    /// Dials the stream port of a member that has not sent an ack within [`Gossip::first_wait`]. If the
-    /// process is gone, its host refuses the connection.
+    /// Dials the stream port of a member that has not sent an ack within [`Gossip::first_wait`]; see `crash.rs`.
     pub(crate) fn probe_unanswered(&mut self, cx: &Cx<'_>) {
-        let Some(Probe { seq, target, deadline, .. }) = self.probe else { return };
-        let stream = self.stream_ping(cx.now, self.members[target].peer(), Purpose::Ping(seq), deadline);
-        if let Some(probe) = &mut self.probe {
-            probe.stream = Some(stream);
-        }
+        let Some(probe) = self.probe.take() else { return };
+        let (peer, purpose) = (self.members[probe.target].peer(), Purpose::Ping(probe.seq));
+        let stream = Some(self.stream_ping(cx.now, peer, purpose, probe.deadline));
+        self.probe = Some(Probe { stream, ..probe });
     }
 
-    /// Asks other members to ping the target, once per probe: its observers if `observers` is true, else
-    /// random members.
+    /// Asks other members to ping the target, once per probe: its `observers`, or else random members.
     pub(crate) fn ping_indirectly(&mut self, cx: &mut Cx<'_>, observers: bool) {
-        let Some(mut probe) = self.probe.take_if(|probe| probe.is_direct) else { return };
+        let Some(mut probe) = self.probe.take_if(|probe| !probe.has_asked_relays) else { return };
         self.timers.cancel(Timer::ProbeTimeout);
-        probe.is_direct = false;
-        let target = probe.target;
-        let (name, addr) = (self.members[target].name.clone(), self.members[target].addr.clone());
+        probe.has_asked_relays = true;
+        let (seq, target) = (probe.seq, probe.target);
         let (me, max) = (self.me, self.config.indirect_checks);
         let can_relay = |slot: Slot, m: &Member| slot != me && slot != target && m.state == State::Alive;
         let relays = if observers {
-            let observers = self.observers(target).filter(|slot| can_relay(*slot, &self.members[*slot]));
-            observers.take(max).collect()
+            let observers = self.members.neighbours(target, true).take(self.config.observers);
+            observers.filter(|slot| can_relay(*slot, &self.members[*slot])).take(max).collect()
         } else {
             self.members.random(me, &mut self.rng, max, &can_relay)
         };
         for relay in relays {
-            let relay = &self.members[relay];
-            let nack = relay.protocol_max() >= NACK_SINCE;
+            let (to, nack) = (self.members[relay].peer(), self.members[relay].protocol_max() >= NACK_SINCE);
             probe.expected_nacks += usize::from(nack);
-            let to = relay.peer();
-            let message = IndirectPing {
-                seq: probe.seq,
-                target: addr.host.as_bytes().into(),
-                port: addr.port,
-                node: name.as_bytes(),
-                nack,
-                source: self.source(),
-            };
+            let Identity { name, addr: Address { host, port }, .. } = &*self.members[target];
+            let (target, node) = (host.as_bytes().into(), name.as_bytes());
+            let message = IndirectPing { seq, target, port: *port, node, nack, source: self.source() };
             self.send_direct(cx, &to, &encode(Kind::IndirectPing, &message), true);
         }
         self.probe = Some(probe);
@@ -236,30 +203,23 @@ impl Gossip {
     pub(crate) fn probe_ended(&mut self, cx: &mut Cx<'_>) {
         let Some(probe) = self.probe.take() else { return };
         let name = self.members[probe.target].name.clone();
+        let name = LoggedName(name.as_bytes());
         if probe.stream_answered {
             let text = format_args!(
-                "Was able to connect to {} over TCP but UDP probes failed, network may be misconfigured",
-                LoggedName(name.as_bytes())
+                "Was able to connect to {name} over TCP but UDP probes failed, network may be misconfigured"
             );
             self.notice(cx.now, Severity::Warn, Topic::Probe, text);
             return self.finish_probe(cx, probe, -1);
         }
         self.stats.failed_probes += 1;
-        let missing = match probe.expected_nacks {
-            0 => 1,
-            expected => expected.saturating_sub(probe.nacks.len()),
-        };
-        let me = self.my_name();
-        let text = format_args!("Suspect {} has failed, no acks received", LoggedName(name.as_bytes()));
+        let text = format_args!("Suspect {name} has failed, no acks received");
         self.notice(cx.now, Severity::Info, Topic::Probe, text);
         // The next probe may have the same target, so the suspicion must begin first.
-        self.suspect(cx, probe.incarnation, name.as_bytes(), me.as_bytes());
-        if let Some(suspicion) =
-            self.members.suspicions.get_mut(&probe.target).filter(|_| probe.has_relayed_ack)
-        {
-            suspicion.is_prolonged = true;
-            self.reset_suspicion_timer(cx.now, probe.target);
+        self.suspect_member(cx, probe.target, probe.incarnation);
+        if probe.has_relayed_ack {
+            self.update_suspicion(cx.now, probe.target, |suspicion| suspicion.is_prolonged = true);
         }
+        let missing = if probe.expected_nacks == 0 { 1 } else { probe.expected_nacks - probe.nacks.len() };
         self.finish_probe(cx, probe, missing as i32);
     }
 
@@ -283,26 +243,23 @@ impl Gossip {
         self.health = self.health.saturating_add_signed(delta).min(max);
     }
 
-    pub(crate) fn on_ping(&mut self, cx: &mut Cx<'_>, from: &Address, authentic: bool, ping: &Ping<'_>) {
-        if !ping.node.is_empty() && ping.node != self.config.name.as_bytes() {
-            return self.wrong_ping_target(cx, ping.node, from);
+    pub(crate) fn on_ping(&mut self, cx: &mut Cx<'_>, from: &Address, ping: &Ping<'_>) {
+        if !self.check_ping_target(cx, ping, from) {
+            return;
         }
         let source = cx.source(&ping.source);
         self.restrict_codecs(source.node, from, ping.codecs);
         let Some((to, is_member)) = self.answer_address(from, source) else { return };
         let is_full = self.acks.parts.len() >= ACKS_MAX;
-        if is_full || self.acks.to.as_ref().is_some_and(|first| first.addr != to) {
+        if is_full || self.acks.to.as_ref().is_some_and(|(first, _)| first.addr != to) {
             self.stats.dropped_answers += 1;
             return;
         }
-        let is_proven = is_member || authentic;
-        let mut payload = mem::take(&mut self.acks.payload);
-        payload.clear();
-        let has_payload = cx.delegate.ack_payload(&mut payload);
-        let (seq, codecs) = (ping.seq, self.codecs_for(ping.codecs));
-        let ack = Ack { seq, payload: has_payload.then(|| payload.as_slice().into()), codecs };
+        let is_proven = is_member || self.acks.is_authentic;
+        self.acks.payload.clear();
+        let payload = cx.delegate.ack_payload(&mut self.acks.payload).then(|| self.acks.payload[..].into());
+        let ack = Ack { seq: ping.seq, payload, codecs: self.codecs_for(ping.codecs) };
         let len = self.acks.parts.write(Kind::Ack, |w| ack.write(w));
-        self.acks.payload = payload;
         let is_first = self.acks.to.is_none();
         if !(is_proven || is_first && self.may_answer(cx.now, from, &to, len, true)) {
             // Fall back to the shortest possible ack: the sequence number alone, encoded like a nack.
@@ -315,57 +272,50 @@ impl Gossip {
             }
         }
         if is_first {
-            self.acks.to = Some(Peer { addr: to, name: self.shared_name(source.node) });
-            self.acks.piggyback = is_proven;
+            self.acks.to = Some((self.named_peer(to, source.node), is_proven));
         }
     }
 
-    /// Whether an ack of `len` bytes may be sent to an address without a known member. An ack to the sender
-    /// is free while `AckBatch::allowance` bytes are left. Beyond that only the first ack is sent, if it is a
-    /// full one (`payload`) or goes to another address. It uses a small quota per second that all such
-    /// addresses share.
+    /// Whether an ack of `len` bytes may be sent to an address without a known member. An ack to the sender is free
+    /// while `AckBatch::allowance` bytes are left. Beyond that only the first ack is sent, if it is a full one
+    /// (`payload`) or goes to another address. It uses a small quota per second that all such addresses share.
     fn may_answer(&mut self, now: Instant, from: &Address, to: &Address, len: usize, payload: bool) -> bool {
         let len = len + PART_OVERHEAD;
         if from == to && len <= self.acks.allowance {
             self.acks.allowance -= len;
             return true;
         }
-        let is_first = self.acks.to.is_none();
-        is_first && (payload || from != to) && self.unproven.take_many(now, len)
+        self.acks.to.is_none() && (payload || from != to) && self.unproven.take_many(now, len)
     }
 
     /// Sends the acks to all pings of one datagram together.
     pub(crate) fn send_acks(&mut self, cx: &mut Cx<'_>) {
-        let Some(to) = self.acks.to.take() else { return };
+        let Some((to, piggyback)) = self.acks.to.take() else { return };
+        self.parts.clear();
         mem::swap(&mut self.parts, &mut self.acks.parts);
-        self.send_with_broadcasts(cx, &to, self.acks.piggyback);
-        mem::swap(&mut self.parts, &mut self.acks.parts);
-        self.acks.parts.clear();
+        self.send_with_broadcasts(cx, &to, piggyback);
     }
 
-    /// Returns a received name. Allocates only if no member has the name. `None` if it is empty or longer
-    /// than [`CLAIM_MAX`].
-    fn shared_name(&self, name: &[u8]) -> Option<Name> {
-        match self.members.get(name) {
-            Some(member) => Some(member.name.clone()),
-            None => (1..=CLAIM_MAX).contains(&name.len()).then(|| name.into()),
+    /// Omits a name that is empty or longer than [`CLAIM_MAX`]. Allocates only if no member has the name.
+    fn named_peer(&self, addr: Address, name: &[u8]) -> Peer {
+        let shared = self.members.get(name).map(|member| member.name.clone());
+        Peer { addr, name: shared.or_else(|| (1..=CLAIM_MAX).contains(&name.len()).then(|| name.into())) }
+    }
+
+    /// Whether a ping is meant for this node. Logs it if not.
+    pub(crate) fn check_ping_target(&mut self, cx: &Cx<'_>, ping: &Ping<'_>, from: &Address) -> bool {
+        let is_for_me = ping.node.is_empty() || ping.node == self.config.name.as_bytes();
+        if !is_for_me {
+            let text = format_args!("Got ping for unexpected node '{}' from={from}", LoggedName(ping.node));
+            self.notice(cx.now, Severity::Warn, Topic::BadPacket, text);
         }
+        is_for_me
     }
 
-    pub(crate) fn wrong_ping_target(&mut self, cx: &Cx<'_>, node: &[u8], from: &Address) {
-        let node = LoggedName(node);
-        let text = format_args!("Got ping for unexpected node '{node}' from={from}");
-        self.notice(cx.now, Severity::Warn, Topic::BadPacket, text);
-    }
-
-    /// Returns the address for the response to a ping, and whether a known member has that host. `None` if a
-    /// datagram cannot reach the address.
+    /// Returns the address for the response to a ping, if a datagram can reach it, and whether a member has that host.
     fn answer_address(&mut self, from: &Address, source: &Source<'_>) -> Option<(Address, bool)> {
-        let to = if source.addr.is_empty() || source.port == 0 {
-            from.clone()
-        } else {
-            Address::new(&source.addr, source.port)
-        };
+        let has_source = !source.addr.is_empty() && source.port != 0;
+        let to = if has_source { Address::new(&source.addr, source.port) } else { from.clone() };
         if matches!(to.host, Host::Other(_)) && !matches!(from.host, Host::Other(_)) {
             self.stats.bad_messages += 1;
             return None;
@@ -376,8 +326,8 @@ impl Gossip {
 
     /// Whether a member with this name has this host and is not gone.
     fn is_member_at(&self, name: &[u8], addr: &Address) -> bool {
-        !name.is_empty()
-            && self.members.get(name).is_some_and(|m| !m.state.is_gone() && m.addr.same_host(addr))
+        let member = self.members.get(name).filter(|m| !name.is_empty() && !m.state.is_gone());
+        member.is_some_and(|m| m.addr.same_host(addr))
     }
 
     pub(crate) fn on_indirect_ping(&mut self, cx: &mut Cx<'_>, from: &Address, request: &IndirectPing<'_>) {
@@ -393,16 +343,12 @@ impl Gossip {
         let Some((to, sender_is_member)) = self.answer_address(from, source) else { return };
         let seq = self.next_seq();
         let ping = self.ping_message(seq, request.node);
-        // Each datagram causes one indirect ping at most. Bytes sent to addresses without a known member
-        // count towards their shared quota.
+        // Bytes sent to addresses without a known member count towards their shared quota.
         let ack_len = if sender_is_member || to == *from { 0 } else { RELAYED_ACK_LEN };
         let ping_len = if self.is_member_at(request.node, &target) { 0 } else { ping.len() };
-        let unproven = ack_len + ping_len;
-        let max = self.config.limits.max_relays;
-        if mem::replace(&mut self.acks.relays, true)
-            || max == 0
-            || (unproven > 0 && !self.unproven.take_many(cx.now, unproven))
-        {
+        let (unproven, max) = (ack_len + ping_len, self.config.limits.max_relays);
+        let may_relay = !mem::replace(&mut self.acks.relays, true) && max > 0;
+        if !may_relay || (unproven > 0 && !self.unproven.take_many(cx.now, unproven)) {
             self.stats.dropped_answers += 1;
             return;
         }
@@ -415,11 +361,10 @@ impl Gossip {
             self.stats.dropped_answers += 1;
         }
         self.timers.set(Timer::Relay(seq), cx.now + self.config.probe_timeout);
-        let to = Peer { addr: to, name: self.shared_name(source.node) };
+        let to = self.named_peer(to, source.node);
         self.relays.insert(seq, Relay { to, seq: request.seq, nack: request.nack });
-        let target = Peer { addr: target, name: self.shared_name(request.node) };
         // Piggyback no broadcasts: the target is probably down, and they would be lost.
-        self.send_direct(cx, &target, &ping, false);
+        self.send_direct(cx, &self.named_peer(target, request.node), &ping, false);
         if let Some(subject) = self.members.find(request.node).filter(|_| sender_is_member) {
             self.check(cx, subject);
         }
@@ -436,29 +381,30 @@ impl Gossip {
             }
             self.set_codecs(probe.target, from, ack.codecs);
             let rtt = cx.now.since(probe.sent);
-            if probe.is_direct && rtt <= self.config.probe_timeout {
+            if !probe.has_asked_relays && rtt <= self.config.probe_timeout {
                 let member = &self.members[probe.target];
                 let payload = ack.payload.as_deref().unwrap_or_default();
                 cx.notify(Notification::PingCompleted { member, rtt, payload });
             }
-            self.end_check_of(probe.target);
+            if let Some(seq) = self.check_of(probe.target) {
+                self.end_check(seq);
+            }
             return self.finish_probe(cx, probe, -1);
         }
-        if self.end_check(seq) {
-            return;
-        }
-        if let Some((id, sent)) = self.pings.remove(&seq) {
+        if self.checks.contains_key(&seq) {
+            self.end_check(seq);
+        } else if let Some((id, sent)) = self.pings.remove(&seq) {
             self.timers.cancel(Timer::Ping(seq));
             self.done(id, Outcome::Pong(cx.now.since(sent)));
-        } else if let Some(Relay { to, seq: theirs, .. }) = self.relays.remove(&seq) {
+        } else if let Some(relay) = self.relays.remove(&seq) {
             self.timers.cancel(Timer::Relay(seq));
-            self.send_relayed(cx, &to, &encode(Kind::Ack, &Ack { seq: theirs, ..Ack::default() }));
+            self.send_relayed(cx, &relay.to, &encode(Kind::Ack, &Ack { seq: relay.seq, ..Ack::default() }));
         }
     }
 
     pub(crate) fn relay_timed_out(&mut self, cx: &mut Cx<'_>, seq: u32) {
-        if let Some(Relay { to, seq: theirs, nack: true }) = self.relays.remove(&seq) {
-            self.send_relayed(cx, &to, &encode(Kind::Nack, &Nack { seq: theirs }));
+        if let Some(Relay { to, seq, nack: true }) = self.relays.remove(&seq) {
+            self.send_relayed(cx, &to, &encode(Kind::Nack, &Nack { seq }));
         }
     }
 
@@ -469,12 +415,10 @@ impl Gossip {
     }
 
     pub(crate) fn on_nack(&mut self, from: &Address, seq: u32) {
-        if let Some(probe) = self.probe.as_mut().filter(|p| p.seq == seq && !p.is_direct) {
-            // Each relay counts once. Otherwise a malicious peer could improve this node's health score with
-            // repeated nacks.
-            if probe.nacks.len() < probe.expected_nacks && !probe.nacks.contains(from) {
-                probe.nacks.push(from.clone());
-            }
+        let Some(probe) = self.probe.as_mut().filter(|probe| probe.seq == seq) else { return };
+        // Each relay counts once. Otherwise a malicious peer could improve this node's health with repeated nacks.
+        if probe.nacks.len() < probe.expected_nacks && !probe.nacks.contains(from) {
+            probe.nacks.push(from.clone());
         }
     }
 

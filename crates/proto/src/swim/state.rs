@@ -33,31 +33,24 @@ impl Gossip {
         if found == Some(self.me) && self.members[self.me].state.is_gone() {
             return;
         }
-        let known = match found {
-            Some(slot) => self.members[slot].incarnation,
-            None => self.departed.get(cx.now, claim.name).unwrap_or_default(),
-        };
+        let known = found.map(|slot| self.members[slot].incarnation);
+        let known = known.or_else(|| self.departed.get(cx.now, claim.name)).unwrap_or_default();
         let mut claim = *claim;
         // Most claims are outdated. Only newer ones are checked in full.
         if claim.incarnation > known {
-            let Some(incarnation) = self.limit_incarnation(cx, found, claim.incarnation, known) else {
-                return;
-            };
-            claim.incarnation = incarnation;
-            if let Some(why) = self.claim_error(&claim, found) {
-                return self.refuse(cx, &claim, why);
+            let Some(limited) = self.limit_incarnation(cx, found, claim.incarnation, known) else { return };
+            claim.incarnation = limited;
+            if let Some(reason) = self.claim_error(&claim, found) {
+                return self.refuse(cx, &claim, reason);
             }
         }
-        let claim = &claim;
-        // memberlist requires all six versions only if it has an alive delegate. This node always requires
-        // them: every release sends them, the version check of a push/pull needs them, and old peers cannot
-        // handle fewer. Further versions are not passed on.
+        // Unlike memberlist without an alive delegate, this node requires all six versions: every release sends them, a
+        // push/pull checks them, and old peers cannot handle fewer. Further versions are not passed on.
         let Some(versions) = claim.versions.first_chunk::<6>() else {
-            return self.refuse(cx, claim, "its protocol versions are missing");
+            return self.refuse(cx, &claim, "its protocol versions are missing");
         };
-        let claim = &Claim { versions, ..*claim };
-        // A push/pull fails unless all alive members share a range of versions. One incompatible member would
-        // block all joins.
+        let claim = &Claim { versions, ..claim };
+        // One incompatible member would block all joins: a push/pull needs versions that all alive members share.
         let is_known = found.is_some_and(|slot| self.members[slot].versions == *versions);
         if !is_known && !is_compatible(versions, &self.config.versions()) {
             return self.refuse(cx, claim, "its protocol versions are incompatible with this node's");
@@ -69,9 +62,9 @@ impl Gossip {
         if (found.is_none() || has_moved) && !self.config.allows(&claim.addr().host) {
             return self.refuse(cx, claim, "its address is not in an allowed network");
         }
-        let Some(slot) = found else { return self.add_member(cx, claim) };
+        let Some(slot) = found else { return self.add_member(cx, claim, known) };
         let member = &self.members[slot];
-        let is_newer = claim.incarnation > member.incarnation;
+        let is_newer = claim.incarnation > known;
         if has_moved && member.state == State::Left && !is_newer {
             return;
         }
@@ -82,10 +75,8 @@ impl Gossip {
             return self.conflict(cx, slot, claim);
         }
         if slot == self.me {
-            let is_current = claim.incarnation == member.incarnation
-                && *claim.meta == *member.meta
-                && *versions == member.versions;
-            if claim.incarnation >= member.incarnation && !is_current {
+            let differs = *claim.meta != *member.meta || *versions != member.versions;
+            if is_newer || (claim.incarnation == known && differs) {
                 self.refute(claim.incarnation);
                 self.stats.alive += 1;
             }
@@ -95,7 +86,6 @@ impl Gossip {
             // Only false claims raise an incarnation this far, and the member may need several refutations to
             // catch up. This node asks for one only if the member itself sent the claim. Forwarded claims may
             // be outdated, and would cause refutations without end.
-            let known = member.incarnation;
             let is_ignored = claim.incarnation < known || *claim.meta != *member.meta;
             if known > INCARNATION_TRUSTED && is_ignored && cx.origin == Origin::at(&member.addr) {
                 self.ask_to_refute(cx, claim, known);
@@ -103,9 +93,8 @@ impl Gossip {
         }
     }
 
-    /// Whether another address may take over the name of a member: once its old owner is gone. memberlist
-    /// accepts any claim to the name of a member that left. This node requires a newer incarnation. An honest
-    /// new node announces one after it learns the old one.
+    /// Whether another address may take over the name of a member. After a leave, memberlist accepts any claim, but
+    /// this node requires a newer incarnation. An honest new node announces one after it learns the old one.
     fn can_move(&self, now: Instant, member: &Member) -> bool {
         let reclaim = self.config.dead_node_reclaim;
         match member.state {
@@ -115,15 +104,13 @@ impl Gossip {
         }
     }
 
-    /// Adds an unknown member that is alive.
-    fn add_member(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>) {
+    /// Adds an unknown member. `last` is the incarnation with which it left or died, else 0.
+    fn add_member(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>, last: u32) {
         if claim.incarnation == 0 {
             // memberlist adds an empty record for such a claim, which has no use.
             return;
         }
-        if let Some(last) = self.departed.get(cx.now, claim.name)
-            && claim.incarnation <= last
-        {
+        if claim.incarnation <= last {
             self.ask_to_refute(cx, claim, last);
             cx.awaits_refutation = true;
             return;
@@ -160,31 +147,23 @@ impl Gossip {
         self.members.set_state(slot, State::Alive, cx.now);
         self.broadcast(&alive_message(claim), self.members[slot].name.clone(), cx.origin, waiter);
         self.stats.alive += 1;
-        let member = &self.members[slot];
         if was_gone {
-            cx.notify(Notification::Joined(member));
+            cx.notify(Notification::Joined(&self.members[slot]));
         } else if has_new_meta {
-            cx.notify(Notification::Updated(member));
+            cx.notify(Notification::Updated(&self.members[slot]));
         }
     }
 
-    /// Returns the incarnation to use for a claim, or `None` if the claim must be ignored. `known` is the known
-    /// incarnation of the node, 0 for a new node.
+    /// Returns the incarnation to use for a claim, or `None` to ignore the claim. `known` is 0 for a new node.
     fn limit_incarnation(&mut self, cx: &Cx<'_>, of: Option<Slot>, claimed: u32, known: u32) -> Option<u32> {
         let free = known.max(INCARNATION_TRUSTED);
-        let is_me = of == Some(self.me);
-        let raises = if is_me { &mut self.own_incarnation_raises } else { &mut self.incarnation_raises };
-        if claimed > free && !raises.take(cx.now) {
-            return None;
-        }
-        Some(claimed.min(free.saturating_add(INCARNATION_STEP)))
+        let raises = &mut self.incarnation_raises[usize::from(of == Some(self.me))];
+        (claimed <= free || raises.take(cx.now)).then(|| claimed.min(free.saturating_add(INCARNATION_STEP)))
     }
 
     /// Returns the reason if a claim is malformed or exceeds a limit.
     fn claim_error(&self, claim: &Claim<'_>, known: Option<Slot>) -> Option<&'static str> {
-        if let [min, max, _, ..] = claim.versions
-            && (*min == 0 || *max == 0 || min > max)
-        {
+        if matches!(*claim.versions, [min, max, _, ..] if min == 0 || min > max) {
             return Some("its protocol versions are invalid");
         }
         let len = claim.size();
@@ -209,33 +188,27 @@ impl Gossip {
     fn ask_to_refute(&mut self, cx: &Cx<'_>, claim: &Claim<'_>, known: u32) {
         let to = claim.addr();
         let is_proven = cx.connected_host.as_ref().is_some_and(|peer| peer.same_host(&to));
-        if to.port == 0 || !(is_proven || self.refutations_asked.take(cx.now)) {
+        if to.port == 0 || !(is_proven || self.refutation_requests.take(cx.now)) {
             return;
         }
-        let me = self.my_name();
-        let suspect = accusation(Kind::Suspect, known, claim.name, me.as_bytes());
+        let suspect = accusation(Kind::Suspect, known, claim.name, self.config.name.as_bytes());
         let to = Peer { addr: to, name: Some(claim.name.into()) };
         self.send_messages(&to, &[&suspect], Encoding::COMMON);
     }
 
-    pub(crate) fn refuse(&mut self, cx: &Cx<'_>, claim: &Claim<'_>, why: &str) {
+    pub(crate) fn refuse(&mut self, cx: &Cx<'_>, claim: &Claim<'_>, reason: &str) {
         self.stats.refused_claims += 1;
-        let name = LoggedName(claim.name);
-        let text = format_args!("ignoring the claim that '{name}' is alive: {why}");
+        let text = format_args!("ignoring the claim that '{}' is alive: {reason}", LoggedName(claim.name));
         self.notice(cx.now, Severity::Warn, Topic::RefusedClaim, text);
     }
 
     fn conflict(&mut self, cx: &mut Cx<'_>, slot: Slot, claim: &Claim<'_>) {
         self.stats.conflicts += 1;
-        let other = claim.addr();
-        let existing = &self.members[slot];
-        let (name, mine, state) = (existing.name.clone(), existing.addr.clone(), existing.state);
+        let (existing, other) = (&self.members[slot], claim.addr());
         cx.notify(Notification::Conflict { existing, other: &other, meta: claim.meta });
-        let text = format_args!(
-            "Conflicting address for {}. Mine: {mine} Theirs: {other} Old state: {}",
-            LoggedName(name.as_bytes()),
-            state as u8
-        );
+        let (name, addr, state) = (LoggedName(claim.name), existing.addr.clone(), existing.state as u8);
+        let text =
+            format_args!("Conflicting address for {name}. Mine: {addr} Theirs: {other} Old state: {state}");
         self.notice(cx.now, Severity::Error, Topic::Conflict, text);
     }
 
@@ -244,12 +217,12 @@ impl Gossip {
         let Some(slot) = self.members.find(name) else { return };
         let known = self.members[slot].incarnation;
         let Some(incarnation) = self.limit_incarnation(cx, Some(slot), incarnation, known) else { return };
-        if incarnation < self.members[slot].incarnation || from.len() > ACCUSER_MAX {
+        if incarnation < known || from.len() > ACCUSER_MAX {
             return;
         }
         if let Some(suspicion) = self.members.suspicions.get_mut(&slot) {
             if suspicion.confirm(from) {
-                self.reset_suspicion_timer(cx.now, slot);
+                self.timers.set(Timer::Suspicion(slot), suspicion.deadline().max(cx.now));
                 self.accuse(cx, slot, incarnation, from, None);
             }
             return;
@@ -260,8 +233,7 @@ impl Gossip {
         if slot == self.me {
             return self.refute_accusation(cx, incarnation, "suspect", from);
         }
-        let n = self.members.known();
-        let mult = self.config.suspicion_mult;
+        let (mult, n) = (self.config.suspicion_mult, self.members.known());
         let min = shortest(mult, n, self.config.probe_interval);
         let max = min.saturating_mul(self.config.suspicion_max_timeout_mult);
         let suspicion = Suspicion::new(cx.now, from.into(), confirmations_wanted(mult, n), min, max);
@@ -276,25 +248,30 @@ impl Gossip {
         }
     }
 
-    /// Sets the suspicion timer again after the deadline of the suspicion has changed.
-    pub(crate) fn reset_suspicion_timer(&mut self, now: Instant, slot: Slot) {
-        if let Some(suspicion) = self.members.suspicions.get(&slot) {
+    /// Accuses a member in the name of this node.
+    pub(crate) fn suspect_member(&mut self, cx: &mut Cx<'_>, slot: Slot, incarnation: u32) {
+        let (name, me) = (self.members[slot].name.clone(), self.my_name());
+        self.suspect(cx, incarnation, name.as_bytes(), me.as_bytes());
+    }
+
+    /// Changes the suspicion of a member, if there is one, and sets its timer to the new deadline.
+    pub(crate) fn update_suspicion(&mut self, now: Instant, slot: Slot, change: impl FnOnce(&mut Suspicion)) {
+        if let Some(suspicion) = self.members.suspicions.get_mut(&slot) {
+            change(suspicion);
             self.timers.set(Timer::Suspicion(slot), suspicion.deadline().max(now));
         }
     }
 
     /// Declares a suspected member dead when its suspicion times out. `due` is the time of the timeout.
     pub(crate) fn suspicion_ended(&mut self, cx: &mut Cx<'_>, due: Instant, slot: Slot) {
-        let Some(suspicion) = self.members.suspicions.get_mut(&slot) else { return };
+        let Some(suspicion) = self.members.suspicions.get(&slot) else { return };
         if cx.now.since(due) > self.config.probe_interval {
             // This node was paused when the timer expired. A refutation may still wait in the receive buffer.
-            suspicion.began = cx.now;
-            return self.reset_suspicion_timer(cx.now, slot);
+            return self.update_suspicion(cx.now, slot, |suspicion| suspicion.began = cx.now);
         }
         let (confirmations, is_degraded) = (suspicion.confirmations(), suspicion.lacks_confirmations());
-        let member = &self.members[slot];
         self.stats.degraded_timeouts += u64::from(is_degraded);
-        let (incarnation, name) = (member.incarnation, member.name.clone());
+        let (incarnation, name) = (self.members[slot].incarnation, self.members[slot].name.clone());
         let text = format_args!(
             "Marking {} as failed, suspect timeout reached ({confirmations} peer confirmations)",
             LoggedName(name.as_bytes())
@@ -328,8 +305,7 @@ impl Gossip {
         let Some(slot) = self.members.find(name) else { return };
         let known = self.members[slot].incarnation;
         let Some(incarnation) = self.limit_incarnation(cx, Some(slot), claimed, known) else { return };
-        let member = &self.members[slot];
-        if incarnation < member.incarnation || member.state.is_gone() || from.len() > CLAIM_MAX {
+        if incarnation < known || self.members[slot].state.is_gone() || from.len() > CLAIM_MAX {
             return;
         }
         if slot == self.me && !self.left {
@@ -343,10 +319,9 @@ impl Gossip {
         cx.notify(Notification::Left(&self.members[slot]));
     }
 
-    fn refute_accusation(&mut self, cx: &mut Cx<'_>, incarnation: u32, what: &str, from: &[u8]) {
+    fn refute_accusation(&mut self, cx: &mut Cx<'_>, incarnation: u32, kind: &str, from: &[u8]) {
         self.refute(incarnation);
-        let from = LoggedName(from);
-        let text = format_args!("Refuting a {what} message (from: {from})");
+        let text = format_args!("Refuting a {kind} message (from: {})", LoggedName(from));
         self.notice(cx.now, Severity::Warn, Topic::Refute, text);
     }
 
@@ -354,24 +329,21 @@ impl Gossip {
     /// this node lists no members, because then it has no recipients for gossip.
     pub(crate) fn answer_accusation(&mut self, cx: &Cx<'_>, accused: &[u8], from: &Address) {
         let is_me = accused == self.config.name.as_bytes();
-        if !is_me || self.left || self.has_peers() || !self.refutations_asked.take(cx.now) {
+        if !is_me || self.left || self.has_peers() || !self.refutation_requests.take(cx.now) {
             return;
         }
-        let me = self.local();
-        let alive = alive_message(&Claim::alive(&me.identity, me.incarnation));
+        let alive = alive_message(&Claim::alive(self.local(), self.local().incarnation));
         self.send_messages(&Peer { addr: from.clone(), name: None }, &[&alive], Encoding::COMMON);
     }
 
-    /// Refutes a wrong claim about this node with a higher incarnation. `claimed` is the incarnation of the
-    /// claim, bounded by [`Gossip::limit_incarnation`].
+    /// Refutes a wrong claim about this node with a higher incarnation. `claimed` must be limited already.
     fn refute(&mut self, claimed: u32) {
         self.stats.refuted += 1;
         self.change_health(1);
         let me = &mut self.members[self.me];
         me.incarnation = me.incarnation.max(claimed).saturating_add(1);
-        let name = me.name.clone();
         let message = alive_message(&Claim::alive(&me.identity, me.incarnation));
-        self.broadcast(&message, name, Origin::UNKNOWN, None);
+        self.broadcast(&message, self.my_name(), Origin::UNKNOWN, None);
     }
 
     fn end_suspicion(&mut self, slot: Slot) {
@@ -380,18 +352,13 @@ impl Gossip {
     }
 }
 
-/// Whether two nodes can communicate. The current version of each must be in the range of the other, both for
-/// the gossip protocol and for the layer above.
+/// Whether each node supports the current versions of the other, both of gossip and of the layer above.
 fn is_compatible(a: &[u8; 6], b: &[u8; 6]) -> bool {
-    let understands = |[min, max, _]: [u8; 3], [_, _, current]: [u8; 3]| (min..=max).contains(&current);
-    [0, 3].into_iter().all(|at| {
-        let (a, b) = ([a[at], a[at + 1], a[at + 2]], [b[at], b[at + 1], b[at + 2]]);
-        understands(a, b) && understands(b, a)
-    })
+    let supports = |range: &[u8], versions: &[u8]| (range[0]..=range[1]).contains(&versions[2]);
+    a.chunks(3).zip(b.chunks(3)).all(|(a, b)| supports(a, b) && supports(b, a))
 }
 
-/// Whether a claim has another address than the member's record.
-pub(crate) fn has_moved(member: &Member, claim: &Claim<'_>) -> bool {
+fn has_moved(member: &Member, claim: &Claim<'_>) -> bool {
     member.addr.host.as_bytes() != claim.host || member.addr.port != claim.port
 }
 

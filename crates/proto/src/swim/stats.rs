@@ -11,8 +11,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// The longest duration in each bucket but the last, in microseconds. They cover round trips in a data center
-    /// as well as slow scripts.
+    /// The longest duration in each bucket but the last, in microseconds: from local round trips to slow scripts.
     pub const BOUNDS: [u64; 16] = [
         100, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
         2_500_000, 5_000_000, 10_000_000, 30_000_000,
@@ -31,8 +30,7 @@ impl Histogram {
         self.sum = self.sum.saturating_add(other.sum);
     }
 
-    /// Number of durations in each bucket: one for each of the [`BOUNDS`](Self::BOUNDS), and one for longer
-    /// durations.
+    /// Number of durations in each bucket: one for each of the [`BOUNDS`](Self::BOUNDS), and one for longer durations.
     pub fn buckets(&self) -> &[u64] {
         &self.buckets
     }
@@ -51,6 +49,7 @@ impl Histogram {
 /// Statistics of a gossip machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "the names describe some counters")]
 pub struct Stats {
     /// Bytes of datagrams sent.
     pub udp_sent: u64,
@@ -58,11 +57,8 @@ pub struct Stats {
     pub additional_codec_sent: u64,
     /// Bytes of datagrams received.
     pub udp_received: u64,
-    /// Datagrams sent.
     pub packets_sent: u64,
-    /// Datagrams received.
     pub packets_received: u64,
-    /// Streams accepted.
     pub streams_accepted: u64,
     /// Streams dialled for joins and push/pulls.
     pub streams_dialled: u64,
@@ -108,17 +104,14 @@ pub struct Stats {
     pub push_pulls: u64,
     /// Durations of finished push/pulls that this node started, with any result.
     pub push_pull_time: Histogram,
-    /// Full states sent.
     pub states_sent: u64,
     /// Bytes of the full states sent, before compression and encryption.
     pub state_bytes_sent: u64,
-    /// Full states received.
     pub states_received: u64,
     /// Bytes of the full states received, as transferred.
     pub state_bytes_received: u64,
     /// Messages that were not sent or not queued because they do not fit into a datagram.
     pub oversized: u64,
-    /// Suppressed log lines.
     pub notices_suppressed: u64,
 }
 

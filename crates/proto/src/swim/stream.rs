@@ -6,31 +6,29 @@
 
 use crate::prelude::*;
 use crate::swim::{
-    Address, CommandId, Cx, ExchangeError, Failure, Gossip, Instant, Origin, Outcome, Output, Peer,
-    PeerCertificate, Severity, StreamAction, StreamEvent, StreamId, StreamPort, Timer, Topic,
+    Address, CommandId, Cx, ExchangeError, ExchangeResult, Failure, Gossip, Instant, Origin, Outcome, Output,
+    Peer, PeerCertificate, Severity, StreamAction, StreamEvent, StreamId, StreamPort, Timer, Topic,
     UNKNOWN_HOSTS_PART, encode, stream_to_close,
 };
 use crate::wire::stream::{StreamMessage, StreamReader, StreamSeal, seal_stream};
 use crate::wire::swim::{Ack, ErrReply, Ping, UserHeader};
 use crate::wire::{Codecs, Compression, Kind};
 
-/// Largest message that is sent, in bytes before encryption. The encrypted form stays below the limit of
-/// peers (20 MiB).
+/// Largest message that is sent, in bytes before encryption. Encrypted, it stays below the peers' limit of 20 MiB.
 const MESSAGE_MAX: usize = (20 << 20) - 64;
 /// Longest error text accepted from a peer, in bytes.
 const ERROR_TEXT_MAX: usize = 512;
 /// Push/pull replies written at the same time, as in memberlist.
 const REPLIES_MAX: usize = 127;
-/// Sequence number of a ping that only verifies a peer's name. Not random, as the ack arrives on the same
-/// stream.
+/// Sequence number of a ping that only verifies a peer's name. Not random, as the ack arrives on the same stream.
 const IDENTIFY_SEQ: u32 = 1;
 
 /// The result of a handler: the exchange, unless it has ended.
 type Continued = Option<Exchange>;
 
-/// A stream and its exchange.
 #[derive(Debug)]
 pub(crate) struct Exchange {
+    id: StreamId,
     role: Role,
     reader: StreamReader,
     /// The peer. Its name is unknown if the peer dialled this node.
@@ -65,7 +63,6 @@ pub(crate) enum Purpose {
     Ping(u32),
     /// A ping that verifies a claim (`peer_certificate.rs`).
     Verify,
-    /// A user message.
     User(CommandId),
 }
 
@@ -79,9 +76,9 @@ impl Gossip {
     /// Pings a peer over a stream. A node with another name does not answer.
     pub(crate) fn stream_ping(&mut self, now: Instant, to: Peer, purpose: Purpose, due: Instant) -> StreamId {
         let seq = if let Purpose::Ping(seq) = purpose { seq } else { IDENTIFY_SEQ };
-        let ping =
-            encode(Kind::Ping, &Ping { seq, node: to.name(), source: self.source(), ..Ping::default() });
-        self.dial(now, to, Role::Dialling(purpose, ping), due)
+        let ping = Ping { seq, node: to.name(), source: self.source(), ..Ping::default() };
+        let request = encode(Kind::Ping, &ping);
+        self.dial(now, to, Role::Dialling(purpose, request), due)
     }
 
     pub(crate) fn send_user_reliably(&mut self, cx: &mut Cx<'_>, id: CommandId, to: Peer, message: &[u8]) {
@@ -90,12 +87,8 @@ impl Gossip {
         }
         let mut request = encode(Kind::User, &UserHeader { len: message.len() as i64 });
         request.extend_from_slice(message);
-        self.dial(
-            cx.now,
-            to,
-            Role::Dialling(Purpose::User(id), request),
-            cx.now + self.config.stream_timeout,
-        );
+        let due = cx.now + self.config.stream_timeout;
+        self.dial(cx.now, to, Role::Dialling(Purpose::User(id), request), due);
     }
 
     fn dial(&mut self, began: Instant, peer: Peer, role: Role, due: Instant) -> StreamId {
@@ -104,7 +97,7 @@ impl Gossip {
         self.timers.set(Timer::Stream(id), due);
         self.stream_action(id, StreamAction::Dial { to: peer.addr.clone(), node: peer.name.clone() });
         let reader = StreamReader::new(false);
-        self.streams.insert(id, Exchange { role, reader, peer, began, certificate: None });
+        self.streams.insert(id, Exchange { id, role, reader, peer, began, certificate: None });
         id
     }
 
@@ -113,32 +106,34 @@ impl Gossip {
             return self.accepted(cx, id, from);
         }
         // Events of a closed stream may still arrive.
-        let Some(mut exchange) = self.streams.remove(&id) else { return };
+        let Some(exchange) = self.streams.remove(&id) else { return };
         cx.certificate.clone_from(&exchange.certificate);
-
+        let expects_no_data = matches!(exchange.role, Role::Replying | Role::Requesting(Purpose::User(_)));
         let continued = match event {
             StreamEvent::Accepted { .. } => None,
-            StreamEvent::Certificate(certificate) => {
-                exchange.certificate = Some(certificate);
+            StreamEvent::Certificate(peer) => Some(Exchange { certificate: Some(peer), ..exchange }),
+            StreamEvent::Connected => self.connected(cx, exchange),
+            StreamEvent::Data(bytes) => self.data(cx, exchange, bytes),
+            StreamEvent::Written if expects_no_data => {
+                self.stream_action(id, StreamAction::Close);
+                self.ended(cx, &exchange, Ok(()))
+            }
+            StreamEvent::Written => {
+                if let Role::Requesting(Purpose::Sync | Purpose::Join(_)) = exchange.role {
+                    self.restart_timeout(cx, id);
+                }
                 Some(exchange)
             }
-            StreamEvent::Connected => self.connected(cx, id, exchange),
-            StreamEvent::Data(bytes) => self.data(cx, id, exchange, bytes),
-            StreamEvent::Written => self.written(cx, id, exchange),
             // A client may close its side while this node writes the reply. A peer may also read a user
             // message and close the stream before the driver reports the message as written.
-            StreamEvent::Ended
-                if matches!(exchange.role, Role::Replying | Role::Requesting(Purpose::User(_))) =>
-            {
-                Some(exchange)
-            }
+            StreamEvent::Ended if expects_no_data => Some(exchange),
             StreamEvent::Ended => {
                 self.stream_action(id, StreamAction::Close);
-                self.broken(cx, id, &exchange, ExchangeError::Closed)
+                self.broken(cx, &exchange, ExchangeError::Closed)
             }
-            StreamEvent::Failed(why) => self.broken(cx, id, &exchange, ExchangeError::Io(why)),
-            StreamEvent::Refused(why) => {
-                self.broken(cx, id, &exchange, ExchangeError::ConnectionRefused(why));
+            StreamEvent::Failed(error) => self.broken(cx, &exchange, ExchangeError::Io(error)),
+            StreamEvent::Refused(error) => {
+                self.broken(cx, &exchange, ExchangeError::ConnectionRefused(error));
                 if let Role::Dialling(Purpose::Ping(seq), _) = exchange.role {
                     self.stream_refused(cx, seq);
                 }
@@ -162,27 +157,27 @@ impl Gossip {
         }
         self.restart_timeout(cx, id);
         let (role, reader, peer) = (Role::Serving, StreamReader::new(true), Peer { addr: from, name: None });
-        self.streams.insert(id, Exchange { role, reader, peer, began: cx.now, certificate: None });
+        self.streams.insert(id, Exchange { id, role, reader, peer, began: cx.now, certificate: None });
         if self.accepted_streams().count() > self.config.limits.max_streams {
-            self.close_one(cx, "too many streams are open", |_, _| 1);
+            self.close_one(cx, "too many streams are open", |_| 1);
         }
     }
 
     /// The streams that peers opened. They have odd numbers.
-    fn accepted_streams(&self) -> impl Iterator<Item = (StreamId, &Exchange)> {
-        self.streams.iter().map(|(id, exchange)| (*id, exchange)).filter(|(id, _)| !id.0.is_multiple_of(2))
+    fn accepted_streams(&self) -> impl Iterator<Item = &Exchange> {
+        self.streams.values().filter(|exchange| !exchange.id.0.is_multiple_of(2))
     }
 
     /// Closes one accepted stream, chosen by [`stream_to_close`]. `amount` returns how much a stream uses of
-    /// the resource that `why` names. Returns false if no stream uses any.
-    fn close_one(&mut self, cx: &Cx<'_>, why: &str, amount: impl Fn(StreamId, &Exchange) -> usize) -> bool {
+    /// the resource that `reason` names. Returns false if no stream uses any.
+    fn close_one(&mut self, cx: &Cx<'_>, reason: &str, amount: impl Fn(&Exchange) -> usize) -> bool {
         self.members.index_hosts();
-        let streams = self.accepted_streams().map(|(id, e)| (id, &e.peer.addr, amount(id, e)));
+        let streams = self.accepted_streams().map(|e| (e.id, &e.peer.addr, amount(e)));
         let Some(id) = stream_to_close(streams, |peer| self.members.has_host(peer)) else { return false };
         let from = self.streams[&id].peer.addr.clone();
         self.abort(id);
         self.stats.dropped_streams += 1;
-        let text = format_args!("stream closed: {why} from={from}");
+        let text = format_args!("stream closed: {reason} from={from}");
         self.notice(cx.now, Severity::Warn, Topic::Limit, text);
         true
     }
@@ -191,21 +186,20 @@ impl Gossip {
     /// for all streams together, and a lower one for streams from hosts without a known member.
     fn limit_buffers(&mut self, cx: &Cx<'_>, id: StreamId, more: usize) {
         let max = self.config.limits.max_stream_bytes;
-        let buffered = |at, e: &Exchange| e.reader.buffered() + if at == id { more } else { 0 };
+        let buffered = |e: &Exchange| e.reader.buffered() + if e.id == id { more } else { 0 };
         loop {
             self.members.index_hosts();
-            let all: usize = self.streams.iter().map(|(id, e)| buffered(*id, e)).sum();
-            let unknown = self.accepted_streams().filter(|(_, e)| !self.members.has_host(&e.peer.addr));
-            let unknown: usize = unknown.map(|(id, e)| buffered(id, e)).sum();
-            if (all <= max && unknown <= max / UNKNOWN_HOSTS_PART)
-                || !self.close_one(cx, "streams buffer too many bytes", buffered)
-            {
+            let all: usize = self.streams.values().map(buffered).sum();
+            let unknown = self.accepted_streams().filter(|e| !self.members.has_host(&e.peer.addr));
+            let unknown: usize = unknown.map(buffered).sum();
+            let fits = all <= max && unknown <= max / UNKNOWN_HOSTS_PART;
+            if fits || !self.close_one(cx, "streams buffer too many bytes", buffered) {
                 return;
             }
         }
     }
 
-    fn connected(&mut self, cx: &mut Cx<'_>, id: StreamId, mut exchange: Exchange) -> Continued {
+    fn connected(&mut self, cx: &mut Cx<'_>, mut exchange: Exchange) -> Continued {
         let Role::Dialling(purpose, mut request) = exchange.role else { return Some(exchange) };
         exchange.role = Role::Requesting(purpose);
         let member = self.find_at(&exchange.peer);
@@ -213,20 +207,21 @@ impl Gossip {
             self.members.stream_ports.insert(slot, StreamPort::Answers);
         }
         if let Purpose::Ping(seq) = purpose {
-            self.check_connected(seq);
+            // The process of the member is running.
+            self.take_check(seq);
         }
         if matches!(purpose, Purpose::Sync | Purpose::Join(_)) {
             request = self.local_state(cx, purpose != Purpose::Sync, self.config.codecs());
-            self.restart_timeout(cx, id);
+            self.restart_timeout(cx, exchange.id);
         }
         if request.len() > MESSAGE_MAX {
-            self.stream_action(id, StreamAction::Abort);
-            return self.broken(cx, id, &exchange, ExchangeError::StateTooLarge);
+            self.stream_action(exchange.id, StreamAction::Abort);
+            return self.broken(cx, &exchange, ExchangeError::StateTooLarge);
         }
         // Only a periodic push/pull uses the codecs that the member reported. The peer of a join may be
         // another node than before, and a request without a reply would fail unnoticed.
-        let member = member.filter(|_| purpose == Purpose::Sync);
-        self.write(id, &request, true, member.map_or(Codecs::NONE, |slot| self.members[slot].codecs));
+        let codecs = member.filter(|_| purpose == Purpose::Sync).map(|slot| self.members[slot].codecs);
+        self.write(exchange.id, &request, true, codecs.unwrap_or(Codecs::NONE));
         Some(exchange)
     }
 
@@ -234,29 +229,11 @@ impl Gossip {
         self.timers.set(Timer::Stream(id), cx.now + self.config.stream_timeout);
     }
 
-    fn written(&mut self, cx: &mut Cx<'_>, id: StreamId, exchange: Exchange) -> Continued {
-        match exchange.role {
-            Role::Replying => {
-                self.stream_action(id, StreamAction::Close);
-                return None;
-            }
-            Role::Requesting(Purpose::User(_)) => {
-                self.stream_action(id, StreamAction::Close);
-                self.ended(cx, id, &exchange, Ok(()));
-                return None;
-            }
-            Role::Requesting(Purpose::Sync | Purpose::Join(_)) => self.restart_timeout(cx, id),
-            _ => {}
-        }
-        Some(exchange)
-    }
-
-    fn data(&mut self, cx: &mut Cx<'_>, id: StreamId, mut exchange: Exchange, bytes: &[u8]) -> Continued {
+    fn data(&mut self, cx: &mut Cx<'_>, mut exchange: Exchange, bytes: &[u8]) -> Continued {
         if matches!(exchange.role, Role::Replying | Role::Dialling(..)) {
-            // No further data is expected from the peer.
             return Some(exchange);
         }
-        let received = exchange.reader.buffered() + bytes.len();
+        let (id, received) = (exchange.id, exchange.reader.buffered() + bytes.len());
         let buffered: usize = self.streams.values().map(|e| e.reader.buffered()).sum();
         if buffered + received > self.config.limits.max_stream_bytes / UNKNOWN_HOSTS_PART {
             self.streams.insert(id, exchange);
@@ -273,120 +250,105 @@ impl Gossip {
         }
         match message {
             Ok(None) => Some(Exchange { reader, ..exchange }),
-            Ok(Some(message)) if is_serving => self.serve(cx, id, exchange, message),
+            Ok(Some(message)) if is_serving => self.serve(cx, exchange, message),
             Ok(Some(message)) => {
                 self.stream_action(id, StreamAction::Close);
-                self.replied(cx, id, exchange, message);
-                None
+                self.replied(cx, exchange, message)
             }
             Err(error) => {
                 self.stats.bad_streams += 1;
                 if is_serving && error.reply {
                     self.bad_stream(cx, error.what, &exchange);
-                    return self.reply(cx, id, exchange, &error_reply(error.what), Codecs::NONE);
+                    return self.reply(cx, exchange, &error_reply(error.what), Codecs::NONE);
                 }
                 self.stream_action(id, StreamAction::Abort);
-                self.broken(cx, id, &exchange, error.what.into())
+                self.broken(cx, &exchange, error.what.into())
             }
         }
     }
 
-    fn bad_stream(&mut self, cx: &Cx<'_>, why: impl fmt::Display, exchange: &Exchange) {
-        let text = format_args!("failed to receive: {why} from={}", exchange.peer.addr);
+    fn bad_stream(&mut self, cx: &Cx<'_>, error: impl fmt::Display, exchange: &Exchange) {
+        let text = format_args!("failed to receive: {error} from={}", exchange.peer.addr);
         self.notice(cx.now, Severity::Error, Topic::BadStream, text);
     }
 
     /// Handles a request, and writes the reply if there is one.
-    fn serve(
-        &mut self,
-        cx: &mut Cx<'_>,
-        id: StreamId,
-        exchange: Exchange,
-        message: StreamMessage<'_>,
-    ) -> Continued {
+    fn serve(&mut self, cx: &mut Cx<'_>, exchange: Exchange, request: StreamMessage<'_>) -> Continued {
         let from = &exchange.peer.addr;
-        let mut theirs = Codecs::NONE;
-        let reply = match message {
-            StreamMessage::Ping(ping) if ping.node.is_empty() || ping.node == self.config.name.as_bytes() => {
-                Some(encode(Kind::Ack, &Ack { seq: ping.seq, ..Ack::default() }))
-            }
+        match request {
             StreamMessage::Ping(ping) => {
-                self.wrong_ping_target(cx, ping.node, from);
-                None
-            }
-            StreamMessage::User(bytes) => {
-                if !bytes.is_empty() {
-                    cx.notify_message(from, bytes);
+                if self.check_ping_target(cx, &ping, from) {
+                    let ack = encode(Kind::Ack, &Ack { seq: ping.seq, ..Ack::default() });
+                    return self.reply(cx, exchange, &ack, Codecs::NONE);
                 }
-                None
             }
+            StreamMessage::User([]) => {}
+            StreamMessage::User(bytes) => cx.notify_message(from, bytes),
             StreamMessage::PushPull(remote) => {
-                let is_replying = |e: &Exchange| matches!(e.role, Role::Replying);
-                if self.streams.values().filter(|e| is_replying(e)).count() >= REPLIES_MAX {
-                    let why = "too many push/pull replies are being written";
-                    self.close_one(cx, why, |_, e| usize::from(is_replying(e)));
+                let replying = |e: &Exchange| usize::from(matches!(e.role, Role::Replying));
+                if self.streams.values().map(replying).sum::<usize>() >= REPLIES_MAX {
+                    self.close_one(cx, "too many push/pull replies are being written", replying);
                 }
                 cx.connected_host = Some(from.clone());
                 // Build the reply before the merge, so that it does not repeat the peer's own state.
-                theirs = remote.codecs;
-                let mut reply = self.local_state(cx, remote.join, self.codecs_for(theirs));
-                if let Err(error) = self.merge_state(cx, &remote, remote.join, false) {
+                let mut codecs = remote.codecs;
+                let mut reply = self.local_state(cx, remote.join, self.codecs_for(codecs));
+                if let Err(error) = self.merge(cx, &remote, false) {
                     let text = format_args!("Failed push/pull merge: {error} from={from}");
                     self.notice(cx.now, Severity::Error, Topic::PushPull, text);
                     if matches!(error, ExchangeError::MergeRefused(_)) && cx.delegate.explains_refusals() {
-                        (reply, theirs) = (error_reply(error), Codecs::NONE);
+                        (reply, codecs) = (error_reply(error), Codecs::NONE);
                     }
                 }
-                (reply.len() <= MESSAGE_MAX).then_some(reply)
+                if reply.len() <= MESSAGE_MAX {
+                    return self.reply(cx, exchange, &reply, codecs);
+                }
             }
             StreamMessage::Ack(_) | StreamMessage::Err(_) => {
                 self.stats.bad_streams += 1;
                 self.bad_stream(cx, "expected a request, got a reply", &exchange);
-                None
             }
-        };
-        let Some(reply) = reply else {
-            self.stream_action(id, StreamAction::Close);
-            return None;
-        };
-        self.reply(cx, id, exchange, &reply, theirs)
+        }
+        self.stream_action(exchange.id, StreamAction::Close);
+        None
     }
 
     /// Writes a reply. The stream is closed afterwards.
-    fn reply(&mut self, cx: &Cx<'_>, id: StreamId, to: Exchange, reply: &[u8], theirs: Codecs) -> Continued {
-        self.write(id, reply, false, theirs);
-        self.restart_timeout(cx, id);
-        Some(Exchange { role: Role::Replying, ..to })
+    fn reply(&mut self, cx: &Cx<'_>, exchange: Exchange, reply: &[u8], codecs: Codecs) -> Continued {
+        self.write(exchange.id, reply, false, codecs);
+        self.restart_timeout(cx, exchange.id);
+        Some(Exchange { role: Role::Replying, ..exchange })
     }
 
     /// Handles the reply to a request of this node.
-    fn replied(&mut self, cx: &mut Cx<'_>, id: StreamId, exchange: Exchange, message: StreamMessage<'_>) {
-        let Role::Requesting(purpose) = exchange.role else { return };
-        let result = match (purpose, message) {
+    fn replied(&mut self, cx: &mut Cx<'_>, exchange: Exchange, reply: StreamMessage<'_>) -> Continued {
+        let Role::Requesting(purpose) = exchange.role else { return None };
+        let result = match (purpose, reply) {
             (Purpose::Identify(join), StreamMessage::Ack(_)) => {
-                return self.push_pull(cx, exchange.peer, Purpose::Join(join), exchange.began);
+                self.push_pull(cx, exchange.peer, Purpose::Join(join), exchange.began);
+                return None;
             }
             (Purpose::Ping(seq), StreamMessage::Ack(ack)) if ack.seq == seq => Ok(()),
             (Purpose::Verify, StreamMessage::Ack(_)) => Ok(()),
-            (Purpose::Sync | Purpose::Join(_), StreamMessage::PushPull(remote)) => {
-                // This node dialled the peer, so this is the address that the peer listens on. The address of
-                // an accepted stream has a temporary port.
+            (Purpose::Sync | Purpose::Join(_), StreamMessage::PushPull(mut remote)) => {
+                // The peer listens on a dialled address. The address of an accepted stream has a temporary port.
                 cx.origin = Origin::at(&exchange.peer.addr);
                 cx.connected_host = Some(exchange.peer.addr.clone());
-                let merged = self.merge_state(cx, &remote, purpose != Purpose::Sync, true);
+                // The flag of the request counts, not that of the reply: only this node knows whether it is joining.
+                remote.join = purpose != Purpose::Sync;
+                let merged = self.merge(cx, &remote, true);
                 if let Some(slot) = self.find_at(&exchange.peer).filter(|_| purpose == Purpose::Sync) {
                     self.members[slot].codecs = remote.codecs;
                 }
                 if let Purpose::Join(join) = purpose
                     && merged.is_ok()
                     && cx.awaits_refutation
-                    && let Some(task) = self.joins.get_mut(&join)
-                    && task.second.is_none()
+                    && let Some(task) = self.joins.get_mut(&join).filter(|task| task.second.is_none())
                 {
                     task.second = Some((exchange.peer, exchange.began));
                     // Most refutations arrive within one gossip interval.
                     self.timers.set(Timer::JoinAgain(join), cx.now + self.config.gossip_interval);
-                    return;
+                    return None;
                 }
                 merged
             }
@@ -396,107 +358,90 @@ impl Gossip {
             }
             _ => Err(ExchangeError::UnexpectedReply),
         };
-        self.ended(cx, id, &exchange, result);
+        self.ended(cx, &exchange, result)
     }
 
     /// Handles a stream that ended before the expected message arrived.
-    fn broken(
-        &mut self,
-        cx: &mut Cx<'_>,
-        id: StreamId,
-        exchange: &Exchange,
-        why: ExchangeError,
-    ) -> Continued {
-        let is_eof = why == ExchangeError::Closed;
+    fn broken(&mut self, cx: &mut Cx<'_>, exchange: &Exchange, mut error: ExchangeError) -> Continued {
+        let is_eof = error == ExchangeError::Closed;
         match exchange.role {
             Role::Serving if exchange.reader.buffered() == 0 && is_eof => {}
             Role::Serving | Role::Replying => {
                 self.stats.bad_streams += u64::from(is_eof);
-                self.bad_stream(cx, why, exchange);
+                self.bad_stream(cx, &error, exchange);
             }
             // A node does not answer a ping for another name.
             Role::Requesting(Purpose::Identify(_)) if is_eof => {
-                self.ended(cx, id, exchange, Err(ExchangeError::OtherNode(exchange.peer.name().into())));
+                error = ExchangeError::OtherNode(exchange.peer.name().into());
             }
-            Role::Dialling(..) | Role::Requesting(_) => self.ended(cx, id, exchange, Err(why)),
+            Role::Dialling(..) | Role::Requesting(_) => {}
         }
-        None
+        self.ended(cx, exchange, Err(error))
     }
 
     pub(crate) fn stream_timed_out(&mut self, cx: &mut Cx<'_>, id: StreamId) {
         let Some(exchange) = self.streams.remove(&id) else { return };
         self.stats.slow_streams += 1;
         self.stream_action(id, StreamAction::Abort);
-        let why = match exchange.role {
+        let error = match exchange.role {
             Role::Dialling(..) => ExchangeError::DialTimeout(exchange.peer.addr.clone()),
             _ => ExchangeError::Timeout,
         };
-        self.broken(cx, id, &exchange, why);
+        self.broken(cx, &exchange, error);
     }
 
-    /// Reports the result of an exchange to the command or task that started it.
-    fn ended(&mut self, cx: &mut Cx<'_>, id: StreamId, it: &Exchange, result: Result<(), ExchangeError>) {
-        let Exchange { role: Role::Dialling(purpose, _) | Role::Requesting(purpose), peer, began, .. } = it
-        else {
-            return;
-        };
+    /// Ends an exchange. If this node dialled, reports the result to the command or task that started it.
+    fn ended(&mut self, cx: &mut Cx<'_>, exchange: &Exchange, result: ExchangeResult) -> Continued {
+        let (Role::Dialling(purpose, _) | Role::Requesting(purpose)) = exchange.role else { return None };
+        let peer = &exchange.peer;
         if matches!(purpose, Purpose::Sync | Purpose::Identify(_) | Purpose::Join(_)) {
-            self.stats.push_pull_time.record(cx.now.since(*began));
+            self.stats.push_pull_time.record(cx.now.since(exchange.began));
         }
-        match *purpose {
-            Purpose::Ping(_) => self.stream_pinged(id, result.is_ok()),
-            Purpose::Verify => self.call_ended(cx, peer, result.is_ok()),
-            Purpose::User(command) => {
-                let failed = |why| Outcome::Failed(Failure::Stream(why));
-                self.done(command, result.map_or_else(failed, |()| Outcome::Ok));
-            }
-            Purpose::Sync => {
-                if let Err(why) = result {
-                    // The member may have failed to read the state. Do not use its special codecs until it
-                    // reports them again.
-                    if let Some(slot) = self.find_at(peer) {
-                        self.members[slot].codecs = Codecs::NONE;
-                    }
-                    let text = format_args!("Push/Pull with {} failed: {why}", peer.addr);
-                    self.notice(cx.now, Severity::Error, Topic::PushPull, text);
+        match (purpose, result) {
+            (Purpose::Ping(_), result) => self.stream_pinged(exchange.id, result.is_ok()),
+            (Purpose::Verify, result) => self.call_ended(cx, peer, result.is_ok()),
+            (Purpose::User(id), Ok(())) => self.done(id, Outcome::Ok),
+            (Purpose::User(id), Err(error)) => self.done(id, Outcome::Failed(Failure::Stream(error))),
+            (Purpose::Sync, Ok(())) => {}
+            (Purpose::Sync, Err(error)) => {
+                // The member may have failed to read the state. Do not use its codecs until it reports them again.
+                if let Some(slot) = self.find_at(peer) {
+                    self.members[slot].codecs = Codecs::NONE;
                 }
+                let text = format_args!("Push/Pull with {} failed: {error}", peer.addr);
+                self.notice(cx.now, Severity::Error, Topic::PushPull, text);
             }
-            Purpose::Identify(join) | Purpose::Join(join) => {
-                if let Some(task) = self.joins.get_mut(&join) {
-                    task.active -= 1;
-                    match result {
-                        Ok(()) => task.contacted.push(peer.addr.clone()),
-                        Err(why) => task.failed.push((peer.addr.clone(), why)),
-                    }
+            (Purpose::Identify(id) | Purpose::Join(id), result) => {
+                let task = self.joins.get_mut(&id)?;
+                task.active -= 1;
+                match result {
+                    Ok(()) => task.contacted.push(peer.addr.clone()),
+                    Err(error) => task.failed.push((peer.addr.clone(), error)),
                 }
-                self.continue_join(cx, join);
+                self.continue_join(cx, id);
             }
         }
+        None
     }
 
-    /// Writes a message, compressed with an algorithm that `theirs` lists. `ours` is true if this node
-    /// dialled the stream: then the message starts with the label header.
-    fn write(&mut self, id: StreamId, plain: &[u8], ours: bool, theirs: Codecs) {
-        let algorithm = self.algorithm(theirs);
-        let out = self.sealed(plain, ours, algorithm, MESSAGE_MAX);
-        self.stats.additional_codec_sent +=
-            u64::from(self.config.compression && algorithm != Compression::Lzw);
+    /// Writes a message, compressed with one of the peer's `codecs`. Only a request starts with the label header.
+    fn write(&mut self, id: StreamId, plain: &[u8], is_request: bool, codecs: Codecs) {
+        let algorithm = self.algorithm(codecs);
+        let out = self.sealed(plain, is_request, algorithm, MESSAGE_MAX);
+        let is_additional = self.config.compression && algorithm != Compression::Lzw;
+        self.stats.additional_codec_sent += u64::from(is_additional);
         self.stats.stream_sent += out.len() as u64;
         self.stream_action(id, StreamAction::Write(out));
     }
 
-    /// Encodes a message for the wire. Does not compress it if the result would be longer than `most` bytes.
-    fn sealed(&mut self, plain: &[u8], ours: bool, algorithm: Compression, most: usize) -> Vec<u8> {
+    /// Encodes a message for the wire. Does not compress it if the result would be longer than `max` bytes.
+    fn sealed(&mut self, plain: &[u8], is_request: bool, algorithm: Compression, max: usize) -> Vec<u8> {
         let mut out = Vec::new();
-        let nonce = self.nonce.next(&mut self.rng);
-        let mut seal = StreamSeal {
-            label: &self.config.label,
-            send_label_header: ours,
-            key: if self.config.verify_outgoing { self.keyring.primary() } else { None },
-            compress: self.config.compression.then_some(algorithm),
-        };
-        seal_stream(plain, &seal, &nonce, &mut self.compressor, &mut out);
-        if seal.compress.is_some() && out.len() > most {
+        let key = self.keyring.primary().filter(|_| self.config.verify_outgoing);
+        let compress = self.config.compression.then_some(algorithm);
+        let mut seal = StreamSeal { label: &self.config.label, send_label_header: is_request, key, compress };
+        seal_stream(plain, &seal, &self.nonce.next(&mut self.rng), &mut self.compressor, &mut out);
+        if seal.compress.is_some() && out.len() > max {
             seal.compress = None;
             seal_stream(plain, &seal, &self.nonce.next(&mut self.rng), &mut self.compressor, &mut out);
         }
@@ -515,8 +460,8 @@ impl Gossip {
     }
 }
 
-fn error_reply(why: impl fmt::Display) -> Vec<u8> {
-    encode(Kind::Err, &ErrReply { error: why.to_string().as_bytes() })
+fn error_reply(error: impl fmt::Display) -> Vec<u8> {
+    encode(Kind::Err, &ErrReply { error: error.to_string().as_bytes() })
 }
 
 #[cfg(test)]

@@ -1,35 +1,25 @@
-//! Chooses the stream to close when a limit is reached: a stream of the network that uses most of it. So new
-//! peers are served even if an attacker keeps many streams open. Streams from hosts of members are closed
-//! last.
+//! Chooses the stream to close at a limit, so that new peers are served even if an attacker keeps many streams open.
 
 use core::cmp::Reverse;
 
 use crate::prelude::*;
-use crate::swim::{Address, Host, StreamId};
+use crate::swim::{Address, StreamId};
 
-/// Returns the stream to close: in the network that uses most, the stream that uses most. The oldest one
-/// among equals. `streams` are the accepted streams, their peers, and how much each uses of a limited
-/// resource.
+/// Returns the stream that uses most in the network that uses most; the oldest among equals. Streams from hosts of
+/// members come last. `streams` are the accepted streams, their peers, and how much each uses of a limited resource.
 pub(crate) fn stream_to_close<'a>(
     streams: impl Iterator<Item = (StreamId, &'a Address, usize)>,
     is_member: impl Fn(&Address) -> bool,
 ) -> Option<StreamId> {
-    let mut shares: BTreeMap<(bool, Host), Share> = BTreeMap::new();
+    let mut networks = BTreeMap::new();
     for (id, peer, amount) in streams.filter(|(_, _, amount)| *amount > 0) {
-        let share = shares.entry((!is_member(peer), peer.host.network())).or_default();
-        share.total += amount;
-        share.largest = share.largest.max(Some((amount, Reverse(id))));
+        let stream = (amount, Reverse(id));
+        let (total, largest) = networks.entry((!is_member(peer), peer.host.network())).or_insert((0, stream));
+        *total += amount;
+        *largest = stream.max(*largest);
     }
-    let largest = shares.into_iter().max_by_key(|((is_unknown, _), share)| (*is_unknown, *share));
-    largest.and_then(|(_, share)| share.largest).map(|(_, Reverse(id))| id)
-}
-
-/// The total amount that the streams of one network use, and the stream that uses most. The oldest one among
-/// equals.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Share {
-    total: usize,
-    largest: Option<(usize, Reverse<StreamId>)>,
+    let ranks = networks.into_iter().map(|((is_unknown, _), (total, largest))| (is_unknown, total, largest));
+    ranks.max().map(|(_, _, (_, Reverse(id)))| id)
 }
 
 #[cfg(test)]

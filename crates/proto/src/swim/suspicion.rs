@@ -1,8 +1,6 @@
-//! The suspicion timeout, which shrinks with each confirmation (local health aware suspicion in the Lifeguard
-//! paper).
+//! The suspicion timeout, which shrinks with each confirmation (local health aware suspicion in the Lifeguard paper).
 //!
-//! A suspected member is declared dead after `max`. Each independent confirmation shortens the timeout, down
-//! to `min` after `k` confirmations.
+//! A suspected member is declared dead after `max`. `k` independent confirmations shorten that, step by step, to `min`.
 
 use crate::prelude::*;
 use crate::swim::{Instant, Name};
@@ -19,14 +17,12 @@ pub struct Suspicion {
     accusers: Vec<Name>,
     /// If set, the timeout is `max`, whatever the number of confirmations.
     pub(crate) is_prolonged: bool,
-    /// This node has evidence that the process is gone. The suspicion ends as soon as it has `k`
-    /// confirmations.
+    /// This node has evidence that the process is gone. The suspicion ends as soon as it has `k` confirmations.
     pub(crate) has_evidence: bool,
 }
 
 impl Suspicion {
-    /// Starts a suspicion with `from` as the first accuser. `k` is the number of confirmations that shorten
-    /// it to `min`.
+    /// Starts a suspicion with `from` as the first accuser.
     pub fn new(now: Instant, from: Name, k: u32, min: Duration, max: Duration) -> Self {
         Self { began: now, min, max, k, accusers: vec![from], is_prolonged: false, has_evidence: false }
     }
@@ -42,10 +38,9 @@ impl Suspicion {
         }
     }
 
-    /// Adds a confirmation by `from`. Returns true if it counts: then the deadline has changed, and the
-    /// confirmation should be broadcast.
+    /// Adds a confirmation by `from`. Returns true if it counts: then it changes the deadline and should be broadcast.
     pub fn confirm(&mut self, from: &[u8]) -> bool {
-        if self.confirmations() >= self.k || self.accusers.iter().any(|a| a.as_bytes() == from) {
+        if !self.lacks_confirmations() || self.accusers.iter().any(|a| a.as_bytes() == from) {
             return false;
         }
         self.accusers.push(from.into());
@@ -59,7 +54,7 @@ impl Suspicion {
 
     /// Whether fewer than `k` confirmations have arrived.
     pub fn lacks_confirmations(&self) -> bool {
-        self.k > 0 && self.confirmations() < self.k
+        self.confirmations() < self.k
     }
 }
 
@@ -84,8 +79,7 @@ pub fn shortest(mult: u32, n: usize, interval: Duration) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// Returns how many confirmations a suspicion waits for in a cluster of `n` nodes: mult − 2, or 0 if fewer
-/// peers could confirm it.
+/// The confirmations that a suspicion waits for among `n` nodes: mult − 2, or 0 if fewer peers could confirm it.
 pub fn confirmations_wanted(mult: u32, n: usize) -> u32 {
     let k = mult.saturating_sub(2);
     if n < k as usize + 2 { 0 } else { k }

@@ -10,7 +10,8 @@ use crate::prelude::*;
 ///
 /// The inner type is a plain `u64` on purpose. With `NonZeroU64`, which makes `Option<Instant>` smaller, the
 /// minimum of several options was `None` in optimized programs (rustc 1.95 with LLVM 22).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, derive_more::Debug)]
+#[debug("{}.{:06}s", _0 / 1_000_000_000, _0 % 1_000_000_000 / 1000)]
 pub struct Instant(u64);
 
 impl Instant {
@@ -23,7 +24,6 @@ impl Instant {
     }
 
     /// Returns the nanoseconds since the origin.
-    #[must_use]
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
@@ -56,12 +56,6 @@ impl Sub<Duration> for Instant {
     type Output = Self;
     fn sub(self, d: Duration) -> Self {
         Self(self.0.saturating_sub(nanos(d)))
-    }
-}
-
-impl fmt::Debug for Instant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:06}s", self.0 / 1_000_000_000, self.0 % 1_000_000_000 / 1000)
     }
 }
 

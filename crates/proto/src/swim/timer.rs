@@ -5,7 +5,6 @@ use crate::swim::{CommandId, Reason, Slot, StreamId};
 /// The purpose of a deadline. There is at most one deadline for each purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The next probe starts.
     ProbeTick,
     /// The probed member has not answered at once: ping it over a stream as well.
     ProbeUnanswered,
@@ -23,7 +22,6 @@ pub(crate) enum Timer {
     /// The next urgent round, which does not wait for the gossip tick.
     UrgentGossip,
     PushPull,
-    /// The next call to verify a claim is due.
     Verification,
     Stream(StreamId),
     Command(CommandId),
