@@ -156,7 +156,7 @@ fn each_side_can_reject_merge_for_itself() {
         }
         let joined = net.join(1, 0);
         assert_eq!(joined.is_err(), fails);
-        assert!(joined.err().is_none_or(|why| why.contains("custom merge canceled")));
+        assert!(joined.err().is_none_or(|reason| reason.contains("custom merge canceled")));
         for (i, above) in above.iter().enumerate() {
             assert_eq!(has_members(&net, i, 1), refusing[i], "each can refuse for itself only");
             assert_eq!(above.layer().merge_checks.len(), 1);
@@ -292,8 +292,8 @@ fn encrypted_cluster_rejects_node_with_other_key() {
     }
     (1..16).for_each(|i| assert_eq!(net.join(i, 0), Ok(1)));
     net.until(secs(10.0), "all know all", |net| (0..16).all(|i| has_members(net, i, 16)));
-    let why = net.join(16, 0).unwrap_err();
-    assert!(why.contains("no installed keys could decrypt"), "{why}");
+    let reason = net.join(16, 0).unwrap_err();
+    assert!(reason.contains("no installed keys could decrypt"), "{reason}");
     // Rotate the key while all nodes run.
     (0..16).for_each(|i| outcome_of_keys(&mut net, i, KeyChange::Install(key(2))));
     (0..16).for_each(|i| outcome_of_keys(&mut net, i, KeyChange::Use(key(2))));
@@ -469,7 +469,7 @@ fn packet_loss_of_10_percent_causes_no_false_positives() {
 #[test]
 fn same_seed_gives_same_run() {
     let story = |seed| {
-        let mut net = Net::of_world(12, seed);
+        let mut net = Net::seeded(12, seed);
         net.loss = 0.05;
         (1..12).for_each(|i| {
             net.start_join(i, 0);

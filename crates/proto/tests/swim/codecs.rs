@@ -140,7 +140,7 @@ mod with_them {
     use serfdom_proto::wire::swim::PushPullHeader;
 
     use super::*;
-    use crate::net::{Net, config as node, name, secs, special};
+    use crate::net::{Net, additional_codec_at, config as node, name, secs};
     use crate::rig::{NodeClaim, ping, push_pull, suspect};
 
     /// The form of a message to an address that is not a member's.
@@ -156,16 +156,16 @@ mod with_them {
         }
     }
 
-    fn ours() -> Codecs {
+    fn local_codecs() -> Codecs {
         config().codecs()
     }
 
     #[test]
     fn pings_announce_codecs_and_acks_answer_announcements() {
         let mut rig = Rig::among(2, config());
-        assert_eq!(answer_probe(&mut rig, &address(2), Codecs::NONE), ours());
+        assert_eq!(answer_probe(&mut rig, &address(2), Codecs::NONE), local_codecs());
         for (asking, answer) in
-            [(Codecs::NONE, Codecs::NONE), (Codecs::from_wire(1), ours()), (all(), ours())]
+            [(Codecs::NONE, Codecs::NONE), (Codecs::from_wire(1), local_codecs()), (all(), local_codecs())]
         {
             rig.forget();
             rig.receive_from(&address(2), &ping_of(2, asking));
@@ -175,7 +175,7 @@ mod with_them {
         rig.forget();
         let peer = rig.peer(2);
         rig.command(|id| Command::Ping { id, peer });
-        assert_eq!(announced(&rig.raw[0].bytes), ours());
+        assert_eq!(announced(&rig.raw[0].bytes), local_codecs());
     }
 
     #[test]
@@ -226,10 +226,10 @@ mod with_them {
             }),
             ("a ping", |rig| rig.receive_from(&address(2), &ping_of(2, all()))),
         ];
-        for (what, receive) in unknown {
+        for (case, receive) in unknown {
             let mut rig = Rig::among(2, config());
             receive(&mut rig);
-            assert_eq!(gossip_form(&mut rig), COMMON, "{what}");
+            assert_eq!(gossip_form(&mut rig), COMMON, "{case}");
         }
         let known: &[(&str, Receive, Form)] = &[
             ("nothing more", |_| (), special),
@@ -265,11 +265,11 @@ mod with_them {
             ("the same life again", |rig| rig.receive(&NodeClaim::of(2, 1).message()), special),
             ("silence", |rig| rig.receive(&suspect("n2", 1, "n3")), COMMON),
         ];
-        for (what, receive, expected) in known {
+        for (case, receive, expected) in known {
             let mut rig = Rig::among(2, config());
             answer_probe(&mut rig, &address(2), all());
             receive(&mut rig);
-            assert_eq!(gossip_form(&mut rig), *expected, "{what}");
+            assert_eq!(gossip_form(&mut rig), *expected, "{case}");
         }
     }
 
@@ -304,7 +304,7 @@ mod with_them {
                 _ => continue,
             };
             kinds[kind] += 1;
-            assert_eq!(special(&transmit.bytes), None, "{decoded:?}");
+            assert_eq!(additional_codec_at(&transmit.bytes), None, "{decoded:?}");
         }
         assert!(kinds.iter().all(|&n| n > 0), "{kinds:?}");
         assert!(rig.gossip.stats().additional_codec_sent > 0);
@@ -331,7 +331,7 @@ mod with_them {
         let rules = Inbound { label: b"", keys: &[], verify_incoming: false };
         let mut reader = StreamReader::new(request);
         match reader.push(bytes, &rules, &mut Default::default()) {
-            Ok(Some(StreamMessage::PushPull(it))) => (bytes[7], it.codecs),
+            Ok(Some(StreamMessage::PushPull(state))) => (bytes[7], state.codecs),
             other => panic!("{other:?}"),
         }
     }
@@ -348,14 +348,14 @@ mod with_them {
     fn push_pull_reply_uses_codecs_announced_in_request() {
         let cases = [
             (Codecs::NONE, 0, Codecs::NONE),
-            (Codecs::of(&[Compression::Lz4], &[]), b'L', ours()),
-            (Codecs::of(&[Compression::Brotli], &[]), 0, ours()),
-            (all(), b'Z', ours()),
+            (Codecs::of(&[Compression::Lz4], &[]), b'L', local_codecs()),
+            (Codecs::of(&[Compression::Brotli], &[]), 0, local_codecs()),
+            (all(), b'Z', local_codecs()),
         ];
-        for (theirs, algorithm, announced) in cases {
+        for (remote_codecs, algorithm, announced) in cases {
             let mut rig = Rig::among(2, config());
             let id = rig.accept();
-            rig.stream(id, StreamEvent::Data(&state_of(theirs)));
+            rig.stream(id, StreamEvent::Data(&state_of(remote_codecs)));
             assert_eq!(state(&rig.written(id).unwrap(), false), (algorithm, announced));
         }
     }
@@ -379,11 +379,11 @@ mod with_them {
             panic!("no push/pull");
         }
         let id = next_stream(&mut rig);
-        assert_eq!(state(&rig.written(id).unwrap(), true), (0, ours()));
+        assert_eq!(state(&rig.written(id).unwrap(), true), (0, local_codecs()));
         rig.stream(id, StreamEvent::Data(&state_of(Codecs::of(&[Compression::Lz4], &[]))));
         assert_eq!(rig.member("n2").codecs, Codecs::of(&[Compression::Lz4], &[]));
         let id = next_stream(&mut rig);
-        assert_eq!(state(&rig.written(id).unwrap(), true), (b'L', ours()));
+        assert_eq!(state(&rig.written(id).unwrap(), true), (b'L', local_codecs()));
         let refusal = message(Kind::Err, |w| {
             serfdom_proto::wire::swim::ErrReply { error: b"cannot decompress unknown algorithm 76" }.write(w)
         });
@@ -391,7 +391,7 @@ mod with_them {
         assert_eq!(rig.notices(Topic::PushPull).len(), 1);
         assert_eq!(rig.member("n2").codecs, Codecs::NONE);
         let id = next_stream(&mut rig);
-        assert_eq!(state(&rig.written(id).unwrap(), true), (0, ours()));
+        assert_eq!(state(&rig.written(id).unwrap(), true), (0, local_codecs()));
     }
 
     /// A joining node does not have the codecs of its peer. A reliable message has no reply that reports an
@@ -407,7 +407,7 @@ mod with_them {
         for (id, _) in rig.dialled() {
             rig.stream(id, StreamEvent::Connected);
             let bytes = rig.written(id).unwrap();
-            assert_eq!((special(&bytes), bytes[0]), (None, 9));
+            assert_eq!((additional_codec_at(&bytes), bytes[0]), (None, 9));
         }
     }
 

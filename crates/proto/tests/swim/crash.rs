@@ -146,8 +146,9 @@ fn member_that_answers_through_a_relay_is_not_suspected() {
     let seq = loop {
         rig.forget();
         rig.millis(20);
-        let pings = rig.sent.iter().flat_map(|(to, decoded)| decoded.iter().map(move |it| (to, it)));
-        let pings: Vec<_> = pings.filter_map(|(to, it)| Some((to.clone(), pinged(it)?))).collect();
+        let pings =
+            rig.sent.iter().flat_map(|(to, decoded)| decoded.iter().map(move |message| (to, message)));
+        let pings: Vec<_> = pings.filter_map(|(to, message)| Some((to.clone(), pinged(message)?))).collect();
         if let Some((_, seq)) = pings.iter().find(|(to, _)| *to == address(2)) {
             break *seq;
         }

@@ -142,7 +142,7 @@ fn indirect_ping(case: &Case) {
 }
 
 /// Sends one request on a new stream and returns the reply. Panics if the stream stays open.
-fn ask(rig: &mut Rig, request: &[u8]) -> Option<Vec<u8>> {
+fn exchange(rig: &mut Rig, request: &[u8]) -> Option<Vec<u8>> {
     let id = rig.accept_from(local(9, 40_000));
     rig.stream(id, StreamEvent::Data(request));
     let written = rig.written(id);
@@ -150,29 +150,29 @@ fn ask(rig: &mut Rig, request: &[u8]) -> Option<Vec<u8>> {
         rig.stream(id, StreamEvent::Written);
     }
     // Some requests are incomplete to this node until the sender closes the stream.
-    if !rig.is_over(id) {
+    if !rig.is_closed(id) {
         rig.stream(id, StreamEvent::Ended);
     }
-    assert!(rig.is_over(id));
+    assert!(rig.is_closed(id));
     written
 }
 
 fn request(case: &Case) {
     let mut rig = agent(case, 1);
-    let got = ask(&mut rig, &case.request);
+    let got = exchange(&mut rig, &case.request);
     let Some((want, exact)) = &case.reply else {
         return assert_eq!(got, None, "{}", case.name);
     };
     let got = got.unwrap_or_else(|| panic!("{}: no answer", case.name));
     let keys = rig.gossip.keyring().keys().to_vec();
-    let (mut theirs, ours) = (read_stream(want, b"", &keys, false), read_stream(&got, b"", &keys, false));
-    if let (Reply::Error(text), true) = (&mut theirs, case.name.starts_with("0.9.4")) {
+    let (mut recorded, actual) = (read_stream(want, b"", &keys, false), read_stream(&got, b"", &keys, false));
+    if let (Reply::Error(text), true) = (&mut recorded, case.name.starts_with("0.9.4")) {
         // Later releases start these error texts with a lower-case letter, and so does this node.
         text[..1].make_ascii_lowercase();
     } else if keys.is_empty() && *exact {
         assert_eq!(&got, want, "{}", case.name);
     }
-    assert_eq!(theirs, ours, "{}", case.name);
+    assert_eq!(recorded, actual, "{}", case.name);
     assert_eq!(got.len(), want.len(), "{}: all but the nonce and what it changes", case.name);
 }
 
@@ -181,7 +181,7 @@ fn push_pull(case: &Case) {
     let Reply::State { nodes, user, .. } = read_stream(want, b"", &[], false) else { panic!() };
     let mut rig = agent(case, 1);
     rig.above.layer().state = user.clone();
-    let got = ask(&mut rig, &case.request).expect("a state");
+    let got = exchange(&mut rig, &case.request).expect("a state");
     let Reply::State { nodes: our_nodes, user: our_user, .. } = read_stream(&got, b"", &[], false) else {
         panic!()
     };
@@ -214,18 +214,18 @@ fn from_the_agent(case: &Case) {
     let (id, to) = rig.dialled()[0].clone();
     assert_eq!(to, local(9, 18045));
     rig.stream(id, StreamEvent::Connected);
-    let (ours, theirs) = (rig.written(id).unwrap(), case.request.clone());
-    let (Reply::Ping(mut ours), Reply::Ping(theirs)) =
-        (read_stream(&ours, b"", &[], true), read_stream(&theirs, b"", &[], true))
+    let (actual, recorded) = (rig.written(id).unwrap(), case.request.clone());
+    let (Reply::Ping(mut actual), Reply::Ping(recorded)) =
+        (read_stream(&actual, b"", &[], true), read_stream(&recorded, b"", &[], true))
     else {
         panic!("no pings")
     };
     // The sequence number is random. All other fields must match.
-    let Decoded::Ping { seq: number, .. } = theirs else { panic!() };
-    if let Decoded::Ping { seq, .. } = &mut ours {
+    let Decoded::Ping { seq: number, .. } = recorded else { panic!() };
+    if let Decoded::Ping { seq, .. } = &mut actual {
         *seq = number;
     }
-    assert_eq!(ours, theirs, "{}", case.name);
+    assert_eq!(actual, recorded, "{}", case.name);
     let (reply, _) = case.reply.as_ref().unwrap();
     assert_eq!(read_stream(reply, b"", &[], false), Reply::Ack { seq: number, payload: None });
     rig.stream(id, StreamEvent::Data(&ack(seq, None)));

@@ -17,7 +17,7 @@ use crate::rig::{
 
 /// One step of a test: an input, a pause or a command.
 #[derive(Debug, Clone)]
-enum Deed {
+enum Action {
     Datagram(Vec<u8>),
     Accept(u64),
     Data(u64, Vec<u8>),
@@ -74,20 +74,20 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
         .prop_map(|(kind, rest)| [vec![kind], rest].concat())]
 }
 
-fn deed() -> impl Strategy<Value = Deed> {
+fn deed() -> impl Strategy<Value = Action> {
     // The node gives even IDs to its own streams, and accepted streams have odd ones. This range covers both.
     let id = || 0..12_u64;
     prop_oneof![
-        6 => bytes().prop_map(Deed::Datagram),
-        2 => id().prop_map(Deed::Accept),
-        3 => (id(), bytes()).prop_map(|(id, bytes)| Deed::Data(id, bytes)),
-        1 => id().prop_map(Deed::Written),
-        1 => id().prop_map(Deed::Connected),
-        1 => id().prop_map(Deed::Ended),
-        1 => id().prop_map(Deed::Failed),
-        2 => (0..3000_u64).prop_map(Deed::Pass),
-        1 => (0..100_000_u64).prop_map(Deed::Jump),
-        1 => any::<u8>().prop_map(Deed::Command),
+        6 => bytes().prop_map(Action::Datagram),
+        2 => id().prop_map(Action::Accept),
+        3 => (id(), bytes()).prop_map(|(id, bytes)| Action::Data(id, bytes)),
+        1 => id().prop_map(Action::Written),
+        1 => id().prop_map(Action::Connected),
+        1 => id().prop_map(Action::Ended),
+        1 => id().prop_map(Action::Failed),
+        2 => (0..3000_u64).prop_map(Action::Pass),
+        1 => (0..100_000_u64).prop_map(Action::Jump),
+        1 => any::<u8>().prop_map(Action::Command),
     ]
 }
 
@@ -107,31 +107,31 @@ fn command(rig: &mut Rig, which: u8) -> bool {
     true
 }
 
-fn story(deeds: Vec<Deed>, config: Config) {
+fn story(deeds: Vec<Action>, config: Config) {
     let key = config.keys.first().cloned();
     let mut rig = Rig::among_sealed(5, config, key.as_ref());
-    let mut asked = 0;
+    let mut commands = 0;
     let mut accepted = BTreeSet::new();
     for deed in deeds {
         match deed {
-            Deed::Datagram(bytes) => {
+            Action::Datagram(bytes) => {
                 rig.receive(&bytes);
                 if key.is_some() {
                     rig.receive(&seal(&bytes, b"", key.as_ref(), false, false));
                 }
             }
-            Deed::Accept(id) => {
+            Action::Accept(id) => {
                 accepted.insert(StreamId(id));
                 rig.stream(StreamId(id), StreamEvent::Accepted { from: unknown_peer() });
             }
-            Deed::Data(id, bytes) => rig.stream(StreamId(id), StreamEvent::Data(&bytes)),
-            Deed::Written(id) => rig.stream(StreamId(id), StreamEvent::Written),
-            Deed::Connected(id) => rig.stream(StreamId(id), StreamEvent::Connected),
-            Deed::Ended(id) => rig.stream(StreamId(id), StreamEvent::Ended),
-            Deed::Failed(id) => rig.stream(StreamId(id), StreamEvent::Failed("broken".into())),
-            Deed::Pass(ms) => rig.millis(ms),
-            Deed::Jump(ms) => rig.jump(Duration::from_millis(ms)),
-            Deed::Command(which) => asked += usize::from(command(&mut rig, which)),
+            Action::Data(id, bytes) => rig.stream(StreamId(id), StreamEvent::Data(&bytes)),
+            Action::Written(id) => rig.stream(StreamId(id), StreamEvent::Written),
+            Action::Connected(id) => rig.stream(StreamId(id), StreamEvent::Connected),
+            Action::Ended(id) => rig.stream(StreamId(id), StreamEvent::Ended),
+            Action::Failed(id) => rig.stream(StreamId(id), StreamEvent::Failed("broken".into())),
+            Action::Pass(ms) => rig.millis(ms),
+            Action::Jump(ms) => rig.jump(Duration::from_millis(ms)),
+            Action::Command(which) => commands += usize::from(command(&mut rig, which)),
         }
         let me = rig.gossip.local();
         assert_eq!((me.state, me.name.as_bytes()), (State::Alive, &b"me"[..]));
@@ -140,7 +140,7 @@ fn story(deeds: Vec<Deed>, config: Config) {
     // After all deadlines no stream is open, and each command has its outcome.
     rig.pass(Duration::from_secs(120));
     let answered = rig.events.iter().filter(|e| matches!(e, Event::Done { .. })).count();
-    assert_eq!(answered, asked, "each command once");
+    assert_eq!(answered, commands, "each command once");
     let ended: Vec<StreamId> = rig
         .actions
         .iter()

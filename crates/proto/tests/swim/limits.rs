@@ -73,7 +73,7 @@ fn empty_stream_message_is_rejected() {
         rig.stream(id, serfdom_proto::swim::StreamEvent::Data(&request));
         assert!(matches!(rig.reply(&rig.written(id).unwrap()), crate::rig::Reply::Error(_)));
         rig.stream(id, serfdom_proto::swim::StreamEvent::Written);
-        assert!(rig.is_over(id));
+        assert!(rig.is_closed(id));
     }
 }
 

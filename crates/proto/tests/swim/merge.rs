@@ -36,8 +36,8 @@ fn push_pull_merges_each_member_by_its_state() {
     assert!(!rig.has_member("n8") && !rig.has_member("n9") && !rig.has_member("n10"));
     assert_eq!(rig.above.notifications(), [Notified::Left("n5".into(), left), Notified::Joined("n7".into())]);
     let queued = rig.queued();
-    let ours = |s: &Decoded| matches!(s, Decoded::Suspect { from, .. } if from == "me");
-    assert_eq!(queued.iter().filter(|s| ours(s)).count(), 2, "in our own name: {queued:?}");
+    let local = |s: &Decoded| matches!(s, Decoded::Suspect { from, .. } if from == "me");
+    assert_eq!(queued.iter().filter(|s| local(s)).count(), 2, "in our own name: {queued:?}");
     assert!(queued.contains(&Decoded::Dead { inc: 1, node: "n5".into(), from: "n5".into() }));
 }
 
@@ -131,7 +131,7 @@ fn merge_requires_versions_that_all_members_support() {
         (&[[1, 5, 1], [1, 5, 5]], &[[1, 5, 3]], true),
     ];
     for (a, b, fits) in cases {
-        for (ours, theirs) in [(a, b), (b, a)] {
+        for (local, remote) in [(a, b), (b, a)] {
             for delegate in [false, true] {
                 let put = |v: &[u8; 3]| {
                     let [min, max, now] = *v;
@@ -139,29 +139,29 @@ fn merge_requires_versions_that_all_members_support() {
                 };
                 let mut config = config();
                 if delegate {
-                    config.delegate_versions = ours[0];
+                    config.delegate_versions = local[0];
                 } else {
                     // Only the current version of the local node can be configured. The first entry of `ours`
                     // is therefore added as a further node, too.
-                    config.protocol_version = ours[0][2];
+                    config.protocol_version = local[0][2];
                 }
                 let mut rig = Rig::with(config);
-                for (i, v) in ours.iter().enumerate().skip(usize::from(delegate)) {
+                for (i, v) in local.iter().enumerate().skip(usize::from(delegate)) {
                     rig.receive(&NodeClaim::of(i + 10, 1).versions(&put(v)).message());
                 }
                 let known = rig.gossip.members().known();
-                let mut everybody: Vec<[u8; 6]> = rig.gossip.members().iter().map(|m| m.versions).collect();
-                everybody.extend(theirs.iter().map(put));
-                let verdict = compatible(&everybody);
-                assert!(verdict == fits || !delegate, "the case itself: {ours:?} {theirs:?}");
-                let lives: Vec<NodeClaim> = theirs
+                let mut all_nodes: Vec<[u8; 6]> = rig.gossip.members().iter().map(|m| m.versions).collect();
+                all_nodes.extend(remote.iter().map(put));
+                let verdict = compatible(&all_nodes);
+                assert!(verdict == fits || !delegate, "the case itself: {local:?} {remote:?}");
+                let alive_nodes: Vec<NodeClaim> = remote
                     .iter()
                     .enumerate()
                     .map(|(i, v)| NodeClaim::of(i + 20, 1).versions(&put(v)))
                     .collect();
                 rig.forget();
-                rig.request(&push_pull(true, &lives, b"state"));
-                assert_eq!(rig.gossip.members().known() > known, verdict, "{ours:?} {theirs:?}");
+                rig.request(&push_pull(true, &alive_nodes, b"state"));
+                assert_eq!(rig.gossip.members().known() > known, verdict, "{local:?} {remote:?}");
                 assert_eq!(rig.notices(Topic::PushPull).is_empty(), verdict);
                 assert_eq!(rig.above.notifications().is_empty(), !verdict, "all or nothing");
             }
@@ -172,9 +172,9 @@ fn merge_requires_versions_that_all_members_support() {
 /// The rule in its simplest form: all members must support the current version of each member.
 fn compatible(all: &[[u8; 6]]) -> bool {
     [0, 3].iter().all(|at| {
-        let least = all.iter().map(|v| v[*at]).max().unwrap();
-        let most = all.iter().map(|v| v[at + 1]).min().unwrap();
-        all.iter().all(|v| (least..=most).contains(&v[at + 2]))
+        let lowest = all.iter().map(|v| v[*at]).max().unwrap();
+        let highest = all.iter().map(|v| v[at + 1]).min().unwrap();
+        all.iter().all(|v| (lowest..=highest).contains(&v[at + 2]))
     })
 }
 

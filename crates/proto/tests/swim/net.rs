@@ -89,7 +89,7 @@ pub(crate) fn config(i: usize) -> Config {
 
 /// Returns the position of a codec that HashiCorp's Serf does not support, in a plain datagram or the start
 /// of a plain stream. This is the number of the compression algorithm, or the type of the checksum.
-pub(crate) fn special(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn additional_codec_at(bytes: &[u8]) -> Option<usize> {
     if bytes.first() == Some(&0xf0) {
         return Some(0);
     }
@@ -140,7 +140,7 @@ impl Net {
     }
 
     /// The same, with another seed.
-    pub(crate) fn of_world(n: usize, seed: u8) -> Self {
+    pub(crate) fn seeded(n: usize, seed: u8) -> Self {
         let mut net = Self { seed, ..Self::new() };
         (0..n).for_each(|i| {
             net.add(config(i));
@@ -298,27 +298,27 @@ impl Net {
                         Piece::Failed(format!("dial tcp {to}: connect: connection refused")),
                     ),
                     Some(there) => {
-                        let theirs = StreamId(self.nodes[there].next_accepted);
+                        let remote_id = StreamId(self.nodes[there].next_accepted);
                         self.nodes[there].next_accepted += 2;
-                        self.ends.insert((node, id), (there, theirs));
-                        self.ends.insert((there, theirs), (node, id));
+                        self.ends.insert((node, id), (there, remote_id));
+                        self.ends.insert((there, remote_id), (node, id));
                         let from = self.nodes[node].addr.clone();
-                        self.send_piece(there, theirs, Piece::Accepted(from));
+                        self.send_piece(there, remote_id, Piece::Accepted(from));
                         self.send_piece(node, id, Piece::Connected);
                     }
                 }
             }
             StreamAction::Write(bytes) => {
-                if let Some((there, theirs)) = self.ends.get(&(node, id)).copied() {
+                if let Some((there, remote_id)) = self.ends.get(&(node, id)).copied() {
                     for piece in bytes.chunks(1000) {
-                        self.send_piece(there, theirs, Piece::Data(piece.to_vec()));
+                        self.send_piece(there, remote_id, Piece::Data(piece.to_vec()));
                     }
                 }
                 self.send_piece(node, id, Piece::Written);
             }
             StreamAction::Close | StreamAction::Abort => {
-                if let Some((there, theirs)) = self.ends.remove(&(node, id)) {
-                    self.send_piece(there, theirs, Piece::Ended);
+                if let Some((there, remote_id)) = self.ends.remove(&(node, id)) {
+                    self.send_piece(there, remote_id, Piece::Ended);
                 }
             }
         }
@@ -348,8 +348,8 @@ impl Net {
     }
 
     /// Corrupts an unsupported codec if the receiver stands for another implementation.
-    fn for_make(&mut self, node: Option<usize>, bytes: &mut [u8]) {
-        let Some(mark) = special(bytes) else { return };
+    fn corrupt_unsupported_codec(&mut self, node: Option<usize>, bytes: &mut [u8]) {
+        let Some(mark) = additional_codec_at(bytes) else { return };
         if node.is_some_and(|node| self.others.contains(&node)) {
             self.spoilt += 1;
             // No codec has this number.
@@ -362,7 +362,7 @@ impl Net {
     fn deliver(&mut self, parcel: Parcel) {
         match parcel {
             Parcel::Datagram { to, from, mut bytes } => {
-                self.for_make(self.has_address(&to), &mut bytes);
+                self.corrupt_unsupported_codec(self.has_address(&to), &mut bytes);
                 let there = self.has_address(&to).filter(|i| !self.nodes[*i].down);
                 let here = self.has_address(&from);
                 let lost = self.loss > 0.0 && self.chance.unit() < self.loss;
@@ -387,7 +387,7 @@ impl Net {
                     return;
                 }
                 if let Piece::Data(bytes) = &mut what {
-                    self.for_make(Some(node), bytes);
+                    self.corrupt_unsupported_codec(Some(node), bytes);
                 }
                 if let Piece::Data(bytes) = &what {
                     (self.now, node, id, bytes).hash(&mut self.digest);
@@ -405,7 +405,7 @@ impl Net {
                     Piece::Data(bytes) => StreamEvent::Data(bytes),
                     Piece::Written => StreamEvent::Written,
                     Piece::Ended => StreamEvent::Ended,
-                    Piece::Failed(why) => StreamEvent::Failed(why.clone()),
+                    Piece::Failed(reason) => StreamEvent::Failed(reason.clone()),
                 };
                 self.feed(node, Input::Stream { id, event });
             }
@@ -427,10 +427,10 @@ impl Net {
     }
 
     /// Runs until `holds` returns true, and returns the time needed. Panics if that exceeds `most`.
-    pub(crate) fn until(&mut self, most: Duration, what: &str, holds: impl Fn(&Self) -> bool) -> Duration {
-        let (begin, end) = (self.now, self.now + most);
+    pub(crate) fn until(&mut self, limit: Duration, what: &str, holds: impl Fn(&Self) -> bool) -> Duration {
+        let (begin, end) = (self.now, self.now + limit);
         while !holds(self) {
-            assert!(self.step(end), "not within {most:?}: {what}");
+            assert!(self.step(end), "not within {limit:?}: {what}");
         }
         self.now.since(begin)
     }

@@ -87,7 +87,7 @@ fn broken_packets_are_dropped_and_logged() {
     rig.quiet();
     let mut bad_sum = seal(&ping(1, "", None), b"", None, false, true);
     *bad_sum.last_mut().unwrap() ^= 1;
-    for (packet, what) in [
+    for (packet, error) in [
         (bad_sum, "checksum"),
         (vec![], "empty message"),
         (compound(&[vec![]]), "empty message"),
@@ -99,7 +99,7 @@ fn broken_packets_are_dropped_and_logged() {
     ] {
         assert!(!answers(&mut rig, &packet));
         let notices = rig.notices(Topic::BadPacket);
-        assert!(notices.len() == 1 && notices[0].contains(what), "{packet:?}: {notices:?}");
+        assert!(notices.len() == 1 && notices[0].contains(error), "{packet:?}: {notices:?}");
         assert!(notices[0].contains("from=10.9.9.9:4000"));
     }
     let stats = rig.gossip.stats();
@@ -391,10 +391,10 @@ fn gossip_datagrams_do_not_exceed_packet_size() {
         rig.pass(Duration::from_secs(3));
         receive(&mut rig, &ping(1, "", None));
         let sizes: Vec<usize> = rig.raw.iter().map(|t| t.bytes.len()).collect();
-        let most = *sizes.iter().max().unwrap();
-        assert!(most <= 1400, "{most}");
+        let largest = *sizes.iter().max().unwrap();
+        assert!(largest <= 1400, "{largest}");
         // The datagrams are full, as far as whole messages allow.
-        assert!(most >= 1360, "{most}");
+        assert!(largest >= 1360, "{largest}");
     }
 }
 

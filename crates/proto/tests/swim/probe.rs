@@ -274,7 +274,7 @@ fn member_that_answers_on_stream_stays_alive() {
     assert_eq!(decoded, Decoded::Ping { seq, node: "n2".into(), source: Some(source) }, "the same ping");
     rig.stream(id, StreamEvent::Written);
     rig.stream(id, StreamEvent::Data(&ack(seq, None)));
-    assert!(rig.is_over(id));
+    assert!(rig.is_closed(id));
     // The health score of 1 extends the probe to 2 s. The ack then improves the health.
     rig.millis(1500);
     assert_eq!((rig.state("n2"), rig.gossip.health()), (State::Alive, 0));
@@ -302,7 +302,7 @@ fn invalid_stream_replies_count_as_no_answer() {
             rig.stream(id, StreamEvent::Connected);
             rig.stream(id, StreamEvent::Data(&reply(seq, kind)));
             rig.stream(id, StreamEvent::Ended);
-            assert!(rig.is_over(id));
+            assert!(rig.is_closed(id));
         }
         assert_eq!(rig.state("n2"), State::Alive, "until the deadline");
         rig.millis(500);
@@ -334,7 +334,7 @@ fn hung_stream_is_closed_at_end_of_probe() {
     rig.millis(500);
     let (id, _) = rig.dialled()[0];
     rig.millis(500);
-    assert!(rig.is_over(id));
+    assert!(rig.is_closed(id));
     assert_eq!(rig.actions.last(), Some(&(id, StreamAction::Abort)));
     assert_eq!(rig.state("n2"), State::Suspect);
 }
@@ -552,5 +552,5 @@ fn one_datagram_causes_at_most_255_acks() {
     rig.forget();
     rig.receive(&compound(&[compound(&pings), compound(&pings)]));
     let decoded = rig.sent.iter().flat_map(|(_, decoded)| decoded);
-    assert_eq!(decoded.filter(|it| matches!(it, Decoded::Ack { .. })).count(), 255);
+    assert_eq!(decoded.filter(|message| matches!(message, Decoded::Ack { .. })).count(), 255);
 }

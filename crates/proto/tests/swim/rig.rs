@@ -116,7 +116,7 @@ pub(crate) fn indirect_ping(
         port: a.port,
         node: node.as_bytes(),
     });
-    let it = IndirectPing {
+    let body = IndirectPing {
         seq,
         target: target.0.host.as_bytes().into(),
         port: target.0.port,
@@ -124,7 +124,7 @@ pub(crate) fn indirect_ping(
         nack,
         source,
     };
-    message(Kind::IndirectPing, |w| it.write(w))
+    message(Kind::IndirectPing, |w| body.write(w))
 }
 
 pub(crate) fn ack(seq: u32, payload: Option<&[u8]>) -> Vec<u8> {
@@ -136,13 +136,13 @@ pub(crate) fn nack(seq: u32) -> Vec<u8> {
 }
 
 pub(crate) fn suspect(node: &str, incarnation: u32, from: &str) -> Vec<u8> {
-    let it = Accusation { incarnation, node: node.as_bytes(), from: from.as_bytes() };
-    message(Kind::Suspect, |w| it.write(w))
+    let body = Accusation { incarnation, node: node.as_bytes(), from: from.as_bytes() };
+    message(Kind::Suspect, |w| body.write(w))
 }
 
 pub(crate) fn dead(node: &str, incarnation: u32, from: &str) -> Vec<u8> {
-    let it = Accusation { incarnation, node: node.as_bytes(), from: from.as_bytes() };
-    message(Kind::Dead, |w| it.write(w))
+    let body = Accusation { incarnation, node: node.as_bytes(), from: from.as_bytes() };
+    message(Kind::Dead, |w| body.write(w))
 }
 
 pub(crate) fn user(bytes: &[u8]) -> Vec<u8> {
@@ -192,7 +192,7 @@ impl NodeClaim {
     }
 
     pub(crate) fn message(&self) -> Vec<u8> {
-        let it = Alive {
+        let body = Alive {
             incarnation: self.incarnation,
             node: &self.name,
             addr: self.addr.host.as_bytes().into(),
@@ -200,7 +200,7 @@ impl NodeClaim {
             meta: Some(self.meta.as_slice().into()),
             vsn: Some(self.versions.as_slice().into()),
         };
-        message(Kind::Alive, |w| it.write(w))
+        message(Kind::Alive, |w| body.write(w))
     }
 
     pub(crate) fn record(&self) -> NodeState<'_> {
@@ -313,13 +313,13 @@ impl Delegate for Above {
     fn accept_alive(&mut self, _: &Claim<'_>) -> Result<(), Refusal> {
         let mut layer = self.layer();
         layer.alive_checks += 1;
-        layer.refuse_alive.clone().map_or(Ok(()), |why| Err(Refusal(why)))
+        layer.refuse_alive.clone().map_or(Ok(()), |reason| Err(Refusal(reason)))
     }
 
     fn accept_merge(&mut self, claims: &[Claim<'_>]) -> Result<(), Refusal> {
         let mut layer = self.layer();
         layer.merge_checks.push(claims.len());
-        layer.refuse_merge.clone().map_or(Ok(()), |why| Err(Refusal(why)))
+        layer.refuse_merge.clone().map_or(Ok(()), |reason| Err(Refusal(reason)))
     }
 
     fn filters_merges(&self) -> bool {
@@ -348,7 +348,7 @@ pub(crate) struct Rig {
     pub(crate) wakes: usize,
     next_accepted: u64,
     next_command: u64,
-    asked: u32,
+    pings_sent: u32,
 }
 
 /// The node under test is `me` at [`address`] 1. Other nodes are `n2` and up.
@@ -372,14 +372,14 @@ impl Rig {
     }
 
     pub(crate) fn seeded(config: Config, seed: u8) -> Self {
-        Self::in_world(config, Above::default(), seed)
+        Self::with_seed(config, Above::default(), seed)
     }
 
     pub(crate) fn begin(config: Config, above: Above) -> Self {
-        Self::in_world(config, above, 7)
+        Self::with_seed(config, above, 7)
     }
 
-    fn in_world(config: Config, mut above: Above, seed: u8) -> Self {
+    fn with_seed(config: Config, mut above: Above, seed: u8) -> Self {
         let now = Instant::from_nanos(1_000_000_000);
         let gossip = Gossip::new(config, [seed; 32], now, &mut above).unwrap();
         let mut rig = Self {
@@ -394,7 +394,7 @@ impl Rig {
             wakes: 0,
             next_accepted: 1,
             next_command: 1,
-            asked: 0,
+            pings_sent: 0,
         };
         rig.drain();
         rig
@@ -449,7 +449,7 @@ impl Rig {
     /// Returns the queued messages, which an ack carries. This counts as one transmission of each.
     pub(crate) fn queued(&mut self) -> Vec<Decoded> {
         self.sent.clear();
-        self.ask();
+        self.ping_for_gossip();
         let (_, mut decoded) = self.sent.pop().expect("an answer to a ping");
         assert!(matches!(decoded[0], Decoded::Ack { seq: 4711, .. }), "{decoded:?}");
         decoded.remove(0);
@@ -458,13 +458,13 @@ impl Rig {
 
     /// Sends a ping with the name and the host of a member, so that the ack carries gossip. The port was not
     /// used before, so that no queued message is held back from it.
-    fn ask(&mut self) {
-        self.asked += 1;
+    fn ping_for_gossip(&mut self) {
+        self.pings_sent += 1;
         let is_present = |m: &&Member| !m.state.is_gone();
         let me = Some(self.gossip.local()).filter(is_present);
         let member = me.or_else(|| self.gossip.members().iter().find(is_present));
         let member = member.expect("a member that is not gone").clone();
-        let from = Address { port: 10_000 + self.asked as u16 % 50_000, ..member.addr.clone() };
+        let from = Address { port: 10_000 + self.pings_sent as u16 % 50_000, ..member.addr.clone() };
         let name = String::from_utf8_lossy(member.name.as_bytes()).into_owned();
         self.receive_from(&from, &ping(4711, "", Some((&from, &name))));
     }
@@ -475,7 +475,7 @@ impl Rig {
             if self.gossip.queued() == 0 {
                 break;
             }
-            self.ask();
+            self.ping_for_gossip();
         }
         assert_eq!(self.gossip.queued(), 0, "the queue never gets empty");
         self.forget();
@@ -585,7 +585,7 @@ impl Rig {
         if written.is_some() {
             self.stream(id, StreamEvent::Written);
         }
-        assert!(self.is_over(id), "not closed after the request");
+        assert!(self.is_closed(id), "not closed after the request");
         written.map(|bytes| self.reply(&bytes))
     }
 
@@ -602,7 +602,7 @@ impl Rig {
         any.then_some(all)
     }
 
-    pub(crate) fn is_over(&self, id: StreamId) -> bool {
+    pub(crate) fn is_closed(&self, id: StreamId) -> bool {
         let ends = |(i, action): &&(StreamId, StreamAction)| {
             *i == id && matches!(action, StreamAction::Close | StreamAction::Abort)
         };

@@ -67,9 +67,9 @@ fn request_can_arrive_in_pieces_of_any_size() {
         assert!(rig.written(id).is_some());
         rig.stream(id, StreamEvent::Data(b"and more"));
         rig.stream(id, StreamEvent::Ended);
-        assert!(!rig.is_over(id), "the reply is on its way");
+        assert!(!rig.is_closed(id), "the reply is on its way");
         rig.stream(id, StreamEvent::Written);
-        assert!(rig.is_over(id));
+        assert!(rig.is_closed(id));
     }
 }
 
@@ -97,8 +97,8 @@ fn invalid_request_closes_stream_without_reply() {
 fn undecodable_request_gets_error_reply() {
     let unreadable = [0x0a, 0, 0, 0, 4, b'a', b'b', b'c', b'd'];
     let mut rig = Rig::with(config());
-    let Some(Reply::Error(why)) = rig.request(&unreadable) else { panic!("no answer") };
-    assert_eq!(why, "remote state is encrypted and encryption is not configured");
+    let Some(Reply::Error(reason)) = rig.request(&unreadable) else { panic!("no answer") };
+    assert_eq!(reason, "remote state is encrypted and encryption is not configured");
     assert!(!rig.notices(Topic::BadStream).is_empty());
 }
 
@@ -113,7 +113,7 @@ fn interrupted_request_has_no_effect() {
             let id = rig.accept();
             rig.stream(id, StreamEvent::Data(&request[..len]));
             rig.stream(id, event);
-            assert_eq!(rig.is_over(id), !failed, "one that failed needs no closing");
+            assert_eq!(rig.is_closed(id), !failed, "one that failed needs no closing");
             rig.stream(id, StreamEvent::Data(&request));
             rig.stream(id, StreamEvent::Ended);
             assert_eq!(rig.written(id), None);
@@ -134,12 +134,12 @@ fn slow_streams_are_closed_after_timeout() {
     rig.millis(10);
     assert_eq!(rig.actions.last(), Some(&(idle, StreamAction::Abort)));
     rig.millis(39);
-    assert!(!rig.is_over(slow));
+    assert!(!rig.is_closed(slow));
     rig.stream(slow, StreamEvent::Data(&ping(1, "", None)[5..]));
     rig.millis(49);
-    assert!(!rig.is_over(slow), "the answer has its own time");
+    assert!(!rig.is_closed(slow), "the answer has its own time");
     rig.millis(1);
-    assert!(rig.is_over(slow));
+    assert!(rig.is_closed(slow));
     assert_eq!(rig.gossip.stats().slow_streams, 2);
 }
 
@@ -151,7 +151,7 @@ fn second_request_on_stream_is_ignored() {
     rig.stream(id, StreamEvent::Data(&ping(3, "", None)));
     rig.stream(id, StreamEvent::Written);
     assert_eq!(rig.written(id).map(|b| rig.reply(&b)), Some(Reply::Ack { seq: 1, payload: None }));
-    assert!(rig.is_over(id));
+    assert!(rig.is_closed(id));
 }
 
 /// The node uses its own compression and key for the reply, whatever the request uses.
@@ -191,7 +191,7 @@ fn join_with_silent_peer_times_out() {
         let Some(Outcome::Joined { contacted, failed }) = rig.outcome(id) else { panic!("no answer") };
         assert!(contacted.is_empty());
         assert!(failed[0].0 == address(2) && failed[0].1.to_string().contains("timeout"), "{failed:?}");
-        assert!(rig.is_over(stream));
+        assert!(rig.is_closed(stream));
     }
     assert_eq!(rig.due(), None);
     let stats = rig.gossip.stats();
@@ -230,7 +230,7 @@ fn join_contacts_all_addresses_and_has_one_outcome() {
                         _ => push_pull(true, &[NodeClaim::of(usize::from(to.host.as_bytes()[3]), 1)], b""),
                     };
                     rig.stream(stream, StreamEvent::Data(&reply));
-                    assert!(rig.is_over(stream));
+                    assert!(rig.is_closed(stream));
                 }
             }
         }
@@ -262,7 +262,7 @@ fn reliable_message_succeeds_when_it_is_written() {
     assert_eq!(rig.outcome(id), None);
     rig.stream(stream, StreamEvent::Written);
     assert_eq!(rig.outcome(id), Some(Outcome::Ok));
-    assert!(rig.is_over(stream));
+    assert!(rig.is_closed(stream));
     let (id, stream) = send(&mut rig, b"hello".to_vec());
     rig.stream(stream.unwrap(), StreamEvent::Failed("refused".into()));
     assert_eq!(
@@ -273,7 +273,7 @@ fn reliable_message_succeeds_when_it_is_written() {
     rig.stream(stream.unwrap(), StreamEvent::Connected);
     rig.millis(10_000);
     assert!(
-        matches!(rig.outcome(id), Some(Outcome::Failed(Failure::Stream(why))) if why.to_string().contains("timeout"))
+        matches!(rig.outcome(id), Some(Outcome::Failed(Failure::Stream(reason))) if reason.to_string().contains("timeout"))
     );
     let (id, _) = send(&mut rig, vec![0; 20 << 20]);
     assert_eq!(rig.outcome(id), Some(Outcome::Failed(Failure::MessageTooLong(20 << 20))));
@@ -287,8 +287,8 @@ fn new_peer_gets_stream_while_attacker_uses_all() {
     let mut rig = Rig::with(config);
     let attacker = |i: u16| Address::new(&[10, 9, 9, (i % 2) as u8], 1000 + i);
     let first: Vec<_> = (0..50).map(|i| rig.accept_from(attacker(i))).collect();
-    assert_eq!(first.iter().filter(|id| rig.is_over(**id)).count(), 30);
-    assert!(!rig.is_over(first[49]), "the latest is served");
+    assert_eq!(first.iter().filter(|id| rig.is_closed(**id)).count(), 30);
+    assert!(!rig.is_closed(first[49]), "the latest is served");
     let id = rig.accept_from(address(2));
     // Further streams of the attacker replace its own.
     for i in 50..100 {
@@ -301,7 +301,7 @@ fn new_peer_gets_stream_while_attacker_uses_all() {
     for i in 0..100 {
         rig.accept_from(Address::new(&[10, 9, 8, i], 1000));
     }
-    assert!(!rig.is_over(member));
+    assert!(!rig.is_closed(member));
     // Streams that this node opens do not count.
     let peers = vec![rig.unnamed_peer(3)];
     rig.command(|id| Command::Join { id, peers });
@@ -318,20 +318,20 @@ fn stream_that_holds_most_bytes_is_closed_at_the_limit() {
     for id in &held {
         rig.stream(*id, StreamEvent::Data(&user(9000, &[1; 2400])));
     }
-    assert!(held.iter().all(|id| !rig.is_over(*id)));
+    assert!(held.iter().all(|id| !rig.is_closed(*id)));
     let honest = rig.accept_from(address(2));
     rig.stream(honest, StreamEvent::Data(&push_pull(true, &[NodeClaim::of(2, 1)], &[7; 1000])));
     assert!(rig.written(honest).is_some(), "the stream that sends a request is served");
-    assert_eq!(held.iter().filter(|id| rig.is_over(**id)).count(), 1);
+    assert_eq!(held.iter().filter(|id| rig.is_closed(**id)).count(), 1);
     // Hosts with a member may hold more bytes than others.
     let member = rig.accept_from(Address::new(address(2).host.as_bytes(), 999));
     rig.stream(member, StreamEvent::Data(&user(90_000, &[1; 80_000])));
-    assert!(!rig.is_over(member));
+    assert!(!rig.is_closed(member));
     // A stream that exceeds the limit by itself is closed.
     let id = rig.accept_from(attacker(9));
     rig.stream(id, StreamEvent::Data(&user(90_000, &[1; 9000])));
     rig.stream(id, StreamEvent::Data(&[1; 9000]));
-    assert!(rig.is_over(id));
+    assert!(rig.is_closed(id));
 }
 
 /// A node of another cluster may have the address of a former member.
@@ -357,7 +357,7 @@ fn join_with_named_peer_checks_its_name_first() {
     assert_eq!(failed[0].1.to_string(), "a node other than 'n2' uses this address");
     let (id, stream) = join(&mut rig);
     rig.stream(stream, StreamEvent::Data(&ack(1, None)));
-    assert!(rig.is_over(stream));
+    assert!(rig.is_closed(stream));
     let (stream, to) = rig.dialled()[1].clone();
     assert_eq!(to, address(2));
     rig.stream(stream, StreamEvent::Connected);
@@ -377,7 +377,7 @@ fn accepted_stream_with_id_in_use_is_ignored() {
     assert!(rig.outcome(id).is_some());
     assert_eq!(rig.due(), None);
     rig.stream(StreamId(1000), StreamEvent::Accepted { from: address(7) });
-    assert!(rig.is_over(StreamId(1000)), "even numbers are ours");
+    assert!(rig.is_closed(StreamId(1000)), "even numbers are ours");
 }
 
 #[test]
@@ -420,5 +420,5 @@ fn push_pull_is_answered_while_other_peers_do_not_read_replies() {
         })
         .collect();
     assert!(ids.iter().all(|id| rig.written(*id).is_some()));
-    assert!(ids.iter().enumerate().all(|(at, id)| rig.is_over(*id) == (at < 3)));
+    assert!(ids.iter().enumerate().all(|(at, id)| rig.is_closed(*id) == (at < 3)));
 }

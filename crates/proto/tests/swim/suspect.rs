@@ -89,7 +89,8 @@ fn claims_about_others_do_not_prevent_a_refutation() {
 fn node_without_members_refutes_directly_to_the_accuser() {
     let mut rig = Rig::new();
     rig.receive(&suspect("me", 1, "n2"));
-    let is_refutation = |it: &Decoded| matches!(it, Decoded::Alive { inc: 2, node, .. } if node == "me");
+    let is_refutation =
+        |message: &Decoded| matches!(message, Decoded::Alive { inc: 2, node, .. } if node == "me");
     assert!(rig.sent.iter().any(|(to, decoded)| *to == unknown_peer() && decoded.iter().any(is_refutation)));
 }
 
@@ -210,13 +211,13 @@ fn suspicion_timeout_depends_on_cluster_size_and_profile() {
 
 impl Rig {
     /// Panics unless the member is declared dead after exactly `most`. Returns that time.
-    fn until_dead(&mut self, name: &str, most: Duration) -> Duration {
+    fn until_dead(&mut self, name: &str, timeout: Duration) -> Duration {
         let last = Duration::from_millis(1);
-        self.jump(most - last);
+        self.jump(timeout - last);
         assert_eq!(self.state(name), State::Suspect, "dead too early");
         self.jump(last);
-        assert_eq!(self.state(name), State::Dead, "not dead after {most:?}");
-        most
+        assert_eq!(self.state(name), State::Dead, "not dead after {timeout:?}");
+        timeout
     }
 }
 
