@@ -627,7 +627,7 @@ mod tests {
             let origins: Vec<u32> = (0..100).map(|_| rng.below(others + 1) as u32).collect();
             let all: Vec<Vec<u8>> = (0..100).map(|i| vec![i; 1 + rng.below(60)]).collect();
             for (m, origin) in all.iter().zip(&origins) {
-                q.push(m.as_slice().into(), Some(Name::from(&m[..1])), Origin(*origin), None);
+                q.push(m, Some(Name::from(&m[..1])), Origin(*origin), None);
             }
             let mut sent = [0; 100];
             while !q.is_empty() {
