@@ -1,16 +1,25 @@
 //! The member list in the encoding of the RPC protocol. It is encoded once for each change, not for each client.
+//!
+//! Only the start of a very long list is kept. The rest is encoded while it is written, so the memory for a response
+//! does not grow with the cluster.
 
+use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Buf;
 use serfdom::{Member, Serf};
-use serfdom_client::{Value, reply};
+use serfdom_client::reply;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
+use serfdom_proto::wire::tags;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-use crate::rpc::service::member_record;
-
-/// Usual size of a member's record in bytes. Space for the list is reserved by it, so that no copies are left behind
-/// while the list grows.
-const RECORD_SIZE: usize = 256;
+/// Size at which no more records are kept, in bytes. That is about 1,000 members with a few tags.
+const KEPT_MAX: usize = 160 << 10;
+/// Size at which the encoded part of a response is written, in bytes.
+const CHUNK_SIZE: usize = 64 << 10;
+/// Usual size of a member's record in bytes. Buffers are reserved by it, so that they are not copied while they grow.
+const RECORD_SIZE: usize = 160;
 
 /// The current member list. It is encoded at the first request after a change.
 #[derive(Debug, Default)]
@@ -29,44 +38,114 @@ impl MemberListCache {
 #[derive(Debug)]
 pub(crate) struct EncodedMembers {
     pub(crate) members: Arc<[Member]>,
-    /// All records, one after another.
-    pub(crate) records: Vec<u8>,
-    /// Where each record ends.
+    /// The records of the first members, one after another.
+    records: Vec<u8>,
+    /// Where each of these records ends.
     ends: Vec<usize>,
 }
 
 impl EncodedMembers {
     fn new(members: Arc<[Member]>) -> Self {
-        let mut records = Vec::with_capacity(members.len() * RECORD_SIZE);
-        let mut ends = Vec::with_capacity(members.len());
-        for member in members.iter() {
-            member_record(member).encode(&mut Writer::new(&mut records, Dialect::Rpc));
+        let (mut records, mut ends) = (buffer(members.len(), KEPT_MAX), Vec::new());
+        while let Some(member) = members.get(ends.len()).filter(|_| records.len() < KEPT_MAX) {
+            encode(member, &mut records);
             ends.push(records.len());
         }
         records.shrink_to_fit();
         Self { members, records, ends }
     }
 
-    /// Encodes the response with the members at these positions.
-    pub(crate) fn response(&self, seq: u64, positions: &[usize]) -> Vec<u8> {
-        let mut response = response_start(seq, positions.len());
-        for &position in positions {
-            let start = position.checked_sub(1).map_or(0, |previous| self.ends[previous]);
-            response.extend_from_slice(&self.records[start..self.ends[position]]);
-        }
-        response
+    /// Writes the response with all members.
+    pub(crate) async fn write_all(&self, seq: u64, out: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        let start = response_start(seq, self.members.len());
+        out.write_all_buf(&mut Buf::chain(&start[..], &self.records[..])).await?;
+        self.write_records(&[], self.ends.len()..self.members.len(), out).await
     }
+
+    /// Writes the response with the members at these positions.
+    pub(crate) async fn write_selection(
+        &self,
+        seq: u64,
+        positions: Vec<usize>,
+        out: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<()> {
+        self.write_records(&response_start(seq, positions.len()), positions.into_iter(), out).await
+    }
+
+    /// Writes `start`, then the records of the members at these positions.
+    async fn write_records(
+        &self,
+        start: &[u8],
+        positions: impl ExactSizeIterator<Item = usize>,
+        out: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<()> {
+        let mut chunk = buffer(positions.len(), CHUNK_SIZE);
+        chunk.extend_from_slice(start);
+        for position in positions {
+            if let Some(&end) = self.ends.get(position) {
+                let begin = position.checked_sub(1).map_or(0, |previous| self.ends[previous]);
+                chunk.extend_from_slice(&self.records[begin..end]);
+            } else {
+                encode(&self.members[position], &mut chunk);
+            }
+            if chunk.len() >= CHUNK_SIZE {
+                out.write_all(&chunk).await?;
+                chunk.clear();
+            }
+        }
+        out.write_all(&chunk).await
+    }
+}
+
+/// Allocates a buffer for a number of records. Its user stops after the record that reaches `limit` bytes.
+fn buffer(records: usize, limit: usize) -> Vec<u8> {
+    Vec::with_capacity((records * RECORD_SIZE).min(limit + RECORD_SIZE))
 }
 
 /// Encodes the part of a response before the first member, as for
 /// [`MembersResponse`](serfdom_client::message::MembersResponse).
-pub(crate) fn response_start(seq: u64, members: usize) -> Vec<u8> {
+fn response_start(seq: u64, members: usize) -> Vec<u8> {
     let mut start = reply(seq, "");
     let mut writer = Writer::new(&mut start, Dialect::Rpc);
     writer.map(1);
     writer.key("Members");
     writer.array(members);
     start
+}
+
+/// Appends the encoding of [`member_record`](crate::rpc::service::member_record). Building that record would take
+/// an allocation for each name and tag.
+fn encode(member: &Member, out: &mut Vec<u8>) {
+    let Member { name, addr, meta, status, versions } = member;
+    let writer = &mut Writer::new(out, Dialect::Rpc);
+    let number = |writer: &mut Writer<'_>, key, value: u16| {
+        writer.key(key);
+        writer.uint(value.into());
+    };
+    writer.map(11);
+    writer.key("Addr");
+    match addr.host.ip() {
+        Some(IpAddr::V4(ip)) => writer.bytes(&ip.octets()),
+        _ => writer.bytes(addr.host.as_bytes()),
+    }
+    number(writer, "DelegateCur", versions.delegate_cur.into());
+    number(writer, "DelegateMax", versions.delegate_max.into());
+    number(writer, "DelegateMin", versions.delegate_min.into());
+    writer.key("Name");
+    writer.str(name.as_bytes());
+    number(writer, "Port", addr.port);
+    number(writer, "ProtocolCur", versions.protocol_cur.into());
+    number(writer, "ProtocolMax", versions.protocol_max.into());
+    number(writer, "ProtocolMin", versions.protocol_min.into());
+    writer.key("Status");
+    writer.str(status.as_str().as_bytes());
+    writer.key("Tags");
+    let tags = tags::borrow(meta);
+    writer.map(tags.len());
+    for (key, value) in tags {
+        writer.str(key);
+        writer.str(value);
+    }
 }
 
 #[cfg(test)]
@@ -76,26 +155,55 @@ mod tests {
     use serfdom_client::reply_with;
 
     use super::*;
+    use crate::rpc::service::member_record;
+
+    /// Returns members with all forms of addresses and tags.
+    fn list(count: usize) -> EncodedMembers {
+        let mapped = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 255, 255, 10, 0, 0, 1];
+        let hosts: [&[u8]; 5] = [&[127, 0, 0, 1], &mapped, &[1; 16], b"pipe-7", b""];
+        let member = |n: usize| {
+            let long = "x".repeat(n % 300);
+            let unsorted = [("role", "old"), ("dc", &long), ("role", "new")];
+            let tags = tags::encode_pairs(5, unsorted.into_iter());
+            let metas = [&tags[..], &tags[..tags.len() - 1], b"role of protocol 2", b""];
+            Member {
+                name: format!("node-{n}").as_str().into(),
+                addr: Address::new(hosts[n % 5], n as u16),
+                meta: metas[n % 4].into(),
+                status: [Status::Alive, Status::Left, Status::Failed][n % 3],
+                versions: [1, 2, 3, 4, 5, 200].into(),
+            }
+        };
+        EncodedMembers::new((0..count).map(member).collect())
+    }
+
+    fn message(list: &EncodedMembers, positions: &[usize]) -> Vec<u8> {
+        let members = positions.iter().map(|&position| member_record(&list.members[position])).collect();
+        reply_with(7, "", &MembersResponse { members })
+    }
+
+    #[tokio::test]
+    async fn list_of_any_length_is_encoded_like_the_whole_message() {
+        for count in [0, 20, 3000] {
+            let (list, mut response) = (list(count), Vec::new());
+            list.write_all(7, &mut response).await.unwrap();
+            assert!(response == message(&list, &(0..count).collect::<Vec<_>>()), "{count} members");
+        }
+    }
+
+    #[tokio::test]
+    async fn any_selection_is_encoded_like_the_whole_message() {
+        let list = list(3000);
+        for positions in [vec![], vec![0], vec![2999], vec![0, 1, 7], (0..3000).step_by(2).collect()] {
+            let mut response = Vec::new();
+            list.write_selection(7, positions.clone(), &mut response).await.unwrap();
+            assert!(response == message(&list, &positions), "{positions:?}");
+        }
+    }
 
     #[test]
-    fn any_selection_is_encoded_like_the_whole_message() {
-        let member = |n: usize| Member {
-            name: format!("node-{n}").as_str().into(),
-            addr: Address::new(&[127, 0, 0, 1], 7946),
-            meta: serfdom_proto::wire::tags::encode_pairs(5, [("role", "x".repeat(n).as_str())].into_iter())
-                .into(),
-            status: Status::Alive,
-            versions: [1, 5, 2, 2, 5, 5].into(),
-        };
-        let list = EncodedMembers::new((0..20).map(member).collect());
-        let expected = |positions: &[usize]| {
-            let members = positions.iter().map(|&position| member_record(&list.members[position])).collect();
-            reply_with(7, "", &MembersResponse { members })
-        };
-        let all = [response_start(7, 20), list.records.clone()].concat();
-        assert_eq!(all, expected(&(0..20).collect::<Vec<_>>()));
-        for positions in [&[][..], &[0], &[19], &[0, 1, 7]] {
-            assert_eq!(list.response(7, positions), expected(positions), "{positions:?}");
-        }
+    fn only_the_start_of_a_long_list_is_kept() {
+        assert_eq!(list(500).ends.len(), 500);
+        assert!(list(3000).records.capacity() < KEPT_MAX + 1024);
     }
 }

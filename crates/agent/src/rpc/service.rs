@@ -10,7 +10,7 @@ use std::time::Duration;
 use serfdom::{Name, Serf, Tags};
 use serfdom_client::message::{
     Coordinate, EventRequest, ForceLeaveRequest, GetCoordinateResponse, JoinRequest, JoinResponse, Member,
-    MembersResponse, StatsResponse, TagsRequest,
+    StatsResponse, TagsRequest,
 };
 use serfdom_client::{Pairs, Request, Text, reply, reply_with};
 use tokio::sync::{mpsc, watch};
@@ -102,13 +102,6 @@ pub(crate) async fn serve(service: Arc<Service>, listener: Listener) {
 /// Executes a request and returns the reply.
 pub(crate) async fn dispatch(service: &Service, seq: u64, request: Request) -> Vec<u8> {
     match request {
-        Request::MembersFiltered(filter) => {
-            let list = service.member_list.get(&service.serf);
-            match service.member_filter.select(&filter, &list.members).await {
-                Ok(selected) => list.response(seq, &selected),
-                Err(error) => reply_with(seq, error.to_string(), &MembersResponse::default()),
-            }
-        }
         Request::Join(request) => match join_peers(service, request).await {
             Ok(num) => reply_with(seq, "", &JoinResponse { num }),
             Err(error) => reply_with(seq, error, &JoinResponse::default()),

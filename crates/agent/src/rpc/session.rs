@@ -8,10 +8,14 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Buf;
 use serfdom::{Event, Events};
-use serfdom_client::message::{EventRecord, LogRecord, MonitorRequest, QueryRequest, StreamRequest};
-use serfdom_client::{BadMessage, CloseReason, Connection, Request, Step, Text, Value, record, reply};
+use serfdom_client::message::{
+    EventRecord, LogRecord, MembersFilteredRequest, MembersResponse, MonitorRequest, QueryRequest,
+    StreamRequest,
+};
+use serfdom_client::{
+    BadMessage, CloseReason, Connection, Request, Step, Text, Value, record, reply, reply_with,
+};
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::swim::Kind;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,7 +27,6 @@ use crate::events::{EventFilter, event_record};
 use crate::logging::log_limiter::LogLimiter;
 use crate::logging::{Watch, parse_level};
 use crate::rpc::connection_limit::{Admission, Resource, Slot};
-use crate::rpc::encoded_members::response_start;
 use crate::rpc::listener::{ClientStream, Peer, ReadHalf, WriteHalf};
 use crate::rpc::queries::{self, PENDING_MAX, ReceivedQueries};
 use crate::rpc::service::{ClientErrorLogs, Service, dispatch};
@@ -192,8 +195,10 @@ impl Session {
         match request {
             Request::Members => {
                 let list = self.service.member_list.get(&self.service.serf);
-                respond(&self.writer, &response_start(seq, list.members.len()), &list.records).await
+                let written = async { list.write_all(seq, &mut *self.writer.lock().await).await };
+                timeout(WRITE_TIMEOUT, written).await?
             }
+            Request::MembersFiltered(filter) => self.filtered_members(seq, &filter).await,
             Request::Stop(request) => {
                 self.streams.remove(&request.stop);
                 self.monitor.take_if(|(opened, _)| *opened == request.stop);
@@ -210,10 +215,10 @@ impl Session {
                     let is_leave = request == Request::Leave;
                     let bytes = dispatch(&service, seq, request).await;
                     if !is_leave {
-                        return respond(&writer, &bytes, &[]).await;
+                        return respond(&writer, &bytes).await;
                     }
                     // The node has left, so the agent ends even if the client does not read the answer.
-                    let written = timeout(LINGER, respond(&writer, &bytes, &[])).await;
+                    let written = timeout(LINGER, respond(&writer, &bytes)).await;
                     let _ = service.left.send(()).await;
                     written?
                 });
@@ -222,6 +227,20 @@ impl Session {
             request => {
                 let bytes = dispatch(&self.service, seq, request).await;
                 self.respond(&bytes).await
+            }
+        }
+    }
+
+    async fn filtered_members(&self, seq: u64, filter: &MembersFilteredRequest) -> io::Result<()> {
+        let list = self.service.member_list.get(&self.service.serf);
+        match self.service.member_filter.select(filter, &list.members).await {
+            Ok(selected) => {
+                let written =
+                    async { list.write_selection(seq, selected, &mut *self.writer.lock().await).await };
+                timeout(WRITE_TIMEOUT, written).await?
+            }
+            Err(error) => {
+                self.respond(&reply_with(seq, error.to_string(), &MembersResponse::default())).await
             }
         }
     }
@@ -293,7 +312,7 @@ impl Session {
     }
 
     async fn respond(&self, bytes: &[u8]) -> io::Result<()> {
-        respond(&self.writer, bytes, &[]).await
+        respond(&self.writer, bytes).await
     }
 
     /// Closes the sending side and reads on for [`LINGER`]. Closing a socket with unread bytes would reset
@@ -309,13 +328,13 @@ impl Session {
 }
 
 /// Writes a whole answer or record.
-pub(crate) async fn write(writer: &Writer, mut bytes: impl Buf) -> io::Result<()> {
-    writer.lock().await.write_all_buf(&mut bytes).await
+pub(crate) async fn write(writer: &Writer, bytes: &[u8]) -> io::Result<()> {
+    writer.lock().await.write_all(bytes).await
 }
 
-/// Writes an answer in two parts, within [`WRITE_TIMEOUT`].
-async fn respond(writer: &Writer, start: &[u8], rest: &[u8]) -> io::Result<()> {
-    timeout(WRITE_TIMEOUT, write(writer, Buf::chain(start, rest))).await?
+/// Writes an answer within [`WRITE_TIMEOUT`].
+async fn respond(writer: &Writer, bytes: &[u8]) -> io::Result<()> {
+    timeout(WRITE_TIMEOUT, write(writer, bytes)).await?
 }
 
 /// The client of a stream.
@@ -346,7 +365,7 @@ impl Recipient {
     /// returns their number since the start of the stream.
     async fn send(&mut self, body: &impl Value, kind: &str, dropped: impl Fn() -> u64) -> io::Result<()> {
         let (writer, record) = (self.writer.clone(), record(self.seq, body));
-        let mut written = pin!(write(&writer, &record[..]));
+        let mut written = pin!(write(&writer, &record));
         loop {
             let total = dropped();
             if total > self.reported {

@@ -42,6 +42,13 @@ pub fn decode(meta: &[u8]) -> (Tags, Option<Malformed>) {
     (tags, error)
 }
 
+/// Returns the tags of [`decode`] without copying them.
+pub fn borrow(meta: &[u8]) -> BTreeMap<&[u8], &[u8]> {
+    let mut tags = BTreeMap::new();
+    let _ = for_each(meta, |name, value| _ = tags.insert(name, value));
+    tags
+}
+
 /// Returns the value that [`decode`] has for a name, without an allocation.
 pub fn find<'a>(meta: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let mut found = None;
