@@ -98,12 +98,12 @@ pub(crate) async fn retry_unreached(serf: Serf, failed: Vec<JoinFailure>, interv
 fn with_hints(mut error: Error) -> Error {
     if let Error::NotJoined(JoinFailures(failures)) = &mut error {
         for failure in failures {
-            let JoinFailure::Contact { address, why } = failure else { continue };
-            let text = printable(&why.to_string());
+            let JoinFailure::Contact { address, reason } = failure else { continue };
+            let text = printable(&reason.to_string());
             let is_rpc = address.port == DEFAULT_RPC_PORT && !text.starts_with("dial ");
             let hint =
                 if is_rpc { " (7373 is the RPC port; join a member at its gossip port, 7946)" } else { "" };
-            *why = ExchangeError::Io(text + hint);
+            *reason = ExchangeError::Io(text + hint);
         }
     }
     error
@@ -314,9 +314,9 @@ mod tests {
 
     #[test]
     fn join_failure_is_escaped_and_names_the_gossip_port() {
-        let error_text = |port, why: &str| {
+        let error_text = |port, reason: &str| {
             let address = Address::new(&[127, 0, 0, 1], port);
-            let failure = JoinFailure::Contact { address, why: ExchangeError::Io(why.into()) };
+            let failure = JoinFailure::Contact { address, reason: ExchangeError::Io(reason.into()) };
             with_hints(Error::NotJoined(JoinFailures(vec![failure]))).to_string()
         };
         assert!(error_text(7373, "EOF").contains("EOF (7373 is the RPC port; join "));
@@ -329,9 +329,9 @@ mod tests {
 
     #[test]
     fn join_errors_are_formatted_on_one_line() {
-        let failure = |port, why: &str| JoinFailure::Contact {
+        let failure = |port, reason: &str| JoinFailure::Contact {
             address: Address::new(&[127, 0, 0, 1], port),
-            why: ExchangeError::Io(why.into()),
+            reason: ExchangeError::Io(reason.into()),
         };
         let error = Error::NotJoined(JoinFailures(vec![failure(1, "refused"), failure(2, "a\nb")]));
         assert_eq!(

@@ -72,7 +72,7 @@ struct Directory(Arc<Mutex<BTreeMap<PublicKey, SocketAddr>>>);
 impl Resolver for Directory {
     fn resolve(&self, text: &str, _: u16, _: &Arc<dyn Runtime>) -> Boxed<Result<Vec<Peer>, ResolveError>> {
         let found = PublicKey::from_name(&text.into())
-            .map_err(|why| ResolveError::lookup(text, why))
+            .map_err(|reason| ResolveError::lookup(text, reason))
             .and_then(|key| {
                 let known = self.0.lock().expect("the lock is not poisoned").get(&key).copied();
                 let addr = known.ok_or_else(|| ResolveError::lookup(text, "no node has this key"))?;

@@ -13,11 +13,11 @@ pub enum StartError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The node's own name cannot be converted to the node's [name type](crate::Identity).
-    #[error("node name '{name}': {why}")]
-    Identity { name: Name, why: ConversionError },
+    #[error("node name '{name}': {reason}")]
+    Identity { name: Name, reason: ConversionError },
     /// The advertised address cannot be converted to the node's [address type](crate::NodeAddress).
-    #[error("address {address}: {why}")]
-    Address { address: Address, why: ConversionError },
+    #[error("address {address}: {reason}")]
+    Address { address: Address, reason: ConversionError },
     #[error("Failed to setup snapshot: {0}")]
     Snapshot(#[from] SnapshotError),
     #[error(transparent)]

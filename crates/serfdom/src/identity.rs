@@ -52,8 +52,8 @@ pub struct ConversionError(Box<str>);
 
 impl ConversionError {
     /// An error with this reason, in a few words. It is sent to the rejected peer.
-    pub fn new(why: impl fmt::Display) -> Self {
-        Self(why.to_string().into())
+    pub fn new(reason: impl fmt::Display) -> Self {
+        Self(reason.to_string().into())
     }
 }
 

@@ -21,11 +21,11 @@ pub struct Joined<A = Address> {
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum JoinFailure {
     /// The address, as passed to the join, could not be resolved.
-    #[error("failed to resolve {address}: {why}")]
-    Resolve { address: String, why: ResolveError },
+    #[error("failed to resolve {address}: {reason}")]
+    Resolve { address: String, reason: ResolveError },
     /// The push/pull with the node at this address failed.
-    #[error("failed to join {address}: {why}")]
-    Contact { address: Address, why: ExchangeError },
+    #[error("failed to join {address}: {reason}")]
+    Contact { address: Address, reason: ExchangeError },
 }
 
 /// All failures of a join that contacted no node. The message has one line for each, as that of HashiCorp's Serf.
@@ -50,8 +50,8 @@ impl JoinTargets {
             let Ok(peers) = found else { continue };
             let Some(address) = peers.first().map(|first| first.addr.clone()) else { continue };
             peers.retain(|peer| fits(&peer.addr).is_ok());
-            if let ([], Err(why)) = (peers.as_slice(), fits(&address)) {
-                *found = Err(ResolveError::Conversion { address, why });
+            if let ([], Err(reason)) = (peers.as_slice(), fits(&address)) {
+                *found = Err(ResolveError::Conversion { address, reason });
             }
         }
         self
@@ -68,14 +68,14 @@ impl JoinTargets {
         contacted: Vec<Address>,
         mut failed: Vec<(Address, ExchangeError)>,
     ) -> Result<Joined, JoinFailures> {
-        let not_contacted = |(address, why)| JoinFailure::Contact { address, why };
+        let not_contacted = |(address, reason)| JoinFailure::Contact { address, reason };
         let mut failures = Vec::new();
         for (text, found) in self.0 {
             match found {
                 Ok(peers) => failures.extend(peers.iter().filter_map(|peer| {
                     failed.extract_if(.., |(address, _)| *address == peer.addr).next().map(not_contacted)
                 })),
-                Err(why) => failures.push(JoinFailure::Resolve { address: text, why }),
+                Err(reason) => failures.push(JoinFailure::Resolve { address: text, reason }),
             }
         }
         failures.extend(failed.into_iter().map(not_contacted));

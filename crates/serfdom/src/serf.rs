@@ -111,7 +111,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Policies still receive names and addresses as they are on the wire, and only those that can be converted.
     pub async fn start_typed(mut config: Config) -> Result<(Self, Events<Event<I, A>>), StartError> {
         let name = config.gossip.name.clone();
-        let name = identity::identity(&name).map_err(|why| StartError::Identity { name, why })?;
+        let name = identity::identity(&name).map_err(|reason| StartError::Identity { name, reason })?;
         let types = NodeTypes::of::<I, A>(&mut config.policies);
         // Checked before the sockets are bound, so that an invalid setting is not reported as a network error.
         config.check()?;
@@ -126,7 +126,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         }
         let mut advertise = None;
         let create = |gossip: swim::Config, seed| {
-            let invalid = |why| StartError::Address { address: gossip.advertise.clone(), why };
+            let invalid = |reason| StartError::Address { address: gossip.advertise.clone(), reason };
             advertise = Some(A::from_address(&gossip.advertise).map_err(invalid)?);
             Ok(Node::new(serf::Config { gossip, ..serf }, seed, driver::now())?)
         };

@@ -61,8 +61,8 @@ impl Service for NodeService {
                     self.queries.remove(&id);
                 }
             }
-            NodeEvent::QueryEnded { id, why } => {
-                self.queries.remove(&id).map(|results| results.send(QueryPart::End(why)));
+            NodeEvent::QueryEnded { id, reason } => {
+                self.queries.remove(&id).map(|results| results.send(QueryPart::End(reason)));
             }
             NodeEvent::NameLost { ours, all } => {
                 self.publish(&Event::NameLost { ours, all });

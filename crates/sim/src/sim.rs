@@ -175,10 +175,10 @@ impl Sim {
         let at = self.hosts.len();
         self.hosts.push(Host::default());
         self.configs.push(config);
-        if let Err(why) = self.start(at) {
+        if let Err(reason) = self.start(at) {
             self.hosts.pop();
             self.configs.pop();
-            return Err(why);
+            return Err(reason);
         }
         Ok(at)
     }

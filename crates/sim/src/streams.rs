@@ -247,7 +247,7 @@ impl Sim {
             StreamItem::Written => (4, StreamEvent::Written),
             StreamItem::End => (5, StreamEvent::Ended),
             StreamItem::Reset(REFUSED) => (6, StreamEvent::Refused(REFUSED.into())),
-            StreamItem::Reset(why) => (6, StreamEvent::Failed((*why).into())),
+            StreamItem::Reset(reason) => (6, StreamEvent::Failed((*reason).into())),
         };
         self.digest.word(kind << 56 | id.0);
         if over {

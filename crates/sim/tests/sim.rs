@@ -215,7 +215,10 @@ fn until_joined(sim: &mut Sim) -> (Vec<String>, Duration) {
     let until = began + 60 * SECOND;
     while let Some((_, event)) = sim.advance(until) {
         if let Event::Done { outcome: Outcome::Joined { failed, .. }, .. } = event {
-            return (failed.into_iter().map(|(_, why)| why.to_string()).collect(), sim.now().since(began));
+            return (
+                failed.into_iter().map(|(_, reason)| reason.to_string()).collect(),
+                sim.now().since(began),
+            );
         }
     }
     panic!("no answer");

@@ -190,8 +190,8 @@ export class Cluster {
    *
    * - `member-join`, `member-leave`, `member-failed`, `member-update`, `member-reap`: `members`, a list of nodes
    * - `user`: `name`, `ltime`, `payload`; `query`: the same and its `source`
-   * - `answer`: `query`, `from`, `payload`; `query-ended`: `query`, and `why`: "complete", "timed out" or "closed"
-   * - `joined`: the number of `contacted` nodes, and `failed`, a list of errors; `left`: none; `rejected`: `why`
+   * - `answer`: `query`, `from`, `payload`; `query-ended`: `query`, and `reason`: "complete", "timed out" or "closed"
+   * - `joined`: the number of `contacted` nodes, and `failed`, a list of errors; `left`: none; `rejected`: `reason`
    */
   events() {
     return this.#module.call({ do: "events" });

@@ -82,14 +82,14 @@ test("invalid calls are rejected without effect", async () => {
     [() => cluster.event(0, 7), /^invalid request: .*`7`, expected a string/],
     [() => cluster.event(0, "\ud800"), /^invalid request: .*hex escape/],
   ];
-  for (const [call, why] of rejected) assert.throws(call, { name: "ClusterError", message: why }, `${why}`);
-  for (const [options, why] of [
+  for (const [call, reason] of rejected) assert.throws(call, { name: "ClusterError", message: reason }, `${reason}`);
+  for (const [options, reason] of [
     [{ nodes: 1e9 }, "nodes must be 1 to 1000, not 1000000000"],
     [{ seed: 2 ** 53 }, /seed must be a whole number from 0 to 18446744073709551615, not "9007199254740992, which is/],
     [{ seed: 2n ** 64n }, /seed must be a whole number from 0 to 18446744073709551615, not "18446744073709551616"/],
     [{ nodez: 3 }, /^invalid request: unknown field `nodez`/],
   ]) {
-    await assert.rejects(Cluster.create(wasm, options), { name: "ClusterError", message: why });
+    await assert.rejects(Cluster.create(wasm, options), { name: "ClusterError", message: reason });
   }
   await assert.rejects(Cluster.create(new Uint8Array(8), {}), WebAssembly.CompileError);
   assert.equal(cluster.digest(), digest);

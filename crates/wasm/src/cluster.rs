@@ -210,11 +210,11 @@ impl Cluster {
         let mut rejected = None;
         while let Some((at, event)) = self.sim.take_event() {
             match event {
-                Event::Done { id, outcome: Outcome::Failed(why) } if id == sent => rejected = Some(why),
+                Event::Done { id, outcome: Outcome::Failed(reason) } if id == sent => rejected = Some(reason),
                 event => self.handle_event(at, event),
             }
         }
-        rejected.map_or(Ok(sent), |why| Err(why.into()))
+        rejected.map_or(Ok(sent), |reason| Err(reason.into()))
     }
 
     fn collect_events(&mut self) {
@@ -250,20 +250,20 @@ impl Cluster {
             Event::QueryReply { id, answer: QueryReply::Response { from, payload } } => {
                 json!({"event": "answer", "query": id.0, "from": number(&from), "payload": text(&payload)})
             }
-            Event::QueryEnded { id, why } => {
-                let why = match why {
+            Event::QueryEnded { id, reason } => {
+                let reason = match reason {
                     QueryOutcome::Complete => "complete",
                     QueryOutcome::TimedOut => "timed out",
                     _ => "closed",
                 };
-                json!({"event": "query-ended", "query": id.0, "why": why})
+                json!({"event": "query-ended", "query": id.0, "reason": reason})
             }
             Event::Done { outcome: Outcome::Joined { contacted, failed }, .. } => {
-                let failed: Vec<String> = failed.into_iter().map(|(_, why)| why.to_string()).collect();
+                let failed: Vec<String> = failed.into_iter().map(|(_, reason)| reason.to_string()).collect();
                 json!({"event": "joined", "contacted": contacted.len(), "failed": failed})
             }
-            Event::Done { outcome: Outcome::Failed(why), .. } => {
-                json!({"event": "rejected", "why": why.to_string()})
+            Event::Done { outcome: Outcome::Failed(reason), .. } => {
+                json!({"event": "rejected", "reason": reason.to_string()})
             }
             Event::Done { .. } if self.sim.node(at).is_some_and(|node| node.state() == NodeState::Left) => {
                 self.sim.kill(at);

@@ -16,8 +16,8 @@
 //! module.call(create).unwrap();
 //! module.call(br#"{"do":"step","ms":1000}"#).unwrap();
 //! assert_eq!(module.call(br#"{"do":"members","of":3}"#).unwrap().as_array().unwrap().len(), 5);
-//! let why = module.call(br#"{"do":"crash","node":5}"#).unwrap_err();
-//! assert_eq!(why.to_string(), "node must be 0 to 4, not 5");
+//! let error = module.call(br#"{"do":"crash","node":5}"#).unwrap_err();
+//! assert_eq!(error.to_string(), "node must be 0 to 4, not 5");
 //! ```
 
 mod cluster;
@@ -65,7 +65,7 @@ pub extern "C" fn serf_call() -> u32 {
     let result = MODULE.with_borrow_mut(|module| module.call(&request));
     let (text, status) = match result {
         Ok(value) => (value.to_string(), 0),
-        Err(why) => (why.to_string(), 1),
+        Err(reason) => (reason.to_string(), 1),
     };
     answer(text.into_bytes());
     status

@@ -133,7 +133,7 @@ impl Module {
     /// # Errors
     /// If the request or one of its values is invalid, or a node rejects it. Then the cluster is unchanged.
     pub fn call(&mut self, request: &[u8]) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
-        let invalid = |why| format!("invalid request: {why}");
+        let invalid = |reason| format!("invalid request: {reason}");
         let fields: Map<String, Value> = serde_json::from_slice(request).map_err(invalid)?;
         match Request::deserialize(&fields).map_err(invalid)? {
             Request::Create(create) => {
@@ -142,7 +142,8 @@ impl Module {
             }
             Request::Scenario { seed, nodes } => {
                 within("nodes", nodes, 3..=32)?;
-                let run = run_scenario(&Scenario::draw(seed, nodes), None).map_err(|why| why.to_string())?;
+                let run =
+                    run_scenario(&Scenario::draw(seed, nodes), None).map_err(|reason| reason.to_string())?;
                 let (digest, time) = (format!("{:016x}", run.digest), run.time.as_secs_f64() * 1e3);
                 Ok(json!({ "digest": digest, "time": time, "steps": run.steps }))
             }

@@ -9,7 +9,7 @@ use serfdom_sim::{Link, Scenario, Sim, run_scenario};
 use serfdom_wasm::Module;
 
 fn ask(module: &mut Module, request: Value) -> Value {
-    module.call(request.to_string().as_bytes()).unwrap_or_else(|why| panic!("{request}: {why}"))
+    module.call(request.to_string().as_bytes()).unwrap_or_else(|reason| panic!("{request}: {reason}"))
 }
 
 fn refused(module: &mut Module, request: Value) -> String {
@@ -188,7 +188,7 @@ fn invalid_request_is_rejected_without_effect() {
     ask(&mut module, create(json!({"nodes": 3})));
     ask(&mut module, json!({"do": "step", "ms": 1_000}));
     let digest = ask(&mut module, json!({"do": "digest"}));
-    for (request, why) in [
+    for (request, reason) in [
         (create(json!({"nodes": 1_000_000_000})), "nodes must be 1 to 1000, not 1000000000"),
         (create(json!({"nodes": 0})), "nodes must be 1 to 1000, not 0"),
         (
@@ -220,7 +220,7 @@ fn invalid_request_is_rejected_without_effect() {
         (json!({"do": "scenario", "seed": 1, "nodes": 33}), "nodes must be 3 to 32, not 33"),
         (json!({"do": "heal", "all": 1}), "invalid request: unknown field `all`, there are no fields"),
     ] {
-        assert_eq!(refused(&mut module, request.clone()), why, "{request}");
+        assert_eq!(refused(&mut module, request.clone()), reason, "{request}");
     }
     // Nested too deeply, a list, truncated, empty, and invalid UTF-8.
     for request in ["[".repeat(60_000).as_bytes(), b"[\"crash\",9]", b"{\"do\":", b"", b"\xff\xfe"] {
@@ -228,7 +228,7 @@ fn invalid_request_is_rejected_without_effect() {
     }
     assert_eq!(ask(&mut module, json!({"do": "digest"})), digest);
     // Requests that the nodes reject.
-    for (request, why) in [
+    for (request, reason) in [
         (
             json!({"do": "event", "node": 0, "name": "x", "payload": "y".repeat(600)}),
             "user event exceeds configured limit of 512 bytes before encoding",
@@ -238,7 +238,7 @@ fn invalid_request_is_rejected_without_effect() {
             "query exceeds limit of 1024 bytes",
         ),
     ] {
-        assert_eq!(refused(&mut module, request.clone()), why, "{request}");
+        assert_eq!(refused(&mut module, request.clone()), reason, "{request}");
     }
     assert_eq!(ask(&mut module, json!({"do": "events"})), json!([]));
 }

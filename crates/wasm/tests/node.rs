@@ -97,7 +97,7 @@ fn scenario(options: &Value) -> String {
 
 fn done(mut command: Command, input: &str) -> Output {
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().unwrap_or_else(|why| panic!("{command:?}: {why}"));
+    let mut child = command.spawn().unwrap_or_else(|reason| panic!("{command:?}: {reason}"));
     // The input is short enough for the pipe buffer. A process that does not read it may close the pipe.
     let _ = child.stdin.take().expect("it is piped").write_all(input.as_bytes());
     child.wait_with_output().expect("it ends")
@@ -108,9 +108,9 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Writes to stderr directly, because the test harness captures the output of passing tests.
-fn skipped(why: &str) {
+fn skipped(reason: &str) {
     let _ = writeln!(
         std::io::stderr(),
-        "\nmodule_under_node…: SKIPPED, nothing was tested in WebAssembly: {why}"
+        "\nmodule_under_node…: SKIPPED, nothing was tested in WebAssembly: {reason}"
     );
 }

@@ -94,7 +94,7 @@ impl Loader {
         if let Err(error) = configured.apply(&mut node)
             && self.is_complete()
         {
-            self.report(Kind::Value, &error.place, format!("Invalid gossip settings: {}", error.why), "");
+            self.report(Kind::Value, &error.place, format!("Invalid gossip settings: {}", error.reason), "");
         }
         node.tags.clone_from(&settings.tags);
         if !settings.role.is_empty() {

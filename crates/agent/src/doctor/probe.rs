@@ -161,11 +161,11 @@ impl Prober {
             while reader.buffered() < reply_max {
                 let Ok(len @ 1..) = stream.read(&mut buffer).await else { return Err(TcpFailure::Closed) };
                 let pushed = reader.push(&buffer[..len], &self.inbound(), &mut compressor);
-                if let Some(reply) = pushed.map_err(|error| TcpFailure::Unreadable(error.what))? {
+                if let Some(reply) = pushed.map_err(|error| TcpFailure::Unreadable(error.reason))? {
                     // A peer sends a readable error if this node has the peer's key, but encrypts with another.
                     let is_error = matches!(reply, StreamMessage::Err(_));
-                    let why = if is_error { Malformed::NoMatchingKey } else { Malformed::Truncated };
-                    return read(reply).ok_or(TcpFailure::Unreadable(why));
+                    let reason = if is_error { Malformed::NoMatchingKey } else { Malformed::Truncated };
+                    return read(reply).ok_or(TcpFailure::Unreadable(reason));
                 }
             }
             Err(TcpFailure::Unreadable(Malformed::Truncated))

@@ -229,7 +229,8 @@ pub(crate) mod tests {
 
     /// Returns the connections that have been closed since the last call, with the reasons.
     fn closed(all: &mut [Admission]) -> Vec<(usize, LimitReached)> {
-        let mut closed = |(n, it): (usize, &mut Admission)| it.closed.try_recv().ok().map(|why| (n, why));
+        let mut closed =
+            |(n, it): (usize, &mut Admission)| it.closed.try_recv().ok().map(|reason| (n, reason));
         all.iter_mut().enumerate().filter_map(&mut closed).collect()
     }
 
@@ -264,15 +265,15 @@ pub(crate) mod tests {
         let mut authenticated: Vec<Admission> = (0..13).map(|_| limit.admit(false)).collect();
         authenticated.iter().for_each(|it| it.slot.authenticate());
         let mut unauthenticated: Vec<Admission> = (0..4).map(|_| limit.admit(false)).collect();
-        let why = connections(16);
-        assert_eq!((closed(&mut unauthenticated), closed(&mut authenticated)), (vec![(0, why)], vec![]));
+        let reason = connections(16);
+        assert_eq!((closed(&mut unauthenticated), closed(&mut authenticated)), (vec![(0, reason)], vec![]));
         unauthenticated.push(limit.admit(false));
-        assert_eq!((closed(&mut unauthenticated), closed(&mut authenticated)), (vec![(1, why)], vec![]));
+        assert_eq!((closed(&mut unauthenticated), closed(&mut authenticated)), (vec![(1, reason)], vec![]));
         // An unauthenticated connection within its share keeps its slot, though all others have
         // authenticated.
         unauthenticated[2].slot.authenticate();
         unauthenticated.push(limit.admit(false));
-        assert_eq!((closed(&mut unauthenticated), closed(&mut authenticated)), (vec![], vec![(0, why)]));
+        assert_eq!((closed(&mut unauthenticated), closed(&mut authenticated)), (vec![], vec![(0, reason)]));
     }
 
     #[test]

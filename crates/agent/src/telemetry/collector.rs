@@ -113,10 +113,10 @@ impl Collector {
                 Err(error) => {
                     (self.connection, was_sent) = (None, false);
                     if !mem::replace(&mut is_failing, true) {
-                        let why = os_error(&error);
+                        let reason = os_error(&error);
                         log::warn!(
                             target: "agent",
-                            "failed to send metrics to {collector}: {why}; retrying every {RETRY_INTERVAL:?}"
+                            "failed to send metrics to {collector}: {reason}; retrying every {RETRY_INTERVAL:?}"
                         );
                     }
                 }

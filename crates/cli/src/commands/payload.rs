@@ -50,10 +50,10 @@ pub(super) fn read(
     limit: u64,
 ) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
-    let why = match file.and_then(|file| file.take(limit + 1).read_to_end(&mut bytes)) {
+    let reason = match file.and_then(|file| file.take(limit + 1).read_to_end(&mut bytes)) {
         Ok(length) if length as u64 <= limit => return Ok(bytes),
         Ok(_) => format!("it is longer than {limit} bytes"),
         Err(error) => os_error(&error),
     };
-    Err(format!("Error reading the {what} in '{path}': {why}").into())
+    Err(format!("Error reading the {what} in '{path}': {reason}").into())
 }

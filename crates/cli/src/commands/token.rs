@@ -24,7 +24,7 @@ pub(super) fn token(flags: &Flags) -> Result<String, Failure> {
 
 /// Reads a secret from a file that contains nothing else. `what` names the secret in errors.
 pub(super) fn read_secret(what: &str, path: &str) -> Result<String, Failure> {
-    let failed = |why: &str| Failure::Message(format!("Error reading the {what} in '{path}': {why}"));
+    let failed = |reason: &str| Failure::Message(format!("Error reading the {what} in '{path}': {reason}"));
     let bytes = read(what, path, File::open(path), SIZE_MAX)?;
     let text = String::from_utf8(bytes).map_err(|_| failed("it is not UTF-8"))?;
     match text.trim_end_matches(['\r', '\n']) {
@@ -56,7 +56,7 @@ mod tests {
         assert_eq!(given(&[&file, "-rpc-auth=said"]).as_deref(), Ok("said"));
         assert_eq!(given(&[&file, "-rpc-auth="]).as_deref(), Ok(""), "none, in so many words");
         let failure =
-            |why: &str| Err(Failure::Message(format!("Error reading the token in '{name}': {why}")));
+            |reason: &str| Err(Failure::Message(format!("Error reading the token in '{name}': {reason}")));
         std::fs::write(&path, "\n").expect("written");
         assert_eq!(given(&[&file]), failure("it is empty"));
         std::fs::write(&path, "t".repeat(16 * 1024 + 1)).expect("written");

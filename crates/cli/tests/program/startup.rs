@@ -306,7 +306,7 @@ fn failed_start_reports_cause_and_remedy() {
     agent.write("facility.json", r#"{"enable_syslog": true, "syslog_facility": "moon"}"#);
     let long = format!("-tag=a={}", "x".repeat(600));
     let keyring = "(-keyring-file: it must be a readable file with a JSON list of keys from `serf keygen`";
-    for (flags, why, what) in [
+    for (flags, reason, what) in [
         (
             &["-iface=nope0"][..],
             "Invalid network interface: route ip+net: no such network interface",
@@ -402,7 +402,7 @@ fn failed_start_reports_cause_and_remedy() {
     ] {
         let error = failure(&mut agent, flags);
         let (line, remedy) = error.split_once("\n    ").unwrap_or_else(|| panic!("{error}: no remedy"));
-        assert_eq!(line, why);
+        assert_eq!(line, reason);
         assert!(remedy.starts_with(what) && remedy.ends_with(')') && remedy.lines().count() == 1, "{remedy}");
     }
 }

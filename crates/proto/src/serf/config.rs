@@ -213,9 +213,9 @@ mod tests {
         wrong.reap_interval = Duration::ZERO;
         wrong.tags.insert("k".into(), "v".repeat(512));
         wrong.user_event_size_limit = 9217;
-        let why = wrong.check().unwrap_err();
-        assert_eq!(why, ConfigError::UserEventSizeLimit(9217));
-        assert_eq!(why.to_string(), "user event size limit exceeds limit of 9216 bytes");
+        let reason = wrong.check().unwrap_err();
+        assert_eq!(reason, ConfigError::UserEventSizeLimit(9217));
+        assert_eq!(reason.to_string(), "user event size limit exceeds limit of 9216 bytes");
         wrong.user_event_size_limit = 9216;
         assert_eq!(wrong.check(), Err(ConfigError::Tags(TagsTooLong)));
         wrong.tags.clear();

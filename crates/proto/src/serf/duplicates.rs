@@ -107,7 +107,7 @@ impl Serf {
     /// A message is not forwarded if the clock did not follow its time. Such a time is invented: no regular
     /// node is that far ahead. Clocks of other implementations follow any time.
     pub(crate) fn admit(&mut self, kind: Clock, ltime: u64, key: impl Hash, via: Delivery) -> Option<bool> {
-        let (clock, seen, what) = match kind {
+        let (clock, seen, noun) = match kind {
             Clock::Query => (&mut self.query_clock, &mut self.seen_queries, "query"),
             Clock::Event | Clock::Member => (&mut self.event_clock, &mut self.seen_events, "event"),
         };
@@ -125,13 +125,13 @@ impl Serf {
             Lookup::New => {
                 self.stats.dropped_broadcasts += 1;
                 let text = format_args!(
-                    "{what} of time {ltime} is too far ahead of the local time {clock}, not forwarded"
+                    "{noun} of time {ltime} is too far ahead of the local time {clock}, not forwarded"
                 );
                 self.notice(Severity::Warn, Topic::Limit, text);
                 Some(false)
             }
             Lookup::Old => {
-                let text = format_args!("received old {what} of time {ltime} (current: {clock})");
+                let text = format_args!("received old {noun} of time {ltime} (current: {clock})");
                 self.notice(Severity::Warn, Topic::Serf, text);
                 None
             }

@@ -19,7 +19,7 @@ pub enum Event {
     /// An ack or a response to the query that the command `id` started.
     QueryReply { id: CommandId, answer: QueryReply },
     /// The query that the command `id` started has ended. Reported once for each query that started.
-    QueryEnded { id: CommandId, why: QueryOutcome },
+    QueryEnded { id: CommandId, reason: QueryOutcome },
     /// A key query changed the keyring, and [`crate::serf::Config::store_keys`] is set. The driver must store the
     /// `keys`, the primary one first, and answer with [`crate::serf::Command::KeysStored`], in the order of the events.
     KeysChanged { key: QueryKey, keys: Vec<Key> },

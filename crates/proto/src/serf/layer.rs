@@ -197,9 +197,9 @@ impl Serf {
         Ok(())
     }
 
-    pub(crate) fn unreadable(&mut self, what: fmt::Arguments<'_>, err: &Malformed) {
+    pub(crate) fn unreadable(&mut self, subject: fmt::Arguments<'_>, err: &Malformed) {
         self.stats.bad_messages += 1;
-        self.notice(Severity::Warn, Topic::BadPacket, format_args!("{what} refused: {err}"));
+        self.notice(Severity::Warn, Topic::BadPacket, format_args!("{subject} refused: {err}"));
     }
 
     /// Logs a line under [`Topic::Serf`], unless it exceeds the rate limit of the topic `about`.

@@ -275,13 +275,13 @@ impl Serf {
         }
     }
 
-    fn end(&mut self, key: Key, why: QueryOutcome) {
+    fn end(&mut self, key: Key, reason: QueryOutcome) {
         let Some(query) = self.pending_queries.queries.remove(&key) else { return };
         self.pending_queries.deadlines.cancel(key);
         self.pending_queries.names -= query.cost();
         match query.requester {
-            Requester::Caller(id) => self.outbox.push(Event::QueryEnded { id, why }),
-            Requester::NameConflict if why == QueryOutcome::TimedOut => self.count_votes(),
+            Requester::Caller(id) => self.outbox.push(Event::QueryEnded { id, reason }),
+            Requester::NameConflict if reason == QueryOutcome::TimedOut => self.count_votes(),
             Requester::NameConflict => {}
         }
     }

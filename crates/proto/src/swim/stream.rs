@@ -258,11 +258,11 @@ impl Gossip {
             Err(error) => {
                 self.stats.bad_streams += 1;
                 if is_serving && error.reply {
-                    self.bad_stream(cx, error.what, &exchange);
-                    return self.reply(cx, exchange, &error_reply(error.what), Codecs::NONE);
+                    self.bad_stream(cx, error.reason, &exchange);
+                    return self.reply(cx, exchange, &error_reply(error.reason), Codecs::NONE);
                 }
                 self.stream_action(id, StreamAction::Abort);
-                self.broken(cx, &exchange, error.what.into())
+                self.broken(cx, &exchange, error.reason.into())
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::wire::{Checksum, Compression, Malformed, Reader, Value, Writer};
 /// Each row has the number of the algorithm on the wire, its name in configurations, its bit in [`Codecs`] (0
 /// if every peer supports it), and the crate feature that it requires, if any.
 macro_rules! algorithms {
-    ($(#[$about:meta])* $type:ident, $what:literal {
+    ($(#[$about:meta])* $type:ident, $noun:literal {
         $($(#[$doc:meta])* $variant:ident = $number:literal, $name:literal, $bit:literal $(, $feature:tt)?;)+
     }) => {
         $(#[$about])*
@@ -51,11 +51,11 @@ macro_rules! algorithms {
                     Some(algorithm) if algorithm.is_built() => return Ok(algorithm),
                     Some(algorithm) => {
                         let feature = algorithm.feature().unwrap_or_default();
-                        format!("unavailable {} {name:?}: this build lacks the feature '{feature}'", $what)
+                        format!("unavailable {} {name:?}: this build lacks the feature '{feature}'", $noun)
                     }
                     None => {
                         let known = Self::ALL.map(Self::name).join(", ");
-                        format!("unknown {} {name:?}: expected one of {known}", $what)
+                        format!("unknown {} {name:?}: expected one of {known}", $noun)
                     }
                 };
                 Err($crate::wire::codecs::CodecError(text))

@@ -23,10 +23,10 @@ const USER_BYTES_MAX: usize = 20 << 20;
 
 /// Why a stream was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{what}")]
+#[error("{reason}")]
 pub struct StreamError {
     /// The cause.
-    pub what: Malformed,
+    pub reason: Malformed,
     /// Whether to send an [`ErrReply`] with the text of `what` before closing the connection. HashiCorp's memberlist
     /// replies to every failure in the encryption and compression layers.
     pub reply: bool,
@@ -288,13 +288,13 @@ fn within(announced: i64, limit: usize) -> Option<usize> {
     usize::try_from(announced).ok().filter(|&announced| announced <= limit)
 }
 
-fn without_reply(what: Malformed) -> StreamError {
-    StreamError { what, reply: false }
+fn without_reply(reason: Malformed) -> StreamError {
+    StreamError { reason, reply: false }
 }
 
 /// An error in an outer layer. The peer gets an error reply, unless its message was truncated.
-fn with_reply(what: Malformed) -> StreamError {
-    StreamError { what, reply: what != Malformed::Truncated }
+fn with_reply(reason: Malformed) -> StreamError {
+    StreamError { reason, reply: reason != Malformed::Truncated }
 }
 
 /// How a sender wraps a message on a stream.

@@ -72,8 +72,8 @@ fn invalid_input_changes_neither_coordinate_nor_latencies() {
         ),
         (good, Duration::MAX, BadCoordinate::RoundTrip(Duration::MAX)),
     ];
-    for (there, rtt, why) in bad {
-        assert_eq!(me.update(&mut latencies, &there, rtt), Err(why));
+    for (there, rtt, reason) in bad {
+        assert_eq!(me.update(&mut latencies, &there, rtt), Err(reason));
     }
     for poison in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
         for part in 0..11 {

@@ -69,11 +69,11 @@ fn replay<const D: usize, const N: usize>(entry: &Value) {
         let heard = latencies.entry(step["node"].as_str().unwrap()).or_default();
         let result = me.update(heard, &there, Duration::from_nanos(rtt)).copied();
         if let Some(error) = step["error"].as_str() {
-            let why = result.unwrap_err();
-            match why {
+            let reason = result.unwrap_err();
+            match reason {
                 BadCoordinate::NotFinite => assert_eq!(error, "coordinate is invalid"),
                 BadCoordinate::RoundTrip(_) => assert!(error.starts_with("round trip time not in valid")),
-                why => panic!("{name} {i}: {why}"),
+                reason => panic!("{name} {i}: {reason}"),
             }
             assert!(same(me.coordinate(), &place(&step["unchanged"]).unwrap()), "{name} {i}");
             continue;

@@ -428,9 +428,9 @@ impl Cluster {
                     Piece::Data(bytes) => StreamEvent::Data(bytes),
                     Piece::Written => StreamEvent::Written,
                     Piece::Ended => StreamEvent::Ended,
-                    Piece::Failed(why) => {
+                    Piece::Failed(reason) => {
                         self.hosts[to].streams.remove(&id);
-                        StreamEvent::Failed((*why).into())
+                        StreamEvent::Failed((*reason).into())
                     }
                 };
                 self.give(to, Input::Stream { id, event });

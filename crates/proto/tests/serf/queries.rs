@@ -42,7 +42,7 @@ impl Cluster {
     /// The reason why a query ended, if it has.
     pub(crate) fn end(&self, at: At, id: CommandId) -> Option<QueryOutcome> {
         self.events(at).iter().find_map(|event| match event {
-            Event::QueryEnded { id: of, why } if *of == id => Some(*why),
+            Event::QueryEnded { id: of, reason } if *of == id => Some(*reason),
             _ => None,
         })
     }

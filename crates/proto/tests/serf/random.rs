@@ -264,8 +264,8 @@ impl Play {
                 break;
             }
         }
-        if let Err(why) = self.agree() {
-            panic!("{why}");
+        if let Err(reason) = self.agree() {
+            panic!("{reason}");
         }
     }
 

@@ -193,7 +193,7 @@ fn messages(unpacker: &mut Unpacker, payload: &[u8]) -> Vec<Result<(Kind, Vec<u8
             }
             messages.push(Ok((kind, body.to_vec())));
         }
-        Err(why) => messages.push(Err(why)),
+        Err(reason) => messages.push(Err(reason)),
     });
     assert!(dropped >= messages.iter().filter(|message| message.is_err()).count().min(1));
     messages

@@ -396,20 +396,20 @@ fn algorithm_names_parse_to_their_algorithm() {
         let (alone, all) = (Codecs::of(&[], &[checksum]), Codecs::of(&Compression::ALL, &[]));
         assert_eq!(alone.and(all).check(checksum), checksum == Checksum::Crc32);
     }
-    let why = |why: CodecError| why.to_string();
-    let unknown = "LZ4".parse::<Compression>().map_err(why);
+    let reason = |reason: CodecError| reason.to_string();
+    let unknown = "LZ4".parse::<Compression>().map_err(reason);
     assert_eq!(
         unknown,
         Err("unknown compression \"LZ4\": expected one of lzw, lz4, snappy, zstd, brotli".into())
     );
-    let unknown = "".parse::<Checksum>().map_err(why);
+    let unknown = "".parse::<Checksum>().map_err(reason);
     assert_eq!(
         unknown,
         Err("unknown checksum \"\": expected one of crc32, xxh32, xxh64, xxh3, murmur3".into())
     );
     #[cfg(not(feature = "xxhash"))]
     assert_eq!(
-        "xxh3".parse::<Checksum>().map_err(why),
+        "xxh3".parse::<Checksum>().map_err(reason),
         Err("unavailable checksum \"xxh3\": this build lacks the feature 'xxhash'".into())
     );
 }

@@ -193,8 +193,8 @@ fn refused(bytes: &[u8], rules: &Inbound<'_>) -> Option<(Malformed, bool)> {
 
 fn refused_by(mut reader: StreamReader, bytes: &[u8], rules: &Inbound<'_>) -> Option<(Malformed, bool)> {
     let error = reader.push(bytes, rules, &mut Compressor::default()).err()?;
-    assert_eq!(error.to_string(), error.what.to_string());
-    Some((error.what, error.reply))
+    assert_eq!(error.to_string(), error.reason.to_string());
+    Some((error.reason, error.reply))
 }
 
 #[test]

@@ -173,8 +173,8 @@ fn captured_datagrams_decode() {
             Ok((kind, body)) => {
                 check_leaf(entry.name, kind, body, expected.next().expect(entry.name));
             }
-            Err(why) => {
-                assert_eq!(why, Malformed::CompoundTruncated(lost), "{}", entry.name)
+            Err(reason) => {
+                assert_eq!(reason, Malformed::CompoundTruncated(lost), "{}", entry.name)
             }
         });
         assert_eq!(dropped, lost, "{}", entry.name);

@@ -139,7 +139,7 @@ fn captured_streams_decode() {
         let mut reader = StreamReader::new(is_request);
         let message = reader.push(entry.bytes, &rules, &mut compressor);
         if layers.is_version_0 {
-            assert_eq!(message.unwrap_err().what, Malformed::EncryptionVersion(0));
+            assert_eq!(message.unwrap_err().reason, Malformed::EncryptionVersion(0));
             continue;
         }
         check(entry.name, &message.unwrap().expect(entry.name), expected);

@@ -104,7 +104,7 @@ impl Entry {
             Err(Malformed::UnknownKind(kind)) => parts.push(Some(kind)),
             Err(Malformed::EmptyMessage) => parts.push(None),
             Err(Malformed::CompoundTruncated(lost)) => truncated = lost,
-            Err(why) => refused = Some(why),
+            Err(reason) => refused = Some(reason),
             Ok(_) => panic!("{}: there are no messages in there", self.name),
         });
         // The parts arrive last to first.

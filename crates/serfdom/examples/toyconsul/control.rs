@@ -69,7 +69,7 @@ async fn converse(
         }
         let answer = match answer(&words, registry).await {
             Ok(lines) => lines.iter().map(|line| format!("- {line}\n")).collect::<String>() + "ok\n",
-            Err(why) => format!("error {}\n", why.replace(['\n', '\t'], " ")),
+            Err(reason) => format!("error {}\n", reason.replace(['\n', '\t'], " ")),
         };
         answers.write_all(answer.as_bytes()).await?;
         if words == ["leave"] && answer == "ok\n" {
@@ -129,14 +129,14 @@ async fn watch(
 pub(crate) async fn ask(control: SocketAddr, request: &str) -> Result<(), Box<dyn Error>> {
     let stream = TcpStream::connect(control).await;
     let stream =
-        stream.map_err(|why| format!("no node at {control}: {why} (is it started? see -control)"))?;
+        stream.map_err(|reason| format!("no node at {control}: {reason} (is it started? see -control)"))?;
     let (answers, mut requests) = stream.into_split();
     requests.write_all(format!("{request}\n").as_bytes()).await?;
     let mut lines = BufReader::new(answers).lines();
     while let Some(line) = lines.next_line().await? {
         match line.split_once(' ') {
             Some(("-", text)) => println!("{text}"),
-            Some(("error", why)) => return Err(why.into()),
+            Some(("error", reason)) => return Err(reason.into()),
             _ => return Ok(()),
         }
     }

@@ -51,8 +51,8 @@ usage: toyconsul start -name NAME [-bind ADDR] [-control ADDR] [-join ADDR]... [
 async fn main() -> ExitCode {
     match run(std::env::args().skip(1).collect()).await {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("toyconsul: {why}");
+        Err(reason) => {
+            eprintln!("toyconsul: {reason}");
             ExitCode::FAILURE
         }
     }

@@ -39,12 +39,12 @@ impl Services {
     pub(crate) fn open(file: Option<PathBuf>) -> Result<Self, String> {
         let mut ports = BTreeMap::new();
         if let Some(file) = &file {
-            let failed = |why: io::Error| format!("{}: {why}", file.display());
+            let failed = |reason: io::Error| format!("{}: {reason}", file.display());
             if let Some(dir) = file.parent() {
                 fs::create_dir_all(dir).map_err(failed)?;
             }
             let text = match fs::read_to_string(file) {
-                Err(why) if why.kind() == ErrorKind::NotFound => String::new(),
+                Err(reason) if reason.kind() == ErrorKind::NotFound => String::new(),
                 text => text.map_err(failed)?,
             };
             for line in text.lines() {
@@ -94,7 +94,7 @@ impl Registry {
     }
 
     pub(crate) async fn join(&self, addresses: &[&str]) -> Result<usize, String> {
-        let joined = self.serf.join(addresses).await.map_err(|why| why.to_string())?;
+        let joined = self.serf.join(addresses).await.map_err(|reason| reason.to_string())?;
         Ok(joined.contacted.len())
     }
 
@@ -121,14 +121,14 @@ impl Registry {
         let mut ours = self.ours.lock().await;
         let mut next = ours.clone();
         edit(&mut next.ports)?;
-        self.announce(&next).await.map_err(|why| why.to_string())?;
+        self.announce(&next).await.map_err(|reason| reason.to_string())?;
         let kept = next.clone();
         // Writing to disk may block, so it runs on another thread.
         let kept = tokio::task::spawn_blocking(move || kept.save()).await;
-        if let Err(why) = kept.unwrap_or_else(|gone| Err(io::Error::other(gone))) {
+        if let Err(reason) = kept.unwrap_or_else(|gone| Err(io::Error::other(gone))) {
             // If this fails too, the node has shut down, and its tags are gone.
             drop(self.announce(&ours).await);
-            return Err(format!("taken back, since it cannot be kept: {why}"));
+            return Err(format!("taken back, since it cannot be kept: {reason}"));
         }
         *ours = next;
         Ok(())
@@ -155,7 +155,7 @@ impl Registry {
 
     /// Leaves the cluster gracefully.
     pub(crate) async fn leave(&self) -> Result<(), String> {
-        self.serf.leave().await.map_err(|why| why.to_string())
+        self.serf.leave().await.map_err(|reason| reason.to_string())
     }
 
     pub(crate) async fn shutdown(&self) {

@@ -127,7 +127,7 @@ impl Echo {
                 Seen::Ended(id)
             }
             StreamEvent::Certificate(_) => return,
-            StreamEvent::Failed(why) | StreamEvent::Refused(why) => Seen::Failed(id, why),
+            StreamEvent::Failed(reason) | StreamEvent::Refused(reason) => Seen::Failed(id, reason),
         };
         self.outputs.push(Output::Event(seen));
     }
@@ -420,9 +420,9 @@ fn broken_stream_is_reported() {
         // Closing a socket with unread data resets the connection.
         within(peer.readable()).await.unwrap();
         drop(peer);
-        let Seen::Failed(FIRST, why) = node.seen().await else { panic!() };
-        assert!(why.starts_with("read tcp 127.0.0.1:"), "{why}");
-        assert!(why.ends_with(": read: connection reset by peer"), "{why}");
+        let Seen::Failed(FIRST, reason) = node.seen().await else { panic!() };
+        assert!(reason.starts_with("read tcp 127.0.0.1:"), "{reason}");
+        assert!(reason.ends_with(": read: connection reset by peer"), "{reason}");
     });
 }
 
@@ -547,8 +547,8 @@ fn read_from_within_the_machine_panics_instead_of_blocking() {
         let node = Node::start("127.0.0.1:0");
         let other = node.handle.clone();
         let call = std::thread::spawn(move || other.read(|_| other.read(|_| ())));
-        let why = *call.join().unwrap_err().downcast::<&str>().unwrap();
-        assert!(why.ends_with("read the state of its own node"), "{why}");
+        let reason = *call.join().unwrap_err().downcast::<&str>().unwrap();
+        assert!(reason.ends_with("read the state of its own node"), "{reason}");
     });
 }
 

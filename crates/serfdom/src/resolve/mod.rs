@@ -45,20 +45,20 @@ pub enum ResolveError {
     #[error(transparent)]
     Address(#[from] AddressError),
     /// The lookup of this host failed, or found no address.
-    #[error("lookup {host}: {why}")]
-    Lookup { host: String, why: String },
+    #[error("lookup {host}: {reason}")]
+    Lookup { host: String, reason: String },
     /// The host is a name, and [`SocketResolver`] only accepts IP addresses.
     #[error("{0:?} is not an IP address, and this resolver does not look up names")]
     Name(String),
     /// The address cannot be converted to the node's [address type](crate::NodeAddress).
-    #[error("address {address}: {why}")]
-    Conversion { address: Address, why: ConversionError },
+    #[error("address {address}: {reason}")]
+    Conversion { address: Address, reason: ConversionError },
 }
 
 impl ResolveError {
     /// Creates a [`ResolveError::Lookup`].
-    pub fn lookup(host: impl Into<String>, why: impl fmt::Display) -> Self {
-        Self::Lookup { host: host.into(), why: why.to_string() }
+    pub fn lookup(host: impl Into<String>, reason: impl fmt::Display) -> Self {
+        Self::Lookup { host: host.into(), reason: reason.to_string() }
     }
 }
 
@@ -124,7 +124,10 @@ mod tests {
         let (resolver, runtime): (Arc<dyn Resolver>, _) = (Arc::new(resolver), crate::runtime::current());
         let results = resolve_all(texts.to_vec(), port, &resolver, &runtime.unwrap()).await.0;
         let addresses = |peers: Vec<Peer>| peers.iter().map(|p| p.addr.to_string()).collect();
-        results.into_iter().map(|(_, result)| result.map(addresses).map_err(|why| why.to_string())).collect()
+        results
+            .into_iter()
+            .map(|(_, result)| result.map(addresses).map_err(|reason| reason.to_string()))
+            .collect()
     }
 
     async fn resolved(text: &str, resolver: impl Resolver) -> Result<Vec<String>, String> {

@@ -47,17 +47,17 @@ pub struct Settings {
 
 /// Why settings are invalid, and how to correct them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{place}: {why}")]
+#[error("{place}: {reason}")]
 pub struct SettingsError {
     /// The variable, or the key with the name of its file, if any.
     pub place: String,
     /// What is wrong with the value.
-    pub why: String,
+    pub reason: String,
 }
 
 impl SettingsError {
-    fn new(place: impl Into<String>, why: impl fmt::Display) -> Self {
-        Self { place: place.into(), why: why.to_string() }
+    fn new(place: impl Into<String>, reason: impl fmt::Display) -> Self {
+        Self { place: place.into(), reason: reason.to_string() }
     }
 }
 
@@ -120,7 +120,7 @@ impl Settings {
         let host = || gethostname::gethostname().to_string_lossy().into_owned();
         let name = text("node_name").map_or_else(host, str::to_owned);
         let profile = table::profile(text("profile").unwrap_or("lan"), &name);
-        let mut config = profile.map_err(|why| SettingsError::new("profile", why))?;
+        let mut config = profile.map_err(|reason| SettingsError::new("profile", reason))?;
         self.apply(&mut config)?;
         self.keyring(&mut config)?;
         Ok(config)
@@ -130,7 +130,7 @@ impl Settings {
     pub fn apply(&self, config: &mut Config) -> Result<(), SettingsError> {
         for setting in SETTINGS {
             if let Some((place, value)) = self.values.get(setting.key) {
-                setting.set(config, value).map_err(|why| SettingsError::new(place, why))?;
+                setting.set(config, value).map_err(|reason| SettingsError::new(place, reason))?;
             }
         }
         // Indirect probes use the time between the probe timeout and the end of the probe interval.
@@ -150,13 +150,13 @@ impl Settings {
         let ([shorter, longer], [first, second]) = (keys, times.map(GoDuration::from));
         let or_equal = if may_equal { ", or the same" } else { "" };
         let rule = format!("'gossip.{shorter}' must be shorter than 'gossip.{longer}'{or_equal}");
-        let mut why = format!("{rule}, but {first} is not shorter than {second}");
+        let mut reason = format!("{rule}, but {first} is not shorter than {second}");
         let place = |key: &str| self.values.get(format!("gossip.{key}").as_str()).map(|(place, _)| place);
         if let Some(default) = keys.into_iter().find(|key| place(key).is_none()) {
-            why += &format!("; '{default}' has the profile's value; set both");
+            reason += &format!("; '{default}' has the profile's value; set both");
         }
         let place = place(shorter).or_else(|| place(longer));
-        Err(SettingsError::new(place.map_or("gossip", String::as_str), why))
+        Err(SettingsError::new(place.map_or("gossip", String::as_str), reason))
     }
 
     /// Adds a JSON object. Errors name the `source` of the text, or a key after its `prefix`.
@@ -232,14 +232,15 @@ impl Settings {
         let (Some(path), Some((place, _))) = (&config.keyring_file, self.values.get("keyring_file")) else {
             return Ok(());
         };
-        let failed = |why: &dyn fmt::Display| SettingsError::new(place, format!("{}: {why}", path.display()));
+        let failed =
+            |reason: &dyn fmt::Display| SettingsError::new(place, format!("{}: {reason}", path.display()));
         let create = self.get("keyring_create") == Some(&Value::Bool(true));
         let keys = &mut config.serf.gossip.keys;
         let text = match read(path) {
-            Err(why) if why.kind() == ErrorKind::NotFound && create && !keys.is_empty() => {
-                return write_keyring(path, keys).map_err(|why| failed(&why));
+            Err(reason) if reason.kind() == ErrorKind::NotFound && create && !keys.is_empty() => {
+                return write_keyring(path, keys).map_err(|reason| failed(&reason));
             }
-            text => text.map_err(|why| failed(&why))?,
+            text => text.map_err(|reason| failed(&reason))?,
         };
         if !keys.is_empty() && !create {
             return Err(failed(&"conflicts with 'encrypt_key': remove one, or set 'keyring_create'"));
@@ -317,7 +318,7 @@ mod tests {
     use crate::testing::Directory;
 
     fn config_of(text: &str) -> Config {
-        Config::from_json(text).unwrap_or_else(|why| panic!("{text}: {why}"))
+        Config::from_json(text).unwrap_or_else(|reason| panic!("{text}: {reason}"))
     }
 
     fn error(text: &str) -> String {
@@ -422,7 +423,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_key_and_the_remedy() {
-        for (text, why) in [
+        for (text, reason) in [
             ("{", "settings: EOF while parsing an object at line 1 column 1"),
             ("[]", "settings: must be an object: {\"node_name\": ...}"),
             (r#"{"nope": 1}"#, "nope: unknown key; see Settings::keys"),
@@ -476,16 +477,16 @@ mod tests {
                  10.0.0.0/8",
             ),
         ] {
-            assert_eq!(error(text), why);
+            assert_eq!(error(text), reason);
         }
-        for (variable, value, why) in [
+        for (variable, value, reason) in [
             ("SERF_GOSSIP_NOPE", "1", "unknown key; see Settings::keys"),
             ("SERF_INTERFACE", "eth1", "only the agent supports this key; set 'bind' to the address"),
             ("SERF_GOSSIP_GOSSIP_NODES", "many", "must be 1 to 64, not \"many\""),
             ("SERF_TAGS", "web", "must be tags such as role=web,rack=7, not \"web\""),
             ("SERF_DISABLE_COORDINATES", "1", "must be true or false, not \"1\""),
         ] {
-            assert_eq!(env(&[(variable, value)]).unwrap_err().to_string(), format!("{variable}: {why}"));
+            assert_eq!(env(&[(variable, value)]).unwrap_err().to_string(), format!("{variable}: {reason}"));
         }
         // Unknown variables and empty values are not errors.
         env(&[("SERF_RPC_ADDR", "x"), ("SERF_EVENT", "member-join"), ("SERF_BIND", "")]).unwrap();
@@ -549,10 +550,10 @@ mod tests {
             if algorithm.is_built() {
                 assert_eq!(result.unwrap().config().unwrap().gossip.algorithms, [algorithm]);
             } else {
-                let why = format!(
+                let reason = format!(
                     "has an unavailable compression \"{algorithm}\": this build lacks the feature '{algorithm}'"
                 );
-                assert_eq!(result.unwrap_err().why, why);
+                assert_eq!(result.unwrap_err().reason, reason);
             }
         }
         let built: Vec<_> = Checksum::ALL.into_iter().filter(|checksum| checksum.is_built()).collect();

@@ -49,10 +49,10 @@ impl Node {
     }
 
     #[track_caller]
-    fn refuses(&self, words: &[&str], why: &str) {
+    fn refuses(&self, words: &[&str], reason: &str) {
         let output = self.ask(words);
         let text = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(1) && text.contains(why), "{words:?}: {text}");
+        assert!(output.status.code() == Some(1) && text.contains(reason), "{words:?}: {text}");
     }
 
     /// Waits until the node lists exactly these services and nodes.

@@ -149,16 +149,16 @@ fn member_with_unconvertible_name_is_rejected_on_both_sides() {
         let (typed, _) = node(1, "127.0.0.1:0").await;
         let stranger = plain("web-1", "127.0.0.2:0").await;
         let error = within(stranger.join([typed.local_addr().to_string()])).await.unwrap_err();
-        let why = "member 'web-1' has an invalid name: invalid digit found in string";
+        let reason = "member 'web-1' has an invalid name: invalid digit found in string";
         let said = error.to_string();
-        assert!(said.contains(&format!("remote error: merge refused: {why}")), "{said}");
+        assert!(said.contains(&format!("remote error: merge refused: {reason}")), "{said}");
         assert_eq!((stranger.members().len(), typed.members().len()), (1, 1));
         let stats = typed.stats();
         assert_eq!((stats.rejected_by_type, stats.serf.refused_claims), (1, 1));
 
         let error = within(typed.join([stranger.local_addr().to_string()])).await.unwrap_err();
         let Error::NotJoined(failures) = error else { panic!("{error}") };
-        assert!(failures.to_string().contains(&format!("merge refused: {why}")), "{failures}");
+        assert!(failures.to_string().contains(&format!("merge refused: {reason}")), "{failures}");
         assert_eq!(typed.members().len(), 1);
     });
 }
@@ -199,19 +199,19 @@ fn own_name_and_address_must_convert_to_node_types() {
             Node::start_typed(crate::changed(settings(1, "127.0.0.1:0"), |c| c.gossip.name = name.into()))
                 .await
         };
-        for (name, why) in [
+        for (name, reason) in [
             ("web-1", "node name 'web-1': invalid digit found in string"),
             ("1", "node name '1': no hall"),
             ("1-07", "node name '1-07': not in canonical form: use '1-7'"),
         ] {
             let error = start(name).await.unwrap_err();
             assert!(matches!(error, StartError::Identity { .. }));
-            assert_eq!(error.to_string(), why);
+            assert_eq!(error.to_string(), reason);
         }
         let error = Serf::<Rack, SocketAddrV6>::start_typed(settings(1, "127.0.0.1:0")).await.unwrap_err();
-        let StartError::Address { address, why } = error else { panic!("{error}") };
+        let StartError::Address { address, reason } = error else { panic!("{error}") };
         assert_eq!(
-            (address.host.as_bytes(), why.to_string().as_str()),
+            (address.host.as_bytes(), reason.to_string().as_str()),
             (&[127, 0, 0, 1][..], "not an IPv6 address")
         );
     });

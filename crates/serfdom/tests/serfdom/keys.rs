@@ -120,8 +120,9 @@ fn unwritable_keyring_file_is_reported() {
         let file = directory.0.join("nowhere/ring");
         let a = keeping("a", "127.0.0.1:0", &[key(1, 16)], &file).await;
         let report = within(a.keys().install(key(2, 32))).await.unwrap();
-        let why = format!("Failed to write keyring file: open {}: no such file or directory", file.display());
-        assert_eq!((texts(&report), report.num_err), (vec![&*why], 1));
+        let reason =
+            format!("Failed to write keyring file: open {}: no such file or directory", file.display());
+        assert_eq!((texts(&report), report.num_err), (vec![&*reason], 1));
         assert_eq!(a.keys().local().len(), 2, "the change stays");
     });
 }

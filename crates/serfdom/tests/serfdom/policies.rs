@@ -35,8 +35,8 @@ fn merge_policy_cancels_join() {
         let (banned, _) = Serf::start(tagged("banned", "127.0.0.2:0", "banned")).await.unwrap();
         let error = within(strict.join([addr(&banned)])).await.unwrap_err();
         let Error::NotJoined(failures) = error else { panic!("{error}") };
-        let [JoinFailure::Contact { why, .. }] = &failures.0[..] else { panic!("{failures}") };
-        assert!(why.to_string().contains("banned is banned"), "{why}");
+        let [JoinFailure::Contact { reason, .. }] = &failures.0[..] else { panic!("{failures}") };
+        assert!(reason.to_string().contains("banned is banned"), "{reason}");
         assert_eq!(strict.members().len(), 1);
 
         let other = start("other", "127.0.0.3:0").await;

@@ -139,7 +139,7 @@ fn dropped_node_completes_its_snapshot() {
 #[test]
 fn invalid_snapshot_path_is_reported_like_hashicorp_serf() {
     on_both(async || {
-        for (path, why) in [
+        for (path, reason) in [
             ("/nonexistent/dir/snap", "open /nonexistent/dir/snap: no such file or directory"),
             ("/", "open /: is a directory"),
         ] {
@@ -148,7 +148,7 @@ fn invalid_snapshot_path_is_reported_like_hashicorp_serf() {
             let error = Serf::start(wrong).await.unwrap_err();
             assert_eq!(
                 error.to_string(),
-                format!("Failed to setup snapshot: failed to open snapshot: {why}")
+                format!("Failed to setup snapshot: failed to open snapshot: {reason}")
             );
             let StartError::Snapshot(error) = error else { panic!("{error:?}") };
             assert_eq!(error.path, Path::new(path));

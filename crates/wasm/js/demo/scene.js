@@ -1,7 +1,7 @@
 // The demo's cluster as a picture: what is where, in which colour, and what has happened. Draws on any 2D context.
 
 const COLOURS = { alive: "#3ddc97", suspect: "#ffc857", failed: "#ff5a5f", left: "#8d99ae", leaving: "#8d99ae" };
-const TOLD = { join: "joined", leave: "left", failed: "failed", update: "changed", reap: "is forgotten" };
+const VERBS = { join: "joined", leave: "left", failed: "failed", update: "changed", reap: "is forgotten" };
 /** How long a packet and the halo of an event are seen, in real milliseconds; and how many packets at a time. */
 const FLIGHT = 350, HALO = 900, PACKETS = 400;
 const LINES = 9;
@@ -26,19 +26,19 @@ export class Scene {
     for (const [node, age] of this.#halos) this.#halos.set(node, age + real);
     const fresh = this.cluster.packets().slice(-PACKETS).map(([from, to]) => ({ from, to, age: Math.random() * real }));
     this.#packets = [...this.#packets.filter(({ age }) => age < FLIGHT), ...fresh].slice(-PACKETS);
-    for (const event of this.cluster.events()) this.#hear(event);
+    for (const event of this.cluster.events()) this.#handleEvent(event);
     // Parts of the network glide away from each other.
     this.#apart += ((this.parts > 1 ? 1 : 0) - this.#apart) * Math.min(1, real / 250);
   }
 
-  #hear({ time, node, event, members, name, why, failed, contacted }) {
+  #handleEvent({ time, node, event, members, name, reason, failed, contacted }) {
     if (event === "user" || event === "query") this.#halos.set(node, 0);
-    const kind = TOLD[event.replace("member-", "")];
+    const kind = VERBS[event.replace("member-", "")];
     if (kind) for (const member of members) this.#note(time, `n${member} ${kind}`, "reported by");
     if (event === "user") this.#note(time, `event “${name}”`, "heard by");
     if (event === "answer") this.#note(time, `n${node} asks`, "answers:");
     if (event === "joined" && contacted === 0) this.#note(time, `n${node} cannot join: ${failed[0] ?? "no node is up"}`);
-    if (event === "refused") this.#note(time, `n${node}: ${why}`);
+    if (event === "refused") this.#note(time, `n${node}: ${reason}`);
   }
 
   /** Reports of the same event by several nodes share a line, which counts them. */

@@ -45,14 +45,14 @@ pub struct Skipped {
     /// Line number, from 1.
     pub line: u64,
     /// Why the line was skipped.
-    pub why: LineError,
+    pub reason: LineError,
     excerpt: Vec<u8>,
 }
 
 impl fmt::Display for Skipped {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rest = if self.excerpt.len() == EXCERPT_MAX { "…" } else { "" };
-        write!(f, "{}: {}{rest}", self.why, Escaped(String::from_utf8_lossy(&self.excerpt)))
+        write!(f, "{}: {}{rest}", self.reason, Escaped(String::from_utf8_lossy(&self.excerpt)))
     }
 }
 
@@ -105,11 +105,11 @@ impl Replay {
     fn parse_line(&mut self, line: &[u8]) {
         self.lines += 1;
         let record = if line.len() > LINE_MAX { Err(LineError::TooLong) } else { Record::read(line) };
-        let Err(why) = record.and_then(|record| self.apply(record)) else { return };
+        let Err(reason) = record.and_then(|record| self.apply(record)) else { return };
         self.snapshot.skipped_lines += 1;
         if self.snapshot.skipped.len() < SKIPPED_MAX {
             let excerpt = line[..line.len().min(EXCERPT_MAX)].to_vec();
-            self.snapshot.skipped.push(Skipped { line: self.lines, why, excerpt });
+            self.snapshot.skipped.push(Skipped { line: self.lines, reason, excerpt });
         }
     }
 
@@ -243,7 +243,7 @@ mod tests {
         replay.feed(format!("alive: {name}99999 1.2.3.4:7\n").as_bytes());
         let got = replay.finish();
         assert_eq!((got.known.len(), got.skipped_lines), (fit, 3));
-        assert_eq!(got.skipped[0].why, LineError::TooMany);
+        assert_eq!(got.skipped[0].reason, LineError::TooMany);
         assert_eq!((got.known[0].1.port, got.known[fit - 1].1.port), (6, 7));
     }
 }

@@ -260,6 +260,6 @@ fn too_long_ping_payload_is_dropped_and_counted() {
 fn ping_policy_without_coordinates_is_rejected() {
     let mut config = Config { disable_coordinates: true, ..config() };
     config.policies.ping = Some(Arc::new(Gossips::default()));
-    let why = config.check().unwrap_err();
-    assert_eq!(why.to_string(), "a ping policy requires coordinates: enable them or remove the policy");
+    let reason = config.check().unwrap_err();
+    assert_eq!(reason.to_string(), "a ping policy requires coordinates: enable them or remove the policy");
 }

@@ -46,8 +46,8 @@ impl Bench {
     }
 }
 
-fn too_long(why: EventTooLong) -> Outcome {
-    Outcome::Failed(Failure::EventTooLong(why))
+fn too_long(reason: EventTooLong) -> Outcome {
+    Outcome::Failed(Failure::EventTooLong(reason))
 }
 
 fn with_limit(limit: usize) -> Bench {
@@ -132,14 +132,14 @@ fn size_limit_is_checked_before_and_after_encoding() {
 
 #[test]
 fn size_error_texts_match_hashicorp_serf() {
-    for (why, text) in [
+    for (reason, text) in [
         (EventTooLong::Configured(512), "user event exceeds configured limit of 512 bytes before encoding"),
         (
             EventTooLong::EncodedConfigured(100),
             "encoded user event exceeds configured limit of 100 bytes after encoding",
         ),
     ] {
-        assert_eq!(Failure::from(why).to_string(), text);
+        assert_eq!(Failure::from(reason).to_string(), text);
     }
 }
 

@@ -145,7 +145,7 @@ fn failed_key_request_is_logged_with_reason_and_sender() {
         ("remove key", REFUSALS[4]),
         ("remove key", "invalid request"),
     ]
-    .map(|(what, why)| alloc::format!("Failed to {what}: {why} (requested by 'foo')"));
+    .map(|(what, reason)| alloc::format!("Failed to {what}: {reason} (requested by 'foo')"));
     assert_eq!(bench.notices(), expected);
 }
 
@@ -203,9 +203,9 @@ fn key_change_is_confirmed_after_driver_has_stored_it() {
     assert_eq!(keys, [[key(1), key(2)], [key(2), key(1)]]);
     bench.command(Command::KeysStored { key: changes[0].0, result: Ok(()) });
     assert_eq!(bench.key_response(), Some(done()));
-    let why = "Failed to write keyring file: open /x: permission denied";
-    bench.command(Command::KeysStored { key: changes[1].0, result: Err(why.into()) });
-    assert_eq!(bench.key_response(), Some(refused(why)));
+    let reason = "Failed to write keyring file: open /x: permission denied";
+    bench.command(Command::KeysStored { key: changes[1].0, result: Err(reason.into()) });
+    assert_eq!(bench.key_response(), Some(refused(reason)));
     assert_eq!(bench.keyring(), [key(2), key(1)], "the change stays");
     // Requests that fail or change nothing are answered immediately.
     assert_eq!(bench.key_query("_serf_use-key", &request(&[3; 32])), Some(refused(REFUSALS[3])));

@@ -590,7 +590,7 @@ fn commands_after_shutdown_fail_and_pending_ones_complete() {
     bench.command(Command::SetTags { id: CommandId(6), tags: crate::serf::Tags::new() });
     bench.command(Command::Shutdown { id: CommandId(7) });
     assert_eq!(bench.node.state(), NodeState::Shutdown);
-    let failed = |why| Outcome::Failed(why);
+    let failed = |reason| Outcome::Failed(reason);
     assert_eq!(
         bench.outcomes(),
         [
@@ -618,7 +618,7 @@ fn join_after_shutdown_fails_although_another_was_running() {
     bench.command(join(1));
     bench.command(Command::Shutdown { id: CommandId(2) });
     bench.command(join(3));
-    let failed = |id, why| (id, Outcome::Failed(why));
+    let failed = |id, reason| (id, Outcome::Failed(reason));
     assert_eq!(
         bench.outcomes(),
         [failed(1, Failure::Shutdown), (2, Outcome::Ok), failed(3, Failure::CannotJoin)]

@@ -63,7 +63,7 @@ impl Bench {
         self.command(Command::Query { id: QUERY, query });
         assert_eq!(self.broadcasts(), Vec::<Vec<u8>>::new());
         match self.outcomes().remove(0) {
-            (100, Outcome::Failed(why)) => why,
+            (100, Outcome::Failed(reason)) => reason,
             other => panic!("{other:?}"),
         }
     }
@@ -77,7 +77,7 @@ impl Bench {
                     QueryReply::Response { from, payload } => Received::Response(from.to_string(), payload),
                 })
             }
-            Event::QueryEnded { id: QUERY, why } => Some(Received::End(why)),
+            Event::QueryEnded { id: QUERY, reason } => Some(Received::End(reason)),
             _ => None,
         };
         self.events().into_iter().filter_map(received).collect()
@@ -102,7 +102,7 @@ impl Bench {
         self.command(Command::Respond { id: CommandId(7), key: query.key, payload: payload.into() });
         match self.outcomes().remove(0).1 {
             Outcome::Ok => Ok(()),
-            Outcome::Failed(Failure::Respond(why)) => Err(why),
+            Outcome::Failed(Failure::Respond(reason)) => Err(reason),
             other => panic!("{other:?}"),
         }
     }
@@ -231,9 +231,9 @@ fn default_timeout_grows_with_member_count() {
 #[test]
 fn too_long_or_unsupported_query_is_rejected() {
     let mut bench = Bench::new();
-    let why = bench.refused(Query::new("q").with_payload([0; 1024]));
+    let reason = bench.refused(Query::new("q").with_payload([0; 1024]));
     assert_eq!(
-        (why.to_string().as_str(), &why),
+        (reason.to_string().as_str(), &reason),
         ("query exceeds limit of 1024 bytes", &Failure::QueryTooLong(1024))
     );
     // A query that does not fit in a datagram cannot be gossiped, whatever the configured limit.
@@ -564,7 +564,7 @@ fn query_accepts_one_response_until_its_deadline() {
     assert_eq!(bench.respond(&queries[0], b"x"), Err(RespondError::PastDeadline));
     let texts = [RespondError::TooLong(7), RespondError::AlreadySent, RespondError::PastDeadline];
     assert_eq!(
-        texts.map(|why| why.to_string()),
+        texts.map(|reason| reason.to_string()),
         ["response exceeds limit of 7 bytes", "response already sent", "response is past the deadline"]
     );
 }

@@ -93,14 +93,14 @@ fn second_writer_detects_the_first_even_after_rewrite() {
 #[test]
 fn path_that_is_not_a_regular_file_is_rejected() {
     let directory = Directory::new();
-    for (path, why) in [
+    for (path, reason) in [
         (directory.path().join("no/snap"), "No such file or directory"),
         (directory.path().to_owned(), "Is a directory"),
         ("/dev/null".into(), "not a regular file"),
     ] {
         let (step, error) = Writer::open(FileSystem, &path, false).unwrap_err();
         assert_eq!(step, "open");
-        assert!(error.to_string().starts_with(why), "{}", error);
+        assert!(error.to_string().starts_with(reason), "{}", error);
     }
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
 }

@@ -189,8 +189,8 @@ async fn a_failure_half_way_is_named_and_survived(transport: impl Fn(&str) -> Ar
         tokio::join!(within(joined), lift).0.unwrap()
     };
     if let Err(error) = joined {
-        let why = reason(Err(error));
-        assert!(why.contains(&address), "{why}");
+        let reason = failure_text(Err(error));
+        assert!(reason.contains(&address), "{reason}");
         within(async { while b.join_and_replay([&address]).await.is_err() {} }).await;
     }
     assert_eq!(user_events(&mut at_b, 64).await.len(), 64);
@@ -199,7 +199,7 @@ async fn a_failure_half_way_is_named_and_survived(transport: impl Fn(&str) -> Ar
 
 /// Returns the error of a join to a single address.
 #[track_caller]
-fn reason(result: Result<serfdom::Joined, Error>) -> String {
+fn failure_text(result: Result<serfdom::Joined, Error>) -> String {
     let Err(Error::NotJoined(failures)) = result else { panic!("{result:?}") };
     let [failure] = &failures.0[..] else { panic!("{failures}") };
     failure.to_string()

@@ -21,7 +21,7 @@ use super::certificates::{Authority, client, self_signed, server};
 use super::faulty::{Budget, Faulty};
 use super::{
     UNKNOWN_AUTHORITY, a_cluster_lives, a_failure_half_way_is_named_and_survived, blocking,
-    eight_nodes_know_each_other, noise, reason, runtimes, start,
+    eight_nodes_know_each_other, failure_text, noise, runtimes, start,
 };
 use crate::cluster::{addr, becomes};
 use crate::{LIMIT, on_both, until, within};
@@ -87,10 +87,10 @@ fn peers_of_other_authority_are_rejected_and_cluster_continues() {
         let (ours, theirs) = (Authority::new(), Authority::new());
         let (a, quic) = node("a", "127.0.2.1:0", &ours.node("a")).await;
         let (stranger, their_quic) = node("x", "127.0.2.2:0", &theirs.node("x")).await;
-        let why = reason(within(stranger.join([addr(&a)])).await);
-        assert!(why.contains(UNKNOWN_AUTHORITY), "{why}");
-        let why = reason(within(a.join([addr(&stranger)])).await);
-        assert!(why.contains(UNKNOWN_AUTHORITY), "{why}");
+        let reason = failure_text(within(stranger.join([addr(&a)])).await);
+        assert!(reason.contains(UNKNOWN_AUTHORITY), "{reason}");
+        let reason = failure_text(within(a.join([addr(&stranger)])).await);
+        assert!(reason.contains(UNKNOWN_AUTHORITY), "{reason}");
         until(|| quic.stats().refusals >= 2 && their_quic.stats().refusals >= 2).await;
         assert_eq!(a.members().len(), 1);
         assert_eq!(stranger.members().len(), 1);
@@ -105,11 +105,11 @@ fn join_rejects_peer_whose_certificate_lacks_the_name() {
         let authority = Authority::new();
         let (a, quic) = node("a", "127.0.2.1:0", &authority.node("a")).await;
         let (impostor, _) = node("b", "127.0.2.2:0", &authority.node("other")).await;
-        let why = reason(within(a.join([format!("b/{}", addr(&impostor))])).await);
-        assert!(why.contains("not valid for name \"b\""), "{why}");
+        let reason = failure_text(within(a.join([format!("b/{}", addr(&impostor))])).await);
+        assert!(reason.contains("not valid for name \"b\""), "{reason}");
         assert_eq!(quic.stats().refusals, 1);
-        let why = reason(within(a.join([format!("b b/{}", addr(&impostor))])).await);
-        assert!(why.contains("\"b b\" cannot be in a certificate"), "{why}");
+        let reason = failure_text(within(a.join([format!("b b/{}", addr(&impostor))])).await);
+        assert!(reason.contains("\"b b\" cannot be in a certificate"), "{reason}");
         assert_eq!(a.members().len(), 1);
         keeps_running(&a, &authority).await;
 
@@ -145,8 +145,8 @@ fn new_credentials_take_effect_while_the_node_runs() {
         let credentials = old.node("a");
         let (a, quic) = node("a", "127.0.2.1:0", &credentials).await;
         let (b, _) = node("b", "127.0.2.2:0", &new.node("b")).await;
-        let why = reason(within(b.join([addr(&a)])).await);
-        assert!(why.contains(UNKNOWN_AUTHORITY), "{why}");
+        let reason = failure_text(within(b.join([addr(&a)])).await);
+        assert!(reason.contains(UNKNOWN_AUTHORITY), "{reason}");
         credentials.replace(&new.node("a"));
         within(b.join([format!("a/{}", addr(&a))])).await.unwrap();
         becomes(&a, "b", Some(Status::Alive)).await;
@@ -174,19 +174,20 @@ fn connection_ends_when_the_certificate_of_the_peer_is_revoked_or_expires() {
         let expiring = authority.sign("c", |params| {
             params.not_after = rcgen::date_time_ymd(1970, 1, 1) + since_1970 + Duration::from_secs(5);
         });
-        for (certificate, name, why) in [(revoked, "b", "Revoked"), (expiring, "c", "certificate expired")] {
+        for (certificate, name, reason) in [(revoked, "b", "Revoked"), (expiring, "c", "certificate expired")]
+        {
             let theirs = Credentials::from_pem(certificate.chain, certificate.key, &authority.pem).unwrap();
             let (mut peer, _) = bound("127.0.2.2:0", &theirs);
             let (to, name) = (Address::from(peer.local), Name::from(name));
             a.datagrams.try_send(&to, Some(&name), b"hello").unwrap();
             assert_eq!(receive(&mut *peer.datagrams).await.0, b"hello");
             let refusals = quic.stats().refusals;
-            if why == "Revoked" {
+            if reason == "Revoked" {
                 credentials.replace(&authority.node("a").with_revocations(authority.revoke(&[7])).unwrap());
             }
             until(|| quic.stats().refusals > refusals).await;
             let error = within(a.dialer.dial(to, Some(name))).await.unwrap_err();
-            assert!(error.to_string().contains(why), "{error}");
+            assert!(error.to_string().contains(reason), "{error}");
         }
     });
 }
@@ -345,7 +346,7 @@ fn peers_with_bad_certificates_are_refused_when_dialled() {
     on_both(async || {
         let (ours, theirs) = (Authority::new(), Authority::new());
         let (a, _) = node("a", "127.0.2.1:0", &ours.node("a")).await;
-        for (certificate, why) in [
+        for (certificate, reason) in [
             (ours.expired("b"), "certificate expired"),
             (theirs.sign("b", |_| {}), UNKNOWN_AUTHORITY),
             (self_signed("b"), UNKNOWN_AUTHORITY),
@@ -353,8 +354,8 @@ fn peers_with_bad_certificates_are_refused_when_dialled() {
             let mut raw = Raw::server(server(&certificate));
             let address = raw.socket.local_addr().unwrap();
             let lost = blocking(move || raw.lost());
-            let said = reason(within(a.join([format!("b/{address}")])).await);
-            assert!(said.contains(why), "{said}");
+            let said = failure_text(within(a.join([format!("b/{address}")])).await);
+            assert!(said.contains(reason), "{said}");
             assert!(alert_of(&within(lost).await).is_some());
         }
         keeps_running(&a, &ours).await;

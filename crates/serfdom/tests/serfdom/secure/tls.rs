@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 use super::certificates::{Authority, client, self_signed, server};
 use super::{
     UNKNOWN_AUTHORITY, a_cluster_lives, a_failure_half_way_is_named_and_survived, blocking,
-    eight_nodes_know_each_other, reason, runtimes, start,
+    eight_nodes_know_each_other, failure_text, runtimes, start,
 };
 use crate::cluster::{addr, becomes};
 use crate::{on_both, until, within};
@@ -48,10 +48,10 @@ fn peers_of_other_authority_are_rejected_and_cluster_continues() {
         // A node of another authority connects to this one, and the reverse. The client detects the error
         // first.
         let (stranger, their_tls) = node("x", "127.0.2.2:0", &theirs.node("x")).await;
-        let why = reason(within(stranger.join([addr(&a)])).await);
-        assert!(why.contains(UNKNOWN_AUTHORITY), "{why}");
-        let why = reason(within(a.join([addr(&stranger)])).await);
-        assert!(why.contains(UNKNOWN_AUTHORITY), "{why}");
+        let reason = failure_text(within(stranger.join([addr(&a)])).await);
+        assert!(reason.contains(UNKNOWN_AUTHORITY), "{reason}");
+        let reason = failure_text(within(a.join([addr(&stranger)])).await);
+        assert!(reason.contains(UNKNOWN_AUTHORITY), "{reason}");
         until(|| tls.refusals() >= 2 && their_tls.refusals() >= 2).await;
         assert_eq!(a.members().len(), 1);
         assert_eq!(stranger.members().len(), 1);
@@ -66,12 +66,12 @@ fn join_rejects_peer_whose_certificate_lacks_the_name() {
         let (a, tls) = node("a", "127.0.2.1:0", &authority.node("a")).await;
         // The certificate is from the right authority, but for another name.
         let (impostor, _) = node("b", "127.0.2.2:0", &authority.node("other")).await;
-        let why = reason(within(a.join([format!("b/{}", addr(&impostor))])).await);
-        assert!(why.contains("not valid for name \"b\""), "{why}");
+        let reason = failure_text(within(a.join([format!("b/{}", addr(&impostor))])).await);
+        assert!(reason.contains("not valid for name \"b\""), "{reason}");
         assert_eq!(tls.refusals(), 1);
         // No certificate can carry this name.
-        let why = reason(within(a.join([format!("b b/{}", addr(&impostor))])).await);
-        assert!(why.contains("\"b b\" cannot be in a certificate"), "{why}");
+        let reason = failure_text(within(a.join([format!("b b/{}", addr(&impostor))])).await);
+        assert!(reason.contains("\"b b\" cannot be in a certificate"), "{reason}");
         assert_eq!(a.members().len(), 1);
         keeps_running(&a, &authority).await;
 
@@ -108,8 +108,8 @@ fn new_credentials_take_effect_while_the_node_runs() {
         let credentials = old.node("a");
         let (a, tls) = node("a", "127.0.2.1:0", &credentials).await;
         let (b, _) = node("b", "127.0.2.2:0", &new.node("b")).await;
-        let why = reason(within(b.join([addr(&a)])).await);
-        assert!(why.contains(UNKNOWN_AUTHORITY), "{why}");
+        let reason = failure_text(within(b.join([addr(&a)])).await);
+        assert!(reason.contains(UNKNOWN_AUTHORITY), "{reason}");
         credentials.replace(&new.node("a"));
         within(b.join([format!("a/{}", addr(&a))])).await.unwrap();
         becomes(&a, "b", Some(Status::Alive)).await;
@@ -164,7 +164,7 @@ fn peers_with_bad_certificates_are_refused_when_dialled() {
     on_both(async || {
         let (ours, theirs) = (Authority::new(), Authority::new());
         let (a, _) = node("a", "127.0.2.1:0", &ours.node("a")).await;
-        for (certificate, why) in [
+        for (certificate, reason) in [
             (ours.expired("b"), "certificate expired"),
             (theirs.sign("b", |_| {}), UNKNOWN_AUTHORITY),
             (self_signed("b"), UNKNOWN_AUTHORITY),
@@ -177,8 +177,8 @@ fn peers_with_bad_certificates_are_refused_when_dialled() {
                 let mut tls = ServerConnection::new(Arc::new(config)).unwrap();
                 rustls::Stream::new(&mut tls, &mut tcp).read(&mut [0; 64])
             });
-            let said = reason(within(a.join([format!("b/{address}")])).await);
-            assert!(said.contains(why), "{said}");
+            let said = failure_text(within(a.join([format!("b/{address}")])).await);
+            assert!(said.contains(reason), "{said}");
             within(served).await.unwrap_err();
         }
         keeps_running(&a, &ours).await;
@@ -214,11 +214,13 @@ fn peers_without_tls_are_refused() {
         // Joins between a node without TLS and one with TLS, in both directions.
         let runtime = serfdom::runtime::current().unwrap();
         let (plain, _) = start("p", "127.0.2.2:0", Arc::new(serfdom::transport::UdpTcp), &runtime).await;
-        reason(within(plain.join([addr(&a)])).await);
-        let why = reason(within(a.join([addr(&plain)])).await);
+        failure_text(within(plain.join([addr(&a)])).await);
+        let reason = failure_text(within(a.join([addr(&plain)])).await);
         assert!(
-            why.contains("tls handshake eof") || why.contains("reset") || why.contains("does not use TLS"),
-            "{why}"
+            reason.contains("tls handshake eof")
+                || reason.contains("reset")
+                || reason.contains("does not use TLS"),
+            "{reason}"
         );
         assert_eq!(a.members().len(), 1);
         keeps_running(&a, &authority).await;
