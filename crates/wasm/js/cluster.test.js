@@ -154,3 +154,10 @@ test("an event reaches 1000 nodes", async () => {
   cluster.step(3_000);
   assert.equal(of(cluster.events(), "user").length, 1000);
 });
+
+test("the demo lists a rejected command", () => {
+  const events = () => [{ time: 0, node: 3, event: "rejected", reason: "timeout" }];
+  const scene = new Scene({ nodes: () => [], step() {}, packets: () => [], events }, 0);
+  scene.advance(0, 16);
+  assert.deepEqual(scene.lines(), ["    0.0 s  n3: timeout"]);
+});

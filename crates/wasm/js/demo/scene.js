@@ -38,7 +38,7 @@ export class Scene {
     if (event === "user") this.#note(time, `event “${name}”`, "heard by");
     if (event === "answer") this.#note(time, `n${node} asks`, "answers:");
     if (event === "joined" && contacted === 0) this.#note(time, `n${node} cannot join: ${failed[0] ?? "no node is up"}`);
-    if (event === "refused") this.#note(time, `n${node}: ${reason}`);
+    if (event === "rejected") this.#note(time, `n${node}: ${reason}`);
   }
 
   /** Reports of the same event by several nodes share a line, which counts them. */
