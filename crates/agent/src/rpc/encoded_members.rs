@@ -46,9 +46,9 @@ pub(crate) struct EncodedMembers {
 
 impl EncodedMembers {
     fn new(members: Arc<[Member]>) -> Self {
-        let (mut records, mut ends) = (buffer(members.len(), KEPT_MAX), Vec::new());
+        let (mut records, mut ends, mut pairs) = (buffer(members.len(), KEPT_MAX), Vec::new(), Vec::new());
         while let Some(member) = members.get(ends.len()).filter(|_| records.len() < KEPT_MAX) {
-            encode(member, &mut records);
+            encode(member, &mut pairs, &mut records);
             ends.push(records.len());
         }
         records.shrink_to_fit();
@@ -79,14 +79,14 @@ impl EncodedMembers {
         positions: impl ExactSizeIterator<Item = usize>,
         out: &mut (impl AsyncWrite + Unpin),
     ) -> io::Result<()> {
-        let mut chunk = buffer(positions.len(), CHUNK_SIZE);
+        let (mut chunk, mut pairs) = (buffer(positions.len(), CHUNK_SIZE), Vec::new());
         chunk.extend_from_slice(start);
         for position in positions {
             if let Some(&end) = self.ends.get(position) {
                 let begin = position.checked_sub(1).map_or(0, |previous| self.ends[previous]);
                 chunk.extend_from_slice(&self.records[begin..end]);
             } else {
-                encode(&self.members[position], &mut chunk);
+                encode(&self.members[position], &mut pairs, &mut chunk);
             }
             if chunk.len() >= CHUNK_SIZE {
                 out.write_all(&chunk).await?;
@@ -114,8 +114,8 @@ fn response_start(seq: u64, members: usize) -> Vec<u8> {
 }
 
 /// Appends the encoding of [`member_record`](crate::rpc::service::member_record). Building that record would take
-/// an allocation for each name and tag.
-fn encode(member: &Member, out: &mut Vec<u8>) {
+/// an allocation for each name and tag. `pairs` is an empty buffer for sorting the tags.
+fn encode<'m>(member: &'m Member, pairs: &mut Vec<(&'m [u8], &'m [u8])>, out: &mut Vec<u8>) {
     let Member { name, addr, meta, status, versions } = member;
     let writer = &mut Writer::new(out, Dialect::Rpc);
     let number = |writer: &mut Writer<'_>, key, value: u16| {
@@ -140,9 +140,13 @@ fn encode(member: &Member, out: &mut Vec<u8>) {
     writer.key("Status");
     writer.str(status.as_str().as_bytes());
     writer.key("Tags");
-    let tags = tags::borrow(meta);
-    writer.map(tags.len());
-    for (key, value) in tags {
+    let _ = tags::for_each(meta, |key, value| pairs.push((key, value)));
+    // As in `tags::decode`, the last value of a repeated name wins.
+    pairs.reverse();
+    pairs.sort_by_key(|(key, _)| *key);
+    pairs.dedup_by_key(|(key, _)| *key);
+    writer.map(pairs.len());
+    for (key, value) in pairs.drain(..) {
         writer.str(key);
         writer.str(value);
     }

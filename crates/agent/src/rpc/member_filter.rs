@@ -176,7 +176,7 @@ impl<'a> Turn<'a> {
 
 /// The member's tags as received, byte for byte.
 pub(crate) fn raw_tags(m: &Member) -> Pairs<Text> {
-    tags::borrow(&m.meta).into_iter().collect()
+    tags::decode(&m.meta).0.into_iter().collect()
 }
 
 #[cfg(test)]

@@ -42,13 +42,6 @@ pub fn decode(meta: &[u8]) -> (Tags, Option<Malformed>) {
     (tags, error)
 }
 
-/// Returns the tags of [`decode`] without copying them.
-pub fn borrow(meta: &[u8]) -> BTreeMap<&[u8], &[u8]> {
-    let mut tags = BTreeMap::new();
-    let _ = for_each(meta, |name, value| _ = tags.insert(name, value));
-    tags
-}
-
 /// Returns the value that [`decode`] has for a name, without an allocation.
 pub fn find<'a>(meta: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let mut found = None;
@@ -58,7 +51,7 @@ pub fn find<'a>(meta: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
 }
 
 /// Passes each name and value to `f`, up to the first error.
-pub(crate) fn for_each<'a>(meta: &'a [u8], mut f: impl FnMut(&'a [u8], &'a [u8])) -> Result<(), Malformed> {
+pub fn for_each<'a>(meta: &'a [u8], mut f: impl FnMut(&'a [u8], &'a [u8])) -> Result<(), Malformed> {
     let Some((&MAGIC, map)) = meta.split_first() else {
         f(ROLE, meta);
         return Ok(());
