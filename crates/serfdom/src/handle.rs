@@ -4,17 +4,17 @@
 //! this lock to read. Everything that changes the state is a request, which the driver runs in its next
 //! iteration. So a program can send requests from callbacks, and while it holds locks of its own.
 
-use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{self, ThreadId};
 
 use derive_more::Deref;
-use parking_lot::{Mutex, ReentrantMutex};
 use serfdom_proto::swim::{self, CommandId, Input, Machine, Notice};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::driver::{self, Driver};
+use crate::mutex::Mutex;
 use crate::resolve::resolve_all;
 use crate::runtime::{self, Runtime};
 use crate::transport::advertise;
@@ -53,19 +53,31 @@ pub struct Closed;
 
 /// A state machine that its driver changes and all handles read.
 pub(crate) struct Shared<M> {
-    /// Reentrant, so that a callback that reads its own node panics instead of waiting forever.
-    machine: ReentrantMutex<RefCell<M>>,
+    machine: Mutex<M>,
+    /// The thread that holds the lock. A callback that reads its own node panics instead of waiting forever.
+    holder: Mutex<Option<ThreadId>>,
     pub(crate) stats: Mutex<DriverStats>,
 }
 
 impl<M> Shared<M> {
     /// Runs `work` under the lock. After a panic, the driver has stopped, and the last state can still be read.
     pub(crate) fn lock<T>(&self, work: impl FnOnce(&mut M) -> T) -> T {
-        let lock = self.machine.lock();
-        let Ok(mut machine) = lock.try_borrow_mut() else {
-            panic!("a policy, delegate or metrics observer read the state of its own node");
-        };
+        let thread = Some(thread::current().id());
+        let is_nested = *self.holder.lock() == thread;
+        assert!(!is_nested, "a policy, delegate or metrics observer read the state of its own node");
+        let mut machine = self.machine.lock();
+        *self.holder.lock() = thread;
+        let _holder = ClearOnDrop(&self.holder);
         work(&mut machine)
+    }
+}
+
+/// Clears [`Shared::holder`], also after a panic.
+struct ClearOnDrop<'a>(&'a Mutex<Option<ThreadId>>);
+
+impl Drop for ClearOnDrop<'_> {
+    fn drop(&mut self) {
+        *self.0.lock() = None;
     }
 }
 
@@ -153,8 +165,8 @@ impl<S: Service> Handle<S> {
         gossip.verify_names = transport.verifies_names();
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).map_err(|error| StartError::Randomness(error.into()))?;
-        let machine = ReentrantMutex::new(RefCell::new(create(gossip, seed)?));
-        let shared = Arc::new(Shared { machine, stats: Mutex::default() });
+        let machine = Mutex::new(create(gossip, seed)?);
+        let shared = Arc::new(Shared { machine, holder: Mutex::default(), stats: Mutex::default() });
         let (sender, receiver) = mpsc::unbounded_channel();
         let requests = RequestSender(sender);
         let service = service(requests.clone(), &runtime);

@@ -77,7 +77,7 @@ mod join;
 mod key_manager;
 mod keyring_file;
 mod membership;
-
+mod mutex;
 pub mod net;
 mod query;
 mod resolve;

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use serfdom_proto::swim::{Command, Input, Machine as _, Member, Membership as Machine, Outcome, Stats};
 use tokio::sync::oneshot;
 
+use crate::mutex::Mutex;
 use crate::{
     Address, Closed, ConfigError, Delegate, DriverStats, Effect, Error, EventSender, Events, Handle, Joined,
     MembershipConfig, MembershipError, MembershipEvent, Name, Peer, Service, StartError, driver,

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use serfdom_proto::serf::{self, Command, Node, Outcome};
 use serfdom_proto::swim;
 use tokio::sync::{RwLock, watch};
 
 use crate::identity::NodeTypes;
+use crate::mutex::Mutex;
 use crate::runtime::timeout;
 use crate::service::Subscriber;
 use crate::{

@@ -7,7 +7,8 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use futures_core::Stream;
-use parking_lot::Mutex;
+
+use crate::mutex::Mutex;
 
 /// A subscription to events, which is also a [`Stream`]. It has its own queue, so a slow subscriber delays no others.
 ///

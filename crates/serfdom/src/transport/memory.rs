@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use parking_lot::Mutex;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 
 use super::{BindError, Sockets, Transport};
+use crate::mutex::Mutex;
 use crate::net::{Connecting, Connection, Datagrams, Dialer, Listener};
 use crate::runtime::Runtime;
 use crate::{Address, Name};

@@ -13,7 +13,6 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use quinn::ConnectionError::{ApplicationClosed, ConnectionClosed, LocallyClosed, TimedOut, TransportError};
 use quinn::{Connecting, ConnectionError, EndpointConfig, Incoming, Side, VarInt};
 use quinn_proto::RandomConnectionIdGenerator;
@@ -24,6 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use super::runtime::{QuinnRuntime, Socket};
 use super::stream::Stream;
 use super::{CLOSE_MAX, DATAGRAMS_WINDOW, Quic};
+use crate::mutex::Mutex;
 use crate::net::{Connection, socket_addr};
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::transport::credentials::{PeerChain, hint};

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use quinn::crypto::rustls::{NoInitialCipherSuite, QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, ServerConfig, TransportConfig, VarInt};
 use serfdom_proto::swim::PeerCertificate;
@@ -23,6 +22,7 @@ use tokio::sync::mpsc;
 use self::endpoint::{Endpoint, Received};
 use self::stream::Stream;
 use super::{BindError, Credentials, Sockets, Transport};
+use crate::mutex::Mutex;
 use crate::net::{Boxed, Connecting, Datagrams, Dialer, Listener, socket_addr};
 use crate::runtime::{Runtime, timeout};
 use crate::{Address, Name};

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, UdpPoller};
 use serfdom_proto::swim::LogLimiter;
 
 use crate::driver::{self, is_delivery_error};
+use crate::mutex::Mutex;
 use crate::net::{Boxed, Datagrams, for_socket, would_block};
 use crate::runtime::Runtime;
 
