@@ -1,7 +1,7 @@
-//! The member list in the encoding of the RPC protocol. It is encoded once for each change, not for each client.
+//! The member list in the encoding of the RPC protocol.
 //!
-//! Only the start of a very long list is kept. The rest is encoded while it is written, so the memory for a response
-//! does not grow with the cluster.
+//! The agent encodes the first [`KEPT_MAX`] bytes once for each change, and all clients share them. It encodes the
+//! rest of a longer list for each response, one chunk at a time.
 
 use std::io;
 use std::net::IpAddr;
@@ -91,13 +91,15 @@ impl EncodedMembers {
             if chunk.len() >= CHUNK_SIZE {
                 out.write_all(&chunk).await?;
                 chunk.clear();
+                // Writes to a fast client never wait, so the node would not run until the end of the list.
+                tokio::task::yield_now().await;
             }
         }
         out.write_all(&chunk).await
     }
 }
 
-/// Allocates a buffer for a number of records. Its user stops after the record that reaches `limit` bytes.
+/// Allocates a buffer for this many `records`. Its capacity exceeds `limit` bytes by one record at most.
 fn buffer(records: usize, limit: usize) -> Vec<u8> {
     Vec::with_capacity((records * RECORD_SIZE).min(limit + RECORD_SIZE))
 }
@@ -202,6 +204,16 @@ mod tests {
             let mut response = Vec::new();
             list.write_selection(7, positions.clone(), &mut response).await.unwrap();
             assert!(response == message(&list, &positions), "{positions:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn long_list_does_not_delay_other_tasks() {
+        let (list, mut response) = (list(3000), Vec::new());
+        tokio::select! {
+            biased;
+            _ = list.write_all(7, &mut response) => panic!("the whole list is encoded without a pause"),
+            () = std::future::ready(()) => {}
         }
     }
 
