@@ -35,20 +35,8 @@ pub enum PathError {
 pub const UNIX_PATH_MAX: usize = if cfg!(target_os = "linux") { 107 } else { 103 };
 
 impl<'a> Address<'a> {
-    /// Parses an address and validates the path of a Unix socket.
-    ///
-    /// ```
-    /// use serfdom_client::Address;
-    /// use std::path::Path;
-    /// assert_eq!(Address::parse("127.0.0.1:7373")?, Address::Tcp("127.0.0.1:7373"));
-    /// assert_eq!(Address::parse("unix:/run/serf/rpc.sock")?, Address::Unix(Path::new("/run/serf/rpc.sock")));
-    /// // A host may have that name. A file that is called by a number is `unix:./7373`.
-    /// assert_eq!(Address::parse("unix:7373")?, Address::Tcp("unix:7373"));
-    /// # Ok::<(), serfdom_client::PathError>(())
-    /// ```
-    ///
-    /// # Errors
-    /// The path cannot be used for a Unix socket.
+    /// Parses an address, and validates the path of a Unix socket. `unix:7373` is a host with a port; the file of that
+    /// name is `unix:./7373`.
     pub fn parse(text: &'a str) -> Result<Self, PathError> {
         let Some(path) = text.strip_prefix("unix:") else { return Ok(Self::Tcp(text)) };
         match path.len() {
@@ -64,32 +52,21 @@ impl<'a> Address<'a> {
 /// Why a text is not an address, or its host cannot be resolved.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[expect(missing_docs)]
 pub enum AddressError {
-    /// The address does not have the form `HOST:PORT`.
+    /// The address, or this part of it, does not have the form `HOST:PORT`.
     #[error("address {address}: {problem}")]
-    Invalid {
-        /// The address, or its invalid part.
-        address: String,
-        /// A description of the problem.
-        problem: &'static str,
-    },
+    Invalid { address: String, problem: &'static str },
     /// The host looks like an IPv4 address but is invalid.
     #[error(transparent)]
     Ipv4(#[from] InvalidIpv4),
-    /// The host name or the service name cannot be resolved.
+    /// The host name or the service name cannot be resolved. `problem` is the text of the resolver.
     #[error("lookup {name}: {problem}")]
-    Lookup {
-        /// The name that was looked up.
-        name: String,
-        /// The error text of the resolver.
-        problem: String,
-    },
+    Lookup { name: String, problem: String },
 }
 
 impl AddressError {
-    /// Creates the error for a host that the system's resolver does not resolve. An unknown name has the same text
-    /// on all systems.
-    #[must_use]
+    /// Creates the error for a host that the resolver rejects. An unknown name has the same text everywhere.
     pub fn lookup(host: &str, error: &io::Error) -> Self {
         let text = error.to_string();
         let problem = match text.strip_prefix("failed to lookup address information: ").unwrap_or(&text) {
@@ -105,7 +82,6 @@ impl AddressError {
     }
 
     /// Whether the address only lacks a port.
-    #[must_use]
     pub fn is_missing_port(&self) -> bool {
         matches!(self, Self::Invalid { problem: MISSING_PORT, .. })
     }
@@ -114,26 +90,17 @@ impl AddressError {
 const MISSING_PORT: &str = "missing port in address";
 
 /// Splits `HOST:PORT` or `[HOST]:PORT`. The port may be the name of a service. An empty port is 0.
-///
-/// ```
-/// assert_eq!(serfdom_client::split_host_port("[::1]:7373"), Ok(("::1", 7373)));
-/// ```
-///
-/// # Errors
-/// The address has another form, or the port is not valid.
 pub fn split_host_port(address: &str) -> Result<(&str, u16), AddressError> {
     let invalid = |problem| AddressError::Invalid { address: address.into(), problem };
     // Only a host in brackets may contain colons.
-    let (host, port, without_colon) = match address.strip_prefix('[') {
-        Some(rest) => {
-            let (host, rest) = rest.split_once(']').ok_or_else(|| invalid("missing ']' in address"))?;
-            let port = rest.strip_prefix(':').ok_or_else(|| invalid(MISSING_PORT))?;
-            (host, port, port)
-        }
-        None => {
-            let (host, port) = address.rsplit_once(':').ok_or_else(|| invalid(MISSING_PORT))?;
-            (host, port, host)
-        }
+    let (host, port, without_colon) = if let Some(rest) = address.strip_prefix('[') {
+        let (host, rest) = rest.split_once(']').ok_or_else(|| invalid("missing ']' in address"))?;
+        rest.strip_prefix(':').map(|port| (host, port, port)).ok_or_else(|| invalid(MISSING_PORT))?
+    } else {
+        address
+            .rsplit_once(':')
+            .map(|(host, port)| (host, port, host))
+            .ok_or_else(|| invalid(MISSING_PORT))?
     };
     if without_colon.contains(':') {
         return Err(invalid("too many colons in address"));
@@ -143,13 +110,10 @@ pub fn split_host_port(address: &str) -> Result<(&str, u16), AddressError> {
             return Err(invalid(problem));
         }
     }
-    Ok((host, parse_port(port)?))
+    Ok((host, if port.is_empty() { 0 } else { parse_port(port)? }))
 }
 
 fn parse_port(port: &str) -> Result<u16, AddressError> {
-    if port.is_empty() {
-        return Ok(0);
-    }
     let digits = port.strip_prefix(['+', '-']).unwrap_or(port);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         let services = std::fs::read_to_string("/etc/services").unwrap_or_default();
@@ -171,7 +135,6 @@ fn port_of(services: &str, name: &str) -> Option<u16> {
 
 /// Formats an error of the operating system as Go does: in lower case and without the error number. Common socket
 /// errors have the same text with every C library.
-#[must_use]
 pub fn os_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => return "address already in use".into(),
@@ -239,6 +202,13 @@ mod tests {
         ] {
             assert_eq!(port_of(services, name), port, "{name}");
         }
+    }
+
+    #[test]
+    fn unix_prefix_selects_a_socket_unless_a_port_follows() {
+        assert_eq!(Address::parse("127.0.0.1:7373"), Ok(Address::Tcp("127.0.0.1:7373")));
+        assert_eq!(Address::parse("unix:/run/rpc.sock"), Ok(Address::Unix(Path::new("/run/rpc.sock"))));
+        assert_eq!(Address::parse("unix:7373"), Ok(Address::Tcp("unix:7373")));
     }
 
     #[test]

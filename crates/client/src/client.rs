@@ -3,44 +3,34 @@
 use std::collections::HashMap;
 use std::io;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::Reader;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::{self, error::TrySendError};
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
-use crate::connection::VERSION;
-use crate::dial::{DialError, Stream, dial};
+use crate::dial::dial;
 use crate::frame::FrameDecoder;
-use crate::message::{
-    AuthRequest, Coordinate, DoctorRequest, DoctorResponse, EventRecord, EventRequest, ForceLeaveRequest,
-    GetCoordinateRequest, GetCoordinateResponse, HandshakeRequest, JoinRequest, JoinResponse, KeyRequest,
-    KeyResponse, LogRecord, Member, MembersFilteredRequest, MembersResponse, MonitorRequest, QueryRecord,
-    QueryRequest, RespondRequest, ResponseHeader, StatsResponse, StopRequest, StreamRequest, TagsRequest,
-};
-use crate::request::{Command, Request, ResponseBody};
-use crate::value::{Pairs, Text, Value};
+use crate::message::*;
+use crate::{Command, DialError, Pairs, Request, ResponseBody, Text, VERSION, Value};
 
-/// Timeout for connecting, for sending one request, and for the responses to `handshake` and `auth`.
-///
-/// Other responses have no timeout, because `leave` and `join` can take arbitrarily long.
+/// Timeout for connecting, for sending one request, and for the responses to `handshake` and `auth`. Other responses
+/// have no timeout, because `leave` and `join` can take arbitrarily long.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Maximum size of a response header or body in bytes. A member takes less than 1 KiB.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
-
 /// Number of records buffered for a subscriber. If the buffer is full, new records are dropped and counted.
 const RECORDS_MAX: usize = 1024;
 
-/// A connection to an agent. Any number of requests can be pending at once.
+/// A connection to an agent. Any number of requests can be pending at once. Dropping the future of a request does not
+/// cancel the request. Every request can fail with [`Error::Agent`], [`Error::Closed`] or [`Error::BadResponse`].
 ///
-/// A task on the current tokio runtime serves the connection. The connection closes when the last clone of
-/// the client is dropped. Dropping the future of a request does not cancel the request.
+/// A task on the current tokio runtime serves the connection, until the last clone of the client is dropped.
 #[derive(Debug, Clone)]
 pub struct Client {
     outgoing: mpsc::Sender<(Request, PendingRequest)>,
@@ -56,7 +46,7 @@ pub enum Error {
     /// The agent reported an error. This is its text.
     #[error("{0}")]
     Agent(Text),
-    /// A key command did not succeed on every member. The members that succeeded keep the change.
+    /// A key is not valid base64, or a member did not apply a key command. The other members keep the change.
     #[error("{error}")]
     Keys {
         /// The error text of the agent.
@@ -64,45 +54,38 @@ pub enum Error {
         /// The responses of the members.
         report: Box<KeyResponse>,
     },
-    /// The connection closed before the response arrived. The agent may or may not have carried out the request.
+    /// The connection closed before the response arrived. The agent may or may not have executed the request.
     #[error("client closed")]
     Closed,
     /// The agent did not respond to `handshake` or `auth` in time. The listener may not be a Serf agent.
     #[error("timed out waiting for the response to {}", .0.name())]
     TimedOut(Command),
-    /// The response has an unexpected form. The connection remains usable.
+    /// A response or record has an unexpected form. The connection remains usable.
     #[error("failed to decode response: {0}")]
     BadResponse(#[from] Malformed),
 }
 
-/// Receives the response to one request.
+/// A request that waits for its response.
 #[derive(Debug)]
 struct PendingRequest {
     command: Command,
-    answer: oneshot::Sender<Response>,
+    /// Receives the sequence number and the encoded body.
+    response: oneshot::Sender<Result<(u64, Vec<u8>), Error>>,
     /// Receives the records that follow the response, if the command has any.
     records: Option<RecordSender>,
 }
 
-/// The sending side of a [`Records`] stream.
-#[derive(Debug)]
-struct RecordSender {
-    queue: mpsc::Sender<Vec<u8>>,
-    status: Arc<StreamStatus>,
-}
+/// The sending side of [`Records`].
+type RecordSender = (mpsc::Sender<Vec<u8>>, Arc<StreamStatus>);
 
-/// The status of a stream, shared by [`RecordSender`] and [`Records`].
 #[derive(Debug, Default)]
 struct StreamStatus {
     lost: AtomicU64,
-    /// Whether the agent has sent the final `done` record.
+    /// Whether the agent has sent the final `done` record of a query.
     done: AtomicBool,
 }
 
-/// Pending requests by sequence number.
-type SharedRequests = Mutex<HashMap<u64, PendingRequest>>;
-
-/// The records that an agent sends for one subscription. The stream ends when the connection closes.
+/// The records that an agent sends for one subscription.
 #[derive(Debug)]
 pub struct Records<V> {
     queue: mpsc::Receiver<Vec<u8>>,
@@ -114,451 +97,247 @@ pub struct Records<V> {
 }
 
 impl<V: Value> Records<V> {
-    /// Returns the next record, or `None` after the connection has closed and all records were taken. Cancel
-    /// safe: no record is lost.
-    ///
-    /// # Errors
-    /// [`Error::BadResponse`]: the record has an unexpected form. Later records are not affected.
+    /// Returns the next record, or `None` after the last record of a closed connection. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<V, Error>> {
-        let body = self.queue.recv().await?;
-        Some(V::decode(&mut Reader::new(&body)).map_err(Error::from))
+        Some(decode(&self.queue.recv().await?))
     }
 
     /// Returns the number of records dropped so far because the buffer was full.
-    #[must_use]
     pub fn lost(&self) -> u64 {
         self.status.lost.load(Relaxed)
     }
 
     /// Makes the agent stop sending records. If the stream is only dropped, the agent keeps sending.
-    ///
-    /// # Errors
-    /// As for [`Client::members`].
     pub async fn stop(self) -> Result<(), Error> {
-        self.client.call(Request::Stop(StopRequest { stop: self.seq })).await?.done()
+        self.client.call(Request::Stop(StopRequest { stop: self.seq })).await
     }
 }
 
-/// The responses to a query. A query cannot be cancelled; dropping this value discards its responses.
+/// The replies to a query. A query cannot be cancelled; dropping this value discards its replies.
 #[derive(Debug)]
-pub struct QueryResponses {
-    records: Records<QueryRecord>,
-}
+pub struct QueryResponses(Records<QueryRecord>);
 
-/// A reply of one node to a query.
+/// A reply to a query. `from` is the name of the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(missing_docs)]
 pub enum QueryReply {
     /// The node has received the query.
-    Ack {
-        /// The name of the node.
-        from: Text,
-    },
+    Ack { from: Text },
     /// The node has responded to the query.
-    Response {
-        /// The name of the node.
-        from: Text,
-        /// The payload of the response.
-        payload: Vec<u8>,
-    },
+    Response { from: Text, payload: Vec<u8> },
 }
 
 impl QueryResponses {
-    /// Returns the next reply, or `None` when the agent reports that the query has ended. Cancel safe: no
-    /// reply is lost.
-    ///
-    /// # Errors
-    /// - [`Error::BadResponse`]: the record has an unexpected form. Later replies are not affected.
-    /// - [`Error::Closed`]: the connection closed before the query ended. No further items follow.
+    /// Returns the next reply, or `None` when the query has ended. If the connection closes before, the last item is
+    /// [`Error::Closed`]. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<QueryReply, Error>> {
-        loop {
-            let Some(record) = self.records.next().await else {
-                // The error is returned once.
-                let was_done = self.records.status.done.swap(true, Relaxed);
-                return (!was_done).then_some(Err(Error::Closed));
-            };
-            let QueryRecord { kind, from, payload } = match record {
-                Ok(record) => record,
-                Err(error) => return Some(Err(error)),
-            };
-            let payload = payload.unwrap_or_default();
-            match kind.as_bytes() {
+        while let Some(record) = self.0.next().await {
+            return Some(match record {
                 // HashiCorp's agents send records without a sender at the end.
-                _ if from.is_empty() => {}
-                b"ack" => return Some(Ok(QueryReply::Ack { from })),
-                b"response" => return Some(Ok(QueryReply::Response { from, payload })),
-                _ => {}
-            }
+                Ok(record) if record.from.is_empty() => continue,
+                Ok(QueryRecord { kind, from, .. }) if kind == "ack" => Ok(QueryReply::Ack { from }),
+                Ok(QueryRecord { kind, from, payload }) if kind == "response" => {
+                    Ok(QueryReply::Response { from, payload: payload.unwrap_or_default() })
+                }
+                Ok(_) => continue,
+                Err(error) => Err(error),
+            });
         }
+        (!self.0.status.done.swap(true, Relaxed)).then_some(Err(Error::Closed))
     }
 
     /// Returns the number of replies dropped so far because the buffer was full.
-    #[must_use]
     pub fn lost(&self) -> u64 {
-        self.records.lost()
+        self.0.lost()
     }
 }
 
-/// A response as received. The body is not decoded yet.
-#[derive(Debug)]
-struct Response {
-    header: ResponseHeader,
-    body: Vec<u8>,
-}
-
 impl Client {
-    /// Connects to the agent at `address`, which is `HOST:PORT` or `unix:PATH` (see
-    /// [`Address`](crate::Address)). Authenticates with `token` unless it is empty.
-    ///
-    /// # Errors
-    /// - [`Error::Dial`]: the connection could not be opened.
-    /// - [`Error::Agent`]: the agent uses another protocol version, or the token is wrong.
-    /// - [`Error::TimedOut`], [`Error::Closed`]: the listener is probably not a Serf agent.
+    /// Connects to the agent at `address`, which is `HOST:PORT` or `unix:PATH`. Authenticates with `token` unless it
+    /// is empty. A wrong token or another protocol version causes [`Error::Agent`].
     pub async fn connect(address: &str, token: impl Into<Text>) -> Result<Self, Error> {
-        let stream = dial(address, TIMEOUT).await?;
+        let (reader, writer) = dial(address, TIMEOUT).await?;
         let (outgoing, queue) = mpsc::channel(16);
-        tokio::spawn(serve(stream, queue));
-        let client = Self { outgoing };
-        client.open(Request::Handshake(HandshakeRequest { version: VERSION })).await?;
-        let auth_key = token.into();
-        if !auth_key.is_empty() {
-            client.open(Request::Auth(AuthRequest { auth_key })).await?;
+        tokio::spawn(async move {
+            // When either side closes the connection, this is dropped, and the requests fail with `Error::Closed`.
+            let pending = PendingRequests::default();
+            tokio::select! {
+                _ = read(reader, &pending) => {}
+                () = write(writer, queue, &pending) => {}
+            }
+        });
+        let (client, auth_key) = (Self { outgoing }, token.into());
+        let auth = (!auth_key.is_empty()).then_some(Request::Auth(AuthRequest { auth_key }));
+        for request in [Request::Handshake(HandshakeRequest { version: VERSION })].into_iter().chain(auth) {
+            let timed_out = Error::TimedOut(request.command());
+            timeout(TIMEOUT, client.call::<()>(request)).await.map_err(|_| timed_out)??;
         }
         Ok(client)
     }
 
     /// Returns all members that the agent knows.
-    ///
-    /// # Errors
-    /// [`Error::Agent`], [`Error::Closed`] and [`Error::BadResponse`], as for every command.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        Ok(self.call(Request::Members).await?.body::<MembersResponse>()?.members)
+        Ok(self.call::<MembersResponse>(Request::Members).await?.members)
     }
 
-    /// Returns the members that match a filter. The filter is sent unchanged; tags that are `None` are sent
-    /// as nil.
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members). HashiCorp's agents close the connection if a regular expression is invalid.
+    /// Returns the members that match a filter. HashiCorp's agents close the connection if an expression is invalid.
     pub async fn members_filtered(&self, filter: MembersFilteredRequest) -> Result<Vec<Member>, Error> {
-        Ok(self.call(Request::MembersFiltered(filter)).await?.body::<MembersResponse>()?.members)
+        Ok(self.call::<MembersResponse>(Request::MembersFiltered(filter)).await?.members)
     }
 
-    /// Makes the agent join a cluster through the given addresses. Returns the number of nodes contacted
-    /// successfully.
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members). It is an error if no node was reached, but not if only some were.
-    pub async fn join(
-        &self,
-        existing: impl IntoIterator<Item: Into<Text>>,
-        replay: bool,
-    ) -> Result<i32, Error> {
-        let existing = Some(existing.into_iter().map(Into::into).collect());
-        let request = Request::Join(JoinRequest { existing, replay });
-        Ok(self.call(request).await?.body::<JoinResponse>()?.num)
+    /// Makes the agent join a cluster through these addresses. Returns the number of nodes reached; none is an error.
+    pub async fn join(&self, peers: impl IntoIterator<Item: Into<Text>>, replay: bool) -> Result<i32, Error> {
+        let existing = Some(peers.into_iter().map(Into::into).collect());
+        Ok(self.call::<JoinResponse>(Request::Join(JoinRequest { existing, replay })).await?.num)
     }
 
-    /// Moves a failed member to the state `left`. With `prune`, the member is removed from the member list as
-    /// well. An unknown name is not an error.
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members).
+    /// Moves a failed member to the state `left`. `prune` also removes it. An unknown name is not an error.
     pub async fn force_leave(&self, node: impl Into<Text>, prune: bool) -> Result<(), Error> {
-        self.call(Request::ForceLeave(ForceLeaveRequest { node: node.into(), prune })).await?.done()
+        self.call(Request::ForceLeave(ForceLeaveRequest { node: node.into(), prune })).await
     }
 
     /// Makes the agent leave the cluster and exit. The agent responds before it exits.
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members).
     pub async fn leave(&self) -> Result<(), Error> {
-        self.call(Request::Leave).await?.done()
+        self.call(Request::Leave).await
     }
 
-    /// Fires a user event.
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members). The agent limits name and payload to 512 bytes by default.
+    /// Fires a user event. The agent limits name and payload to 512 bytes by default.
     pub async fn event(
         &self,
         name: impl Into<Text>,
         payload: Option<Vec<u8>>,
         coalesce: bool,
     ) -> Result<(), Error> {
-        self.call(Request::Event(EventRequest { name: name.into(), payload, coalesce })).await?.done()
+        self.call(Request::Event(EventRequest { name: name.into(), payload, coalesce })).await
     }
 
-    /// Changes the tags of the agent's node. A tag that is both set and deleted ends up set.
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members). Tags are limited to 512 bytes.
+    /// Changes the tags of the agent's node, which have at most 512 bytes. A tag in both lists ends up set.
     pub async fn tags(&self, set: Pairs<Text>, delete: Vec<Text>) -> Result<(), Error> {
         let delete_tags = Some(delete).filter(|names| !names.is_empty());
-        self.call(Request::Tags(TagsRequest { tags: Some(set), delete_tags })).await?.done()
+        self.call(Request::Tags(TagsRequest { tags: Some(set), delete_tags })).await
     }
 
-    /// Subscribes to events. `filter` is a comma-separated list such as `member-join,user:NAME,query:NAME`;
-    /// `*` or an empty filter selects all events. The client can respond to queries with
-    /// [`respond`](Self::respond).
-    ///
-    /// ```no_run
-    /// # async fn watch() -> Result<(), serfdom_client::Error> {
-    /// use serfdom_client::message::EventRecord;
-    /// let client = serfdom_client::Client::connect("127.0.0.1:7373", "").await?;
-    /// let mut events = client.stream("user:deploy,query:load").await?;
-    /// while let Some(event) = events.next().await {
-    ///     match event? {
-    ///         EventRecord::User(event) => println!("deploy {:?}", event.payload),
-    ///         EventRecord::Query(query) => client.respond(query.id, *b"0.42").await?,
-    ///         EventRecord::Members(_) => unreachable!("not in the filter"),
-    ///     }
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members).
+    /// Subscribes to events. `filter` is a list such as `member-join,user:NAME,query:NAME`; `*` or empty selects all.
     pub async fn stream(&self, filter: impl Into<Text>) -> Result<Records<EventRecord>, Error> {
         self.subscribe(Request::Stream(StreamRequest { kind: filter.into() })).await
     }
 
     /// Subscribes to the agent's log: recent lines first, then new ones. `level` is the lowest level to send.
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members).
     pub async fn monitor(&self, level: impl Into<Text>) -> Result<Records<LogRecord>, Error> {
         self.subscribe(Request::Monitor(MonitorRequest { log_level: level.into() })).await
     }
 
-    /// Sends a query to the cluster. Responses arrive until the query times out, even if all nodes have
-    /// responded earlier.
-    ///
-    /// ```no_run
-    /// # async fn ask() -> Result<(), serfdom_client::Error> {
-    /// use serfdom_client::QueryReply;
-    /// use serfdom_client::message::QueryRequest;
-    /// let client = serfdom_client::Client::connect("127.0.0.1:7373", "").await?;
-    /// let query = QueryRequest {
-    ///     name: "load".into(),
-    ///     filter_tags: Some([("role", "^web$")].into_iter().collect()),
-    ///     timeout: 1_500_000_000, // nanoseconds; 0 leaves it to the agent
-    ///     ..QueryRequest::default()
-    /// };
-    /// let mut answers = client.query(query).await?;
-    /// while let Some(answer) = answers.next().await {
-    ///     if let QueryReply::Response { from, payload } = answer? {
-    ///         println!("{from}: {}", String::from_utf8_lossy(&payload));
-    ///     }
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members). The agent rejects names that begin with `_serf_`. By default it
-    /// also rejects queries of more than 1024 encoded bytes.
+    /// Sends a query to the cluster. It ends at its timeout, even if all nodes have responded earlier. The agent
+    /// rejects names that begin with `_serf_`, and by default queries of more than 1024 encoded bytes.
     pub async fn query(&self, query: QueryRequest) -> Result<QueryResponses, Error> {
-        Ok(QueryResponses { records: self.subscribe(Request::Query(query)).await? })
+        self.subscribe(Request::Query(query)).await.map(QueryResponses)
     }
 
-    /// Responds to a query received as an [`EventRecord::Query`] on this connection.
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members). The agent rejects a response if the query has timed out, or if its
-    /// node has already responded. By default it also rejects responses of more than 1024 encoded bytes.
+    /// Responds to an [`EventRecord::Query`] of this connection. The agent rejects a late response, a second response
+    /// of its node, and by default one of more than 1024 encoded bytes.
     pub async fn respond(&self, id: u64, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
         let payload = Some(payload.into()).filter(|payload| !payload.is_empty());
-        self.call(Request::Respond(RespondRequest { id, payload })).await?.done()
+        self.call(Request::Respond(RespondRequest { id, payload })).await
     }
 
-    /// Adds a key, in base64, to the keyring of every member. Members can then decrypt with it, but do not
-    /// encrypt with it yet.
-    ///
-    /// ```no_run
-    /// # async fn rotate(old: &str, new: &str) -> Result<(), serfdom_client::Error> {
-    /// use serfdom_client::Error;
-    /// let client = serfdom_client::Client::connect("127.0.0.1:7373", "").await?;
-    /// match client.install_key(new).await {
-    ///     Ok(report) => println!("installed on {} members", report.num_resp),
-    ///     Err(Error::Keys { report, .. }) => {
-    ///         for (node, problem) in report.messages.iter().flatten() {
-    ///             println!("{node}: {problem}");
-    ///         }
-    ///     }
-    ///     Err(error) => return Err(error),
-    /// }
-    /// client.use_key(new).await?;
-    /// client.remove_key(old).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// [`Error::Keys`] if the key is not valid base64, or if a member did not respond or reported an error.
-    /// Otherwise as for [`members`](Self::members).
+    /// Adds a key, in base64, to the keyring of every member. Members can then decrypt with it, but do not encrypt
+    /// with it yet. All four key commands can fail with [`Error::Keys`].
     pub async fn install_key(&self, key: impl Into<Text>) -> Result<KeyResponse, Error> {
-        self.call(Request::InstallKey(KeyRequest { key: key.into() })).await?.report()
+        self.call(Request::InstallKey(KeyRequest { key: key.into() })).await
     }
 
     /// Makes an installed key the primary key: all members encrypt with it.
-    ///
-    /// # Errors
-    /// As for [`install_key`](Self::install_key).
     pub async fn use_key(&self, key: impl Into<Text>) -> Result<KeyResponse, Error> {
-        self.call(Request::UseKey(KeyRequest { key: key.into() })).await?.report()
+        self.call(Request::UseKey(KeyRequest { key: key.into() })).await
     }
 
     /// Removes a key from the keyring of every member. Members reject the removal of their primary key.
-    ///
-    /// # Errors
-    /// As for [`install_key`](Self::install_key).
     pub async fn remove_key(&self, key: impl Into<Text>) -> Result<KeyResponse, Error> {
-        self.call(Request::RemoveKey(KeyRequest { key: key.into() })).await?.report()
+        self.call(Request::RemoveKey(KeyRequest { key: key.into() })).await
     }
 
     /// Returns all keys that members have, with the number of members for each.
-    ///
-    /// # Errors
-    /// As for [`install_key`](Self::install_key).
     pub async fn list_keys(&self) -> Result<KeyResponse, Error> {
-        self.call(Request::ListKeys).await?.report()
+        self.call(Request::ListKeys).await
     }
 
-    /// Returns the network coordinate of a member, or `None` if it is unknown.
-    ///
-    /// ```no_run
-    /// # async fn estimate() -> Result<(), serfdom_client::Error> {
-    /// let client = serfdom_client::Client::connect("127.0.0.1:7373", "").await?;
-    /// let (one, other) = (client.coordinate("web-1").await?, client.coordinate("db-1").await?);
-    /// let rtt = one.zip(other).and_then(|(one, other)| one.distance_to(&other));
-    /// println!("{rtt:?}");
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members).
+    /// Returns the network coordinate of a member, or `None` if it is unknown. See [`Coordinate::distance_to`].
     pub async fn coordinate(&self, node: impl Into<Text>) -> Result<Option<Coordinate>, Error> {
-        let request = GetCoordinateRequest { node: node.into() };
-        let response: GetCoordinateResponse = self.call(Request::GetCoordinate(request)).await?.body()?;
-        Ok(response.ok.then_some(response.coord))
+        let request = Request::GetCoordinate(GetCoordinateRequest { node: node.into() });
+        let GetCoordinateResponse { coord, ok } = self.call(request).await?;
+        Ok(ok.then_some(coord))
     }
 
     /// Returns statistics of the agent.
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members).
     pub async fn stats(&self) -> Result<StatsResponse, Error> {
-        self.call(Request::Stats).await?.body()
+        self.call(Request::Stats).await
     }
 
-    /// Makes the agent probe the node at a gossip address, or its members if the address is empty.
-    ///
-    /// # Errors
-    /// As for [`members`](Self::members). HashiCorp's agent reports `Unsupported command` and disconnects.
+    /// Makes the agent probe the node at a gossip address, or its members if the address is empty. HashiCorp's agent
+    /// reports `Unsupported command` and disconnects.
     pub async fn doctor(&self, address: impl Into<Text>) -> Result<DoctorResponse, Error> {
-        self.call(Request::Doctor(DoctorRequest { address: address.into() })).await?.body()
+        self.call(Request::Doctor(DoctorRequest { address: address.into() })).await
     }
 
-    /// Sends `handshake` or `auth`, whose responses have a timeout.
-    async fn open(&self, request: Request) -> Result<(), Error> {
-        let command = request.command();
-        timeout(TIMEOUT, self.call(request)).await.map_err(|_| Error::TimedOut(command))??.done()
-    }
-
-    async fn call(&self, request: Request) -> Result<Response, Error> {
-        self.send(request, None).await
+    async fn call<V: Value>(&self, request: Request) -> Result<V, Error> {
+        decode(&self.send(request, None).await?.1)
     }
 
     async fn subscribe<V>(&self, request: Request) -> Result<Records<V>, Error> {
-        let (sender, queue) = mpsc::channel(RECORDS_MAX);
-        let status = Arc::new(StreamStatus::default());
-        let sender = RecordSender { queue: sender, status: status.clone() };
-        let answer = self.send(request, Some(sender)).await?;
-        answer.done()?;
-        Ok(Records { queue, status, seq: answer.header.seq, client: self.clone(), _of: PhantomData })
+        let ((sender, queue), status) = (mpsc::channel(RECORDS_MAX), Arc::new(StreamStatus::default()));
+        let (seq, _) = self.send(request, Some((sender, status.clone()))).await?;
+        Ok(Records { queue, status, seq, client: self.clone(), _of: PhantomData })
     }
 
-    async fn send(&self, request: Request, records: Option<RecordSender>) -> Result<Response, Error> {
-        let (answer, answered) = oneshot::channel();
-        let pending = PendingRequest { command: request.command(), answer, records };
+    async fn send(&self, request: Request, records: Option<RecordSender>) -> Result<(u64, Vec<u8>), Error> {
+        let (response, received) = oneshot::channel();
+        let pending = PendingRequest { command: request.command(), response, records };
         self.outgoing.send((request, pending)).await.map_err(|_| Error::Closed)?;
-        answered.await.map_err(|_| Error::Closed)
+        received.await.map_err(|_| Error::Closed)?
     }
 }
 
-impl Response {
-    /// Returns the result of a command without a response body.
-    fn done(&self) -> Result<(), Error> {
-        let error = &self.header.error;
-        if error.is_empty() { Ok(()) } else { Err(Error::Agent(error.clone())) }
-    }
-
-    /// Returns the response body, unless the agent reported an error.
-    fn body<V: Value>(&self) -> Result<V, Error> {
-        self.done()?;
-        Ok(V::decode(&mut Reader::new(&self.body))?)
-    }
-
-    /// Returns the result of a key command. Its body is decoded even after an error, because it has the error
-    /// of each member.
-    fn report(self) -> Result<KeyResponse, Error> {
-        if self.header.error.is_empty() || self.body.is_empty() {
-            return self.body();
-        }
-        let report = Box::new(KeyResponse::decode(&mut Reader::new(&self.body))?);
-        Err(Error::Keys { error: self.header.error, report })
-    }
+fn decode<V: Value>(bytes: &[u8]) -> Result<V, Error> {
+    Ok(V::decode(&mut Reader::new(bytes))?)
 }
 
-/// Serves the connection until either side closes it. Dropping `requests` makes pending requests fail with
-/// [`Error::Closed`].
-async fn serve((reading, writing): Stream, queue: mpsc::Receiver<(Request, PendingRequest)>) {
-    let requests = SharedRequests::default();
-    tokio::select! {
-        _ = read(reading, &requests) => {}
-        () = write(writing, queue, &requests) => {}
-    }
-}
+/// Sent requests by sequence number.
+type PendingRequests = Mutex<HashMap<u64, PendingRequest>>;
 
 /// Sends queued requests. Sequence numbers are assigned here, so requests are sent in ascending order.
 async fn write(
-    mut writing: impl AsyncWrite + Unpin,
+    mut writer: impl AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<(Request, PendingRequest)>,
-    requests: &SharedRequests,
+    requests: &PendingRequests,
 ) {
-    let mut seq = 0;
-    while let Some((request, pending)) = queue.recv().await {
-        seq += 1;
-        lock(requests).insert(seq, pending);
-        let bytes = request.encode(seq);
-        match timeout(TIMEOUT, writing.write_all(&bytes)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) => {
-                // Keep reading: the agent may have sent an error before it closed the connection.
-                queue.close();
-                std::future::pending().await
-            }
-            Err(_) => return,
+    for seq in 1.. {
+        let Some((request, pending)) = queue.recv().await else { return };
+        requests.lock().await.insert(seq, pending);
+        let Ok(written) = timeout(TIMEOUT, writer.write_all(&request.encode(seq))).await else { return };
+        if written.is_err() {
+            // Keep reading: the agent may have sent an error before it closed the connection.
+            queue.close();
+            std::future::pending().await
         }
     }
 }
 
 /// Passes each response and record to the request that waits for it.
-async fn read(mut reading: impl AsyncRead + Unpin, requests: &SharedRequests) -> io::Result<()> {
+async fn read(mut reader: impl AsyncRead + Unpin, requests: &PendingRequests) -> io::Result<()> {
+    /// The agent sends these errors before it evaluates the command, so they have no body.
+    const EARLY_ERRORS: [&str; 3] = ["Authentication required", "Handshake required", "Unsupported command"];
     let mut decoder = FrameDecoder::default();
     // Streams that the agent has accepted, by sequence number.
     let mut streams = HashMap::<u64, RecordSender>::new();
     loop {
-        let bytes = next_value(&mut reading, &mut decoder).await?;
-        let header = ResponseHeader::decode(&mut Reader::new(bytes)).map_err(io::Error::other)?;
-        if let Some(RecordSender { queue, status }) = streams.get(&header.seq) {
-            let body = next_value(&mut reading, &mut decoder).await?;
+        let header = next_value(&mut reader, &mut decoder).await?;
+        let ResponseHeader { seq, error } = decode(header).map_err(io::Error::other)?;
+        if let Some((queue, status)) = streams.get(&seq) {
+            let body = next_value(&mut reader, &mut decoder).await?;
             // The final record of a query is not queued. Records of other streams have no type.
-            if QueryRecord::decode(&mut Reader::new(body)).is_ok_and(|record| record.kind == "done") {
+            if decode(body).is_ok_and(|record: QueryRecord| record.kind == "done") {
                 status.done.store(true, Relaxed);
-                streams.remove(&header.seq);
+                streams.remove(&seq);
             } else if let Err(TrySendError::Full(_)) = queue.try_send(body.to_vec()) {
                 status.lost.fetch_add(1, Relaxed);
             }
@@ -567,44 +346,35 @@ async fn read(mut reading: impl AsyncRead + Unpin, requests: &SharedRequests) ->
             continue;
         }
         // A response to an unknown request has an unknown form. Assume that it has no body.
-        let Some(mut pending) = lock(requests).remove(&header.seq) else { continue };
-        if let Some(sender) = pending.records.take().filter(|_| header.error.is_empty()) {
-            streams.insert(header.seq, sender);
-        }
-        let body = if is_followed_by_body(pending.command, &header.error) {
-            next_value(&mut reading, &mut decoder).await?.to_vec()
-        } else {
-            Vec::new()
-        };
+        let Some(pending) = requests.lock().await.remove(&seq) else { continue };
+        let has_body = pending.command.response_body() == ResponseBody::Body
+            && EARLY_ERRORS.iter().all(|early| error != *early);
+        let body = if has_body { next_value(&mut reader, &mut decoder).await? } else { &[] };
         // The caller may have dropped the request. The response still had to be read.
-        let _ = pending.answer.send(Response { header, body });
+        let _ = pending.response.send(match pending.command {
+            _ if error.is_empty() => {
+                streams.extend(pending.records.map(|sender| (seq, sender)));
+                Ok((seq, body.to_vec()))
+            }
+            Command::InstallKey | Command::UseKey | Command::RemoveKey | Command::ListKeys if has_body => {
+                decode(body).and_then(|report| Err(Error::Keys { error, report: Box::new(report) }))
+            }
+            _ => Err(Error::Agent(error)),
+        });
     }
-}
-
-/// Returns whether a response has a body. The errors listed here are sent before the agent evaluates the command.
-fn is_followed_by_body(command: Command, error: &Text) -> bool {
-    command.response_body() == ResponseBody::Body
-        && ![b"Authentication required".as_slice(), b"Handshake required", b"Unsupported command"]
-            .contains(&error.as_bytes())
 }
 
 /// Reads until a complete value is buffered, and returns it.
 async fn next_value<'i>(
-    reading: &mut (impl AsyncRead + Unpin),
+    reader: &mut (impl AsyncRead + Unpin),
     decoder: &'i mut FrameDecoder,
 ) -> io::Result<&'i [u8]> {
     let mut chunk = [0; 8 * 1024];
     while !decoder.has_value(RESPONSE_BYTES_MAX).map_err(io::Error::other)? {
-        let count = reading.read(&mut chunk).await?;
-        if count == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+        match reader.read(&mut chunk).await? {
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            count => decoder.receive(&chunk[..count]),
         }
-        decoder.receive(&chunk[..count]);
     }
     Ok(decoder.take_value())
-}
-
-/// A poisoned lock is safe to use: every critical section leaves consistent state, even after a panic elsewhere.
-fn lock(requests: &SharedRequests) -> MutexGuard<'_, HashMap<u64, PendingRequest>> {
-    requests.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,4 @@
-//! The agent's side of one connection, as a state machine without I/O. It decodes requests from received
-//! bytes and returns the replies to send.
+//! The agent's side of one connection, as a state machine without I/O.
 
 use std::mem;
 
@@ -7,38 +6,28 @@ use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::Reader;
 use subtle::ConstantTimeEq;
 
-use crate::frame::{BadMessage, FrameDecoder};
+use crate::frame::FrameDecoder;
 use crate::message::RequestHeader;
-use crate::request::{Command, Request, reply};
-use crate::value::{Text, Value};
+use crate::{BadMessage, Command, Request, Text, Value, reply};
 
 /// The supported protocol version, which a `handshake` must request.
 pub const VERSION: i32 = 1;
-
 /// Maximum size of a request in bytes, header and body together. The largest legitimate requests take a few KiB.
 pub const REQUEST_BYTES_MAX: usize = 128 * 1024;
-
-/// Maximum size of a request in bytes before the client is admitted. No earlier request needs more. The lower
-/// limit bounds the memory that many unauthenticated connections can use.
-const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 * 1024;
-
-/// Number of wrong tokens after which the connection is closed. Wrong tokens sent after a successful
-/// authentication do not count.
+/// The same before the client is admitted. It bounds the memory that many unauthenticated connections can use.
+const EARLY_REQUEST_BYTES_MAX: usize = 16 * 1024;
+/// Number of wrong tokens after which the connection is closed. Those after a successful authentication do not count.
 pub const WRONG_TOKENS_MAX: u32 = 3;
 
-/// The error in the response to `auth` with a wrong token.
-const WRONG_TOKEN: &str = "Invalid authentication token";
-
-/// The server side of one accepted connection.
+/// The server side of one accepted connection. It takes received bytes and returns what to do next.
 ///
-/// A connection responds by itself to `handshake`, `auth`, unknown commands, and requests that arrive before
-/// the client is admitted. It returns all other requests as [`Step::Request`], one at a time. The server
-/// responds with [`reply`] or [`reply_with`](crate::reply_with) before it calls
+/// A connection responds by itself to `handshake`, `auth`, unknown commands, and requests that arrive before the
+/// client is admitted. It returns all other requests as [`Step::Request`]. The server responds before it calls
 /// [`next_step`](Self::next_step) again, so responses keep the order of the requests.
 ///
 /// Read from the socket again only when `next_step` returns `None`. The buffer then holds part of a single
 /// request: at most [`REQUEST_BYTES_MAX`] and one read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Connection {
     token: Text,
     decoder: FrameDecoder,
@@ -48,51 +37,33 @@ pub struct Connection {
     wrong_tokens: u32,
 }
 
-/// The next value to read from the connection.
-#[derive(Debug)]
+/// The next value to read from the connection. `room` is its maximum size in bytes.
+#[derive(Debug, Default)]
 enum Stage {
+    #[default]
     Header,
-    /// The body, if the command has one, of an accepted request. `room` is its maximum size in bytes.
-    Body {
-        command: Command,
-        seq: u64,
-        room: usize,
-    },
+    /// The body, if the command has one, of an accepted request.
+    Body { command: Command, seq: u64, room: usize },
     /// The body of a request that has already been rejected. It is skipped.
-    RejectedBody {
-        room: usize,
-    },
-    /// No further value: the connection is closed after the pending reply. The reason has not been returned yet.
-    Closing(CloseReason),
-    Closed,
+    RejectedBody { room: usize },
+    /// No further value. The reason is kept until it is returned as the last step.
+    Closed(Option<CloseReason>),
 }
 
 /// What the server must do next.
 #[derive(Debug, Clone, PartialEq)]
+#[expect(missing_docs)]
 pub enum Step {
-    /// Carry out the request, and respond with the same `seq`.
-    Request {
-        /// Sequence number for the response.
-        seq: u64,
-        /// The request to carry out. Never `handshake` or `auth`.
-        request: Request,
-    },
-    /// Send these bytes.
-    Reply {
-        /// A complete encoded response.
-        bytes: Vec<u8>,
-        /// Text to log at level WARN, with the prefix `agent.ipc: `.
-        warning: Option<&'static str>,
-    },
-    /// Close the connection. This is the last step.
-    ///
-    /// The client may still be sending, for example the body of the rejected request. Closing a socket with
-    /// unread bytes resets the connection, which can discard the last reply. Shut down the sending side
-    /// first, and keep reading for a moment.
+    /// Execute the request, and respond to `seq` with [`reply`] or [`reply_with`](crate::reply_with).
+    Request { seq: u64, request: Request },
+    /// Send these bytes, and log the warning.
+    Reply { bytes: Vec<u8>, warning: Option<&'static str> },
+    /// Log the reason and close the connection. This is the last step. Shut down the sending side first, and keep
+    /// reading for a moment: closing a socket with unread bytes resets it, which can discard the last reply.
     Close(CloseReason),
 }
 
-/// Why the agent closes a connection. Log the text at level ERR, with the prefix `agent.ipc: `.
+/// Why the agent closes a connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CloseReason {
@@ -114,48 +85,35 @@ pub enum CloseReason {
 }
 
 impl Connection {
-    /// Creates the state of a newly accepted connection. `token` is the agent's `rpc_auth` token; if it is
-    /// empty, clients need not authenticate.
+    /// Creates the state of a new connection. If the agent's `token` is empty, clients need not authenticate.
     pub fn new(token: impl Into<Text>) -> Self {
         let token = token.into();
-        Self {
-            authenticated: token.is_empty(),
-            token,
-            decoder: FrameDecoder::default(),
-            stage: Stage::Header,
-            has_handshake: false,
-            wrong_tokens: 0,
-        }
+        Self { authenticated: token.is_empty(), token, ..Self::default() }
     }
 
     /// Appends received bytes, in pieces of any size.
     pub fn receive(&mut self, bytes: &[u8]) {
-        if !matches!(self.stage, Stage::Closing(_) | Stage::Closed) {
+        if !matches!(self.stage, Stage::Closed(_)) {
             self.decoder.receive(bytes);
         }
     }
 
     /// Returns the next step, or `None` if more bytes are needed or the connection is closed.
     pub fn next_step(&mut self) -> Option<Step> {
-        match self.advance() {
-            Ok(step) => step,
-            Err(reason) => {
-                self.stage = Stage::Closed;
-                self.decoder = FrameDecoder::default();
-                Some(Step::Close(reason))
-            }
-        }
+        self.advance().unwrap_or_else(|reason| {
+            (self.stage, self.decoder) = (Stage::Closed(None), FrameDecoder::default());
+            Some(Step::Close(reason))
+        })
     }
 
-    /// Ends the connection after the client has closed its side. Call it when there are no more steps.
-    /// Returns the reason to log if the last request is incomplete.
+    /// Ends the connection after the client has closed its side, and after the last step. Returns the reason to log if
+    /// the last request is incomplete.
     pub fn end(&mut self) -> Option<CloseReason> {
         let truncated = BadMessage::from(Malformed::Truncated);
-        match mem::replace(&mut self.stage, Stage::Closed) {
-            Stage::Header if self.decoder.is_empty() => None,
-            Stage::Header => Some(CloseReason::BadHeader(truncated)),
+        match mem::replace(&mut self.stage, Stage::Closed(None)) {
+            Stage::Header => self.decoder.peek().map(|_| CloseReason::BadHeader(truncated)),
             Stage::Body { .. } | Stage::RejectedBody { .. } => Some(CloseReason::BadBody(truncated)),
-            Stage::Closing(_) | Stage::Closed => None,
+            Stage::Closed(_) => None,
         }
     }
 
@@ -174,100 +132,84 @@ impl Connection {
         loop {
             match self.stage {
                 Stage::Header => {
-                    let admitted = self.is_admitted();
-                    let most = if admitted { REQUEST_BYTES_MAX } else { UNAUTHENTICATED_REQUEST_BYTES_MAX };
+                    let most = if self.is_admitted() { REQUEST_BYTES_MAX } else { EARLY_REQUEST_BYTES_MAX };
                     let bytes = next_record(&mut self.decoder, most).map_err(CloseReason::BadHeader)?;
                     let Some(bytes) = bytes else { return Ok(None) };
-                    let room = most - bytes.len();
-                    let header = RequestHeader::decode(&mut Reader::new(bytes))
-                        .map_err(|malformed| CloseReason::BadHeader(malformed.into()))?;
-                    if let Some(step) = self.header(header, room) {
-                        return Ok(Some(step));
+                    let (header, room) = (Value::decode(&mut Reader::new(bytes)), most - bytes.len());
+                    let header = header.map_err(|error| CloseReason::BadHeader(error.into()))?;
+                    if let Some(rejection) = self.check_header(header, room) {
+                        return Ok(Some(rejection));
                     }
                 }
                 Stage::Body { command, seq, room } => {
-                    let bytes = if command.has_body() {
-                        next_record(&mut self.decoder, room).map_err(CloseReason::BadBody)?
-                    } else {
-                        Some(&[][..])
-                    };
-                    let Some(bytes) = bytes else { return Ok(None) };
-                    let request = command
-                        .decode_body(&mut Reader::new(bytes))
-                        .map_err(|malformed| CloseReason::BadBody(malformed.into()))?;
+                    let decoder = &mut self.decoder;
+                    let bytes =
+                        if command.has_body() { next_record(decoder, room) } else { Ok(Some(&[][..])) };
+                    let Some(bytes) = bytes.map_err(CloseReason::BadBody)? else { return Ok(None) };
+                    let request = command.decode_body(&mut Reader::new(bytes));
+                    let request = request.map_err(|error| CloseReason::BadBody(error.into()))?;
                     self.stage = Stage::Header;
                     return Ok(Some(self.accept(seq, request)));
                 }
-                Stage::RejectedBody { room } => {
-                    if self.decoder.next_value(room).map_err(CloseReason::BadBody)?.is_none() {
-                        return Ok(None);
-                    }
-                    self.stage = Stage::Header;
-                }
-                Stage::Closing(ref reason) => return Err(reason.clone()),
-                Stage::Closed => return Ok(None),
+                Stage::RejectedBody { room } => match self.decoder.next_value(room) {
+                    Ok(Some(_)) => self.stage = Stage::Header,
+                    incomplete => return incomplete.map(|_| None).map_err(CloseReason::BadBody),
+                },
+                Stage::Closed(ref mut reason) => return reason.take().map_or(Ok(None), Err),
             }
         }
     }
 
-    /// Checks the header of a request. Returns a step if the request is rejected, else `None`: its body follows.
-    fn header(&mut self, header: RequestHeader, room: usize) -> Option<Step> {
-        let RequestHeader { command: name, seq } = header;
-        let command = Command::from_name(name.as_bytes());
-        if !self.has_handshake && command != Some(Command::Handshake) {
-            return Some(self.reject_and_close(seq, "Handshake required", CloseReason::HandshakeRequired));
-        }
-        if !self.authenticated && !matches!(command, Some(Command::Handshake | Command::Auth)) {
-            // Skip the body, so that it is not read as the next header.
-            if command.is_some_and(Command::has_body) {
-                self.stage = Stage::RejectedBody { room };
+    /// Returns a step if the request is rejected, else `None`: its body follows.
+    fn check_header(&mut self, header: RequestHeader, room: usize) -> Option<Step> {
+        let (command, seq) = (Command::from_name(header.command.as_bytes()), header.seq);
+        let (error, warning) = match command {
+            _ if !self.has_handshake && command != Some(Command::Handshake) => {
+                self.stage = Stage::Closed(Some(CloseReason::HandshakeRequired));
+                ("Handshake required", None)
             }
-            return Some(Step::Reply {
-                bytes: reply(seq, "Authentication required"),
-                warning: Some("Client sending commands before auth"),
-            });
-        }
-        let Some(command) = command else {
-            let reason = CloseReason::UnknownCommand(name);
-            return Some(self.reject_and_close(seq, "Unsupported command", reason));
+            _ if !self.authenticated && !matches!(command, Some(Command::Handshake | Command::Auth)) => {
+                if command.is_some_and(Command::has_body) {
+                    self.stage = Stage::RejectedBody { room };
+                }
+                ("Authentication required", Some("Client sending commands before auth"))
+            }
+            None => {
+                self.stage = Stage::Closed(Some(CloseReason::UnknownCommand(header.command)));
+                ("Unsupported command", None)
+            }
+            Some(command) => {
+                self.stage = Stage::Body { command, seq, room };
+                return None;
+            }
         };
-        self.stage = Stage::Body { command, seq, room };
-        None
+        Some(Step::Reply { bytes: reply(seq, error), warning })
     }
 
     fn accept(&mut self, seq: u64, request: Request) -> Step {
-        let error = match request {
-            Request::Handshake(request) if request.version != VERSION => "Unsupported IPC version",
-            Request::Handshake(_) if self.has_handshake => "Handshake already performed",
+        let (error, warning) = match request {
+            Request::Handshake(request) if request.version != VERSION => ("Unsupported IPC version", None),
+            Request::Handshake(_) if self.has_handshake => ("Handshake already performed", None),
             Request::Handshake(_) => {
                 self.has_handshake = true;
-                ""
+                ("", None)
             }
-            // The comparison takes constant time, so its duration reveals only the length of the token. If no token
-            // is configured, the empty token is correct.
-            Request::Auth(request)
-                if bool::from(request.auth_key.as_bytes().ct_eq(self.token.as_bytes())) =>
-            {
+            // The comparison takes constant time, so its duration reveals only the length of the token.
+            Request::Auth(auth) if auth.auth_key.as_bytes().ct_eq(self.token.as_bytes()).into() => {
                 self.authenticated = true;
-                ""
+                ("", None)
             }
-            // This does not revoke an earlier authentication.
-            Request::Auth(_) => WRONG_TOKEN,
+            // A wrong token does not revoke an earlier authentication.
+            Request::Auth(_) => {
+                self.wrong_tokens += u32::from(!self.authenticated);
+                if self.wrong_tokens >= WRONG_TOKENS_MAX {
+                    self.stage = Stage::Closed(Some(CloseReason::WrongTokens));
+                }
+                ("Invalid authentication token", Some("Client sent a wrong token"))
+            }
             request => return Step::Request { seq, request },
         };
-        let warning = (error == WRONG_TOKEN).then_some("Client sent a wrong token");
-        if warning.is_some() && !self.authenticated {
-            self.wrong_tokens += 1;
-            if self.wrong_tokens >= WRONG_TOKENS_MAX {
-                self.stage = Stage::Closing(CloseReason::WrongTokens);
-            }
-        }
         Step::Reply { bytes: reply(seq, error), warning }
-    }
-
-    fn reject_and_close(&mut self, seq: u64, error: &str, reason: CloseReason) -> Step {
-        self.stage = Stage::Closing(reason);
-        Step::Reply { bytes: reply(seq, error), warning: None }
     }
 }
 
@@ -283,10 +225,6 @@ fn next_record(decoder: &mut FrameDecoder, room: usize) -> Result<Option<&[u8]>,
 
 /// Formats an unknown command name for the log: at most 64 characters, with control characters escaped.
 fn excerpt(name: &Text) -> String {
-    let name = String::from_utf8_lossy(name.as_bytes());
-    let mut shown = String::new();
-    for c in name.chars().take(64) {
-        if c.is_control() { shown.extend(c.escape_default()) } else { shown.push(c) }
-    }
-    shown
+    let shown = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
+    String::from_utf8_lossy(name.as_bytes()).chars().take(64).map(shown).collect()
 }

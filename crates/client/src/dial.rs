@@ -1,7 +1,7 @@
 //! Connects to agents. Error texts match those of Go's dialer, because operators and scripts search for them.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,11 +10,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::address::{Address, AddressError, PathError, os_error, split_host_port};
+use crate::{Address, AddressError, PathError, os_error, split_host_port};
 
 /// Why connecting to an address failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[expect(missing_docs)]
 pub enum DialError {
     /// The address is empty.
     #[error("dial tcp: missing address")]
@@ -24,54 +25,56 @@ pub enum DialError {
     Address(#[from] AddressError),
     /// The connection attempt failed, for example because no process listens on the port.
     #[error("dial tcp {address}: connect: {}", os_error(.source))]
-    Connect {
-        /// The IP address and port.
-        address: String,
-        /// The error of the operating system.
-        source: io::Error,
-    },
+    Connect { address: String, source: io::Error },
     /// The host did not respond in time.
     #[error("dial tcp {address}: i/o timeout")]
-    TimedOut {
-        /// The IP address and port.
-        address: String,
-    },
+    TimedOut { address: String },
     /// The path cannot be used for a Unix socket.
     #[error("dial unix: {0}")]
     Path(#[from] PathError),
     /// The socket does not exist, has no listener, or denies access.
     #[error("dial unix {}: connect: {}", .path.display(), os_error(.source))]
-    Unix {
-        /// The path of the socket.
-        path: PathBuf,
-        /// The error of the operating system.
-        source: io::Error,
-    },
+    Unix { path: PathBuf, source: io::Error },
 }
 
 /// The read and write halves of a connection.
-pub(crate) type Stream = (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>);
+type Stream = (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>);
 
-/// Connects to an address. For TCP, this takes at most `limit`.
+/// Connects to an address. For TCP, this takes at most `limit`. The addresses of a host are tried in the order of the
+/// resolver, each for an equal share of the remaining time. If all fail, the first error is returned.
 pub(crate) async fn dial(address: &str, limit: Duration) -> Result<Stream, DialError> {
-    match Address::parse(address)? {
-        Address::Tcp(address) => {
-            let stream = dial_tcp(address, limit).await?;
-            // Disable Nagle's algorithm: requests are small, and the client waits for each response.
-            let _ = stream.set_nodelay(true);
-            let (reading, writing) = stream.into_split();
-            Ok((Box::new(reading), Box::new(writing)))
-        }
+    let deadline = Instant::now() + limit;
+    let (host, port) = match Address::parse(address)? {
+        Address::Tcp("") => return Err(DialError::Missing),
+        Address::Tcp(address) => split_host_port(address)?,
         Address::Unix(path) => {
-            dial_unix(path).await.map_err(|source| DialError::Unix { path: path.into(), source })
+            return dial_unix(path).await.map_err(|source| DialError::Unix { path: path.into(), source });
         }
+    };
+    let targets = resolve(host, port, deadline).await?;
+    let mut first_error = None;
+    for (index, target) in targets.iter().enumerate() {
+        let share = deadline.saturating_duration_since(Instant::now()) / (targets.len() - index) as u32;
+        // An empty host means localhost. Errors show the address as given.
+        let address = if host.is_empty() { format!(":{port}") } else { target.to_string() };
+        first_error.get_or_insert(match timeout(share, TcpStream::connect(target)).await {
+            Ok(Ok(stream)) => {
+                // Disable Nagle's algorithm: requests are small, and the client waits for each response.
+                let _ = stream.set_nodelay(true);
+                let (reader, writer) = stream.into_split();
+                return Ok((Box::new(reader), Box::new(writer)));
+            }
+            Ok(Err(source)) => DialError::Connect { address, source },
+            Err(_) => DialError::TimedOut { address },
+        });
     }
+    Err(first_error.unwrap_or_else(|| AddressError::lookup(host, &io::Error::other("no such host")).into()))
 }
 
 #[cfg(unix)]
 async fn dial_unix(path: &Path) -> io::Result<Stream> {
-    let (reading, writing) = tokio::net::UnixStream::connect(path).await?.into_split();
-    Ok((Box::new(reading), Box::new(writing)))
+    let (reader, writer) = tokio::net::UnixStream::connect(path).await?.into_split();
+    Ok((Box::new(reader), Box::new(writer)))
 }
 
 #[cfg(not(unix))]
@@ -79,54 +82,19 @@ async fn dial_unix(_: &Path) -> io::Result<Stream> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Connects to `HOST:PORT` within `limit`.
-///
-/// If the host has several addresses, they are tried in the order of the resolver. Each gets an equal share
-/// of the remaining time. If all fail, the first error is returned.
-async fn dial_tcp(address: &str, limit: Duration) -> Result<TcpStream, DialError> {
-    let deadline = Instant::now() + limit;
-    if address.is_empty() {
-        return Err(DialError::Missing);
-    }
-    let (host, port) = split_host_port(address)?;
-    let targets = resolve(host, port, deadline).await?;
-    let mut first_error = None;
-    for (index, target) in targets.iter().enumerate() {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let share = left / (targets.len() - index) as u32;
-        // An empty host means localhost. Errors show the address as given.
-        let shown = if host.is_empty() { format!(":{port}") } else { target.to_string() };
-        let error = match timeout(share, TcpStream::connect(target)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(source)) => DialError::Connect { address: shown, source },
-            Err(_) => DialError::TimedOut { address: shown },
-        };
-        first_error.get_or_insert(error);
-    }
-    Err(first_error.unwrap_or_else(|| lookup_error(host, "no such host")))
-}
-
-async fn resolve(host: &str, port: u16, deadline: Instant) -> Result<Vec<SocketAddr>, DialError> {
-    if host.is_empty() {
-        return Ok(vec![SocketAddr::from((Ipv4Addr::LOCALHOST, port))]);
-    }
-    if let Some(ip) = host::parse(host).map_err(AddressError::from)? {
+async fn resolve(host: &str, port: u16, deadline: Instant) -> Result<Vec<SocketAddr>, AddressError> {
+    let ip = match if host.is_empty() { Some(Ipv4Addr::LOCALHOST.into()) } else { host::parse(host)? } {
         // Unix systems take the wildcard for this machine. Windows rejects it.
-        let loopback = if ip.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
-        return Ok(vec![SocketAddr::new(
-            if cfg!(windows) && ip.is_unspecified() { loopback } else { ip },
-            port,
-        )]);
-    }
-    match timeout_at(deadline, lookup_host((host, port))).await {
-        Ok(Ok(found)) => Ok(found.collect()),
-        Ok(Err(error)) => Err(AddressError::lookup(host, &error).into()),
-        Err(_) => Err(lookup_error(host, "i/o timeout")),
-    }
-}
-
-fn lookup_error(host: &str, problem: &str) -> DialError {
-    AddressError::Lookup { name: host.into(), problem: problem.into() }.into()
+        Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) if cfg!(windows) => Ipv4Addr::LOCALHOST.into(),
+        Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) if cfg!(windows) => Ipv6Addr::LOCALHOST.into(),
+        Some(ip) => ip,
+        None => {
+            let found = timeout_at(deadline, lookup_host((host, port))).await;
+            let found = found.unwrap_or_else(|_| Err(io::Error::other("i/o timeout")));
+            return found.map(Iterator::collect).map_err(|error| AddressError::lookup(host, &error));
+        }
+    };
+    Ok(vec![SocketAddr::new(ip, port)])
 }
 
 #[cfg(test)]

@@ -3,10 +3,8 @@
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::Reader;
 
-/// Received bytes that have not been taken yet, and the scan position in the first value.
-///
-/// Each byte is scanned once, however small the received pieces are. Memory grows with the bytes received,
-/// not with announced lengths.
+/// Received bytes that have not been taken yet. Each byte is scanned once, however small the received pieces are.
+/// Memory grows with the bytes received, not with announced lengths.
 #[derive(Debug, Default)]
 pub(crate) struct FrameDecoder {
     buffer: Vec<u8>,
@@ -47,15 +45,12 @@ impl FrameDecoder {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Takes the next value and returns its bytes, or `None` until it is complete. See
-    /// [`has_value`](Self::has_value).
+    /// Takes the next value and returns its bytes, or `None` until it is complete.
     pub(crate) fn next_value(&mut self, limit: usize) -> Result<Option<&[u8]>, BadMessage> {
         Ok(if self.has_value(limit)? { Some(self.take_value()) } else { None })
     }
 
-    /// Returns whether the next value is complete.
-    ///
-    /// A value longer than `limit` bytes is rejected as soon as `limit` bytes have arrived, before it is complete.
+    /// Returns whether the next value is complete. A longer one than `limit` bytes is rejected when they have arrived.
     pub(crate) fn has_value(&mut self, limit: usize) -> Result<bool, BadMessage> {
         if self.scanned == self.start {
             self.pending = 1;
@@ -71,9 +66,8 @@ impl FrameDecoder {
 
     /// Takes the scanned bytes. Call it only after [`has_value`](Self::has_value) has returned true.
     pub(crate) fn take_value(&mut self) -> &[u8] {
-        let value = self.start..self.scanned;
-        self.start = self.scanned;
-        &self.buffer[value]
+        let start = std::mem::replace(&mut self.start, self.scanned);
+        &self.buffer[start..self.scanned]
     }
 
     /// Returns the first byte of the next value.
@@ -81,26 +75,19 @@ impl FrameDecoder {
         self.buffer.get(self.start).copied()
     }
 
-    /// Returns whether no bytes are buffered.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.start == self.buffer.len()
-    }
-
     /// Scans up to `end`, or to the end of the first value.
     fn scan(&mut self, end: usize) -> Result<(), Malformed> {
         while self.pending > 0 {
             let mut reader = Reader::new(&self.buffer[self.scanned..end]);
-            // Arrays and maps are scanned element by element, so that a large one is not scanned again from
-            // its start. Any other value is skipped in one step, which takes constant time while the value is
-            // incomplete.
+            // Arrays and maps are scanned element by element, so that a large one is not scanned again from its start.
+            // Any other value is skipped in one step, which takes constant time while the value is incomplete.
             let inside = match reader.rest().first() {
                 Some(0x90..=0x9f | 0xdc | 0xdd) => reader.array()?.unwrap_or(0) as u64,
                 Some(0x80..=0x8f | 0xde | 0xdf) => 2 * reader.map()?.unwrap_or(0) as u64,
                 _ => reader.skip().map(|()| 0)?,
             };
             self.scanned += reader.position();
-            self.pending += inside;
-            self.pending -= 1;
+            self.pending = self.pending - 1 + inside;
         }
         Ok(())
     }

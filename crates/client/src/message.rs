@@ -1,9 +1,6 @@
-//! The messages of the protocol, one struct each.
-//!
-//! A field that HashiCorp's agents may send as nil is an `Option`. `None` is encoded as nil.
+//! The messages of the protocol, one struct each. A field that HashiCorp's agents may send as nil is an `Option`.
 
 use std::net::IpAddr;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use serfdom_proto::swim::Host;
@@ -15,286 +12,204 @@ use crate::value::{Pairs, Text, Value, records};
 records! {
     /// The header of every request.
     RequestHeader {
-        /// The name of the command.
-        command: Text = "Command",
-        /// Sequence number, chosen by the client. Every response and record of the request carries it.
-        seq: u64 = "Seq",
+        command: Text = "Command", "The name of the command.";
+        seq: u64 = "Seq", "Sequence number, chosen by the client. The response and all records carry it.";
     }
 
     /// The header of every response and of every record of a stream.
     ResponseHeader {
-        /// Sequence number of the request that this message belongs to.
-        seq: u64 = "Seq",
-        /// The error message; empty on success.
-        error: Text = "Error",
+        seq: u64 = "Seq", "Sequence number of the request that this message belongs to.";
+        error: Text = "Error", "The error message; empty on success.";
     }
 
     /// `handshake`: the first request on a connection.
     HandshakeRequest {
-        /// Protocol version. Only 1 exists.
-        version: i32 = "Version",
+        version: i32 = "Version", "Protocol version. Only 1 exists.";
     }
 
     /// `auth`: authenticates with the agent's `rpc_auth` token.
     AuthRequest {
-        /// The token.
-        auth_key: Text = "AuthKey",
+        auth_key: Text = "AuthKey", "The token.";
     }
 
     /// `event`: fires a user event.
     EventRequest {
-        /// The name of the event.
-        name: Text = "Name",
-        /// Its payload.
-        payload: Option<Vec<u8>> = "Payload",
-        /// Whether receivers may coalesce the event: only the latest of several events with the same name is delivered.
-        coalesce: bool = "Coalesce",
+        name: Text = "Name", "The name of the event.";
+        payload: Option<Vec<u8>> = "Payload", "Its payload.";
+        coalesce: bool = "Coalesce", "Whether receivers may deliver only the latest event of this name.";
     }
 
     /// `force-leave`: moves a failed member to the state `left`.
     ForceLeaveRequest {
-        /// The name of the member.
-        node: Text = "Node",
-        /// Whether to remove the member from the member list as well.
-        prune: bool = "Prune",
+        node: Text = "Node", "The name of the member.";
+        prune: bool = "Prune", "Whether to remove the member from the member list as well.";
     }
 
     /// `join`: joins the agent to a cluster through other nodes.
     JoinRequest {
-        /// Addresses of nodes to contact.
-        existing: Option<Vec<Text>> = "Existing",
-        /// Whether to deliver user events from before the join.
-        replay: bool = "Replay",
+        existing: Option<Vec<Text>> = "Existing", "Addresses of nodes to contact.";
+        replay: bool = "Replay", "Whether to deliver user events from before the join.";
     }
 
     /// The response to `join`. It is also sent after an error.
     JoinResponse {
-        /// Number of nodes contacted successfully.
-        num: i32 = "Num",
+        num: i32 = "Num", "Number of nodes contacted successfully.";
     }
 
     /// `members-filtered`: lists the members that match all given regular expressions.
-    ///
     /// Each expression is wrapped in `^` and `$` as text, so `a|b` becomes `^a|b$`.
     MembersFilteredRequest {
-        /// Regular expressions for tag values, by tag name. A missing tag has an empty value.
-        tags: Option<Pairs<Text>> = "Tags",
-        /// Regular expression for the status; empty matches any status.
-        status: Text = "Status",
-        /// Regular expression for the name; empty matches any name.
-        name: Text = "Name",
+        tags: Option<Pairs<Text>> = "Tags", "Regular expressions by tag name. A missing tag has an empty value.";
+        status: Text = "Status", "Regular expression for the status; empty matches any status.";
+        name: Text = "Name", "Regular expression for the name; empty matches any name.";
     }
 
     /// The response to `members` and `members-filtered`.
     MembersResponse {
-        /// The members, in unspecified order.
-        members: Vec<Member> = "Members",
+        members: Vec<Member> = "Members", "The members, in unspecified order.";
     }
 
     /// The body of `doctor`.
     DoctorRequest {
-        /// The gossip address or the member to examine. Empty: the members.
-        address: Text = "Address",
+        address: Text = "Address", "The gossip address or the member to examine. Empty: the members.";
     }
 
     /// The response to `doctor`.
     DoctorResponse {
-        /// Number of peers that were probed.
-        examined: u64 = "Examined",
-        /// The faults. Empty if all is well.
-        findings: Vec<Finding> = "Findings",
-        /// Number of peers that were not probed, because there are too many.
-        skipped: u64 = "Skipped",
+        examined: u64 = "Examined", "Number of peers that were probed.";
+        findings: Vec<Finding> = "Findings", "The faults. Empty if all is well.";
+        skipped: u64 = "Skipped", "Number of peers that were not probed, because there are too many.";
     }
 
     /// A fault that `doctor` has found.
     Finding {
-        /// The address of the affected node.
-        address: Text = "Address",
-        /// The kind of fault, such as `udp-blocked`.
-        code: Text = "Code",
-        /// The name of the affected node. Empty if it is unknown.
-        node: Text = "Node",
-        /// What is wrong, as a sentence about that node.
-        problem: Text = "Problem",
-        /// What the operator can do.
-        remedy: Text = "Remedy",
+        address: Text = "Address", "The address of the affected node.";
+        code: Text = "Code", "The kind of fault, such as `udp-blocked`.";
+        node: Text = "Node", "The name of the affected node. Empty if it is unknown.";
+        problem: Text = "Problem", "What is wrong, as a sentence about that node.";
+        remedy: Text = "Remedy", "What the operator can do.";
     }
 
     /// A member of the cluster, as the agent sees it.
     Member {
-        /// The name of the member.
-        name: Text = "Name",
-        /// IP address in network byte order, 4 or 16 bytes; see [`Member::ip`].
-        addr: Option<Vec<u8>> = "Addr",
-        /// Gossip port.
-        port: u16 = "Port",
-        /// Tags of the member.
-        tags: Pairs<Text> = "Tags",
-        /// `none`, `alive`, `leaving`, `left` or `failed`.
-        status: Text = "Status",
-        /// Lowest gossip protocol version that the member supports.
-        protocol_min: u8 = "ProtocolMin",
-        /// Highest gossip protocol version that the member supports.
-        protocol_max: u8 = "ProtocolMax",
-        /// Gossip protocol version in use.
-        protocol_cur: u8 = "ProtocolCur",
-        /// Lowest Serf protocol version that the member supports.
-        delegate_min: u8 = "DelegateMin",
-        /// Highest Serf protocol version that the member supports.
-        delegate_max: u8 = "DelegateMax",
-        /// Serf protocol version in use.
-        delegate_cur: u8 = "DelegateCur",
+        name: Text = "Name", "The name of the member.";
+        addr: Option<Vec<u8>> = "Addr", "IP address in network byte order, 4 or 16 bytes; see [`Member::ip`].";
+        port: u16 = "Port", "Gossip port.";
+        tags: Pairs<Text> = "Tags", "Tags of the member.";
+        status: Text = "Status", "`none`, `alive`, `leaving`, `left` or `failed`.";
+        protocol_min: u8 = "ProtocolMin", "Lowest gossip protocol version that the member supports.";
+        protocol_max: u8 = "ProtocolMax", "Highest gossip protocol version that the member supports.";
+        protocol_cur: u8 = "ProtocolCur", "Gossip protocol version in use.";
+        delegate_min: u8 = "DelegateMin", "Lowest Serf protocol version that the member supports.";
+        delegate_max: u8 = "DelegateMax", "Highest Serf protocol version that the member supports.";
+        delegate_cur: u8 = "DelegateCur", "Serf protocol version in use.";
     }
 
     /// `tags`: changes the tags of the agent's node. A tag that is both set and deleted ends up set.
     TagsRequest {
-        /// Tags to set.
-        tags: Option<Pairs<Text>> = "Tags",
-        /// Names of tags to delete.
-        delete_tags: Option<Vec<Text>> = "DeleteTags",
+        tags: Option<Pairs<Text>> = "Tags", "Tags to set.";
+        delete_tags: Option<Vec<Text>> = "DeleteTags", "Names of tags to delete.";
     }
 
     /// `get-coordinate`: returns the network coordinate of a member.
     GetCoordinateRequest {
-        /// The name of the member.
-        node: Text = "Node",
+        node: Text = "Node", "The name of the member.";
     }
 
     /// The response to `get-coordinate`.
     GetCoordinateResponse {
-        /// The coordinate; all zero if `ok` is false.
-        coord: Coordinate = "Coord",
-        /// Whether the agent has a coordinate for the member.
-        ok: bool = "Ok",
+        coord: Coordinate = "Coord", "The coordinate; all zero if `ok` is false.";
+        ok: bool = "Ok", "Whether the agent has a coordinate for the member.";
     }
 
     /// A Vivaldi network coordinate.
     Coordinate {
-        /// Position in seconds along each axis.
-        vec: Option<Vec<f64>> = "Vec",
-        /// Confidence in the position, without a unit. Lower is better.
-        error: f64 = "Error",
-        /// Offset in seconds that is added to estimated distances, from recent measurements.
-        adjustment: f64 = "Adjustment",
-        /// Distance in seconds from the node to the shared coordinate space, for example its access link.
-        height: f64 = "Height",
+        vec: Option<Vec<f64>> = "Vec", "Position in seconds along each axis.";
+        error: f64 = "Error", "Confidence in the position, without a unit. Lower is better.";
+        adjustment: f64 = "Adjustment", "Seconds that are added to estimated distances, from recent measurements.";
+        height: f64 = "Height", "Seconds from the node to the shared coordinate space, such as its access link.";
     }
 
     /// The request body of `install-key`, `use-key` and `remove-key`.
     KeyRequest {
-        /// The key in base64.
-        key: Text = "Key",
+        key: Text = "Key", "The key in base64.";
     }
 
     /// The response to the four key commands. It is also sent after an error.
     KeyResponse {
-        /// For `list-keys`: the number of members that have each key, by key in base64. Otherwise nil.
-        keys: Option<Pairs<i64>> = "Keys",
-        /// Messages from members, mostly errors, by member name.
-        messages: Option<Pairs<Text>> = "Messages",
-        /// Number of members that reported an error.
-        num_err: i64 = "NumErr",
-        /// Number of members that the request was sent to.
-        num_nodes: i64 = "NumNodes",
-        /// Number of members that responded.
-        num_resp: i64 = "NumResp",
+        keys: Option<Pairs<i64>> = "Keys", "Only for `list-keys`: the number of members that have each key in base64.";
+        messages: Option<Pairs<Text>> = "Messages", "Messages from members, mostly errors, by member name.";
+        num_err: i64 = "NumErr", "Number of members that reported an error.";
+        num_nodes: i64 = "NumNodes", "Number of members that the request was sent to.";
+        num_resp: i64 = "NumResp", "Number of members that responded.";
     }
 
     /// `stream`: subscribes to events.
     StreamRequest {
-        /// Event filters, separated by commas; empty for all events.
-        kind: Text = "Type",
+        kind: Text = "Type", "Event filters, separated by commas; empty for all events.";
     }
 
     /// An event stream record: members joined, left, failed, were updated or were reaped.
     MemberEventRecord {
-        /// `member-join`, `member-leave`, `member-failed`, `member-update` or `member-reap`.
-        event: Text = "Event",
-        /// The affected members, at least one.
-        members: Vec<Member> = "Members",
+        event: Text = "Event", "`member-join`, `member-leave`, `member-failed`, `member-update` or `member-reap`.";
+        members: Vec<Member> = "Members", "The affected members, at least one.";
     }
 
     /// An event stream record: a user event.
     UserEventRecord {
-        /// `user`.
-        event: Text = "Event",
-        /// Lamport time of the event.
-        ltime: u64 = "LTime",
-        /// Name of the event.
-        name: Text = "Name",
-        /// Payload of the event.
-        payload: Option<Vec<u8>> = "Payload",
-        /// Whether receivers may coalesce the event.
-        coalesce: bool = "Coalesce",
+        event: Text = "Event", "`user`.";
+        ltime: u64 = "LTime", "Lamport time of the event.";
+        name: Text = "Name", "Name of the event.";
+        payload: Option<Vec<u8>> = "Payload", "Payload of the event.";
+        coalesce: bool = "Coalesce", "Whether receivers may coalesce the event.";
     }
 
     /// An event stream record: a query that the client may respond to.
     QueryEventRecord {
-        /// `query`.
-        event: Text = "Event",
-        /// Identifies the query in a `respond` request. Valid only on this connection.
-        id: u64 = "ID",
-        /// Lamport time of the query.
-        ltime: u64 = "LTime",
-        /// Name of the query.
-        name: Text = "Name",
-        /// Payload of the query.
-        payload: Option<Vec<u8>> = "Payload",
+        event: Text = "Event", "`query`.";
+        id: u64 = "ID", "Identifies the query in a `respond` request. Valid only on this connection.";
+        ltime: u64 = "LTime", "Lamport time of the query.";
+        name: Text = "Name", "Name of the query.";
+        payload: Option<Vec<u8>> = "Payload", "Payload of the query.";
     }
 
     /// `monitor`: subscribes to the agent's log.
     MonitorRequest {
-        /// Lowest log level to send.
-        log_level: Text = "LogLevel",
+        log_level: Text = "LogLevel", "Lowest log level to send.";
     }
 
     /// A record of a `monitor` stream.
     LogRecord {
-        /// One log entry without its newline.
-        log: Text = "Log",
+        log: Text = "Log", "One log entry without its newline.";
     }
 
     /// `query`: sends a query to the cluster and streams the responses.
     QueryRequest {
-        /// Names of the nodes that should respond; nil for all.
-        filter_nodes: Option<Vec<Text>> = "FilterNodes",
-        /// Regular expressions for tag values, by tag name. They are not anchored.
-        filter_tags: Option<Pairs<Text>> = "FilterTags",
-        /// Whether nodes should acknowledge the query.
-        request_ack: bool = "RequestAck",
-        /// Number of other nodes that relay each response.
-        relay_factor: u8 = "RelayFactor",
-        /// Timeout in nanoseconds; 0 selects the agent's default.
-        timeout: i64 = "Timeout",
-        /// Name of the query.
-        name: Text = "Name",
-        /// Payload of the query.
-        payload: Option<Vec<u8>> = "Payload",
+        filter_nodes: Option<Vec<Text>> = "FilterNodes", "Names of the nodes that should respond; nil for all.";
+        filter_tags: Option<Pairs<Text>> = "FilterTags", "Regular expressions by tag name. They are not anchored.";
+        request_ack: bool = "RequestAck", "Whether nodes should acknowledge the query.";
+        relay_factor: u8 = "RelayFactor", "Number of other nodes that relay each response.";
+        timeout: i64 = "Timeout", "Timeout in nanoseconds; 0 selects the agent's default.";
+        name: Text = "Name", "Name of the query.";
+        payload: Option<Vec<u8>> = "Payload", "Payload of the query.";
     }
 
     /// A record of a `query` stream.
     QueryRecord {
-        /// `ack`, `response`, or `done` for the last record.
-        kind: Text = "Type",
-        /// Name of the responding node; empty for `done`.
-        from: Text = "From",
-        /// Payload of the response.
-        payload: Option<Vec<u8>> = "Payload",
+        kind: Text = "Type", "`ack`, `response`, or `done` for the last record.";
+        from: Text = "From", "Name of the responding node; empty for `done`.";
+        payload: Option<Vec<u8>> = "Payload", "Payload of the response.";
     }
 
     /// `respond`: responds to a query received as a [`QueryEventRecord`].
     RespondRequest {
-        /// The `id` of the [`QueryEventRecord`].
-        id: u64 = "ID",
-        /// Payload of the response.
-        payload: Option<Vec<u8>> = "Payload",
+        id: u64 = "ID", "The `id` of the [`QueryEventRecord`].";
+        payload: Option<Vec<u8>> = "Payload", "Payload of the response.";
     }
 
     /// `stop`: ends a `stream` or `monitor` subscription.
     StopRequest {
-        /// The `seq` of the request that opened the subscription.
-        stop: u64 = "Stop",
+        stop: u64 = "Stop", "The `seq` of the request that opened the subscription.";
     }
 }
 
@@ -302,9 +217,7 @@ records! {
 pub type StatsResponse = Pairs<Pairs<Text>>;
 
 impl Member {
-    /// Returns the IP address. An IPv4-mapped IPv6 address is returned as IPv4.
-    ///
-    /// `None` if `addr` has neither 4 nor 16 bytes.
+    /// Returns the IP address, or IPv4 for an IPv4-mapped one. `None` if `addr` has neither 4 nor 16 bytes.
     pub fn ip(&self) -> Option<IpAddr> {
         Host::from_bytes(self.addr.as_deref()?).ip()
     }
@@ -312,7 +225,6 @@ impl Member {
 
 impl Coordinate {
     /// Returns the estimated round trip time between two nodes, truncated to whole nanoseconds.
-    ///
     /// `None` if the coordinates differ in their number of dimensions, or the result is not a valid duration.
     pub fn distance_to(&self, other: &Self) -> Option<Duration> {
         let (ours, theirs) = (self.vec.as_deref().unwrap_or(&[]), other.vec.as_deref().unwrap_or(&[]));
@@ -320,12 +232,10 @@ impl Coordinate {
             return None;
         }
         let squares = ours.iter().zip(theirs).map(|(a, b)| (a - b) * (a - b));
-        // Sum up from zero, in this order, as all implementations do: the result is then identical to the
-        // last bit.
+        // All implementations sum up from zero in this order, so their results are identical to the last bit.
         let plain = squares.fold(0.0, |sum, square| sum + square).sqrt() + self.height + other.height;
         let adjusted = plain + self.adjustment + other.adjustment;
-        let seconds = if adjusted > 0.0 { adjusted } else { plain };
-        let nanos = seconds * 1e9;
+        let nanos = if adjusted > 0.0 { adjusted } else { plain } * 1e9;
         (0.0..u64::MAX as f64).contains(&nanos).then(|| Duration::from_nanos(nanos as u64))
     }
 }
@@ -344,13 +254,9 @@ pub enum EventRecord {
 /// The field `Event` selects the variant. It may come last, so it is read ahead.
 impl Value for EventRecord {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let mut event = Text::default();
-        let mut peek = *reader;
-        peek.record(&["Event"], |reader, _| {
-            event = Value::decode(reader)?;
-            Ok(())
-        })?;
-        Ok(match event.as_bytes() {
+        let (mut peek, mut event) = (*reader, &[][..]);
+        peek.record(&["Event"], |reader, _| reader.str().map(|name| event = name))?;
+        Ok(match event {
             b"user" => Self::User(Value::decode(reader)?),
             b"query" => Self::Query(Value::decode(reader)?),
             _ => Self::Members(Value::decode(reader)?),

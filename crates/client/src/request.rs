@@ -3,12 +3,8 @@
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::{Dialect, Reader, Writer};
 
-use crate::message::{
-    AuthRequest, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest, HandshakeRequest,
-    JoinRequest, KeyRequest, MembersFilteredRequest, MonitorRequest, QueryRequest, RequestHeader,
-    RespondRequest, ResponseHeader, StopRequest, StreamRequest, TagsRequest,
-};
-use crate::value::{Text, Value};
+use crate::message::*;
+use crate::{Text, Value};
 
 /// What follows the header of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,19 +18,19 @@ pub enum ResponseBody {
 }
 
 /// Defines [`Command`] and [`Request`]. Each row has the command, the type of the request body if there is one,
-/// the name in a request header, and what follows the header of the response.
+/// the name in a request header, what follows the header of the response, and the documentation.
 macro_rules! commands {
-    ($($(#[$about:meta])* $command:ident $(($body:ident))? = $name:literal, $response:ident;)*) => {
+    ($($command:ident $(($body:ident))? = $name:literal, $response:ident, $doc:literal;)*) => {
         /// A command of the protocol.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Command {
-            $($(#[$about])* $command,)*
+            $(#[doc = $doc] $command,)*
         }
 
         /// A request to the agent.
         #[derive(Debug, Clone, PartialEq)]
         pub enum Request {
-            $($(#[$about])* $command $(($body))?,)*
+            $(#[doc = $doc] $command $(($body))?,)*
         }
 
         impl Command {
@@ -50,7 +46,7 @@ macro_rules! commands {
 
             /// Returns whether a request with this command has a body after its header.
             pub const fn has_body(self) -> bool {
-                match self { $(Self::$command => commands!(@has_body $($body)?),)* }
+                match self { $(Self::$command => !stringify!($($body)?).is_empty(),)* }
             }
 
             /// Returns what follows the header of the response.
@@ -76,53 +72,30 @@ macro_rules! commands {
             }
         }
     };
-    (@has_body) => { false };
-    (@has_body $body:ident) => { true };
 }
 
 commands! {
-    /// Opens the connection and sends the protocol version.
-    Handshake(HandshakeRequest) = "handshake", Nothing;
-    /// Authenticates with the agent's token.
-    Auth(AuthRequest) = "auth", Nothing;
-    /// Fires a user event.
-    Event(EventRequest) = "event", Nothing;
-    /// Moves a failed member to the state `left`.
-    ForceLeave(ForceLeaveRequest) = "force-leave", Nothing;
-    /// Joins a cluster through other nodes.
-    Join(JoinRequest) = "join", Body;
-    /// Lists all members.
-    Members = "members", Body;
-    /// Lists the members that match a filter.
-    MembersFiltered(MembersFilteredRequest) = "members-filtered", Body;
-    /// Changes the tags of the agent's node.
-    Tags(TagsRequest) = "tags", Nothing;
-    /// Subscribes to events.
-    Stream(StreamRequest) = "stream", Records;
-    /// Subscribes to log lines.
-    Monitor(MonitorRequest) = "monitor", Records;
-    /// Ends a subscription.
-    Stop(StopRequest) = "stop", Nothing;
-    /// Makes the agent leave the cluster and exit.
-    Leave = "leave", Nothing;
-    /// Sends a query to the cluster.
-    Query(QueryRequest) = "query", Records;
-    /// Responds to a query received as an event.
-    Respond(RespondRequest) = "respond", Nothing;
-    /// Adds an encryption key to the keyring of every member.
-    InstallKey(KeyRequest) = "install-key", Body;
-    /// Makes an installed key the primary key of every member.
-    UseKey(KeyRequest) = "use-key", Body;
-    /// Removes a key from the keyring of every member.
-    RemoveKey(KeyRequest) = "remove-key", Body;
-    /// Lists the keys that members have.
-    ListKeys = "list-keys", Body;
-    /// Returns statistics of the agent.
-    Stats = "stats", Body;
-    /// Returns the network coordinate of a member.
-    GetCoordinate(GetCoordinateRequest) = "get-coordinate", Body;
-    /// Probes peers for faults. HashiCorp's agent does not have this command.
-    Doctor(DoctorRequest) = "doctor", Body;
+    Handshake(HandshakeRequest) = "handshake", Nothing, "Opens the connection and sends the protocol version.";
+    Auth(AuthRequest) = "auth", Nothing, "Authenticates with the agent's token.";
+    Event(EventRequest) = "event", Nothing, "Fires a user event.";
+    ForceLeave(ForceLeaveRequest) = "force-leave", Nothing, "Moves a failed member to the state `left`.";
+    Join(JoinRequest) = "join", Body, "Joins a cluster through other nodes.";
+    Members = "members", Body, "Lists all members.";
+    MembersFiltered(MembersFilteredRequest) = "members-filtered", Body, "Lists the members that match a filter.";
+    Tags(TagsRequest) = "tags", Nothing, "Changes the tags of the agent's node.";
+    Stream(StreamRequest) = "stream", Records, "Subscribes to events.";
+    Monitor(MonitorRequest) = "monitor", Records, "Subscribes to log lines.";
+    Stop(StopRequest) = "stop", Nothing, "Ends a subscription.";
+    Leave = "leave", Nothing, "Makes the agent leave the cluster and exit.";
+    Query(QueryRequest) = "query", Records, "Sends a query to the cluster.";
+    Respond(RespondRequest) = "respond", Nothing, "Responds to a query received as an event.";
+    InstallKey(KeyRequest) = "install-key", Body, "Adds a key to the keyring of every member.";
+    UseKey(KeyRequest) = "use-key", Body, "Makes an installed key the primary key of every member.";
+    RemoveKey(KeyRequest) = "remove-key", Body, "Removes a key from the keyring of every member.";
+    ListKeys = "list-keys", Body, "Lists the keys that members have.";
+    Stats = "stats", Body, "Returns statistics of the agent.";
+    GetCoordinate(GetCoordinateRequest) = "get-coordinate", Body, "Returns the coordinate of a member.";
+    Doctor(DoctorRequest) = "doctor", Body, "Probes peers for faults. HashiCorp's agent does not have it.";
 }
 
 impl Request {
@@ -138,15 +111,16 @@ impl Request {
 
 /// Encodes a response without a body. An empty `error` means success.
 pub fn reply(seq: u64, error: impl Into<Text>) -> Vec<u8> {
-    let mut out = Vec::new();
-    ResponseHeader { seq, error: error.into() }.encode(&mut Writer::new(&mut out, Dialect::Rpc));
-    out
+    reply_with(seq, error, &())
 }
 
 /// Encodes a response with a body. An empty `error` means success.
 pub fn reply_with(seq: u64, error: impl Into<Text>, body: &impl Value) -> Vec<u8> {
-    let mut out = reply(seq, error);
-    body.encode(&mut Writer::new(&mut out, Dialect::Rpc));
+    // Most responses fit, so that the buffer does not grow.
+    let mut out = Vec::with_capacity(64);
+    let mut writer = Writer::new(&mut out, Dialect::Rpc);
+    ResponseHeader { seq, error: error.into() }.encode(&mut writer);
+    body.encode(&mut writer);
     out
 }
 
@@ -168,7 +142,7 @@ mod tests {
 
     #[test]
     fn failed_join_response_has_body() {
-        let bytes = reply_with(8, "no", &crate::message::JoinResponse { num: 0 });
+        let bytes = reply_with(8, "no", &JoinResponse { num: 0 });
         assert_eq!(bytes, b"\x82\xa5Error\xa2no\xa3Seq\x08\x81\xa3Num\x00");
     }
 }

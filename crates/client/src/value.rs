@@ -1,9 +1,8 @@
-//! The [`Value`] trait, which encodes and decodes one MessagePack value, its implementations for field types,
-//! and the macro that defines the message structs.
+//! The [`Value`] trait, its implementations for field types, and the macro that defines the message structs.
 
 use std::fmt;
-use std::ops::Deref;
 
+use derive_more::{AsRef, Deref, IntoIterator};
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::{Reader, Writer};
 
@@ -12,21 +11,18 @@ use serfdom_proto::wire::msgpack::{Reader, Writer};
 /// Decoding accepts what HashiCorp's agents accept: fields in any order, unknown fields (skipped), missing
 /// fields (zero), and structs encoded as arrays. Encoding yields the same bytes as HashiCorp's agents.
 pub trait Value: Sized {
-    /// Reads one value and advances the reader past it.
-    ///
-    /// # Errors
-    /// The input is truncated or has the wrong type. Do not use the reader after an error.
+    /// Reads one value. Fails if the input is truncated or has the wrong type; do not use the reader then.
     fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
 
     /// Appends the value.
     fn encode(&self, writer: &mut Writer<'_>);
 }
 
-/// A string of the protocol: usually UTF-8, but any bytes are kept as received.
-///
-/// Agents copy node names, tags and log lines without validating them. `Display` replaces invalid UTF-8 with
-/// U+FFFD; use [`as_bytes`](Self::as_bytes) for the exact bytes.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// A string of the protocol: usually UTF-8, but agents copy names, tags and log lines without validating them.
+/// `Display` replaces each invalid byte with U+FFFD, as Go does. [`as_bytes`](Self::as_bytes) has the exact bytes.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, AsRef, derive_more::Debug)]
+#[as_ref([u8])]
+#[debug("{:?}", String::from_utf8_lossy(_0))]
 pub struct Text(Vec<u8>);
 
 impl Text {
@@ -41,16 +37,9 @@ impl Text {
     }
 }
 
-/// Converts strings and bytes.
 impl<T: Into<Vec<u8>>> From<T> for Text {
     fn from(text: T) -> Self {
         Self(text.into())
-    }
-}
-
-impl AsRef<[u8]> for Text {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
     }
 }
 
@@ -60,7 +49,6 @@ impl PartialEq<&str> for Text {
     }
 }
 
-/// Each invalid byte becomes one U+FFFD, as in Go.
 impl fmt::Display for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = String::with_capacity(self.0.len());
@@ -72,32 +60,16 @@ impl fmt::Display for Text {
     }
 }
 
-impl fmt::Debug for Text {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&String::from_utf8_lossy(&self.0), f)
-    }
-}
-
-/// A map with string keys that keeps the order of its pairs.
-///
-/// The order has no meaning: HashiCorp's agents send maps in random order. It is kept so that a decoded
-/// message encodes to the same bytes. Duplicate keys are kept too; [`get`](Self::get) returns the value of
-/// the last one, as in Go.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// A map with string keys. It keeps order and duplicates, so that a decoded message encodes to the same bytes. The
+/// order has no meaning: HashiCorp's agents send maps in random order.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deref, IntoIterator)]
+#[into_iterator(ref)]
 pub struct Pairs<V>(Vec<(Text, V)>);
 
 impl<V> Pairs<V> {
-    /// Returns the value of `key`.
+    /// Returns the value of `key`. Of duplicates, the last one counts, as in Go.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<&V> {
         self.0.iter().rev().find(|(name, _)| name.as_bytes() == key.as_ref()).map(|(_, value)| value)
-    }
-}
-
-impl<V> Deref for Pairs<V> {
-    type Target = [(Text, V)];
-
-    fn deref(&self) -> &Self::Target {
-        &self.0
     }
 }
 
@@ -107,69 +79,54 @@ impl<K: Into<Text>, V, U: Into<V>> FromIterator<(K, U)> for Pairs<V> {
     }
 }
 
-impl<'a, V> IntoIterator for &'a Pairs<V> {
-    type Item = &'a (Text, V);
-    type IntoIter = std::slice::Iter<'a, (Text, V)>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.0.iter()
-    }
-}
-
-impl Value for Text {
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        reader.str().map(Self::from)
-    }
-
-    fn encode(&self, writer: &mut Writer<'_>) {
-        writer.str(&self.0);
-    }
-}
-
-/// A byte string. A field that may be nil is an `Option<Vec<u8>>`.
-impl Value for Vec<u8> {
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(reader.bytes()?.unwrap_or_default().into_owned())
-    }
-
-    fn encode(&self, writer: &mut Writer<'_>) {
-        writer.bytes(self);
-    }
-}
-
-/// Implements `Value` for numbers and booleans. Each row has the methods that read and write the type.
-macro_rules! scalars {
-    ($($type:ty: $read:ident, $write:ident;)*) => {$(
+/// Implements [`Value`]. Each row has a type, the expression that reads it and the expression that writes it.
+macro_rules! values {
+    (|$reader:ident, $writer:ident, $value:ident| $($type:ty: $read:expr, $write:expr;)*) => {$(
+        #[allow(unused_variables)]
         impl Value for $type {
-            fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-                reader.$read()
+            fn decode($reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+                $read
             }
 
-            fn encode(&self, writer: &mut Writer<'_>) {
-                writer.$write((*self).into());
+            fn encode(&self, $writer: &mut Writer<'_>) {
+                let $value = self;
+                $write
             }
         }
     )*};
 }
 
-scalars! {
-    bool: bool, bool;
-    u8: uint, uint;
-    u16: uint, uint;
-    u64: uint, uint;
-    i64: i64, int;
-    f64: f64, f64;
+values! { |reader, writer, value|
+    // The body of a message that has none.
+    (): Ok(()), ();
+    bool: reader.bool(), writer.bool(*value);
+    u8: reader.uint(), writer.uint((*value).into());
+    u16: reader.uint(), writer.uint((*value).into());
+    u64: reader.uint(), writer.uint(*value);
+    i32: reader.i64().and_then(narrow), writer.int((*value).into());
+    i64: reader.i64(), writer.int(*value);
+    f64: reader.f64(), writer.f64(*value);
+    Text: reader.str().map(Self::from), writer.str(&value.0);
+    // A byte string, unlike the other vectors. That is why there is no generic implementation for `Vec`.
+    Vec<u8>: Ok(reader.bytes()?.unwrap_or_default().into_owned()), writer.bytes(value);
+    Vec<f64>: decode_array(reader), encode_array(value, writer);
+    Vec<Text>: decode_array(reader), encode_array(value, writer);
+    Vec<crate::message::Member>: decode_array(reader), encode_array(value, writer);
+    Vec<crate::message::Finding>: decode_array(reader), encode_array(value, writer);
 }
 
-impl Value for i32 {
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let wide = reader.i64()?;
-        Self::try_from(wide).map_err(|_| Malformed::OutOfRange(wide.unsigned_abs()))
-    }
+fn narrow(wide: i64) -> Result<i32, Malformed> {
+    wide.try_into().map_err(|_| Malformed::OutOfRange(wide.unsigned_abs()))
+}
 
-    fn encode(&self, writer: &mut Writer<'_>) {
-        writer.int(i64::from(*self));
-    }
+/// Collecting results allocates as the values arrive, and not by the announced length, which is not trustworthy.
+fn decode_array<V: Value>(reader: &mut Reader<'_>) -> Result<Vec<V>, Malformed> {
+    (0..reader.array()?.unwrap_or(0)).map(|_| V::decode(reader)).collect()
+}
+
+fn encode_array(values: &[impl Value], writer: &mut Writer<'_>) {
+    writer.array(values.len());
+    values.iter().for_each(|value| value.encode(writer));
 }
 
 /// `None` is encoded as nil. HashiCorp's agents write nil and empty values differently, but read both as empty.
@@ -188,12 +145,7 @@ impl<T: Value> Value for Option<T> {
 
 impl<V: Value> Value for Pairs<V> {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        // Allocate as pairs arrive: the announced length is not trustworthy.
-        let mut pairs = Vec::new();
-        for _ in 0..reader.map()?.unwrap_or(0) {
-            pairs.push((Text::decode(reader)?, V::decode(reader)?));
-        }
-        Ok(Self(pairs))
+        (0..reader.map()?.unwrap_or(0)).map(|_| Ok((Text::decode(reader)?, V::decode(reader)?))).collect()
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {
@@ -205,68 +157,34 @@ impl<V: Value> Value for Pairs<V> {
     }
 }
 
-/// Implements `Value` for `Vec` of each type, as an array. A generic impl would conflict with `Vec<u8>`,
-/// which is a byte string.
-macro_rules! lists {
-    ($($type:ty),*) => {$(
-        impl Value for Vec<$type> {
-            fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-                let mut list = Self::new();
-                for _ in 0..reader.array()?.unwrap_or(0) {
-                    list.push(Value::decode(reader)?);
-                }
-                Ok(list)
-            }
-
-            fn encode(&self, writer: &mut Writer<'_>) {
-                writer.array(self.len());
-                for value in self {
-                    value.encode(writer);
-                }
-            }
-        }
-    )*};
-}
-
-lists!(Text, f64, crate::message::Member, crate::message::Finding);
-
-/// Defines message structs. Fields are listed in the order of the array encoding, each with its name on the wire.
+/// Defines message structs. Each field has a row, in the order of the array encoding: its name, its type, its name on
+/// the wire and its documentation.
 macro_rules! records {
-    ($($(#[$about:meta])* $name:ident { $($(#[$note:meta])* $field:ident: $type:ty = $key:literal,)* })*) => {$(
+    ($($(#[$about:meta])* $name:ident { $($field:ident: $type:ty = $key:literal, $doc:literal;)* })*) => {$(
         $(#[$about])*
         #[derive(Debug, Clone, Default, PartialEq)]
         pub struct $name {
-            $($(#[$note])* pub $field: $type,)*
-        }
-
-        impl $name {
-            const FIELDS: [&'static str; [$($key),*].len()] = [$($key),*];
+            $(#[doc = $doc] pub $field: $type,)*
         }
 
         impl Value for $name {
             fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-                let mut record = Self::default();
-                reader.record(&Self::FIELDS, |reader, index| {
-                    match Self::FIELDS[index] {
-                        $($key => record.$field = Value::decode(reader)?,)*
-                        _ => unreachable!("every field has a match arm"),
-                    }
-                    Ok(())
+                let (mut record, keys) = (Self::default(), [$($key),*]);
+                reader.record(&keys, |reader, index| match keys[index] {
+                    $($key => Value::decode(reader).map(|value| record.$field = value),)*
+                    _ => unreachable!("every field has a match arm"),
                 })?;
                 Ok(record)
             }
 
             fn encode(&self, writer: &mut Writer<'_>) {
-                static ORDER: LazyLock<[usize; $name::FIELDS.len()]> =
-                    LazyLock::new(|| $crate::value::ascending(&$name::FIELDS));
-                writer.map(ORDER.len());
-                for index in *ORDER {
-                    let key = Self::FIELDS[index];
+                let mut keys = [$($key),*];
+                // Go writes the fields in this order.
+                keys.sort_unstable();
+                writer.map(keys.len());
+                for key in keys {
                     writer.key(key);
-                    match key {
-                        $($key => self.$field.encode(writer),)*
-                        _ => unreachable!("every field has a match arm"),
-                    }
+                    $(if key == $key { self.$field.encode(writer) })*
                 }
             }
         }
@@ -274,13 +192,6 @@ macro_rules! records {
 }
 
 pub(crate) use records;
-
-/// Returns the indices of `names` in ascending byte order of the names. Go writes struct fields in this order.
-pub(crate) fn ascending<const N: usize>(names: &[&str; N]) -> [usize; N] {
-    let mut order = std::array::from_fn(|index| index);
-    order.sort_by_key(|&index| names[index]);
-    order
-}
 
 #[cfg(test)]
 mod tests {
@@ -293,8 +204,16 @@ mod tests {
     }
 
     #[test]
+    fn announced_length_is_not_allocated() {
+        assert_eq!(decode::<Vec<Text>>(b"\xdd\xff\xff\xff\xff\xa1a"), Err(Malformed::Truncated));
+        assert_eq!(decode::<Pairs<Text>>(b"\xdf\xff\xff\xff\xff\xa1a"), Err(Malformed::Truncated));
+    }
+
+    #[test]
     fn fields_are_written_in_byte_order() {
-        assert_eq!(ascending(&["Version", "Name", "NameX", "Addr", "a"]), [3, 1, 2, 0, 4]);
+        let mut out = vec![];
+        crate::message::ResponseHeader::default().encode(&mut Writer::new(&mut out, Dialect::Rpc));
+        assert_eq!(out, b"\x82\xa5Error\xa0\xa3Seq\x00");
     }
 
     #[test]
