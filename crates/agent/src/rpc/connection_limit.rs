@@ -19,6 +19,8 @@ use crate::platform::open_files;
 /// Connections that have not authenticated have one slot in this many, so they cannot displace the others. Each
 /// client needs such a slot until it has sent its token.
 const UNAUTHENTICATED_SHARE: usize = 8;
+/// What an idle connection holds.
+const IDLE: [usize; 3] = [0; 3];
 
 /// The limit for all connections of one listener. Clones share the limit.
 #[derive(Clone, Debug)]
@@ -35,11 +37,12 @@ pub(crate) struct Limits {
     pub(crate) queries: usize,
 }
 
-/// What a connection can hold for longer than one request.
+/// What a request holds while it is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resource {
     EventStream,
     Query,
+    Nothing,
 }
 
 /// Why a connection is closed, or a resource refused: the limit, and what it applies to.
@@ -58,10 +61,8 @@ struct Table {
 #[derive(Debug)]
 struct Connection {
     is_authenticated: bool,
-    /// Number of requests in progress, including streams and queries. At 0 the connection is idle.
-    requests: usize,
-    /// Number of event streams and of queries, by [`Resource`].
-    held: [usize; 2],
+    /// Number of requests in progress, by [`Resource`]. Without any, the connection is idle.
+    held: [usize; 3],
     /// Clock value at which the connection last became idle or active.
     since: u64,
     close: oneshot::Sender<LimitReached>,
@@ -78,7 +79,7 @@ pub(crate) struct Slot {
 #[derive(Debug)]
 pub(crate) struct ActiveRequest {
     slot: Arc<Slot>,
-    resource: Option<Resource>,
+    resource: Resource,
 }
 
 /// The result of [`ConnectionLimit::admit`].
@@ -109,8 +110,7 @@ impl ConnectionLimit {
         }
         let number = table.tick();
         let (close, closed) = oneshot::channel();
-        let connection = Connection { is_authenticated, requests: 0, held: [0; 2], since: number, close };
-        table.connections.insert(number, connection);
+        table.connections.insert(number, Connection { is_authenticated, held: IDLE, since: number, close });
         Admission { slot: Arc::new(Slot { limit: self.clone(), number }), closed }
     }
 
@@ -139,7 +139,7 @@ impl Table {
         let replaced = if unauthenticated.clone().count() > max / UNAUTHENTICATED_SHARE {
             unauthenticated.next()
         } else {
-            self.connections.iter().min_by_key(|(_, it)| (it.requests > 0, it.since))
+            self.connections.iter().min_by_key(|(_, it)| (it.held != IDLE, it.since))
         };
         replaced.map(|(number, _)| *number)
     }
@@ -148,22 +148,21 @@ impl Table {
 impl Slot {
     /// Marks the connection as authenticated: its client has sent the token.
     pub(crate) fn authenticate(&self) {
-        self.update(|connection, _| connection.is_authenticated = true);
+        self.limit.table().connections.entry(self.number).and_modify(|it| it.is_authenticated = true);
     }
 
     /// Starts a request that holds no resource.
     pub(crate) fn begin(self: &Arc<Self>) -> ActiveRequest {
-        self.start(None)
+        self.start(Resource::Nothing)
     }
 
     /// Starts a request that holds a resource. At the limit, closes the connection that holds the most.
-    ///
-    /// # Errors
-    /// Fails at the limit if this connection itself holds the most.
+    /// Fails if that is this connection.
     pub(crate) fn hold(self: &Arc<Self>, resource: Resource) -> Result<ActiveRequest, LimitReached> {
         let reached = match resource {
             Resource::EventStream => LimitReached(self.limit.max.streams, "event streams are open"),
             Resource::Query => LimitReached(self.limit.max.queries, "queries are under way"),
+            Resource::Nothing => return Ok(self.begin()),
         };
         let held = |connection: &Connection| connection.held[resource as usize];
         let mut table = self.limit.table();
@@ -173,26 +172,23 @@ impl Slot {
             table.close(most.ok_or(reached)?, reached);
         }
         drop(table);
-        Ok(self.start(Some(resource)))
+        Ok(self.start(resource))
     }
 
-    fn start(self: &Arc<Self>, resource: Option<Resource>) -> ActiveRequest {
-        self.update(|connection, now| {
-            if connection.requests == 0 {
-                connection.since = now;
-            }
-            connection.requests += 1;
-            resource.into_iter().for_each(|resource| connection.held[resource as usize] += 1);
-        });
+    fn start(self: &Arc<Self>, resource: Resource) -> ActiveRequest {
+        self.count(resource, 1);
         ActiveRequest { slot: self.clone(), resource }
     }
 
-    /// Changes the connection, unless it has been closed.
-    fn update(&self, change: impl FnOnce(&mut Connection, u64)) {
+    /// Changes the number of requests in progress, unless the connection has been closed.
+    fn count(&self, resource: Resource, change: isize) {
         let mut table = self.limit.table();
         let now = table.tick();
-        if let Some(connection) = table.connections.get_mut(&self.number) {
-            change(connection, now);
+        let Some(Connection { held, since, .. }) = table.connections.get_mut(&self.number) else { return };
+        let was_idle = *held == IDLE;
+        held[resource as usize] = held[resource as usize].saturating_add_signed(change);
+        if was_idle || *held == IDLE {
+            *since = now;
         }
     }
 }
@@ -205,13 +201,7 @@ impl Drop for Slot {
 
 impl Drop for ActiveRequest {
     fn drop(&mut self) {
-        self.slot.update(|connection, now| {
-            connection.requests -= 1;
-            if connection.requests == 0 {
-                connection.since = now;
-            }
-            self.resource.into_iter().for_each(|resource| connection.held[resource as usize] -= 1);
-        });
+        self.slot.count(self.resource, -1);
     }
 }
 

@@ -1,7 +1,5 @@
-//! The member list in the encoding of the RPC protocol.
-//!
-//! The agent encodes the first [`KEPT_MAX`] bytes once for each change, and all clients share them. It encodes the
-//! rest of a longer list for each response, one chunk at a time.
+//! The member list in the encoding of the RPC protocol. The agent encodes the first [`KEPT_MAX`] bytes once for each
+//! change, and all clients share them. It encodes the rest of a longer list for each response, one chunk at a time.
 
 use std::io;
 use std::net::IpAddr;
@@ -46,7 +44,8 @@ pub(crate) struct EncodedMembers {
 
 impl EncodedMembers {
     fn new(members: Arc<[Member]>) -> Self {
-        let (mut records, mut ends, mut pairs) = (buffer(members.len(), KEPT_MAX), Vec::new(), Vec::new());
+        let mut records = Vec::with_capacity(capacity(members.len(), KEPT_MAX));
+        let (mut ends, mut pairs) = (Vec::new(), Vec::new());
         while let Some(member) = members.get(ends.len()).filter(|_| records.len() < KEPT_MAX) {
             encode(member, &mut pairs, &mut records);
             ends.push(records.len());
@@ -55,33 +54,28 @@ impl EncodedMembers {
         Self { members, records, ends }
     }
 
-    /// Writes the response with all members.
-    pub(crate) async fn write_all(&self, seq: u64, out: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        let start = response_start(seq, self.members.len());
-        out.write_all_buf(&mut Buf::chain(&start[..], &self.records[..])).await?;
-        self.write_records(&[], self.ends.len()..self.members.len(), out).await
-    }
-
-    /// Writes the response with the members at these positions.
-    pub(crate) async fn write_selection(
+    /// Writes a [`MembersResponse`](serfdom_client::message::MembersResponse) with the members at the `selected`
+    /// positions, or with all members.
+    pub(crate) async fn write(
         &self,
         seq: u64,
-        positions: Vec<usize>,
+        selected: Option<Vec<usize>>,
         out: &mut (impl AsyncWrite + Unpin),
     ) -> io::Result<()> {
-        self.write_records(&response_start(seq, positions.len()), positions.into_iter(), out).await
-    }
-
-    /// Writes `start`, then the records of the members at these positions.
-    async fn write_records(
-        &self,
-        start: &[u8],
-        positions: impl ExactSizeIterator<Item = usize>,
-        out: &mut (impl AsyncWrite + Unpin),
-    ) -> io::Result<()> {
-        let (mut chunk, mut pairs) = (buffer(positions.len(), CHUNK_SIZE), Vec::new());
-        chunk.extend_from_slice(start);
-        for position in positions {
+        let mut chunk = reply(seq, "");
+        let mut writer = Writer::new(&mut chunk, Dialect::Rpc);
+        writer.map(1);
+        writer.key("Members");
+        writer.array(selected.as_ref().map_or(self.members.len(), Vec::len));
+        let mut rest = 0..0;
+        if selected.is_none() {
+            out.write_all_buf(&mut Buf::chain(&chunk[..], &self.records[..])).await?;
+            chunk.clear();
+            rest = self.ends.len()..self.members.len();
+        }
+        let (selected, mut pairs) = (selected.unwrap_or_default(), Vec::new());
+        chunk.reserve_exact(capacity(selected.len() + rest.len(), CHUNK_SIZE));
+        for position in selected.into_iter().chain(rest) {
             if let Some(&end) = self.ends.get(position) {
                 let begin = position.checked_sub(1).map_or(0, |previous| self.ends[previous]);
                 chunk.extend_from_slice(&self.records[begin..end]);
@@ -99,20 +93,9 @@ impl EncodedMembers {
     }
 }
 
-/// Allocates a buffer for this many `records`. Its capacity exceeds `limit` bytes by one record at most.
-fn buffer(records: usize, limit: usize) -> Vec<u8> {
-    Vec::with_capacity((records * RECORD_SIZE).min(limit + RECORD_SIZE))
-}
-
-/// Encodes the part of a response before the first member, as for
-/// [`MembersResponse`](serfdom_client::message::MembersResponse).
-fn response_start(seq: u64, members: usize) -> Vec<u8> {
-    let mut start = reply(seq, "");
-    let mut writer = Writer::new(&mut start, Dialect::Rpc);
-    writer.map(1);
-    writer.key("Members");
-    writer.array(members);
-    start
+/// Returns the size of a buffer for this many `records`. It exceeds `limit` bytes by one record at most.
+fn capacity(records: usize, limit: usize) -> usize {
+    (records * RECORD_SIZE).min(limit + RECORD_SIZE)
 }
 
 /// Appends the encoding of [`member_record`](crate::rpc::service::member_record). Building that record would take
@@ -192,7 +175,7 @@ mod tests {
     async fn list_of_any_length_is_encoded_like_the_whole_message() {
         for count in [0, 20, 3000] {
             let (list, mut response) = (list(count), Vec::new());
-            list.write_all(7, &mut response).await.unwrap();
+            list.write(7, None, &mut response).await.unwrap();
             assert!(response == message(&list, &(0..count).collect::<Vec<_>>()), "{count} members");
         }
     }
@@ -202,7 +185,7 @@ mod tests {
         let list = list(3000);
         for positions in [vec![], vec![0], vec![2999], vec![0, 1, 7], (0..3000).step_by(2).collect()] {
             let mut response = Vec::new();
-            list.write_selection(7, positions.clone(), &mut response).await.unwrap();
+            list.write(7, Some(positions.clone()), &mut response).await.unwrap();
             assert!(response == message(&list, &positions), "{positions:?}");
         }
     }
@@ -212,7 +195,7 @@ mod tests {
         let (list, mut response) = (list(3000), Vec::new());
         tokio::select! {
             biased;
-            _ = list.write_all(7, &mut response) => panic!("the whole list is encoded without a pause"),
+            _ = list.write(7, None, &mut response) => panic!("the whole list is encoded without a pause"),
             () = std::future::ready(()) => {}
         }
     }

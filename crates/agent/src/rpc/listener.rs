@@ -1,9 +1,6 @@
-//! Listeners for RPC clients: a TCP port or a Unix socket. Clients of both are served in the same way.
-//!
-//! The agent reserves the address early, so that nothing else has started if the address is taken. It opens
-//! the listener last.
+//! Listeners for RPC clients: a TCP port or a Unix socket. The agent reserves the address early, so that nothing else
+//! has started if the address is taken. It opens the listener last.
 
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -34,8 +31,7 @@ fn tcp_error(address: SocketAddr, error: &io::Error) -> String {
 pub(crate) enum BoundListener {
     /// Bound, but not listening. Clients that wait for the port to open do not find it open too early.
     Tcp(TcpSocket, SocketAddr),
-    /// Already listening, because other agents replace a socket without a listener. Clients wait in its
-    /// queue.
+    /// Already listening, because other agents replace a socket without a listener. Clients wait in its queue.
     Unix(UnixListener, SocketFile),
 }
 
@@ -53,20 +49,15 @@ impl BoundListener {
         // On Windows, this option would let another program take the port from the agent.
         socket.set_reuseaddr(cfg!(unix))?;
         socket.bind(address)?;
-        let address = socket.local_addr()?;
-        Ok(Self::Tcp(socket, address))
+        socket.local_addr().map(|address| Self::Tcp(socket, address))
     }
 
     /// The actual port. `None` for a Unix socket.
     pub(crate) fn port(&self) -> Option<u16> {
-        match self {
-            Self::Tcp(_, address) => Some(address.port()),
-            Self::Unix(..) => None,
-        }
+        if let Self::Tcp(_, address) = self { Some(address.port()) } else { None }
     }
 
-    /// Starts to accept clients. The socket file, if there is one, exists until the returned [`SocketFile`]
-    /// is dropped.
+    /// Starts to accept clients. The file of a Unix socket exists until the [`SocketFile`] is dropped.
     pub(crate) fn open(self) -> Result<(Listener, Option<SocketFile>), String> {
         match self {
             Self::Tcp(socket, address) => {
@@ -91,7 +82,8 @@ pub(crate) type WriteHalf = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 pub(crate) struct ClientStream {
     pub(crate) reader: ReadHalf,
     pub(crate) writer: WriteHalf,
-    pub(crate) from: Peer,
+    /// The address of the client, or its user and process.
+    pub(crate) from: String,
 }
 
 impl Listener {
@@ -104,31 +96,9 @@ impl Listener {
                 let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
                 let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
                 let (reader, writer) = stream.into_split();
-                ClientStream { reader: Box::new(reader), writer: Box::new(writer), from: Peer::Tcp(from) }
+                ClientStream { reader: Box::new(reader), writer: Box::new(writer), from: from.to_string() }
             }
             Self::Unix(listener) => socket::accept(listener).await?,
         })
-    }
-}
-
-/// The identity of a client, as far as the system reports it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Peer {
-    Tcp(SocketAddr),
-    /// A process on this machine, with its user id and process id if the system provides them.
-    #[cfg_attr(windows, expect(dead_code))]
-    Unix(Option<(u32, Option<i32>)>),
-}
-
-impl fmt::Display for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp(address) => address.fmt(f),
-            Self::Unix(None) => f.write_str("unix"),
-            Self::Unix(Some((uid, pid))) => {
-                write!(f, "unix:uid={uid}")?;
-                pid.map_or(Ok(()), |pid| write!(f, ",pid={pid}"))
-            }
-        }
     }
 }

@@ -9,10 +9,9 @@ use std::time::{Duration, Instant};
 
 use serfdom::Member;
 use serfdom::proto::serf::Pattern;
+use serfdom_client::Text;
 use serfdom_client::message::MembersFilteredRequest;
-use serfdom_client::{Pairs, Text};
 use serfdom_proto::wire::tags;
-use thiserror::Error;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::yield_now;
 
@@ -29,7 +28,7 @@ const TURN: Duration = Duration::from_millis(1);
 const BYTES_PER_CHECK: usize = 1024;
 
 /// Why a filter selected no members. The text is sent to the client.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MatchError {
     #[error("Failed to compile regex: {0}")]
     Expression(String),
@@ -43,22 +42,16 @@ pub(crate) enum MatchError {
 #[derive(Debug, Default)]
 pub(crate) struct MemberFilter {
     /// The expressions compiled last. A filter holds the lock during its turn.
-    compiled: Mutex<VecDeque<(Text, Arc<Pattern>)>>,
+    compiled: Mutex<Compiled>,
 }
+
+/// The patterns are shared, because a clone of a pattern allocates its memory for matching again.
+type Compiled = VecDeque<(Text, Arc<Pattern>)>;
 
 impl MemberFilter {
     /// Returns the positions of the members that meet every condition of the request.
     pub(crate) async fn select(
         &self,
-        request: &MembersFilteredRequest,
-        members: &[Member],
-    ) -> Result<Vec<usize>, MatchError> {
-        self.select_within(MATCH_TIME, request, members).await
-    }
-
-    async fn select_within(
-        &self,
-        limit: Duration,
         request: &MembersFilteredRequest,
         members: &[Member],
     ) -> Result<Vec<usize>, MatchError> {
@@ -70,15 +63,16 @@ impl MemberFilter {
         if expressions > EXPRESSIONS_MAX {
             return Err(MatchError::TooMany(expressions));
         }
-        let mut turn = Turn::begin(self, limit).await;
+        let mut turn = Turn::begin(self, MATCH_TIME).await;
         let mut compiled = Vec::new();
         for (property, expression) in conditions {
-            compiled.push((property, turn.compile(expression)?));
+            let pattern = (!is_plain(expression.as_bytes())).then(|| turn.compile(expression));
+            compiled.push((property, expression.as_bytes(), pattern.transpose()?));
             turn = turn.pause_if_over().await?;
         }
         let mut selected = Vec::new();
         'members: for (position, member) in members.iter().enumerate() {
-            for (property, condition) in &compiled {
+            for (property, expression, pattern) in &compiled {
                 let text = match property {
                     Property::Name => member.name.as_bytes(),
                     Property::Status => member.status.as_str().as_bytes(),
@@ -87,10 +81,7 @@ impl MemberFilter {
                         tags::find(&member.meta, key.as_bytes()).unwrap_or_default()
                     }
                 };
-                let is_met = match condition {
-                    Condition::Is(word) => *word == text,
-                    Condition::Matches(pattern) => pattern.matches(text),
-                };
+                let is_met = pattern.as_ref().map_or(*expression == text, |pattern| pattern.matches(text));
                 turn.unchecked += 1 + text.len();
                 if turn.unchecked >= BYTES_PER_CHECK {
                     turn = turn.pause_if_over().await?;
@@ -113,13 +104,6 @@ enum Property<'a> {
     Tag(&'a Text),
 }
 
-/// A plain word, or an expression that must match the whole text.
-enum Condition<'a> {
-    Is(&'a [u8]),
-    /// Shared, because a clone of a pattern allocates its memory for matching again.
-    Matches(Arc<Pattern>),
-}
-
 /// Whether an expression matches itself and nothing else.
 fn is_plain(expression: &[u8]) -> bool {
     expression.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_:/=, ".contains(byte))
@@ -128,7 +112,7 @@ fn is_plain(expression: &[u8]) -> bool {
 /// The time in which a filter runs, and no other one.
 struct Turn<'a> {
     filter: &'a MemberFilter,
-    compiled: MutexGuard<'a, VecDeque<(Text, Arc<Pattern>)>>,
+    compiled: MutexGuard<'a, Compiled>,
     begin: Instant,
     /// Number of bytes that were matched since the clock was read.
     unchecked: usize,
@@ -157,26 +141,19 @@ impl<'a> Turn<'a> {
         Ok(Self::begin(filter, rest).await)
     }
 
-    fn compile<'e>(&mut self, expression: &'e Text) -> Result<Condition<'e>, MatchError> {
-        if is_plain(expression.as_bytes()) {
-            return Ok(Condition::Is(expression.as_bytes()));
-        }
+    /// Compiles an expression that must match a whole text.
+    fn compile(&mut self, expression: &Text) -> Result<Arc<Pattern>, MatchError> {
         if let Some((_, pattern)) = self.compiled.iter().find(|(kept, _)| kept == expression) {
-            return Ok(Condition::Matches(pattern.clone()));
+            return Ok(pattern.clone());
         }
-        let text = std::str::from_utf8(expression.as_bytes())
-            .map_err(|_| MatchError::Expression("error parsing regexp: invalid UTF-8".into()))?;
-        let pattern = Pattern::anchored(text).map_err(|error| MatchError::Expression(error.to_string()))?;
-        let pattern = Arc::new(pattern);
+        let text =
+            str::from_utf8(expression.as_bytes()).map_err(|_| "error parsing regexp: invalid UTF-8".into());
+        let pattern = text.and_then(|text| Pattern::anchored(text).map_err(|error| error.to_string()));
+        let pattern = Arc::new(pattern.map_err(MatchError::Expression)?);
         self.compiled.truncate(EXPRESSIONS_KEPT - 1);
         self.compiled.push_front((expression.clone(), pattern.clone()));
-        Ok(Condition::Matches(pattern))
+        Ok(pattern)
     }
-}
-
-/// The member's tags as received, byte for byte.
-pub(crate) fn raw_tags(m: &Member) -> Pairs<Text> {
-    tags::decode(&m.meta).0.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -251,8 +228,10 @@ mod tests {
 
     #[tokio::test]
     async fn slow_filter_ends_at_its_time_limit() {
+        // Matching all of them would take minutes.
         let (request, members) = slow();
-        let found = MemberFilter::default().select_within(Duration::ZERO, &request, &members).await;
+        let members: Vec<_> = members.into_iter().cycle().take(100_000).collect();
+        let found = MemberFilter::default().select(&request, &members).await;
         assert_eq!(found, Err(MatchError::TooSlow));
     }
 

@@ -1,7 +1,5 @@
-//! The RPC server: accepts clients and applies their commands to the node.
-//!
-//! [`service`] accepts connections and executes commands. [`session`] serves one connection, with its streams
-//! and queries.
+//! The RPC server: accepts clients and applies their commands to the node. The `serfdom-client` crate implements the
+//! protocol. Each connection has a task of its own, so a slow client or a panic in its task does not affect others.
 
 pub(crate) mod connection_limit;
 pub(crate) mod encoded_members;

@@ -2,67 +2,47 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use serfdom::{Query, QueryEvent, QueryOutcome, QueryReply, QueryResponses, Serf};
 use serfdom_client::message::{QueryRecord, QueryRequest};
 use serfdom_client::{Text, record};
 
-use crate::rpc::session::{Writer, write};
+use crate::rpc::service::{error_text, utf8_pairs};
+use crate::rpc::session::Client;
 use crate::text::{logged_name, logged_payload};
 
-/// Maximum number of pending queries per client. Each is a task, and tools need far fewer. At the limit a new
-/// query is rejected, because the same client owns all others.
-pub(crate) const PENDING_MAX: usize = 256;
 /// Maximum number of received queries that a client may still answer. At the limit the oldest one is dropped.
 const RECEIVED_MAX: usize = 1024;
-
-/// Name prefix of queries that nodes use internally.
-const INTERNAL: &[u8] = b"_serf_";
 /// The only internal query that clients may send. Nodes acknowledge it, and report no event.
 pub(crate) const PING: &[u8] = b"_serf_ping";
 
 /// Sends a query and logs it.
 pub(crate) async fn send(serf: &Serf, query: Query) -> Result<QueryResponses, serfdom::Error> {
-    log::debug!(
-        target: "agent",
-        "Requesting query send: {}. Payload: {}",
-        logged_name(query.name.as_bytes()),
-        logged_payload(&query.payload)
-    );
+    let (name, payload) = (logged_name(query.name.as_bytes()), logged_payload(&query.payload));
+    log::debug!(target: "agent", "Requesting query send: {name}. Payload: {payload}");
     let sent = serf.query(query).await;
     sent.inspect_err(|error| log::warn!(target: "agent", "failed to start user query: {error}"))
 }
 
-/// Converts a client's request. The query ends when all nodes have answered, or at its timeout. The error is
-/// the text for the client.
+/// Converts a client's request. The query ends when all nodes have answered, or at its timeout.
 pub(crate) fn from_request(request: QueryRequest) -> Result<Query, String> {
-    let QueryRequest { filter_nodes, filter_tags, request_ack, relay_factor, timeout, name, payload } =
-        request;
-    let payload = payload.unwrap_or_default();
-    let is_ping = name.as_bytes() == PING && payload.is_empty();
-    if name.as_bytes().starts_with(INTERNAL) && !is_ping {
+    let (name, payload) = (request.name.as_bytes(), request.payload.unwrap_or_default());
+    if name.starts_with(b"_serf_") && !(name == PING && payload.is_empty()) {
         return Err("Queries cannot contain the '_serf_' prefix".into());
     }
-    let text = |bytes: &Text| {
-        String::from_utf8(bytes.as_bytes().to_vec()).map_err(|_| "Failed to format filters: invalid UTF-8")
-    };
-    let mut tags = BTreeMap::new();
-    for (tag, expression) in filter_tags.iter().flatten() {
-        tags.insert(text(tag)?, text(expression)?);
-    }
-    let nodes = filter_nodes.unwrap_or_default();
     // With a negative timeout the query expires at once. Zero would select the default timeout.
-    let timeout = Duration::from_nanos(u64::try_from(timeout).unwrap_or(1));
-    let mut query = Query::new(name.as_bytes()).with_payload(payload).with_timeout(timeout);
-    (query.tags, query.ack, query.relay_factor) = (tags, request_ack, relay_factor);
-    Ok(query.to_nodes(nodes.iter().map(Text::as_bytes)))
+    let timeout = Duration::from_nanos(u64::try_from(request.timeout).unwrap_or(1));
+    let mut query = Query::new(name).with_payload(payload).with_timeout(timeout);
+    query.tags = utf8_pairs(request.filter_tags).ok_or("Failed to format filters: invalid UTF-8")?;
+    (query.ack, query.relay_factor) = (request.request_ack, request.relay_factor);
+    Ok(query.to_nodes(request.filter_nodes.iter().flatten().map(Text::as_bytes)))
 }
 
 /// Streams the replies to a query to the client, and a `done` record at the end. If the node shuts down,
 /// there is no `done` record, because the connection ends too.
-pub(crate) async fn stream_replies(seq: u64, mut replies: QueryResponses, writer: &Writer) -> io::Result<()> {
+pub(super) async fn stream_replies(seq: u64, mut replies: QueryResponses, client: &Client) -> io::Result<()> {
     while let Some(reply) = replies.next().await {
         let (kind, from, payload) = match reply {
             QueryReply::Ack { from } => ("ack", from, Vec::new()),
@@ -71,54 +51,41 @@ pub(crate) async fn stream_replies(seq: u64, mut replies: QueryResponses, writer
         };
         let payload = Some(payload).filter(|payload| !payload.is_empty());
         let reply = QueryRecord { kind: kind.into(), from: from.as_bytes().into(), payload };
-        write(writer, &record(seq, &reply)[..]).await?;
+        client.write(&record(seq, &reply)).await?;
     }
     if replies.end() == Some(QueryOutcome::Closed) {
         return Ok(());
     }
-    let done = QueryRecord { kind: "done".into(), ..QueryRecord::default() };
-    write(writer, &record(seq, &done)[..]).await
+    client.write(&record(seq, &QueryRecord { kind: "done".into(), ..QueryRecord::default() })).await
 }
 
-/// The queries that a client has received on any of its streams and may still answer.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ReceivedQueries(Arc<Mutex<QueryTable>>);
-
+/// The queries that a client has received on any of its streams and may still answer, by ID.
 #[derive(Debug, Default)]
-struct QueryTable {
-    by_id: BTreeMap<u64, QueryEvent>,
-    last_id: u64,
-}
+pub(crate) struct ReceivedQueries(Mutex<BTreeMap<u64, QueryEvent>>);
 
 impl ReceivedQueries {
     /// Adds a query and returns its ID, from 1. Removes expired queries, and the oldest at the limit.
     pub(crate) fn add(&self, query: &QueryEvent) -> u64 {
-        let mut table = self.table();
-        let now = Instant::now();
-        table.by_id.retain(|_, query| now <= query.deadline);
-        if table.by_id.len() >= RECEIVED_MAX {
-            table.by_id.pop_first();
+        let (mut queries, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        // Only this method removes queries, and it adds one afterwards. So the last ID is always in the table.
+        let id = queries.last_key_value().map_or(1, |(last, _)| last + 1);
+        queries.retain(|_, query| now <= query.deadline);
+        if queries.len() >= RECEIVED_MAX {
+            queries.pop_first();
         }
-        table.last_id += 1;
-        let id = table.last_id;
-        table.by_id.insert(id, query.clone());
+        queries.insert(id, query.clone());
         id
     }
 
     /// Responds to a query. Returns the error text for the client, which is empty on success.
     pub(crate) async fn respond(&self, id: u64, payload: Option<Vec<u8>>) -> String {
-        let query = self.table().by_id.get(&id).filter(|query| Instant::now() <= query.deadline).cloned();
-        let Some(query) = query else { return "No pending queries matching ID".into() };
-        match query.respond(payload.unwrap_or_default()).await {
-            Ok(()) => String::new(),
-            // HashiCorp's agent uses this text for every query, and clients may compare it.
-            Err(error) => format!("failed to respond to key query: {error}"),
-        }
-    }
-
-    /// Every change under this lock is complete, so a panic elsewhere does not matter.
-    fn table(&self) -> MutexGuard<'_, QueryTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        let query = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
+        let Some(query) = query.filter(|query| Instant::now() <= query.deadline) else {
+            return "No pending queries matching ID".into();
+        };
+        // HashiCorp's agent uses this text for every query, and clients may compare it.
+        let sent = query.respond(payload.unwrap_or_default()).await;
+        error_text(sent.map_err(|error| format!("failed to respond to key query: {error}")))
     }
 }
 

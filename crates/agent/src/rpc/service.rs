@@ -1,17 +1,12 @@
-//! The RPC service: accepts connections and executes the commands of clients. The `serfdom-client` crate implements
-//! the protocol; this module applies each command to the node.
-//!
-//! Each connection has a task of its own, so a slow client or a panic in its task does not affect others.
+//! The RPC service: accepts connections and executes the commands of clients.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use serfdom::{Name, Serf, Tags};
-use serfdom_client::message::{
-    Coordinate, EventRequest, ForceLeaveRequest, GetCoordinateResponse, JoinRequest, JoinResponse, Member,
-    StatsResponse, TagsRequest,
-};
+use serfdom_client::message::*;
 use serfdom_client::{Pairs, Request, Text, reply, reply_with};
 use tokio::sync::{mpsc, watch};
 
@@ -23,10 +18,9 @@ use crate::logging::Log;
 use crate::logging::log_limiter::LogLimiter;
 use crate::rpc::connection_limit::{ConnectionLimit, Limits};
 use crate::rpc::encoded_members::MemberListCache;
-use crate::rpc::keys;
 use crate::rpc::listener::Listener;
-use crate::rpc::member_filter::{MemberFilter, raw_tags};
-use crate::rpc::session::Session;
+use crate::rpc::member_filter::MemberFilter;
+use crate::rpc::{keys, session};
 use crate::tag_store::TagStore;
 use crate::telemetry::Telemetry;
 use crate::templates::Template;
@@ -76,13 +70,9 @@ pub(crate) struct ClientErrorLogs {
 /// Accepts clients until the task is dropped.
 pub(crate) async fn serve(service: Arc<Service>, listener: Listener) {
     let limit = ConnectionLimit::new(LIMITS);
-    let client_errors = ClientErrorLogs {
-        limit: LogLimiter::new("agent.ipc", log::Level::Warn),
-        auth: LogLimiter::new("agent.ipc", log::Level::Warn),
-        protocol: LogLimiter::new("agent.ipc", log::Level::Error),
-        slow: LogLimiter::new("agent.ipc", log::Level::Warn),
-    };
-    let accept_errors = LogLimiter::new("agent.ipc", log::Level::Error);
+    let warnings = || LogLimiter::new("agent.ipc", log::Level::Warn);
+    let [protocol, accept_errors] = [(); 2].map(|()| LogLimiter::new("agent.ipc", log::Level::Error));
+    let client_errors = ClientErrorLogs { limit: warnings(), auth: warnings(), protocol, slow: warnings() };
     loop {
         let client = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -95,7 +85,7 @@ pub(crate) async fn serve(service: Arc<Service>, listener: Listener) {
         let admission = limit.admit(service.token.is_empty());
         service.telemetry.count(|agent| agent.rpc_connections += 1);
         log::info!(target: "agent.ipc", "Accepted client: {}", client.from);
-        tokio::spawn(Session::run(service.clone(), client, client_errors.clone(), admission));
+        tokio::spawn(session::run(service.clone(), client, client_errors.clone(), admission));
     }
 }
 
@@ -158,11 +148,9 @@ async fn force_leave(service: &Service, request: ForceLeaveRequest) -> Result<()
     let action = if request.prune { "Force leaving node (prune)" } else { "Force leaving node" };
     log::info!(target: "agent", "{action}: {}", logged_name(request.node.as_bytes()));
     let name = Name::from(request.node.as_bytes());
-    let result = if request.prune {
-        service.serf.force_leave_and_prune(name).await
-    } else {
-        service.serf.force_leave(name).await
-    };
+    let serf = &service.serf;
+    let result =
+        if request.prune { serf.force_leave_and_prune(name).await } else { serf.force_leave(name).await };
     result.inspect_err(|error| log::warn!(target: "agent", "failed to remove node: {error}"))
 }
 
@@ -170,30 +158,32 @@ async fn force_leave(service: &Service, request: ForceLeaveRequest) -> Result<()
 pub(crate) async fn user_event(service: &Service, request: EventRequest) -> Result<(), serfdom::Error> {
     let EventRequest { name, payload, coalesce } = request;
     let payload = payload.unwrap_or_default();
-    log::debug!(
-        target: "agent",
-        "Requesting user event send: {}. Coalesced: {coalesce}. Payload: {}",
-        logged_name(name.as_bytes()),
-        logged_payload(&payload)
-    );
-    let sent = service.serf.user_event(Name::from(name.as_bytes()), payload, coalesce).await;
+    let (name, shown) = (name.as_bytes(), logged_name(name.as_bytes()));
+    let data = logged_payload(&payload);
+    log::debug!(target: "agent", "Requesting user event send: {shown}. Coalesced: {coalesce}. Payload: {data}");
+    let sent = service.serf.user_event(Name::from(name), payload, coalesce).await;
     sent.inspect_err(|error| log::warn!(target: "agent", "failed to send user event: {error}"))
 }
 
 async fn set_tags(service: &Service, request: TagsRequest) -> Result<(), String> {
-    let text = |bytes: &Text| {
-        String::from_utf8(bytes.as_bytes().to_vec()).map_err(|_| "Failed to encode tags: invalid UTF-8")
-    };
-    let mut changes = Vec::new();
-    for (key, value) in request.tags.iter().flatten() {
-        changes.push((text(key)?, text(value)?));
-    }
+    let changes = utf8_pairs(request.tags).ok_or("Failed to encode tags: invalid UTF-8")?;
     let change = |mut tags: Tags| {
         request.delete_tags.iter().flatten().for_each(|key| drop(tags.remove(&key.to_string())));
         tags.extend(changes);
         tags
     };
     service.tags.set(&service.serf, change).await
+}
+
+/// Converts the tags or tag filters of a request. Returns `None` if a name or value is not UTF-8.
+pub(super) fn utf8_pairs(pairs: Option<Pairs<Text>>) -> Option<BTreeMap<String, String>> {
+    let text = |bytes: &Text| str::from_utf8(bytes.as_bytes()).ok().map(str::to_owned);
+    pairs.iter().flatten().map(|(key, value)| text(key).zip(text(value))).collect()
+}
+
+/// The member's tags as received, byte for byte.
+fn raw_tags(member: &serfdom::Member) -> Pairs<Text> {
+    serfdom_proto::wire::tags::decode(&member.meta).0.into_iter().collect()
 }
 
 /// Converts a member to the record that clients receive.

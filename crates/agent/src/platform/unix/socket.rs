@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use socket2::{Domain, SockAddr, Socket, Type};
 pub(crate) use tokio::net::UnixListener;
 
-use crate::rpc::listener::{BACKLOG, ClientStream, Peer};
+use crate::rpc::listener::{BACKLOG, ClientStream};
 use crate::text::os_error;
 
 /// Mode of the socket file: only its owner can connect.
@@ -50,7 +50,11 @@ pub(crate) fn check_path(path: &Path) -> io::Result<()> {
 /// Waits for the next client.
 pub(crate) async fn accept(listener: &UnixListener) -> io::Result<ClientStream> {
     let (stream, _) = listener.accept().await?;
-    let from = Peer::Unix(stream.peer_cred().ok().map(|process| (process.uid(), process.pid())));
+    let from = match stream.peer_cred().map(|process| (process.uid(), process.pid())) {
+        Ok((uid, Some(pid))) => format!("unix:uid={uid},pid={pid}"),
+        Ok((uid, None)) => format!("unix:uid={uid}"),
+        Err(_) => "unix".into(),
+    };
     let (reader, writer) = stream.into_split();
     Ok(ClientStream { reader: Box::new(reader), writer: Box::new(writer), from })
 }
