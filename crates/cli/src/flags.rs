@@ -3,13 +3,12 @@
 //! The syntax is that of Go's `flag` package: `-name value` or `-name=value`, with one dash or two. Parsing stops
 //! at the first argument that is not a flag.
 
-use std::borrow::Cow;
-use std::ffi::OsString;
-
+use serde_json::Value;
 use serfdom_agent::config::duration::GoDuration;
 use serfdom_agent::text::{nearest, quote};
+use serfdom_client::Text;
 
-use crate::help::form;
+use crate::commands::{Command, Failure};
 
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,24 +34,26 @@ pub(crate) struct Flag {
     pub(crate) default: &'static str,
     /// Variable that overrides the default unless it is empty.
     pub(crate) env: Option<&'static str>,
+    /// The key of the agent's configuration that the flag sets.
+    pub(crate) key: Option<&'static str>,
     pub(crate) help: &'static str,
 }
 
 impl Flag {
-    pub(crate) const fn switch(name: &'static str) -> Self {
-        Self { name, kind: Kind::Switch, value: "", default: "false", env: None, help: "" }
-    }
-
     pub(crate) const fn text(name: &'static str, value: &'static str) -> Self {
-        Self { name, kind: Kind::Text, value, default: "", env: None, help: "" }
+        Self { name, kind: Kind::Text, value, default: "", env: None, key: None, help: "" }
     }
 
-    pub(crate) const fn integer(name: &'static str, value: &'static str) -> Self {
-        Self { kind: Kind::Integer, default: "0", ..Self::text(name, value) }
+    pub(crate) const fn switch(name: &'static str) -> Self {
+        Self { kind: Kind::Switch, default: "false", ..Self::text(name, "") }
     }
 
-    pub(crate) const fn duration(name: &'static str, value: &'static str) -> Self {
-        Self { kind: Kind::Duration, default: "0s", ..Self::text(name, value) }
+    pub(crate) const fn integer(name: &'static str) -> Self {
+        Self { kind: Kind::Integer, default: "0", ..Self::text(name, "N") }
+    }
+
+    pub(crate) const fn duration(name: &'static str) -> Self {
+        Self { kind: Kind::Duration, default: "0s", ..Self::text(name, "DURATION") }
     }
 
     pub(crate) const fn list(name: &'static str, value: &'static str) -> Self {
@@ -70,194 +71,164 @@ impl Flag {
     pub(crate) const fn env(self, variable: &'static str) -> Self {
         Self { env: Some(variable), ..self }
     }
+
+    pub(crate) const fn sets(self, key: &'static str) -> Self {
+        Self { key: Some(key), ..self }
+    }
+
+    /// Converts a value to JSON.
+    fn parse(self, text: &str) -> Result<Value, String> {
+        let value = match self.kind {
+            Kind::Text | Kind::List => Ok(text.into()),
+            Kind::Switch => boolean(text).map(Value::from).ok_or("parse error"),
+            Kind::Integer => integer(text).map(Value::from),
+            Kind::Duration => text.parse::<GoDuration>().map(|_| text.into()).map_err(|_| "parse error"),
+        };
+        let (name, text) = (self.name, quote(text.as_bytes()));
+        value.map_err(|reason| match self.kind {
+            Kind::Switch => self.with_example(&format!("invalid boolean value {text} for -{name}: {reason}")),
+            _ => self.with_example(&format!("invalid value {text} for flag -{name}: {reason}")),
+        })
+    }
+
+    /// Adds a valid example to the message about a missing or invalid value.
+    fn with_example(self, message: &str) -> String {
+        let flag = format!("-{}", self.name);
+        let example = match self.kind {
+            Kind::Duration => format!("a number with a unit, as in {flag}=500ms, {flag}=10s or {flag}=1m30s"),
+            Kind::Integer => format!("a whole number, as in {flag}=3"),
+            Kind::Switch => format!("{flag}, {flag}=true or {flag}=false"),
+            Kind::Text | Kind::List => crate::help::form(self),
+        };
+        format!("{message}\nWrite {example}.")
+    }
 }
 
-/// The parsed flags, and the arguments after them.
+/// The parsed flags of a command, and its other arguments.
 #[derive(Debug)]
 pub(crate) struct Flags {
-    table: Vec<Flag>,
+    command: &'static Command,
     /// In the order of the command line.
-    given: Vec<(&'static str, String)>,
-    pub(crate) arguments: Vec<OsString>,
+    given: Vec<(&'static str, Value)>,
+    pub(crate) arguments: Vec<Text>,
     /// Whether `--` ended the flags. Later arguments are then never meant as flags.
     ended: bool,
 }
 
-/// Adds a valid example to the message about a missing or invalid value.
-fn with_example(message: &str, flag: Flag) -> String {
-    let name = flag.name;
-    let example = match flag.kind {
-        Kind::Duration => {
-            format!("a number with a unit, as in -{name}=500ms, -{name}=10s or -{name}=1m30s")
-        }
-        Kind::Integer => format!("a whole number, as in -{name}=3"),
-        Kind::Switch => format!("-{name}, -{name}=true or -{name}=false"),
-        Kind::Text | Kind::List => form(flag),
-    };
-    format!("{message}\nWrite {example}.")
-}
-
-/// Parses a command line. The first line of an error is as in Go's `flag` package, and the second is a hint, if any.
-/// The error is empty for a help flag with a value, such as `-help=1`: only the help is printed.
-pub(crate) fn parse(table: impl IntoIterator<Item = Flag>, arguments: &[OsString]) -> Result<Flags, String> {
-    let mut flags =
-        Flags { table: table.into_iter().collect(), given: Vec::new(), arguments: Vec::new(), ended: false };
-    let mut rest = arguments;
-    while let Some((first, tail)) = rest.split_first() {
-        let argument = first.to_string_lossy();
-        let name = match argument.strip_prefix('-') {
-            None | Some("") => break,
-            Some("-") => {
-                flags.ended = true;
-                rest = tail;
-                break;
-            }
-            Some(name) => name.strip_prefix('-').unwrap_or(name),
-        };
-        rest = tail;
-        if name.is_empty() || name.starts_with(['-', '=']) {
-            return Err(format!("bad flag syntax: {argument}"));
-        }
-        let (name, value) = match name.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (name, None),
-        };
-        let Some(&flag) = flags.table.iter().find(|flag| flag.name == name) else {
-            if ["h", "help"].contains(&name) {
-                return Err(String::new());
-            }
-            let meant = nearest(name, flags.table.iter().map(|flag| flag.name));
-            let hint = meant.map(|meant| format!("\nDid you mean -{meant}?")).unwrap_or_default();
-            return Err(format!("flag provided but not defined: -{name}{hint}"));
-        };
-        // Reject invalid UTF-8: a lossy conversion would change names and paths.
-        let not_utf8 = |value: &[u8]| format!("invalid value {} for flag -{name}: not UTF-8", quote(value));
-        let value = match (value, flag.kind) {
-            (Some(_), _) if first.to_str().is_none() => {
-                let bytes = first.as_encoded_bytes();
-                let at = bytes.iter().position(|&byte| byte == b'=').map_or(0, |at| at + 1);
-                return Err(not_utf8(&bytes[at..]));
-            }
-            (Some(value), _) => value,
-            (None, Kind::Switch) => "true".to_owned(),
-            (None, _) => {
-                let (next, tail) = rest
-                    .split_first()
-                    .ok_or_else(|| with_example(&format!("flag needs an argument: -{name}"), flag))?;
-                rest = tail;
-                next.to_str().ok_or_else(|| not_utf8(next.as_encoded_bytes()))?.to_owned()
-            }
-        };
-        check(flag, &value)?;
-        flags.given.push((flag.name, value));
-    }
-    flags.arguments = rest.to_vec();
-    Ok(flags)
-}
-
-fn check(flag: Flag, value: &str) -> Result<(), String> {
-    let (name, shown) = (flag.name, quote(value.as_bytes()));
-    let message = match flag.kind {
-        Kind::Text | Kind::List => return Ok(()),
-        Kind::Switch if boolean(value).is_some() => return Ok(()),
-        Kind::Switch => format!("invalid boolean value {shown} for -{name}: parse error"),
-        Kind::Integer => match integer(value) {
-            Ok(_) => return Ok(()),
-            Err(reason) => format!("invalid value {shown} for flag -{name}: {reason}"),
-        },
-        Kind::Duration if value.parse::<GoDuration>().is_ok() => return Ok(()),
-        Kind::Duration => format!("invalid value {shown} for flag -{name}: parse error"),
-    };
-    Err(with_example(&message, flag))
-}
-
 impl Flags {
-    /// Also parses the flags between and after the arguments.
-    pub(crate) fn with_trailing(mut self) -> Result<Self, String> {
-        let mut kept = 1;
-        while !self.ended && kept < self.arguments.len() {
-            let rest = parse(self.table.clone(), &self.arguments.split_off(kept))?;
-            self.given.extend(rest.given);
-            self.arguments.extend(rest.arguments);
-            self.ended = rest.ended;
-            kept += 1;
+    /// An empty command line.
+    pub(crate) fn new(command: &'static Command) -> Self {
+        Self { command, given: Vec::new(), arguments: Vec::new(), ended: false }
+    }
+
+    /// Parses a command line. The first line of an error is as in Go's `flag` package; a hint may follow.
+    /// The error is empty for a help flag with a value, such as `-help=1`: only the help is printed.
+    pub(crate) fn parse(command: &'static Command, words: &[Text]) -> Result<Self, String> {
+        let (mut flags, mut words) = (Self::new(command), words.iter());
+        while let Some(word) = words.next() {
+            let takes_flags = !flags.ended && (flags.arguments.is_empty() || command.has_trailing_flags);
+            let Some((name, value)) = split(word).filter(|_| takes_flags && *word != "-") else {
+                flags.arguments.push(word.clone());
+                continue;
+            };
+            if *word == "--" {
+                flags.ended = true;
+                continue;
+            }
+            if name.is_empty() || name.starts_with('-') {
+                return Err(format!("bad flag syntax: {word}"));
+            }
+            let Some(flag) = command.flag(&name) else {
+                let meant = nearest(&name, command.flags().map(|flag| flag.name));
+                return Err(match meant {
+                    _ if name == "h" || name == "help" => String::new(),
+                    Some(meant) => format!("flag provided but not defined: -{name}\nDid you mean -{meant}?"),
+                    None => format!("flag provided but not defined: -{name}"),
+                });
+            };
+            let value = value.or_else(|| (flag.kind == Kind::Switch).then_some(b"true"));
+            let value = value.or_else(|| words.next().map(Text::as_bytes));
+            let value =
+                value.ok_or_else(|| flag.with_example(&format!("flag needs an argument: -{name}")))?;
+            // A lossy conversion would change names and paths.
+            let not_utf8 = |_| format!("invalid value {} for flag -{name}: not UTF-8", quote(value));
+            flags.given.push((flag.name, flag.parse(str::from_utf8(value).map_err(not_utf8)?)?));
         }
-        Ok(self)
+        Ok(flags)
     }
 
-    /// Whether a switch is on. A value from the environment that is not a boolean turns it on.
-    pub(crate) fn is_on(&self, name: &str) -> bool {
-        boolean(&self.value(name, Kind::Switch)).unwrap_or(true)
-    }
-
-    /// `None` if the flag was not on the command line.
-    pub(crate) fn given_text(&self, name: &str) -> Option<&str> {
-        debug_assert_eq!(self.row(name).kind, Kind::Text);
-        self.last(name)
+    /// Whether `-format` selects JSON instead of text.
+    pub(crate) fn wants_json(&self) -> Result<bool, Failure> {
+        match self.command.flag("format").map(|_| self.text("format")).as_deref() {
+            None | Some("text") => Ok(false),
+            Some("json") => Ok(true),
+            // HashiCorp's Serf has two messages.
+            Some(other) if self.command.name == "query" => Err(format!("Invalid format: {other}").into()),
+            Some(other) => Err(format!("Encoding error: Invalid output format \"{other}\"").into()),
+        }
     }
 
     /// The value in JSON. `None` if the flag was not on the command line.
-    pub(crate) fn given(&self, name: &str) -> Option<serde_json::Value> {
-        let text = self.last(name)?;
-        Some(match self.row(name).kind {
-            Kind::Switch => boolean(text)?.into(),
-            Kind::Integer => integer(text).ok()?.into(),
-            Kind::List => self.list(name).into(),
-            Kind::Text | Kind::Duration => text.into(),
-        })
+    pub(crate) fn given(&self, name: &str) -> Option<Value> {
+        let kind = self.row(name).kind;
+        let (_, last) = self.given.iter().rfind(|(given, _)| *given == name)?;
+        Some(if kind == Kind::List { self.list(&[name]).into() } else { last.clone() })
+    }
+
+    /// A value from the environment that is not a boolean turns a switch on.
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        self.value(name).as_bool().expect("the flag is a switch")
     }
 
     pub(crate) fn integer(&self, name: &str) -> i64 {
-        integer(&self.value(name, Kind::Integer)).expect("value was checked by parse")
+        self.value(name).as_i64().expect("the flag is an integer")
     }
 
     pub(crate) fn duration(&self, name: &str) -> GoDuration {
-        self.value(name, Kind::Duration).parse().expect("value was checked by parse")
+        self.text(name).parse().expect("the flag is a duration")
     }
 
     pub(crate) fn text(&self, name: &str) -> String {
-        self.value(name, Kind::Text)
+        self.value(name).as_str().expect("the flag is a text").to_owned()
     }
 
-    /// All values of a list flag.
-    pub(crate) fn list(&self, name: &str) -> Vec<String> {
-        self.lists(&[name])
+    /// `None` if the flag was not on the command line.
+    pub(crate) fn given_text(&self, name: &str) -> Option<String> {
+        self.given(name).map(|_| self.text(name))
     }
 
-    /// All values of several list flags, in the order of the command line.
-    pub(crate) fn lists(&self, names: &[&str]) -> Vec<String> {
+    /// All values of one or several list flags, in the order of the command line.
+    pub(crate) fn list(&self, names: &[&str]) -> Vec<String> {
         debug_assert!(names.iter().all(|name| self.row(name).kind == Kind::List));
-        self.given.iter().filter(|(given, _)| names.contains(given)).map(|(_, value)| value.clone()).collect()
+        let given = self.given.iter().filter(|(name, _)| names.contains(name));
+        given.filter_map(|(_, value)| Some(value.as_str()?.to_owned())).collect()
     }
 
     /// The first argument that names a flag but was not parsed, because it follows another argument.
-    pub(crate) fn flag_after_arguments(&self) -> Option<Cow<'_, str>> {
-        let mut arguments = self.arguments.iter().map(|argument| argument.to_string_lossy());
-        arguments.find(|argument| {
-            let name = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-')).unwrap_or("");
-            let name = name.split('=').next().unwrap_or(name);
-            !self.ended && self.table.iter().any(|flag| flag.name == name)
-        })
+    pub(crate) fn flag_after_arguments(&self) -> Option<&Text> {
+        let is_flag = |word| split(word).is_some_and(|(name, _)| self.command.flag(&name).is_some());
+        self.arguments.iter().find(|word| !self.ended && is_flag(word))
     }
 
     fn row(&self, name: &str) -> Flag {
-        *self.table.iter().find(|flag| flag.name == name).expect("flag is in the command's table")
+        self.command.flag(name).expect("the flag is in the command's table")
     }
 
-    fn last(&self, name: &str) -> Option<&str> {
-        self.given.iter().rev().find(|(given, _)| *given == name).map(|(_, value)| value.as_str())
-    }
-
-    fn value(&self, name: &str, kind: Kind) -> String {
+    /// The value from the command line, from the environment, or the default.
+    fn value(&self, name: &str) -> Value {
         let flag = self.row(name);
-        assert_eq!(flag.kind, kind, "the table's kind of -{name}");
-        let from_env = || {
-            let value = flag.env.and_then(std::env::var_os)?;
-            Some(value.to_string_lossy().into_owned()).filter(|text| !text.is_empty())
-        };
-        let given = self.last(name).map(str::to_owned);
-        given.or_else(from_env).unwrap_or_else(|| flag.default.to_owned())
+        let variable = flag.env.and_then(std::env::var_os).filter(|text| !text.is_empty());
+        let text = variable.as_ref().map_or_else(|| flag.default.into(), |text| text.to_string_lossy());
+        // Only the variable of a switch can be invalid.
+        self.given(name).or_else(|| flag.parse(&text).ok()).unwrap_or(Value::Bool(true))
     }
+}
+
+/// Splits `-name=value` or `--name=value`. `None` if the word has no dash.
+fn split(word: &Text) -> Option<(String, Option<&[u8]>)> {
+    let word = word.as_bytes().strip_prefix(b"-")?;
+    let mut parts = word.strip_prefix(b"-").unwrap_or(word).splitn(2, |&byte| byte == b'=');
+    Some((String::from_utf8_lossy(parts.next()?).into_owned(), parts.next()))
 }
 
 fn boolean(text: &str) -> Option<bool> {
@@ -270,48 +241,40 @@ fn boolean(text: &str) -> Option<bool> {
 
 /// Parses an integer like Go's `strconv.ParseInt` with base 0: with sign, base prefix and underscores.
 fn integer(text: &str) -> Result<i64, &'static str> {
-    const SYNTAX: &str = "parse error";
-    let (negative, digits) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
-    let lower = digits.to_ascii_lowercase();
-    let (radix, digits) = match lower.as_bytes() {
-        [b'0', b'x', ..] => (16, &lower[2..]),
-        [b'0', b'o', ..] => (8, &lower[2..]),
-        [b'0', b'b', ..] => (2, &lower[2..]),
-        [b'0', _, ..] => (8, &lower[1..]),
-        _ => (10, &lower[..]),
-    };
+    let text = text.to_ascii_lowercase();
+    let (sign, number) = text.split_at(usize::from(text.starts_with(['-', '+'])));
+    let prefixes = [("0x", 16), ("0o", 8), ("0b", 2)];
+    let prefixed = prefixes.iter().find_map(|&(prefix, radix)| Some((number.strip_prefix(prefix)?, radix)));
+    let plain_radix = if number.starts_with('0') { 8 } else { 10 };
+    let (digits, radix) = prefixed.unwrap_or((number, plain_radix));
+    let digits = digits.replace('_', "");
     // Underscores are valid only between digits. A base prefix counts as a digit, as in `0x_ff`.
-    let misplaced = digits.ends_with('_') || digits.contains("__") || radix == 10 && digits.starts_with('_');
-    if digits.is_empty() || misplaced {
-        return Err(SYNTAX);
+    if digits.is_empty()
+        || number.split('_').any(str::is_empty)
+        || digits.contains(|c: char| !c.is_digit(radix))
+    {
+        return Err("parse error");
     }
-    let mut value: i128 = 0;
-    for character in digits.chars().filter(|&c| c != '_') {
-        let digit = character.to_digit(radix).ok_or(SYNTAX)?;
-        value = value.saturating_mul(i128::from(radix)).saturating_add(i128::from(digit));
-    }
-    i64::try_from(if negative { -value } else { value }).map_err(|_| "value out of range")
+    i64::from_str_radix(&(sign.to_owned() + &digits), radix).map_err(|_| "value out of range")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const TABLE: [Flag; 5] = [
+    const TABLE: [Flag; 6] = [
         Flag::switch("coalesce").or("true"),
         Flag::text("addr", "HOST:PORT").or("here"),
-        Flag::integer("factor", ""),
-        Flag::duration("timeout", ""),
+        Flag::integer("factor"),
+        Flag::duration("timeout"),
         Flag::list("tag", "KEY=VALUE"),
+        Flag::text("format", "FORMAT").or("text"),
     ];
+    const COMMAND: Command = Command { flags: &TABLE, connects: false, ..Command::PLAIN };
 
     fn read(arguments: &[&str]) -> Result<Flags, String> {
-        let arguments: Vec<OsString> = arguments.iter().map(OsString::from).collect();
-        parse(TABLE, &arguments)
+        let arguments: Vec<Text> = arguments.iter().map(|&word| word.into()).collect();
+        Flags::parse(&COMMAND, &arguments)
     }
 
     #[test]
@@ -322,7 +285,7 @@ mod tests {
         assert_eq!(flags.text("addr"), "here");
         assert_eq!((flags.given("factor"), flags.integer("factor")), (None, 0));
         assert_eq!(flags.duration("timeout"), GoDuration::default());
-        assert!(flags.list("tag").is_empty() && flags.arguments.is_empty());
+        assert!(flags.list(&["tag"]).is_empty() && flags.arguments.is_empty());
     }
 
     #[test]
@@ -333,7 +296,7 @@ mod tests {
         let flags =
             read(&["-addr=1", "-addr", "-2", "-tag=a=b", "-tag", "c", "-coalesce=F"]).expect("valid flags");
         assert_eq!(flags.text("addr"), "-2", "the last one wins, and may look like a flag");
-        assert_eq!(flags.list("tag"), ["a=b", "c"]);
+        assert_eq!(flags.list(&["tag"]), ["a=b", "c"]);
         assert_eq!(flags.given("coalesce"), Some(false.into()));
         assert_eq!(read(&["-addr="]).expect("valid flags").text("addr"), "");
         let flags = read(&["-factor=-0x10", "-timeout=1.5s", "-timeout", "-2ms"]).expect("valid flags");
@@ -364,11 +327,26 @@ mod tests {
             (&["-addr=y", "x"], None),
         ] {
             assert_eq!(
-                read(given).expect("valid flags").flag_after_arguments().as_deref(),
+                read(given).expect("valid flags").flag_after_arguments().map(Text::to_string).as_deref(),
                 flag_after_arguments,
                 "{given:?}"
             );
         }
+    }
+
+    #[test]
+    fn trailing_flags_are_parsed_until_two_dashes() {
+        const TRAILING: Command = Command { has_trailing_flags: true, ..COMMAND };
+        let words = ["a", "-addr", "x", "-", "--", "-factor=2"].map(Text::from);
+        let flags = Flags::parse(&TRAILING, &words).expect("valid flags");
+        assert_eq!(flags.arguments, ["a", "-", "-factor=2"]);
+        assert_eq!((flags.text("addr"), flags.integer("factor")), ("x".into(), 0));
+    }
+
+    #[test]
+    fn unknown_format_is_rejected() {
+        let message = "Encoding error: Invalid output format \"boo\"";
+        assert_eq!(read(&["-format=boo"]).expect("valid flags").wants_json(), Err(message.into()));
     }
 
     #[test]

@@ -10,54 +10,43 @@ const EXPLANATION_COLUMN: usize = 28;
 
 /// The usage text of `serf` itself, with a list of all commands.
 pub(crate) fn usage() -> String {
-    let mut out =
-        String::from("Usage: serf [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n");
     let width = COMMANDS.iter().map(|command| command.name.len()).max().unwrap_or(0);
-    for command in COMMANDS {
-        out += &format!("    {:width$}    {}\n", command.name, command.synopsis);
-    }
-    out += "\nFor help on a command: serf COMMAND -h\n";
-    out
+    let list: String =
+        COMMANDS.iter().map(|it| format!("    {:width$}    {}\n", it.name, it.synopsis)).collect();
+    let usage = "Usage: serf [--version] [--help] <command> [<args>]";
+    format!("{usage}\n\nAvailable commands are:\n{list}\nFor help on a command: serf COMMAND -h\n")
 }
 
 /// The full help text of a command, without a line break at the end.
 pub(crate) fn command(command: &Command) -> String {
-    let mut out = format!("Usage: serf {} {}", command.name, command.usage).trim_end().to_owned() + "\n";
-    for paragraph in command.about {
-        out += "\n";
-        out += &wrapped(paragraph, 2);
-    }
-    if command.flags().next().is_some() {
-        out += "\nOptions:\n\n";
-        for flag in command.flags() {
-            out += &explained(flag);
-        }
-    }
-    if !command.output.is_empty() {
-        out += "\nOutput:\n";
-        for paragraph in command.output {
-            out += "\n";
-            out += &wrapped(paragraph, 2);
-        }
-    }
-    out += &format!("\nExit codes:\n\n  0  Success.\n  1  {}\n", wrapped(command.failure, 5).trim());
-    if !command.examples.is_empty() {
-        out += "\nExamples:\n";
-        for (line, meaning) in command.examples {
-            out += &format!("\n  $ {line}\n{}", wrapped(meaning, 6));
-        }
-    }
-    out.trim_end().to_owned()
+    let paragraphs = |text: &str| text.lines().map(|it| format!("\n{}", wrapped(it, 2))).collect();
+    let example = |(line, meaning): &(&str, &str)| format!("\n  $ {line}\n{}", wrapped(meaning, 6));
+    let text = sections([
+        ("Usage: ", format!("serf {} {}\n", command.name, command.usage)),
+        ("", paragraphs(command.about)),
+        ("\nOptions:\n\n", command.flags().map(option).collect()),
+        ("\nOutput:\n", paragraphs(command.output)),
+        ("\nExit codes:\n\n", format!("  0  Success.\n  1  {}", wrapped(command.failure, 5).trim_start())),
+        ("\nExamples:\n", command.examples.iter().map(example).collect()),
+    ]);
+    text.trim_end().to_owned()
+}
+
+/// Joins headings and their texts. Leaves out the heading of an empty text.
+pub(crate) fn sections<const N: usize>(sections: [(&str, String); N]) -> String {
+    sections
+        .iter()
+        .filter(|(_, text)| !text.is_empty())
+        .flat_map(|(heading, text)| [*heading, text])
+        .collect()
 }
 
 /// An entry of the list of options: the flag's form and its description.
-fn explained(flag: Flag) -> String {
-    let form = format!("  {}", form(flag));
-    let text = wrapped(&explanation(flag), EXPLANATION_COLUMN);
-    if form.len() + 1 < EXPLANATION_COLUMN {
-        format!("{form:EXPLANATION_COLUMN$}{}", text.trim_start())
-    } else {
-        format!("{form}\n{text}")
+fn option(flag: Flag) -> String {
+    let (form, text) = (format!("  {}", form(flag)), wrapped(&explanation(flag), EXPLANATION_COLUMN));
+    match form.len() + 1 < EXPLANATION_COLUMN {
+        true => format!("{form:EXPLANATION_COLUMN$}{}", text.trim_start()),
+        false => format!("{form}\n{text}"),
     }
 }
 
@@ -75,18 +64,12 @@ pub(crate) fn form(flag: Flag) -> String {
 
 /// The description of a flag, with its default and environment variable.
 pub(crate) fn explanation(flag: Flag) -> String {
-    let mut text = flag.help.to_owned();
-    if flag.kind == Kind::List {
-        text += " Repeatable.";
-    }
     // These defaults mean "not set". The form of a switch already shows its default.
-    if flag.kind != Kind::Switch && !["", "0", "-1", "0s"].contains(&flag.default) {
-        text += &format!(" Default: {}.", flag.default);
-    }
-    if let Some(variable) = flag.env {
-        text += &format!(" Environment: {variable}.");
-    }
-    text
+    let has_default = flag.kind != Kind::Switch && !["", "0", "-1", "0s"].contains(&flag.default);
+    let default = if has_default { format!(" Default: {}.", flag.default) } else { String::new() };
+    let repeatable = if flag.kind == Kind::List { " Repeatable." } else { "" };
+    let variable = flag.env.map(|name| format!(" Environment: {name}.")).unwrap_or_default();
+    [flag.help, repeatable, &default, &variable].concat()
 }
 
 /// Wraps text at [`WIDTH`] and indents each line by `indent` spaces.
@@ -94,10 +77,7 @@ fn wrapped(text: &str, indent: usize) -> String {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
-            Some(line) if line.chars().count() + 1 + word.chars().count() <= WIDTH => {
-                *line += " ";
-                *line += word;
-            }
+            Some(line) if line.chars().count() + word.chars().count() < WIDTH => line.extend([" ", word]),
             _ => lines.push(" ".repeat(indent) + word),
         }
     }
@@ -142,7 +122,7 @@ mod tests {
                 .filter(|flag| flag.kind != Kind::List)
                 .map(|flag| format!("-{}={}", flag.name, flag.default).into())
                 .collect::<Vec<_>>();
-            assert!(crate::flags::parse(command.flags(), &defaults).is_ok(), "defaults of {}", command.name);
+            assert!(crate::flags::Flags::parse(command, &defaults).is_ok(), "defaults of {}", command.name);
         }
     }
 

@@ -18,84 +18,58 @@ pub(crate) enum Style {
 impl Style {
     /// Adds the escape sequences for this style if `colours` is true.
     pub(crate) fn apply(self, text: &str, colours: bool) -> String {
-        if !colours || text.is_empty() || self == Self::Plain {
-            return text.to_owned();
-        }
-        format!("\x1b[{}m{text}\x1b[0m", self as u8)
+        let is_plain = !colours || text.is_empty() || self == Self::Plain;
+        if is_plain { text.to_owned() } else { format!("\x1b[{}m{text}\x1b[0m", self as u8) }
     }
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct Cell {
-    text: Vec<u8>,
-    style: Style,
-}
+pub(crate) struct Cell(pub(crate) Vec<u8>, pub(crate) Style);
 
-impl Cell {
-    pub(crate) fn new(text: impl Into<Vec<u8>>, style: Style) -> Self {
-        Self { text: text.into(), style }
-    }
-}
-
-impl<T: Into<Vec<u8>>> From<T> for Cell {
+impl<T: AsRef<[u8]>> From<T> for Cell {
     fn from(text: T) -> Self {
-        Self::new(text, Style::Plain)
+        Self(text.as_ref().to_vec(), Style::Plain)
     }
 }
 
-#[derive(Debug)]
-pub(crate) struct Table {
-    /// Names of the columns, which only people see. Empty for none.
-    pub(crate) heading: &'static [&'static str],
-    pub(crate) rows: Vec<Vec<Cell>>,
+/// Formats a table for standard output. Only a terminal shows the heading, which may be empty.
+pub(crate) fn table(heading: &[&str], rows: &[Vec<Cell>], out: &Output) -> Vec<u8> {
+    if out.is_terminal { for_people(heading, rows, out.colours) } else { for_programs(rows) }
 }
 
-impl Table {
-    pub(crate) fn print(&self, out: &mut Output) {
-        match out.terminal {
-            Some(terminal) => out.line(self.for_people(terminal.colours)),
-            None => out.line(self.for_programs()),
-        }
-    }
+/// With heading and colours. Control characters are escaped, and lines have no trailing spaces.
+pub(crate) fn for_people(heading: &[&str], rows: &[Vec<Cell>], colours: bool) -> Vec<u8> {
+    let heading: Vec<_> = heading.iter().map(|&name| Cell(name.into(), Style::Bold)).collect();
+    let rows = [&heading].into_iter().filter(|row| !row.is_empty()).chain(rows);
+    let field = |Cell(text, style): &Cell| {
+        let text = escape_control(text);
+        (style.apply(&text, colours).into_bytes(), text.width())
+    };
+    let lines = aligned(rows.map(|row| row.iter().map(field).collect()).collect());
+    lines.iter().map(|line| line.trim_ascii_end()).collect::<Vec<_>>().join(&b'\n')
+}
 
-    /// With heading and colours. Control characters are escaped, and lines have no trailing spaces.
-    pub(crate) fn for_people(&self, colours: bool) -> Vec<u8> {
-        let heading: Vec<_> = self.heading.iter().map(|&name| Cell::new(name, Style::Bold)).collect();
-        let rows = [&heading].into_iter().filter(|row| !row.is_empty()).chain(&self.rows);
-        let field = |cell: &Cell| {
-            let text = escape_control(&cell.text);
-            (cell.style.apply(&text, colours).into_bytes(), text.width())
-        };
-        let lines = aligned(rows.map(|row| row.iter().map(field).collect()).collect());
-        lines.iter().map(|line| line.trim_ascii_end()).collect::<Vec<_>>().join(&b'\n')
-    }
-
-    /// As printed by HashiCorp's Serf. A `|` inside a field also starts a new column.
-    pub(crate) fn for_programs(&self) -> Vec<u8> {
-        let fields = |cell: &Cell| -> Vec<_> {
-            let text = one_line(&cell.text);
-            let fields = text.split(|&byte| byte == b'|').map(trimmed);
-            fields.map(|field| (field.to_vec(), characters(field))).collect()
-        };
-        aligned(self.rows.iter().map(|row| row.iter().flat_map(fields).collect()).collect()).join(&b'\n')
-    }
+/// As printed by HashiCorp's Serf. A `|` inside a cell also starts a new column. An invalid byte has the width 1.
+fn for_programs(rows: &[Vec<Cell>]) -> Vec<u8> {
+    let field = |text: &[u8]| {
+        let widths = text.utf8_chunks().map(|chunk| chunk.valid().chars().count() + chunk.invalid().len());
+        (text.to_vec(), widths.sum())
+    };
+    let fields = |cell: &Cell| -> Vec<_> {
+        one_line(&cell.0).split(|&it| it == b'|').map(trimmed).map(field).collect()
+    };
+    aligned(rows.iter().map(|row| row.iter().flat_map(fields).collect()).collect()).join(&b'\n')
 }
 
 /// Pads fields, given with their widths, to columns two spaces apart. The last field of a row is not padded.
 fn aligned(rows: Vec<Vec<(Vec<u8>, usize)>>) -> Vec<Vec<u8>> {
-    let mut widths = Vec::new();
-    for row in &rows {
-        widths.resize(widths.len().max(row.len()), 0);
-        for (widest, (_, width)) in widths.iter_mut().zip(row) {
-            *widest = (*widest).max(*width);
-        }
+    let mut widths = vec![0; rows.iter().map(Vec::len).max().unwrap_or(0)];
+    for (column, (_, width)) in rows.iter().flat_map(|row| row.iter().enumerate()) {
+        widths[column] = widths[column].max(*width);
     }
     let line = |row: Vec<(Vec<u8>, usize)>| {
-        let mut line = Vec::new();
-        let mut padding = 0;
+        let (mut line, mut padding) = (Vec::new(), 0);
         for ((text, width), widest) in row.into_iter().zip(&widths) {
-            line.resize(line.len() + padding, b' ');
-            line.extend(text);
+            line.extend(std::iter::repeat_n(b' ', padding).chain(text));
             padding = widest - width + 2;
         }
         line
@@ -103,22 +77,16 @@ fn aligned(rows: Vec<Vec<(Vec<u8>, usize)>>) -> Vec<Vec<u8>> {
     rows.into_iter().map(line).collect()
 }
 
-/// Number of characters in a text. Each invalid byte counts as one.
-fn characters(text: &[u8]) -> usize {
-    text.utf8_chunks().map(|chunk| chunk.valid().chars().count() + chunk.invalid().len()).sum()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn table(rows: &[&[&str]]) -> Table {
-        let rows = rows.iter().map(|row| row.iter().map(|&text| text.into()).collect());
-        Table { heading: &["NAME", "STATUS", "TAGS"], rows: rows.collect() }
+    fn cells(rows: &[&[&str]]) -> Vec<Vec<Cell>> {
+        rows.iter().map(|row| row.iter().map(|&text| text.into()).collect()).collect()
     }
 
     fn for_programs(rows: &[&[&str]]) -> String {
-        String::from_utf8(table(rows).for_programs()).expect("text")
+        String::from_utf8(super::for_programs(&cells(rows))).expect("text")
     }
 
     #[test]
@@ -129,18 +97,18 @@ mod tests {
         assert_eq!(for_programs(&[&["a", "b"], &["aa", "b=1|2"], &["c"]]), "a   b\naa  b=1  2\nc");
         assert_eq!(for_programs(&[]), "");
         let rows = vec![vec![Cell::from(&b"\xff"[..]), "x".into()], vec!["ab".into(), "y".into()]];
-        assert_eq!(Table { heading: &[], rows }.for_programs(), b"\xff   x\nab  y");
+        assert_eq!(super::for_programs(&rows), b"\xff   x\nab  y");
     }
 
     #[test]
     fn columns_for_people_are_aligned_by_display_width() {
-        let table = table(&[
+        let rows = cells(&[
             &["\u{6771}\u{4eac}", "alive", "a=b|c"],
             &["e\u{301}\x1b", "failed", ""],
             &["", "left", "c=d"],
         ]);
         assert_eq!(
-            String::from_utf8(table.for_people(false)).expect("text"),
+            String::from_utf8(for_people(&["NAME", "STATUS", "TAGS"], &rows, false)).expect("text"),
             "NAME   STATUS  TAGS\n\u{6771}\u{4eac}   alive   a=b|c\ne\u{301}\\x1b  failed\n       left    c=d"
         );
     }
@@ -148,11 +116,11 @@ mod tests {
     #[test]
     fn colours_do_not_change_alignment() {
         let rows = vec![
-            vec![Cell::new("x", Style::Green), Cell::new("", Style::Dim)],
-            vec!["long".into(), Cell::new("y", Style::Dim)],
+            vec![Cell("x".into(), Style::Green), Cell("".into(), Style::Dim)],
+            vec!["long".into(), Cell("y".into(), Style::Dim)],
         ];
         assert_eq!(
-            String::from_utf8(Table { heading: &["A", "B"], rows }.for_people(true)).expect("text"),
+            String::from_utf8(for_people(&["A", "B"], &rows, true)).expect("text"),
             "\x1b[1mA\x1b[0m     \x1b[1mB\x1b[0m\n\x1b[32mx\x1b[0m\nlong  \x1b[2my\x1b[0m"
         );
     }

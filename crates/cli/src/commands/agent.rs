@@ -1,15 +1,8 @@
 //! `serf agent`: runs an agent.
 
-use std::path::PathBuf;
-
-use serde_json::json;
-use serfdom_agent::config::duration::GoDuration;
 use serfdom_agent::config::{HostNames, Sources, load};
 
-use super::connect::failed;
-use super::token::read_secret;
-use super::{Command, Failure, parse_tags};
-use crate::flags::{Flag, Flags};
+use super::*;
 
 /// The configuration of an agent.
 pub(super) const CONFIG_FLAGS: [Flag; 2] = [
@@ -28,105 +21,86 @@ pub(super) const CONFIG_ENV: Flag = Flag::switch("config-env")
 pub(crate) const COMMAND: Command = Command {
     name: "agent",
     synopsis: "Runs a Serf agent",
-    about: &[
-        "Run an agent, which makes this machine a member of a cluster. The agent runs until it receives \
-         `serf leave` or a signal.",
-        "SIGINT makes the agent leave the cluster and exit. SIGTERM makes it exit without a leave, so the \
-         other members report it as failed. SIGHUP makes it reload its configuration.",
-        "Settings come from configuration files, in the given order, then from the environment if \
-         -config-env is set, then from flags. Later sources override earlier ones.",
-        "An event handler is a shell command that runs for events: COMMAND for all events, TYPE=COMMAND \
-         for one type, TYPE,TYPE=COMMAND for several. Types are member-join, member-leave, member-failed, \
-         member-update, member-reap, user, user:NAME, query, query:NAME and *.",
-    ],
+    about: "Run an agent, which makes this machine a member of a cluster. The agent runs until it receives `serf \
+        leave` or a signal.\n\
+        SIGINT makes the agent leave the cluster and exit. SIGTERM makes it exit without a leave, so the other members \
+        report it as failed. SIGHUP makes it reload its configuration.\n\
+        Settings come from configuration files, in the given order, then from the environment if -config-env is set, \
+        then from flags. Later sources override earlier ones.\n\
+        An event handler is a shell command that runs for events: COMMAND for all events, TYPE=COMMAND for one type, \
+        TYPE,TYPE=COMMAND for several. Types are member-join, member-leave, member-failed, member-update, member-reap, \
+        user, user:NAME, query, query:NAME and *.",
+    #[rustfmt::skip]
     flags: &[
-        Flag::text("bind", "ADDRESS")
-            .or("0.0.0.0:7946")
+        Flag::text("bind", "ADDRESS").or("0.0.0.0:7946").sets("bind")
             .help("Listen for other members on this address: HOST, HOST:PORT, IPV6 or [IPV6]:PORT."),
-        Flag::text("iface", "NAME").help(
-            "Bind to the address of this network interface. With -bind, the interface must have that \
-             address. Also used for -discover.",
-        ),
-        Flag::text("advertise", "ADDRESS")
+        Flag::text("iface", "NAME").sets("interface")
+            .help("Bind to the address of this network interface. With -bind, the interface must have that address. \
+                Also used for -discover."),
+        Flag::text("advertise", "ADDRESS").sets("advertise")
             .help("Announce this address to other members. Default: the bound address."),
         CONFIG_FLAGS[0],
         CONFIG_FLAGS[1],
         CONFIG_ENV,
-        Flag::switch("check-config").help(
-            "Validate the configuration and exit. Prints every error with its file and line, or all \
-             settings if there is none. Exits with 1 if the configuration is invalid. Needs no network and \
-             changes nothing.",
-        ),
-        Flag::text("discover", "CLUSTER")
+        Flag::switch("check-config")
+            .help("Validate the configuration and exit. Prints every error with its file and line, or all settings if \
+                there is none. Exits with 1 if the configuration is invalid. Needs no network and changes nothing."),
+        Flag::text("discover", "CLUSTER").sets("discover")
             .help("Find members of the cluster with this name by multicast DNS, and join them."),
-        Flag::text("mdns-iface", "NAME")
+        Flag::text("mdns-iface", "NAME").sets("mdns.interface")
             .help("Use this network interface for -discover. Default: the interface of -iface."),
-        Flag::switch("mdns-disable-ipv4").help("Do not use IPv4 for -discover."),
-        Flag::switch("mdns-disable-ipv6").help("Do not use IPv6 for -discover."),
-        Flag::text("encrypt", "KEY").help(
-            "Encrypt traffic between members with this key, which `serf keygen` prints. Other users of \
-             this machine can read it in the process list; use -encrypt-file to prevent that.",
-        ),
+        Flag::switch("mdns-disable-ipv4").sets("mdns.disable_ipv4").help("Do not use IPv4 for -discover."),
+        Flag::switch("mdns-disable-ipv6").sets("mdns.disable_ipv6").help("Do not use IPv6 for -discover."),
+        Flag::text("encrypt", "KEY").sets("encrypt_key")
+            .help("Encrypt traffic between members with this key, which `serf keygen` prints. Other users of this \
+                machine can read it in the process list; use -encrypt-file to prevent that."),
         Flag::text("encrypt-file", "PATH")
             .help("Read the key for -encrypt from this file, which must contain nothing else."),
-        Flag::text("keyring-file", "PATH").help(
-            "Read encryption keys from this file, and write changes to it. Cannot be combined with -encrypt.",
-        ),
-        Flag::list("event-handler", "HANDLER").help("Run this event handler; see above."),
-        Flag::list("join", "ADDRESS")
+        Flag::text("keyring-file", "PATH").sets("keyring_file")
+            .help("Read encryption keys from this file, and write changes to it. Cannot be combined with -encrypt."),
+        Flag::list("event-handler", "HANDLER").sets("event_handlers").help("Run this event handler; see above."),
+        Flag::list("join", "ADDRESS").sets("start_join")
             .help("Join this member at startup. The agent exits if no given address answers."),
-        Flag::switch("replay").help("Also deliver user events that were sent before the join."),
-        Flag::list("retry-join", "ADDRESS")
+        Flag::switch("replay").sets("replay_on_join").help("Also deliver user events that were sent before the join."),
+        Flag::list("retry-join", "ADDRESS").sets("retry_join")
             .help("Join this member in the background, and again after all other members have failed."),
-        Flag::text("retry-interval", "DURATION")
-            .or("30s")
+        Flag::text("retry-interval", "DURATION").or("30s").sets("retry_interval")
             .help("Wait this long between attempts of -retry-join, at least 1s."),
-        Flag::integer("retry-max", "N").help(
-            "Exit if no address of -retry-join has answered after this many retries. Default: no limit.",
-        ),
-        Flag::switch("rejoin")
+        Flag::integer("retry-max").sets("retry_max_attempts")
+            .help("Exit if no address of -retry-join has answered after this many retries. Default: no limit."),
+        Flag::switch("rejoin").sets("rejoin_after_leave")
             .help("Rejoin the cluster at startup, even after `serf leave`. Needs -snapshot."),
-        Flag::text("log-level", "LEVEL")
-            .or("info")
+        Flag::text("log-level", "LEVEL").or("info").sets("log_level")
             .help("Print log lines of this level and above: trace, debug, info, warn or err."),
-        Flag::text("log-format", "FORMAT")
-            .or("text")
+        Flag::text("log-format", "FORMAT").or("text").sets("log_format")
             .help("Print all output as text, or as json with one object per line."),
-        Flag::text("node", "NAME")
+        Flag::text("node", "NAME").sets("node_name")
             .help("Use this name for the node. It must be unique in the cluster. Default: the host name."),
-        Flag::text("profile", "PROFILE").or("lan").help(
-            "Use the timings for this network: lan, wan, local (one machine), or fast (one rack; detects \
-             failures within a second; must be set on all nodes).",
-        ),
-        Flag::integer("protocol", "N")
-            .or("-1")
+        Flag::text("profile", "PROFILE").or("lan").sets("profile")
+            .help("Use the timings for this network: lan, wan, local (one machine), or fast (one rack; detects \
+                failures within a second; must be set on all nodes)."),
+        Flag::integer("protocol").or("-1").sets("protocol")
             .help("Use this version of the Serf protocol, 2 to 5. Default: 5."),
-        Flag::text("rpc-addr", "ADDRESS").or("127.0.0.1:7373").help(
-            "Listen for commands on this address: HOST:PORT, or unix:PATH for a socket that only the \
-             agent's own user can use.",
-        ),
-        Flag::text("http-addr", "HOST:PORT").help(
-            "Serve the HTTP API and Prometheus metrics on this address. HOST defaults to 127.0.0.1, PORT \
-             to 7374. Default: off.",
-        ),
-        Flag::text("dns-addr", "HOST:PORT").help(
-            "Answer DNS queries for names such as web.role.serf on this address. HOST defaults to 127.0.0.1, \
-             PORT to 8600. Default: off.",
-        ),
-        Flag::text("snapshot", "PATH").help(
-            "Save members and event times to this file. After a restart, the agent rejoins its cluster \
-             and delivers no event twice.",
-        ),
+        Flag::text("rpc-addr", "ADDRESS").or("127.0.0.1:7373").sets("rpc_addr")
+            .help("Listen for commands on this address: HOST:PORT, or unix:PATH for a socket that only the agent's own \
+                user can use."),
+        Flag::text("http-addr", "HOST:PORT").sets("http_addr")
+            .help("Serve the HTTP API and Prometheus metrics on this address. HOST defaults to 127.0.0.1, PORT to \
+                7374. Default: off."),
+        Flag::text("dns-addr", "HOST:PORT").sets("dns_addr")
+            .help("Answer DNS queries for names such as web.role.serf on this address. HOST defaults to 127.0.0.1, \
+                PORT to 8600. Default: off."),
+        Flag::text("snapshot", "PATH").sets("snapshot_path")
+            .help("Save members and event times to this file. After a restart, the agent rejoins its cluster and \
+                delivers no event twice."),
         Flag::list("tag", "KEY=VALUE").help("Set a tag of this node."),
-        Flag::text("tags-file", "PATH")
+        Flag::text("tags-file", "PATH").sets("tags_file")
             .help("Read tags from this file, and write changes to it. Cannot be combined with other tags."),
-        Flag::text("role", "ROLE").help("Set the role tag. Deprecated: use -tag role=ROLE."),
-        Flag::switch("syslog").help("Also send the log to syslog."),
+        Flag::text("role", "ROLE").sets("role").help("Set the role tag. Deprecated: use -tag role=ROLE."),
+        Flag::switch("syslog").sets("enable_syslog").help("Also send the log to syslog."),
         Flag::switch("disable-compression").help("Do not compress messages to other members."),
-        Flag::text("broadcast-timeout", "DURATION").or("5s").help(
-            "Wait at most this long until a leave or a change of tags has reached other members, at least \
-             1s.",
-        ),
+        Flag::text("broadcast-timeout", "DURATION").or("5s").sets("broadcast_timeout")
+            .help("Wait at most this long until a leave or a change of tags has reached other members, at least 1s."),
     ],
     connects: false,
     prefix: "==> ",
@@ -136,100 +110,65 @@ pub(crate) const COMMAND: Command = Command {
         ("serf agent -config-dir=/etc/serf", "Run as a service."),
         ("serf agent -check-config -config-dir=/etc/serf", "Validate a new configuration before a restart."),
     ],
-    run: |flags, out| {
-        let sources = sources(flags)?;
-        if flags.is_on("check-config") {
-            let loaded = load(&sources, HostNames::Skip);
-            out.result(out.escaping().block(loaded.to_string().as_bytes()).as_ref());
-            return if loaded.error().is_none() { Ok(()) } else { Err(Failure::Exit(1)) };
-        }
-        match serfdom_agent::run(&sources) {
-            0 => Ok(()),
-            code => Err(Failure::Exit(code)),
-        }
-    },
+    run,
     ..Command::PLAIN
 };
 
-/// The flags that set a key of the configuration.
-const SETTINGS: [(&str, &str); 29] = [
-    ("node", "node_name"),
-    ("role", "role"),
-    ("tags-file", "tags_file"),
-    ("bind", "bind"),
-    ("iface", "interface"),
-    ("advertise", "advertise"),
-    ("encrypt", "encrypt_key"),
-    ("keyring-file", "keyring_file"),
-    ("log-level", "log_level"),
-    ("log-format", "log_format"),
-    ("rpc-addr", "rpc_addr"),
-    ("http-addr", "http_addr"),
-    ("dns-addr", "dns_addr"),
-    ("replay", "replay_on_join"),
-    ("join", "start_join"),
-    ("retry-join", "retry_join"),
-    ("retry-max", "retry_max_attempts"),
-    ("retry-interval", "retry_interval"),
-    ("event-handler", "event_handlers"),
-    ("profile", "profile"),
-    ("protocol", "protocol"),
-    ("rejoin", "rejoin_after_leave"),
-    ("snapshot", "snapshot_path"),
-    ("discover", "discover"),
-    ("mdns-iface", "mdns.interface"),
-    ("mdns-disable-ipv4", "mdns.disable_ipv4"),
-    ("mdns-disable-ipv6", "mdns.disable_ipv6"),
-    ("syslog", "enable_syslog"),
-    ("broadcast-timeout", "broadcast_timeout"),
-];
+fn run(flags: &Flags, out: &mut Output) -> Result {
+    let sources = sources(flags)?;
+    if flags.is_on("check-config") {
+        let loaded = load(&sources, HostNames::Skip);
+        out.line(trimmed(&out.escape_block(loaded.to_string().as_bytes())));
+        return exit_code(loaded.error().is_none());
+    }
+    match serfdom_agent::run(&sources) {
+        0 => Ok(()),
+        code => Err(Failure::Exit(code)),
+    }
+}
 
-fn sources(flags: &Flags) -> Result<Sources, Failure> {
-    let tags = parse_tags(flags.list("tag"))?;
-    for name in ["retry-interval", "broadcast-timeout"] {
-        let text = flags.given_text(name).filter(|text| !text.is_empty());
-        text.map(str::parse::<GoDuration>).transpose().map_err(failed("Error"))?;
+fn sources(flags: &Flags) -> Result<Sources> {
+    let given = |name| flags.given_text(name).filter(|text| !text.is_empty());
+    let tags = parse_tags(flags.list(&["tag"]))?;
+    for text in ["retry-interval", "broadcast-timeout"].into_iter().filter_map(given) {
+        text.parse::<GoDuration>().map_err(failed("Error"))?;
     }
-    let values = SETTINGS.iter().filter_map(|&(flag, key)| Some((flag, key, flags.given(flag)?)));
-    let mut settings: Vec<_> = values.collect();
+    let mut sources = config_sources(flags);
+    sources.flags.extend(COMMAND.flags().filter_map(|it| Some((it.name, it.key?, flags.given(it.name)?))));
     if !tags.is_empty() {
-        settings.push(("tag", "tags", json!(tags)));
+        sources.flags.push(("tag", "tags", json!(tags)));
     }
-    if flags.given("disable-compression").is_some() {
-        let enabled = !flags.is_on("disable-compression");
-        settings.push(("disable-compression", "enable_compression", json!(enabled)));
+    if let Some(Value::Bool(disabled)) = flags.given("disable-compression") {
+        sources.flags.push(("disable-compression", "enable_compression", json!(!disabled)));
     }
-    let mut warnings = Vec::new();
-    let path = flags.given_text("encrypt-file").filter(|path| !path.is_empty());
-    if let Some(path) = path
-        && flags.given_text("encrypt").is_none_or(str::is_empty)
-    {
-        warnings.extend(serfdom_agent::exposure_warning(path.as_ref()));
-        settings.push(("encrypt-file", "encrypt_key", json!(read_secret("key", path)?)));
+    if let (Some(path), None) = (given("encrypt-file"), given("encrypt")) {
+        sources.warnings.extend(serfdom_agent::exposure_warning(path.as_ref()));
+        sources.flags.push(("encrypt-file", "encrypt_key", json!(read_secret("key", &path)?)));
     }
     // Flags after this argument were not parsed, which is rarely intended.
-    let ignored = flags.arguments.first();
-    warnings
-        .extend(ignored.map(|word| format!("ignoring '{}' and everything after it", word.to_string_lossy())));
-    Ok(Sources { flags: settings, warnings, ..config_sources(flags) })
+    sources
+        .warnings
+        .extend(flags.arguments.first().map(|it| format!("ignoring '{it}' and everything after it")));
+    Ok(sources)
 }
 
 /// The files of [`CONFIG_FLAGS`], and the variables if [`CONFIG_ENV`] is set.
 pub(super) fn config_sources(flags: &Flags) -> Sources {
     // One list keeps the order of both flags. Directories are detected when the paths are read.
-    let files = flags.lists(&["config-file", "config-dir"]).into_iter().map(PathBuf::from).collect();
+    let files = flags.list(&["config-file", "config-dir"]).into_iter().map(Into::into).collect();
     let environment = if flags.is_on("config-env") { std::env::vars_os().collect() } else { Vec::new() };
     Sources { files, environment, ..Sources::default() }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
     use super::*;
-    use crate::flags::{Kind, parse};
+    use crate::flags::Kind;
 
     fn read(line: &str) -> Result<Sources, Failure> {
-        let arguments: Vec<_> = line.split_whitespace().map(Into::into).collect();
-        sources(&parse(COMMAND.flags(), &arguments).expect("well-formed flags"))
+        sources(&testing::flags(&COMMAND, line))
     }
 
     #[test]
@@ -249,18 +188,18 @@ mod tests {
         assert_eq!(
             sources.flags,
             [
-                ("node", "node_name", json!("n")),
                 ("iface", "interface", json!("")),
                 ("join", "start_join", json!(["x", "y"])),
-                ("retry-max", "retry_max_attempts", json!(3)),
                 ("retry-interval", "retry_interval", json!("1m")),
+                ("retry-max", "retry_max_attempts", json!(3)),
                 ("rejoin", "rejoin_after_leave", json!(false)),
+                ("node", "node_name", json!("n")),
                 ("tag", "tags", json!({"a": "b"})),
                 ("disable-compression", "enable_compression", json!(false)),
             ]
         );
-        for (flag, key) in SETTINGS {
-            let value = match COMMAND.flags().find(|row| row.name == flag).expect(flag).kind {
+        for (flag, key, kind) in COMMAND.flags().filter_map(|it| Some((it.name, it.key?, it.kind))) {
+            let value = match kind {
                 Kind::Integer => "4",
                 Kind::Switch => "true",
                 _ if flag.ends_with("-interval") || flag.ends_with("-timeout") => "7s",

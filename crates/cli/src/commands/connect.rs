@@ -1,122 +1,100 @@
 //! The connection to the agent.
 
-use std::fmt::Display;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::time::Duration;
 
-use serfdom_client::{Client, DialError, Error, Text};
-use tokio::runtime::Builder;
+use serfdom_client::DialError;
 use tokio::sync::OnceCell;
 
-use super::Failure;
-use super::token::token;
-use crate::flags::{Flag, Flags};
-use crate::output::note;
+use super::*;
 
 /// The flags of all commands that connect to an agent.
-pub(crate) const FLAGS: [Flag; 4] = [
+pub(super) const FLAGS: [Flag; 4] = [
     Flag::text("rpc-addr", "ADDRESS")
         .or("127.0.0.1:7373")
         .env("SERF_RPC_ADDR")
         .help("Connect to the agent at this address: HOST:PORT or unix:PATH."),
-    ERRORS_TO_STDERR,
+    Flag::switch("errors-stderr").env("SERF_ERRORS_STDERR").help("Print errors to standard error."),
     Flag::text("rpc-auth", "TOKEN").env("SERF_RPC_AUTH").help("Authenticate to the agent with this token."),
     Flag::text("rpc-auth-file", "PATH")
         .env("SERF_RPC_AUTH_FILE")
         .help("Read the token from this file, which keeps it out of the process list."),
 ];
 
-/// Without this flag, errors go to standard output, as in HashiCorp's Serf.
-pub(crate) const ERRORS_TO_STDERR: Flag =
-    Flag::switch("errors-stderr").env("SERF_ERRORS_STDERR").help("Print errors to standard error.");
-
 /// How long a command waits for its blocked threads before it exits. On Windows, a thread reads the output of a
 /// script, which a background process can keep open.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the asynchronous part of a command.
-pub(super) fn block_on<R>(task: impl Future<Output = Result<R, Failure>>) -> Result<R, Failure> {
-    let runtime = Builder::new_current_thread().enable_all().build();
+pub(super) fn block_on<T>(task: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(failed("Error preparing to connect"))?;
     let result = runtime.block_on(task);
     runtime.shutdown_timeout(EXIT_TIMEOUT);
     result
 }
 
-/// Connects to the agent and runs `task` with the client.
-pub(super) fn with_agent<R>(
-    flags: &Flags,
-    task: impl AsyncFnOnce(Client) -> Result<R, Failure>,
-) -> Result<R, Failure> {
-    block_on(async {
-        let client = dial(flags).await?.map_err(|error| {
-            if let Error::Dial(DialError::Connect { .. }) = &error {
-                note(no_agent_note(flags));
-            }
-            not_connected(flags, &error)
-        })?;
-        task(client).await
-    })
-}
-
-/// The remedy for an address without an agent. It only names the socket of the service. A silent fallback could
-/// send a `leave` that is meant for a test agent to the service.
-fn no_agent_note(flags: &Flags) -> &'static str {
-    if flags.given_text("rpc-addr").is_none() && Path::new("/run/serf/rpc.sock").exists() {
-        "the service listens on a socket. Run `export SERF_RPC_ADDR=unix:/run/serf/rpc.sock`."
-    } else {
-        "`serf agent` starts an agent. For an agent at another address, set -rpc-addr."
+/// Opens the first connection to the agent. A note has the remedy for an address without an agent.
+pub(super) async fn connect(flags: &Flags) -> Result<Client> {
+    let connection = dial(flags).await?;
+    if let Err(Error::Dial(DialError::Connect { .. })) = &connection {
+        // No silent fallback to the socket: it could send a `leave` that is meant for a test agent to the service.
+        note(match flags.given("rpc-addr").is_none() && Path::new("/run/serf/rpc.sock").exists() {
+            true => "the service listens on a socket. Run `export SERF_RPC_ADDR=unix:/run/serf/rpc.sock`.",
+            false => "`serf agent` starts an agent. For an agent at another address, set -rpc-addr.",
+        });
     }
+    connection.map_err(|error| not_connected(&error, &flags.text("rpc-addr")))
 }
 
 /// Opens a further connection to the agent.
-pub(super) async fn connect(flags: &Flags) -> Result<Client, Failure> {
-    dial(flags).await?.map_err(|error| not_connected(flags, &error))
+pub(super) async fn reconnect(flags: &Flags) -> Result<Client> {
+    dial(flags).await?.map_err(|error| not_connected(&error, &flags.text("rpc-addr")))
 }
 
 /// The outer error is about the token, the inner one about the connection.
-pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>, Failure> {
+pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>> {
     // Read once, because the file of the token may be a pipe.
     static TOKEN: OnceCell<String> = OnceCell::const_new();
     let token = TOKEN.get_or_try_init(async || token(flags)).await?;
     Ok(Client::connect(&flags.text("rpc-addr"), token.as_str()).await)
 }
 
-fn not_connected(flags: &Flags, error: &Error) -> Failure {
-    format!("Error connecting to Serf agent: {error}{}", hint(error, &flags.text("rpc-addr"))).into()
+/// Empty if there is no token. Flags override the environment, and a token overrides a file.
+fn token(flags: &Flags) -> Result<String> {
+    let (token, path) = (flags.text("rpc-auth"), flags.text("rpc-auth-file"));
+    match (flags.given("rpc-auth"), flags.given("rpc-auth-file")) {
+        (Some(_), _) => Ok(token),
+        (None, None) if !token.is_empty() => Ok(token),
+        _ if path.is_empty() => Ok(String::new()),
+        _ => read_secret("token", &path),
+    }
+}
+
+/// Adds a remedy if the error message has none. Errors of TCP addresses stay unchanged: scripts match them.
+fn not_connected(error: &Error, address: &str) -> Failure {
+    let hint = match error {
+        // The address accepts connections but does not respond like an agent.
+        Error::Closed | Error::TimedOut(_) => &format!(" (does an agent listen for commands at {address}?)"),
+        Error::Dial(DialError::Unix { source, .. }) => match source.kind() {
+            ErrorKind::NotFound => &format!(" (is an agent running with -rpc-addr={address}?)"),
+            ErrorKind::ConnectionRefused => " (the agent that created the socket has exited; start it again)",
+            ErrorKind::PermissionDenied => " (only root and the user that runs the agent can use the socket)",
+            _ => "",
+        },
+        _ => "",
+    };
+    format!("Error connecting to Serf agent: {error}{hint}").into()
 }
 
 /// The name of the agent's node.
-pub(super) async fn node_name(agent: &Client) -> Result<Text, Failure> {
+pub(super) async fn node_name(agent: &Client) -> Result<Text> {
     let stats = agent.stats().await.map_err(failed("Error querying agent"))?;
     Ok(stats.get("agent").and_then(|section| section.get("name")).cloned().unwrap_or_default())
 }
 
-/// Suggests a remedy if the error message has none. Errors of TCP addresses stay unchanged: scripts match them.
-fn hint(error: &Error, address: &str) -> String {
-    match error {
-        // The address accepts connections but does not respond like an agent.
-        Error::Closed | Error::TimedOut(_) => format!(" (does an agent listen for commands at {address}?)"),
-        Error::Dial(DialError::Unix { source, .. }) => match source.kind() {
-            ErrorKind::NotFound => format!(" (is an agent running with -rpc-addr={address}?)"),
-            ErrorKind::ConnectionRefused => {
-                " (the agent that created the socket has exited; start it again)".into()
-            }
-            ErrorKind::PermissionDenied => {
-                " (only root and the user that runs the agent can use the socket)".into()
-            }
-            _ => String::new(),
-        },
-        _ => String::new(),
-    }
-}
-
 /// Runs `work` until it completes or the user interrupts it. The signal handler is installed first.
-pub(super) async fn interruptible<R>(
-    work: impl Future<Output = Result<R, Failure>>,
-    interrupted: Failure,
-) -> Result<R, Failure> {
+pub(super) async fn interruptible(work: impl Future<Output = Result>, interrupted: Failure) -> Result {
     tokio::select! {
         biased;
         signal = tokio::signal::ctrl_c() => {
@@ -127,12 +105,33 @@ pub(super) async fn interruptible<R>(
     }
 }
 
-/// Prefixes an error with the failed operation.
-pub(super) fn failed<E: Display>(what: &str) -> impl FnOnce(E) -> Failure {
-    move |error| format!("{what}: {error}").into()
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// The arguments after the flags, as raw bytes.
-pub(super) fn arguments(flags: &Flags) -> Vec<Text> {
-    flags.arguments.iter().map(|argument| Text::from(argument.as_encoded_bytes())).collect()
+    fn given(arguments: &[&str]) -> Result<String, Failure> {
+        let arguments: Vec<_> = arguments.iter().map(|&word| word.into()).collect();
+        token(&Flags::parse(&Command::PLAIN, &arguments).expect("well-formed flags"))
+    }
+
+    #[test]
+    fn token_is_read_from_flag_or_file() {
+        let path = std::env::temp_dir().join(format!("serf-cli-token-{}", std::process::id()));
+        let name = path.to_str().expect("text");
+        let file = format!("-rpc-auth-file={name}");
+        for (content, want) in [("secret\n", "secret"), ("a b\r\n", "a b"), ("bare", "bare")] {
+            std::fs::write(&path, content).expect("written");
+            assert_eq!(given(&[&file]).as_deref(), Ok(want));
+        }
+        assert_eq!(given(&[&file, "-rpc-auth=said"]).as_deref(), Ok("said"));
+        assert_eq!(given(&[&file, "-rpc-auth="]).as_deref(), Ok(""), "none, in so many words");
+        let failure =
+            |reason: &str| Err(Failure::Message(format!("Error reading the token in '{name}': {reason}")));
+        std::fs::write(&path, "\n").expect("written");
+        assert_eq!(given(&[&file]), failure("it is empty"));
+        std::fs::write(&path, "t".repeat(16 * 1024 + 1)).expect("written");
+        assert_eq!(given(&[&file]), failure("it is longer than 16384 bytes"));
+        std::fs::remove_file(&path).expect("removed");
+        assert_eq!(given(&[&file]), failure("no such file or directory"));
+    }
 }

@@ -1,34 +1,23 @@
 //! `serf doctor`: finds faults of the network and the configuration, and prints their remedies.
 
-use std::time::Duration;
-
-use serde_json::{Value, json};
-use serfdom_agent::config::{HostNames, Kind, Sources, load};
-use serfdom_agent::doctor::examine_without_agent;
+use serfdom_agent::config::{HostNames, Kind, load};
 use serfdom_agent::text::{logged_name, printable};
-use serfdom_client::Error;
 use serfdom_client::message::{DoctorResponse, Finding};
-use tokio::time::{sleep, timeout};
 
 use super::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
-use super::connect::{block_on, dial, failed};
-use super::{Command, FORMAT, Failure, format};
-use crate::flags::Flags;
-use crate::output::{Output, note};
+use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "doctor",
     synopsis: "Find out why nodes cannot reach each other",
     usage: "[options] [ADDRESS]",
-    about: &[
-        "Probe the members, and print one line for each fault with its remedy. With ADDRESS, probe only the node \
-         at this gossip address, or the member with this name. The command joins no cluster.",
-        "It finds blocked UDP and TCP, wrong keys, labels and ports, duplicate names, unreachable advertised \
-         addresses, lost large packets, overloaded nodes, and jumps of the local clock. It tests TCP and \
-         large packets only in the direction of the peer, so run it on both nodes.",
-        "The local agent sends the probes. If it does not run, or is one of HashiCorp's Serf, pass its \
-         configuration. The command then sends the probes by itself.",
-    ],
+    about: "Probe the members, and print one line for each fault with its remedy. With ADDRESS, probe only the node at \
+        this gossip address, or the member with this name. The command joins no cluster.\n\
+        It finds blocked UDP and TCP, wrong keys, labels and ports, duplicate names, unreachable advertised addresses, \
+        lost large packets, overloaded nodes, and jumps of the local clock. It tests TCP and large packets only in the \
+        direction of the peer, so run it on both nodes.\n\
+        The local agent sends the probes. If it does not run, or is one of HashiCorp's Serf, pass its configuration. \
+        The command then sends the probes by itself.",
     flags: &[CONFIG_FLAGS[0], CONFIG_FLAGS[1], CONFIG_ENV, FORMAT],
     has_trailing_flags: true,
     document: r#"{
@@ -38,17 +27,15 @@ pub(crate) const COMMAND: Command = Command {
     "remedy": "Allow UDP to and from this port in all firewalls on the way."
   }]
 }"#,
-    output: &[
-        "One run examines at most 32 live and 32 failed members, chosen at random. `skipped` counts the \
-               others. `node` is empty if the name is unknown.",
-    ],
+    output: "One run examines at most 32 live and 32 failed members, chosen at random. `skipped` counts the others. \
+        `node` is empty if the name is unknown.",
     failure: "There is a finding, or the agent was not reached.",
     examples: &[
         ("serf doctor", "Examine this node and its members."),
         ("serf doctor 10.0.0.7", "Find out why a join fails."),
         ("serf doctor -config-dir=/etc/serf", "Find out why the agent exits at its start."),
     ],
-    run,
+    run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
 };
 
@@ -61,74 +48,61 @@ const NOTE_AFTER: Duration = Duration::from_secs(2);
 /// Maximum number of nodes that one line names.
 const NAMED_MAX: usize = 3;
 
-fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
-    let format = format(flags)?;
-    let address = match flags.arguments.as_slice() {
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let address = match &flags.arguments[..] {
         [] => String::new(),
-        [address] => address.to_string_lossy().into_owned(),
+        [address] => address.to_string(),
         _ => return Err(Failure::Usage("Name at most one address.".into())),
     };
-    let report = block_on(async {
-        tokio::spawn(async {
-            sleep(NOTE_AFTER).await;
-            note("waiting for probes that have no answer yet.");
-        });
-        examine(flags, &address).await
-    })?;
-    out.report(format, text(&report), &document(&report));
-    if report.findings.is_empty() { Ok(()) } else { Err(Failure::Exit(1)) }
+    tokio::spawn(async {
+        sleep(NOTE_AFTER).await;
+        note("waiting for probes that have no answer yet.");
+    });
+    let report = examine(flags, &address).await?;
+    out.report(text(&report), &document(&report));
+    exit_code(report.findings.is_empty())
 }
 
-async fn examine(flags: &Flags, address: &str) -> Result<DoctorResponse, Failure> {
+async fn examine(flags: &Flags, address: &str) -> Result<DoctorResponse> {
     let sources = config_sources(flags);
     // The container image sets SERF_CONFIG_ENV for its agent, so only the flag itself bypasses the agent.
     if !sources.files.is_empty() || flags.given("config-env") == Some(true.into()) {
-        return examine_configuration(&sources, address).await;
+        let loaded = load(&sources, HostNames::Resolve);
+        // Probes need no listener and no snapshot, which this user may not be allowed to create.
+        let matters = |kind, key: &str| kind < Kind::Rpc && key != "snapshot_path";
+        return match loaded.diagnostics.iter().find(|it| it.is_error() && matters(it.kind, &it.key)) {
+            Some(error) => Err(failed("Error in the configuration")(error)),
+            None => Ok(serfdom_agent::doctor::examine_without_agent(&loaded.config, address).await),
+        };
     }
-    let agent_finding = |code: &str, problem: &str, remedy: &str| {
-        let (code, problem, remedy) = (code.into(), problem.into(), remedy.into());
-        let finding =
-            Finding { code, address: flags.text("rpc-addr").into(), problem, remedy, node: "".into() };
-        Ok(DoctorResponse { findings: vec![finding], ..DoctorResponse::default() })
+    let fault = |code: &str, problem: &str, remedy: &str| {
+        let [code, address, problem, remedy] =
+            [code, &flags.text("rpc-addr"), problem, remedy].map(Text::from);
+        let findings = vec![Finding { code, node: "".into(), address, problem, remedy }];
+        Ok(DoctorResponse { findings, ..DoctorResponse::default() })
     };
-    let Ok(connected) = timeout(CONNECT_TIMEOUT, dial(flags)).await else {
+    let Ok(connected) = timeout(CONNECT_TIMEOUT, connect::dial(flags)).await else {
         let remedy = "Check the load of its machine, and that -rpc-addr is its address for commands.";
-        return agent_finding("overloaded", "The agent does not answer commands.", remedy);
+        return fault("overloaded", "The agent does not answer commands.", remedy);
     };
     let agent = match connected? {
         Ok(agent) => agent,
         Err(Error::Dial(error)) => {
             let remedy = "Start the agent, set -rpc-addr, or probe without an agent by passing -config-dir.";
-            return agent_finding("no-agent", &format!("The agent cannot be reached: {error}."), remedy);
+            return fault("no-agent", &format!("The agent cannot be reached: {error}."), remedy);
         }
         Err(error @ Error::Agent(_)) => return Err(failed("Error connecting to Serf agent")(error)),
         Err(_) => {
             let remedy = "Set -rpc-addr to the port for commands, 7373 by default, not to the gossip port.";
-            return agent_finding("wrong-port", "This port does not accept commands.", remedy);
+            return fault("wrong-port", "This port does not accept commands.", remedy);
         }
     };
-    let Ok(report) = timeout(REPORT_TIMEOUT, agent.doctor(address)).await else {
-        return agent_finding(
-            "overloaded",
-            "The agent has sent no report.",
-            "Check the load of its machine.",
-        );
-    };
-    report.map_err(|error| match error {
-        Error::Agent(text) if text == "Unsupported command" => {
-            "Error: this agent cannot send the probes; pass its configuration with -config-dir".into()
+    match timeout(REPORT_TIMEOUT, agent.doctor(address)).await {
+        Ok(Err(Error::Agent(text))) if text == "Unsupported command" => {
+            Err("Error: this agent cannot send the probes; pass its configuration with -config-dir".into())
         }
-        error => failed("Error querying agent")(error),
-    })
-}
-
-async fn examine_configuration(sources: &Sources, address: &str) -> Result<DoctorResponse, Failure> {
-    let loaded = load(sources, HostNames::Resolve);
-    // Probes need no listener and no snapshot, which this user may not be allowed to create.
-    let matters = |kind, key: &str| kind < Kind::Rpc && key != "snapshot_path";
-    match loaded.diagnostics.iter().find(|it| it.is_error() && matters(it.kind, &it.key)) {
-        Some(error) => Err(failed("Error in the configuration")(error)),
-        None => Ok(examine_without_agent(&loaded.config, address).await),
+        Ok(report) => report.map_err(failed("Error querying agent")),
+        Err(_) => fault("overloaded", "The agent has sent no report.", "Check the load of its machine."),
     }
 }
 
@@ -147,42 +121,30 @@ fn text(report: &DoctorResponse) -> String {
     }
     let mut text = String::new();
     for (Finding { code, problem, remedy, .. }, nodes) in &groups {
-        let nodes = match nodes.split_at(nodes.len().min(NAMED_MAX)) {
-            (named, []) => named.join(", "),
-            (named, rest) => format!("{} and {} more", named.join(", "), rest.len()),
-        };
-        text += &(printable(&format!("{code}: {nodes}: {problem} {remedy}")) + "\n");
+        text += &(printable(&format!("{code}: {}: {problem} {remedy}", first_of(nodes, NAMED_MAX))) + "\n");
     }
-    let count = |n: u64, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
     let found =
-        if groups.is_empty() { "Nothing to report".into() } else { count(groups.len() as u64, "finding") };
-    text + &match (report.examined, report.skipped) {
-        (0, _) if groups.is_empty() => {
-            format!("{found}. There are no members or join addresses; run `serf doctor ADDRESS`.")
-        }
-        (examined, 0) => format!("{found}. Examined {}.", count(examined, "peer")),
-        (examined, skipped) => format!("{found}. Examined {examined} peers, and skipped {skipped}."),
-    }
+        if groups.is_empty() { "Nothing to report" } else { &counted(groups.len() as u64, "finding") };
+    let peers = match (report.examined, report.skipped) {
+        (0, _) if groups.is_empty() => "There are no members or join addresses; run `serf doctor ADDRESS`",
+        (examined, 0) => &format!("Examined {}", counted(examined, "peer")),
+        (examined, skipped) => &format!("Examined {examined} peers, and skipped {skipped}"),
+    };
+    format!("{text}{found}. {peers}.")
 }
 
-fn document(report: &DoctorResponse) -> Value {
-    let findings = report.findings.iter().map(|Finding { code, node, address, problem, remedy }| {
-        let fields =
-            [("code", code), ("node", node), ("address", address), ("problem", problem), ("remedy", remedy)];
-        fields.into_iter().map(|(key, text)| (key, text.to_string())).collect::<Value>()
-    });
-    json!({
-        "healthy": report.findings.is_empty(),
-        "examined": report.examined,
-        "skipped": report.skipped,
-        "findings": findings.collect::<Value>(),
-    })
+fn document(DoctorResponse { examined, skipped, findings }: &DoctorResponse) -> Value {
+    let finding = |it: &Finding| {
+        let texts = [&it.code, &it.node, &it.address, &it.problem, &it.remedy].map(Text::to_string);
+        ["code", "node", "address", "problem", "remedy"].into_iter().zip(texts).collect::<Value>()
+    };
+    let findings: Vec<_> = findings.iter().map(finding).collect();
+    json!({"healthy": findings.is_empty(), "examined": examined, "skipped": skipped, "findings": findings})
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::example;
 
     fn report(nodes: &[&str]) -> DoctorResponse {
         let finding = |node: &&str| Finding {
@@ -197,7 +159,7 @@ mod tests {
 
     #[test]
     fn document_matches_the_example() {
-        assert_eq!(document(&report(&["n2"])), example(&COMMAND));
+        assert_eq!(document(&report(&["n2"])), testing::example(&COMMAND));
     }
 
     #[test]

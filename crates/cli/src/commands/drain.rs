@@ -1,45 +1,35 @@
 //! `serf drain`: takes the agent's node out of service without a leave.
 
-use serde_json::json;
 use serfdom_agent::catalog::DRAINED_TAG;
-use serfdom_client::Pairs;
 
-use super::connect::{failed, with_agent};
-use super::{Command, FORMAT, Failure, format};
-use crate::flags::Flags;
-use crate::output::Output;
+use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "drain",
     synopsis: "Take this node out of service, or put it back",
     usage: "[options] on|off",
-    about: &[
-        "Take the agent's node out of DNS, templates, service discovery, rolling queries and one_of handlers, \
-         or put it back. The node stays a member of the cluster.",
-        "A drained node has the tag drained=true. The tag survives a reload. It survives a restart only if the \
-         agent has a tags file.",
-    ],
+    about: "Take the agent's node out of DNS, templates, service discovery, rolling queries and one_of handlers, or \
+        put it back. The node stays a member of the cluster.\n\
+        A drained node has the tag drained=true. The tag survives a reload. It survives a restart only if the agent \
+        has a tags file.",
     flags: &[FORMAT],
     has_trailing_flags: true,
     document: r#"{"drained": true}"#,
-    output: &["The command ends when the tag has been gossiped. Proxies follow a moment later."],
+    output: "The command ends when the tag has been gossiped. Proxies follow a moment later.",
     failure: "The tags together are too long, or the agent was not reached.",
     examples: &[("serf drain on", "Take this node out of service."), ("serf drain off", "Put it back.")],
-    run,
+    run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
 };
 
-fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
+async fn run(flags: &Flags, out: &mut Output) -> Result {
     let (drained, text) = match flags.arguments.as_slice() {
-        [word] if word == "on" => (true, "This node is drained"),
-        [word] if word == "off" => (false, "This node is no longer drained"),
+        [word] if *word == "on" => (true, "This node is drained"),
+        [word] if *word == "off" => (false, "This node is no longer drained"),
         _ => return Err(Failure::Usage("Write `serf drain on` or `serf drain off`.".into())),
     };
-    let format = format(flags)?;
-    let set: Pairs<_> = drained.then_some((DRAINED_TAG, "true")).into_iter().collect();
-    with_agent(flags, async |agent| {
-        agent.tags(set, vec![DRAINED_TAG.into()]).await.map_err(failed("Error setting tags"))
-    })?;
-    out.report(format, text, &json!({"drained": drained}));
+    let set = drained.then_some((DRAINED_TAG, "true")).into_iter().collect();
+    connect(flags).await?.tags(set, vec![DRAINED_TAG.into()]).await.map_err(failed("Error setting tags"))?;
+    out.report(text, &json!({"drained": drained}));
     Ok(())
 }

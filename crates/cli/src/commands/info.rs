@@ -1,68 +1,53 @@
 //! `serf info`: prints the state and statistics of the agent.
 
-use std::collections::BTreeMap;
-
-use serfdom_client::Text;
 use serfdom_client::message::StatsResponse;
 
-use super::connect::{failed, with_agent};
-use super::{Command, FORMAT, format};
-use crate::output::{Escaping, Format};
+use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "info",
     synopsis: "Provides debugging information for operators",
-    about: &["Show the state of the agent: its name and tags, member counts, logical clocks, queue \
-              lengths, event handlers and runtime."],
+    about: "Show the state of the agent: its name and tags, member counts, logical clocks, queue lengths, event \
+        handlers and runtime.",
     flags: &[FORMAT],
     document: r#"{"agent": {"name": "n1"}, "serf": {"failed": "0", "members": "3"}}"#,
-    output: &["Sections with names and values. All values are strings, including numbers. The example is \
-               shortened: the sections are agent, event_handlers, runtime, serf and tags."],
+    output: "Sections with names and values. All values are strings, including numbers. The example is shortened: the \
+        sections are agent, event_handlers, runtime, serf and tags.",
     examples: &[
         ("serf info", "Show the state of the agent."),
         ("serf info -format=json | jq -r .serf.members", "Print the number of members."),
     ],
-    run: |flags, out| {
-        let format = format(flags)?;
-        let stats =
-            with_agent(flags, async |agent| agent.stats().await.map_err(failed("Error querying agent")))?;
-        match format {
-            Format::Text => out.result(&as_text(&stats, out.escaping())),
-            Format::Json => out.report(format, "", &as_document(&stats)),
-        }
-        Ok(())
-    },
+    run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
 };
 
-fn as_text(stats: &StatsResponse, escaping: Escaping) -> Vec<u8> {
-    let mut out = Vec::new();
-    let sections: BTreeMap<&Text, _> = stats.iter().map(|(name, section)| (name, section)).collect();
-    for (name, section) in sections {
-        out.extend([&*escaping.text(name.as_bytes()), b":\n"].concat());
-        let values: BTreeMap<&Text, &Text> = section.iter().map(|(key, value)| (key, value)).collect();
-        for (key, value) in values {
-            let (key, value) = (escaping.text(key.as_bytes()), escaping.text(value.as_bytes()));
-            out.extend([b"\t", &*key, b" = ", &*value, b"\n"].concat());
-        }
-    }
-    out
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let stats = connect(flags).await?.stats().await.map_err(failed("Error querying agent"))?;
+    out.report(trimmed(&text(&stats, out)), &document(&stats));
+    Ok(())
 }
 
-fn as_document(stats: &StatsResponse) -> BTreeMap<String, BTreeMap<String, String>> {
-    let section = |section: &serfdom_client::Pairs<Text>| {
-        section.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
-    };
-    stats.iter().map(|(name, values)| (name.to_string(), section(values))).collect()
+fn text(stats: &StatsResponse, out: &Output) -> Vec<u8> {
+    let mut text = Vec::new();
+    for (name, section) in BTreeMap::from_iter(stats.to_vec()) {
+        text.extend([&*out.escape(name), b":\n"].concat());
+        for (key, value) in BTreeMap::from_iter(section.to_vec()) {
+            text.extend([b"\t", &*out.escape(key), b" = ", &out.escape(value), b"\n"].concat());
+        }
+    }
+    text
+}
+
+fn document(stats: &StatsResponse) -> BTreeMap<String, BTreeMap<String, String>> {
+    let texts = |(key, value): &(Text, Text)| (key.to_string(), value.to_string());
+    stats.iter().map(|(name, section)| (name.to_string(), section.iter().map(texts).collect())).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
     use serfdom_client::Pairs;
 
     use super::*;
-    use crate::commands::example;
 
     fn stats() -> StatsResponse {
         let pairs = |pairs: &[(&str, &str)]| -> Pairs<Text> {
@@ -78,9 +63,11 @@ mod tests {
 
     #[test]
     fn text_is_sorted_by_name() {
-        let text = as_text(&stats(), Escaping::Raw);
-        assert_eq!(text, b"agent:\n\tname = n\x1b1\nserf:\n\tfailed = 0\n\tmembers = 3\n");
-        assert!(as_text(&stats(), Escaping::Escaped).starts_with(
+        assert_eq!(
+            text(&stats(), &Output::default()),
+            b"agent:\n\tname = n\x1b1\nserf:\n\tfailed = 0\n\tmembers = 3\n"
+        );
+        assert!(text(&stats(), &Output { is_terminal: true, ..Output::default() }).starts_with(
             br"agent:
 	name = n\x1b1"
         ));
@@ -88,8 +75,8 @@ mod tests {
 
     #[test]
     fn json_matches_documented_example() {
-        let mut stats = json!(as_document(&stats()));
+        let mut stats = json!(document(&stats()));
         stats["agent"]["name"] = "n1".into();
-        assert_eq!(stats, example(&COMMAND));
+        assert_eq!(stats, testing::example(&COMMAND));
     }
 }

@@ -1,41 +1,29 @@
 //! `serf inventory`: prints the members as a dynamic inventory for Ansible.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use serde_json::{Value, json};
 use serfdom_agent::catalog::{Catalog, Entry, identifier};
 
-use super::connect::{failed, with_agent};
-use super::{Command, Failure};
-use crate::flags::{Flag, Flags};
-use crate::output::{Format, Output};
+use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "inventory",
     synopsis: "Print the members as an inventory for Ansible",
-    about: &[
-        "Print the members that are alive, pass their checks and are not drained, as a dynamic inventory \
-              for Ansible. Each member is in the group serf, and in tag_KEY_VALUE for each of its tags.",
-    ],
+    about: "Print the members that are alive, pass their checks and are not drained, as a dynamic inventory for \
+        Ansible. Each member is in the group serf, and in tag_KEY_VALUE for each of its tags.",
     flags: &[
         Flag::switch("list").help("Print all groups and hosts. This is the default."),
         Flag::text("host", "NODE").help("Print only the variables of this host."),
         Flag::switch("all").help("Also list live members that fail a check or are drained."),
     ],
-    output: &[
-        "The output is JSON. Each host has the variables `ansible_host`, `serf_name` and `serf_tags`. \
-               Ansible does not evaluate templates in them.",
-    ],
+    output: "The output is JSON. Each host has the variables `ansible_host`, `serf_name` and `serf_tags`. Ansible does \
+        not evaluate templates in them.",
     examples: &[("serf inventory --list", "Print the inventory, as Ansible requests it.")],
-    run,
+    // Ansible shows only the standard error of an inventory script.
+    run: |flags, out| block_on(run(flags, out)).map_err(Failure::on_stderr),
     ..Command::PLAIN
 };
 
-fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
-    let members =
-        with_agent(flags, async |agent| agent.members().await.map_err(failed("Error retrieving members")));
-    // Ansible shows only the standard error of an inventory script.
-    let members = members.map_err(Failure::on_stderr)?;
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let members = connect(flags).await?.members().await.map_err(failed("Error retrieving members"))?;
     let (mut catalog, all) = (Catalog::new(String::new(), members, false), flags.is_on("all"));
     for entry in catalog.entries.iter_mut().filter(|entry| is_reserved(&entry.hostname)) {
         entry.hostname += ".node";
@@ -45,7 +33,7 @@ fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
         Some(name) => hosts.find(|host| host.hostname == name).map_or_else(|| json!({}), variables),
         None => inventory(hosts),
     };
-    out.report(Format::Json, "", &document);
+    out.line(serfdom_agent::json::to_string_pretty(&document));
     Ok(())
 }
 

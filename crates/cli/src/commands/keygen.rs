@@ -1,16 +1,14 @@
 //! `serf keygen`: generates an encryption key.
 
 use base64ct::{Base64, Encoding};
-use serde_json::json;
 
-use super::connect::failed;
-use super::{Command, FORMAT, Failure, format};
+use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "keygen",
     synopsis: "Generates a new encryption key",
-    about: &["Print a new random encryption key: 32 bytes in base64. All agents of a cluster need the same \
-              key. This command needs no running agent."],
+    about: "Print a new random encryption key: 32 bytes in base64. All agents of a cluster need the same key. This \
+        command needs no running agent.",
     connects: false,
     ignores_arguments: true,
     flags: &[FORMAT],
@@ -20,16 +18,11 @@ pub(crate) const COMMAND: Command = Command {
         ("serf agent -encrypt=$(serf keygen)", "Start the first agent of an encrypted cluster."),
         ("serf keys -install=$(serf keygen)", "Install a new key in a running cluster."),
     ],
-    run: |flags, out| {
-        let format = format(flags)?;
-        let key = new_key()?;
-        out.report(format, &key, &json!({"key": key}));
-        Ok(())
-    },
+    run: |_, out| new_key().map(|key| out.report(&key, &json!({"key": key}))),
     ..Command::PLAIN
 };
 
-fn new_key() -> Result<String, Failure> {
+fn new_key() -> Result<String> {
     // 32 bytes select AES-256.
     let mut key = [0; 32];
     getrandom::fill(&mut key).map_err(failed("Error reading random data"))?;

@@ -1,24 +1,18 @@
 //! `serf manual`: prints or installs manual pages.
 
-mod markdown;
-mod roff;
+use std::mem::take;
 
-use std::path::Path;
+use roff::{Inline, Roff, bold, italic, roman};
 
-use serfdom_agent::text::os_error;
-
-use self::markdown::reference;
-use self::roff::{overview, page};
-use super::{COMMANDS, Command, Failure, named};
-use crate::flags::{Flag, Flags};
-use crate::output::Output;
+use super::*;
+use crate::help::{explanation, form, sections};
 
 pub(crate) const COMMAND: Command = Command {
     name: "manual",
     synopsis: "Print manual pages",
     usage: "[options] [COMMAND]",
-    about: &["Print the manual page of a command, or of the program as a whole, in the format of `man`. \
-              This command needs no running agent."],
+    about: "Print the manual page of a command, or of the program as a whole, in the format of `man`. This command \
+        needs no running agent.",
     flags: &[
         Flag::text("dir", "DIR")
             .help("Write all pages to this directory, which must exist: serf.1, serf-agent.1 and so on."),
@@ -36,38 +30,192 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::PLAIN
 };
 
-fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
-    let topic = flags.arguments.first().map(|name| name.to_string_lossy());
+fn run(flags: &Flags, out: &mut Output) -> Result {
     let dir = flags.text("dir");
-    let text = match (&*flags.text("markup"), topic) {
-        ("markdown", None) if dir.is_empty() => reference(),
-        ("markdown", _) => {
-            return Err(
-                "-markup=markdown prints one page about all commands: omit -dir and the command name.".into(),
-            );
+    let text = match (&*flags.text("markup"), flags.arguments.first(), &*dir) {
+        ("markdown", None, "") => reference(),
+        ("markdown", ..) => {
+            Err("-markup=markdown prints one page about all commands: omit -dir and the command name.")?
         }
-        ("roff", None) if dir.is_empty() => overview(),
-        ("roff", None) => return install(Path::new(&dir), out),
-        ("roff", Some(_)) if !dir.is_empty() => {
-            return Err("-dir writes the pages of all commands: omit the command name.".into());
-        }
-        ("roff", Some(name)) => page(named(&name)?),
-        (other, _) => return Err(format!("Invalid markup '{other}': use roff or markdown.").into()),
+        ("roff", None, "") => overview(),
+        ("roff", Some(name), "") => page(named(&name.to_string())?),
+        ("roff", None, _) => install(&dir)?,
+        ("roff", Some(_), _) => Err("-dir writes the pages of all commands: omit the command name.")?,
+        (other, ..) => Err(format!("Invalid markup '{other}': use roff or markdown."))?,
     };
     out.line(text.trim_end());
     Ok(())
 }
 
-fn install(dir: &Path, out: &mut Output) -> Result<(), Failure> {
-    let write = |name: &str, text: String| {
-        let path = dir.join(name);
-        std::fs::write(&path, text)
-            .map_err(|error| format!("Error writing {}: {}", path.display(), os_error(&error)))
-    };
-    write("serf.1", overview())?;
-    for command in COMMANDS {
-        write(&format!("serf-{}.1", command.name), page(command))?;
+/// Writes all manual pages to a directory. Returns the message for the user.
+fn install(dir: &str) -> Result<String> {
+    let pages = COMMANDS.iter().map(|command| (format!("serf-{}.1", command.name), page(command)));
+    for (name, text) in [("serf.1".into(), overview())].into_iter().chain(pages) {
+        let path = std::path::Path::new(dir).join(name);
+        let not_written = |error| format!("Error writing {}: {}", path.display(), os_error(&error));
+        std::fs::write(&path, text).map_err(not_written)?;
     }
-    out.line(format!("{} pages written to {}", COMMANDS.len() + 1, dir.display()));
-    Ok(())
+    Ok(format!("{} pages written to {dir}", COMMANDS.len() + 1))
+}
+
+/// The manual page of a command, `serf-NAME(1)`.
+fn page(command: &Command) -> String {
+    let option = |flag: Flag| {
+        let form = form(flag);
+        entry([bold(&form[..form.len() - flag.value.len()]), italic(flag.value)], &explanation(flag))
+    };
+    let variable = |it: Flag| Some(entry([bold(it.env?)], &format!("Used if `-{}` is not given.", it.name)));
+    let mut output = paragraphs(command.output);
+    if !command.document.is_empty() {
+        output.extend([paragraphs("Example with `-format=json`:")]);
+        output.control("PP", []).control("RS", ["4"]).control("nf", []);
+        output.text([roman(command.document)]).control("fi", []).control("RE", []);
+    }
+    let codes = [entry([roman("0")], "Success."), entry([roman("1")], command.failure)];
+    let sections = vec![
+        ("SYNOPSIS", Roff::from_iter([bold(format!("serf {}", command.name)), italic(command.usage)])),
+        ("DESCRIPTION", paragraphs(command.about)),
+        ("OPTIONS", command.flags().map(option).collect()),
+        ("OUTPUT", output),
+        ("EXIT STATUS", Roff::from_iter(codes)),
+        ("ENVIRONMENT", command.flags().filter_map(variable).collect()),
+        ("EXAMPLES", command.examples.iter().map(|&(line, meaning)| entry([bold(line)], meaning)).collect()),
+        ("SEE ALSO", paragraphs("`serf`(1)")),
+    ];
+    render(&format!("serf-{}", command.name), command.synopsis, sections)
+}
+
+/// The manual page of the program, `serf(1)`.
+fn overview() -> String {
+    let about = "An agent, `serf agent`, runs on each machine and is a member of a cluster. The other commands \
+        connect to the agent on this machine or on another one. Each command has its own manual page.";
+    let command =
+        |it: &&Command| entry(prose(&format!("`serf-{}`(1)", it.name)), &format!("{}.", it.synopsis));
+    let codes = [
+        entry([roman("0")], "Success."),
+        entry([roman("1")], "Failure. The error is printed to standard output."),
+        entry([roman("127")], "The command is missing or unknown."),
+    ];
+    let sections = vec![
+        ("SYNOPSIS", Roff::from_iter([bold("serf"), italic("COMMAND [options] [arguments]")])),
+        ("DESCRIPTION", paragraphs(about)),
+        ("COMMANDS", COMMANDS.iter().map(command).collect()),
+        ("EXIT STATUS", Roff::from_iter(codes)),
+    ];
+    render("serf", "cluster membership, failure detection, events and queries", sections)
+}
+
+/// Formats a page with the macros of `man`. Leaves out empty sections.
+fn render(name: &str, synopsis: &str, sections: Vec<(&str, Roff)>) -> String {
+    let mut page = Roff::new();
+    page.control("TH", [&*name.to_uppercase(), "1", "\"\"", &format!("serf {}", version::VERSION), "Serf"]);
+    page.control("SH", ["NAME"]).text([roman(format!("{name} - {synopsis}"))]);
+    for (heading, body) in sections.into_iter().filter(|(_, body)| *body != Roff::new()) {
+        page.control("SH", [heading]).extend([body]);
+    }
+    page.render()
+}
+
+fn paragraphs(text: &str) -> Roff {
+    text.lines().map(|line| take(Roff::new().control("PP", []).text(prose(line)))).collect()
+}
+
+/// A term and its description.
+fn entry(term: impl Into<Vec<Inline>>, description: &str) -> Roff {
+    take(Roff::new().control("TP", []).text(term).text(prose(description)))
+}
+
+/// Text between backticks becomes bold.
+fn prose(text: &str) -> Vec<Inline> {
+    text.split('`').enumerate().map(|(at, it)| if at % 2 == 1 { bold(it) } else { roman(it) }).collect()
+}
+
+const HEAD: &str = "\
+# Commands
+
+Flags, output and exit codes of every command. This page is generated by `serf manual -markup=markdown`.
+`serf COMMAND -h` prints a shorter version, and `serf manual COMMAND | man -l -` shows the manual page.
+
+Common to all commands:
+
+- **Flags** are written as `-name=value` or `-name value`, with one dash or two. Switches are written as `-name` or
+  `-name=false`. Repeat a flag to give a list. Flags end at the first other argument, or at `--`.
+- **Results and errors** go to standard output, as in HashiCorp's Serf. Flag errors and notes go to standard error. With
+  `-errors-stderr` or `SERF_ERRORS_STDERR=1`, all errors go to standard error. The exit code is 0 for success, 1 for
+  failure, and 127 for an unknown command.
+- **`-format=json`** prints the result as a JSON document. If the agent is not reached or rejects the request, the error is
+  a line of text, as without the flag: check the exit code first. Commands that run until interrupted (`monitor`,
+  `members -watch`) print one document per line, and the reason for their end to standard error. Invalid UTF-8 in names and
+  texts becomes U+FFFD. Later versions may add fields to documents.
+- **On a terminal**, `members` and `keys -list` print tables with a heading and colours, and control characters in text
+  from other nodes are escaped. Colours are off if `NO_COLOR` is set, or if `TERM` is `dumb` or missing. Output to a pipe or
+  a file never has headings or colours.
+- **A closed pipe** (`serf monitor | head -1`) ends the command without an error. A full disk is an error.
+- **Timeouts**: connecting takes at most 10 seconds. A response has no time limit; Ctrl-C stops waiting.
+";
+
+/// The command reference in Markdown, `docs/commands.md`.
+fn reference() -> String {
+    let row = |command: &&Command| format!("| [`{0}`](#{0}) | {1} |\n", command.name, cell(command.synopsis));
+    let connection = "\n## Connection flags\n\nAll commands that connect to an agent have these flags:\n";
+    sections([
+        (HEAD, "\n| command | |\n|---|---|\n".to_owned() + &COMMANDS.iter().map(row).collect::<String>()),
+        (connection, flag_table(&connect::FLAGS)),
+        ("", COMMANDS.iter().copied().map(chapter).collect()),
+    ])
+}
+
+fn chapter(command: &Command) -> String {
+    let paragraphs = |text: &str| text.lines().map(|line| format!("\n{line}\n")).collect::<String>();
+    let code =
+        |text: &str| if text.is_empty() { String::new() } else { format!("{}\n```\n", text.trim_end()) };
+    let examples: String =
+        command.examples.iter().map(|(line, about)| format!("# {about}\n{line}\n")).collect();
+    let link =
+        if command.connects { "The [connection flags](#connection-flags) are also valid." } else { "" };
+    sections([
+        ("\n## ", format!("{0}\n\n    serf {0} {1}\n", command.name, command.usage)),
+        ("", paragraphs(command.about) + &flag_table(command.flags)),
+        ("", paragraphs(link) + &paragraphs(command.output)),
+        ("\n```json\n", code(command.document)),
+        ("\nExit code 1: ", format!("{}\n", command.failure)),
+        ("\n```sh\n", code(&examples)),
+    ])
+}
+
+fn flag_table(flags: &[Flag]) -> String {
+    let row = |&flag: &Flag| format!("| `{}` | {} |\n", form(flag), cell(&explanation(flag)));
+    sections([("\n| flag | |\n|---|---|\n", flags.iter().map(row).collect())])
+}
+
+/// Escapes text for a cell of a Markdown table.
+fn cell(text: &str) -> String {
+    text.replace('|', "\\|").replace('<', "&lt;")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn docs_commands_page_is_up_to_date() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md");
+        let page = std::fs::read_to_string(path).expect("docs/commands.md");
+        assert!(
+            page == reference(),
+            "docs/commands.md is stale: cargo run -- manual -markup=markdown > docs/commands.md"
+        );
+    }
+
+    #[test]
+    fn pages_have_all_flags_and_commands() {
+        for command in COMMANDS {
+            let text = page(command);
+            for flag in command.flags() {
+                let name = format!("\n\\fB\\-{}", flag.name.replace('-', "\\-"));
+                assert!(text.contains(&name), "{}", flag.name);
+            }
+            assert!(overview().contains(&format!("serf\\-{}", command.name.replace('-', "\\-"))));
+        }
+    }
 }

@@ -1,25 +1,15 @@
 //! `serf members`: lists the members of the cluster.
 
-use serde_json::{Value, json};
 use serfdom_agent::members::{MemberDocument, address};
-use serfdom_client::message::{Member, MembersFilteredRequest};
-use serfdom_client::{Client, Error};
 
-use super::connect::{failed, interruptible, with_agent};
-use super::watch::watch;
-use super::{Command, FORMAT, Failure, format, pairs, parse_tags};
-use crate::flags::{Flag, Flags};
-use crate::output::{Format, Output, Terminal};
-use crate::table::{Cell, Style, Table};
+use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "members",
     synopsis: "Lists the members of a Serf cluster",
-    about: &[
-        "List the members of the cluster with their addresses, states and tags.",
-        "Filters are regular expressions that must match the whole value. With several filters, a member \
-         must match all of them.",
-    ],
+    about: "List the members of the cluster with their addresses, states and tags.\n\
+        Filters are regular expressions that must match the whole value. With several filters, a member must match all \
+        of them.",
     flags: &[
         Flag::switch("detailed").help("Also show protocol versions. JSON output always has them."),
         FORMAT,
@@ -35,48 +25,46 @@ pub(crate) const COMMAND: Command = Command {
   {"name": "n1", "addr": "127.0.0.1:17901", "port": 17901, "tags": {"dc": "east", "role": "web"},
    "status": "alive", "protocol": {"max": 5, "min": 2, "version": 5}}
 ]}"#,
-    output: &[
-        "Text output has one line per member, sorted by name. On a terminal it has a heading, and states \
-         have colours unless NO_COLOR is set. In JSON, an empty list is `null`.",
-        "With -watch, the list is printed again after each change. On a terminal it replaces the previous \
-         list. Otherwise an empty line separates the lists, or each list is one line of JSON. The state \
-         `leaving` causes no event, so it appears only with the next change.",
-    ],
+    output: "Text output has one line per member, sorted by name. On a terminal it has a heading, and states have \
+        colours unless NO_COLOR is set. In JSON, an empty list is `null`.\n\
+        With -watch, the list is printed again after each change. On a terminal it replaces the previous list. \
+        Otherwise an empty line separates the lists, or each list is one line of JSON. The state `leaving` causes no \
+        event, so it appears only with the next change.",
     examples: &[
         ("serf members -status=alive -tag role=web", "List the web servers that are alive."),
         ("serf members -watch", "Watch members join and leave."),
         ("serf members -format=json | jq -r '.members[].name'", "Print the names of all members."),
     ],
-    run,
+    run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
 };
 
-fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
-    let mut wanted = flags.list("tag");
-    let role = flags.text("role");
+/// The events that change the list.
+const EVENTS: &str = "member-join,member-leave,member-failed,member-update,member-reap";
+/// Maximum number of names in the description of a change.
+const NAMED_MAX: usize = 5;
+/// Moves the cursor to the top left and clears the screen.
+const CLEAR: &str = "\x1b[H\x1b[2J";
+
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let (mut tags, role) = (flags.list(&["tag"]), flags.text("role"));
     if !role.is_empty() {
         out.line("Deprecation warning: 'Role' has been replaced with 'Tags'");
-        wanted.push(format!("role={role}"));
+        tags.push(format!("role={role}"));
     }
-    let filter = MembersFilteredRequest {
-        tags: Some(pairs(parse_tags(wanted)?)),
-        status: flags.text("status").into(),
-        name: flags.text("name").into(),
-    };
-    let layout = Layout { format: format(flags)?, detailed: flags.is_on("detailed"), terminal: out.terminal };
-    with_agent(flags, async |agent| {
-        if flags.is_on("watch") {
-            let address = flags.text("rpc-addr");
-            return interruptible(watch(&agent, &filter, layout, &address, out), Failure::Exit(0)).await;
-        }
-        let members = list(&agent, filter).await.map_err(failed(TASK))?;
-        layout.print(&members, out);
-        Ok(())
-    })
+    let [status, name] = ["status", "name"].map(|flag| flags.text(flag).into());
+    let filter = MembersFilteredRequest { tags: Some(parse_tags(tags)?.into_iter().collect()), status, name };
+    let agent = connect(flags).await?;
+    if flags.is_on("watch") {
+        return interruptible(watch(&agent, &filter, flags, out), Failure::Exit(0)).await;
+    }
+    let members = list(&agent, filter).await.map_err(failed("Error retrieving members"))?;
+    match out.is_json {
+        true => out.report("", &document(&members)),
+        false => out.line(text(&members, flags.is_on("detailed"), out)),
+    }
+    Ok(())
 }
-
-/// Prefix of error messages.
-pub(super) const TASK: &str = "Error retrieving members";
 
 /// Requests the members that match the filter, sorted by name.
 pub(super) async fn list(agent: &Client, filter: MembersFilteredRequest) -> Result<Vec<Member>, Error> {
@@ -86,41 +74,28 @@ pub(super) async fn list(agent: &Client, filter: MembersFilteredRequest) -> Resu
     Ok(members)
 }
 
-/// How members are printed.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Layout {
-    pub(super) format: Format,
-    detailed: bool,
-    pub(super) terminal: Option<Terminal>,
-}
-
-impl Layout {
-    pub(super) fn print(self, members: &[Member], out: &mut Output) {
-        match (self.format, self.terminal) {
-            (Format::Json, _) => out.report(self.format, "", &as_document(members)),
-            (Format::Text, Some(_)) if members.is_empty() => out.line("No member matches."),
-            (Format::Text, Some(terminal)) => out.line(self.table(members).for_people(terminal.colours)),
-            (Format::Text, None) => out.result(&self.table(members).for_programs()),
+fn text(members: &[Member], detailed: bool, out: &Output) -> Vec<u8> {
+    if members.is_empty() && out.is_terminal {
+        return "No member matches.".into();
+    }
+    let row = |member: &Member| {
+        let Member { name, status, tags, delegate_cur, delegate_min, delegate_max, .. } = member;
+        let mut tags =
+            Vec::from_iter(tags.iter().map(|(key, it)| [key.as_bytes(), b"=", it.as_bytes()].concat()));
+        tags.sort_unstable();
+        let status = Cell(status.as_bytes().into(), style_of(&status.to_string()));
+        let mut row = vec![name.into(), address(member).into(), status, tags.join(&b',').into()];
+        if detailed {
+            row.push(format!("Protocol Version: {delegate_cur}").into());
+            row.push(format!("Available Protocol Range: [{delegate_min}, {delegate_max}]").into());
         }
-    }
-
-    fn table(self, members: &[Member]) -> Table {
-        let row = |member: &Member| {
-            let Member { delegate_cur, delegate_min, delegate_max, .. } = member;
-            let status = Cell::new(member.status.as_bytes(), style_of(&member.status.to_string()));
-            let mut row =
-                vec![member.name.as_bytes().into(), address(member).into(), status, tags_of(member).into()];
-            if self.detailed {
-                row.push(format!("Protocol Version: {delegate_cur}").into());
-                row.push(format!("Available Protocol Range: [{delegate_min}, {delegate_max}]").into());
-            }
-            row
-        };
-        Table { heading: &["NAME", "ADDRESS", "STATUS", "TAGS"], rows: members.iter().map(row).collect() }
-    }
+        row
+    };
+    let text = table(&["NAME", "ADDRESS", "STATUS", "TAGS"], &Vec::from_iter(members.iter().map(row)), out);
+    if out.is_terminal { text } else { trimmed(&text).to_vec() }
 }
 
-pub(super) fn style_of(status: &str) -> Style {
+fn style_of(status: &str) -> Style {
     match status {
         "alive" => Style::Green,
         "leaving" => Style::Yellow,
@@ -130,27 +105,74 @@ pub(super) fn style_of(status: &str) -> Style {
     }
 }
 
-/// The tags as `KEY=VALUE`, sorted and separated by commas.
-fn tags_of(member: &Member) -> Vec<u8> {
-    let tags = member.tags.iter();
-    let mut tags: Vec<_> =
-        tags.map(|(key, value)| [key.as_bytes(), b"=", value.as_bytes()].concat()).collect();
-    tags.sort_unstable();
-    tags.join(&b","[..])
-}
-
 /// An empty list is `null`, as in HashiCorp's Serf.
-pub(super) fn as_document(members: &[Member]) -> Value {
+fn document(members: &[Member]) -> Value {
     let members: Vec<_> = members.iter().map(MemberDocument::of).collect();
     json!({"members": Some(members).filter(|members| !members.is_empty())})
 }
 
+/// Prints the members now and after each change, until writing fails or the agent disconnects.
+async fn watch(agent: &Client, filter: &MembersFilteredRequest, flags: &Flags, out: &mut Output) -> Result {
+    // Subscribe before the first request, so that no change is missed in between.
+    let mut events = agent.stream(EVENTS).await.map_err(failed("Error starting stream"))?;
+    let now = || chrono::Local::now().format("%H:%M:%S");
+    let (mut shown, mut last_change) = (None, format!("Watching since {}.", now()));
+    loop {
+        match list(agent, filter.clone()).await {
+            Ok(members) if shown.as_ref() == Some(&members) => {}
+            Ok(members) if out.is_json => out.record("", &document(shown.insert(members))),
+            Ok(members) => {
+                // On a terminal, the members replace the previous list. Otherwise an empty line separates lists.
+                let separator = if shown.is_some() && !out.is_terminal { "\n" } else { "" };
+                out.text(if out.clears { CLEAR } else { separator });
+                out.line(text(&members, flags.is_on("detailed"), out));
+                // The summary is last: it stays visible if the list is longer than the screen.
+                if out.is_terminal {
+                    out.line(format!("\n{}. {last_change}", counts(&members, out.colours)));
+                }
+                shown = Some(members);
+            }
+            Err(Error::Closed) => break,
+            Err(error) => return Err(failed("Error retrieving members")(error)),
+        }
+        // Check before waiting: the next event may be days away.
+        if out.error.is_some() {
+            return Ok(());
+        }
+        // Only the latest event counts: the next list of members includes the earlier changes.
+        let Some(mut latest) = events.next().await else { break };
+        while let Ok(Some(event)) = timeout(Duration::ZERO, events.next()).await {
+            latest = event;
+        }
+        // An invalid record may still be a change, so the members are requested again.
+        last_change = format!("Last change at {}: {}.", now(), describe(latest.ok()));
+    }
+    let address = flags.text("rpc-addr");
+    Err(disconnected(&format!("The agent at {address} has ended, or the connection to it is lost."), out))
+}
+
+fn describe(event: Option<EventRecord>) -> String {
+    let Some(EventRecord::Members(event)) = event else { return "something else".into() };
+    let names: Vec<_> = event.members.iter().map(|member| escape_control(&member.name)).collect();
+    format!("{} {}", escape_control(&event.event), first_of(&names, NAMED_MAX))
+}
+
+fn counts(members: &[Member], colours: bool) -> String {
+    let mut states: BTreeMap<_, usize> = BTreeMap::new();
+    members.iter().for_each(|member| *states.entry(escape_control(&member.status)).or_default() += 1);
+    let each =
+        states.iter().map(|(state, count)| style_of(state).apply(&format!("{count} {state}"), colours));
+    match members.len() {
+        0 => "No members".into(),
+        count => format!("{}: {}", counted(count as u64, "member"), Vec::from_iter(each).join(", ")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use serfdom_client::Text;
+    use serfdom_client::message::MemberEventRecord;
 
     use super::*;
-    use crate::commands::example;
 
     fn member(name: &str, port: u16, tags: &[(&str, &str)]) -> Member {
         Member {
@@ -167,8 +189,7 @@ mod tests {
     }
 
     fn text(members: &[Member], detailed: bool) -> String {
-        let layout = Layout { format: Format::Text, detailed, terminal: None };
-        String::from_utf8(layout.table(members).for_programs()).expect("text")
+        String::from_utf8(super::text(members, detailed, &Output::default())).expect("text")
     }
 
     #[test]
@@ -206,7 +227,36 @@ mod tests {
     #[test]
     fn json_matches_documented_example() {
         let members = [member("n1", 17901, &[("role", "web"), ("dc", "east")])];
-        assert_eq!(as_document(&members), example(&COMMAND));
-        assert_eq!(as_document(&[]), json!({"members": null}));
+        assert_eq!(document(&members), testing::example(&COMMAND));
+        assert_eq!(document(&[]), json!({"members": null}));
+    }
+
+    fn members(states: &[&str]) -> Vec<Member> {
+        let member = |(at, &status): (usize, &&str)| Member {
+            name: format!("n{at}\x1b").as_str().into(),
+            status: status.into(),
+            ..Member::default()
+        };
+        states.iter().enumerate().map(member).collect()
+    }
+
+    #[test]
+    fn members_are_counted_by_state() {
+        assert_eq!(counts(&[], false), "No members");
+        assert_eq!(counts(&members(&["alive"]), false), "1 member: 1 alive");
+        assert_eq!(
+            counts(&members(&["failed", "alive", "alive"]), true),
+            "3 members: \x1b[32m2 alive\x1b[0m, \x1b[31m1 failed\x1b[0m"
+        );
+    }
+
+    #[test]
+    fn description_of_change_names_at_most_five_members() {
+        let event = |count: usize| {
+            let members = members(&vec!["failed"; count]);
+            describe(Some(EventRecord::Members(MemberEventRecord { event: "member-failed".into(), members })))
+        };
+        assert_eq!(event(2), r"member-failed n0\x1b, n1\x1b");
+        assert!(event(7).ends_with(r"n4\x1b and 2 more"), "{}", event(7));
     }
 }

@@ -1,13 +1,14 @@
-//! The commands, one per file.
+//! The commands, one per file. They import what they have in common from this module.
 
 mod agent;
 mod completion;
-pub(crate) mod connect;
+mod connect;
 mod doctor;
 mod drain;
 mod event;
 mod force_leave;
 mod info;
+mod input;
 mod inventory;
 mod join;
 mod keygen;
@@ -16,25 +17,29 @@ mod leave;
 mod manual;
 mod members;
 mod monitor;
-mod payload;
 mod query;
 mod reachability;
 mod render;
 mod rtt;
 mod simulate;
 mod tags;
-mod token;
 pub(crate) mod version;
-mod watch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
-use serfdom_agent::text::nearest;
-use serfdom_client::{Pairs, Text};
+use serde_json::{Value, json};
+use serfdom_agent::config::duration::GoDuration;
+use serfdom_agent::text::{nearest, os_error, quote};
+use serfdom_client::message::{EventRecord, Member, MembersFilteredRequest, QueryRequest};
+use serfdom_client::{Client, Error, QueryReply, TIMEOUT, Text};
+use tokio::time::{sleep, timeout};
 
-use self::connect::failed;
+use self::connect::{block_on, connect, interruptible, node_name, reconnect};
+use self::input::{PAYLOAD_FILE, name_and_payload, parse_tags, read_secret};
 use crate::flags::{Flag, Flags};
-use crate::output::{Format, Output, error_line, note};
+use crate::output::{Output, error_line, escape_control, note, trimmed};
+use crate::table::{Cell, Style, table};
 
 /// All commands, sorted by name.
 pub(crate) const COMMANDS: &[&Command] = &[
@@ -63,88 +68,79 @@ pub(crate) const COMMANDS: &[&Command] = &[
 ];
 
 /// A command, with its flags and help texts.
+#[derive(Debug)]
 pub(crate) struct Command {
     pub(crate) name: &'static str,
     /// Summary in a few words.
     pub(crate) synopsis: &'static str,
     /// Text after the command's name in the usage line.
     pub(crate) usage: &'static str,
-    /// Description, one string per paragraph.
-    pub(crate) about: &'static [&'static str],
+    /// Description, one line per paragraph.
+    pub(crate) about: &'static str,
     /// Flags of this command only.
     pub(crate) flags: &'static [Flag],
     /// Whether the command connects to an agent, and so has the flags for the connection.
     pub(crate) connects: bool,
-    /// Whether invalid arguments are ignored instead of rejected.
+    /// Whether invalid arguments are ignored instead of rejected, as in HashiCorp's Serf.
     pub(crate) ignores_arguments: bool,
     /// Whether flags may follow arguments. The commands of HashiCorp's Serf do not allow that.
     pub(crate) has_trailing_flags: bool,
     /// Text before error messages.
     pub(crate) prefix: &'static str,
-    /// Text after a usage error, if it is not the command's help.
-    pub(crate) usage_error: Option<&'static str>,
     /// Example of what `-format=json` prints. Empty if the command has no JSON output.
     pub(crate) document: &'static str,
-    /// Notes on the output, one string per paragraph.
-    pub(crate) output: &'static [&'static str],
+    /// Notes on the output, one line per paragraph.
+    pub(crate) output: &'static str,
     /// When the exit code is 1.
     pub(crate) failure: &'static str,
     /// Example command lines, each with its description.
     pub(crate) examples: &'static [(&'static str, &'static str)],
-    pub(crate) run: fn(&Flags, &mut Output) -> Result<(), Failure>,
+    /// An asynchronous command wraps its function in [`block_on`].
+    pub(crate) run: fn(&Flags, &mut Output) -> Result,
 }
 
-/// Shared by most commands.
+impl Command {
+    /// Defaults for the fields of a command.
+    pub(crate) const PLAIN: Self = Self {
+        name: "",
+        synopsis: "",
+        usage: "[options]",
+        about: "",
+        flags: &[],
+        connects: true,
+        ignores_arguments: false,
+        has_trailing_flags: false,
+        prefix: "",
+        document: "",
+        output: "",
+        failure: "The agent was not reached, or rejected the request.",
+        examples: &[],
+        run: |_, _| Err(Failure::Help),
+    };
+
+    /// All flags, with those for the connection to an agent.
+    pub(crate) fn flags(&self) -> impl Iterator<Item = Flag> {
+        self.flags.iter().chain(connect::FLAGS.iter().filter(|_| self.connects)).copied()
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> Option<Flag> {
+        self.flags().find(|flag| flag.name == name)
+    }
+}
+
+/// Selects [`Output::is_json`].
 const FORMAT: Flag = Flag::text("format", "FORMAT").or("text").help("Print the result as text or json.");
-
-fn format(flags: &Flags) -> Result<Format, Failure> {
-    Format::named(&flags.text("format"))
-}
-
-/// Parses tags, or filters for tags, in the form `KEY=VALUE`.
-fn parse_tags(texts: Vec<String>) -> Result<BTreeMap<String, String>, Failure> {
-    serfdom_agent::config::tags::parse_all(texts).map_err(|error| {
-        note("a tag has the form KEY=VALUE.");
-        failed("Error")(error)
-    })
-}
-
-fn pairs(tags: BTreeMap<String, String>) -> Pairs<Text> {
-    tags.into_iter().map(|(key, value)| (Text::from(key), Text::from(value))).collect()
-}
-
-/// Empty names are valid, but usually come from an unset variable in a script.
-fn note_if_empty(what: &str, name: &Text) {
-    if name.is_empty() {
-        note(&format!("the name of the {what} is empty."));
-    }
-}
-
-/// The connection of a command that runs until interrupted was lost. With JSON, the message goes to standard error:
-/// standard output contains only documents.
-fn disconnected(format: Format, message: &str) -> Failure {
-    match format {
-        Format::Text => message.into(),
-        Format::Json => Failure::from(message.trim_start()).on_stderr(),
-    }
-}
 
 /// Finds a command by its name. The error suggests a similar name.
 pub(crate) fn named(name: &str) -> Result<&'static Command, String> {
     COMMANDS.iter().copied().find(|command| command.name == name).ok_or_else(|| {
-        let hint = match nearest(name, COMMANDS.iter().map(|command| command.name).chain(["help"])) {
-            Some(meant) => format!(" Did you mean '{meant}'?"),
-            None => String::new(),
-        };
+        let meant = nearest(name, COMMANDS.iter().map(|command| command.name).chain(["help"]));
+        let hint = meant.map(|meant| format!(" Did you mean '{meant}'?")).unwrap_or_default();
         format!("There is no command '{name}'.{hint}")
     })
 }
 
-/// The example document of a command.
-#[cfg(test)]
-fn example(command: &Command) -> serde_json::Value {
-    serde_json::from_str(command.document).expect("a JSON document")
-}
+type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
 /// Why a command ended early.
 #[derive(Debug, PartialEq, Eq)]
@@ -174,28 +170,46 @@ impl<T: Into<String>> From<T> for Failure {
     }
 }
 
-impl Command {
-    /// Defaults for the fields of a command.
-    const PLAIN: Self = Self {
-        name: "",
-        synopsis: "",
-        usage: "[options]",
-        about: &[],
-        flags: &[],
-        connects: true,
-        ignores_arguments: false,
-        has_trailing_flags: false,
-        prefix: "",
-        usage_error: None,
-        document: "",
-        output: &[],
-        failure: "The agent was not reached, or rejected the request.",
-        examples: &[],
-        run: |_, _| Err(Failure::Help),
-    };
+/// Prefixes an error with the failed operation.
+fn failed<E: std::fmt::Display>(what: &str) -> impl FnOnce(E) -> Failure {
+    move |error| format!("{what}: {error}").into()
+}
 
-    /// All flags, with those for the connection to an agent.
-    pub(crate) fn flags(&self) -> impl Iterator<Item = Flag> {
-        self.flags.iter().chain(connect::FLAGS.iter().filter(|_| self.connects)).copied()
+/// The connection of a command that runs until interrupted was lost. With JSON, the message goes to standard error:
+/// standard output contains only documents.
+fn disconnected(message: &str, out: &Output) -> Failure {
+    if out.is_json { Failure::from(message.trim_start()).on_stderr() } else { message.into() }
+}
+
+/// The result of a command whose output already shows whether it has succeeded.
+fn exit_code(is_success: bool) -> Result {
+    if is_success { Ok(()) } else { Err(Failure::Exit(1)) }
+}
+
+/// A number with its noun, such as `1 peer` or `2 peers`.
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Joins the first `limit` names with commas, and counts the others.
+fn first_of(names: &[String], limit: usize) -> String {
+    match names.split_at(names.len().min(limit)) {
+        (named, []) => named.join(", "),
+        (named, others) => format!("{} and {} more", named.join(", "), others.len()),
+    }
+}
+
+#[cfg(test)]
+mod testing {
+    use super::*;
+
+    /// The example document of a command.
+    pub(super) fn example(command: &Command) -> Value {
+        serde_json::from_str(command.document).expect("a JSON document")
+    }
+
+    pub(super) fn flags(command: &'static Command, line: &str) -> Flags {
+        let words: Vec<_> = line.split_whitespace().map(Text::from).collect();
+        Flags::parse(command, &words).expect("well-formed flags")
     }
 }

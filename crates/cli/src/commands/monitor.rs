@@ -1,21 +1,15 @@
 //! `serf monitor`: streams the log and the events of the agent.
 
-use serde_json::{Value, json};
 use serfdom_agent::events::EventDocument;
-use serfdom_agent::text::quote;
-use serfdom_client::Records;
-use serfdom_client::message::{EventRecord, LogRecord, Member};
+use serfdom_client::message::LogRecord;
 
-use super::connect::{failed, interruptible, with_agent};
-use super::{Command, FORMAT, Failure, disconnected, format};
-use crate::flags::{Flag, Flags};
-use crate::output::{Format, Output, error_line};
+use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "monitor",
     synopsis: "Stream logs from a Serf agent",
-    about: &["Print the latest lines of the agent's log, then new log lines and events until interrupted. \
-              The level may be lower than the log level of the agent itself."],
+    about: "Print the latest lines of the agent's log, then new log lines and events until interrupted. The level may \
+        be lower than the log level of the agent itself.",
     flags: &[
         Flag::text("log-level", "LEVEL")
             .or("info")
@@ -31,10 +25,10 @@ pub(crate) const COMMAND: Command = Command {
 {"event":"user","name":"deploy","ltime":7,"coalesce":true,"payload":"v1.2","payload_base64":"djEuMg=="}
 {"event":"query","name":"load","ltime":3,"payload":"","payload_base64":""}
 {"lost":12}"#,
-    output: &["Each line is one JSON document: a log line with its level, an event in the format of the \
-               HTTP API, or the number of lines and events that were dropped because they arrived too \
-               fast. If a payload is not UTF-8, `payload` is `null`; `payload_base64` is always \
-               complete. If the agent exits, standard error gets a final message."],
+    output: "Each line is one JSON document: a log line with its level, an event in the format of the HTTP API, or the \
+        number of lines and events that were dropped because they arrived too fast. If a payload is not UTF-8, \
+        `payload` is `null`; `payload_base64` is always complete. If the agent exits, standard error gets a final \
+        message.",
     failure: "The agent exited or was not reached. An interrupt ends the command with 0.",
     examples: &[
         ("serf monitor -log-level=debug", "Show the debug log of the agent."),
@@ -43,71 +37,50 @@ pub(crate) const COMMAND: Command = Command {
             "Print the names of user events.",
         ),
     ],
-    run,
+    run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
 };
 
-fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
-    let (level, events) = (flags.text("log-level"), flags.text("event"));
-    let format = format(flags)?;
-    with_agent(flags, async |agent| {
-        let stream = async {
-            let events = agent.stream(events).await.map_err(failed("Error starting stream"))?;
-            let lines = agent.monitor(level).await.map_err(failed("Error starting monitor"))?;
-            follow(events, lines, format, out).await;
-            if out.has_failed() {
-                return Ok(());
-            }
-            let end = "\nRemote side ended the monitor! The agent has ended, or has lost the connection.";
-            Err(disconnected(format, end))
-        };
-        interruptible(stream, Failure::Exit(0)).await
-    })
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let agent = connect(flags).await?;
+    interruptible(follow(&agent, flags, out), Failure::Exit(0)).await
 }
 
 /// Prints log lines and events until the connection ends or writing fails.
-async fn follow(
-    mut events: Records<EventRecord>,
-    mut lines: Records<LogRecord>,
-    format: Format,
-    out: &mut Output,
-) {
-    let mut lost = 0;
-    while !out.has_failed() {
+async fn follow(agent: &Client, flags: &Flags, out: &mut Output) -> Result {
+    let mut events = agent.stream(flags.text("event")).await.map_err(failed("Error starting stream"))?;
+    let mut lines = agent.monitor(flags.text("log-level")).await.map_err(failed("Error starting monitor"))?;
+    let end = "\nRemote side ended the monitor! The agent has ended, or has lost the connection.";
+    let mut reported_losses = 0;
+    while out.error.is_none() {
         // Both streams end with the connection, after their buffered records.
         tokio::select! {
-            Some(line) = lines.next() => match (line, format) {
-                (Ok(line), Format::Text) => out.line(&*out.escaping().text(line.log.as_bytes())),
-                (Ok(line), Format::Json) => out.record(&line_document(&line)),
-                (Err(error), _) => report(&format!("Error reading a log line: {error}"), format, out),
+            Some(line) = lines.next() => match line {
+                Ok(line) if out.is_json => out.record("", &line_document(&line)),
+                Ok(line) => out.line(out.escape(line.log)),
+                Err(error) => report(&format!("Error reading a log line: {error}"), out),
             },
-            Some(event) = events.next() => match (event, format) {
-                (Ok(event), Format::Text) => out.line(describe(&event)),
-                (Ok(event), Format::Json) => out.record(&EventDocument::from(&event)),
-                (Err(error), _) => report(&format!("Error reading an event: {error}"), format, out),
+            Some(event) = events.next() => match event {
+                Ok(event) if out.is_json => out.record("", &EventDocument::from(&event)),
+                Ok(event) => out.line(describe(&event)),
+                Err(error) => report(&format!("Error reading an event: {error}"), out),
             },
-            else => return,
+            else => return Err(disconnected(end, out)),
         }
-        let now = lines.lost() + events.lost();
-        if now > lost {
-            let count = now - lost;
-            lost = now;
-            match format {
-                Format::Text => out.line(format!(
-                    "({count} lines and events were dropped: they arrived faster than they were printed)"
-                )),
-                Format::Json => out.record(&json!({"lost": count})),
-            }
+        let lost = lines.lost() + events.lost() - reported_losses;
+        if lost > 0 {
+            reported_losses += lost;
+            let text =
+                format!("({lost} lines and events were dropped: they arrived faster than they were printed)");
+            out.record(text, &json!({"lost": lost}));
         }
     }
+    Ok(())
 }
 
 /// Prints an error. With JSON, it goes to standard error.
-fn report(error: &str, format: Format, out: &mut Output) {
-    match format {
-        Format::Text => out.line(error),
-        Format::Json => error_line(error),
-    }
+fn report(error: &str, out: &mut Output) {
+    if out.is_json { error_line(error) } else { out.line(error) }
 }
 
 fn line_document(line: &LogRecord) -> Value {
@@ -117,31 +90,27 @@ fn line_document(line: &LogRecord) -> Value {
     json!({"log": log, "level": level.map(str::to_lowercase)})
 }
 
-/// Formats an event as a heading and one line per field.
+/// Formats an event as a heading and one line per field. Values from other nodes are quoted and escaped.
 fn describe(event: &EventRecord) -> String {
-    let fields: Vec<(&str, String)> = match event {
-        EventRecord::Members(e) => vec![
-            ("Event", quote(e.event.as_bytes())),
-            ("Members", e.members.iter().map(member).collect::<Vec<_>>().join(", ")),
-        ],
-        EventRecord::User(e) => vec![
-            ("Coalesce", e.coalesce.to_string()),
-            ("Event", quote(e.event.as_bytes())),
-            ("LTime", e.ltime.to_string()),
-            ("Name", quote(e.name.as_bytes())),
-            ("Payload", payload(e.payload.as_deref())),
-        ],
-        EventRecord::Query(e) => vec![
-            ("Event", quote(e.event.as_bytes())),
-            ("ID", e.id.to_string()),
-            ("LTime", e.ltime.to_string()),
-            ("Name", quote(e.name.as_bytes())),
-            ("Payload", payload(e.payload.as_deref())),
-        ],
+    let kind = |kind: &Text| format!("Event: {}", quote(kind.as_bytes()));
+    let content = |ltime, name: &Text, bytes: &Option<_>| {
+        format!("LTime: {ltime}\n\tName: {}\n\tPayload: {}", quote(name.as_bytes()), payload(bytes))
     };
-    // Values from other nodes are quoted and escaped, so this is safe for a terminal.
-    let lines: String = fields.iter().map(|(key, value)| format!("\n\t{key}: {value}")).collect();
-    format!("Event Info:{lines}")
+    let lines = match event {
+        EventRecord::Members(e) => {
+            vec![
+                kind(&e.event),
+                format!("Members: {}", Vec::from_iter(e.members.iter().map(member)).join(", ")),
+            ]
+        }
+        EventRecord::User(e) => {
+            vec![format!("Coalesce: {}", e.coalesce), kind(&e.event), content(e.ltime, &e.name, &e.payload)]
+        }
+        EventRecord::Query(e) => {
+            vec![kind(&e.event), format!("ID: {}", e.id), content(e.ltime, &e.name, &e.payload)]
+        }
+    };
+    format!("Event Info:\n\t{}", lines.join("\n\t"))
 }
 
 fn member(m: &Member) -> String {
@@ -150,7 +119,7 @@ fn member(m: &Member) -> String {
 }
 
 /// Formats bytes like Go, because scripts match this text.
-fn payload(bytes: Option<&[u8]>) -> String {
+fn payload(bytes: &Option<Vec<u8>>) -> String {
     let Some(bytes) = bytes else { return "<nil>".to_owned() };
     let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:#x}")).collect();
     format!("[]byte{{{}}}", hex.join(", "))

@@ -1,32 +1,20 @@
 //! `serf reachability`: tests whether all live members acknowledge a query.
 
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
-
-use serde_json::{Value, json};
-use serfdom_client::message::{Member, QueryRequest};
-use serfdom_client::{Client, Error, QueryReply, Text};
-
-use super::connect::{failed, interruptible, with_agent};
-use super::{Command, FORMAT, Failure, format};
-use crate::flags::Flag;
-use crate::output::{Format, Output};
+use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "reachability",
     synopsis: "Test network reachability",
-    about: &["Send a query that every live member should acknowledge, and list the members that did not."],
+    about: "Send a query that every live member should acknowledge, and list the members that did not.",
     flags: &[Flag::switch("verbose").help("Show each acknowledgement and the response times."), FORMAT],
     document: r#"{
   "reachable": false, "members": 3, "live": 2, "acks": ["n1"], "missing": ["n2"], "strangers": [],
   "duplicates": [], "query_seconds": 3.2, "last_ack_seconds": 0.19
 }"#,
-    output: &["`missing` lists live members that did not acknowledge. `strangers` lists nodes that \
-               acknowledged but are not live members. `duplicates` lists names that acknowledged more than \
-               once, which means that two nodes may have the same name. The document is the same with \
-               -verbose, and is also printed if the test fails."],
-    failure: "A live member did not acknowledge, an acknowledgement was unexpected, or the agent was not \
-              reached.",
+    output: "`missing` lists live members that did not acknowledge. `strangers` lists nodes that acknowledged but are \
+        not live members. `duplicates` lists names that acknowledged more than once, which means that two nodes may \
+        have the same name. The document is the same with -verbose, and is also printed if the test fails.",
+    failure: "A live member did not acknowledge, an acknowledgement was unexpected, or the agent was not reached.",
     examples: &[
         ("serf reachability -verbose", "Show each acknowledgement."),
         (
@@ -34,19 +22,12 @@ pub(crate) const COMMAND: Command = Command {
             "Print the members that did not acknowledge.",
         ),
     ],
-    run: |flags, out| {
-        let verbose = flags.is_on("verbose");
-        let format = format(flags)?;
-        with_agent(flags, async |agent| {
-            interruptible(test(&agent, verbose, format, out), "Test interrupted".into()).await
-        })
-    },
+    run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
 };
 
 /// Every node acknowledges this query without passing it to event handlers.
 const PING: &str = "_serf_ping";
-
 const TIPS: &str = "
 Troubleshooting tips:
 * Ensure that the bind addr:port is accessible by all other nodes
@@ -55,24 +36,21 @@ Troubleshooting tips:
 * If nodes are behind firewalls or iptables, check that Serf traffic is permitted (UDP and TCP)
 * Verify networking equipment is functional";
 
-async fn test(agent: &Client, verbose: bool, format: Format, out: &mut Output) -> Result<(), Failure> {
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let agent = connect(flags).await?;
+    interruptible(test(&agent, flags.is_on("verbose"), out), "Test interrupted".into()).await
+}
+
+async fn test(agent: &Client, verbose: bool, out: &mut Output) -> Result {
     let members = agent.members().await.map_err(failed("Error getting members"))?;
-    let is_text = format == Format::Text;
-    let live = members.iter().filter(|member| member.status == "alive");
-    let live: BTreeSet<&Text> = live.map(|Member { name, .. }| name).collect();
-    if is_text {
-        out.line(format!("Total members: {}, live members: {}", members.len(), live.len()));
-    }
+    let live = members.iter().filter(|it| it.status == "alive").map(|it| it.name.clone()).collect();
+    let mut result = TestResult { members: members.len(), live, ..TestResult::default() };
+    out.line_unless_json(format!("Total members: {}, live members: {}", members.len(), result.live.len()));
 
     let start = Instant::now();
     let query = QueryRequest { name: PING.into(), request_ack: true, ..QueryRequest::default() };
     let mut replies = agent.query(query).await.map_err(failed("Error sending query"))?;
-    if is_text {
-        out.line("Starting reachability test...");
-    }
-
-    let escaping = out.escaping();
-    let (mut acks, mut duplicates, mut last) = (BTreeSet::new(), BTreeSet::new(), Duration::ZERO);
+    out.line_unless_json("Starting reachability test...");
     while let Some(reply) = replies.next().await {
         let from = match reply {
             Ok(QueryReply::Ack { from }) => from,
@@ -80,105 +58,92 @@ async fn test(agent: &Client, verbose: bool, format: Format, out: &mut Output) -
             // After an error, missing acks do not indicate unreachable nodes.
             Err(error) => return Err(failed("Test interrupted")(error)),
         };
-        last = start.elapsed();
-        let name = escaping.name(from.as_bytes());
-        if is_text && verbose {
-            out.line([b"\tAck from '", &*name, b"'"].concat());
+        result.last_ack_seconds = start.elapsed().as_secs_f64();
+        if verbose {
+            out.line_unless_json(out.with_name("\tAck from '", &from, "'"));
         }
-        if !acks.insert(from.clone()) {
-            if is_text {
-                out.line([b"Duplicate response from '", &*name, b"'"].concat());
-            }
-            duplicates.insert(from);
+        if let Some(from) = result.acks.replace(from) {
+            out.line_unless_json(out.with_name("Duplicate response from '", &from, "'"));
+            result.duplicates.insert(from);
         }
     }
     if replies.lost() > 0 {
         return Err("Test interrupted: acknowledgements arrived too fast".into());
     }
-    let result = TestResult {
-        members: members.len(),
-        missing: live.iter().copied().filter(|name| !acks.contains(*name)).collect(),
-        strangers: acks.iter().filter(|name| !live.contains(name)).collect(),
-        live: live.len(),
-        acks: &acks,
-        duplicates: &duplicates,
-        took: [start.elapsed(), last],
-    };
-    match format {
-        Format::Text => result.print(verbose, out),
-        Format::Json => out.report(format, "", &result.document()),
+    result.query_seconds = start.elapsed().as_secs_f64();
+    if verbose {
+        let (total, last) = (result.query_seconds, result.last_ack_seconds);
+        out.line_unless_json(format!("Query time: {total:.2} sec, time to last response: {last:.2} sec"));
     }
-    if result.is_good() { Ok(()) } else { Err(Failure::Exit(1)) }
+    if !result.duplicates.is_empty() {
+        out.line_unless_json(
+            "Duplicate responses means there is a misconfiguration. Verify that node names are unique.",
+        );
+    }
+    out.report(result.text(out), &result.document());
+    exit_code(result.is_good())
 }
 
-struct TestResult<'a> {
+#[derive(Default)]
+struct TestResult {
     members: usize,
-    live: usize,
-    acks: &'a BTreeSet<Text>,
-    /// Live members that did not acknowledge.
-    missing: Vec<&'a Text>,
-    /// Nodes that acknowledged but are not live members.
-    strangers: Vec<&'a Text>,
+    live: BTreeSet<Text>,
+    acks: BTreeSet<Text>,
     /// Nodes that acknowledged more than once.
-    duplicates: &'a BTreeSet<Text>,
-    /// Duration of the whole query, and time until the last ack.
-    took: [Duration; 2],
+    duplicates: BTreeSet<Text>,
+    query_seconds: f64,
+    last_ack_seconds: f64,
 }
 
-impl TestResult<'_> {
-    fn is_good(&self) -> bool {
-        self.missing.is_empty() && self.strangers.is_empty() && self.duplicates.is_empty()
+impl TestResult {
+    /// Live members that did not acknowledge.
+    fn missing(&self) -> BTreeSet<Text> {
+        &self.live - &self.acks
     }
 
-    fn print(&self, verbose: bool, out: &mut Output) {
-        if verbose {
-            let [total, last] = self.took.map(|time| time.as_secs_f64());
-            out.line(format!("Query time: {total:.2} sec, time to last response: {last:.2} sec"));
-        }
-        if !self.duplicates.is_empty() {
-            out.line(
-                "Duplicate responses means there is a misconfiguration. Verify that node names are unique.",
-            );
-        }
-        let (finding, names, meaning) = if !self.missing.is_empty() {
+    /// Nodes that acknowledged but are not live members.
+    fn strangers(&self) -> BTreeSet<Text> {
+        &self.acks - &self.live
+    }
+
+    fn is_good(&self) -> bool {
+        self.acks == self.live && self.duplicates.is_empty()
+    }
+
+    fn text(&self, out: &Output) -> Vec<u8> {
+        let (missing, strangers) = (self.missing(), self.strangers());
+        let (finding, names, meaning) = if !missing.is_empty() {
             (
                 "Received less acks than live nodes! Missing acks from:",
-                &self.missing,
+                missing,
                 "This could mean Serf gossip packets are being lost due to a misconfiguration or network issue.",
             )
-        } else if !self.strangers.is_empty() {
+        } else if !strangers.is_empty() {
             (
                 "Received more acks than live nodes! Acks from non-live nodes:",
-                &self.strangers,
+                strangers,
                 "This could mean Serf is detecting false-failures due to a misconfiguration or network issue.",
             )
         } else {
-            out.line("Successfully contacted all live nodes");
-            return;
+            return "Successfully contacted all live nodes".into();
         };
-        out.line(finding);
-        for name in names {
-            out.line([b"\t", &*out.escaping().name(name.as_bytes())].concat());
-        }
-        out.line(meaning);
-        out.line(TIPS);
+        let names = names.iter().flat_map(|name| out.with_name("\t", name, "\n"));
+        let end = format!("{meaning}\n{TIPS}");
+        format!("{finding}\n").bytes().chain(names).chain(end.bytes()).collect()
     }
 
     fn document(&self) -> Value {
-        fn texts<'a>(names: impl IntoIterator<Item = &'a Text>) -> Vec<String> {
-            names.into_iter().map(|name| name.to_string()).collect()
-        }
-        let [query, last_ack] = self.took.map(|time| time.as_secs_f64());
+        let texts = |names: &BTreeSet<Text>| names.iter().map(Text::to_string).collect::<Value>();
         json!({
             "reachable": self.is_good(),
             "members": self.members,
-            "live": self.live,
-            "acks": texts(self.acks),
-            "missing": texts(self.missing.iter().copied()),
-            "strangers": texts(self.strangers.iter().copied()),
-            "duplicates": texts(self.duplicates),
-            "query_seconds": query,
-            "last_ack_seconds": last_ack,
+            "live": self.live.len(),
+            "acks": texts(&self.acks),
+            "missing": texts(&self.missing()),
+            "strangers": texts(&self.strangers()),
+            "duplicates": texts(&self.duplicates),
+            "query_seconds": self.query_seconds,
+            "last_ack_seconds": self.last_ack_seconds,
         })
     }
 }
@@ -186,20 +151,17 @@ impl TestResult<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::example;
 
     #[test]
     fn json_matches_documented_example() {
-        let (acks, missing) = (BTreeSet::from([Text::from("n1")]), Text::from("n2"));
         let result = TestResult {
             members: 3,
-            live: 2,
-            acks: &acks,
-            missing: vec![&missing],
-            strangers: vec![],
-            duplicates: &BTreeSet::new(),
-            took: [Duration::from_millis(3200), Duration::from_millis(190)],
+            live: ["n1", "n2"].map(Text::from).into(),
+            acks: ["n1".into()].into(),
+            duplicates: BTreeSet::new(),
+            query_seconds: 3.2,
+            last_ack_seconds: 0.19,
         };
-        assert_eq!(result.document(), example(&COMMAND));
+        assert_eq!(result.document(), testing::example(&COMMAND));
     }
 }

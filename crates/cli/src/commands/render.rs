@@ -1,52 +1,39 @@
 //! `serf render`: renders a template from the members of an agent, once or after each change.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use chrono::Local;
 use serfdom_agent::catalog::{Catalog, RoundTrips};
 use serfdom_agent::platform::{Signal, SignalKind};
 use serfdom_agent::templates::{Cluster, Template, TemplateSettings, follow, update};
-use serfdom_client::{Client, TIMEOUT};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
 
-use super::connect::{connect, failed, interruptible, node_name, with_agent};
-use super::{Command, Failure};
-use crate::flags::{Flag, Flags};
-use crate::output::{Output, error_line};
+use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "render",
     synopsis: "Keep a file up to date from a template",
     usage: "[options] FILE",
-    about: &[
-        "Render the Jinja template in FILE from the members of the cluster. Without -to, print the result. With \
-         -to, keep that file up to date until interrupted. The agent may also be one of HashiCorp's Serf.",
-        "The file is replaced atomically, and only if it has changed, -needs is met and -check accepts it. It \
-         stays as it is while the agent cannot be reached. SIGHUP makes the command read FILE again.",
-    ],
+    about: "Render the Jinja template in FILE from the members of the cluster. Without -to, print the result. With \
+        -to, keep that file up to date until interrupted. The agent may also be one of HashiCorp's Serf.\n\
+        The file is replaced atomically, and only if it has changed, -needs is met and -check accepts it. It stays as \
+        it is while the agent cannot be reached. SIGHUP makes the command read FILE again.",
+    #[rustfmt::skip]
     flags: &[
         Flag::text("to", "PATH").help("Write the result to this file."),
-        Flag::list("needs", "TAGS:N").help(
-            "Keep the old file while fewer than N available members have these tags, as in role=web:2.",
-        ),
-        Flag::text("check", "SCRIPT").help(
-            "Run this shell command on the new file, whose path is in $SERF_FILE. Keep the old file \
-             if it fails.",
-        ),
-        Flag::text("then", "SCRIPT")
-            .help("Run this shell command after the file has changed. Repeat it if it fails."),
-        Flag::duration("wait", "DURATION")
-            .or("500ms")
-            .help("Update the file when the members have not changed for this long."),
-        Flag::duration("wait-max", "DURATION").or("5s").help("Delay an update for at most this long."),
-        Flag::duration("timeout", "DURATION").or("30s").help("Kill -check and -then after this time."),
+        Flag::list("needs", "TAGS:N")
+            .help("Keep the old file while fewer than N available members have these tags, as in role=web:2."),
+        Flag::text("check", "SCRIPT")
+            .help("Run this shell command on the new file, whose path is in $SERF_FILE. Keep the old file if it \
+                fails."),
+        Flag::text("then", "SCRIPT").help("Run this shell command after the file has changed. Repeat it if it fails."),
+        Flag::duration("wait").or("500ms").help("Update the file when the members have not changed for this long."),
+        Flag::duration("wait-max").or("5s").help("Delay an update for at most this long."),
+        Flag::duration("timeout").or("30s").help("Kill -check and -then after this time."),
         Flag::switch("once").help("Update the file once and exit."),
         Flag::switch("dry").help("Print the result and exit. Write no file and run no command."),
     ],
     has_trailing_flags: true,
-    output: &["With -to, the command prints one line for each update. Errors go to standard error."],
+    output: "With -to, the command prints one line for each update. Errors go to standard error.",
     failure: "The template is invalid, a single update has failed, or the agent was not reached at the start.",
     examples: &[
         ("serf render haproxy.cfg.j2", "Print the result."),
@@ -56,7 +43,7 @@ pub(crate) const COMMAND: Command = Command {
         ),
     ],
     // Standard output may be redirected to the file that a program reads.
-    run: |flags, out| run(flags, out).map_err(Failure::on_stderr),
+    run: |flags, out| block_on(run(flags, out)).map_err(Failure::on_stderr),
     ..Command::PLAIN
 };
 
@@ -66,33 +53,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a request is this many times its duration, so that a large cluster does not keep the agent busy.
 const POLL_FACTOR: u32 = 20;
 
-fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
+async fn run(flags: &Flags, out: &mut Output) -> Result {
     let template = load(flags)?;
-    with_agent(flags, async |client| {
-        let catalog = Arc::new(request_catalog(&client).await?);
-        let agent = RemoteAgent(watch::Sender::new((client, catalog)));
-        if flags.is_on("dry") || flags.text("to").is_empty() {
-            out.text(template.render(&agent).await.map_err(failed("Error"))?);
-            return Ok(());
-        }
-        let code = u8::from(flags.is_on("once"));
-        let mut terminate =
-            Signal::listen(SignalKind::Terminate).map_err(failed("Error waiting for signals"))?;
-        // A dropped update kills its command and removes its new file.
-        tokio::select! {
-            result = interruptible(write(template, &agent, flags, out), Failure::Exit(code)) => result,
-            _ = terminate.recv() => Err(Failure::Exit(code)),
-        }
-    })
+    let client = connect(flags).await?;
+    let catalog = Arc::new(request_catalog(&client).await?);
+    let agent = RemoteAgent(watch::Sender::new((client, catalog)));
+    if flags.is_on("dry") || flags.text("to").is_empty() {
+        return template.render(&agent).await.map(|text| out.text(text)).map_err(failed("Error"));
+    }
+    let code = u8::from(flags.is_on("once"));
+    let mut terminate = Signal::listen(SignalKind::Terminate).map_err(failed("Error waiting for signals"))?;
+    // A dropped update kills its command and removes its new file.
+    tokio::select! {
+        result = interruptible(write([template], &agent, flags, out), Failure::Exit(code)) => result,
+        _ = terminate.recv() => Err(Failure::Exit(code)),
+    }
 }
 
-async fn write(
-    template: Template,
-    agent: &RemoteAgent,
-    flags: &Flags,
-    out: &mut Output,
-) -> Result<(), Failure> {
-    let mut group = [template];
+async fn write(mut group: [Template; 1], agent: &RemoteAgent, flags: &Flags, out: &mut Output) -> Result {
     if flags.is_on("once") {
         let outcome = update(&group, agent).await.remove(0);
         let text = group[0].describe(&outcome);
@@ -104,7 +82,7 @@ async fn write(
         let follow = follow(&group, agent, changes, |template, outcome, is_news| match outcome {
             _ if !is_news => {}
             Ok(_) => out.line(with_time(&template.describe(outcome))),
-            Err(_) => error_line(&with_time(&template.describe(outcome))),
+            Err(_) => log_error(&template.describe(outcome)),
         });
         let poll_until_hangup = async {
             tokio::select! {
@@ -114,54 +92,45 @@ async fn write(
         };
         tokio::join!(follow, poll_until_hangup);
         match load(flags) {
-            Err(Failure::Message(error)) => {
-                error_line(&with_time(&format!("{error}; keeping the old template")))
-            }
+            Err(Failure::Message(error)) => log_error(&format!("{error}; keeping the old template")),
             template => group = [template?],
         }
     }
 }
 
-fn load(flags: &Flags) -> Result<Template, Failure> {
-    let template = settings(flags)?.load().map_err(failed("Error"))?;
+fn load(flags: &Flags) -> Result<Template> {
+    let [from] = &flags.arguments[..] else {
+        return Err(Failure::Usage("Name exactly one template file.".into()));
+    };
+    let from = str::from_utf8(from.as_bytes()).map_err(|_| "Error: the path of the template is not UTF-8")?;
+    let needs = flags.list(&["needs"]).into_iter().map(|text| {
+        let parsed = text.rsplit_once(':').and_then(|(tags, n)| Some((tags.to_owned(), n.parse().ok()?)));
+        parsed.ok_or_else(|| format!("Error: invalid -needs {text:?}; write TAGS:N, as in role=web:2"))
+    });
+    let (name, from, needs) = (String::new(), from.to_owned(), needs.collect::<Result<_, _>>()?);
+    let [to, check, then] = ["to", "check", "then"].map(|name| flags.text(name));
+    let [wait, wait_max, timeout] = ["wait", "wait-max", "timeout"].map(|name| flags.duration(name));
+    let settings = TemplateSettings { name, from, to, needs, check, then, wait, wait_max, timeout };
+    let template = settings.load().map_err(failed("Error"))?;
     template.source_error().map_or(Ok(()), Err).map_err(failed("Error"))?;
     Ok(template)
 }
 
-fn settings(flags: &Flags) -> Result<TemplateSettings, Failure> {
-    let [from] = flags.arguments.as_slice() else {
-        return Err(Failure::Usage("Name exactly one template file.".into()));
-    };
-    let needs = flags.list("needs").into_iter().map(|text| {
-        let parsed =
-            text.rsplit_once(':').and_then(|(tags, count)| Some((tags.to_owned(), count.parse().ok()?)));
-        parsed.ok_or_else(|| format!("Error: invalid -needs {text:?}; write TAGS:N, as in role=web:2"))
-    });
-    Ok(TemplateSettings {
-        name: String::new(),
-        from: from.to_str().ok_or("Error: the path of the template is not UTF-8")?.to_owned(),
-        to: flags.text("to"),
-        needs: needs.collect::<Result<_, _>>()?,
-        check: flags.text("check"),
-        then: flags.text("then"),
-        wait: flags.duration("wait"),
-        wait_max: flags.duration("wait-max"),
-        timeout: flags.duration("timeout"),
-    })
-}
-
 fn with_time(text: &str) -> String {
-    format!("{} {text}", Local::now().format("%Y/%m/%d %H:%M:%S"))
+    format!("{} {text}", chrono::Local::now().format("%Y/%m/%d %H:%M:%S"))
 }
 
-async fn request_catalog(client: &Client) -> Result<Catalog, Failure> {
+fn log_error(text: &str) {
+    error_line(&with_time(text));
+}
+
+async fn request_catalog(client: &Client) -> Result<Catalog> {
     let request = async {
         let members = client.members().await.map_err(failed("Error retrieving members"))?;
         Ok(Catalog::new(node_name(client).await?.to_string(), members, false))
     };
-    timeout(TIMEOUT, request)
-        .await
-        .map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))?
+    let result = timeout(TIMEOUT, request).await;
+    result.map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))?
 }
 
 /// The connection to an agent, and its latest members.
@@ -179,7 +148,7 @@ impl RemoteAgent {
                     pause = (start.elapsed() * POLL_FACTOR).clamp(POLL_INTERVAL, TIMEOUT);
                     (catalog, false)
                 }
-                Err(_) => (reconnect(flags, &mut client).await, true),
+                Err(_) => (recover(flags, &mut client).await, true),
             };
             // An agent that leaves must not remove its node from the file.
             if catalog.local_entry().is_some_and(|local| local.status != "alive") {
@@ -196,20 +165,20 @@ impl RemoteAgent {
 }
 
 /// Replaces a lost connection. Returns the first members that the new one delivers.
-async fn reconnect(flags: &Flags, client: &mut Client) -> Catalog {
+async fn recover(flags: &Flags, client: &mut Client) -> Catalog {
     let mut reported = String::new();
     loop {
         let attempt = async {
-            *client = connect(flags).await?;
+            *client = reconnect(flags).await?;
             request_catalog(client).await
         };
         match attempt.await {
             Ok(catalog) => {
-                error_line(&with_time("connected to the agent again"));
+                log_error("connected to the agent again");
                 return catalog;
             }
             Err(Failure::Message(error)) if error != reported => {
-                error_line(&with_time(&format!("keeping the file until the agent returns: {error}")));
+                log_error(&format!("keeping the file until the agent returns: {error}"));
                 reported = error;
             }
             Err(_) => {}
@@ -225,16 +194,16 @@ impl Cluster for RemoteAgent {
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {
         let (client, catalog) = self.0.borrow().clone();
-        let coordinate = |name: &str| timeout(TIMEOUT, client.coordinate(name.to_owned()));
-        let mut coordinates = Vec::new();
-        for entry in &catalog.entries {
-            let found = coordinate(&entry.name).await.map_err(|error| error.to_string())?;
-            coordinates.extend(found.map_err(|error| error.to_string())?.map(|found| (&entry.name, found)));
+        let mut coordinates = BTreeMap::new();
+        for name in catalog.entries.iter().map(|entry| &entry.name) {
+            let found =
+                timeout(TIMEOUT, client.coordinate(name.clone())).await.map_err(|it| it.to_string())?;
+            coordinates.extend(found.map_err(|error| error.to_string())?.map(|found| (name, found)));
         }
-        let local = coordinates.iter().find(|(name, _)| **name == catalog.local);
+        let local = coordinates.get(&catalog.local);
         Ok(coordinates
             .iter()
-            .filter_map(|(name, it)| Some(((*name).clone(), local?.1.distance_to(it)?)))
+            .filter_map(|(&name, it)| Some((name.clone(), local?.distance_to(it)?)))
             .collect())
     }
 }

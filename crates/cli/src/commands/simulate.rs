@@ -1,68 +1,48 @@
 //! `serf simulate`: predicts the behaviour of a cluster by simulating it.
 
-use std::path::PathBuf;
-use std::time::Duration;
-
-use serde_json::{Value, json};
-use serfdom_agent::config::duration::GoDuration;
 use serfdom_agent::config::{Profile, Sources, cluster_config};
 use serfdom_sim::measure::{Forecast, Measured, Spread, push_pull_interval};
 use serfdom_sim::parallel::{default_jobs, par_map};
 use serfdom_sim::{Latency, Link};
 
 use super::agent::CONFIG_FLAGS;
-use super::connect::failed;
-use super::{Command, FORMAT, Failure, format};
-use crate::flags::{Flag, Flags};
-use crate::output::{Output, error_line};
-use crate::table::Table;
+use super::*;
+use crate::table::for_people;
 
 pub(crate) const COMMAND: Command = Command {
     name: "simulate",
     synopsis: "Predict the behaviour of a cluster by simulating it",
-    about: &[
-        "Predict how a cluster behaves: how fast it detects a failure, how fast an event reaches all \
-         members, how much a node sends at rest, and how often a live member is reported as failed. The \
-         clusters are simulated in this process, so the command needs no running agent and sends nothing.",
-        "The nodes use the settings of a profile or of an agent's configuration. A configuration \
-         contributes its profile, the object gossip, tags, compression, coordinates, and whether \
-         encryption is on. Addresses, handlers and state files are ignored.",
-        "Each run simulates a cluster in which all nodes know each other: first at rest, then with an event of \
-         32 bytes, then with the power loss of one node. The same seed and flags give the same results and the \
-         same digest.",
-        "Memory use grows with the square of the number of nodes: 0.15 GB for 1000, 3 GB for 5000, 11 GB \
-         for 10000, for each concurrent run. Ctrl-C ends the command immediately.",
-    ],
+    about: "Predict how a cluster behaves: how fast it detects a failure, how fast an event reaches all members, how \
+        much a node sends at rest, and how often a live member is reported as failed. The clusters are simulated in \
+        this process, so the command needs no running agent and sends nothing.\n\
+        The nodes use the settings of a profile or of an agent's configuration. A configuration contributes its \
+        profile, the object gossip, tags, compression, coordinates, and whether encryption is on. Addresses, handlers \
+        and state files are ignored.\n\
+        Each run simulates a cluster in which all nodes know each other: first at rest, then with an event of 32 \
+        bytes, then with the power loss of one node. The same seed and flags give the same results and the same \
+        digest.\n\
+        Memory use grows with the square of the number of nodes: 0.15 GB for 1000, 3 GB for 5000, 11 GB for 10000, for \
+        each concurrent run. Ctrl-C ends the command immediately.",
+    #[rustfmt::skip]
     flags: &[
-        Flag::integer("nodes", "N").or("100").help("Simulate this many nodes, 2 to 20000."),
-        Flag::text("profile", "PROFILE")
-            .or("lan")
+        Flag::integer("nodes").or("100").help("Simulate this many nodes, 2 to 20000."),
+        Flag::text("profile", "PROFILE").or("lan")
             .help("Use these timings: lan, wan, local or fast. Overrides the configuration."),
         CONFIG_FLAGS[0],
         CONFIG_FLAGS[1],
-        Flag::text("loss", "SHARE")
-            .or("0")
-            .help("Drop this share of packets, such as 0.1 or 10%; at most 0.9."),
-        Flag::duration("latency", "DURATION").help(
-            "Delay each packet by at least this time. Default: 300us; 40ms with the profile wan, 30us \
-             with local.",
-        ),
-        Flag::duration("jitter", "DURATION").help(
-            "Add a random delay of up to this time to each packet. Default: 200us; 20ms with the profile \
-             wan, 20us with local.",
-        ),
-        Flag::duration("rest", "DURATION")
-            .or("1m")
-            .help("Observe each cluster at rest for this time, 1s to 24h."),
-        Flag::integer("runs", "N").help(
-            "Simulate this many clusters, up to 1000. Default: as many as have 10000 nodes together, 1 to \
-             20.",
-        ),
-        Flag::integer("seed", "N").or("1").help("Use this seed for the first run. Each further run adds 1."),
-        Flag::integer("jobs", "N").help(
-            "Run this many simulations concurrently, up to 256. Default: limited by processors and free \
-             memory.",
-        ),
+        Flag::text("loss", "SHARE").or("0").help("Drop this share of packets, such as 0.1 or 10%; at most 0.9."),
+        Flag::duration("latency")
+            .help("Delay each packet by at least this time. Default: 300us; 40ms with the profile wan, 30us with \
+                local."),
+        Flag::duration("jitter")
+            .help("Add a random delay of up to this time to each packet. Default: 200us; 20ms with the profile wan, \
+                20us with local."),
+        Flag::duration("rest").or("1m").help("Observe each cluster at rest for this time, 1s to 24h."),
+        Flag::integer("runs")
+            .help("Simulate this many clusters, up to 1000. Default: as many as have 10000 nodes together, 1 to 20."),
+        Flag::integer("seed").or("1").help("Use this seed for the first run. Each further run adds 1."),
+        Flag::integer("jobs")
+            .help("Run this many simulations concurrently, up to 256. Default: limited by processors and free memory."),
         Flag::switch("force").help("Start even if there seems to be too little memory."),
         FORMAT,
     ],
@@ -78,19 +58,17 @@ pub(crate) const COMMAND: Command = Command {
   },
   "digest": "00000000000000ff"
 }"#,
-    output: &[
-        "crash and event: seconds until the first, half, 99 % (p99) and all other members detected the failure or \
-         received the event, as mean, minimum and maximum of all runs. A value is null if a run timed out: after 10 \
-         minutes for an event, and after 5 minutes or twice the longest suspicion for a crash. Event handlers \
-         receive member events later, because agents collect them (coalesce_period, quiescent_period).",
-        "rest: what each node sends per second; it receives the same amount. Bytes include the headers of IPv4, UDP \
-         and TCP, but not those of the link. At each interval, a node also exchanges the full member list with one \
-         other node: push_pull_bytes are both directions together. Simulated names and addresses are similar \
-         and compress well, so expect larger push/pulls in a real cluster.",
-        "failed_probes: unanswered probes, each of which starts a suspicion. false_failure_reports: how often a node \
-         reported a live member as failed. members_reported_failed: the number of these members. All three are sums \
-         over all runs.",
-    ],
+    output: "crash and event: seconds until the first, half, 99 % (p99) and all other members detected the failure or \
+        received the event, as mean, minimum and maximum of all runs. A value is null if a run timed out: after 10 \
+        minutes for an event, and after 5 minutes or twice the longest suspicion for a crash. Event handlers receive \
+        member events later, because agents collect them (coalesce_period, quiescent_period).\n\
+        rest: what each node sends per second; it receives the same amount. Bytes include the headers of IPv4, UDP and \
+        TCP, but not those of the link. At each interval, a node also exchanges the full member list with one other \
+        node: push_pull_bytes are both directions together. Simulated names and addresses are similar and compress \
+        well, so expect larger push/pulls in a real cluster.\n\
+        failed_probes: unanswered probes, each of which starts a suspicion. false_failure_reports: how often a node \
+        reported a live member as failed. members_reported_failed: the number of these members. All three are sums \
+        over all runs.",
     failure: "The configuration or a flag is invalid, or there is too little memory.",
     examples: &[
         ("serf simulate -nodes=1000 -loss=5%", "Predict the behaviour of a larger cluster."),
@@ -112,8 +90,7 @@ const MEMORY_NOTE_MIN: u64 = 1 << 28;
 
 /// Approximate memory of one run in bytes: 40 KiB for each node, and 105 bytes for each member that it lists.
 fn memory(nodes: usize) -> u64 {
-    let nodes = nodes as u64;
-    nodes * (nodes * 105 + (40 << 10))
+    nodes as u64 * (nodes as u64 * 105 + (40 << 10))
 }
 
 /// Memory that this process can still allocate, in bytes. It is the available memory of the system or, if
@@ -122,30 +99,24 @@ fn free_memory() -> u64 {
     let number = |path: &str| std::fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:")?.strip_suffix(" kB"));
-    let free =
-        line.and_then(|kib| kib.trim().parse::<u64>().ok()).map_or(4 << 30, |kib| kib.saturating_mul(1024));
+    let free = line.and_then(|kib| kib.trim().parse::<u64>().ok()?.checked_mul(1024)).unwrap_or(4 << 30);
     let limit = number("/sys/fs/cgroup/memory.max").zip(number("/sys/fs/cgroup/memory.current"));
     limit.map_or(free, |(most, used)| free.min(most.saturating_sub(used)))
 }
 
-fn run(flags: &Flags, out: &mut Output) -> Result<(), Failure> {
-    let format = format(flags)?;
+fn run(flags: &Flags, out: &mut Output) -> Result {
     let simulation = Simulation::of(flags)?;
     let (needed, free) = (simulation.jobs as u64 * memory(simulation.forecast.nodes), free_memory());
+    let needs = format!("simulation needs about {} of memory", bytes(needed as f64));
     if needed > free && !flags.is_on("force") {
-        let (needed, free) = (bytes(needed as f64), bytes(free as f64));
-        return Err(format!(
-            "The simulation needs about {needed} of memory, but only {free} are free. Reduce -nodes or -jobs, \
-             or use -force."
-        )
-        .into());
+        let remedy = "Reduce -nodes or -jobs, or use -force";
+        return Err(format!("The {needs}, but only {} are free. {remedy}.", bytes(free as f64)).into());
     }
     if needed > MEMORY_NOTE_MIN {
-        error_line(&format!("Note: the simulation needs about {} of memory.", bytes(needed as f64)));
+        error_line(&format!("Note: the {needs}."));
     }
     let runs = simulation.run()?;
-    let colours = out.terminal.is_some_and(|terminal| terminal.colours);
-    out.report(format, simulation.text(&runs, colours), &simulation.document(&runs));
+    out.report(simulation.text(&runs, out.colours), &simulation.document(&runs));
     Ok(())
 }
 
@@ -163,71 +134,92 @@ struct Simulation {
 }
 
 impl Simulation {
-    fn of(flags: &Flags) -> Result<Self, Failure> {
+    fn of(flags: &Flags) -> Result<Self> {
         if let Some(word) = flags.arguments.first() {
-            let word = word.to_string_lossy();
-            return Err(Failure::Usage(format!(
-                "Unexpected argument '{word}': set the number of nodes with -nodes."
-            )));
+            let remedy = "set the number of nodes with -nodes";
+            return Err(Failure::Usage(format!("Unexpected argument '{word}': {remedy}.")));
         }
         let nodes = integer_in(flags, "nodes", 2, 20_000)?;
-        let runs = match flags.integer("runs") {
-            0 => (10_000 / nodes).clamp(1, 20),
-            _ => integer_in(flags, "runs", 1, 1000)?,
+        let count = |name, most, default| match flags.integer(name) {
+            0 => Ok(default),
+            _ => integer_in(flags, name, 1, most),
         };
-        let seed = flags.integer("seed").cast_unsigned();
-        let loss = share(&flags.text("loss"))?;
-        let rest = duration_in(flags, "rest", "1s", "24h")?;
-        let files = flags.lists(&["config-file", "config-dir"]).into_iter().map(PathBuf::from).collect();
-        let profile = flags.given_text("profile").map(|profile| ("profile", "profile", profile.into()));
+        let runs = count("runs", 1000, (10_000 / nodes).clamp(1, 20))?;
+        let (loss, rest) = (share(&flags.text("loss"))?, duration_in(flags, "rest", "1s", "24h")?);
+        let files = flags.list(&["config-file", "config-dir"]).into_iter().map(Into::into).collect();
+        let profile = flags.given("profile").map(|profile| ("profile", "profile", profile));
         let sources = Sources { files, flags: profile.into_iter().collect(), ..Sources::default() };
         let (profile, config) =
-            cluster_config(&sources).map_err(|error| format!("Error: {}", error.startup_message()))?;
-        let event_delay = [config.quiescent_period, config.coalesce_period];
-        let node = config.serf;
-        let most = node.gossip.limits.max_members;
+            cluster_config(&sources).map_err(|it| failed("Error")(it.startup_message()))?;
+        let most = config.serf.gossip.limits.max_members;
         if nodes > most {
-            return Err(format!(
-                "Invalid -nodes: {nodes}. The configuration allows {most} members ('gossip.max_members')."
-            )
-            .into());
+            let reason = format!("The configuration allows {most} members ('gossip.max_members')");
+            return Err(format!("Invalid -nodes: {nodes}. {reason}.").into());
         }
-
-        let micros = Duration::from_micros;
         let (latency, jitter) = match profile {
-            Profile::Wan => (micros(40_000), micros(20_000)),
-            Profile::Local => (micros(30), micros(20)),
-            Profile::Lan | Profile::Fast => (micros(300), micros(200)),
+            Profile::Wan => (40_000, 20_000),
+            Profile::Local => (30, 20),
+            Profile::Lan | Profile::Fast => (300, 200),
         };
-        let time = |name, default| match flags.given(name) {
+        let time = |name, default_micros| match flags.given(name) {
             Some(_) => duration_in(flags, name, "0s", "10s"),
-            None => Ok(default),
+            None => Ok(Duration::from_micros(default_micros)),
         };
         let (latency, jitter) = (time("latency", latency)?, time("jitter", jitter)?);
         let link = Link { latency: Latency::Fixed(latency), jitter, loss, ..Link::lan() };
-        let jobs = match flags.integer("jobs") {
-            0 => {
-                let room = free_memory() / memory(nodes);
-                default_jobs().min(runs).min(usize::try_from(room).unwrap_or(usize::MAX)).max(1)
-            }
-            _ => integer_in(flags, "jobs", 1, 256)?.min(runs),
-        };
-        let forecast = Forecast { node, nodes, link, rest };
+        let room = usize::try_from(free_memory() / memory(nodes)).unwrap_or(usize::MAX);
+        let jobs = count("jobs", 256, default_jobs().min(room).max(1))?.min(runs);
+        let event_delay = [config.quiescent_period.min(config.coalesce_period), config.coalesce_period];
+        let forecast = Forecast { node: config.serf, nodes, link, rest };
+        let seed = flags.integer("seed").cast_unsigned();
         Ok(Self { forecast, seed, runs, jobs, profile, event_delay, latency })
     }
 
-    fn run(&self) -> Result<Vec<Measured>, Failure> {
+    fn run(&self) -> Result<Vec<Measured>> {
         let runs = par_map(self.jobs, self.runs, |i| self.forecast.run(self.seed.wrapping_add(i as u64)));
         runs.into_iter().collect::<Result<_, _>>().map_err(failed("Error"))
     }
 
+    fn heading(&self) -> String {
+        let Self { forecast: Forecast { nodes, link, .. }, profile, latency, .. } = self;
+        let [least, most] = [*latency, *latency + link.jitter].map(|time| seconds(time.as_secs_f64()));
+        let latency = if link.jitter.is_zero() { least } else { format!("{least} to {most}") };
+        let loss = if link.loss == 0.0 { "none".into() } else { format!("{} %", rounded(link.loss * 100.0)) };
+        format!("{nodes} nodes, profile {profile}, packets take {latency}, {loss} lost")
+    }
+
+    fn text(&self, runs: &[Measured], colours: bool) -> String {
+        let Self { forecast: Forecast { node, nodes, rest, .. }, seed, .. } = self;
+        let seeds = match self.runs {
+            1 => format!("1 run, seed {seed}"),
+            runs => format!("{runs} runs, seeds from {seed}"),
+        };
+        let mut text = format!("{}; {seeds}\n\n{}\n\n", self.heading(), times_table(runs, colours));
+        let (datagrams, size) = (mean(runs, |it| it.rest.datagrams), bytes(mean(runs, |it| it.rest.bytes)));
+        text += &format!("At rest each node sends {datagrams:.1} datagrams with {size} per second.\n");
+        let interval = push_pull_interval(node, *nodes);
+        if !interval.is_zero() {
+            let size = bytes(mean(runs, |run| run.rest.push_pull_bytes as f64));
+            let interval = seconds(interval.as_secs_f64());
+            text += &format!("It also exchanges full states with one other node, {size} every {interval}.\n");
+        }
+        text += &format!(
+            "In {} at rest, {} probes failed, and {} live members were reported as failed (sums of all runs).\n",
+            seconds(rest.as_secs_f64()),
+            sum(runs, |run| run.rest.failed_probes),
+            sum(runs, |run| run.rest.reported_members as u64)
+        );
+        if !self.event_delay[0].is_zero() {
+            let delay = self.event_delay.map(|time| seconds(time.as_secs_f64())).join(" to ");
+            text += &format!(
+                "Event handlers receive member events {delay} later, because agents collect them.\n"
+            );
+        }
+        format!("{text}Digest: {}", digest(runs))
+    }
+
     fn document(&self, runs: &[Measured]) -> Value {
         let Forecast { node, nodes, link, rest } = &self.forecast;
-        let times = |spread| {
-            let object = |[mean, min, max]: [f64; 3]| json!({"mean": mean, "min": min, "max": max});
-            let [first, half, p99, all] = times(runs, spread).map(|times| times.map(object));
-            json!({"first": first, "half": half, "p99": p99, "all": all})
-        };
         json!({
             "nodes": nodes,
             "profile": self.profile.to_string(),
@@ -236,8 +228,8 @@ impl Simulation {
             "jitter_seconds": link.jitter.as_secs_f64(),
             "runs": self.runs,
             "seed": self.seed,
-            "crash": times(|run| &run.crash),
-            "event": times(|run| &run.event),
+            "crash": times_document(times(runs, |run| &run.crash)),
+            "event": times_document(times(runs, |run| &run.event)),
             "rest": {
                 "seconds": rest.as_secs_f64(),
                 "datagrams_per_second": mean(runs, |run| run.rest.datagrams),
@@ -250,66 +242,6 @@ impl Simulation {
             },
             "digest": digest(runs),
         })
-    }
-
-    fn heading(&self) -> String {
-        let Forecast { nodes, link, .. } = &self.forecast;
-        let (least, most) = (self.latency.as_secs_f64(), (self.latency + link.jitter).as_secs_f64());
-        let latency =
-            if least == most { seconds(least) } else { format!("{} to {}", seconds(least), seconds(most)) };
-        let loss = match link.loss {
-            0.0 => "none lost".into(),
-            loss => format!("{} % lost", rounded(loss * 100.0)),
-        };
-        format!("{nodes} nodes, profile {}, packets take {latency}, {loss}", self.profile)
-    }
-
-    fn text(&self, runs: &[Measured], colours: bool) -> String {
-        let Forecast { node, nodes, rest, .. } = &self.forecast;
-        let seeds = match self.runs {
-            1 => format!("1 run, seed {}", self.seed),
-            runs => format!("{runs} runs, seeds from {}", self.seed),
-        };
-        let mut table = Table { heading: &["", "MEAN", "MIN", "MAX"], rows: Vec::new() };
-        for (what, times) in [
-            ("Event received by", times(runs, |run| &run.event)),
-            ("Failure detected by", times(runs, |run| &run.crash)),
-        ] {
-            for (members, times) in ["the first", "half", "99 %", "all"].into_iter().zip(times) {
-                let cells = times
-                    .map_or_else(|| ["timed out", "", ""].map(str::to_owned), |times| times.map(seconds));
-                let [mean, min, max] = cells.map(Into::into);
-                table.rows.push(vec![format!("{what} {members}").into(), mean, min, max]);
-            }
-        }
-        let mut out = format!(
-            "{}; {seeds}\n\n{}\n\nAt rest each node sends {:.1} datagrams with {} per second",
-            self.heading(),
-            String::from_utf8_lossy(&table.for_people(colours)),
-            mean(runs, |run| run.rest.datagrams),
-            bytes(mean(runs, |run| run.rest.bytes))
-        );
-        let interval = push_pull_interval(node, *nodes);
-        if !interval.is_zero() {
-            let size = bytes(mean(runs, |run| run.rest.push_pull_bytes as f64));
-            let interval = seconds(interval.as_secs_f64());
-            out += &format!(".\nIt also exchanges full states with one other node, {size} every {interval}");
-        }
-        out += &format!(
-            ".\nIn {} at rest, {} probes failed, and {} live members were reported as failed (sums of all runs).\n",
-            seconds(rest.as_secs_f64()),
-            sum(runs, |run| run.rest.failed_probes),
-            sum(runs, |run| run.rest.reported_members as u64)
-        );
-        let [least, most] = self.event_delay;
-        if !least.is_zero() && !most.is_zero() {
-            out += &format!(
-                "Event handlers receive member events {} to {} later, because agents collect them.\n",
-                seconds(least.min(most).as_secs_f64()),
-                seconds(most.as_secs_f64())
-            );
-        }
-        out + &format!("Digest: {}", digest(runs))
     }
 }
 
@@ -324,6 +256,23 @@ fn times(runs: &[Measured], spread: fn(&Measured) -> &Spread) -> [Option<[f64; 3
     })
 }
 
+fn times_table(runs: &[Measured], colours: bool) -> String {
+    let (event, crash) = (times(runs, |run| &run.event), times(runs, |run| &run.crash));
+    let mut rows = Vec::new();
+    for (what, times) in [("Event received by", event), ("Failure detected by", crash)] {
+        for (members, times) in ["the first", "half", "99 %", "all"].into_iter().zip(times) {
+            let cells = times.map_or_else(|| vec!["timed out".into()], |times| times.map(seconds).into());
+            rows.push([format!("{what} {members}")].into_iter().chain(cells).map(Cell::from).collect());
+        }
+    }
+    String::from_utf8_lossy(&for_people(&["", "MEAN", "MIN", "MAX"], &rows, colours)).into_owned()
+}
+
+fn times_document(times: [Option<[f64; 3]>; 4]) -> Value {
+    let objects = times.map(|it| it.map(|[mean, min, max]| json!({"mean": mean, "min": min, "max": max})));
+    ["first", "half", "p99", "all"].into_iter().zip(objects).collect()
+}
+
 fn mean(runs: &[Measured], value: fn(&Measured) -> f64) -> f64 {
     rounded(runs.iter().map(value).sum::<f64>() / runs.len() as f64)
 }
@@ -336,7 +285,7 @@ fn digest(runs: &[Measured]) -> String {
     format!("{:016x}", runs.iter().fold(0, |all: u64, run| all.rotate_left(1) ^ run.digest))
 }
 
-fn integer_in(flags: &Flags, name: &str, least: usize, most: usize) -> Result<usize, Failure> {
+fn integer_in(flags: &Flags, name: &str, least: usize, most: usize) -> Result<usize> {
     let given = flags.integer(name);
     let value = usize::try_from(given).ok().filter(|n| (least..=most).contains(n));
     value.ok_or_else(|| format!("Invalid -{name}: {given}. It must be {least} to {most}.").into())
@@ -344,15 +293,12 @@ fn integer_in(flags: &Flags, name: &str, least: usize, most: usize) -> Result<us
 
 /// Parses a share from 0 to 0.9, such as `0.1` or `10%`.
 fn share(text: &str) -> Result<f64, String> {
-    let number = match text.strip_suffix('%') {
-        Some(percent) => percent.trim().parse::<f64>().map(|percent| percent / 100.0),
-        None => text.parse(),
-    };
-    let share = number.ok().filter(|share| (0.0..=0.9).contains(share));
+    let (number, scale) = text.strip_suffix('%').map_or((text, 1.0), |percent| (percent.trim(), 100.0));
+    let share = number.parse().ok().map(|it: f64| it / scale).filter(|share| (0.0..=0.9).contains(share));
     share.ok_or_else(|| format!("Invalid -loss: {text}. It must be a share such as 0.1 or 10%, up to 0.9."))
 }
 
-fn duration_in(flags: &Flags, name: &str, least: &str, most: &str) -> Result<Duration, Failure> {
+fn duration_in(flags: &Flags, name: &str, least: &str, most: &str) -> Result<Duration> {
     let given = flags.duration(name);
     let limits = [least, most].map(|text| text.parse::<GoDuration>().expect("a valid duration"));
     let value = Some(given.to_std()).filter(|_| (limits[0]..=limits[1]).contains(&given));
@@ -371,23 +317,16 @@ fn seconds(seconds: f64) -> String {
 }
 
 fn bytes(n: f64) -> String {
-    match n {
-        n if n >= 1e9 => format!("{:.1} GB", n / 1e9),
-        n if n >= 1e6 => format!("{:.1} MB", n / 1e6),
-        n if n >= 1e3 => format!("{:.1} kB", n / 1e3),
-        n => format!("{n:.0} B"),
-    }
+    let unit = [(1e9, "GB"), (1e6, "MB"), (1e3, "kB")].into_iter().find(|(size, _)| n >= *size);
+    unit.map_or_else(|| format!("{n:.0} B"), |(size, unit)| format!("{:.1} {unit}", n / size))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::example;
-    use crate::flags::parse;
 
     fn parse_line(line: &str) -> Result<Simulation, Failure> {
-        let arguments: Vec<_> = line.split_whitespace().map(Into::into).collect();
-        Simulation::of(&parse(COMMAND.flags(), &arguments).expect("well-formed flags"))
+        Simulation::of(&testing::flags(&COMMAND, line))
     }
 
     fn error_text(line: &str) -> String {
@@ -472,7 +411,7 @@ mod tests {
             crash: spread(seconds),
             digest,
         };
-        assert_eq!(simulation.document(&[run(9, 0), run(10, 255)]), example(&COMMAND));
+        assert_eq!(simulation.document(&[run(9, 0), run(10, 255)]), testing::example(&COMMAND));
     }
 
     #[test]

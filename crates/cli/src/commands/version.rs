@@ -1,11 +1,8 @@
 //! `serf version`: prints the versions of the program and of the agent protocol.
 
-use serde_json::{Value, json};
-
-use super::{Command, FORMAT, format};
+use super::*;
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-
 /// The supported versions of the agent protocol.
 const NEWEST: u8 = 5;
 const OLDEST: u8 = 2;
@@ -13,16 +10,16 @@ const OLDEST: u8 = 2;
 pub(crate) const COMMAND: Command = Command {
     name: "version",
     synopsis: "Prints the Serf version",
-    about: &["Print the version of this program and the agent protocol versions that it supports. `serf \
-              -v` and `serf --version` do the same."],
+    about: "Print the version of this program and the agent protocol versions that it supports. `serf -v` and `serf \
+        --version` do the same.",
     connects: false,
     ignores_arguments: true,
     flags: &[FORMAT],
     document: r#"{"version": "0.1.0", "protocol": {"max": 5, "min": 2}}"#,
     failure: "The output format is invalid.",
     examples: &[("serf version -format=json | jq -r .version", "Print only the version.")],
-    run: |flags, out| {
-        out.report(format(flags)?, text(), &document());
+    run: |_, out| {
+        out.report(text(), &document());
         Ok(())
     },
     ..Command::PLAIN
@@ -39,12 +36,11 @@ fn document() -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::example;
 
     #[test]
     fn json_matches_documented_example() {
         let mut document = document();
         document["version"] = "0.1.0".into();
-        assert_eq!(document, example(&COMMAND));
+        assert_eq!(document, testing::example(&COMMAND));
     }
 }
