@@ -13,98 +13,32 @@ use crate::config::Config;
 use crate::config::duration::GoDuration;
 use crate::text::printable;
 
-/// Default port for RPC.
-const DEFAULT_RPC_PORT: u16 = 7373;
 /// The longest pause between two attempts to rejoin the cluster, unless `retry_interval` is longer.
 const REJOIN_INTERVAL_MAX: Duration = Duration::from_secs(5 * 60);
-
-/// Number of calls to unreached addresses by the whole cluster per `retry_interval`. By default one every 10
-/// seconds.
+/// Number of calls to unreached addresses by the whole cluster per `retry_interval`. By default one every 10 seconds.
 const UNREACHED_ATTEMPTS: f64 = 3.0;
 
-/// Joins the members at these addresses.
-///
-/// # Errors
-/// No address answers, or the node has left.
+/// Joins the members at these addresses. Fails if no address answers, or the node has left.
 pub(crate) async fn join(serf: &Serf, addresses: &[String], replay: bool) -> Result<Joined, Error> {
     log::info!(target: "agent", "joining: [{}] replay: {replay}", printable(&addresses.join(" ")));
     let result = if replay { serf.join_and_replay(addresses).await } else { serf.join(addresses).await };
-    let result = result.map_err(with_hints);
-    match &result {
-        Ok(joined) => log::info!(target: "agent", "joined: {} nodes", joined.contacted.len()),
-        Err(error) => log::warn!(target: "agent", "error joining: {}", on_one_line(error)),
-    }
     result
+        .map_err(with_hints)
+        .inspect(|joined| log::info!(target: "agent", "joined: {} nodes", joined.contacted.len()))
+        .inspect_err(|error| log::warn!(target: "agent", "error joining: {}", on_one_line(error)))
 }
 
-/// Configured addresses that have not answered since the agent started.
-///
-/// Members at these addresses may belong to another part of a split cluster. After a restart of one part,
-/// neither part has the other in its member list. So one address is called from time to time, until it
-/// answers or a member has it. A member that fails later needs no such calls: the node itself tries to
-/// reconnect to it.
-#[derive(Debug)]
-struct Unreached(Vec<String>);
-
-impl Unreached {
-    fn new(failures: Vec<JoinFailure>) -> Self {
-        let address = |failure| match failure {
-            JoinFailure::Resolve { address, .. } => Some(address),
-            JoinFailure::Contact { address, .. } => Some(address.to_string()),
-            _ => None,
-        };
-        Self(failures.into_iter().filter_map(address).collect())
-    }
-
-    /// Calls one address at random. The probability falls with the number of members, because each of them
-    /// does the same.
-    async fn try_one(&mut self, serf: &Serf) {
-        if self.0.is_empty() {
-            return;
-        }
-        let members = serf.members();
-        let known: HashSet<String> = members.iter().map(|member| member.addr.to_string()).collect();
-        self.0.retain(|address| !known.contains(address));
-        let present = members.iter().filter(|member| member.status == Status::Alive).count();
-        if random() * present as f64 > UNREACHED_ATTEMPTS {
-            return;
-        }
-        let at = (random() * self.0.len() as f64) as usize;
-        let Some(address) = self.0.get(at) else { return };
-        match serf.join([address]).await {
-            Ok(_) => {
-                log::info!(target: "agent", "joined {} in the background", printable(address));
-                self.0.swap_remove(at);
-            }
-            Err(error) => log::debug!(target: "agent", "error joining: {}", on_one_line(&error)),
-        }
-    }
-}
-
-/// Calls the addresses that did not answer the first join, until all have answered or the node leaves.
-pub(crate) async fn retry_unreached(serf: Serf, failed: Vec<JoinFailure>, interval: Duration) {
-    let mut unreached = Unreached::new(failed);
-    while !unreached.0.is_empty() {
-        sleep(interval).await;
-        if serf.state() != NodeState::Alive {
-            return;
-        }
-        unreached.try_one(&serf).await;
-    }
-}
-
-/// Escapes the texts of other members, and adds a hint to failures at the RPC port, where agents close gossip
+/// Escapes the texts of other members, and adds a hint to failures at the default RPC port, where agents close gossip
 /// connections without an answer.
 fn with_hints(mut error: Error) -> Error {
-    if let Error::NotJoined(JoinFailures(failures)) = &mut error {
-        for failure in failures {
-            let JoinFailure::Contact { address, reason } = failure else { continue };
-            let text = printable(&reason.to_string());
-            let is_rpc = address.port == DEFAULT_RPC_PORT && !text.starts_with("dial ");
-            let hint =
-                if is_rpc { " (7373 is the RPC port; join a member at its gossip port, 7946)" } else { "" };
-            *reason = ExchangeError::Io(text + hint);
+    let Error::NotJoined(JoinFailures(failures)) = &mut error else { return error };
+    for failure in failures {
+        let JoinFailure::Contact { address, reason } = failure else { continue };
+        let mut text = printable(&reason.to_string());
+        if address.port == 7373 && !text.starts_with("dial ") {
+            text += " (7373 is the RPC port; join a member at its gossip port, 7946)";
         }
+        *reason = ExchangeError::Io(text);
     }
     error
 }
@@ -112,95 +46,121 @@ fn with_hints(mut error: Error) -> Error {
 /// Formats an error on one line, for the log: `2 errors occurred: failed to join ...; failed to join ...`.
 pub(crate) fn on_one_line(error: &Error) -> String {
     let Error::NotJoined(JoinFailures(failures)) = error else { return printable(&error.to_string()) };
-    let reasons: Vec<String> = failures.iter().map(|failure| printable(&failure.to_string())).collect();
-    let head = match reasons.len() {
-        1 => "1 error occurred".to_owned(),
-        n => format!("{n} errors occurred"),
+    let reasons: Vec<String> = failures.iter().map(JoinFailure::to_string).collect();
+    let errors = if reasons.len() == 1 { "error" } else { "errors" };
+    printable(&format!("{} {errors} occurred: {}", reasons.len(), reasons.join("; ")))
+}
+
+/// Calls the addresses that did not answer the first join, until all have answered or the node leaves.
+pub(crate) async fn retry_unreached(serf: Serf, failed: Vec<JoinFailure>, interval: Duration) {
+    let mut unreached = failed_addresses(failed);
+    while !unreached.is_empty() {
+        sleep(interval).await;
+        if serf.state() != NodeState::Alive {
+            return;
+        }
+        call_unreached(&serf, &mut unreached).await;
+    }
+}
+
+fn failed_addresses(failures: Vec<JoinFailure>) -> Vec<String> {
+    let address = |failure| match failure {
+        JoinFailure::Resolve { address, .. } => Some(address),
+        JoinFailure::Contact { address, .. } => Some(address.to_string()),
+        _ => None,
     };
-    format!("{head}: {}", reasons.join("; "))
+    failures.into_iter().filter_map(address).collect()
+}
+
+/// Calls a random one of the configured addresses that have not answered since the agent started. Removes those that
+/// answer or that a member has. The probability falls with the number of members, because each of them does the same.
+///
+/// The addresses may belong to another part of a split cluster. After a restart of one part, neither has the other in
+/// its member list. A member that fails later needs no such calls: the node itself tries to reconnect to it.
+async fn call_unreached(serf: &Serf, unreached: &mut Vec<String>) {
+    if unreached.is_empty() {
+        return;
+    }
+    let members = serf.members();
+    let known: HashSet<String> = members.iter().map(|member| member.addr.to_string()).collect();
+    unreached.retain(|address| !known.contains(address));
+    let alive = members.iter().filter(|member| member.status == Status::Alive).count();
+    if unreached.is_empty() || random() * alive as f64 > UNREACHED_ATTEMPTS {
+        return;
+    }
+    let at = (random() * unreached.len() as f64) as usize;
+    match serf.join([&unreached[at]]).await {
+        Ok(_) => {
+            let address = unreached.swap_remove(at);
+            log::info!(target: "agent", "joined {} in the background", printable(&address));
+        }
+        Err(error) => log::debug!(target: "agent", "error joining: {}", on_one_line(&error)),
+    }
 }
 
 /// Joins the members of `retry_join` in the background.
 ///
-/// The first join is retried every `retry_interval`, until an address answers or `retry_max_attempts` retries
-/// have failed. After that, the addresses are joined again whenever no other member is alive, with growing
-/// pauses. This includes the case that only this node itself answered.
+/// The first join is retried every `retry_interval`, until an address answers or `retry_max_attempts` retries have
+/// failed. After that, the addresses are joined again with growing pauses whenever no other member is alive. This
+/// includes the case that only this node itself answered.
 pub(crate) struct RetryJoin {
     serf: Serf,
     replay: bool,
     interval: Duration,
-    attempts_max: u64,
+    /// As in HashiCorp's Serf, 0 and negative numbers mean no limit.
+    attempts_max: i64,
     /// Whether an address has answered.
     has_joined: bool,
 }
 
-/// Decides whether to join again, from the states of the other members since the address list was set.
-#[derive(Debug, Default)]
-struct Isolation {
-    was_joined: bool,
-    /// The other members left on purpose, so there is no cluster to rejoin.
-    is_dissolved: bool,
-}
-
-impl Isolation {
-    fn needs_join(&mut self, others: &[Status]) -> bool {
-        if is_any_alive(others) {
-            *self = Self { was_joined: true, is_dissolved: false };
-            return false;
-        }
-        // Members that left are removed from the member list after a time. That changes nothing.
-        if !others.is_empty() {
-            self.is_dissolved = self.was_joined && !others.contains(&Status::Failed);
-        }
-        !self.is_dissolved
-    }
-}
-
-fn is_any_alive(members: &[Status]) -> bool {
-    members.iter().any(|status| matches!(status, Status::Alive | Status::Leaving))
-}
-
 impl RetryJoin {
-    pub(crate) fn new(serf: &Serf, config: &Config) -> Self {
-        Self {
-            serf: serf.clone(),
-            replay: config.settings.replay_on_join,
-            interval: config.settings.retry_interval.to_std(),
-            // As in HashiCorp's Serf, a negative number means no limit.
-            attempts_max: config.settings.retry_max_attempts.try_into().unwrap_or(0),
-            has_joined: false,
-        }
+    pub(crate) fn new(serf: &Serf, Config { settings, .. }: &Config) -> Self {
+        let (replay, attempts_max) = (settings.replay_on_join, settings.retry_max_attempts);
+        let interval = settings.retry_interval.to_std();
+        Self { serf: serf.clone(), replay, interval, attempts_max, has_joined: false }
     }
 
-    /// Returns when the first join is given up. The agent must end then. A new address list takes effect at
-    /// once, even during a join.
+    /// Returns when the first join is given up; the agent must end then. A new address list takes effect at once.
     pub(crate) async fn run(mut self, mut lists: watch::Receiver<Vec<String>>) {
         loop {
             let addresses = lists.borrow_and_update().clone();
             tokio::select! {
-                () = self.keep_joined(&addresses) => return,
+                () = self.keep_joined(&addresses), if !addresses.is_empty() => return,
                 Ok(()) = lists.changed() => {}
+                else => pending().await,
             }
         }
     }
 
     async fn keep_joined(&mut self, addresses: &[String]) {
-        if addresses.is_empty() {
-            return pending().await;
-        }
         // After a reload, the list may have new addresses.
-        let mut unreached = Unreached(addresses.to_vec());
-        if !self.has_joined {
-            let Some(joined) = self.join_first(addresses).await else { return };
-            unreached = Unreached::new(joined.failed);
-            self.has_joined = true;
+        let mut unreached = addresses.to_vec();
+        let mut failures = 0;
+        while !self.has_joined {
+            log::info!(target: "agent", "Joining cluster...(replay: {})", self.replay);
+            match join(&self.serf, addresses, self.replay).await {
+                Ok(joined) => {
+                    log_joined(&joined);
+                    (unreached, self.has_joined) = (failed_addresses(joined.failed), true);
+                }
+                Err(error @ Error::NotJoined(_)) => {
+                    failures += 1;
+                    let is_last = self.attempts_max > 0 && failures > self.attempts_max;
+                    // A node that has live peers continues: a wrong address list in a reload must not end it.
+                    if is_last && !is_any_alive(&self.others()) {
+                        return log::error!(target: "agent", "maximum retry join attempts made, exiting");
+                    }
+                    log_failed(&error, self.interval);
+                }
+                // The node is leaving.
+                Err(_) => pending().await,
+            }
             sleep(self.interval).await;
         }
-        let mut pause = self.interval;
-        let mut isolation = Isolation::default();
+        let (mut pause, mut isolation) = (self.interval, Isolation::default());
         while self.serf.state() == NodeState::Alive {
             if !isolation.needs_join(&self.others()) {
-                unreached.try_one(&self.serf).await;
+                call_unreached(&self.serf, &mut unreached).await;
                 pause = self.interval;
                 sleep(pause).await;
                 continue;
@@ -223,43 +183,38 @@ impl RetryJoin {
         pending().await
     }
 
-    /// Joins until an address answers. Returns `None` if it gives up.
-    async fn join_first(&self, addresses: &[String]) -> Option<Joined> {
-        let mut failures = 0;
-        loop {
-            log::info!(target: "agent", "Joining cluster...(replay: {})", self.replay);
-            match join(&self.serf, addresses, self.replay).await {
-                Ok(joined) => {
-                    log_joined(&joined);
-                    return Some(joined);
-                }
-                Err(error @ Error::NotJoined(_)) => {
-                    failures += 1;
-                    // A node that has live peers continues: a wrong address list in a reload must not end it.
-                    if self.attempts_max > 0 && failures > self.attempts_max && !is_any_alive(&self.others())
-                    {
-                        log::error!(target: "agent", "maximum retry join attempts made, exiting");
-                        return None;
-                    }
-                    log_failed(&error, self.interval);
-                    sleep(self.interval).await;
-                }
-                // The node is leaving.
-                Err(_) => return pending().await,
-            }
-        }
-    }
-
     /// The states of the other members.
     fn others(&self) -> Vec<Status> {
-        let members = self.serf.members();
-        members.iter().filter(|member| member.name != *self.serf.name()).map(|member| member.status).collect()
+        self.serf.members().iter().filter(|it| it.name != *self.serf.name()).map(|it| it.status).collect()
     }
 }
 
+/// Decides whether to join again, from the states of the other members since the address list was set.
+#[derive(Default)]
+struct Isolation {
+    was_joined: bool,
+    /// The other members left on purpose, so there is no cluster to rejoin.
+    is_dissolved: bool,
+}
+
+impl Isolation {
+    fn needs_join(&mut self, others: &[Status]) -> bool {
+        let has_peers = is_any_alive(others);
+        self.was_joined |= has_peers;
+        // Members that left are removed from the member list after a time. That changes nothing.
+        if !others.is_empty() {
+            self.is_dissolved = self.was_joined && !has_peers && !others.contains(&Status::Failed);
+        }
+        !has_peers && !self.is_dissolved
+    }
+}
+
+fn is_any_alive(members: &[Status]) -> bool {
+    members.iter().any(|status| matches!(status, Status::Alive | Status::Leaving))
+}
+
 fn log_joined(joined: &Joined) {
-    let contacted = joined.contacted.len();
-    log::info!(target: "agent", "Join completed. Synced with {contacted} initial agents");
+    log::info!(target: "agent", "Join completed. Synced with {} initial agents", joined.contacted.len());
 }
 
 fn log_failed(error: &Error, wait: Duration) {
@@ -273,8 +228,7 @@ fn random() -> f64 {
 
 /// Shortens a pause at random by up to a half, so that separated nodes do not all retry at the same time.
 fn with_jitter(pause: Duration) -> Duration {
-    let pause = pause.mul_f64(1.0 - 0.5 * random());
-    Duration::from_millis(u64::try_from(pause.as_millis()).unwrap_or(u64::MAX))
+    Duration::from_millis((pause.as_millis() as f64 * (1.0 - 0.5 * random())) as u64)
 }
 
 #[cfg(test)]
