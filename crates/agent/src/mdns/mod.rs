@@ -1,5 +1,5 @@
-//! Discovery of cluster members by the name of the cluster, through multicast DNS (RFC 6762). An agent
-//! answers questions for its cluster, sends such questions at intervals, and joins the members that it finds.
+//! Discovery of cluster members through multicast DNS (RFC 6762). An agent answers questions for the name of its
+//! cluster, sends such questions at intervals, and joins the members that it finds.
 //!
 //! Any host in the network can send questions and answers, so the number of both is limited. A node with an
 //! encryption key does not join nodes that have none.
@@ -10,131 +10,100 @@ mod socket;
 mod tests;
 
 use std::io;
-use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
 use serfdom::{NodeState, Serf, Status};
+use socket2::Domain;
 use tokio::net::UdpSocket;
-use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use self::service::Service;
 pub(crate) use self::service::service_name;
-use crate::config::Config;
-use crate::config::interface::{self, Interface};
+use self::{service::Service, socket::QuerySocket};
+use crate::config::{Config, interface};
 use crate::join::{join, on_one_line};
 use crate::logging::log_limiter::LogLimiter;
 use crate::platform::concerns_one_datagram;
 use crate::text::os_error;
 
-/// Maximum number of members taken from all answers to one question. One contact is enough, and joining many
-/// takes time.
+/// Maximum number of members taken from all answers to one question. One is enough, and joining many takes time.
 const FOUND_MAX: usize = 64;
 /// Maximum number of answers read per question. It allows several from each member of a large cluster.
 const ANSWERS_READ_MAX: usize = 1024;
 /// Maximum number of follow-up questions, for members whose address is missing in an answer.
 const FOLLOW_UPS_MAX: usize = 16;
-/// Maximum number of answers that a socket sends per second. A cluster of 100 nodes of HashiCorp's Serf that
-/// start at once needs fewer.
+/// Maximum number of answers that a socket sends per second. 100 of HashiCorp's agents that start at once need fewer.
 const ANSWERS_PER_SECOND: u32 = 128;
-/// Maximum size of an mDNS message, in bytes. Members send small messages. The limit also bounds the work for a
-/// hostile message.
+/// Maximum size of a message, in bytes. Members send small ones, and the limit bounds the work for a hostile one.
 const DATAGRAM_MAX: usize = 1500;
 /// Pause after a socket has failed.
 const SOCKET_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The intervals of the search.
-#[derive(Clone, Copy, Debug)]
-struct Intervals {
-    /// Time between two questions for the cluster. The first questions follow faster, because a question may
-    /// be lost.
-    poll: Duration,
-    /// How long to wait for answers to a question.
-    listen: Duration,
-    /// After this time without a new member, the members found so far are joined together.
-    quiet: Duration,
-}
-
-/// The intervals of HashiCorp's Serf, which however sends its first questions no faster than later ones.
-const INTERVALS: Intervals = Intervals {
-    poll: Duration::from_secs(60),
-    listen: Duration::from_secs(1),
-    quiet: Duration::from_millis(100),
-};
+/// Time between two questions, as in HashiCorp's Serf. The first ones follow faster here, because they may be lost.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// How long to wait for answers to a question.
+const LISTEN_TIME: Duration = Duration::from_secs(1);
+/// After this time without a new member, the members found so far are joined together.
+const QUIET_TIME: Duration = Duration::from_millis(100);
 
 /// Starts discovery, if the configuration names a cluster to discover. The error is the text for the operator.
-pub(crate) fn start(serf: &Serf, config: &Config) -> Result<(), String> {
-    let settings = &config.settings;
+pub(crate) fn start(serf: &Serf, Config { settings, .. }: &Config) -> Result<(), String> {
     let cluster = &settings.discover;
     if cluster.is_empty() {
         return Ok(());
     }
-    let interface = [&settings.mdns_interface, &settings.interface].into_iter().find(|name| !name.is_empty());
-    let interface = interface.map(|name| interface::find(name)).transpose()?;
+    let name = [&settings.mdns_interface, &settings.interface].into_iter().find(|name| !name.is_empty());
+    let interface = name.map(|name| interface::find(name)).transpose()?;
     let address = serf.advertise_addr().socket_addr().ok_or("no IP address to advertise")?;
     let host = gethostname::gethostname();
-    let service = Service::new(cluster, &serf.name().to_string(), &host.to_string_lossy(), address)
-        .ok_or_else(|| {
-            format!("cluster name '{cluster}' does not fit into a DNS name: use at most 57 bytes")
-        })?;
-    let service = Arc::new(service);
-    match &interface {
-        Some(it) => log::info!(target: "agent", "Starting mDNS listener on interface {}", it.name),
-        None => log::info!(target: "agent", "Starting mDNS listener"),
+    let service = Service::new(cluster, &serf.name().to_string(), &host.to_string_lossy(), address);
+    let too_long = || format!("cluster name '{cluster}' does not fit into a DNS name: use at most 57 bytes");
+    let service = Arc::new(service.ok_or_else(too_long)?);
+    let place = name.map(|name| format!(" on interface {name}")).unwrap_or_default();
+    log::info!(target: "agent", "Starting mDNS listener{place}");
+    let listeners = [Domain::IPV4, Domain::IPV6].map(|domain| socket::listen(domain, interface.as_ref()));
+    if let [Err(v4), Err(v6)] = &listeners {
+        let (v4, v6) = (os_error(v4), os_error(v6));
+        let hint = "set a multicast interface with -mdns-iface or 'mdns.interface', or remove -discover and 'discover'";
+        return Err(format!(
+            "No multicast listeners could be started (IPv4: {v4}; IPv6: {v6})\n    ({hint})"
+        ));
     }
-    match (socket::listen_v4(interface.as_ref()), socket::listen_v6(interface.as_ref())) {
-        (Err(v4), Err(v6)) => {
-            let (v4, v6) = (os_error(&v4), os_error(&v6));
-            return Err(format!(
-                "No multicast listeners could be started (IPv4: {v4}; IPv6: {v6})\n    (set a multicast interface \
-                 with -mdns-iface or 'mdns.interface', or remove -discover and 'discover')"
-            ));
-        }
-        (v4, v6) => {
-            for socket in [v4, v6].into_iter().flatten() {
-                tokio::spawn(respond(socket, service.clone()));
-            }
-        }
+    for socket in listeners.into_iter().flatten() {
+        tokio::spawn(respond(socket, service.clone()));
     }
-    let (v4, v6) = (!settings.mdns_disable_ipv4, !settings.mdns_disable_ipv6);
-    let sockets = move || QuerySockets::open(interface.as_ref(), v4, v6);
-    let search =
-        Search { serf: serf.clone(), service, intervals: INTERVALS, replay: settings.replay_on_join };
-    tokio::spawn(search.run(sockets));
+    let domains = [(Domain::IPV4, settings.mdns_disable_ipv4), (Domain::IPV6, settings.mdns_disable_ipv6)];
+    let sockets = move || {
+        let enabled = domains.into_iter().filter(|(_, is_disabled)| !is_disabled);
+        any_ok(enabled.map(|(domain, _)| socket::for_query(domain, interface.as_ref())))
+    };
+    tokio::spawn(Search { serf: serf.clone(), service, replay: settings.replay_on_join }.run(sockets));
     Ok(())
 }
 
 /// Answers questions, directly to their senders.
 async fn respond(socket: UdpSocket, service: Arc<Service>) {
     let malformed = LogLimiter::new("agent.mdns", log::Level::Debug);
-    let mut buffer = vec![0; DATAGRAM_MAX];
-    let mut rate_limit = RateLimit::default();
+    let (mut buffer, mut limit) = (vec![0; DATAGRAM_MAX], RateLimit::default());
     loop {
-        let (n, from) = match socket.recv_from(&mut buffer).await {
-            Ok(received) => received,
-            Err(error) if concerns_one_datagram(&error) => continue,
+        match socket.recv_from(&mut buffer).await {
+            Ok((n, from)) => match service.answer(&buffer[..n]) {
+                // A failure does no harm: nodes that get no answer ask again.
+                Ok(Some(answer)) if limit.allows(Instant::now()) => drop(socket.send_to(&answer, from).await),
+                Ok(_) => {}
+                Err(error) => malformed.log(format_args!("message refused: {error} from={from}")),
+            },
+            Err(error) if concerns_one_datagram(&error) => {}
             Err(error) => {
                 log::debug!(target: "agent.mdns", "failed to receive queries: {}", os_error(&error));
                 sleep(SOCKET_RETRY_INTERVAL).await;
-                continue;
             }
-        };
-        match service.answer(&buffer[..n]) {
-            // A failure does no harm: nodes that get no answer ask again.
-            Ok(Some(answer)) if rate_limit.allows(Instant::now()) => {
-                drop(socket.send_to(&answer, from).await)
-            }
-            Ok(_) => {}
-            Err(error) => malformed.log(format_args!("message refused: {error} from={from}")),
         }
     }
 }
 
-/// Limits the answers per second. Without a limit, questions with a forged sender could turn this node into
-/// an amplifier for floods.
+/// Limits the answers per second, so that questions with a forged sender cannot make this node amplify a flood.
 #[derive(Default)]
 struct RateLimit {
     until: Option<Instant>,
@@ -151,45 +120,25 @@ impl RateLimit {
     }
 }
 
-/// The sockets for one question, each with the multicast group to send to.
-struct QuerySockets(Vec<(UdpSocket, SocketAddr)>);
-
-impl QuerySockets {
-    /// Opens a socket for IPv4 and one for IPv6. Succeeds if at least one can be opened.
-    fn open(interface: Option<&Interface>, v4: bool, v6: bool) -> io::Result<Self> {
-        let v4 = v4.then(|| socket::query_socket_v4(interface));
-        let v6 = v6.then(|| socket::query_socket_v6(interface));
-        any_ok([v4, v6].into_iter().flatten()).map(Self)
-    }
-
-    async fn send(&self, question: &[u8]) -> io::Result<()> {
-        let sends = self.0.iter().map(|(socket, group)| socket.send_to(question, group));
-        any_ok(join_all(sends).await).map(drop)
-    }
-
-    /// Receives the next datagram from any of the sockets.
-    async fn receive(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        loop {
-            for (socket, _) in &self.0 {
-                match socket.try_recv_from(buffer) {
-                    Ok((n, _)) => return Ok(n),
-                    Err(error)
-                        if error.kind() == io::ErrorKind::WouldBlock || concerns_one_datagram(&error) => {}
-                    Err(error) => return Err(error),
-                }
-            }
-            select_all(self.0.iter().map(|(socket, _)| Box::pin(socket.readable()))).await.0?;
-        }
-    }
-}
-
 /// Returns the successful results, or an error if all have failed.
 fn any_ok<T>(results: impl IntoIterator<Item = io::Result<T>>) -> io::Result<Vec<T>> {
     let mut error = None;
     let good: Vec<T> = results.into_iter().filter_map(|r| r.map_err(|e| error = Some(e)).ok()).collect();
-    match error {
-        Some(error) if good.is_empty() => Err(error),
-        _ => Ok(good),
+    error.filter(|_| good.is_empty()).map_or(Ok(good), Err)
+}
+
+async fn send(sockets: &[QuerySocket], question: &[u8]) -> io::Result<()> {
+    any_ok(join_all(sockets.iter().map(|(socket, group)| socket.send_to(question, group))).await).map(drop)
+}
+
+/// Receives the next datagram from any of the sockets.
+async fn receive<'a>(sockets: &[QuerySocket], buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
+    loop {
+        let (ready, at, _) = select_all(sockets.iter().map(|(socket, _)| Box::pin(socket.readable()))).await;
+        match ready.and_then(|()| sockets[at].0.try_recv(buffer)) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock || concerns_one_datagram(&error) => {}
+            result => return result.map(|n| &buffer[..n]),
+        }
     }
 }
 
@@ -197,77 +146,64 @@ fn any_ok<T>(results: impl IntoIterator<Item = io::Result<T>>) -> io::Result<Vec
 struct Search {
     serf: Serf,
     service: Arc<Service>,
-    intervals: Intervals,
     replay: bool,
 }
 
 impl Search {
-    /// Sends questions until this node leaves the cluster.
-    async fn run(self, sockets: impl Fn() -> io::Result<QuerySockets>) {
-        let mut pause = self.intervals.listen.min(self.intervals.poll);
+    /// Sends questions, each from new sockets, until this node leaves the cluster.
+    async fn run(self, open: impl Fn() -> io::Result<Vec<QuerySocket>>) {
+        let mut pause = LISTEN_TIME;
         while self.serf.state() == NodeState::Alive {
             let next = Instant::now() + pause;
-            pause = (pause * 2).min(self.intervals.poll);
-            if let Err(error) = self.search(&sockets).await {
+            if let Err(error) = self.search(&open).await {
                 log::error!(target: "agent.mdns", "Failed to poll for new hosts: {}", os_error(&error));
             }
             sleep_until(next).await;
+            pause = POLL_INTERVAL.min(pause * 2);
         }
     }
 
     /// Sends one question, and joins the members found.
-    async fn search(&self, sockets: &impl Fn() -> io::Result<QuerySockets>) -> io::Result<()> {
-        let sockets = sockets()?;
-        sockets.send(&self.service.query()).await?;
-        let mut buffer = vec![0; DATAGRAM_MAX];
-        let end = Instant::now() + self.intervals.listen;
-        let (mut addresses, mut new_addresses, mut follow_ups) = (Vec::new(), Vec::new(), 0);
-        let mut quiet = None;
-        let mut answers_read = 0;
-        loop {
-            let until = quiet.map_or(end, |quiet: Instant| quiet.min(end));
-            let received = match timeout_at(until, sockets.receive(&mut buffer)).await {
-                Ok(received) if answers_read < ANSWERS_READ_MAX && Instant::now() < end => received,
-                pause => {
-                    self.join(mem::take(&mut new_addresses)).await;
-                    quiet = None;
-                    if pause.is_ok() || Instant::now() >= end {
-                        return Ok(());
-                    }
-                    continue;
-                }
+    async fn search(&self, open: &impl Fn() -> io::Result<Vec<QuerySocket>>) -> io::Result<()> {
+        let sockets = open()?;
+        send(&sockets, &self.service.query()).await?;
+        let (mut buffer, end) = (vec![0; DATAGRAM_MAX], Instant::now() + LISTEN_TIME);
+        // The addresses before the position `joined` have been joined. The others are joined at `join_at`.
+        let (mut addresses, mut joined, mut join_at) = (Vec::new(), 0, end);
+        let mut follow_ups = 0;
+        for _ in (0..ANSWERS_READ_MAX).take_while(|_| Instant::now() < end) {
+            let Ok(answer) = timeout_at(join_at, receive(&sockets, &mut buffer)).await else {
+                self.join(&addresses[joined..]).await;
+                (joined, join_at) = (addresses.len(), end);
+                continue;
             };
-            answers_read += 1;
             // Any host can send answers without a pause. The node runs between two of them.
-            yield_now().await;
-            let Ok(found) = self.service.members(&buffer[..received?]) else { continue };
+            tokio::task::yield_now().await;
+            let found = self.service.members(answer?).unwrap_or_default();
             for address in found.addresses {
                 if addresses.len() < FOUND_MAX && !addresses.contains(&address) {
                     addresses.push(address);
-                    new_addresses.push(address);
-                    quiet = Some(Instant::now() + self.intervals.quiet);
+                    join_at = end.min(Instant::now() + QUIET_TIME);
                 }
             }
-            for question in found.follow_ups {
-                if follow_ups < FOLLOW_UPS_MAX {
-                    follow_ups += 1;
-                    // An error does no harm: another answer may have the address, and the next search asks
-                    // again.
-                    let _ = sockets.send(&question).await;
-                }
+            for question in found.follow_ups.iter().take(FOLLOW_UPS_MAX - follow_ups) {
+                follow_ups += 1;
+                // An error does no harm: another answer may have the address, and the next search asks again.
+                let _ = send(&sockets, question).await;
             }
         }
+        self.join(&addresses[joined..]).await;
+        Ok(())
     }
 
-    /// Joins the nodes that are not members yet. A node that does not answer is tried again when it is found
-    /// again.
-    async fn join(&self, found: Vec<SocketAddr>) {
+    /// Joins the nodes that are not members yet. A node that does not answer is tried again when it is found again.
+    async fn join(&self, found: &[SocketAddr]) {
         let members = self.serf.members();
-        let is_member = |address: &SocketAddr| {
-            let here = |m: &&serfdom::Member| m.addr.socket_addr() == Some(*address);
-            members.iter().filter(here).any(|m| matches!(m.status, Status::Alive | Status::Leaving))
-        };
-        let new: Vec<String> = found.iter().filter(|p| !is_member(p)).map(SocketAddr::to_string).collect();
+        let present =
+            members.iter().filter(|member| matches!(member.status, Status::Alive | Status::Leaving));
+        let is_new =
+            |it: &&SocketAddr| !present.clone().any(|member| member.addr.socket_addr() == Some(**it));
+        let new: Vec<String> = found.iter().filter(is_new).map(SocketAddr::to_string).collect();
         if new.is_empty() {
             return;
         }

@@ -2,22 +2,18 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use simple_dns::rdata::{A, AAAA, PTR, RData, SRV, TXT};
-use simple_dns::{
-    CLASS, Label, Name, OPCODE, Packet, PacketFlag, QTYPE, Question, RCODE, ResourceRecord, SimpleDnsError,
-    TYPE, header_buffer,
-};
+use simple_dns::header_buffer as header;
+use simple_dns::rdata::{PTR, RData, SRV, TXT};
+use simple_dns::{CLASS, Label, Name, OPCODE, Packet, PacketFlag, QTYPE, Question, RCODE, TYPE};
+use simple_dns::{ResourceRecord, SimpleDnsError};
 
-/// The name under which all services are listed.
-const CATALOGUE: &str = "_services._dns-sd._udp.local";
 /// Maximum length of a DNS name, encoded, in bytes.
 const NAME_MAX: usize = 255;
 /// Maximum length of a label in a DNS name, in bytes.
 const LABEL_MAX: usize = 63;
-/// Maximum length of a node or host name, in bytes. With the name of the service, it must fit into a DNS
-/// name.
+/// Maximum length of a node or host name, in bytes. With the name of the service, it must fit into a DNS name.
 const INSTANCE_MAX: usize = 128;
-/// Maximum number of questions, and of records, in a message. Discovery needs far fewer.
+/// Maximum number of questions and records in a message. Discovery needs far fewer.
 const ENTRIES_MAX: u32 = 128;
 /// Maximum number of members taken from one answer.
 const FOUND_MAX: usize = 32;
@@ -25,15 +21,12 @@ const FOUND_MAX: usize = 32;
 const TTL: u32 = 120;
 
 /// The announcement of this node as a member of its cluster.
-#[derive(Debug)]
 pub(super) struct Service {
-    catalogue: Name<'static>,
     /// The name that all members of the cluster share.
-    service: Name<'static>,
-    instance: Name<'static>,
-    host: Name<'static>,
+    name: Name<'static>,
     address: SocketAddr,
-    text: TXT<'static>,
+    /// The records for each name and type. The first entry that matches a question counts.
+    answers: [(Name<'static>, TYPE, Vec<ResourceRecord<'static>>); 7],
 }
 
 /// The members in a response.
@@ -48,136 +41,104 @@ pub(super) struct Found {
 pub(crate) fn service_name(cluster: &str) -> Option<Name<'static>> {
     let dotted = format!("_serf_{cluster}._tcp.local");
     let fits = dotted.split('.').all(|label| (1..=LABEL_MAX).contains(&label.len()));
-    (fits && dotted.len() + 2 <= NAME_MAX).then(|| name(&dotted))
+    (fits && dotted.len() + 2 <= NAME_MAX).then(|| Name::new_unchecked(&dotted).into_owned())
 }
 
-/// Creates a name from text. Cuts each label to [`LABEL_MAX`], and skips empty labels.
-fn name(dotted: &str) -> Name<'static> {
-    let labels = dotted.split('.').filter(|label| !label.is_empty());
-    let labels = labels.map(|label| &label[..label.floor_char_boundary(LABEL_MAX)]);
-    Name::new_with_labels(&labels.map(|it| Label::new_unchecked(it.as_bytes().to_vec())).collect::<Vec<_>>())
-}
-
-/// Like [`name`], for a node or host name of any length. `default` replaces an empty name.
-fn instance_name(dotted: &str, default: &str) -> Name<'static> {
-    let name = name(&dotted[..dotted.floor_char_boundary(INSTANCE_MAX)]);
-    if name.get_labels().is_empty() { self::name(default) } else { name }
+/// The labels of a node or host name, or `default` if it has none. The name only distinguishes members, so it is cut.
+fn labels(dotted: &str, default: &'static str) -> Vec<Label<'static>> {
+    let labels = dotted[..dotted.floor_char_boundary(INSTANCE_MAX)].split('.').filter(|it| !it.is_empty());
+    let cut = |it: &str| Label::new_unchecked(it.as_bytes()[..it.floor_char_boundary(LABEL_MAX)].to_vec());
+    let labels: Vec<_> = labels.map(cut).collect();
+    if labels.is_empty() { vec![cut(default)] } else { labels }
 }
 
 impl Service {
     /// Returns `None` if the cluster's name does not fit into a DNS name.
     pub(super) fn new(cluster: &str, node: &str, host: &str, address: SocketAddr) -> Option<Self> {
-        let service = service_name(cluster)?;
-        // The instance and host names only distinguish members, so they may be shortened.
-        let instance = instance_name(node, "serf");
-        let text = TXT::new().with_string(&format!("Serf '{cluster}' cluster")).ok()?.into_owned();
-        Some(Self {
-            catalogue: name(CATALOGUE),
-            instance: Name::new_with_labels(&[instance.get_labels(), service.get_labels()].concat()),
-            service,
-            host: instance_name(host, "localhost"),
-            address,
-            text,
-        })
-    }
-
-    /// Returns the answer to a query, or `None` if the query is not about this node. No record is repeated,
-    /// however many questions ask for it.
-    pub(super) fn answer(&self, query: &[u8]) -> Result<Option<Vec<u8>>, SimpleDnsError> {
-        let query = parse(query)?;
-        let mut records: Vec<ResourceRecord<'_>> = Vec::new();
-        for record in query.questions.iter().flat_map(|question| self.records(question)) {
-            if !records.contains(&record) {
-                records.push(record);
-            }
-        }
-        if query.has_flags(PacketFlag::RESPONSE) || records.is_empty() {
-            return Ok(None);
-        }
-        // As in HashiCorp's Serf, the answer has the ID of the query only if the sender accepts a unicast
-        // response.
-        let id = if query.questions.iter().any(|q| q.unicast_response) { query.id() } else { 0 };
-        let mut answer = Packet::new_reply(id);
-        answer.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
-        answer.answers = records;
-        answer.build_bytes_vec_compressed().map(Some)
-    }
-
-    fn records(&self, question: &Question<'_>) -> Vec<ResourceRecord<'_>> {
-        let is = |name: &Name<'_>, types: &[TYPE]| {
-            let has_type = |kind: &TYPE| question.qtype == QTYPE::TYPE(*kind);
-            question.qname == *name && (question.qtype == QTYPE::ANY || types.iter().any(has_type))
-        };
+        let name = service_name(cluster)?;
+        let all_services = Name::new_unchecked("_services._dns-sd._udp.local");
+        let instance = Name::new_with_labels(&[&labels(node, "serf"), name.get_labels()].concat());
+        let host = Name::new_with_labels(&labels(host, "localhost"));
         let record = |name: &Name<'static>, data| ResourceRecord::new(name.clone(), CLASS::IN, TTL, data);
         // Priority and weight are the same for all members.
-        let server = SRV { priority: 10, weight: 1, port: self.address.port(), target: self.host.clone() };
-        let server = record(&self.instance, RData::SRV(server));
-        let (address_type, address) = match self.address.ip().to_canonical() {
-            IpAddr::V4(ip) => (TYPE::A, RData::A(A { address: ip.into() })),
-            IpAddr::V6(ip) => (TYPE::AAAA, RData::AAAA(AAAA { address: ip.into() })),
+        let server = SRV { priority: 10, weight: 1, port: address.port(), target: host.clone() };
+        let server = record(&instance, RData::SRV(server));
+        let (ip_type, ip) = match address.ip().to_canonical() {
+            IpAddr::V4(ip) => (TYPE::A, record(&host, RData::A(ip.into()))),
+            IpAddr::V6(ip) => (TYPE::AAAA, record(&host, RData::AAAA(ip.into()))),
         };
-        let address = record(&self.host, address);
-        let text = record(&self.instance, RData::TXT(self.text.clone()));
-        if is(&self.catalogue, &[TYPE::PTR]) {
-            vec![record(&self.catalogue, RData::PTR(PTR(self.service.clone())))]
-        } else if is(&self.service, &[TYPE::PTR]) {
-            vec![record(&self.service, RData::PTR(PTR(self.instance.clone()))), server, address, text]
-        } else if is(&self.instance, &[TYPE::PTR]) {
+        let text = TXT::new().with_string(&format!("Serf '{cluster}' cluster")).ok()?.into_owned();
+        let text = record(&instance, RData::TXT(text));
+        let to_service = record(&all_services, RData::PTR(PTR(name.clone())));
+        let to_instance = record(&name, RData::PTR(PTR(instance.clone())));
+        let answers = [
+            (all_services, TYPE::PTR, vec![to_service]),
+            (name.clone(), TYPE::PTR, vec![to_instance, server.clone(), ip.clone(), text.clone()]),
             // HashiCorp's Serf asks for a PTR record here if an answer was incomplete.
-            vec![server, address, text]
-        } else if is(&self.instance, &[TYPE::SRV]) {
-            vec![server, address]
-        } else if is(&self.instance, &[TYPE::TXT]) {
-            vec![text]
-        } else if is(&self.instance, &[address_type]) || is(&self.host, &[address_type]) {
-            vec![address]
-        } else {
-            Vec::new()
+            (instance.clone(), TYPE::PTR, vec![server.clone(), ip.clone(), text.clone()]),
+            (instance.clone(), TYPE::SRV, vec![server, ip.clone()]),
+            (instance.clone(), TYPE::TXT, vec![text]),
+            (instance, ip_type, vec![ip.clone()]),
+            (host, ip_type, vec![ip]),
+        ];
+        Some(Self { name, address, answers })
+    }
+
+    /// Returns the answer to a query, or `None` if the query is not about this node. No record is repeated.
+    pub(super) fn answer(&self, query: &[u8]) -> Result<Option<Vec<u8>>, SimpleDnsError> {
+        let query = parse(query)?;
+        // As in HashiCorp's Serf, the answer has the ID of the query only if the sender accepts a unicast response.
+        let is_unicast = query.questions.iter().any(|question| question.unicast_response);
+        let mut answer = Packet::new_reply(if is_unicast { query.id() } else { 0 });
+        answer.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
+        for Question { qname, qtype, .. } in &query.questions {
+            let is_asked = |kind: &TYPE| [QTYPE::ANY, QTYPE::TYPE(*kind)].contains(qtype);
+            let found = self.answers.iter().find(|(name, kind, _)| name == qname && is_asked(kind));
+            for record in found.into_iter().flat_map(|(.., records)| records) {
+                if !answer.answers.contains(record) {
+                    answer.answers.push(record.clone());
+                }
+            }
         }
+        let is_due = !query.has_flags(PacketFlag::RESPONSE) && !answer.answers.is_empty();
+        is_due.then(|| answer.build_bytes_vec_compressed()).transpose()
     }
 
     /// Returns the query for other members.
     pub(super) fn query(&self) -> Vec<u8> {
-        query_for(&self.service, TYPE::PTR.into())
+        query_for(&self.name, TYPE::PTR.into())
     }
 
     /// Returns the members of this cluster in a response, without this node.
     pub(super) fn members(&self, response: &[u8]) -> Result<Found, SimpleDnsError> {
         let response = parse(response)?;
-        let mut found = Found::default();
-        if !response.has_flags(PacketFlag::RESPONSE) {
-            return Ok(found);
-        }
-        let records = || response.answers.iter().chain(&response.additional_records);
-        let address_of = |host: &Name<'_>| -> Option<IpAddr> {
+        let is_response = response.has_flags(PacketFlag::RESPONSE);
+        let records = || response.answers.iter().chain(&response.additional_records).filter(|_| is_response);
+        let ip_of = |host: &Name<'_>| {
             records().filter(|record| record.name == *host).find_map(|record| match &record.rdata {
                 RData::A(a) => Some(IpAddr::V4(a.address.into())),
                 RData::AAAA(aaaa) => Some(IpAddr::V6(aaaa.address.into()).to_canonical()),
                 _ => None,
             })
         };
-        let address_of_instance = |instance: &Name<'_>| -> Option<SocketAddr> {
-            records().filter(|record| record.name == *instance).find_map(|record| match &record.rdata {
-                RData::SRV(srv) if srv.port != 0 => Some((address_of(&srv.target)?, srv.port).into()),
-                _ => None,
-            })
-        };
-        let mut instances: Vec<&Name<'_>> = Vec::new();
+        let (mut found, mut instances) = (Found::default(), Vec::new());
         for record in records() {
             let instance = match &record.rdata {
-                RData::PTR(PTR(instance)) if record.name == self.service => instance,
+                RData::PTR(PTR(instance)) if record.name == self.name => instance,
                 RData::SRV(_) => &record.name,
                 _ => continue,
             };
-            if !instance.is_subdomain_of(&self.service) || instances.contains(&instance) {
+            let is_new = instance.is_subdomain_of(&self.name) && !instances.contains(&instance);
+            if !is_new || instances.len() == FOUND_MAX {
                 continue;
             }
-            if instances.len() == FOUND_MAX {
-                break;
-            }
             instances.push(instance);
-            match address_of_instance(instance) {
-                Some(address) if found.addresses.contains(&address) || address == self.address => {}
+            let address = records().filter(|it| it.name == *instance).find_map(|it| match &it.rdata {
+                RData::SRV(srv) if srv.port != 0 => Some(SocketAddr::new(ip_of(&srv.target)?, srv.port)),
+                _ => None,
+            });
+            match address {
+                Some(address) if address == self.address => {}
                 Some(address) => found.addresses.push(address),
                 None => found.follow_ups.push(query_for(instance, QTYPE::ANY)),
             }
@@ -194,16 +155,13 @@ fn query_for(name: &Name<'_>, kind: QTYPE) -> Vec<u8> {
 
 /// Parses a standard query or a successful response. Limits its entries before it takes memory for them.
 fn parse(bytes: &[u8]) -> Result<Packet<'_>, SimpleDnsError> {
-    let counts = [
-        header_buffer::questions(bytes)?,
-        header_buffer::answers(bytes)?,
-        header_buffer::name_servers(bytes)?,
-        header_buffer::additional_records(bytes)?,
-    ];
-    let is_standard = header_buffer::opcode(bytes)? == OPCODE::StandardQuery
-        && header_buffer::rcode(bytes)? == RCODE::NoError;
-    if !is_standard || counts.into_iter().map(u32::from).sum::<u32>() > ENTRIES_MAX {
-        return Err(SimpleDnsError::InvalidHeaderData);
+    let sections = [header::questions, header::answers, header::name_servers, header::additional_records];
+    let entries = sections.iter().map(|count| count(bytes).map(u32::from)).sum::<Result<u32, _>>()?;
+    let is_standard =
+        (header::opcode(bytes)?, header::rcode(bytes)?) == (OPCODE::StandardQuery, RCODE::NoError);
+    if is_standard && entries <= ENTRIES_MAX {
+        Packet::parse(bytes)
+    } else {
+        Err(SimpleDnsError::InvalidHeaderData)
     }
-    Packet::parse(bytes)
 }

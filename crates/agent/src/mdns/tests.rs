@@ -232,11 +232,8 @@ fn service(serf: &Serf) -> Arc<Service> {
     Arc::new(Service::new("prod", &name, "vm", serf.local_addr()).expect("a name"))
 }
 
-/// A search without pauses, so that a node that starts late or misses a question is asked again.
 fn search(serf: &Serf) -> Search {
-    let millisecond = Duration::from_millis(1);
-    let intervals = Intervals { poll: millisecond, quiet: millisecond, ..INTERVALS };
-    Search { serf: serf.clone(), service: service(serf), intervals, replay: false }
+    Search { serf: serf.clone(), service: service(serf), replay: false }
 }
 
 async fn local_socket() -> UdpSocket {
@@ -244,14 +241,14 @@ async fn local_socket() -> UdpSocket {
 }
 
 /// Sends questions to these addresses instead of the multicast groups.
-fn sockets(targets: Vec<SocketAddr>) -> impl Fn() -> io::Result<QuerySockets> {
+fn sockets(targets: Vec<SocketAddr>) -> impl Fn() -> io::Result<Vec<QuerySocket>> {
     move || {
         let one = |to: &SocketAddr| {
             let socket = std::net::UdpSocket::bind("127.0.0.1:0")?;
             socket.set_nonblocking(true)?;
             Ok((UdpSocket::from_std(socket)?, *to))
         };
-        targets.iter().map(one).collect::<io::Result<_>>().map(QuerySockets)
+        targets.iter().map(one).collect()
     }
 }
 
@@ -308,7 +305,7 @@ async fn members_are_not_joined_again() {
     let ((a, _), (b, _)) = (node("a").await, node("b").await);
     b.join([a.local_addr().to_string()]).await.expect("joined");
     let before = b.stats().gossip.streams_dialled;
-    search(&b).join(vec![a.local_addr()]).await;
+    search(&b).join(&[a.local_addr()]).await;
     assert_eq!(b.stats().gossip.streams_dialled, before);
 }
 
