@@ -7,7 +7,6 @@ use base64ct::{Base64, Encoding};
 use serde::Serialize;
 use serfdom::Event;
 use serfdom_client::message::{EventRecord, MemberEventRecord, QueryEventRecord, UserEventRecord};
-use thiserror::Error;
 use utoipa::ToSchema;
 
 use crate::event_handlers::conditions::Conditions;
@@ -15,42 +14,33 @@ use crate::members::MemberDocument;
 use crate::rpc::service::member_record;
 use crate::text::nearest;
 
+/// The event types, as written in filters. `*` selects all events.
+pub const KINDS: [&str; 8] =
+    ["*", "member-join", "member-leave", "member-failed", "member-update", "member-reap", "user", "query"];
+
 /// A filter for events, by type and optionally by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventFilter {
-    /// One of [`EventFilter::KINDS`]. `*` selects all events.
+    /// One of [`KINDS`].
     pub kind: &'static str,
     /// The name of a user event or query. Empty if any name passes.
     pub name: String,
 }
 
-/// The error for a filter with an unknown event type. The field is the filter as written.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("Invalid event filter")]
-pub struct InvalidFilter(pub String);
-
 impl EventFilter {
-    /// The event types, as written in filters.
-    pub const KINDS: [&str; 8] = [
-        "*",
-        "member-join",
-        "member-leave",
-        "member-failed",
-        "member-update",
-        "member-reap",
-        "user",
-        "query",
-    ];
-
-    /// Parses filters that are separated by commas. An empty text selects all events.
-    pub fn parse_list(text: &str) -> Result<Vec<Self>, InvalidFilter> {
+    /// Parses filters that are separated by commas. An empty text selects all events. The error is an invalid filter.
+    pub fn parse_list(text: &str) -> Result<Vec<Self>, &str> {
         if text.is_empty() { "*" } else { text }.split(',').map(Self::parse).collect()
     }
 
-    /// Whether an event of this type (`member-join`, `user`...) and name passes the filter. Only user events
-    /// and queries have names.
-    #[must_use]
-    pub fn admits(&self, kind: &str, name: &str) -> bool {
+    fn parse(text: &str) -> Result<Self, &str> {
+        let named = text.split_once(':').filter(|(kind, _)| matches!(*kind, "user" | "query"));
+        let (kind, name) = named.unwrap_or((text, ""));
+        Ok(Self { kind: KINDS.into_iter().find(|known| *known == kind).ok_or(text)?, name: name.to_owned() })
+    }
+
+    /// Whether an event of this type and name passes the filter. Only user events and queries have names.
+    pub(crate) fn admits(&self, kind: &str, name: &str) -> bool {
         self.kind == "*" || self.kind == kind && (self.name.is_empty() || self.name == name)
     }
 
@@ -64,17 +54,6 @@ impl EventFilter {
         };
         filters.iter().any(|filter| filter.admits(kind, &name)).then_some(kind)
     }
-
-    fn parse(text: &str) -> Result<Self, InvalidFilter> {
-        // Only user events and queries have names.
-        let (kind, name) = match text.split_once(':') {
-            Some(named @ ("user" | "query", _)) => named,
-            _ => (text, ""),
-        };
-        let kind = Self::KINDS.into_iter().find(|known| *known == kind);
-        let kind = kind.ok_or_else(|| InvalidFilter(text.to_owned()))?;
-        Ok(Self { kind, name: name.to_owned() })
-    }
 }
 
 /// A command to run for events.
@@ -82,39 +61,31 @@ impl EventFilter {
 pub struct EventHandler {
     /// The events that run the command.
     pub filter: EventFilter,
-    /// The command, for the shell. Handlers with the same command run one after another, even if their
-    /// filters differ.
+    /// The command, for the shell. Handlers with the same command run one after another, even with different filters.
     pub script: Arc<str>,
     pub(crate) conditions: Conditions,
 }
 
 /// The error for a handler whose filter has an unknown event type.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Debug, thiserror::Error)]
 #[error("Event '{filter}' invoking '{script}'")]
 pub struct InvalidHandler {
-    /// The filter as written.
-    pub filter: String,
-    /// The command.
-    pub script: String,
+    filter: String,
+    script: String,
 }
 
 impl InvalidHandler {
     /// Returns a hint for correcting the handler.
-    #[must_use]
-    pub fn hint(&self) -> String {
-        let kinds = EventFilter::KINDS.into_iter().skip(1);
-        match nearest(self.filter.split(':').next().unwrap_or_default().trim(), kinds.clone()) {
-            // A known type, but with spaces around it or a name after it.
-            Some(kind) if self.filter.trim().starts_with(kind) => {
-                format!(
-                    "an event filter has no spaces, and only 'user' and 'query' take ':NAME'; write '{kind}'"
-                )
-            }
-            Some(kind) => format!("did you mean '{kind}'?"),
-            None => format!(
-                "events are '*' and {}; a command that contains '=' needs a filter first, as in '*=COMMAND'",
-                kinds.collect::<Vec<_>>().join(", ")
-            ),
+    pub(crate) fn hint(&self) -> String {
+        let (kinds, written) = (&KINDS[1..], self.filter.split(':').next().unwrap_or_default().trim());
+        let Some(kind) = nearest(written, kinds.iter().copied()) else {
+            let note = "a command that contains '=' needs a filter first, as in '*=COMMAND'";
+            return format!("events are '*' and {}; {note}", kinds.join(", "));
+        };
+        if written.starts_with(kind) {
+            format!("an event filter has no spaces, and only 'user' and 'query' take ':NAME'; write '{kind}'")
+        } else {
+            format!("did you mean '{kind}'?")
         }
     }
 }
@@ -132,13 +103,9 @@ impl EventHandler {
         script: &str,
         conditions: &Conditions,
     ) -> Result<Vec<Self>, InvalidHandler> {
-        let filters = EventFilter::parse_list(filters)
-            .map_err(|error| InvalidHandler { filter: error.0, script: script.to_owned() })?;
-        let script: Arc<str> = script.into();
-        Ok(filters
-            .into_iter()
-            .map(|filter| Self { filter, script: script.clone(), conditions: conditions.clone() })
-            .collect())
+        let invalid = |filter: &str| InvalidHandler { filter: filter.into(), script: script.into() };
+        let handler = |filter| Self { filter, script: script.into(), conditions: conditions.clone() };
+        Ok(EventFilter::parse_list(filters).map_err(invalid)?.into_iter().map(handler).collect())
     }
 }
 
@@ -147,8 +114,7 @@ impl EventHandler {
 pub struct EventHandlers {
     /// The handlers, in the order in which they run for an event.
     pub list: Vec<EventHandler>,
-    /// How long other handlers wait for a running one before they run in parallel with it. Zero: they do not
-    /// wait.
+    /// How long other handlers wait for a running one before they run in parallel with it. Zero: they do not wait.
     pub patience: Duration,
     /// How long a handler may run before it is killed, with all processes that it started. `None`: no limit.
     pub timeout: Option<Duration>,
@@ -212,25 +178,20 @@ impl EventDocument {
 
 impl From<&EventRecord> for EventDocument {
     fn from(record: &EventRecord) -> Self {
+        let of = |payload: &Option<Vec<u8>>| Payload::of(payload.as_deref().unwrap_or_default());
         match record {
             EventRecord::Members(e) => Self::Members {
                 event: e.event.to_string(),
                 members: e.members.iter().map(MemberDocument::of).collect(),
             },
-            EventRecord::User(e) => Self::User {
-                event: e.event.to_string(),
-                name: e.name.to_string(),
-                ltime: e.ltime,
-                coalesce: e.coalesce,
-                payload: Payload::of(e.payload.as_deref().unwrap_or_default()),
-            },
-            EventRecord::Query(e) => Self::Query {
-                event: e.event.to_string(),
-                name: e.name.to_string(),
-                ltime: e.ltime,
-                source: None,
-                payload: Payload::of(e.payload.as_deref().unwrap_or_default()),
-            },
+            EventRecord::User(e) => {
+                let (event, name) = (e.event.to_string(), e.name.to_string());
+                Self::User { event, name, ltime: e.ltime, coalesce: e.coalesce, payload: of(&e.payload) }
+            }
+            EventRecord::Query(e) => {
+                let (event, name) = (e.event.to_string(), e.name.to_string());
+                Self::Query { event, name, ltime: e.ltime, source: None, payload: of(&e.payload) }
+            }
         }
     }
 }
@@ -244,20 +205,14 @@ pub(crate) fn event_record(event: &Event) -> Option<EventRecord> {
             event: e.kind.as_str().into(),
             members: e.members.iter().map(member_record).collect(),
         }),
-        Event::User(e) => EventRecord::User(UserEventRecord {
-            event: "user".into(),
-            ltime: e.ltime,
-            name: e.name.as_bytes().into(),
-            payload: payload(&e.payload),
-            coalesce: e.coalesce,
-        }),
-        Event::Query(e) => EventRecord::Query(QueryEventRecord {
-            event: "query".into(),
-            id: 0,
-            ltime: e.ltime,
-            name: e.name.as_bytes().into(),
-            payload: payload(&e.payload),
-        }),
+        Event::User(e) => {
+            let (event, name, payload) = ("user".into(), e.name.as_bytes().into(), payload(&e.payload));
+            EventRecord::User(UserEventRecord { event, ltime: e.ltime, name, payload, coalesce: e.coalesce })
+        }
+        Event::Query(e) => {
+            let (event, name, payload) = ("query".into(), e.name.as_bytes().into(), payload(&e.payload));
+            EventRecord::Query(QueryEventRecord { event, id: 0, ltime: e.ltime, name, payload })
+        }
         _ => return None,
     })
 }
@@ -276,10 +231,8 @@ impl Payload {
     /// Converts a payload to its JSON form.
     #[must_use]
     pub fn of(payload: &[u8]) -> Self {
-        Self {
-            payload: std::str::from_utf8(payload).ok().map(str::to_owned),
-            payload_base64: Base64::encode_string(payload),
-        }
+        let text = str::from_utf8(payload).ok().map(str::to_owned);
+        Self { payload: text, payload_base64: Base64::encode_string(payload) }
     }
 }
 

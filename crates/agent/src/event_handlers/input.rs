@@ -253,7 +253,7 @@ mod tests {
                 "user" => named("user", "SERF_USER_EVENT", "SERF_USER_LTIME"),
                 "query" => named("query", "SERF_QUERY_NAME", "SERF_QUERY_LTIME"),
                 kind => {
-                    let kinds = crate::events::EventFilter::KINDS;
+                    let kinds = crate::events::KINDS;
                     let kind = kinds.into_iter().find(|k| *k == kind).expect("a known kind");
                     HandlerEvent { kind, members: &members, ..HandlerEvent::default() }
                 }

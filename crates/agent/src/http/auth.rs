@@ -1,44 +1,38 @@
-//! Authentication and authorization of HTTP requests. With a token (`rpc_auth`), a client that presents it
-//! may do everything. Without a token, access depends on the listen address:
-//!
-//! - On loopback, local programs may do everything, but web pages must not be able to use a local browser to
-//!   send requests. `Host` must be an IP address or `localhost`, which prevents DNS rebinding. Requests with a
-//!   body must declare it as JSON, which [`axum::Json`] checks: a browser sends that for a foreign page only
-//!   after a preflight request, which the API rejects.
-//! - On other addresses, the API is read-only.
-//! - Browser requests for pages of other sites are rejected at any address. The page could not read the
-//!   response, but would use up streams.
+//! Authentication and authorization of HTTP requests.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use axum::http::header::{AUTHORIZATION, HOST, HeaderMap, HeaderName, ORIGIN};
-use axum::http::uri::Authority;
-use axum::http::{StatusCode, Uri};
+use axum::http::uri::{Authority, Uri};
 use subtle::ConstantTimeEq;
 
-/// The access rules of one listener.
-#[derive(Debug, Clone)]
-pub(super) struct Auth {
-    /// The token that clients must present. Empty: none is required.
-    token: Vec<u8>,
-    is_loopback: bool,
+const USE_TOKEN: &str = "set rpc_auth and send it as a bearer token";
+
+/// The access rules of a listener. They are displayed in the words that the web page expects.
+#[derive(derive_more::Display)]
+pub(super) enum Auth {
+    /// A client that presents this token (`rpc_auth`) may do everything.
+    #[display("token")]
+    Token(Vec<u8>),
+    /// On loopback without a token, local programs may do everything, but web pages in a local browser must not. `Host`
+    /// must be an IP address or `localhost`, which prevents DNS rebinding. [`axum::Json`] requires that a body is
+    /// declared as JSON: a browser sends that for a foreign page only after a preflight request, which fails.
+    #[display("full")]
+    Local,
+    /// On other addresses without a token, every client may read.
+    #[display("read-only")]
+    ReadOnly,
 }
 
-/// Why a request is denied. The message includes the remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum AuthError {
     #[error("a token is required: send 'Authorization: Bearer TOKEN' with the agent's rpc_auth")]
     MissingToken,
     #[error("wrong token: send the agent's rpc_auth")]
     WrongToken,
-    #[error(
-        "Host header not allowed; use localhost or an IP address, or set rpc_auth and send it as a bearer token"
-    )]
+    #[error("Host header not allowed; use localhost or an IP address, or {USE_TOKEN}")]
     HostNotAllowed,
-    #[error(
-        "cross-site request not allowed (headers Origin and Sec-Fetch-Site); set rpc_auth and send it as a bearer \
-         token"
-    )]
+    #[error("cross-site request not allowed (headers Origin and Sec-Fetch-Site); {USE_TOKEN}")]
     CrossSite,
     #[error(
         "without a token, a non-loopback listener is read-only; set rpc_auth in the agent's configuration and send it \
@@ -47,80 +41,47 @@ pub(super) enum AuthError {
     ReadOnly,
 }
 
-impl AuthError {
-    pub(super) fn status(self) -> StatusCode {
-        match self {
-            Self::MissingToken | Self::WrongToken => StatusCode::UNAUTHORIZED,
-            Self::HostNotAllowed | Self::CrossSite | Self::ReadOnly => StatusCode::FORBIDDEN,
-        }
-    }
-}
-
 impl Auth {
     pub(super) fn new(token: &[u8], listens_on: IpAddr) -> Self {
-        Self { token: token.to_vec(), is_loopback: listens_on.to_canonical().is_loopback() }
-    }
-
-    /// Returns whether every client that reaches the listener can read the API.
-    pub(super) fn allows_anonymous_reads(&self) -> bool {
-        self.token.is_empty() && !self.is_loopback
-    }
-
-    /// What a client without a token may do, in the words that the web page expects.
-    pub(super) fn access(&self) -> &'static str {
-        match (self.token.is_empty(), self.is_loopback) {
-            (false, _) => "token",
-            (true, true) => "full",
-            (true, false) => "read-only",
+        match token {
+            [] if listens_on.to_canonical().is_loopback() => Self::Local,
+            [] => Self::ReadOnly,
+            token => Self::Token(token.to_vec()),
         }
     }
 
     /// Checks a request. `is_read_only` is false for requests that fire an event or send a query.
     pub(super) fn check(&self, headers: &HeaderMap, is_read_only: bool) -> Result<(), AuthError> {
-        if !self.token.is_empty() {
-            return match single_value(headers, &AUTHORIZATION).map(bearer) {
-                None => Err(AuthError::MissingToken),
-                Some(Some(token)) if bool::from(token.ct_eq(&self.token)) => Ok(()),
-                Some(_) => Err(AuthError::WrongToken),
-            };
+        match self {
+            Self::Token(token) => {
+                let value = single_value(headers, &AUTHORIZATION).ok_or(AuthError::MissingToken)?;
+                let (scheme, sent) = value.split_at_checked("Bearer ".len()).unwrap_or_default();
+                let is_valid =
+                    scheme.eq_ignore_ascii_case(b"Bearer ") && sent.trim_ascii().ct_eq(token).into();
+                is_valid.then_some(()).ok_or(AuthError::WrongToken)
+            }
+            // The page could not read the response, but would use up streams.
+            _ if is_cross_site_request(headers) => Err(AuthError::CrossSite),
+            Self::Local if host(headers).as_ref().and_then(ip).is_none() => Err(AuthError::HostNotAllowed),
+            Self::ReadOnly if !is_read_only => Err(AuthError::ReadOnly),
+            Self::Local | Self::ReadOnly => Ok(()),
         }
-        if is_cross_site_request(headers) {
-            return Err(AuthError::CrossSite);
-        }
-        if !self.is_loopback {
-            return if is_read_only { Ok(()) } else { Err(AuthError::ReadOnly) };
-        }
-        // `address` returns `None` for all names except `localhost`.
-        let is_local = host(headers).is_some_and(|host| address(&host).is_some());
-        if is_local { Ok(()) } else { Err(AuthError::HostNotAllowed) }
     }
 }
 
 /// The value of a header that occurs exactly once.
 fn single_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a [u8]> {
     let mut values = headers.get_all(name).iter();
-    let value = values.next()?.as_bytes();
-    values.next().is_none().then_some(value)
+    values.next().filter(|_| values.next().is_none()).map(|value| value.as_bytes())
 }
 
-/// The token after the scheme `Bearer`.
-fn bearer(value: &[u8]) -> Option<&[u8]> {
-    let (scheme, token) = value.split_at_checked(7)?;
-    scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
-}
-
-/// Whether a browser sent the request for a page of another site. Pages served from loopback do not
-/// count as foreign.
+/// Whether a browser sent the request for a page of another site. Pages from loopback do not count as foreign.
 fn is_cross_site_request(headers: &HeaderMap) -> bool {
-    let is_own = |origin: &[u8]| {
-        let origin = Uri::try_from(origin).unwrap_or_default();
-        origin.authority().is_some_and(|origin| {
-            address(origin).is_some_and(|ip| ip.to_canonical().is_loopback())
-                || host(headers).is_some_and(|host| host == *origin)
-        })
-    };
+    let is_loopback = |origin: &Authority| ip(origin).is_some_and(|ip| ip.to_canonical().is_loopback());
+    let is_own = |origin: &Authority| is_loopback(origin) || host(headers).as_ref() == Some(origin);
+    let mut origins = headers.get_all(ORIGIN).iter().map(|origin| Uri::try_from(origin.as_bytes()));
     headers.get_all("sec-fetch-site").iter().any(|site| site == "cross-site")
-        || headers.get_all(ORIGIN).iter().any(|origin| !is_own(origin.as_bytes()))
+        || !origins.all(|origin| origin.is_ok_and(|origin| origin.authority().is_some_and(is_own)))
 }
 
 fn host(headers: &HeaderMap) -> Option<Authority> {
@@ -128,7 +89,7 @@ fn host(headers: &HeaderMap) -> Option<Authority> {
 }
 
 /// The IP address of a host. `localhost` is 127.0.0.1; other names have none.
-fn address(host: &Authority) -> Option<IpAddr> {
+fn ip(host: &Authority) -> Option<IpAddr> {
     let host = host.host().trim_matches(['[', ']']);
     if host.eq_ignore_ascii_case("localhost") { Some(Ipv4Addr::LOCALHOST.into()) } else { host.parse().ok() }
 }
@@ -230,12 +191,12 @@ mod tests {
     fn non_loopback_without_token_is_read_only() {
         for at in ["0.0.0.0", "10.0.0.1", "::", "2001:db8::1"] {
             let auth = auth("", at);
-            assert!(auth.allows_anonymous_reads());
+            assert!(matches!(auth, Auth::ReadOnly));
             assert_eq!(auth.check(&headers(&[("host", "serf.example")]), true), Ok(()));
             let json = headers(&[("host", "localhost"), ("content-type", "application/json")]);
             assert_eq!(auth.check(&json, false), Err(AuthError::ReadOnly));
         }
-        assert!(!auth("secret", "0.0.0.0").allows_anonymous_reads());
-        assert!(!auth("", "127.0.0.1").allows_anonymous_reads());
+        assert_eq!(auth("secret", "0.0.0.0").to_string(), "token");
+        assert_eq!(auth("", "127.0.0.1").to_string(), "full");
     }
 }

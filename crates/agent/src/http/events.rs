@@ -2,108 +2,84 @@
 
 use std::convert::Infallible;
 use std::future::ready;
-use std::sync::Arc;
 
-use axum::extract::State;
-use axum::http::StatusCode;
 use axum::response::sse::{self, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
+use axum::{Json, http::StatusCode};
 use axum_extra::extract::Query;
+use base64ct::{Base64, Encoding};
 use futures_util::{Stream, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use serfdom::{Event, Events};
-use serfdom_client::message::EventRequest;
-use utoipa::{IntoParams, ToSchema};
+use serfdom::Event;
+use serfdom_client::{Text, message::EventRequest};
 
-use super::error::ApiError;
-use super::routes::NoParameters;
-use super::{Api, Client, body};
-use crate::events::{EventDocument, EventFilter};
+use super::error::{ApiResult, bad_request, limit_error, node_error};
+use super::{Context, routes::NoParameters};
+use crate::events::{EventDocument, EventFilter, KINDS};
 use crate::rpc::connection_limit::{ActiveRequest, Resource};
-use crate::rpc::service;
-use crate::text::quote;
+use crate::{rpc::service, text::quote};
 
-#[derive(Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Subscription {
     /// Event types, separated by commas: `*`, `member-join`, `member-leave`, `member-failed`, `member-update`,
     /// `member-reap`, `user`, `user:NAME`, `query`, `query:NAME`. Default: all.
-    #[serde(default, rename = "type")]
-    filter: String,
+    r#type: String,
 }
 
 /// Stream cluster events
 ///
 /// Sends server-sent events until the client disconnects or the agent exits. `event` is the type, and `data` the
 /// event in JSON. If the client reads too slowly, events are dropped, and an event `lost` reports their number.
-#[utoipa::path(
-    get,
-    path = "/v1/events",
-    params(Subscription),
-    responses((status = 200, description = "An endless stream of events.", body = EventDocument, content_type = "text/event-stream"))
-)]
-pub(super) async fn stream_events(
-    State(api): State<Arc<Api>>,
-    Extension(client): Extension<Arc<Client>>,
-    Query(Subscription { filter }): Query<Subscription>,
-) -> Result<Response, ApiError> {
-    let filters = EventFilter::parse_list(&filter).map_err(|error| {
-        let kinds = EventFilter::KINDS.join(", ");
-        let shown = quote(error.0.as_bytes());
-        ApiError::bad_request(format!(
-            "invalid type {shown}: expected {kinds}, user:NAME or query:NAME, separated by commas"
-        ))
+#[utoipa::path(get, path = "/v1/events", params(Subscription), responses((status = 200,
+    description = "An endless stream of events.", body = EventDocument, content_type = "text/event-stream")))]
+pub(super) async fn stream_events(cx: Context, Query(subscription): Query<Subscription>) -> ApiResult {
+    let filters = EventFilter::parse_list(&subscription.r#type).map_err(|filter| {
+        let hint = format!("expected {}, user:NAME or query:NAME, separated by commas", KINDS.join(", "));
+        bad_request(format!("invalid type {}: {hint}", quote(filter.as_bytes())))
     })?;
-    let active = client.slot.hold(Resource::EventStream)?;
+    let active = cx.slot.hold(Resource::EventStream).map_err(limit_error)?;
     // Subscribe before the response is sent: the client then misses no event that follows the response.
-    let events = api.service.serf.subscribe();
+    let events = cx.service.serf.subscribe();
     let on_lost = move |lost| {
-        api.service.telemetry.count(|agent| agent.dropped_http_events += lost);
-        api.client_errors.slow.log(format_args!("dropped {lost} events for slow client {}", client.address));
+        cx.service.telemetry.count(|agent| agent.dropped_http_events += lost);
+        cx.logs.slow.log(format_args!("dropped {lost} events for slow client {}", cx.address));
     };
-    Ok(event_stream(cluster_events(events, filters, on_lost, active)))
+    Ok(event_stream(events.filter_map(move |event| ready(cluster_event(&event, &filters, &on_lost))), active))
 }
 
-/// The events that pass one of the filters. If the client is slow, the node keeps up to
-/// [`serfdom::Config::event_queue`] events. Beyond that it drops the oldest, and the stream reports their number.
-fn cluster_events(
-    events: Events,
-    filters: Vec<EventFilter>,
-    on_lost: impl Fn(u64),
-    active: ActiveRequest,
-) -> impl Stream<Item = sse::Event> {
-    events.filter_map(move |event| {
-        // Holds the slot as long as the stream exists.
-        let _active = &active;
-        ready(match event {
-            Event::Lagged(lost) => {
-                // The number includes events that the filter would have excluded.
-                on_lost(lost);
-                Some(server_sent("lost", &json!({ "lost": lost })))
-            }
-            event => EventFilter::admitted_kind(&filters, &event)
-                .and_then(|kind| Some(server_sent(kind, &EventDocument::of(&event)?))),
-        })
-    })
+/// Converts an event that passes one of the filters. The number of lost events includes those that would not pass.
+fn cluster_event(event: &Event, filters: &[EventFilter], on_lost: impl Fn(u64)) -> Option<sse::Event> {
+    if let Event::Lagged(lost) = *event {
+        on_lost(lost);
+        return Some(server_sent("lost", json!({ "lost": lost })));
+    }
+    Some(server_sent(EventFilter::admitted_kind(filters, event)?, EventDocument::of(event)?))
 }
 
-pub(super) fn server_sent(kind: &str, document: &impl Serialize) -> sse::Event {
+pub(super) fn server_sent(kind: &str, document: impl Serialize) -> sse::Event {
     let event = sse::Event::default().event(kind).json_data(document);
     event.expect("maps have string keys, and the output is in memory")
 }
 
 /// A response that sends events as they occur, and a comment after 15 seconds without an event. Proxies often
 /// close a connection after 30 seconds of silence. The comment also reveals that a client has disconnected.
-pub(super) fn event_stream(events: impl Stream<Item = sse::Event> + Send + 'static) -> Response {
-    let events = Sse::new(events.map(Ok::<_, Infallible>)).keep_alive(KeepAlive::new());
-    // Prevents nginx from buffering the stream.
-    ([("x-accel-buffering", "no")], events).into_response()
+pub(super) fn event_stream<S>(events: S, active: ActiveRequest) -> Response
+where
+    S: Stream<Item = sse::Event> + Send + 'static,
+{
+    let events = events.map(move |event| {
+        // The request is active as long as the stream exists.
+        let _active = &active;
+        Ok::<_, Infallible>(event)
+    });
+    // The header prevents nginx from buffering the stream.
+    ([("x-accel-buffering", "no")], Sse::new(events).keep_alive(KeepAlive::new())).into_response()
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct UserEvent {
     /// The name of the event.
@@ -126,22 +102,28 @@ fn coalesce_default() -> bool {
 /// Fire a user event
 ///
 /// By default, name and payload together are limited to 512 bytes (`user_event_size_limit`).
-#[utoipa::path(
-    post,
-    path = "/v1/events",
-    request_body = UserEvent,
-    responses((status = 204, description = "The agent sends the event to the members."))
-)]
-pub(super) async fn fire_event(
-    State(api): State<Arc<Api>>,
-    Query(NoParameters {}): Query<NoParameters>,
-    Json(event): Json<UserEvent>,
-) -> Result<StatusCode, ApiError> {
-    let UserEvent { name, payload, payload_base64, coalesce } = event;
-    let payload = Some(body::payload(payload, payload_base64)?);
-    let name = body::non_empty_name(name)?.into();
-    service::user_event(&api.service, EventRequest { name, payload, coalesce }).await?;
-    Ok(StatusCode::NO_CONTENT)
+#[utoipa::path(post, path = "/v1/events", request_body = UserEvent,
+    responses((status = 204, description = "The agent sends the event to the members.")))]
+pub(super) async fn fire_event(cx: Context, _: Query<NoParameters>, event: Json<UserEvent>) -> ApiResult {
+    let Json(UserEvent { name, payload, payload_base64, coalesce }) = event;
+    let (payload, name) = (Some(decode_payload(payload, payload_base64)?), non_empty(name)?);
+    service::user_event(&cx.service, EventRequest { name, payload, coalesce }).await.map_err(node_error)?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Returns the payload of a request, which has it as text or as base64.
+pub(super) fn decode_payload(text: Option<String>, base64: Option<String>) -> ApiResult<Vec<u8>> {
+    let invalid = |error| bad_request(format!("'payload_base64' is not padded standard base64: {error}"));
+    match (text, base64) {
+        (Some(_), Some(_)) => Err(bad_request("give 'payload' or 'payload_base64', not both")),
+        (None, Some(base64)) => Base64::decode_vec(&base64).map_err(invalid),
+        (text, None) => Ok(text.unwrap_or_default().into_bytes()),
+    }
+}
+
+/// Rejects an empty name. Serf allows it, but it is nearly always the result of an unset variable in a script.
+pub(super) fn non_empty(name: String) -> ApiResult<Text> {
+    if name.is_empty() { Err(bad_request("'name' is empty")) } else { Ok(name.into()) }
 }
 
 #[cfg(test)]
@@ -162,17 +144,19 @@ mod tests {
     #[tokio::test]
     async fn slow_client_receives_number_of_dropped_events() {
         let serf = node().await;
-        let (sender, lost) = std::sync::mpsc::channel();
         let filters = EventFilter::parse_list("user:a").expect("valid");
         let active = limit(1, 1).admit(true).slot.begin();
+        let (sender, lost) = std::sync::mpsc::channel();
         let on_lost = move |count| _ = sender.send(count);
-        let events = cluster_events(serf.subscribe(), filters, on_lost, active);
+        let events =
+            serf.subscribe().filter_map(move |event| ready(cluster_event(&event, &filters, &on_lost)));
         for (name, payload) in [("b", "x"), ("a", "1\n"), ("a", "2"), ("a", "3")] {
             serf.user_event(name, payload, false).await.expect("fired");
         }
         serf.shutdown().await;
-        let text =
-            to_bytes(event_stream(events).into_body(), usize::MAX).await.expect("it ends with the node");
+        let text = to_bytes(event_stream(events, active).into_body(), usize::MAX)
+            .await
+            .expect("it ends with the node");
         assert_eq!(
             text,
             "event: lost\ndata: {\"lost\":2}\n\nevent: user\ndata: {\"event\":\"user\",\"name\":\"a\",\
@@ -185,11 +169,10 @@ mod tests {
 
     #[tokio::test]
     async fn dropped_stream_frees_its_slot() {
-        let serf = node().await;
         let limit = limit(2, 1);
         let mut clients = [(); 2].map(|()| limit.admit(true));
         let active = clients[0].slot.hold(Resource::EventStream).expect("there is room");
-        drop(cluster_events(serf.subscribe(), Vec::new(), |_| {}, active));
+        drop(event_stream(futures_util::stream::pending(), active));
         let _second = clients[1].slot.hold(Resource::EventStream).expect("there is room again");
         assert!(clients[0].closed.try_recv().is_err());
     }

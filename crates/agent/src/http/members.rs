@@ -1,21 +1,16 @@
-//! `/v1/members`: the member list.
+//! The members, their network coordinates, and round-trip times computed from these.
 
-use std::sync::Arc;
-
-use axum::Json;
-use axum::extract::State;
-use axum::response::Response;
+use axum::{Json, http::StatusCode};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
-use serfdom_client::message::MembersFilteredRequest;
-use serfdom_client::{Pairs, Text};
+use serfdom::{Coordinate, Name};
+use serfdom_client::{Text, message::MembersFilteredRequest};
 use utoipa::{IntoParams, ToSchema};
 
-use super::Api;
-use super::error::ApiError;
-use crate::members::MemberDocument;
-use crate::rpc::member_filter::MatchError;
-use crate::rpc::service::member_record;
+use super::Context;
+use super::error::{ApiResult, bad_request, unavailable};
+use crate::members::{MemberDocument, RoundTrip};
+use crate::rpc::{member_filter::MatchError, service::member_record};
 use crate::text::quote;
 
 /// Which members to list. A member must match all conditions.
@@ -33,58 +28,117 @@ pub(super) struct Filter {
     tag: Vec<String>,
 }
 
+impl Filter {
+    /// The same filter as a request of the RPC protocol. `None` if all members match.
+    fn into_request(self) -> ApiResult<Option<MembersFilteredRequest>> {
+        let Self { name, status, tag } = self;
+        // The RPC protocol adds `^` and `$` as text, so `a|b` would match all values that begin with `a`.
+        let whole = |it: &str| Text::from(if it.contains('|') { format!("(?:{it})") } else { it.into() });
+        let hint = "expected KEY=REGEXP, as in tag=role=web";
+        let tags = tag.iter().map(|tag| match tag.split_once('=') {
+            Some((key, value)) if !key.is_empty() => Ok((Text::from(key), whole(value))),
+            _ => Err(bad_request(format!("invalid tag {}: {hint}", quote(tag.as_bytes())))),
+        });
+        let tags = Some(tags.collect::<Result<_, _>>()?);
+        let is_empty = name.is_empty() && status.is_empty() && tag.is_empty();
+        Ok((!is_empty).then(|| MembersFilteredRequest { name: whole(&name), status: whole(&status), tags }))
+    }
+}
+
 #[derive(Serialize, ToSchema)]
-pub(super) struct Members {
+struct Members {
     members: Vec<MemberDocument>,
 }
 
 /// List members
 ///
 /// Returns the same document as `serf members -format=json`, except that an empty list is `[]`, not `null`.
-#[utoipa::path(get, path = "/v1/members", params(Filter), responses((status = 200, description = "The members, sorted by name.", body = Members)))]
-pub(super) async fn members(
-    State(api): State<Arc<Api>>,
-    Query(filter): Query<Filter>,
-) -> Result<Response, ApiError> {
-    let members = api.service.serf.members();
+#[utoipa::path(get, path = "/v1/members", params(Filter),
+    responses((status = 200, description = "The members, sorted by name.", body = Members)))]
+pub(super) async fn members(cx: Context, Query(filter): Query<Filter>) -> ApiResult {
+    let members = cx.service.serf.members();
+    let match_error = |error| match error {
+        MatchError::Expression(_) | MatchError::TooMany(_) => bad_request(error),
+        MatchError::TooSlow => unavailable(error),
+    };
     let selected = match filter.into_request()? {
-        Some(filter) => api.service.member_filter.select(&filter, &members).await?,
+        Some(filter) => cx.service.member_filter.select(&filter, &members).await.map_err(match_error)?,
         None => (0..members.len()).collect(),
     };
     let document = |position| MemberDocument::of(&member_record(&members[position]));
-    Ok(api.expensive(|| Json(Members { members: selected.into_iter().map(document).collect() })).await)
+    Ok(cx.expensive(|| Json(Members { members: selected.into_iter().map(document).collect() })).await)
 }
 
-impl From<MatchError> for ApiError {
-    fn from(error: MatchError) -> Self {
-        match error {
-            MatchError::Expression(_) | MatchError::TooMany(_) => Self::bad_request(error.to_string()),
-            MatchError::TooSlow => Self::unavailable(error.to_string()),
-        }
-    }
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Selection {
+    /// Name of a member. Default: all members.
+    node: Option<String>,
 }
 
-impl Filter {
-    /// The same filter as a request of the RPC protocol. `None` if all members match.
-    fn into_request(self) -> Result<Option<MembersFilteredRequest>, ApiError> {
-        let Self { name, status, tag } = self;
-        if name.is_empty() && status.is_empty() && tag.is_empty() {
-            return Ok(None);
-        }
-        // The RPC protocol adds `^` and `$` as text, so `a|b` would match all values that begin with `a`.
-        let whole = |expression: &str| {
-            Text::from(if expression.contains('|') { format!("(?:{expression})") } else { expression.into() })
-        };
-        let tags = tag.iter().map(|tag| match tag.split_once('=') {
-            Some((key, value)) if !key.is_empty() => Ok((Text::from(key), whole(value))),
-            _ => Err(ApiError::bad_request(format!(
-                "invalid tag {}: expected KEY=REGEXP, as in tag=role=web",
-                quote(tag.as_bytes())
-            ))),
-        });
-        let tags = Some(tags.collect::<Result<Pairs<Text>, _>>()?);
-        Ok(Some(MembersFilteredRequest { name: whole(&name), status: whole(&status), tags }))
-    }
+#[derive(Serialize, ToSchema)]
+struct Coordinates {
+    coordinates: Vec<NodeCoordinate>,
+}
+
+/// The position of a member in the space of round-trip times.
+#[derive(Serialize, ToSchema)]
+struct NodeCoordinate {
+    /// Name of the member.
+    node: String,
+    /// Position, in seconds along each axis.
+    vec: Vec<f64>,
+    /// Estimated error of the position: 0 is exact, 1.5 is the initial value.
+    error: f64,
+    /// Correction that is added to distances, in seconds.
+    adjustment: f64,
+    /// The node's own share of every distance, in seconds.
+    height: f64,
+}
+
+/// List network coordinates
+#[utoipa::path(get, path = "/v1/coordinates", params(Selection),
+    responses((status = 200, description = "The coordinates.", body = Coordinates)))]
+pub(super) async fn coordinates(cx: Context, Query(Selection { node }): Query<Selection>) -> ApiResult {
+    let found = match node {
+        None => cx.service.serf.coordinates(),
+        Some(node) => vec![(Name::from(&*node), coordinate(&cx, &node)?)],
+    };
+    let of_node = |(node, Coordinate { vec, error, adjustment, height }): (Name, Coordinate)| {
+        NodeCoordinate { node: node.to_string(), vec: vec.to_vec(), error, adjustment, height }
+    };
+    Ok(cx.expensive(|| Json(Coordinates { coordinates: found.into_iter().map(of_node).collect() })).await)
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Pair {
+    /// Name of a member.
+    node: String,
+    /// Name of another member. Default: the agent's own node.
+    other: Option<String>,
+}
+
+/// Estimate the round-trip time between two members
+///
+/// Returns the same document as `serf rtt -format=json`. The estimate is the distance between their coordinates; no
+/// packet is sent.
+#[utoipa::path(get, path = "/v1/rtt", params(Pair),
+    responses((status = 200, description = "The estimate.", body = RoundTrip)))]
+pub(super) async fn rtt(cx: Context, Query(Pair { node, other }): Query<Pair>) -> ApiResult<Json<RoundTrip>> {
+    let other = other.unwrap_or_else(|| cx.service.serf.name().to_string());
+    let rtt = coordinate(&cx, &node)?.distance_to(&coordinate(&cx, &other)?);
+    Ok(Json(RoundTrip { node, other, rtt_ms: rtt.as_secs_f64() * 1000.0 }))
+}
+
+fn coordinate(cx: &Context, node: &str) -> ApiResult<Coordinate> {
+    let cause = "the member does not exist or has not been probed yet, or one of the two nodes has \
+                 coordinates disabled";
+    let unknown =
+        || (StatusCode::NOT_FOUND, format!("no coordinate for {}: {cause}", quote(node.as_bytes())));
+    cx.service.serf.cached_coordinate(node).ok_or_else(unknown)
 }
 
 #[cfg(test)]
@@ -110,7 +164,7 @@ mod tests {
         assert_eq!(of("name=&status="), Ok(None), "nothing is to be matched");
         for tag in ["role", "", "=x"] {
             let message = format!("invalid tag \"{tag}\": expected KEY=REGEXP, as in tag=role=web");
-            assert_eq!(of(&format!("tag={tag}")), Err(ApiError::bad_request(message)));
+            assert_eq!(of(&format!("tag={tag}")), Err(bad_request(message)));
         }
     }
 }

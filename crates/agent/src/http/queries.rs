@@ -1,33 +1,27 @@
 //! `/v1/queries`: sends a query, and responds with a document or an event stream.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use axum::extract::State;
+use axum::Json;
 use axum::http::header::{ACCEPT, HeaderMap};
-use axum::response::{IntoResponse, Response, sse};
-use axum::{Extension, Json};
+use axum::response::{IntoResponse, sse};
 use axum_extra::extract::Query;
 use futures_util::{Stream, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use serfdom::proto::serf::Pattern;
-use serfdom::{QueryOutcome, QueryReply, QueryResponses};
+use serfdom::{QueryOutcome, QueryReply, QueryResponses, proto::serf::Pattern};
 use serfdom_client::{Text, message};
 use utoipa::ToSchema;
 
-use super::error::ApiError;
-use super::events::{event_stream, server_sent};
-use super::routes::NoParameters;
-use super::{Api, Client, body};
+use super::error::{ApiResult, bad_request, limit_error, node_error};
+use super::events::{decode_payload, event_stream, non_empty, server_sent};
+use super::{Context, routes::NoParameters};
 use crate::events::Payload;
-use crate::rpc::connection_limit::{ActiveRequest, Resource};
-use crate::rpc::queries;
+use crate::rpc::{connection_limit::Resource, queries};
 
 /// Maximum `timeout` of a query, in seconds. HTTP clients and proxies rarely wait longer for a response.
 const QUERY_SECONDS_MAX: f64 = 300.0;
-/// Maximum total size of the responses collected for one JSON document, in bytes. This is enough for about
-/// 100,000 small responses. Event streams have no such limit, because they do not collect.
+/// Maximum total size of the responses in one JSON document, in bytes. Enough for about 100,000 small responses.
 const RESPONSES_SIZE_MAX: usize = 16 << 20;
 
 #[derive(Debug, Deserialize, ToSchema)]
@@ -59,7 +53,7 @@ pub(super) struct QueryRequest {
 }
 
 #[derive(Serialize, ToSchema)]
-pub(super) struct QueryResult {
+struct QueryResult {
     /// The name of the query.
     name: String,
     /// The Lamport time of the query.
@@ -88,74 +82,58 @@ struct QueryResponse {
 /// `text/event-stream` receives an event for each `ack` and `response`, and a last event `done`. The query ends
 /// if the client disconnects. By default, a query is limited to 1024 bytes, encoded with its filters
 /// (`query_size_limit`).
-#[utoipa::path(
-    post,
-    path = "/v1/queries",
-    request_body = QueryRequest,
-    responses((
-        status = 200,
-        description = "The result.",
-        content((QueryResult = "application/json"), (String = "text/event-stream"))
-    ))
-)]
+#[utoipa::path(post, path = "/v1/queries", request_body = QueryRequest, responses((status = 200,
+    description = "The result.", content((QueryResult = "application/json"), (String = "text/event-stream")))))]
 pub(super) async fn send_query(
-    State(api): State<Arc<Api>>,
-    Extension(client): Extension<Arc<Client>>,
-    Query(NoParameters {}): Query<NoParameters>,
+    cx: Context,
+    _: Query<NoParameters>,
     headers: HeaderMap,
     Json(request): Json<QueryRequest>,
-) -> Result<Response, ApiError> {
-    let query = queries::from_request(request.try_into()?).map_err(ApiError::bad_request)?;
-    let active = client.slot.hold(Resource::Query)?;
-    let name = query.name.to_string();
-    let replies = queries::send(&api.service.serf, query).await?;
+) -> ApiResult {
+    let name = request.name.clone();
+    let query = queries::from_request(rpc_request(request)?).map_err(bad_request)?;
+    let active = cx.slot.hold(Resource::Query).map_err(limit_error)?;
+    let replies = queries::send(&cx.service.serf, query).await.map_err(node_error)?;
     if accepts_event_stream(&headers) {
-        return Ok(event_stream(reply_events(replies, active)));
+        return Ok(event_stream(reply_events(replies), active));
     }
     Ok(Json(collect(name, replies).await).into_response())
 }
 
-impl TryFrom<QueryRequest> for message::QueryRequest {
-    type Error = ApiError;
-
-    fn try_from(request: QueryRequest) -> Result<Self, ApiError> {
-        if !(0.0..=QUERY_SECONDS_MAX).contains(&request.timeout) {
-            let message = format!("'timeout' must be between 0 and {QUERY_SECONDS_MAX} seconds");
-            return Err(ApiError::bad_request(message));
-        }
-        for expression in request.filter_tags.values() {
-            Pattern::new(expression).map_err(|error| ApiError::bad_request(error.to_string()))?;
-        }
-        Ok(Self {
-            filter_nodes: Some(request.filter_nodes.into_iter().map(Text::from).collect()),
-            filter_tags: Some(request.filter_tags.into_iter().collect()),
-            request_ack: request.request_ack,
-            relay_factor: request.relay_factor,
-            timeout: (request.timeout * 1e9) as i64,
-            name: body::non_empty_name(request.name)?.into(),
-            payload: Some(body::payload(request.payload, request.payload_base64)?),
-        })
+/// Validates a request, and converts it to that of the RPC protocol.
+fn rpc_request(request: QueryRequest) -> ApiResult<message::QueryRequest> {
+    if !(0.0..=QUERY_SECONDS_MAX).contains(&request.timeout) {
+        return Err(bad_request(format!("'timeout' must be between 0 and {QUERY_SECONDS_MAX} seconds")));
     }
+    request.filter_tags.values().try_for_each(|it| Pattern::new(it).map(drop)).map_err(bad_request)?;
+    Ok(message::QueryRequest {
+        filter_nodes: Some(request.filter_nodes.into_iter().map(Text::from).collect()),
+        filter_tags: Some(request.filter_tags.into_iter().collect()),
+        request_ack: request.request_ack,
+        relay_factor: request.relay_factor,
+        timeout: (request.timeout * 1e9) as i64,
+        name: non_empty(request.name)?,
+        payload: Some(decode_payload(request.payload, request.payload_base64)?),
+    })
 }
 
 /// Waits for the end of a query, or until the responses exceed [`RESPONSES_SIZE_MAX`].
 async fn collect(name: String, mut replies: QueryResponses) -> QueryResult {
-    let (ltime, present) = (replies.ltime(), replies.present());
     let (mut acks, mut responses, mut size) = (Vec::new(), Vec::new(), 0);
-    while size <= RESPONSES_SIZE_MAX
-        && let Some(reply) = replies.next().await
-    {
-        match reply {
-            QueryReply::Ack { from } => acks.push(from.to_string()),
-            QueryReply::Response { from, payload } => {
-                size += payload.len();
+    let end = loop {
+        match replies.next().await {
+            Some(QueryReply::Response { from, payload }) => {
                 responses.push(QueryResponse { from: from.to_string(), payload: Payload::of(&payload) });
+                size += payload.len();
             }
-            _ => {}
+            Some(ack) => acks.push(ack.sender().to_string()),
+            None => break end_reason(&replies),
         }
-    }
-    let end = if size > RESPONSES_SIZE_MAX { "overflow" } else { end_reason(&replies) };
-    QueryResult { name, ltime, present, acks, responses, end }
+        if size > RESPONSES_SIZE_MAX {
+            break "overflow";
+        }
+    };
+    QueryResult { name, ltime: replies.ltime(), present: replies.present(), acks, responses, end }
 }
 
 fn accepts_event_stream(headers: &HeaderMap) -> bool {
@@ -164,21 +142,18 @@ fn accepts_event_stream(headers: &HeaderMap) -> bool {
 }
 
 /// An event for each ack and response of a query, and one for its end.
-fn reply_events(replies: QueryResponses, active: ActiveRequest) -> impl Stream<Item = sse::Event> {
-    stream::unfold(Some((replies, active)), async |state| {
-        let (mut replies, active) = state?;
-        loop {
-            let event = match replies.next().await {
-                Some(QueryReply::Ack { from }) => server_sent("ack", &json!({ "from": from.to_string() })),
-                Some(QueryReply::Response { from, payload }) => {
-                    let response = QueryResponse { from: from.to_string(), payload: Payload::of(&payload) };
-                    server_sent("response", &response)
-                }
-                Some(_) => continue,
-                None => return Some((server_sent("done", &json!({ "end": end_reason(&replies) })), None)),
-            };
-            return Some((event, Some((replies, active))));
-        }
+fn reply_events(replies: QueryResponses) -> impl Stream<Item = sse::Event> {
+    stream::unfold(Some(replies), async |replies| {
+        let mut replies = replies?;
+        let event = match replies.next().await {
+            Some(QueryReply::Response { from, payload }) => server_sent(
+                "response",
+                QueryResponse { from: from.to_string(), payload: Payload::of(&payload) },
+            ),
+            Some(ack) => server_sent("ack", json!({ "from": ack.sender().to_string() })),
+            None => return Some((server_sent("done", json!({ "end": end_reason(&replies) })), None)),
+        };
+        Some((event, Some(replies)))
     })
 }
 
@@ -198,8 +173,8 @@ mod tests {
     use super::*;
     use crate::rpc::connection_limit::tests::limit;
 
-    fn query_of(body: &str) -> Result<message::QueryRequest, ApiError> {
-        serde_json::from_str::<QueryRequest>(body).expect("known keys").try_into()
+    fn query_of(body: &str) -> ApiResult<message::QueryRequest> {
+        rpc_request(serde_json::from_str(body).expect("known keys"))
     }
 
     #[test]
@@ -236,7 +211,7 @@ mod tests {
             (r#"{"name": "x", "timeout": -1}"#, timeout),
             (r#"{"name": "x", "timeout": 300.1}"#, timeout),
         ] {
-            assert_eq!(query_of(body), Err(ApiError::bad_request(message)), "{body}");
+            assert_eq!(query_of(body), Err(bad_request(message)), "{body}");
         }
     }
 
@@ -264,7 +239,7 @@ mod tests {
         let (serf, _) = Serf::start(config).await.expect("it starts");
         let replies = serf.query(serfdom::Query::new("x")).await.expect("sent");
         let active = limit(1, 1).admit(true).slot.begin();
-        let body = event_stream(reply_events(replies, active)).into_body();
+        let body = event_stream(reply_events(replies), active).into_body();
         serf.shutdown().await;
         let text = to_bytes(body, usize::MAX).await.expect("it ends");
         assert_eq!(text, "event: done\ndata: {\"end\":\"shutdown\"}\n\n");

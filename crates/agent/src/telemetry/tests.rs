@@ -12,7 +12,7 @@ use crate::config::{self, Config, HostNames, Sources};
 const START: Duration = Duration::from_secs(1_800_000_000);
 
 fn record(telemetry: &Telemetry, at: Duration, record: impl FnOnce(&mut Reading)) {
-    telemetry.0.send_modify(|state| state.record(at, record));
+    telemetry.0.send_modify(|state| record(state.advance(at)));
 }
 
 fn names(names: &[(&str, u64)]) -> Vec<(Name, u64)> {
@@ -21,7 +21,7 @@ fn names(names: &[(&str, u64)]) -> Vec<(Name, u64)> {
 
 /// A reading in which every series has a value.
 fn full_reading() -> Reading {
-    let telemetry = Telemetry::new(None);
+    let telemetry = Telemetry(watch::Sender::default());
     telemetry.record_script_run("/x \"y\"", Duration::from_millis(250));
     telemetry.record_http_request("/v1/members", "GET", 200, Duration::from_micros(70));
     record(&telemetry, START, |reading| {
@@ -35,19 +35,20 @@ fn full_reading() -> Reading {
 fn every_statistic_of_the_node_is_exported() {
     // These repeat another statistic, or mean nothing to an operator.
     const OMITTED: [&str; 2] = ["serf.conflicts", "driver.wakes"];
-    let table = include_str!("table.rs");
+    let (prometheus, statsd) = (include_str!("prometheus.rs"), include_str!("changes.rs"));
     let reading = Reading::default();
     for (part, text) in [
-        ("serf", format!("{:#?}", reading.serf)),
-        ("gossip", format!("{:#?}", reading.gossip)),
-        ("driver", format!("{:#?}", reading.driver)),
-        ("gauges", format!("{:#?}", reading.gauges)),
+        ("serf", format!("{:#?}", reading.node.serf)),
+        ("gossip", format!("{:#?}", reading.node.gossip)),
+        ("driver", format!("{:#?}", reading.node.driver)),
+        ("gauges", format!("{:#?}", reading.node.gauges)),
         ("agent", format!("{:#?}", reading.agent)),
     ] {
         let fields = text.lines().filter_map(|line| line.strip_prefix("    ")?.split_once(':'));
         for field in fields.map(|(name, _)| name).filter(|name| !name.starts_with(' ')) {
             let field = format!("{part}.{field}");
-            assert!(table.contains(&format!(".{field}")) != OMITTED.contains(&&*field), "{field}");
+            let is_exported = prometheus.contains(&field) || statsd.contains(&format!("r.{field}"));
+            assert!(is_exported != OMITTED.contains(&&*field), "{field}");
         }
     }
 }
@@ -103,10 +104,10 @@ fn metrics_in_the_documentation_exist() {
 #[test]
 fn page_has_the_values_of_the_statistics() {
     let mut reading = full_reading();
-    (reading.gauges.members, reading.gauges.leaving, reading.gauges.failed) = (7, 1, 2);
-    reading.gossip.udp_sent = 1 << 60;
-    reading.gossip.probe_time.record(Duration::from_millis(1));
-    reading.gossip.probe_time.record(Duration::from_secs(60));
+    (reading.node.gauges.members, reading.node.gauges.leaving, reading.node.gauges.failed) = (7, 1, 2);
+    reading.node.gossip.udp_sent = 1 << 60;
+    reading.node.gossip.probe_time.record(Duration::from_millis(1));
+    reading.node.gossip.probe_time.record(Duration::from_secs(60));
     let page = prometheus::page(&reading);
     for line in [
         "serf_members{status=\"alive\"} 4",
@@ -129,7 +130,7 @@ fn page_has_the_values_of_the_statistics() {
 
 #[test]
 fn unknown_methods_and_excess_names_count_as_other() {
-    let telemetry = Telemetry::new(None);
+    let telemetry = Telemetry(watch::Sender::default());
     telemetry.record_http_request(OTHER, "BREW", 404, Duration::ZERO);
     let many: Vec<(Name, u64)> = (0..1000).map(|n| (n.to_string().as_str().into(), 1)).collect();
     record(&telemetry, START, |reading| {
@@ -155,11 +156,11 @@ fn changes_become_lines_for_statsd() {
     assert!(first.contains(&"host.memberlist.health.score:0.000000|g".to_owned()), "{first:?}");
     assert!(first.contains(&"serf.queue.Event:0.000000|ms".to_owned()), "{first:?}");
     let mut now = before.clone();
-    now.gauges.health_score = 1;
-    now.serf.joins = 2;
-    (now.serf.messages_received, now.serf.bytes_received) = (2, 50);
-    (now.gossip.states_sent, now.gossip.state_bytes_sent) = (2, 500);
-    now.gossip.probe_time.record(Duration::from_micros(1500));
+    now.node.gauges.health_score = 1;
+    now.node.serf.joins = 2;
+    (now.node.serf.messages_received, now.node.serf.bytes_received) = (2, 50);
+    (now.node.gossip.states_sent, now.node.gossip.state_bytes_sent) = (2, 500);
+    now.node.gossip.probe_time.record(Duration::from_micros(1500));
     now.events = [("a b:c|d@e\nf".to_owned(), 3)].into();
     entry(&mut now.scripts, "/x/y.sh --a=1").record(Duration::from_micros(2500));
     let mut lines = lines(&before, &now);
@@ -176,24 +177,24 @@ fn changes_become_lines_for_statsd() {
         "agent.invoke./x/y.sh_--a=1:2.500000|ms",
     ];
     assert_eq!(lines, expected);
-    assert_eq!(sanitize(&"é".repeat(200)), "é".repeat(64));
+    assert_eq!(changes::sanitize(&"é".repeat(200)), "é".repeat(64));
 }
 
 #[test]
 fn excess_samples_are_dropped_and_counted() {
     let before = Reading { at: START, ..Reading::default() };
     let mut now = before.clone();
-    (now.serf.messages_received, now.serf.bytes_received) = (1_000, 5_000);
+    (now.node.serf.messages_received, now.node.serf.bytes_received) = (1_000, 5_000);
     let (lines, dropped) = changes::statsd_lines(&before, &now, None);
     assert_eq!((lines.matches("serf.msgs.received:5.000000|ms\n").count(), dropped), (100, 900));
 }
 
 #[test]
 fn dump_shows_the_past_intervals_of_a_minute_in_the_format_of_hashicorps_agent() {
-    let telemetry = Telemetry::new(None);
+    let telemetry = Telemetry(watch::Sender::default());
     let seconds = |n| START + Duration::from_secs(n);
     for (at, joins) in [(0, 1), (9, 2), (10, 4), (65, 8)] {
-        record(&telemetry, seconds(at), |reading| reading.serf.joins += joins);
+        record(&telemetry, seconds(at), |reading| reading.node.serf.joins += joins);
     }
     let joins = |at| {
         let dump = telemetry.0.borrow().dump(seconds(at));
@@ -215,7 +216,7 @@ fn dump_shows_the_past_intervals_of_a_minute_in_the_format_of_hashicorps_agent()
         idle.contains("[2027-01-15 08:01:00 +0000 UTC][G] 'serf-agent.memberlist.health.score': 0.000\n")
     );
     // The system clock is set back.
-    record(&telemetry, seconds(30), |reading| reading.serf.joins += 5);
+    record(&telemetry, seconds(30), |reading| reading.node.serf.joins += 5);
     assert_eq!(joins(40), [first, second, line("00:30", 5, "00:30")]);
 }
 
