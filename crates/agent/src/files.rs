@@ -4,17 +4,14 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use thiserror::Error;
-
 use crate::platform::files::is_public;
 use crate::text::os_error;
 
-/// Maximum size of a file, in bytes. It is far above any configuration, and also ends the reading of an
-/// endless device.
+/// Maximum size of a file, in bytes. It is far above any configuration, and ends the reading of an endless device.
 const SIZE_MAX: u64 = 16 << 20;
 
 /// A file cannot be used.
-#[derive(Debug, Error)]
+#[derive(Debug, thiserror::Error)]
 #[error("{step} {}: {}", .path.display(), os_error(.source))]
 pub(crate) struct FileError {
     /// The step that failed, such as `open`.
@@ -42,13 +39,15 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     Ok(content)
 }
 
+/// The directory that contains a file.
+pub(crate) fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
+}
+
 /// Returns a warning if all users of this machine can read the file. Meant for files with secrets.
-#[must_use]
 pub fn exposure_warning(path: &Path) -> Option<String> {
-    is_public(path).then(|| {
-        let path = path.display();
-        format!("all users of this machine can read {path}; let only the agent's user or group read it (`chmod o=`)")
-    })
+    let remedy = "let only the agent's user or group read it (`chmod o=`)";
+    is_public(path).then(|| format!("all users of this machine can read {}; {remedy}", path.display()))
 }
 
 #[cfg(test)]

@@ -1,69 +1,64 @@
 //! Hints for errors that stop the agent from starting. Operators and scripts rely on the error messages, so a
 //! hint is a line of its own. It names the flags and keys to change.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr};
 
 use serfdom::StartError;
-use serfdom::transport::BindError;
-use serfdom::transport::advertise;
+use serfdom::transport::{BindError, advertise::Interface};
 
-/// Hint for a node that cannot start.
-pub(crate) fn for_start(error: &StartError) -> Option<String> {
-    match error {
+/// The message for a node that cannot start, in the words of HashiCorp's agent, with a hint.
+pub(crate) fn start_error(error: impl Into<StartError>) -> String {
+    let error = error.into();
+    let transport = "Could not set up network transport: failed to obtain an address";
+    let advertise = "failed to get final advertise address";
+    let text = match &error {
+        StartError::Bind(cause) => format!("Failed to create memberlist: {transport}: {cause}"),
+        StartError::Advertise(cause) => format!("Failed to create memberlist: {advertise}: {cause}"),
+        error => error.to_string(),
+    };
+    let message = format!("Failed to start the Serf agent: Error creating Serf: {text}");
+    let hint = match error {
         StartError::Bind(BindError::Tcp { source, .. } | BindError::Udp { source, .. }) => {
-            Some(for_bind(source, "-bind or 'bind'"))
+            &for_bind(&source, "-bind or 'bind'")
         }
-        StartError::Snapshot(error) => Some(
-            match error.error.kind() {
-                io::ErrorKind::NotFound => "create its directory, or set another file with -snapshot",
-                io::ErrorKind::PermissionDenied => {
-                    "the agent's user needs permission to read and write it, and to create files in its directory"
-                }
-                _ => "set another file with -snapshot",
+        StartError::Snapshot(error) => match error.error.kind() {
+            ErrorKind::NotFound => "create its directory, or set another file with -snapshot",
+            ErrorKind::PermissionDenied => {
+                "the agent's user needs permission to read and write it, and to create files in its directory"
             }
-            .into(),
-        ),
+            _ => "set another file with -snapshot",
+        },
         StartError::Advertise(_) => {
-            Some("set an address that other members can reach with -advertise or 'advertise'".into())
+            "set an address that other members can reach with -advertise or 'advertise'"
         }
-        _ => None,
-    }
+        _ => return message,
+    };
+    format!("{message}\n    ({hint})")
 }
 
 /// Returns a warning if the node listens on IPv6 but advertises an IPv4 address, although this machine has a
 /// global IPv6 address.
-pub(crate) fn advertise_warning(
-    bind: IpAddr,
-    advertised: IpAddr,
-    interfaces: &[advertise::Interface],
-) -> Option<String> {
-    let is_global =
-        |ip: IpAddr| matches!(ip, IpAddr::V6(v6) if !v6.is_loopback() && !v6.is_unicast_link_local());
-    let is_hidden = bind == Ipv6Addr::UNSPECIFIED && advertised.is_ipv4();
-    let global = interfaces.iter().map(|interface| interface.ip).find(|ip| is_global(*ip))?;
-    is_hidden.then(|| {
-        format!(
-            "members that only have IPv6 cannot reach the advertised address {advertised}: set an IPv6 address \
-             with -advertise or 'advertise', such as {global}"
-        )
-    })
+pub(crate) fn advertise_warning(bind: IpAddr, advertised: IpAddr, local: &[Interface]) -> Option<String> {
+    let is_global = |ip| matches!(ip, IpAddr::V6(ip) if !ip.is_loopback() && !ip.is_unicast_link_local());
+    let global = local.iter().find(|interface| is_global(interface.ip))?.ip;
+    (bind == Ipv6Addr::UNSPECIFIED && advertised.is_ipv4()).then_some(format!(
+        "members that only have IPv6 cannot reach the advertised address {advertised}: set an IPv6 address \
+         with -advertise or 'advertise', such as {global}"
+    ))
 }
 
 /// Hint for a port that cannot be bound. `setting` names its flag and key.
 pub(crate) fn for_bind(error: &io::Error, setting: &str) -> String {
-    match error.kind() {
-        io::ErrorKind::AddrInUse => {
-            format!(
-                "another program, perhaps an agent, uses this port: stop it, or set another port with {setting}"
-            )
+    let remedy = match error.kind() {
+        ErrorKind::AddrInUse => {
+            "another program, perhaps an agent, uses this port: stop it, or set another port"
         }
-        io::ErrorKind::AddrNotAvailable => {
-            format!("no interface of this machine has that address: set another with {setting}")
-        }
-        io::ErrorKind::PermissionDenied => format!("set a port from 1024 up with {setting}"),
-        _ => format!("set another address with {setting}"),
-    }
+        ErrorKind::AddrNotAvailable => "no interface of this machine has that address: set another",
+        ErrorKind::PermissionDenied => "set a port from 1024 up",
+        _ => "set another address",
+    };
+    format!("{remedy} with {setting}")
 }
 
 #[cfg(test)]
@@ -72,12 +67,9 @@ mod tests {
 
     #[test]
     fn ipv6_listener_that_advertises_ipv4_gets_a_warning() {
-        let interfaces = |ips: &[&str]| -> Vec<advertise::Interface> {
-            let interface = |ip: &&str| advertise::Interface {
-                ip: ip.parse().expect("an IP"),
-                prefix: 8,
-                default_route: false,
-            };
+        let interfaces = |ips: &[&str]| -> Vec<Interface> {
+            let interface =
+                |ip: &&str| Interface { ip: ip.parse().expect("an IP"), prefix: 8, default_route: false };
             ips.iter().map(interface).collect()
         };
         let both = ["127.0.0.1", "::1", "10.0.0.7", "fe80::7", "2600::7"];

@@ -1,16 +1,13 @@
-//! Writes JSON with the escapes of Go's `encoding/json`, so that files and output are the same as those of
-//! HashiCorp's Serf.
+//! Writes JSON with the escapes of Go's `encoding/json`, so that files and output equal those of HashiCorp's Serf.
 
 use serde::Serialize;
 
 /// Formats the value as indented JSON, with two spaces per level and without a final newline.
-#[must_use]
 pub fn to_string_pretty(value: &impl Serialize) -> String {
     escape(serde_json::to_string_pretty(value))
 }
 
 /// Formats the value as JSON on a single line, without a final newline.
-#[must_use]
 pub fn to_string_line(value: &impl Serialize) -> String {
     escape(serde_json::to_string(value))
 }

@@ -6,8 +6,7 @@ use serfdom::proto::serf::USER_EVENT_MAX;
 use serfdom::proto::swim::LoggedName;
 pub use serfdom_client::os_error;
 
-/// Returns the bytes in double quotes. Escapes invisible characters and invalid UTF-8.
-#[must_use]
+/// Returns the bytes in double quotes. Escapes invisible characters and invalid UTF-8, as Go does.
 pub fn quote(bytes: &[u8]) -> String {
     let mut out = String::from("\"");
     for chunk in bytes.utf8_chunks() {
@@ -18,32 +17,19 @@ pub fn quote(bytes: &[u8]) -> String {
                 '\u{8}' => out.push_str("\\b"),
                 '\u{b}' => out.push_str("\\v"),
                 '\u{c}' => out.push_str("\\f"),
-                // Other blanks than the space, soft hyphens and byte order marks are invisible.
-                _ if character != ' ' && is_invisible(character) => out.push_str(&escaped(character)),
+                _ if is_invisible(character) => out.push_str(&escaped(character)),
                 _ => out.push(character),
             }
         }
-        for byte in chunk.invalid() {
-            out.push_str(&format!("\\x{byte:02x}"));
-        }
+        out.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
     }
-    out.push('"');
-    out
+    out + "\""
 }
 
-/// Escapes control characters, line separators and characters that reorder text, so that a terminal does not
-/// interpret them.
-#[must_use]
+/// Escapes the characters that a terminal would interpret.
 pub fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() || reorders_text(character) || matches!(character, '\u{2028}' | '\u{2029}')
-        {
-            out.push_str(&escaped(character));
-        } else {
-            out.push(character);
-        }
-    }
+    text.chars().for_each(|it| if is_interpreted(it) { out.push_str(&escaped(it)) } else { out.push(it) });
     out
 }
 
@@ -54,33 +40,30 @@ pub(crate) fn logged_payload(payload: &[u8]) -> String {
 }
 
 /// Formats the name of a member, event or query for the log: escaped, and cut after 128 bytes.
-#[must_use]
 pub fn logged_name(name: &[u8]) -> String {
     printable(&LoggedName(name).to_string())
 }
 
 fn escaped(character: char) -> String {
     match u32::from(character) {
-        0x9 => "\\t".into(),
-        0xa => "\\n".into(),
-        0xd => "\\r".into(),
+        0x9 | 0xa | 0xd => character.escape_default().to_string(),
         code @ ..0x80 => format!("\\x{code:02x}"),
         code @ 0x10000.. => format!("\\U{code:08x}"),
         code => format!("\\u{code:04x}"),
     }
 }
 
-fn is_invisible(character: char) -> bool {
-    character.is_control()
-        || character.is_whitespace()
-        || reorders_text(character)
-        || matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}'..='\u{2064}' | '\u{feff}')
-        || matches!(character, '\u{e000}'..='\u{f8ff}' | '\u{fffe}' | '\u{ffff}')
+/// Control characters, line separators, and characters that make a terminal show text in another order.
+fn is_interpreted(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Whether the character makes a terminal show text in another order.
-fn reorders_text(character: char) -> bool {
-    matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+/// Also other blanks than the space, soft hyphens, byte order marks, and characters for private use.
+fn is_invisible(character: char) -> bool {
+    is_interpreted(character)
+        || character.is_whitespace() && character != ' '
+        || matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}'..='\u{2064}' | '\u{feff}')
+        || matches!(character, '\u{e000}'..='\u{f8ff}' | '\u{fffe}' | '\u{ffff}')
 }
 
 /// Joins items with commas and a final "and".
@@ -94,19 +77,15 @@ pub(crate) fn list(items: impl IntoIterator<Item: Display>) -> String {
 }
 
 /// Returns the candidate that is most similar to a misspelt word, if any is similar enough.
-#[must_use]
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     let length = word.chars().count();
     // One error for every three characters, so that short words do not match everything.
     let limit = (length / 3).max(1);
-    candidates
-        .into_iter()
-        .filter(|candidate| candidate.chars().count().abs_diff(length) <= limit)
-        .map(|candidate| (strsim::osa_distance(&word, &candidate.to_lowercase()), candidate))
-        .filter(|&(errors, _)| errors <= limit)
-        .min_by_key(|&(errors, _)| errors)
-        .map(|(_, candidate)| candidate)
+    let fitting = candidates.into_iter().filter(|it| it.chars().count().abs_diff(length) <= limit);
+    let rated = fitting.map(|it| (it, strsim::osa_distance(&word, &it.to_lowercase())));
+    let (nearest, errors) = rated.min_by_key(|&(_, errors)| errors)?;
+    (errors <= limit).then_some(nearest)
 }
 
 #[cfg(test)]

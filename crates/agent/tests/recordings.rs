@@ -9,9 +9,9 @@ use std::time::Duration;
 use base64ct::{Base64, Encoding};
 use serde_json::Value;
 use serfdom_agent::config::keyring::load_keyring;
-use serfdom_agent::config::{Config, HostNames, Profile, Sources, load};
+use serfdom_agent::config::{Config, HostNames, Sources, load};
 use serfdom_agent::events::{EventFilter, EventHandler};
-use serfdom_agent::logging::console::Banner;
+use serfdom_agent::logging::console::banner;
 use serfdom_agent::logging::parse_level;
 
 fn entries(file: &str) -> Vec<Value> {
@@ -66,7 +66,7 @@ fn start(directory: &Directory, config_text: &str) -> (String, Option<Config>) {
         return (output + &format!("==> {}\n", error.startup_message()), None);
     }
     let config = loaded.config;
-    output += &Banner::new(&config, config.node.bind, &config.settings.rpc_addr, None, None).to_string();
+    output += &banner(&config, config.node.bind, None);
     (output, Some(config))
 }
 
@@ -197,7 +197,7 @@ fn compare(name: &str, config: &Config, theirs: &Value) {
     let handlers = list("EventHandlers");
     let handlers = handlers.iter().flat_map(|spec| EventHandler::parse_list(spec).expect("valid"));
     assert_eq!(config.event_handlers.list, handlers.collect::<Vec<_>>(), "{name}");
-    assert_eq!(config.profile, text(&value("Profile")).parse::<Profile>().expect("a profile"), "{name}");
+    assert_eq!(config.profile.to_string(), text(&value("Profile")), "{name}");
     assert_eq!(config.node.snapshot_path, string("SnapshotPath").map(PathBuf::from), "{name}");
     assert_eq!(config.node.rejoin_after_leave, switch("RejoinAfterLeave"), "{name}");
     assert_eq!(config.settings.leave_on_terminate, switch("LeaveOnTerm"), "{name}");

@@ -1,17 +1,10 @@
 //! Addresses in a configuration: `HOST`, `HOST:PORT`, `[IPV6]:PORT`, and a bare IPv6 address.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
 use serfdom_client::{AddressError, split_host_port};
 use serfdom_proto::wire::host;
-
-/// The default port for gossip.
-pub const DEFAULT_GOSSIP_PORT: u16 = 7946;
-/// The default port for the HTTP API.
-pub const DEFAULT_HTTP_PORT: u16 = 7374;
-/// The default port for the DNS server.
-pub const DEFAULT_DNS_PORT: u16 = 8600;
 
 /// What happens to host names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,53 +18,32 @@ pub enum HostNames {
 /// Resolves `HOST:PORT`. With a default port, the port is optional. An empty host is 0.0.0.0.
 ///
 /// If a name has several addresses, the first IPv4 address is used, because most other members do the same.
-pub fn resolve(
-    address: &str,
-    default_port: Option<u16>,
-    names: HostNames,
-) -> Result<SocketAddr, AddressError> {
-    if let Some(port) = default_port {
-        if let Ok(ip) = address.parse::<Ipv6Addr>() {
-            return Ok((ip, port).into());
+pub fn resolve(text: &str, default_port: Option<u16>, names: HostNames) -> Result<SocketAddr, AddressError> {
+    let (host, port) = match (default_port, split_host_port(text)) {
+        (Some(port), _) if text.parse::<Ipv6Addr>().is_ok() => (text, port),
+        (Some(port), Err(error)) if error.is_missing_port() => {
+            return resolve(&format!("{text}:{port}"), None, names);
         }
-        if split_host_port(address).is_err_and(|error| error.is_missing_port()) {
-            return resolve(&format!("{address}:{port}"), None, names);
-        }
-    }
-    let (host, port) = split_host_port(address)?;
+        (_, parts) => parts?,
+    };
     // The zone of an IPv6 address (`fe80::1%eth0`) is ignored.
-    let ip = match host.split_once('%').and_then(|(ip, _)| ip.parse::<Ipv6Addr>().ok()) {
-        Some(ip) => Some(ip.into()),
-        None => host::parse(host)?,
-    };
-    let ip = match ip {
-        Some(ip) => ip,
-        None if host.is_empty() || names == HostNames::Skip => Ipv4Addr::UNSPECIFIED.into(),
-        None => {
-            let found = (host, port).to_socket_addrs().map_err(|error| AddressError::lookup(host, &error))?;
-            let found: Vec<IpAddr> = found.map(|found| found.ip()).collect();
-            let best = found.iter().find(|ip| ip.is_ipv4()).or_else(|| found.first()).copied();
-            best.ok_or_else(|| AddressError::lookup(host, &io::Error::other("no such host")))?
-        }
-    };
-    Ok((ip, port).into())
+    let zoned = host.split_once('%').map(|(ip, _)| ip).filter(|ip| ip.parse::<Ipv6Addr>().is_ok());
+    if let Some(ip) = host::parse(zoned.unwrap_or(host))? {
+        return Ok((ip, port).into());
+    }
+    if host.is_empty() || names == HostNames::Skip {
+        return Ok((Ipv4Addr::UNSPECIFIED, port).into());
+    }
+    let found = (host, port).to_socket_addrs().map_err(|error| AddressError::lookup(host, &error))?;
+    let best = found.min_by_key(SocketAddr::is_ipv6).map(|best| (best.ip(), port).into());
+    best.ok_or_else(|| AddressError::lookup(host, &io::Error::other("no such host")))
 }
 
-/// Resolves an address for the HTTP API or the DNS server. The default host is 127.0.0.1.
-pub fn resolve_listener(
-    address: &str,
-    default_port: u16,
-    names: HostNames,
-) -> Result<SocketAddr, AddressError> {
-    let address = match address.strip_prefix(':') {
-        Some(port) if !port.contains(':') => format!("{}:{port}", Ipv4Addr::LOCALHOST),
-        _ => address.to_owned(),
-    };
-    let address = match address.strip_suffix(':') {
-        Some(host) if !host.ends_with(':') => format!("{host}:{default_port}"),
-        _ => address,
-    };
-    resolve(&address, Some(default_port), names)
+/// Resolves an address for the HTTP API or the DNS server. An empty host is 127.0.0.1, an empty port is `port`.
+pub(super) fn resolve_listener(text: &str, port: u16, names: HostNames) -> Result<SocketAddr, AddressError> {
+    let host = if text.rfind(':') == Some(0) { "127.0.0.1" } else { "" };
+    let end = if text.ends_with(':') && !text.ends_with("::") { &port.to_string() } else { "" };
+    resolve(&format!("{host}{text}{end}"), Some(port), names)
 }
 
 #[cfg(test)]
@@ -94,7 +66,7 @@ mod tests {
             ("localhost:80", "127.0.0.1:80"),
         ] {
             let expected: SocketAddr = address.parse().expect("an address");
-            assert_eq!(resolve(text, Some(DEFAULT_GOSSIP_PORT), HostNames::Resolve), Ok(expected), "{text}");
+            assert_eq!(resolve(text, Some(7946), HostNames::Resolve), Ok(expected), "{text}");
         }
     }
 
@@ -112,10 +84,10 @@ mod tests {
             ("localhost", "127.0.0.1:7374"),
         ] {
             let expected = Ok(address.parse().expect("an address"));
-            assert_eq!(resolve_listener(text, DEFAULT_HTTP_PORT, HostNames::Resolve), expected, "{text}");
+            assert_eq!(resolve_listener(text, 7374, HostNames::Resolve), expected, "{text}");
         }
         for text in ["8080", ":x", ":99999", "1:2:3"] {
-            resolve_listener(text, DEFAULT_HTTP_PORT, HostNames::Resolve).expect_err(text);
+            resolve_listener(text, 7374, HostNames::Resolve).expect_err(text);
         }
     }
 
@@ -132,7 +104,7 @@ mod tests {
             ("[::1]x", "address [::1]x:7946: missing port in address"),
             ("10.0.5", r#"invalid address "10.0.5": an IPv4 address has four numbers"#),
         ] {
-            let error = resolve(text, Some(DEFAULT_GOSSIP_PORT), HostNames::Skip).expect_err(text);
+            let error = resolve(text, Some(7946), HostNames::Skip).expect_err(text);
             assert_eq!(error.to_string(), message);
         }
         let error = resolve("nonsense", None, HostNames::Skip).expect_err("no port").to_string();

@@ -5,25 +5,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The place where a setting is set.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Location {
-    /// A file, with line and column if known, counted from 1.
-    File(Arc<Path>, Option<(usize, usize)>),
+    /// A whole file.
+    #[display("{}", _0.display())]
+    File(Arc<Path>),
+    /// A line and column in a file, counted from 1.
+    #[display("{}:{_1}:{_2}", _0.display())]
+    Position(Arc<Path>, usize, usize),
     /// An environment variable.
     Variable(String),
     /// A command-line flag, without its dash.
+    #[display("-{_0}")]
     Flag(&'static str),
-}
-
-impl fmt::Display for Location {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(path, None) => write!(f, "{}", path.display()),
-            Self::File(path, Some((line, column))) => write!(f, "{}:{line}:{column}", path.display()),
-            Self::Variable(name) => f.write_str(name),
-            Self::Flag(name) => write!(f, "-{name}"),
-        }
-    }
 }
 
 /// The severity of a diagnostic. For errors, also the step of the start that fails.
@@ -43,12 +37,8 @@ pub enum Kind {
     Setup,
     /// The node cannot start.
     Start,
-    /// The agent cannot listen for RPC clients.
-    Rpc,
-    /// The agent cannot serve the HTTP API.
-    Http,
-    /// The agent cannot serve DNS.
-    Dns,
+    /// The agent cannot listen at `rpc_addr`, `http_addr` or `dns_addr`.
+    Listen,
 }
 
 /// An error, a warning or a note about a configuration.
@@ -56,69 +46,55 @@ pub enum Kind {
 pub struct Diagnostic {
     /// The severity.
     pub kind: Kind,
-    /// Where the setting is set. `None` if it is not set.
-    pub location: Option<Location>,
     /// The key, such as `event_handlers[1]`. Empty if the text names it.
     pub key: String,
+    /// `None` if the key is not set.
+    pub(super) location: Option<Location>,
     /// The message, in the words of HashiCorp's agent if it has the same.
     pub text: String,
-    /// What to do. Can be empty.
-    pub remedy: String,
+    /// What to do. Empty for some errors, because scripts compare the whole output.
+    pub(super) remedy: String,
 }
 
 impl Diagnostic {
     /// Whether the agent cannot start.
-    #[must_use]
     pub fn is_error(&self) -> bool {
         self.kind >= Kind::Read
     }
 
-    /// Whether the agent reports the error after `Starting Serf agent...`.
-    pub(crate) fn is_late(&self) -> bool {
-        self.kind >= Kind::Setup
-    }
-
     /// The message at the start of an agent. Scripts read its first line. The second has place and remedy.
-    #[must_use]
     pub fn startup_message(&self) -> String {
-        let path = match &self.location {
-            Some(Location::File(path, _)) => path.display().to_string(),
-            _ => String::new(),
+        let Self { kind, key, location, text, remedy } = self;
+        let path = match location {
+            Some(Location::File(path) | Location::Position(path, ..)) => path.display(),
+            _ => Path::new("").display(),
         };
-        let prefix = match self.kind {
-            Kind::Note | Kind::Value => String::new(),
-            Kind::Warning => "Warning: ".into(),
-            Kind::Read => format!("Error reading '{path}': "),
-            Kind::Decode => format!("Error decoding '{path}': "),
-            Kind::Setup => "Failed to setup the Serf agent: ".into(),
-            Kind::Start => "Failed to start the Serf agent: Error creating Serf: ".into(),
-            Kind::Rpc => "Error starting RPC listener: ".into(),
-            Kind::Http => "Error starting HTTP listener: ".into(),
-            Kind::Dns => "Error starting DNS listener: ".into(),
+        let message = match kind {
+            Kind::Note | Kind::Value => text.clone(),
+            Kind::Warning => format!("Warning: {text}"),
+            Kind::Read => format!("Error reading '{path}': {text}"),
+            Kind::Decode => format!("Error decoding '{path}': {text}"),
+            Kind::Setup => format!("Failed to setup the Serf agent: {text}"),
+            Kind::Start => format!("Failed to start the Serf agent: Error creating Serf: {text}"),
+            Kind::Listen => format!("Error starting {} listener: {text}", listener_name(key)),
         };
-        let details = match (&self.location, self.remedy.as_str()) {
+        let place = match (location, remedy.as_str()) {
             // The message names the flag's value, and the file if it cannot be read.
-            (None | Some(Location::Flag(_)), "") => String::new(),
-            (Some(Location::File(_, None)), "") if self.is_error() => String::new(),
+            (None | Some(Location::Flag(_)), "") => return message,
+            (Some(Location::File(_)), "") if self.is_error() => return message,
             // Scripts compare the whole output.
-            (_, "") if self.kind == Kind::Start => String::new(),
-            (Some(_), "") => format!("\n    ({})", self.place()),
-            (None, remedy) => format!("\n    ({remedy})"),
-            (Some(_), remedy) => format!("\n    ({}: {remedy})", self.place()),
+            (_, "") if *kind == Kind::Start => return message,
+            (None, _) => return format!("{message}\n    ({remedy})"),
+            (Some(location @ Location::Position(..)), _) if !key.is_empty() => format!("{location}: '{key}'"),
+            (Some(location), _) => location.to_string(),
         };
-        format!("{prefix}{}{details}", self.text)
+        format!("{message}\n    ({place}{}{remedy})", if remedy.is_empty() { "" } else { ": " })
     }
+}
 
-    /// The location, and the key if the location does not imply it.
-    fn place(&self) -> String {
-        match &self.location {
-            Some(location @ Location::File(..)) if !self.key.is_empty() => {
-                format!("{location}: '{}'", self.key)
-            }
-            Some(location) => location.to_string(),
-            None => String::new(),
-        }
-    }
+/// `RPC` for `rpc_addr`.
+pub(super) fn listener_name(key: &str) -> String {
+    key.trim_end_matches("_addr").to_uppercase()
 }
 
 /// One line for `serf agent -check-config`.
@@ -127,15 +103,12 @@ impl fmt::Display for Diagnostic {
         if let Some(location) = &self.location {
             write!(f, "{location}: ")?;
         }
-        f.write_str(match self.kind {
-            Kind::Note => "note: ",
-            Kind::Warning => "warning: ",
-            _ => "",
-        })?;
+        if !self.is_error() {
+            f.write_str(if self.kind == Kind::Note { "note: " } else { "warning: " })?;
+        }
         if !self.key.is_empty() && !matches!(self.location, Some(Location::Flag(_))) {
             write!(f, "'{}': ", self.key)?;
         }
-        f.write_str(&self.text)?;
-        if self.remedy.is_empty() { Ok(()) } else { write!(f, "; {}", self.remedy) }
+        write!(f, "{}{}{}", self.text, if self.remedy.is_empty() { "" } else { "; " }, self.remedy)
     }
 }

@@ -5,22 +5,17 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::diagnostic::{Diagnostic, Kind, Location};
-use super::file::all_keys;
-use super::settings::check;
-use super::values::SECRETS;
-use super::{Loader, tags};
+use super::settings::{SECRETS, all_keys, check};
+use super::{Kind, Loader, Location, tags};
 use crate::files;
 use crate::text::nearest;
-
-const PREFIX: &str = "SERF_";
 
 impl Loader {
     /// Reads one variable. An empty one is not set. Most unknown ones are ignored, because commands, event
     /// handlers and Kubernetes use the same prefix.
     pub(super) fn variable(&mut self, variable: &OsStr, text: &OsStr) {
-        let Some(name) = variable.to_str().and_then(|name| name.strip_prefix(PREFIX)) else { return };
-        let location = Location::Variable(format!("{PREFIX}{name}"));
+        let Some(name) = variable.to_str().and_then(|name| name.strip_prefix("SERF_")) else { return };
+        let location = [Location::Variable(format!("SERF_{name}"))];
         let secret = SECRETS.into_iter().find(|key| variable_name(key) + "_FILE" == name);
         let (kind, key, text) = match secret.or_else(|| all_keys().find(|key| variable_name(key) == name)) {
             _ if text.is_empty() => return,
@@ -28,27 +23,22 @@ impl Loader {
             Some(key) if matches!(self.values.location(key), Some(Location::Variable(_))) => {
                 (Kind::Value, key, "Two environment variables set this key; remove one".into())
             }
-            Some(key) => match secret.map_or_else(|| decode(key, text), |_| read_secret(text.as_ref())) {
-                Ok((value, is_set)) => {
-                    let locations = vec![location; value.as_array().map_or(1, Vec::len)];
-                    return self.values.insert(key, value, is_set, locations);
-                }
-                Err(error) => (Kind::Value, key, format!("Invalid environment variable: {error}")),
-            },
+            Some(key) => {
+                let value = if secret.is_some() { read_secret(text.as_ref()) } else { decode(key, text) };
+                let Err(error) = value.and_then(|it| self.values.insert(key, &it, &location)) else { return };
+                (Kind::Value, key, format!("Invalid environment variable: {error}"))
+            }
             // Such a mistake would leave the cluster open.
-            None if name.starts_with("ENCRYPT") => (
-                Kind::Value,
-                "",
-                "Unknown environment variable; use SERF_ENCRYPT_KEY or SERF_ENCRYPT_KEY_FILE".into(),
-            ),
+            None if name.starts_with("ENCRYPT") => {
+                let text = "Unknown environment variable; use SERF_ENCRYPT_KEY or SERF_ENCRYPT_KEY_FILE";
+                (Kind::Value, "", text.into())
+            }
             None => {
-                let names: Vec<_> = all_keys().map(variable_name).collect();
-                let Some(meant) = suggestion(name, &names) else { return };
-                (Kind::Warning, "", format!("unknown environment variable; did you mean {PREFIX}{meant}?"))
+                let Some(meant) = suggestion(name) else { return };
+                (Kind::Warning, "", format!("unknown environment variable; did you mean SERF_{meant}?"))
             }
         };
-        let (location, key) = (Some(location), key.to_owned());
-        self.diagnostics.push(Diagnostic { kind, location, key, text, remedy: String::new() });
+        self.report_at(kind, &location[0], key, text);
     }
 }
 
@@ -58,31 +48,32 @@ fn variable_name(key: &str) -> String {
 }
 
 /// Finds the name that an operator may have meant: a similar one, or the full form of a flag such as `NODE`.
-fn suggestion<'a>(name: &str, names: &'a [String]) -> Option<&'a str> {
-    let names = names.iter().map(String::as_str);
-    let longer = names.clone().filter(|full| full.split('_').any(|word| word == name));
-    longer.min_by_key(|full| full.len()).or_else(|| nearest(name, names))
+fn suggestion(name: &str) -> Option<String> {
+    let longer = all_keys().filter(|key| variable_name(key).split('_').any(|word| word == name));
+    let names: Vec<_> = all_keys().map(variable_name).collect();
+    let similar = || nearest(name, names.iter().map(String::as_str)).map(str::to_owned);
+    longer.min_by_key(|key| key.len()).map(variable_name).or_else(similar)
 }
 
 /// Reads a secret from a file, as Docker and Kubernetes provide it.
-fn read_secret(path: &Path) -> Result<(Value, bool), String> {
+fn read_secret(path: &Path) -> Result<Value, String> {
     let content = files::read(path).map_err(|error| error.to_string())?;
     let text = String::from_utf8(content).map_err(|_| format!("{} is not UTF-8", path.display()))?;
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err(format!("{} is empty", path.display())),
-        secret => Ok((json!(secret), true)),
+        secret => Ok(json!(secret)),
     }
 }
 
-/// Converts a text to the type of its key. Also returns whether the value sets the key.
-fn decode(key: &str, text: &OsStr) -> Result<(Value, bool), String> {
+/// Converts a text to the type of its key.
+fn decode(key: &str, text: &OsStr) -> Result<Value, String> {
     let text = text.to_str().ok_or("the value is not UTF-8")?;
     let accepts = |value: Value| check(key, &value).is_ok();
-    let items = || text.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty());
+    let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
     // A list of addresses may begin with the bracket of an IPv6 address.
     let is_json = text.starts_with('{')
         || text.strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['"', '{', ']']));
-    let value = if accepts(json!(text)) {
+    Ok(if accepts(json!(text)) {
         json!(text)
     } else if key == "event_handlers" && !text.starts_with("[\"") && !text.starts_with("[{") {
         // A command may contain commas, and begin with a bracket.
@@ -90,13 +81,12 @@ fn decode(key: &str, text: &OsStr) -> Result<(Value, bool), String> {
     } else if is_json {
         serde_json::from_str(text).map_err(|error| error.to_string())?
     } else if key == "tags" {
-        json!(tags::parse_all(items().collect::<Vec<_>>()).map_err(|error| error.to_string())?)
+        json!(tags::parse_all(items)?)
     } else if accepts(json!([])) {
-        items().collect()
+        items.collect()
     } else {
         serde_json::from_str(text).unwrap_or_else(|_| json!(text))
-    };
-    check(key, &value).map(|is_set| (value, is_set))
+    })
 }
 
 #[cfg(test)]
@@ -127,7 +117,8 @@ mod tests {
             ("gossip.gossip_nodes", "4", json!(4)),
             ("gossip.cidrs_allowed", "10.0.0.0/8", json!(["10.0.0.0/8"])),
         ] {
-            assert_eq!(decode(key, text.as_ref()), Ok((value, true)), "{key}");
+            assert_eq!(check(key, &value), Ok(true), "{key}");
+            assert_eq!(decode(key, text.as_ref()), Ok(value), "{key}");
         }
     }
 

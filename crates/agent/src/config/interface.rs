@@ -1,14 +1,13 @@
 //! Network interfaces, and the choice of the address to bind.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 
 use crate::text::os_error;
 
 /// A network interface of this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Interface {
-    /// The name, such as `eth0`.
     pub(crate) name: String,
     /// The addresses, in the order of the system.
     pub(crate) addresses: Vec<IpAddr>,
@@ -16,66 +15,38 @@ pub(crate) struct Interface {
     pub(crate) index: Option<u32>,
 }
 
-/// Finds an interface by name. The error is the text for the operator.
+/// Finds an interface by name, such as `eth0`. The error is the text for the operator.
 pub(crate) fn find(name: &str) -> Result<Interface, String> {
-    let mut found = Interface { name: name.to_owned(), addresses: Vec::new(), index: None };
     let entries = if_addrs::get_if_addrs();
-    for entry in entries.map_err(|e| format!("Failed to get interface addresses: {}", os_error(&e)))? {
-        // An address may have a label, such as `eth0:1`. It still belongs to `eth0`.
-        if entry.name.split(':').next() == Some(name) {
-            found.addresses.push(entry.ip());
-            found.index = found.index.or(entry.index);
-        }
-    }
-    // Interfaces without an address are not in the list.
-    if found.addresses.is_empty() && !exists(name) {
+    let mut entries = entries.map_err(|e| format!("Failed to get interface addresses: {}", os_error(&e)))?;
+    // An address may have a label, such as `eth0:1`. It still belongs to `eth0`.
+    entries.retain(|entry| entry.name.split(':').next() == Some(name));
+    // Interfaces without an address are not in the list. Only Linux shows them.
+    if entries.is_empty() && (name.contains(['/', '.']) || !Path::new("/sys/class/net").join(name).exists()) {
         return Err("route ip+net: no such network interface".to_owned());
     }
-    Ok(found)
-}
-
-/// The names of all interfaces that have an address.
-pub(crate) fn names() -> BTreeSet<String> {
-    if_addrs::get_if_addrs().unwrap_or_default().into_iter().map(|entry| entry.name).collect()
-}
-
-/// Whether an interface exists. Only known on Linux.
-fn exists(name: &str) -> bool {
-    !name.is_empty()
-        && !name.contains(['/', '.'])
-        && std::path::Path::new("/sys/class/net").join(name).exists()
+    let addresses = entries.iter().map(if_addrs::Interface::ip).collect();
+    Ok(Interface { name: name.to_owned(), addresses, index: entries.iter().find_map(|entry| entry.index) })
 }
 
 impl Interface {
-    /// Chooses the address to bind.
-    ///
-    /// A wildcard address is replaced with the interface's first address that is not link-local. For the IPv6
-    /// wildcard this is an IPv6 address. Any other address must belong to the interface.
-    pub(crate) fn choose(&self, bind: SocketAddr) -> Result<SocketAddr, String> {
-        let name = &self.name;
-        if self.addresses.is_empty() {
-            return Err(format!("Interface '{name}' has no addresses"));
+    /// Chooses the address to bind. A wildcard address is replaced with the interface's first address that is not
+    /// link-local. For the IPv6 wildcard this is an IPv6 address. Any other address must belong to the interface.
+    pub(super) fn choose(&self, bind: SocketAddr) -> Result<SocketAddr, String> {
+        let (name, ip) = (&self.name, bind.ip());
+        let chosen = self.addresses.iter().find(|address| match address {
+            _ if !ip.is_unspecified() => **address == ip,
+            IpAddr::V4(address) => !address.is_link_local() && ip.is_ipv4(),
+            IpAddr::V6(address) => !address.is_unicast_link_local(),
+        });
+        match chosen {
+            Some(&chosen) => Ok((chosen, bind.port()).into()),
+            None if self.addresses.is_empty() => Err(format!("Interface '{name}' has no addresses")),
+            None if ip.is_unspecified() => {
+                Err(format!("Failed to find usable address for interface '{name}'"))
+            }
+            None => Err(format!("Interface '{name}' has no '{ip}' address")),
         }
-        let ip = bind.ip();
-        if ip.is_unspecified() {
-            let mut usable =
-                self.addresses.iter().filter(|&a| !is_link_local(a) && (ip.is_ipv4() || a.is_ipv6()));
-            let first = usable.next();
-            let first =
-                first.ok_or_else(|| format!("Failed to find usable address for interface '{name}'"))?;
-            Ok(SocketAddr::new(*first, bind.port()))
-        } else if self.addresses.contains(&ip) {
-            Ok(bind)
-        } else {
-            Err(format!("Interface '{name}' has no '{ip}' address"))
-        }
-    }
-}
-
-fn is_link_local(ip: &IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => ip.is_link_local(),
-        IpAddr::V6(ip) => ip.is_unicast_link_local(),
     }
 }
 

@@ -1,56 +1,36 @@
 //! Encryption keys: their base64 form, and the keyring file.
 
-use std::fs;
 use std::path::Path;
 
 use serfdom::Key;
-use thiserror::Error;
 
 use crate::files::{self, FileError};
 
-/// A text is not base64.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("illegal base64 data at input byte {0}")]
-pub struct Base64Error(usize);
-
 /// The characters of base64, in the order of their values.
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+const ALPHABET: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-/// Decodes padded base64. Line breaks are allowed anywhere, as in Go.
-pub fn decode_base64(text: &str) -> Result<Vec<u8>, Base64Error> {
-    let mut out = Vec::with_capacity(text.len() / 4 * 3);
-    let mut input = text.bytes().enumerate().filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));
-    let mut group: u32 = 0;
-    let mut filled: usize = 0;
-    while let Some((at, byte)) = input.next() {
-        let Some(value) = ALPHABET.iter().position(|letter| *letter == byte) else {
-            // Padding may replace the third and fourth character of a group, and ends the text.
-            if byte != b'=' || filled < 2 {
-                return Err(Base64Error(at));
-            }
-            if filled == 2 {
-                match input.next() {
-                    Some((_, b'=')) => {}
-                    Some((next, _)) => return Err(Base64Error(next - 1)),
-                    None => return Err(Base64Error(text.len())),
-                }
-            }
-            if let Some((next, _)) = input.next() {
-                return Err(Base64Error(next));
-            }
-            let bytes = (group << (6 * (4 - filled))).to_be_bytes();
-            out.extend_from_slice(&bytes[1..filled]);
-            return Ok(out);
-        };
-        group = group << 6 | value as u32;
-        filled += 1;
-        if filled == 4 {
-            out.extend_from_slice(&group.to_be_bytes()[1..]);
-            (group, filled) = (0, 0);
+/// Decodes padded base64. As in Go, line breaks are allowed anywhere, and the error names the invalid byte.
+pub fn decode_base64(text: &str) -> Result<Vec<u8>, String> {
+    let mut input = text.char_indices().filter(|(_, it)| !matches!(it, '\r' | '\n')).peekable();
+    let (mut bytes, mut bits, mut count) = (Vec::with_capacity(text.len()), 0_usize, 0_usize);
+    while let Some(value) = input.next_if_map(|it| ALPHABET.find(it.1).ok_or(it)) {
+        (bits, count) = (bits << 6 | value, (count + 1) % 4);
+        // In a group of four characters, each but the first completes a byte.
+        if count != 1 {
+            bytes.push((bits >> (2 * ((4 - count) % 4))) as u8);
         }
     }
-    // An incomplete group is reported at its start. As in Go, line breaks are not taken into account.
-    if filled == 0 { Ok(out) } else { Err(Base64Error(text.len() - filled)) }
+    // Padding may replace the third and fourth character of a group, and ends the text.
+    let invalid = match (count, &input.take(3).collect::<Vec<_>>()[..]) {
+        (0, []) | (2, [(_, '='), (_, '=')]) | (3, [(_, '=')]) => return Ok(bytes),
+        // An incomplete group is reported at its start. As in Go, line breaks are not taken into account.
+        (_, []) => text.len() - count,
+        (2, [(_, '=')]) => text.len(),
+        (2, [(_, '='), (_, '='), (at, _)]) | (3, [(_, '='), (at, _), ..]) => *at,
+        (2, [(_, '='), (at, _), ..]) => at - 1,
+        (_, [(at, _), ..]) => *at,
+    };
+    Err(format!("illegal base64 data at input byte {invalid}"))
 }
 
 /// Whether the file does not exist. False if the system cannot determine that, so that no file is replaced.
@@ -58,16 +38,13 @@ pub(crate) fn is_missing(path: &Path) -> bool {
     matches!(path.try_exists(), Ok(false))
 }
 
-/// Reads the keys from a file, with the primary key first. There is at least one.
-///
-/// # Errors
-/// The text for the operator. The file must exist before the first start, unless `keyring_create` is set.
+/// Reads at least one key from a file, with the primary key first. The error is the text for the operator.
 pub fn load_keyring(path: &Path) -> Result<Vec<Key>, String> {
-    fs::metadata(path).map_err(|error| FileError::of("stat", path)(error).to_string())?;
+    path.metadata().map_err(|error| FileError::of("stat", path)(error).to_string())?;
     let text = files::read(path).map_err(|error| format!("Failed to read keyring file: {error}"))?;
     let texts: Option<Vec<Option<String>>> =
         serde_json::from_slice(&text).map_err(|error| format!("Failed to decode keyring file: {error}"))?;
-    let texts = texts.unwrap_or_default().into_iter().map(Option::unwrap_or_default);
+    let texts = texts.into_iter().flatten().map(Option::unwrap_or_default);
     let keys: Result<Vec<_>, _> = texts.map(|text| decode_base64(&text)).collect();
     let keys = keys.map_err(|error| format!("Failed to decode key from keyring: {error}"))?;
     if keys.is_empty() {
@@ -108,7 +85,8 @@ mod tests {
             ("YWJj-", Err(4)),
             ("YWJjY\u{e9}", Err(5)),
         ] {
-            let result = result.map(<[u8]>::to_vec).map_err(Base64Error);
+            let result =
+                result.map(<[u8]>::to_vec).map_err(|at| format!("illegal base64 data at input byte {at}"));
             assert_eq!(decode_base64(text), result, "{text:?}");
         }
     }

@@ -1,44 +1,36 @@
 //! Evaluates the values of all sources, and collects what is wrong with them.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use log::Level;
-use serde::Deserialize;
-use serde_json::Value;
 use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, USER_EVENT_MAX};
 use serfdom::{ConfigError, Key};
 use serfdom_client::{Address, AddressError};
 
-use super::address::{
-    DEFAULT_DNS_PORT, DEFAULT_GOSSIP_PORT, DEFAULT_HTTP_PORT, HostNames, resolve, resolve_listener,
-};
-use super::diagnostic::{Diagnostic, Kind, Location};
+use super::address::{HostNames, resolve, resolve_listener};
+use super::diagnostic::{Diagnostic, Kind, Location, listener_name};
 use super::keyring::{decode_base64, is_missing, load_keyring};
-use super::settings::{EMPTY, Settings, check};
-use super::values::{SECRETS, Values};
-use super::{Config, Profile, RpcAddress, Sources, interface, tags};
+use super::settings::{SECRETS, Settings};
+use super::{Config, Profile, RpcAddress, Sources, interface, tags, values::Values};
 use crate::catalog::is_hostname;
 use crate::checks::{Check, all_failing};
 use crate::events::EventHandlers;
 use crate::files::{self, FileError};
 use crate::logging::parse_level;
 use crate::logging::syslog::{self, Syslog, SyslogError};
-use crate::mdns;
-use crate::platform::files::{check_directory_access, check_file_access};
-use crate::platform::socket;
+use crate::platform::{files::check_directory_access, socket};
 use crate::tag_store::{fit, with_failing};
 use crate::templates::Template;
 use crate::text::{list, os_error};
 
 /// Minimum of `retry_interval` and `broadcast_timeout`.
 const WAIT_MIN: Duration = Duration::from_secs(1);
-/// A token with fewer characters causes a warning.
-const TOKEN_LENGTH_MIN: usize = 16;
+/// Stands for an invalid address.
 const UNSPECIFIED: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// The values of all sources, and the errors and warnings so far.
@@ -52,16 +44,12 @@ impl Loader {
     /// Reads all sources.
     pub(super) fn new(sources: &Sources) -> Self {
         let mut loader = Self::default();
-        for warning in &sources.warnings {
-            loader.warning("", warning);
-        }
+        sources.warnings.iter().for_each(|warning| loader.warning("", warning));
         sources.files.iter().for_each(|path| loader.read(path));
         sources.environment.iter().for_each(|(name, value)| loader.variable(name, value));
         for (flag, key, value) in &sources.flags {
-            let locations = vec![Location::Flag(flag); value.as_array().map_or(1, Vec::len)];
-            match check(key, value) {
-                Ok(is_set) => loader.values.insert(key, value.clone(), is_set, locations),
-                Err(error) => loader.report(Kind::Value, key, format!("-{flag}: {error}"), ""),
+            if let Err(error) = loader.values.insert(key, value, &[Location::Flag(flag)]) {
+                loader.error(key, format!("-{flag}: {error}"), "");
             }
         }
         loader
@@ -75,69 +63,62 @@ impl Loader {
     /// The settings of the agent, with defaults.
     pub(super) fn settings(&self) -> Settings {
         // Each value was checked before.
-        Settings::deserialize(Value::Object(self.values.with_defaults())).unwrap_or_default()
+        serde_json::from_value(self.values.with_defaults().into()).unwrap_or_default()
     }
 
     /// The profile, and its settings for the node, replaced by the configured ones.
     pub(super) fn node(&mut self, settings: &Settings) -> (Profile, serfdom::Config) {
-        let remedy = "valid profiles are lan, wan, local and fast";
-        let profile: Option<Profile> = self.valid(Kind::Value, "profile", settings.profile.parse(), remedy);
-        let profile = profile.unwrap_or_default();
-        let mut node = profile.node(&settings.node_name);
+        let profile = Profile::ALL.into_iter().find(|profile| profile.to_string() == settings.profile);
+        if profile.is_none() {
+            let remedy = format!("valid profiles are {}", list(Profile::ALL));
+            self.error("profile", format!("Unknown profile: {}", settings.profile), &remedy);
+        }
+        let mut node = profile.unwrap_or_default().node(&settings.node_name);
         let mut configured = serfdom::Settings::new();
-        for (key, value) in self.values.set() {
-            if !EMPTY.contains_key(&key) {
-                // The value was checked before.
-                let _ = configured.set(&key, value);
-            }
+        for (key, value) in self.values.with_defaults() {
+            // This fails only for keys that the agent evaluates itself, such as `bind` with a host name.
+            let _ = configured.set(&key, value);
         }
-        if let Err(error) = configured.apply(&mut node)
-            && self.is_complete()
-        {
-            self.report(Kind::Value, &error.place, format!("Invalid gossip settings: {}", error.reason), "");
+        if let Some(error) = configured.apply(&mut node).err().filter(|_| self.is_complete()) {
+            self.error(&error.place, format!("Invalid gossip settings: {}", error.reason), "");
         }
-        node.tags.clone_from(&settings.tags);
-        if !settings.role.is_empty() {
-            node.tags.insert("role".to_owned(), settings.role.clone());
-        }
-        (profile, node)
+        (profile.unwrap_or_default(), node)
     }
 
     /// Evaluates all settings, in the order of HashiCorp's agent.
     pub(super) fn config(&mut self, names: HostNames) -> Config {
         let mut settings = self.settings();
         if settings.node_name.is_empty() {
-            match gethostname::gethostname().into_string() {
-                Ok(name) => settings.node_name = name,
-                Err(name) => {
-                    let text = format!("Error determining hostname: {} is not UTF-8", name.display());
-                    self.report(Kind::Value, "node_name", text, "set a name with -node or 'node_name'");
-                }
-            }
+            settings.node_name = gethostname::gethostname().into_string().unwrap_or_else(|name| {
+                let text = format!("Error determining hostname: {} is not UTF-8", name.display());
+                self.error("node_name", text, "set a name with -node or 'node_name'");
+                String::new()
+            });
         }
         let event_handlers = self.event_handlers(&settings);
-        let interface = self.interface("interface", "Invalid network interface: ", &settings.interface);
+        let interface = self.interface("interface", "network interface", &settings.interface);
         self.mdns(&settings);
         self.warnings(&mut settings);
         let log_level = self.valid(Kind::Value, "log_level", parse_level(&settings.log_level), "");
-        let log_format = self.valid(Kind::Value, "log_format", settings.log_format.parse(), "");
+        let format = &settings.log_format;
+        let is_log_json = format.eq_ignore_ascii_case("json");
+        if !is_log_json && !format.eq_ignore_ascii_case("text") {
+            let text = format!("Invalid log format: {format}. Valid log formats are: [text json]");
+            self.error("log_format", text, "");
+        }
 
         let mut bind = self.gossip_address("bind", &settings.bind, names);
         if let Some(interface) = interface {
-            let remedy = list(&interface.addresses);
-            let remedy = format!("it has {remedy}: set one of them, or only the interface");
-            let chosen =
-                self.valid(Kind::Value, "interface", interface.choose(bind), &remedy).unwrap_or(bind);
-            if chosen != bind {
+            let addresses = list(&interface.addresses);
+            let remedy = format!("it has {addresses}: set one of them, or only the interface");
+            let chosen = self.valid(Kind::Value, "interface", interface.choose(bind), &remedy);
+            if let Some(chosen) = chosen.filter(|&chosen| chosen != bind) {
                 let text = format!("Using interface '{}' address '{}'", interface.name, chosen.ip());
                 self.report(Kind::Note, "interface", text, "");
                 bind = chosen;
             }
         }
-        let advertise = match settings.advertise.as_str() {
-            "" => None,
-            text => Some(self.gossip_address("advertise", text, names)),
-        };
+        let advertise = given(&settings.advertise).map(|text| self.gossip_address("advertise", text, names));
         let key = decode_base64(&settings.encrypt_key).map_err(|e| format!("Invalid encryption key: {e}"));
         // Without a remedy: scripts compare the last line.
         let key = self.valid(Kind::Value, "encrypt_key", key, "");
@@ -145,104 +126,81 @@ impl Loader {
         self.syslog(&settings);
 
         node.bind = bind;
-        node.advertise = advertise.map(|address| address.ip());
-        node.advertise_port = advertise.map(|address| address.port());
+        (node.advertise, node.advertise_port) = advertise.map(|it| (it.ip(), it.port())).unzip();
         node.broadcast_timeout = settings.broadcast_timeout.to_std();
         node.replay_events = settings.replay_on_join;
-        node.awaits_join = !settings.start_join.is_empty()
-            || !settings.retry_join.is_empty()
-            || !settings.discover.is_empty();
-        let path = |text: &String| Some(PathBuf::from(text)).filter(|_| !text.is_empty());
-        node.keyring_file = path(&settings.keyring_file);
-        node.snapshot_path = path(&settings.snapshot_path);
+        let Settings { start_join, retry_join, discover, dns_domain, .. } = &settings;
+        node.awaits_join = !start_join.is_empty() || !retry_join.is_empty() || !discover.is_empty();
         if node.rejoin_after_leave && node.snapshot_path.is_none() {
             self.warning("rejoin_after_leave", "'RejoinAfterLeave' enabled without snapshot file");
         }
-        self.tags_file(&settings, &mut node.tags);
-        node.gossip.keys = self.keys(&settings, key.filter(|key| !key.is_empty()));
-        self.limits(&node);
-        if let Some(path) = &node.snapshot_path
-            && let Err(error) = check_file(path)
-        {
-            let (path, error) = (path.display(), os_error(&error));
-            let text = format!("Failed to setup snapshot: failed to open snapshot: open {path}: {error}");
+        self.tags_file(&settings, &mut node);
+        node.gossip.keys = self.keys(&settings, key.filter(|key| !key.is_empty())).unwrap_or_default();
+        self.limits(node.serf.clone());
+        if let Some(Err(error)) = node.snapshot_path.as_deref().map(check_file) {
+            let error = FileError::of("open", settings.snapshot_path.as_ref())(error);
+            let text = format!("Failed to setup snapshot: failed to open snapshot: {error}");
             self.report(Kind::Start, "snapshot_path", text, "create its directory, or set another file");
         }
-        let rpc_addr = self.rpc_address(&settings.rpc_addr, names);
-        let [http_addr, dns_addr] = self.listeners(&settings, &rpc_addr, names);
-        if !is_hostname(settings.dns_domain.strip_suffix('.').unwrap_or(&settings.dns_domain)) {
-            let text = format!("Invalid DNS domain {:?}", settings.dns_domain);
-            self.report(Kind::Value, "dns_domain", text, "set a short name such as serf or cluster.internal");
+        let (rpc_addr, [http_addr, dns_addr]) = self.listeners(&settings, names);
+        if !is_hostname(dns_domain.strip_suffix('.').unwrap_or(dns_domain)) {
+            let remedy = "set a short name such as serf or cluster.internal";
+            self.error("dns_domain", format!("Invalid DNS domain {dns_domain:?}"), remedy);
         }
-        let checks = self.checks(&settings, &node);
-        let templates = self.templates(&settings);
         Config {
+            checks: self.checks(&settings, &node),
+            templates: self.templates(&settings),
+            values: self.values.clone(),
+            log_level: log_level.unwrap_or(log::Level::Info),
+            is_log_json,
             settings,
             node,
             profile,
-            log_level: log_level.unwrap_or(Level::Info),
-            log_format: log_format.unwrap_or_default(),
             event_handlers,
             rpc_addr,
             http_addr,
             dns_addr,
-            checks,
-            templates,
-            values: self.values.clone(),
         }
     }
 
-    /// The addresses of the HTTP API and of the DNS server.
-    fn listeners(
-        &mut self,
-        settings: &Settings,
-        rpc: &RpcAddress,
-        names: HostNames,
-    ) -> [Option<SocketAddr>; 2] {
-        let mut taken = if let RpcAddress::Tcp(rpc) = rpc { vec![("RPC", *rpc)] } else { Vec::new() };
-        let listeners = [
-            ("HTTP", Kind::Http, "http_addr", &settings.http_addr, DEFAULT_HTTP_PORT),
-            ("DNS", Kind::Dns, "dns_addr", &settings.dns_addr, DEFAULT_DNS_PORT),
-        ];
-        listeners.map(|(name, kind, key, text, port)| {
-            let text = Some(text).filter(|text| !text.is_empty())?;
+    /// The addresses for RPC, for the HTTP API and for the DNS server.
+    fn listeners(&mut self, settings: &Settings, names: HostNames) -> (RpcAddress, [Option<SocketAddr>; 2]) {
+        let remedy = "write HOST:PORT, or unix:PATH with an existing directory";
+        let rpc = self.valid(Kind::Listen, "rpc_addr", rpc_address(&settings.rpc_addr, names), remedy);
+        let mut taken = if let Some(RpcAddress::Tcp(rpc)) = rpc { vec![("rpc_addr", rpc)] } else { vec![] };
+        let servers = [("http_addr", &settings.http_addr, 7374), ("dns_addr", &settings.dns_addr, 8600)];
+        let addresses = servers.map(|(key, text, default_port)| {
+            let address = resolve_listener(given(text)?, default_port, names);
             let remedy = "write HOST:PORT, HOST, or :PORT for this machine only";
-            let address = self.valid(kind, key, resolve_listener(text, port, names), remedy)?;
+            let address = self.valid(Kind::Listen, key, address, remedy)?;
             if let Some((other, _)) = taken.iter().find(|(_, other)| overlap(*other, address)) {
-                let text = format!("{address} is already used by the {other} listener");
-                self.report(kind, key, text, "set another port");
+                let text = format!("{address} is already used by the {} listener", listener_name(other));
+                self.report(Kind::Listen, key, text, "set another port");
             }
-            taken.push((name, address));
+            taken.push((key, address));
             Some(address)
-        })
+        });
+        (rpc.unwrap_or(RpcAddress::Tcp(UNSPECIFIED)), addresses)
     }
 
     fn checks(&mut self, settings: &Settings, node: &serfdom::Config) -> Vec<Check> {
         let mut checks: Vec<Check> = Vec::new();
         for (n, check) in settings.checks.iter().enumerate() {
-            let problem = match check.validate() {
+            let check = match check.validate() {
                 Ok(check) if checks.iter().any(|other| other.name == check.name) => {
-                    format!("another check has the name '{}'; rename one of them", check.name)
+                    Err(format!("another check has the name '{}'; rename one of them", check.name))
                 }
                 Ok(_) if node.protocol_version == PROTOCOL_VERSION_MIN => {
-                    "protocol 2 has no tags for its result; remove 'protocol'".to_owned()
+                    Err("protocol 2 has no tags for its result; remove 'protocol'".to_owned())
                 }
-                Ok(check) => {
-                    checks.push(check);
-                    continue;
-                }
-                Err(problem) => problem,
+                check => check,
             };
-            self.report(Kind::Value, &format!("checks[{n}]"), format!("Invalid check: {problem}"), "");
+            let check = check.map_err(|problem| format!("Invalid check: {problem}"));
+            checks.extend(self.valid(Kind::Value, &format!("checks[{n}]"), check, ""));
         }
         if !checks.is_empty() && !fit(&with_failing(&node.tags, &all_failing(&checks))) {
-            let text = "The tags leave no room for the names of failing checks";
-            self.report(
-                Kind::Value,
-                "checks",
-                text,
-                "shorten tags or names: together they may have 512 bytes",
-            );
+            let remedy = "shorten tags or names: together they may have 512 bytes";
+            self.error("checks", "The tags leave no room for the names of failing checks", remedy);
         }
         checks
     }
@@ -274,48 +232,39 @@ impl Loader {
     fn event_handlers(&mut self, settings: &Settings) -> EventHandlers {
         let mut list = Vec::new();
         for (n, handler) in settings.event_handlers.iter().enumerate() {
+            let key = format!("event_handlers[{n}]");
             match handler.parse() {
                 Ok(handlers) => list.extend(handlers),
-                Err(error) => {
-                    let text = format!("Invalid event script: {error}");
-                    self.report(Kind::Value, &format!("event_handlers[{n}]"), text, &error.hint());
-                }
+                Err(error) => self.error(&key, format!("Invalid event script: {error}"), &error.hint()),
             }
         }
-        EventHandlers {
-            list,
-            patience: settings.event_handler_patience.to_std(),
-            timeout: Some(settings.event_handler_timeout.to_std()).filter(|timeout| !timeout.is_zero()),
-            json: settings.event_handler_json,
-        }
+        let patience = settings.event_handler_patience.to_std();
+        let timeout = Some(settings.event_handler_timeout.to_std()).filter(|timeout| !timeout.is_zero());
+        EventHandlers { list, patience, timeout, json: settings.event_handler_json }
     }
 
-    fn interface(&mut self, key: &str, prefix: &str, name: &str) -> Option<interface::Interface> {
-        if name.is_empty() {
-            return None;
-        }
-        let found = interface::find(name).map_err(|error| format!("{prefix}{error}"));
-        self.valid(Kind::Value, key, found, &format!("this machine has {}", list(interface::names())))
+    fn interface(&mut self, key: &str, what: &str, name: &str) -> Option<interface::Interface> {
+        let found = interface::find(given(name)?).map_err(|error| format!("Invalid {what}: {error}"));
+        let names: BTreeSet<_> = if_addrs::get_if_addrs().into_iter().flatten().map(|it| it.name).collect();
+        self.valid(Kind::Value, key, found, &format!("this machine has {}", list(names)))
     }
 
     fn mdns(&mut self, settings: &Settings) {
-        let Settings { discover, mdns_interface, mdns_disable_ipv4, mdns_disable_ipv6, .. } = settings;
-        if discover.is_empty() {
-            if !mdns_interface.is_empty() && self.is_complete() {
+        let Some(cluster) = given(&settings.discover) else {
+            if !settings.mdns_interface.is_empty() && self.is_complete() {
                 let text = "mDNS interface specified without enabling mDNS discovery";
-                let remedy = "name the cluster with -discover or 'discover'";
-                self.report(Kind::Value, "mdns.interface", text, remedy);
+                self.error("mdns.interface", text, "name the cluster with -discover or 'discover'");
             }
             return;
-        }
-        self.interface("mdns.interface", "Invalid mDNS network interface: ", mdns_interface);
-        if mdns::service_name(discover).is_none() {
+        };
+        self.interface("mdns.interface", "mDNS network interface", &settings.mdns_interface);
+        if crate::mdns::service_name(cluster).is_none() {
             let remedy = "use a name of at most 57 bytes, without empty parts between dots";
-            self.report(Kind::Value, "discover", format!("Invalid mDNS cluster name '{discover}'"), remedy);
+            self.error("discover", format!("Invalid mDNS cluster name '{cluster}'"), remedy);
         }
-        if *mdns_disable_ipv4 && *mdns_disable_ipv6 {
+        if settings.mdns_disable_ipv4 && settings.mdns_disable_ipv6 {
             let text = "Invalid mDNS configuration: both IPv4 and IPv6 are disabled";
-            self.report(Kind::Value, "mdns.disable_ipv6", text, "'discover' needs one of them");
+            self.error("mdns.disable_ipv6", text, "'discover' needs one of them");
         }
     }
 
@@ -333,40 +282,127 @@ impl Loader {
                 *time = WAIT_MIN.into();
             }
         }
-        if (1..TOKEN_LENGTH_MIN).contains(&settings.rpc_auth.len()) {
+        if (1..16).contains(&settings.rpc_auth.len()) {
             let text = "a token of fewer than 16 characters can be guessed; use a longer random token";
             self.warning("rpc_auth", text);
         }
         for (key, addresses) in [("start_join", &settings.start_join), ("retry_join", &settings.retry_join)] {
             for (n, address) in addresses.iter().enumerate() {
-                if let Err(error) = address.parse::<serfdom::JoinAddress>() {
-                    let text =
-                        format!("{error}, so this join will fail; write HOST, HOST:PORT or NODE/HOST:PORT");
-                    self.warning(&format!("{key}[{n}]"), text);
-                }
+                let Err(error) = address.parse::<serfdom::JoinAddress>() else { continue };
+                let text =
+                    format!("{error}, so this join will fail; write HOST, HOST:PORT or NODE/HOST:PORT");
+                self.warning(&format!("{key}[{n}]"), text);
             }
         }
-        for (key, address) in
+        for (key, text) in
             [("statsd_addr", &settings.statsd_addr), ("statsite_addr", &settings.statsite_addr)]
         {
-            if !address.is_empty()
-                && let Err(error) = resolve(address, None, HostNames::Skip)
-            {
+            if let Some(Err(error)) = given(text).map(|text| resolve(text, None, HostNames::Skip)) {
                 self.warning(key, format!("{error}, so no metrics are sent; write HOST:PORT or [IPV6]:PORT"));
             }
         }
         if settings.keyring_create && (settings.keyring_file.is_empty() || settings.encrypt_key.is_empty()) {
             self.warning("keyring_create", "has no effect without 'keyring_file' and 'encrypt_key'");
         }
-        let in_files = SECRETS.into_iter().filter_map(|key| match self.values.location(key)? {
-            Location::File(path, _) => Some((key, path.to_path_buf())),
-            Location::Variable(_) | Location::Flag(_) => None,
-        });
-        let secrets: Vec<_> =
-            in_files.chain([("keyring_file", PathBuf::from(&settings.keyring_file))]).collect();
-        for (key, path) in secrets {
-            if let Some(text) = files::exposure_warning(&path) {
-                self.warning(key, text);
+        for key in SECRETS {
+            let Some(Location::Position(path, ..)) = self.values.location(key) else { continue };
+            files::exposure_warning(path).inspect(|text| self.warning(key, text));
+        }
+        files::exposure_warning(settings.keyring_file.as_ref())
+            .inspect(|it| self.warning("keyring_file", it));
+    }
+
+    fn gossip_address(&mut self, key: &str, text: &str, names: HostNames) -> SocketAddr {
+        let (problem, remedy) = match resolve(text, Some(serfdom::DEFAULT_PORT), names) {
+            Ok(SocketAddr::V6(found)) if found.ip().is_unicast_link_local() => (
+                format!("{}: link-local addresses cannot be member addresses", found.ip()),
+                "set a global or unique local address, which all members can reach",
+            ),
+            Ok(found) => return found,
+            Err(ref error @ AddressError::Lookup { ref problem, .. }) if problem != "unknown port" => {
+                (error.to_string(), "set an IP address, or a host name that resolves to one")
+            }
+            Err(error) => (error.to_string(), "write HOST, HOST:PORT, IPV6 or [IPV6]:PORT"),
+        };
+        self.error(key, format!("Invalid {key} address: {problem}"), remedy);
+        UNSPECIFIED
+    }
+
+    fn syslog(&mut self, settings: &Settings) {
+        let connect = || Syslog::connect(&settings.syslog_facility, &syslog::SOCKETS);
+        let Some(Err(error)) = settings.enable_syslog.then(connect) else { return };
+        if let SyslogError::Facility(_) = error {
+            let names = list(syslog::FACILITIES.iter().filter(|name| !name.is_empty()));
+            return self.error("syslog_facility", error, &format!("name one of {names}"));
+        }
+        let remedy = "no log daemon listens at /dev/log: start one, or remove -syslog and 'enable_syslog'";
+        self.error("enable_syslog", error, remedy);
+    }
+
+    /// Replaces the tags with those in the tags file, if there is one.
+    fn tags_file(&mut self, settings: &Settings, node: &mut serfdom::Config) {
+        let Some(path) = given(&settings.tags_file).map(Path::new) else { return };
+        if !node.tags.is_empty() {
+            let remedy = "the file stores the tags: remove all other tags, or do not set a tags file";
+            let text = "Tags config not allowed while using tag files";
+            return self.report(Kind::Setup, "tags_file", text, remedy);
+        }
+        let remedy = "it must be a readable file with an object of strings, such as {\"role\": \"web\"}";
+        let Some(found) = self.valid(Kind::Setup, "tags_file", tags::load(path), remedy) else { return };
+        node.tags = found.unwrap_or_default();
+        if let Err(error) = check_directory(path) {
+            self.warning("tags_file", format!("the file cannot be created: {}", os_error(&error)));
+        }
+    }
+
+    /// The keys for gossip: those in the keyring file, or the configured one.
+    fn keys(&mut self, settings: &Settings, key: Option<Vec<u8>>) -> Option<Vec<Key>> {
+        if let Some(path) = given(&settings.keyring_file).map(Path::new) {
+            if !settings.encrypt_key.is_empty() && !settings.keyring_create {
+                let text = "Encryption key not allowed while using a keyring";
+                let remedy =
+                    "the file stores the keys: remove the encryption key, or do not set a keyring file";
+                return self.valid(Kind::Setup, "keyring_file", Err(text), remedy);
+            }
+            if key.is_none() || !is_missing(path) {
+                let remedy = "it must be a readable file with a JSON list of keys from `serf keygen`";
+                return self.valid(Kind::Setup, "keyring_file", load_keyring(path), remedy);
+            }
+            if let Err(error) = check_directory(path).map_err(FileError::of("open", path)) {
+                let text = format!("Failed to write keyring file: {error}");
+                self.report(Kind::Setup, "keyring_file", text, "create its directory, or set another file");
+            }
+        }
+        let key = Key::new(&key?).map_err(|error| format!("Failed to create memberlist: {error}"));
+        Some(vec![self.valid(Kind::Start, "encrypt_key", key, "")?])
+    }
+
+    /// Reports the settings that the library rejects. It returns one error, so each is corrected to find the next.
+    fn limits(&mut self, mut node: serfdom::proto::serf::Config) {
+        while let Err(error) = node.check() {
+            match error {
+                ConfigError::ProtocolVersion(version) => {
+                    let size = if version < PROTOCOL_VERSION_MIN { "low" } else { "high" };
+                    let range = format!("[{PROTOCOL_VERSION_MIN}, {PROTOCOL_VERSION_MAX}]");
+                    let text = format!("Protocol version '{version}' too {size}. Must be in range: {range}");
+                    self.report(Kind::Start, "protocol", text, "");
+                    node.protocol_version = PROTOCOL_VERSION_MAX;
+                }
+                ConfigError::UserEventSizeLimit(_) => {
+                    self.report(Kind::Start, "user_event_size_limit", error, "");
+                    node.user_event_size_limit = USER_EVENT_MAX;
+                }
+                ConfigError::Tags(_) => {
+                    let remedy = "every member stores all tags: shorten or remove some";
+                    self.report(Kind::Start, "tags", error, remedy);
+                    node.tags.clear();
+                }
+                ConfigError::Name(_) => {
+                    self.report(Kind::Start, "node_name", error, "");
+                    node.validate_node_names = false;
+                }
+                ConfigError::Zero(key) => return self.report(Kind::Start, key, error, ""),
+                error => return self.report(Kind::Start, "gossip", error, ""),
             }
         }
     }
@@ -376,157 +412,42 @@ impl Loader {
         value.inspect_err(|error| self.report(kind, key, error, remedy)).ok()
     }
 
-    fn gossip_address(&mut self, key: &str, text: &str, names: HostNames) -> SocketAddr {
-        let (problem, remedy) = match resolve(text, Some(DEFAULT_GOSSIP_PORT), names) {
-            Ok(SocketAddr::V6(found)) if found.ip().is_unicast_link_local() => (
-                format!("{}: link-local addresses cannot be member addresses", found.ip()),
-                "set a global or unique local address, which all members can reach",
-            ),
-            Ok(found) => return found,
-            Err(AddressError::Lookup { name, problem }) if problem != "unknown port" => (
-                format!("lookup {name}: {problem}"),
-                "set an IP address, or a host name that resolves to one",
-            ),
-            Err(error) => (error.to_string(), "write HOST, HOST:PORT, IPV6 or [IPV6]:PORT"),
-        };
-        self.report(Kind::Value, key, format!("Invalid {key} address: {problem}"), remedy);
-        UNSPECIFIED
-    }
-
-    fn syslog(&mut self, settings: &Settings) {
-        if !settings.enable_syslog {
-            return;
-        }
-        match Syslog::connect(&settings.syslog_facility) {
-            Ok(_) => {}
-            Err(error @ SyslogError::Facility(_)) => {
-                let remedy = format!("name one of {}", list(syslog::facilities()));
-                self.report(Kind::Value, "syslog_facility", error, &remedy);
-            }
-            Err(error @ SyslogError::NoDaemon) => {
-                let remedy =
-                    "no log daemon listens at /dev/log: start one, or remove -syslog and 'enable_syslog'";
-                self.report(Kind::Value, "enable_syslog", error, remedy);
-            }
-        }
-    }
-
-    /// Replaces the tags with those in the tags file, if there is one.
-    fn tags_file(&mut self, settings: &Settings, tags: &mut BTreeMap<String, String>) {
-        if settings.tags_file.is_empty() {
-            return;
-        }
-        if !tags.is_empty() {
-            let text = "Tags config not allowed while using tag files";
-            let remedy = "the file stores the tags: remove all other tags, or do not set a tags file";
-            return self.report(Kind::Setup, "tags_file", text, remedy);
-        }
-        let path = Path::new(&settings.tags_file);
-        let remedy = "it must be a readable file with an object of strings, such as {\"role\": \"web\"}";
-        let Some(found) = self.valid(Kind::Setup, "tags_file", tags::load(path), remedy) else { return };
-        if found.is_none()
-            && let Err(error) = check_directory(path)
-        {
-            self.warning("tags_file", format!("the file cannot be created: {}", os_error(&error)));
-        }
-        *tags = found.unwrap_or_default();
-    }
-
-    /// The keys for gossip: those in the keyring file, or the configured one.
-    fn keys(&mut self, settings: &Settings, key: Option<Vec<u8>>) -> Vec<Key> {
-        let path = Path::new(&settings.keyring_file);
-        if !settings.keyring_file.is_empty() {
-            if !settings.encrypt_key.is_empty() && !settings.keyring_create {
-                let text = "Encryption key not allowed while using a keyring";
-                let remedy =
-                    "the file stores the keys: remove the encryption key, or do not set a keyring file";
-                self.report(Kind::Setup, "keyring_file", text, remedy);
-                return Vec::new();
-            }
-            if key.is_none() || !is_missing(path) {
-                let remedy = "it must be a readable file with a JSON list of keys from `serf keygen`";
-                let keys = self.valid(Kind::Setup, "keyring_file", load_keyring(path), remedy);
-                return keys.unwrap_or_default();
-            }
-            if let Err(error) = check_directory(path) {
-                let error = FileError::of("open", path)(error);
-                let text = format!("Failed to write keyring file: {error}");
-                self.report(Kind::Setup, "keyring_file", text, "create its directory, or set another file");
-            }
-        }
-        let keys = key.iter().map(|key| Key::new(key)).collect::<Result<_, _>>();
-        let keys = keys.map_err(|error| format!("Failed to create memberlist: {error}"));
-        self.valid(Kind::Start, "encrypt_key", keys, "").unwrap_or_default()
-    }
-
-    /// Reports the settings that the library rejects.
-    fn limits(&mut self, node: &serfdom::Config) {
-        let mut node = node.clone().serf;
-        // The check returns one error, so each is corrected to find the next.
-        while let Err(error) = node.check() {
-            let (key, text, remedy) = match error {
-                ConfigError::ProtocolVersion(version) => {
-                    node.protocol_version = PROTOCOL_VERSION_MAX;
-                    let size = if version < PROTOCOL_VERSION_MIN { "low" } else { "high" };
-                    let range = format!("[{PROTOCOL_VERSION_MIN}, {PROTOCOL_VERSION_MAX}]");
-                    let text = format!("Protocol version '{version}' too {size}. Must be in range: {range}");
-                    ("protocol", text, "")
-                }
-                ConfigError::UserEventSizeLimit(_) => {
-                    node.user_event_size_limit = USER_EVENT_MAX;
-                    ("user_event_size_limit", error.to_string(), "")
-                }
-                ConfigError::Tags(_) => {
-                    node.tags.clear();
-                    ("tags", error.to_string(), "every member stores all tags: shorten or remove some")
-                }
-                ConfigError::Name(_) => {
-                    node.validate_node_names = false;
-                    ("node_name", error.to_string(), "")
-                }
-                ConfigError::Zero(key) => return self.report(Kind::Start, key, error, ""),
-                error => return self.report(Kind::Start, "gossip", error, ""),
-            };
-            self.report(Kind::Start, key, text, remedy);
-        }
-    }
-
-    fn rpc_address(&mut self, text: &str, names: HostNames) -> RpcAddress {
-        let error = match Address::parse(text) {
-            Ok(Address::Tcp(address)) => match resolve(address, None, names) {
-                Ok(address) => return RpcAddress::Tcp(address),
-                Err(error) => format!("listen tcp: {error}"),
-            },
-            Ok(Address::Unix(path)) => match socket::check_path(path).and_then(|()| check_directory(path)) {
-                Ok(()) => return RpcAddress::Unix(path.to_owned()),
-                Err(error) => format!("listen unix {}: bind: {}", path.display(), os_error(&error)),
-            },
-            Err(error) => format!("listen unix: {error}"),
-        };
-        self.report(Kind::Rpc, "rpc_addr", error, "write HOST:PORT, or unix:PATH with an existing directory");
-        RpcAddress::Tcp(UNSPECIFIED)
-    }
-
     fn warning(&mut self, key: &str, text: impl Display) {
         self.report(Kind::Warning, key, text, "");
     }
 
-    /// Adds a diagnostic about a key, with the location where it was set last. Some errors have no remedy,
-    /// because scripts compare the whole output.
+    fn error(&mut self, key: &str, text: impl Display, remedy: &str) {
+        self.report(Kind::Value, key, text, remedy);
+    }
+
+    /// Adds a diagnostic about a key, with the location where it was set last.
     fn report(&mut self, kind: Kind, key: &str, text: impl Display, remedy: &str) {
-        let location = self.values.location(key).cloned();
-        let (key, text, remedy) = (key.to_owned(), text.to_string(), remedy.to_owned());
-        self.diagnostics.push(Diagnostic { kind, location, key, text, remedy });
+        let (location, text) = (self.values.location(key).cloned(), text.to_string());
+        self.diagnostics.push(Diagnostic { kind, location, key: key.into(), text, remedy: remedy.into() });
+    }
+
+    /// Adds a diagnostic about a value that was not accepted.
+    pub(super) fn report_at(&mut self, kind: Kind, location: &Location, key: &str, text: impl Display) {
+        let (location, text) = (Some(location.clone()), text.to_string());
+        self.diagnostics.push(Diagnostic { kind, location, key: key.into(), text, remedy: String::new() });
     }
 }
 
-/// Checks that the agent can read and write this file, or create it.
-fn check_file(path: &Path) -> io::Result<()> {
-    match path.metadata() {
-        Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
-        Ok(found) if !found.is_file() => Err(io::Error::other("not a regular file")),
-        Ok(_) => check_file_access(path),
-        Err(_) => check_directory(path),
+/// The text of a setting, if it is set.
+fn given(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+fn rpc_address(text: &str, names: HostNames) -> Result<RpcAddress, String> {
+    match Address::parse(text).map_err(|error| format!("listen unix: {error}"))? {
+        Address::Tcp(address) => match resolve(address, None, names) {
+            Ok(address) => Ok(RpcAddress::Tcp(address)),
+            Err(error) => Err(format!("listen tcp: {error}")),
+        },
+        Address::Unix(path) => match socket::check_path(path).and_then(|()| check_directory(path)) {
+            Ok(()) => Ok(RpcAddress::Unix(path.to_owned())),
+            Err(error) => Err(format!("listen unix {}: bind: {}", path.display(), os_error(&error))),
+        },
     }
 }
 
@@ -536,11 +457,17 @@ pub(super) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() == other.port() && one.port() != 0 && (one.ip() == other.ip() || everywhere)
 }
 
+/// Checks that the agent can read and write this file, or create it.
+fn check_file(path: &Path) -> io::Result<()> {
+    match path.metadata() {
+        Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
+        Ok(found) if !found.is_file() => Err(io::Error::other("not a regular file")),
+        Ok(_) => File::options().read(true).write(true).open(path).map(drop),
+        Err(_) => check_directory(path),
+    }
+}
+
 /// Checks that the agent can create a file at this path, unless it exists.
 fn check_directory(path: &Path) -> io::Result<()> {
-    if path.exists() {
-        return Ok(());
-    }
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    check_directory_access(parent.unwrap_or_else(|| Path::new(".")))
+    if path.exists() { Ok(()) } else { check_directory_access(files::directory_of(path)) }
 }

@@ -1,7 +1,6 @@
 //! The agent's configuration: reads files, environment variables and flags, and evaluates them.
 //!
-//! [`load`] does all of it, for the start of an agent, for a reload and for `serf agent -check-config`. It
-//! collects all errors and warnings as [`Diagnostic`]s. An agent starts only without errors.
+//! [`load`] does all of it, for a start, a reload and `serf agent -check-config`. It collects all errors and warnings.
 
 pub mod address;
 mod diagnostic;
@@ -31,19 +30,15 @@ pub use serfdom::duration;
 pub use self::address::HostNames;
 pub use self::diagnostic::{Diagnostic, Kind, Location};
 use self::loader::Loader;
-pub use self::profile::{Profile, UnknownProfile};
+pub use self::profile::Profile;
 pub use self::settings::Settings;
 pub(crate) use self::settings::{RELOADED, duration_text};
-use self::values::Values;
-use crate::checks::Check;
 pub use crate::checks::CheckSettings;
 pub use crate::event_handlers::conditions::{HandlerObject, HandlerSettings};
 use crate::events::EventHandlers;
-use crate::logging::format::LogFormat;
-use crate::templates::Template;
 
 /// The configuration of an agent.
-#[derive(Clone, Debug)]
+#[derive(Clone, derive_more::Debug)]
 pub struct Config {
     /// The settings as written, with defaults.
     pub settings: Settings,
@@ -53,8 +48,8 @@ pub struct Config {
     pub profile: Profile,
     /// The minimum level of log messages.
     pub log_level: log::Level,
-    /// The format of the log and all other output.
-    pub log_format: LogFormat,
+    /// Whether the log and all other output is one JSON object per line.
+    pub is_log_json: bool,
     /// The event handlers.
     pub event_handlers: EventHandlers,
     /// The address of the RPC listener.
@@ -63,9 +58,10 @@ pub struct Config {
     pub http_addr: Option<SocketAddr>,
     /// The address of the DNS server. `None`: the server is disabled.
     pub dns_addr: Option<SocketAddr>,
-    pub(crate) checks: Vec<Check>,
-    pub(crate) templates: Vec<Template>,
-    values: Values,
+    pub(crate) checks: Vec<crate::checks::Check>,
+    pub(crate) templates: Vec<crate::templates::Template>,
+    #[debug(skip)]
+    values: values::Values,
 }
 
 /// The address of the RPC listener.
@@ -88,7 +84,8 @@ impl Config {
 }
 
 /// The sources of a configuration. The agent keeps them to reload it.
-#[derive(Clone, Default)]
+#[derive(Clone, derive_more::Debug, Default)]
+#[debug("Sources({files:?})")] // Flags and variables may have secret values.
 pub struct Sources {
     /// Configuration files and directories. Later ones override earlier ones.
     pub files: Vec<PathBuf>,
@@ -98,13 +95,6 @@ pub struct Sources {
     pub flags: Vec<(&'static str, &'static str, Value)>,
     /// Warnings about the command line.
     pub warnings: Vec<String>,
-}
-
-/// Shows no flags or variables: some have secret values.
-impl fmt::Debug for Sources {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sources").field("files", &self.files).finish_non_exhaustive()
-    }
 }
 
 /// A configuration with all errors and warnings. Its `Display` is the output of `serf agent -check-config`.
@@ -117,19 +107,13 @@ pub struct Loaded {
 }
 
 /// Reads and evaluates a configuration. It binds no address and writes no file.
-#[must_use]
 pub fn load(sources: &Sources, names: HostNames) -> Loaded {
     let mut loader = Loader::new(sources);
-    let config = loader.config(names);
-    Loaded { config, diagnostics: loader.diagnostics }
+    Loaded { config: loader.config(names), diagnostics: loader.diagnostics }
 }
 
-/// Returns the settings that affect the traffic and timings of a cluster, for a simulation. The configuration
-/// may be for another machine. If encryption is configured, the result has a placeholder key, so that
-/// messages have the right length.
-///
-/// # Errors
-/// The first error in the files, or in the settings of the node.
+/// Returns the settings of the node for a simulation, or the first error in them or in the files. The configuration
+/// may be for another machine. A placeholder replaces a configured key, so that messages have the right length.
 pub fn cluster_config(sources: &Sources) -> Result<(Profile, serfdom::Config), Diagnostic> {
     let mut loader = Loader::new(sources);
     let settings = loader.settings();
@@ -143,23 +127,20 @@ pub fn cluster_config(sources: &Sources) -> Result<(Profile, serfdom::Config), D
 }
 
 impl Loaded {
+    pub(crate) fn errors(&self) -> impl Iterator<Item = &Diagnostic> {
+        self.diagnostics.iter().filter(|diagnostic| diagnostic.is_error())
+    }
+
     /// The first error, which prevents the agent from starting.
-    #[must_use]
     pub fn error(&self) -> Option<&Diagnostic> {
-        self.diagnostics.iter().find(|diagnostic| diagnostic.is_error())
+        self.errors().next()
     }
 
     /// The message for the first error, with the number of all others.
     pub(crate) fn error_message(&self) -> Option<String> {
-        let message = self.error()?.startup_message();
-        Some(match self.error_count() {
-            0 | 1 => message,
-            n => format!("{message}\n    (`serf agent -check-config` shows all {n} errors)"),
-        })
-    }
-
-    fn error_count(&self) -> usize {
-        self.diagnostics.iter().filter(|diagnostic| diagnostic.is_error()).count()
+        let (message, count) = (self.error()?.startup_message(), self.errors().count());
+        let others = format!("\n    (`serf agent -check-config` shows all {count} errors)");
+        Some(if count > 1 { message + &others } else { message })
     }
 }
 
@@ -169,16 +150,12 @@ impl fmt::Display for Loaded {
             // Some errors have several lines.
             writeln!(f, "{}", diagnostic.to_string().replace('\n', " "))?;
         }
-        match self.error_count() {
-            0 => writeln!(f, "Configuration is valid!")?,
-            1 => return writeln!(f, "Configuration is not valid: 1 problem"),
-            n => return writeln!(f, "Configuration is not valid: {n} problems"),
-        }
-        match self.config.values.to_string() {
-            settings if settings.is_empty() => writeln!(f, "No settings: all defaults apply."),
-            settings => {
-                write!(f, "\nSettings, with their sources; all others have their defaults:\n{settings}")
-            }
+        let heading = "Settings, with their sources; all others have their defaults:";
+        match (self.errors().count(), self.config.values.to_string().as_str()) {
+            (0, "") => writeln!(f, "Configuration is valid!\nNo settings: all defaults apply."),
+            (0, settings) => write!(f, "Configuration is valid!\n\n{heading}\n{settings}"),
+            (1, _) => writeln!(f, "Configuration is not valid: 1 problem"),
+            (n, _) => writeln!(f, "Configuration is not valid: {n} problems"),
         }
     }
 }

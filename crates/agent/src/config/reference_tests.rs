@@ -70,8 +70,7 @@ fn gossip() -> String {
 
 /// The default, or those of all profiles if they differ.
 fn default_of(setting: &serfdom::Setting) -> String {
-    let profiles = [Profile::Lan, Profile::Wan, Profile::Local, Profile::Fast];
-    let mut defaults = profiles.map(|profile| {
+    let mut defaults = Profile::ALL.map(|profile| {
         let value = setting.get(&mut profile.node(""));
         value.map_or_else(String::new, |value| value.to_string().replace('"', ""))
     });

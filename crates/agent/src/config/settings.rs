@@ -1,10 +1,9 @@
 //! The settings of the agent: one field for each key of a configuration file.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::LazyLock;
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use serde_json::{Map, Number, Value, json};
 use serfdom::duration::GoDuration;
 
@@ -15,7 +14,8 @@ use crate::templates::TemplateSettings;
 ///
 /// An empty text and zero mean that a setting is not set. The descriptions are also the tables in the manual;
 /// keys without one are described by [`serfdom::Setting`].
-#[derive(Clone, Default, Deserialize, Serialize)]
+#[derive(Clone, derive_more::Debug, Default, Deserialize, Serialize)]
+#[debug("Settings({node_name})")] // Some values are secret.
 #[serde(default)]
 #[allow(missing_docs, reason = "serfdom::Setting describes the keys that it also has")]
 pub struct Settings {
@@ -103,6 +103,9 @@ pub struct Settings {
     pub msgpack_use_new_time_format: bool,
 }
 
+/// Settings whose values are secret.
+pub(super) const SECRETS: [&str; 2] = ["encrypt_key", "rpc_auth"];
+
 /// The settings that have a default.
 pub(super) const DEFAULTS: [(&str, &str); 10] = [
     ("dns_domain", "serf"),
@@ -111,8 +114,7 @@ pub(super) const DEFAULTS: [(&str, &str); 10] = [
     ("log_format", "text"),
     ("rpc_addr", "127.0.0.1:7373"),
     ("retry_interval", "30s"),
-    // Longer than most scripts run, so that the order of runs is the same as with HashiCorp's Serf. Also
-    // short enough that a hung script does not block the others for long.
+    // Longer than most scripts run, which keeps the order of HashiCorp's Serf. A hung script blocks others this long.
     ("event_handler_patience", "30s"),
     ("profile", "lan"),
     ("syslog_facility", "LOCAL0"),
@@ -120,27 +122,21 @@ pub(super) const DEFAULTS: [(&str, &str); 10] = [
 ];
 
 /// The settings whose changes a running agent applies.
+#[rustfmt::skip]
 pub(crate) const RELOADED: [&str; 13] = [
-    "checks",
-    "templates",
-    "role",
-    "tags",
-    "log_level",
-    "retry_join",
-    "event_handlers",
-    "event_handler_patience",
-    "event_handler_timeout",
-    "event_handler_json",
-    "leave_on_terminate",
-    "skip_leave_on_interrupt",
-    "MsgpackUseNewTimeFormat",
+    "checks", "templates", "role", "tags", "log_level", "retry_join", "MsgpackUseNewTimeFormat",
+    "event_handlers", "event_handler_patience", "event_handler_timeout", "event_handler_json",
+    "leave_on_terminate", "skip_leave_on_interrupt",
 ];
 
 /// All keys of [`Settings`], with empty values.
-pub(super) static EMPTY: LazyLock<Map<String, Value>> = LazyLock::new(|| match json!(Settings::default()) {
-    Value::Object(keys) => keys,
-    _ => Map::new(),
-});
+pub(super) static EMPTY: LazyLock<Map<String, Value>> =
+    LazyLock::new(|| serde_json::from_value(json!(Settings::default())).unwrap_or_default());
+
+/// All keys with their parents: those of the agent, then those of the library.
+pub(super) fn all_keys() -> impl Iterator<Item = &'static str> {
+    EMPTY.keys().map(String::as_str).chain(serfdom::Settings::keys().iter().map(|setting| setting.key))
+}
 
 /// Checks a value for a key of the agent or the library. Returns whether it sets the key: an empty text, and
 /// most zeros, leave the default.
@@ -152,25 +148,22 @@ pub(super) fn check(key: &str, value: &Value) -> Result<bool, String> {
         Ok(can_be_zero || json!(settings)[key] != *empty)
     } else {
         let mut settings = serfdom::Settings::new();
-        settings.set(key, value.clone()).map_err(|error| match error {
-            serfdom::InvalidValue::Duration(error) => error.to_string(),
-            error => error.to_string(),
-        })?;
-        Ok(settings.get(key).is_some())
+        match settings.set(key, value.clone()) {
+            Ok(()) => Ok(settings.get(key).is_some()),
+            Err(serfdom::InvalidValue::Duration(error)) => Err(error.to_string()),
+            Err(error) => Err(error.to_string()),
+        }
     }
 }
 
 /// A number without its fraction, as in HashiCorp's Serf.
 fn whole_number<'de, D: Deserializer<'de>>(input: D) -> Result<i64, D::Error> {
-    let number = Number::deserialize(input)?;
-    Ok(number.as_f64().unwrap_or_default() as i64)
+    Ok(Number::deserialize(input)?.as_f64().unwrap_or_default() as i64)
 }
 
 /// Durations as texts, such as `1m30s`. An empty text is zero.
 pub(crate) mod duration_text {
-    use serde::de::Error;
-    use serde::{Deserialize, Deserializer, Serializer};
-    use serfdom::duration::GoDuration;
+    use super::*;
 
     pub(crate) fn serialize<S: Serializer>(time: &GoDuration, output: S) -> Result<S::Ok, S::Error> {
         output.collect_str(time)
@@ -181,12 +174,5 @@ pub(crate) mod duration_text {
             "" => Ok(GoDuration::default()),
             text => text.parse().map_err(D::Error::custom),
         }
-    }
-}
-
-/// Shows no values: some are secret.
-impl fmt::Debug for Settings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Settings").field("node_name", &self.node_name).finish_non_exhaustive()
     }
 }

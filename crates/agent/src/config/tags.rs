@@ -4,43 +4,34 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use thiserror::Error;
-
 use crate::files::{self, FileError};
 use crate::json;
 
-/// A text is not a tag.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("Invalid tag: '{0}'")]
-pub struct InvalidTag(pub String);
+type Tags = BTreeMap<String, String>;
 
 /// Parses tags, each as `KEY=VALUE`. The key ends at the first equals sign and must not be empty. The value may be
 /// empty. If a key occurs more than once, the last value is used.
-pub fn parse_all<T: AsRef<str>>(
-    texts: impl IntoIterator<Item = T>,
-) -> Result<BTreeMap<String, String>, InvalidTag> {
+pub fn parse_all<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Result<Tags, String> {
     let parse = |text: T| match text.as_ref().split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err(InvalidTag(text.as_ref().to_owned())),
+        _ => Err(format!("Invalid tag: '{}'", text.as_ref())),
     };
     texts.into_iter().map(parse).collect()
 }
 
 /// Reads the tags from a file. Returns `None` if the file does not exist. The error is the text for the operator.
-pub(crate) fn load(path: &Path) -> Result<Option<BTreeMap<String, String>>, String> {
+pub(super) fn load(path: &Path) -> Result<Option<Tags>, String> {
     let text = match files::read(path) {
-        Ok(text) => text,
         Err(error) if error.source.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(format!("Failed to read tags file: {error}")),
+        text => text.map_err(|error| format!("Failed to read tags file: {error}"))?,
     };
     let tags: Option<BTreeMap<String, Option<String>>> =
         serde_json::from_slice(&text).map_err(|error| format!("Failed to decode tags file: {error}"))?;
-    let tags = tags.unwrap_or_default().into_iter();
-    Ok(Some(tags.map(|(key, value)| (key, value.unwrap_or_default())).collect()))
+    Ok(Some(tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect()))
 }
 
 /// Writes the tags to a file; see [`serfdom::files::replace`]. The error is the text for the operator.
-pub(crate) fn save(path: &Path, tags: &BTreeMap<String, String>) -> Result<(), String> {
+pub(crate) fn save(path: &Path, tags: &Tags) -> Result<(), String> {
     serfdom::files::replace(path, json::to_string_pretty(tags).as_bytes())
         .map_err(|error| format!("Failed to write tags file: {}", FileError::of("open", path)(error)))
 }
@@ -56,9 +47,8 @@ mod tests {
             assert_eq!(parse_all([text]).expect(text)["a"], value);
         }
         for text in ["", "=", "=x", "x"] {
-            assert_eq!(parse_all([text]), Err(InvalidTag(text.to_owned())));
+            assert_eq!(parse_all([text]), Err(format!("Invalid tag: '{text}'")));
         }
-        assert_eq!(InvalidTag("foo".into()).to_string(), "Invalid tag: 'foo'");
         assert_eq!(parse_all(["a=1", "a=2"]).expect("valid")["a"], "2");
     }
 

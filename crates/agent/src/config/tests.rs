@@ -118,6 +118,14 @@ fn every_key_is_known_to_agent_and_library_and_can_be_null() {
 }
 
 #[test]
+fn log_format_is_parsed_in_any_case() {
+    let with = |format| checked(&[], vec![flag("log-format", "log_format", format)]);
+    assert!(with("JSON").1.config.is_log_json && !with("Text").1.config.is_log_json);
+    assert_eq!((with("JSON").1.error(), with("Text").1.error()), (None, None));
+    assert_eq!(with("xml").0[0], "-log-format: Invalid log format: xml. Valid log formats are: [text json]");
+}
+
+#[test]
 fn empty_configuration_is_valid() {
     let (lines, _) = checked(&[], Vec::new());
     assert_eq!(lines, ["Configuration is valid!", "No settings: all defaults apply."]);
@@ -181,6 +189,7 @@ fn each_error_is_reported_with_location_and_remedy() {
         (r#"{"protocol": 1e30}"#, "a.json:1:14: 'protocol': is out of range"),
         (r#"{"protocol": 1e999}"#, "a.json:1:14: 'protocol': number out of range"),
         ("[1]", "a.json:1:1: invalid type: sequence, expected an object with settings"),
+        ("[\n 1]", "a.json:1:1: invalid type: sequence, expected an object with settings"),
         ("", "a.json:1:1: EOF while parsing a value"),
         ("{bind}", "a.json:1:2: key must be a string"),
         ("{\n \"a\"}", "a.json:2:5: expected `:`"),
@@ -386,7 +395,7 @@ fn corrupt_files_cause_errors_with_their_place_and_no_panic() {
     assert_eq!(decoded(text.as_bytes()), []);
     for at in 0..text.len() {
         let error = decoded(&text.as_bytes()[..at]).remove(0);
-        assert!(error.is_error() && matches!(error.location, Some(Location::File(_, Some(_)))), "{error}");
+        assert!(error.is_error() && matches!(error.location, Some(Location::Position(..))), "{error}");
         for byte in *b"\"{}[],:\\\0x1\xff" {
             let mut corrupt = text.as_bytes().to_vec();
             corrupt[at] = byte;

@@ -1,5 +1,4 @@
-//! A rate limiter for log lines that clients and other nodes can cause at will. The first lines are logged,
-//! the others only counted.
+//! A rate limiter for log lines that clients and other nodes can cause at will.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,13 +32,11 @@ impl LogLimiter {
         Self { target, level, window: Arc::default() }
     }
 
-    /// Logs the line, or counts it. At the end of the window, one suppressed line is logged with the number
-    /// of the others.
+    /// Logs the line, or counts it. After the window, one suppressed line is logged with the number of the others.
     pub(crate) fn log(&self, line: impl fmt::Display) {
         let (now, mut window) = (Instant::now(), self.lock());
         if window.end.is_none_or(|end| end <= now) {
-            window.end = Some(now + WINDOW);
-            window.logged = 0;
+            (window.end, window.logged) = (Some(now + WINDOW), 0);
         }
         if window.logged < LINES_MAX {
             window.logged += 1;
@@ -52,11 +49,8 @@ impl LogLimiter {
             tokio::spawn(async move {
                 sleep_until(end).await;
                 let Some((line, others)) = this.lock().suppressed.take() else { return };
-                let others = match others {
-                    0 => String::new(),
-                    n => format!(" ({n} similar lines suppressed in {WINDOW:?})"),
-                };
-                log::log!(target: this.target, this.level, "{line}{others}");
+                let note = format!(" ({others} similar lines suppressed in {WINDOW:?})");
+                log::log!(target: this.target, this.level, "{line}{}", if others > 0 { &note } else { "" });
             });
         }
     }

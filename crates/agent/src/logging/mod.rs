@@ -4,45 +4,33 @@
 //! line names: `agent`, `agent.ipc`, `serf`, `memberlist`.
 
 pub mod console;
-pub mod format;
 pub(crate) mod log_limiter;
 pub(crate) mod stdout;
-pub mod syslog;
+pub(crate) mod syslog;
 
 use std::collections::VecDeque;
-use std::mem;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use chrono::{Local, Utc};
+use chrono::Local;
 use log::Level;
-use thiserror::Error;
 use tokio::sync::broadcast::{self, error::RecvError};
-
-use self::format::{LogFormat, json_line};
-use self::syslog::Syslog;
 
 /// Number of recent lines that the log keeps, of all levels.
 const RECENT_MAX: usize = 512;
-/// Number of lines that may wait for a slow watcher, including those that only other watchers get. Beyond it,
-/// the oldest are dropped.
+/// Number of lines that may wait for a slow watcher, including those for other watchers. Older ones are dropped.
 const WATCHER_QUEUE_MAX: usize = 1024;
 /// Number of lines that are held back during the start. Only long attempts to join at trace level reach it.
 /// At the release, all of them must fit into the queue of [`stdout`].
 const HELD_MAX: usize = 4 * 1024;
-
-/// Maximum length of a text in bytes. Longer ones are cut: the log keeps some hundred lines for new watchers, and
-/// clients choose parts of them.
+/// Maximum length of a text in bytes. Longer ones are cut: the log keeps many lines, and clients choose parts of them.
 const LINE_MAX: usize = 32 << 10;
 
-/// The error for an unknown log level.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("Invalid log level: {0}. Valid log levels are: [TRACE DEBUG INFO WARN ERR]")]
-pub struct ParseLevelError(String);
-
-/// Parses a log level. Case does not matter.
-pub fn parse_level(text: &str) -> Result<Level, ParseLevelError> {
+/// Parses a log level. Case does not matter. The error is the text for the operator.
+pub fn parse_level(text: &str) -> Result<Level, String> {
     let text = text.to_uppercase();
-    Level::iter().find(|level| level_name(*level) == text).ok_or(ParseLevelError(text))
+    let invalid = || format!("Invalid log level: {text}. Valid log levels are: [TRACE DEBUG INFO WARN ERR]");
+    Level::iter().find(|level| level_name(*level) == text).ok_or_else(invalid)
 }
 
 fn level_name(level: Level) -> &'static str {
@@ -50,10 +38,9 @@ fn level_name(level: Level) -> &'static str {
 }
 
 /// A line of the log, without indentation and final line break.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Line {
-    /// The level, which is also part of the text.
-    pub(crate) level: Level,
+    level: Level,
     /// `2026/11/20 23:18:11 [INFO] serf: text`. The text itself may have line breaks.
     pub(crate) text: Arc<str>,
 }
@@ -62,59 +49,33 @@ pub(crate) struct Line {
 #[derive(Clone)]
 pub(crate) struct Log(Arc<Mutex<State>>);
 
-struct State {
+pub(crate) struct State {
     /// The lowest level that the console and syslog get.
-    level: Level,
+    pub(crate) level: Level,
+    /// Gets the lines of the console, without waiting for the release.
+    pub(crate) syslog: Option<syslog::Syslog>,
     print: fn(&str),
     /// Text that is held back from the console. `None` after the release.
     held: Option<VecDeque<String>>,
     recent: VecDeque<Line>,
-    syslog: Option<Syslog>,
     watchers: broadcast::Sender<Line>,
     /// The lowest level that a watcher gets. Lines below it do not fill the queues of the watchers.
     watched: Option<Level>,
 }
 
 impl Log {
-    /// Creates a log that prints lines of level `Info` and above. It holds them back until
-    /// [`release`](Self::release) is called.
+    /// Creates a log that prints lines of level `Info` and above. It holds them back until [`Self::release`].
     pub(crate) fn new(print: fn(&str)) -> Self {
-        Self(Arc::new(Mutex::new(State {
-            level: Level::Info,
-            print,
-            held: Some(VecDeque::new()),
-            recent: VecDeque::with_capacity(RECENT_MAX),
-            syslog: None,
-            watchers: broadcast::Sender::new(WATCHER_QUEUE_MAX),
-            watched: None,
-        })))
-    }
-
-    /// Makes this the logger of the program. Fails if the program already has one.
-    pub(crate) fn install(&self) -> Result<(), log::SetLoggerError> {
-        log::set_boxed_logger(Box::new(self.clone()))?;
-        // Watchers may request lower levels than the console shows.
-        log::set_max_level(log::LevelFilter::Trace);
-        Ok(())
-    }
-
-    /// Sets the lowest level that the console and syslog get.
-    pub(crate) fn set_level(&self, level: Level) {
-        self.state().level = level;
-    }
-
-    /// Sends lines to syslog too, from now on. It gets the lines that the console shows, without waiting for
-    /// the release.
-    pub(crate) fn set_syslog(&self, syslog: Syslog) {
-        self.state().syslog = Some(syslog);
+        let (held, recent) = (Some(VecDeque::new()), VecDeque::with_capacity(RECENT_MAX));
+        let watchers = broadcast::Sender::new(WATCHER_QUEUE_MAX);
+        let state = State { level: Level::Info, syslog: None, print, held, recent, watchers, watched: None };
+        Self(Arc::new(state.into()))
     }
 
     /// Prints the lines that were held back. From now on, new lines are printed at once.
-    ///
-    /// Call this at the end of the start, even if the start failed: the held lines show why.
     pub(crate) fn release(&self) {
         let mut state = self.state();
-        mem::take(&mut state.held).into_iter().flatten().for_each(|text| (state.print)(&text));
+        state.held.take().into_iter().flatten().for_each(|text| (state.print)(&text));
     }
 
     /// Watches the log from this level up. The watcher gets the recent lines first, then each new one.
@@ -126,41 +87,31 @@ impl Log {
         Watch { level, backlog, lines: state.watchers.subscribe(), dropped: 0 }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        // After a panic elsewhere, a line is incomplete at worst, so poisoning is ignored.
+    /// Locks the log. After a panic elsewhere, a line is incomplete at worst, so poisoning is ignored.
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write(&self, level: Level, subsystem: &str, message: &str) {
         let message = message[..message.floor_char_boundary(LINE_MAX)].trim_end_matches('\n');
-        let at = Utc::now();
-        let now = at.with_timezone(&Local).naive_local();
-        let (time, name) = (now.format("%Y/%m/%d %H:%M:%S"), level_name(level));
-        let text = format!("{time} [{name}] {subsystem}: {message}");
-        let line = Line { level, text: text.into() };
+        let now = Local::now();
+        let (time, name) = (now.naive_local().format("%Y/%m/%d %H:%M:%S"), level_name(level));
+        let line = Line { level, text: format!("{time} [{name}] {subsystem}: {message}").into() };
         let state = &mut *self.state();
         if level <= state.level {
             if let Some(syslog) = &mut state.syslog {
-                syslog.send(level, now, &format!("{subsystem}: {message}"));
+                syslog.send(level, now.naive_local(), &format!("{subsystem}: {message}"));
             }
-            let text = match stdout::format() {
-                LogFormat::Text => format!("    {}\n", line.text),
-                LogFormat::Json => json_line(at, level, subsystem, message, None),
+            let text = match console::IS_JSON.load(Relaxed) {
+                true => console::json_line(now.to_utc(), level, subsystem, message, ""),
+                false => format!("    {}\n", line.text),
             };
             match &mut state.held {
-                Some(held) => {
-                    if held.len() == HELD_MAX {
-                        held.pop_front();
-                    }
-                    held.push_back(text);
-                }
+                Some(held) => push_bounded(held, text, HELD_MAX),
                 None => (state.print)(&text),
             }
         }
-        if state.recent.len() == RECENT_MAX {
-            state.recent.pop_front();
-        }
-        state.recent.push_back(line.clone());
+        push_bounded(&mut state.recent, line.clone(), RECENT_MAX);
         if Some(level) <= state.watched {
             // An error means that all watchers are gone.
             let _ = state.watchers.send(line);
@@ -168,38 +119,34 @@ impl Log {
     }
 }
 
+/// Adds an item to a queue. A full queue drops its oldest item.
+fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
+    if queue.len() == max {
+        queue.pop_front();
+    }
+    queue.push_back(item);
+}
+
 impl log::Log for Log {
     fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
+        let is_ours = ["serf", "memberlist", "agent"].iter().any(|ours| metadata.target().starts_with(ours));
         // Other libraries log every socket operation, so only their warnings and errors are logged.
-        is_from_serf(metadata.target()) || metadata.level() <= Level::Warn
+        is_ours || metadata.level() <= Level::Warn
     }
 
     fn log(&self, record: &log::Record<'_>) {
+        // A record without an explicit target has the path of its module.
+        let subsystem = match record.target().split("::").next().unwrap_or_default() {
+            "serfdom_agent" => "agent",
+            "serfdom" => "serf",
+            other => other,
+        };
         if self.enabled(record.metadata()) {
-            self.write(record.level(), subsystem(record.target()), &record.args().to_string());
+            self.write(record.level(), subsystem, &record.args().to_string());
         }
     }
 
     fn flush(&self) {}
-}
-
-/// Returns the crate of a target. The agent's own targets are not paths, and are returned whole.
-fn root(target: &str) -> &str {
-    target.split("::").next().unwrap_or(target)
-}
-
-fn is_from_serf(target: &str) -> bool {
-    let root = root(target);
-    root.starts_with("serf") || root == "memberlist" || root == "agent" || root.starts_with("agent.")
-}
-
-/// Returns the subsystem of a target. A record without an explicit target has the path of its module.
-fn subsystem(target: &str) -> &str {
-    match root(target) {
-        "serfdom_agent" => "agent",
-        "serfdom" => "serf",
-        other => other,
-    }
 }
 
 /// A subscription to the log. Dropping it ends the subscription.
@@ -289,7 +236,7 @@ mod tests {
         let log = test_log();
         log.write(Level::Info, "agent", "one");
         log.write(Level::Debug, "agent", "hidden");
-        log.set_level(Level::Debug);
+        log.state().level = Level::Debug;
         log.write(Level::Debug, "agent", "two");
         assert_eq!(output(), "");
         log.release();
@@ -331,7 +278,7 @@ mod tests {
     #[test]
     fn log_target_is_mapped_to_its_subsystem() {
         let log = test_log();
-        log.set_level(Level::Trace);
+        log.state().level = Level::Trace;
         log.release();
         for (level, target) in [
             (Level::Info, "agent"),
@@ -363,7 +310,7 @@ mod tests {
             assert_eq!(parse_level(text), Ok(level));
         }
         assert_eq!(
-            parse_level("chatty").expect_err("no level").to_string(),
+            parse_level("chatty").expect_err("no level"),
             "Invalid log level: CHATTY. Valid log levels are: [TRACE DEBUG INFO WARN ERR]"
         );
     }

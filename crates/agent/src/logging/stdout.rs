@@ -2,90 +2,52 @@
 //! must not block the node, because its peers would consider it failed.
 
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, OnceLock};
-use std::thread;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use log::Level;
 
 use crate::logging::console;
-use crate::logging::format::LogFormat;
 
 /// Maximum size of the queue in bytes: some thousand lines. Further lines are dropped and counted.
 const QUEUE_SIZE_MAX: usize = 1 << 20;
-/// How long [`flush`] waits for queued output.
-const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The queue of this process. Before an agent starts there is none, and output is written directly.
-static STDOUT: OnceLock<Queue> = OnceLock::new();
+static STDOUT: LazyLock<Queue> = LazyLock::new(|| Queue::to(io::stdout()));
 
-/// Whether output is JSON, including the note about dropped lines.
-static JSON: AtomicBool = AtomicBool::new(false);
-
-/// Sets the format of all further output.
-pub(crate) fn set_format(format: LogFormat) {
-    JSON.store(format == LogFormat::Json, Relaxed);
-}
-
-pub(crate) fn format() -> LogFormat {
-    if JSON.load(Relaxed) { LogFormat::Json } else { LogFormat::Text }
-}
-
-/// Writes text. The console and the log of the agent both use this, so their output keeps its order.
+/// Writes text without blocking. The console and the log both use this, so their output keeps its order.
 pub(crate) fn write(text: &str) {
-    match STDOUT.get() {
-        Some(queue) => queue.write(text.as_bytes()),
-        None => write_now(&mut io::stdout(), text.as_bytes()),
-    }
+    STDOUT.write(text.as_bytes());
 }
 
-/// Starts the queue. From now on writes do not block.
-pub(crate) fn start() {
-    STDOUT.get_or_init(|| Queue::to(io::stdout()));
-}
-
-/// Waits until all output so far is written, but not longer than [`FLUSH_TIMEOUT`].
+/// Waits until all output so far is written, but not longer than half a second.
 pub(crate) fn flush() {
-    if let Some(queue) = STDOUT.get() {
-        queue.flush(FLUSH_TIMEOUT);
-    }
-}
-
-enum Job {
-    Text(Vec<u8>),
-    /// Notified when all text before it is written.
-    Flush(Sender<()>),
+    STDOUT.flush(Duration::from_millis(500));
 }
 
 struct Queue {
-    jobs: Sender<Job>,
-    /// The size of the queued text.
+    /// Texts to write, each with an optional channel that is closed after the write.
+    texts: Sender<(Vec<u8>, Option<Sender<()>>)>,
+    /// The size of the queued texts.
     size: Arc<AtomicUsize>,
     /// Number of lines that were dropped since the last queued line.
-    dropped: AtomicU64,
+    dropped: AtomicUsize,
 }
 
 impl Queue {
     fn to(mut sink: impl Write + Send + 'static) -> Self {
-        let (jobs, queue) = channel();
-        let size = Arc::new(AtomicUsize::new(0));
-        let queued = size.clone();
-        let work = move || {
-            for job in queue {
-                match job {
-                    Job::Text(text) => {
-                        write_now(&mut sink, &text);
-                        queued.fetch_sub(text.len(), Relaxed);
-                    }
-                    Job::Flush(written) => _ = written.send(()),
-                }
-            }
-        };
+        let ((texts, queued), size) = (channel(), Arc::<AtomicUsize>::default());
+        let queue = Self { texts, size: size.clone(), dropped: 0.into() };
         // Without the thread all output is dropped, but the node still works.
-        let _ = thread::Builder::new().name("stdout".to_owned()).spawn(work);
-        Self { jobs, size, dropped: AtomicU64::new(0) }
+        let _ = std::thread::Builder::new().name("stdout".to_owned()).spawn(move || {
+            for (text, _written) in queued {
+                // There is no other output to report an error to.
+                let _ = sink.write_all(&text).and_then(|()| sink.flush());
+                size.fetch_sub(text.len(), Relaxed);
+            }
+        });
+        queue
     }
 
     fn write(&self, text: &[u8]) {
@@ -93,28 +55,19 @@ impl Queue {
             self.dropped.fetch_add(1, Relaxed);
             return;
         }
-        let mut line = match self.dropped.swap(0, Relaxed) {
-            0 => Vec::new(),
-            n => {
-                let note = format!("dropped {n} lines: the reader is too slow");
-                console::line(Level::Warn, "==> ", &note).into_bytes()
-            }
+        let note = match self.dropped.swap(0, Relaxed) {
+            0 => String::new(),
+            n => console::line(Level::Warn, "==> ", &format!("dropped {n} lines: the reader is too slow")),
         };
-        line.extend_from_slice(text);
-        self.size.fetch_add(line.len(), Relaxed);
-        let _ = self.jobs.send(Job::Text(line));
+        self.size.fetch_add(note.len() + text.len(), Relaxed);
+        let _ = self.texts.send(([note.as_bytes(), text].concat(), None));
     }
 
     fn flush(&self, limit: Duration) {
-        let (written, done) = channel();
-        let _ = self.jobs.send(Job::Flush(written));
-        let _ = done.recv_timeout(limit);
+        let (written, closed) = channel();
+        let _ = self.texts.send((Vec::new(), Some(written)));
+        let _ = closed.recv_timeout(limit);
     }
-}
-
-fn write_now(sink: &mut impl Write, text: &[u8]) {
-    // There is no other output to report an error to.
-    let _ = sink.write_all(text).and_then(|()| sink.flush());
 }
 
 #[cfg(test)]

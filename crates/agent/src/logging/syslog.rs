@@ -3,44 +3,39 @@
 //! Sending never blocks. Lines that the daemon does not take at once are dropped and counted. After a restart
 //! of the daemon, the connection is restored.
 
-use std::io;
-use std::path::PathBuf;
+use std::io::ErrorKind::WouldBlock;
+use std::path::{Path, PathBuf};
 
 use chrono::NaiveDateTime;
 use log::Level;
 use socket2::{Domain, SockAddr, Socket, Type};
-use thiserror::Error;
 
 use crate::text::printable;
 
 /// Sockets of log daemons on Linux, macOS and the BSDs.
-const SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
+pub(crate) const SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 /// Maximum size of a datagram. Daemons cut or drop longer ones.
 const DATAGRAM_MAX: usize = 8 << 10;
-/// The program name in each line.
-const TAG: &str = "serf";
 /// The names of all facilities by code. Codes 12 to 15 have no common names.
 #[rustfmt::skip]
-const FACILITIES: [&str; 24] = [
+pub(crate) const FACILITIES: [&str; 24] = [
     "KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV", "FTP",
     "", "", "", "", "LOCAL0", "LOCAL1", "LOCAL2", "LOCAL3", "LOCAL4", "LOCAL5", "LOCAL6", "LOCAL7",
 ];
 
 /// Why the agent cannot send its log to the log daemon.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum SyslogError {
-    /// The value of `syslog_facility` is not a known facility.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SyslogError {
     #[error("Syslog setup failed: invalid syslog facility: {0}")]
     Facility(String),
-    /// No daemon listens on any of the known sockets.
     #[error("Syslog setup failed: Unix syslog delivery error")]
     NoDaemon,
 }
 
 /// A connection to the log daemon.
 #[derive(Debug)]
-pub struct Syslog {
-    facility: u8,
+pub(crate) struct Syslog {
+    facility: usize,
     paths: Vec<PathBuf>,
     /// `None` while no daemon listens.
     socket: Option<Socket>,
@@ -48,86 +43,64 @@ pub struct Syslog {
 }
 
 impl Syslog {
-    /// Connects to the log daemon of this machine.
-    pub fn connect(facility: &str) -> Result<Self, SyslogError> {
-        Self::connect_to(facility, SOCKETS.map(PathBuf::from).to_vec())
-    }
-
     /// Connects to the first of these paths at which a daemon listens. The case of the facility does not matter.
-    pub fn connect_to(facility: &str, paths: Vec<PathBuf>) -> Result<Self, SyslogError> {
+    pub(crate) fn connect(facility: &str, paths: &[impl AsRef<Path>]) -> Result<Self, SyslogError> {
         let name = facility.to_uppercase();
-        let code = (0..).zip(FACILITIES).find(|(_, known)| !name.is_empty() && *known == name);
-        let (facility, _) = code.ok_or(SyslogError::Facility(name))?;
+        let code = FACILITIES.iter().position(|known| !name.is_empty() && *known == name);
+        let facility = code.ok_or(SyslogError::Facility(name))?;
+        let paths: Vec<_> = paths.iter().map(|path| path.as_ref().to_owned()).collect();
         let socket = Some(connect_any(&paths).ok_or(SyslogError::NoDaemon)?);
         Ok(Self { facility, paths, socket, dropped: 0 })
     }
 
     /// Sends a line, or counts it as lost. After a loss the daemon first receives the number of lost lines.
-    pub(crate) fn send(&mut self, level: Level, at: NaiveDateTime, text: &str) {
-        if self.dropped > 0 {
-            let note = format!("agent: dropped {} lines: the log daemon did not accept them", self.dropped);
-            if !self.deliver(&self.datagram(Level::Warn, at, &note)) {
-                self.dropped += 1;
-                return;
-            }
+    pub(super) fn send(&mut self, level: Level, at: NaiveDateTime, text: &str) {
+        let note = |count| format!("agent: dropped {count} lines: the log daemon did not accept them");
+        if self.dropped > 0 && self.deliver(&self.datagram(Level::Warn, at, &note(self.dropped))) {
             self.dropped = 0;
         }
-        if !self.deliver(&self.datagram(level, at, text)) {
+        if self.dropped > 0 || !self.deliver(&self.datagram(level, at, text)) {
             self.dropped += 1;
         }
     }
 
     fn datagram(&self, level: Level, at: NaiveDateTime, text: &str) -> String {
-        let priority = self.facility << 3 | severity(level);
+        let severity = match level {
+            Level::Error => 3,
+            Level::Warn => 4,
+            // A notice, as in HashiCorp's agent.
+            Level::Info => 5,
+            Level::Debug | Level::Trace => 7,
+        };
         let (time, pid, text) = (at.format("%b %e %H:%M:%S"), std::process::id(), printable(text));
-        let mut line = format!("<{priority}>{time} {TAG}[{pid}]: {text}");
+        let mut line = format!("<{}>{time} serf[{pid}]: {text}", self.facility << 3 | severity);
         line.truncate(line.floor_char_boundary(DATAGRAM_MAX));
         line
     }
 
     fn deliver(&mut self, line: &str) -> bool {
-        let send = |socket: &Socket| socket.send(line.as_bytes()).map(drop);
-        match self.socket.as_ref().map_or_else(|| Err(io::ErrorKind::NotConnected.into()), send) {
-            Ok(()) => return true,
+        match self.socket.as_ref().map(|socket| socket.send(line.as_bytes())) {
+            Some(Ok(_)) => return true,
             // The daemon is there, but slow.
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
-            Err(_) => {}
+            Some(Err(error)) if error.kind() == WouldBlock => return false,
+            // The daemon has gone. A new one may listen.
+            _ => self.socket = connect_any(&self.paths),
         }
-        // The daemon has gone. A new one may listen.
-        self.socket = connect_any(&self.paths);
-        self.socket.as_ref().is_some_and(|socket| send(socket).is_ok())
+        self.socket.as_ref().is_some_and(|socket| socket.send(line.as_bytes()).is_ok())
     }
 }
 
 fn connect_any(paths: &[PathBuf]) -> Option<Socket> {
-    paths.iter().find_map(|path| {
-        let socket = Socket::new(Domain::UNIX, Type::DGRAM, None).ok()?;
-        socket.set_nonblocking(true).ok()?;
-        socket.connect(&SockAddr::unix(path).ok()?).ok()?;
-        Some(socket)
-    })
-}
-
-/// The names of all facilities.
-pub(crate) fn facilities() -> impl Iterator<Item = &'static str> {
-    FACILITIES.into_iter().filter(|name| !name.is_empty())
-}
-
-/// The syslog severity of a level. `Info` becomes a notice, as in HashiCorp's agent.
-fn severity(level: Level) -> u8 {
-    match level {
-        Level::Error => 3,
-        Level::Warn => 4,
-        Level::Info => 5,
-        Level::Debug | Level::Trace => 7,
-    }
+    let socket = Socket::new(Domain::UNIX, Type::DGRAM, None).ok()?;
+    socket.set_nonblocking(true).ok()?;
+    let connect = |path| socket.connect(&SockAddr::unix(path)?);
+    paths.iter().any(|path| connect(path).is_ok()).then_some(socket)
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
     use std::os::unix::net::UnixDatagram;
-    use std::path::Path;
 
     use super::*;
     use crate::files::testing::Directory;
@@ -147,7 +120,7 @@ mod tests {
             let line = String::from_utf8(buffer[..n].to_vec()).expect("text");
             let (priority, rest) = line.split_once('>').expect("a priority");
             assert_eq!(rest.as_bytes()[15], b' ', "{line}");
-            let text = rest[16..].strip_prefix(&format!("{TAG}[{}]: ", std::process::id())).expect("a tag");
+            let text = rest[16..].strip_prefix(&format!("serf[{}]: ", std::process::id())).expect("a tag");
             lines.push(format!("{priority}>{text}"));
         }
         lines
@@ -159,8 +132,8 @@ mod tests {
         let path = directory.path().join("log");
         let daemon = daemon(&path);
         let log = Log::new(|_| {});
-        let paths = vec![directory.path().join("none"), path];
-        log.set_syslog(Syslog::connect_to("local0", paths).expect("a daemon"));
+        let paths = [directory.path().join("none"), path];
+        log.state().syslog = Some(Syslog::connect("local0", &paths).expect("a daemon"));
         let log_line = |level, text: &str| {
             let args = format_args!("{text}");
             log::Log::log(&log, &log::Record::builder().level(level).target("agent").args(args).build());
@@ -171,7 +144,7 @@ mod tests {
         log_line(Level::Debug, "hidden");
         let lines = ["<131>agent: failed", "<132>agent: [odd] sign", "<133>agent: two\\nlines"];
         assert_eq!(received(&daemon), lines);
-        log.set_level(Level::Trace);
+        log.state().level = Level::Trace;
         log_line(Level::Trace, "shown");
         assert_eq!(received(&daemon), ["<135>agent: shown"]);
     }
@@ -181,7 +154,7 @@ mod tests {
         let directory = Directory::new();
         let path = directory.path().join("log");
         let first = daemon(&path);
-        let mut syslog = Syslog::connect_to("daemon", vec![path.clone()]).expect("a daemon");
+        let mut syslog = Syslog::connect("daemon", &[&path]).expect("a daemon");
         let at = NaiveDateTime::default();
         drop(first);
         fs::remove_file(&path).expect("its socket");
@@ -204,7 +177,7 @@ mod tests {
         let directory = Directory::new();
         let path = directory.path().join("log");
         let daemon = daemon(&path);
-        let mut syslog = Syslog::connect_to("USER", vec![path]).expect("a daemon");
+        let mut syslog = Syslog::connect("USER", &[path]).expect("a daemon");
         let at = NaiveDateTime::default();
         // More than any system buffers.
         let long = "x".repeat(DATAGRAM_MAX);
@@ -222,7 +195,7 @@ mod tests {
         let directory = Directory::new();
         let path = directory.path().join("log");
         let _daemon = daemon(&path);
-        let syslog = Syslog::connect_to("kern", vec![path]).expect("a daemon");
+        let syslog = Syslog::connect("kern", &[path]).expect("a daemon");
         let day = |day| chrono::NaiveDate::from_ymd_opt(2026, 2, day).and_then(|d| d.and_hms_opt(3, 4, 5));
         let pid = std::process::id();
         for (at, shown) in [(day(1), "Feb  1 03:04:05"), (day(11), "Feb 11 03:04:05")] {
@@ -235,9 +208,9 @@ mod tests {
 
     #[test]
     fn unknown_facility_and_missing_daemon_are_reported() {
-        let error = Syslog::connect_to("local9", Vec::new()).expect_err("no such facility").to_string();
+        let error = Syslog::connect("local9", &[""; 0]).expect_err("no such facility").to_string();
         assert_eq!(error, "Syslog setup failed: invalid syslog facility: LOCAL9");
-        let error = Syslog::connect_to("mail", Vec::new()).expect_err("no daemon").to_string();
+        let error = Syslog::connect("mail", &[""; 0]).expect_err("no daemon").to_string();
         assert_eq!(error, "Syslog setup failed: Unix syslog delivery error");
     }
 }

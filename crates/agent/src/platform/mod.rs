@@ -1,25 +1,24 @@
 //! Everything that differs between Unix and Windows. Both implementations export the same names, so the rest of
 //! the agent needs hardly any conditional code. `docs/platforms.md` lists the differences for operators.
 
-#[cfg(unix)]
-mod unix;
-#[cfg(windows)]
-mod windows;
+#[cfg_attr(unix, path = "unix/mod.rs")]
+#[cfg_attr(windows, path = "windows.rs")]
+mod system;
 
-#[cfg(unix)]
-use self::unix as system;
-#[cfg(windows)]
-use self::windows as system;
+use std::io;
 
-pub use self::system::Signal;
+use futures_util::stream::{BoxStream, SelectAll, StreamExt};
+
 pub(crate) use self::system::{files, open_files, process, reaper, socket, systemd};
 
-/// What a signal asks of the program.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What a signal asks of the program. It is displayed with Go's name for the signal.
+#[derive(Clone, Copy, Debug, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum SignalKind {
     /// SIGINT. On Windows: Ctrl-C.
     Interrupt,
     /// SIGTERM. On Windows: the console closes, or the system shuts down.
+    #[display("terminated")]
     Terminate,
     /// SIGHUP. Windows has no such signal.
     Hangup,
@@ -27,9 +26,37 @@ pub enum SignalKind {
     DumpMetrics,
 }
 
+/// A listener for signals. A signal that has had a listener does not end the process.
+#[derive(derive_more::Debug, Default)]
+pub struct Signal(#[debug(skip)] SelectAll<BoxStream<'static, SignalKind>>);
+
+impl Signal {
+    /// Listens for one kind of signal. Fails if the system rejects the handler.
+    pub fn listen(kind: SignalKind) -> io::Result<Self> {
+        Self::default().and(kind)
+    }
+
+    /// Listens for the signals that end or reload an agent.
+    pub(crate) fn listen_for_agent() -> io::Result<Self> {
+        #[cfg(unix)]
+        system::ignore_unused_signals()?;
+        Self::listen(SignalKind::Interrupt)?.and(SignalKind::Terminate)?.and(SignalKind::Hangup)
+    }
+
+    fn and(mut self, kind: SignalKind) -> io::Result<Self> {
+        self.0.push(system::signals(kind)?.map(move |()| kind).boxed());
+        Ok(self)
+    }
+
+    /// Waits for the next signal. Returns `None` if no more can arrive.
+    pub async fn recv(&mut self) -> Option<SignalKind> {
+        self.0.next().await
+    }
+}
+
 /// Whether a failed receive concerns only one datagram, so that the next can be read at once. Windows reports
 /// datagrams that are too long in this way, and sent ones that were refused.
-pub(crate) fn concerns_one_datagram(error: &std::io::Error) -> bool {
+pub(crate) fn concerns_one_datagram(error: &io::Error) -> bool {
     const WSAEMSGSIZE: i32 = 10040;
-    error.kind() == std::io::ErrorKind::ConnectionReset || error.raw_os_error() == Some(WSAEMSGSIZE)
+    error.kind() == io::ErrorKind::ConnectionReset || error.raw_os_error() == Some(WSAEMSGSIZE)
 }

@@ -1,56 +1,29 @@
 //! Windows. The items of the same names in `unix/` have the documentation. Comments here describe what differs.
 
-use std::future::pending;
 use std::io;
+use std::task::{Context, Poll};
 
+use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::signal::windows::{self as console, CtrlBreak, CtrlC, CtrlClose, CtrlShutdown};
 
 use super::SignalKind;
 
-/// A listener for one kind of console event.
-#[derive(Debug)]
-pub struct Signal(ConsoleEvent);
+type Events = BoxStream<'static, ()>;
 
-#[derive(Debug)]
-enum ConsoleEvent {
-    Interrupt(CtrlC),
-    Terminate(CtrlClose, CtrlShutdown),
-    Break(CtrlBreak),
-    Never,
+pub(super) fn signals(kind: SignalKind) -> io::Result<Events> {
+    Ok(match kind {
+        SignalKind::Interrupt => events(console::ctrl_c()?, CtrlC::poll_recv),
+        SignalKind::Terminate => {
+            let close = events(console::ctrl_close()?, CtrlClose::poll_recv);
+            stream::select(close, events(console::ctrl_shutdown()?, CtrlShutdown::poll_recv)).boxed()
+        }
+        SignalKind::Hangup => stream::pending().boxed(),
+        SignalKind::DumpMetrics => events(console::ctrl_break()?, CtrlBreak::poll_recv),
+    })
 }
 
-impl Signal {
-    /// Starts to listen.
-    ///
-    /// # Errors
-    /// The system rejects the handler.
-    pub fn listen(kind: SignalKind) -> io::Result<Self> {
-        Ok(Self(match kind {
-            SignalKind::Interrupt => ConsoleEvent::Interrupt(console::ctrl_c()?),
-            SignalKind::Terminate => {
-                ConsoleEvent::Terminate(console::ctrl_close()?, console::ctrl_shutdown()?)
-            }
-            SignalKind::Hangup => ConsoleEvent::Never,
-            SignalKind::DumpMetrics => ConsoleEvent::Break(console::ctrl_break()?),
-        }))
-    }
-
-    /// Waits for the next event. Returns `None` if no more can arrive.
-    pub async fn recv(&mut self) -> Option<()> {
-        match &mut self.0 {
-            ConsoleEvent::Interrupt(event) => event.recv().await,
-            ConsoleEvent::Terminate(close, shutdown) => tokio::select! {
-                event = close.recv() => event,
-                event = shutdown.recv() => event,
-            },
-            ConsoleEvent::Break(event) => event.recv().await,
-            ConsoleEvent::Never => pending().await,
-        }
-    }
-
-    pub(crate) fn ignore_unused() -> io::Result<()> {
-        Ok(())
-    }
+fn events<T: Send + 'static>(mut from: T, poll: fn(&mut T, &mut Context<'_>) -> Poll<Option<()>>) -> Events {
+    stream::poll_fn(move |context| poll(&mut from, context)).boxed()
 }
 
 pub(crate) mod process {
@@ -67,8 +40,6 @@ pub(crate) mod process {
     pub(crate) const SHELL: &str = "cmd";
     /// The flag of `CreateProcess` that keeps Ctrl-C from the new process.
     const CREATE_NEW_PROCESS_GROUP: u32 = 0x200;
-    /// Time between two checks of the limits of this process.
-    const LIMIT_POLL: Duration = Duration::from_millis(10);
 
     pub(crate) type OwnedPipe = OwnedHandle;
 
@@ -123,12 +94,12 @@ pub(crate) mod process {
         std::env::current_exe().map(std::process::Command::new)
     }
 
-    /// A thread enforces the limits. It counts elapsed time in place of CPU time.
+    /// A thread checks the limits every 10 ms. It counts elapsed time in place of CPU time.
     pub(crate) fn limit_this_process(seconds: u64, bytes: u64) {
         let start = Instant::now();
         thread::spawn(move || {
             while start.elapsed().as_secs() < seconds && resident_bytes() < bytes {
-                thread::sleep(LIMIT_POLL);
+                thread::sleep(Duration::from_millis(10));
             }
             std::process::exit(1);
         });
@@ -152,10 +123,6 @@ pub(crate) mod files {
 
     pub(crate) fn is_public(_: &Path) -> bool {
         false
-    }
-
-    pub(crate) fn check_file_access(path: &Path) -> io::Result<()> {
-        File::options().read(true).write(true).open(path).map(drop)
     }
 
     pub(crate) fn check_directory_access(path: &Path) -> io::Result<()> {
@@ -225,5 +192,5 @@ pub(crate) mod systemd {
     pub(crate) async fn ready(_: &serfdom::Serf) {}
     pub(crate) async fn reloading() {}
     pub(crate) async fn reloaded() {}
-    pub(crate) async fn stopping() {}
+    pub(crate) async fn send(_: &str) {}
 }

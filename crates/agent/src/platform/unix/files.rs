@@ -10,14 +10,8 @@ use rustix::fs::{Access, access};
 /// Whether all users of this machine can read the file. All its parent directories must allow it, too.
 pub(crate) fn is_public(path: &Path) -> bool {
     let allows = |path: &Path, right: u32| fs::metadata(path).is_ok_and(|it| it.mode() & right != 0);
-    fs::canonicalize(path).is_ok_and(|file| {
-        allows(&file, 0o004) && file.ancestors().skip(1).all(|parent| allows(parent, 0o001))
-    })
-}
-
-/// Checks that this process can read and write an existing file.
-pub(crate) fn check_file_access(path: &Path) -> io::Result<()> {
-    Ok(access(path, Access::READ_OK | Access::WRITE_OK)?)
+    let Ok(file) = fs::canonicalize(path) else { return false };
+    allows(&file, 0o004) && file.ancestors().skip(1).all(|parent| allows(parent, 0o001))
 }
 
 /// Checks that this process can create files in a directory.

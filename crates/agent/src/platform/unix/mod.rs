@@ -9,39 +9,30 @@ pub(crate) mod systemd;
 
 use std::io;
 
-use tokio::signal::unix::{self, signal};
+use futures_util::stream::{self, Stream};
+use rustix::process::Signal;
+use tokio::signal::unix;
 
 use super::SignalKind;
 
-/// A listener for one kind of signal.
-#[derive(Debug)]
-pub struct Signal(unix::Signal);
+fn listen(signal: Signal) -> io::Result<unix::Signal> {
+    unix::signal(signal.as_raw().into())
+}
 
-impl Signal {
-    /// Starts to listen. From now on, the signal does not end the process.
-    ///
-    /// # Errors
-    /// The system rejects the signal handler.
-    pub fn listen(kind: SignalKind) -> io::Result<Self> {
-        let kind = match kind {
-            SignalKind::Interrupt => unix::SignalKind::interrupt(),
-            SignalKind::Terminate => unix::SignalKind::terminate(),
-            SignalKind::Hangup => unix::SignalKind::hangup(),
-            SignalKind::DumpMetrics => unix::SignalKind::user_defined1(),
-        };
-        signal(kind).map(Self)
-    }
+/// The signals of one kind that arrive from now on.
+pub(super) fn signals(kind: SignalKind) -> io::Result<impl Stream<Item = ()>> {
+    let mut listener = listen(match kind {
+        SignalKind::Interrupt => Signal::INT,
+        SignalKind::Terminate => Signal::TERM,
+        SignalKind::Hangup => Signal::HUP,
+        SignalKind::DumpMetrics => Signal::USR1,
+    })?;
+    Ok(stream::poll_fn(move |context| listener.poll_recv(context)))
+}
 
-    /// Waits for the next signal. Returns `None` if no more can arrive.
-    pub async fn recv(&mut self) -> Option<()> {
-        self.0.recv().await
-    }
-
-    /// Ignores SIGUSR2 and SIGXFSZ, which would otherwise end the agent. SIGXFSZ reports that a file has reached
-    /// its size limit; the failed write reports that as well.
-    pub(crate) fn ignore_unused() -> io::Result<()> {
-        // Tokio keeps a handler installed after its listener is dropped.
-        drop(signal(unix::SignalKind::user_defined2())?);
-        signal(unix::SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())).map(drop)
-    }
+/// Ignores SIGUSR2 and SIGXFSZ, which would otherwise end the agent. SIGXFSZ reports that a file has reached
+/// its size limit; the failed write reports that as well.
+pub(super) fn ignore_unused_signals() -> io::Result<()> {
+    // Tokio keeps a handler installed after its listener is dropped.
+    [Signal::USR2, Signal::XFSZ].into_iter().try_for_each(|signal| listen(signal).map(drop))
 }

@@ -9,8 +9,8 @@ const RESERVED: usize = 128;
 /// `OPEN_MAX` of macOS, which may reject a higher soft limit although it has no hard limit.
 const MACOS_MAX: u64 = 10240;
 
-/// The soft limit that the agent was started with, if it has been raised.
-static INHERITED: OnceLock<u64> = OnceLock::new();
+/// The soft limit that the agent was started with, if it has been raised. Scripts get it back.
+pub(super) static INHERITED: OnceLock<u64> = OnceLock::new();
 
 /// Raises the soft limit to the hard limit. Only programs that use `select` need the low default.
 pub(crate) fn raise_limit() {
@@ -23,11 +23,6 @@ pub(crate) fn raise_limit() {
     }
 }
 
-/// The original soft limit, which event handlers get back. `None` if the agent has not raised it.
-pub(crate) fn inherited_limit() -> Option<u64> {
-    INHERITED.get().copied()
-}
-
 /// The number of files that the agent may open. It is the largest number if there is no limit.
 pub(crate) fn limit() -> usize {
     let limit = getrlimit(Resource::Nofile).current;
@@ -38,10 +33,7 @@ pub(crate) fn limit() -> usize {
 pub(crate) fn check_limit(connections: usize) {
     let (limit, needed) = (limit(), RESERVED + connections);
     if limit < needed {
-        log::warn!(
-            target: "agent",
-            "the limit of open files is {limit}, but {needed} may be needed: raise it (`ulimit -n`, or LimitNOFILE= in a \
-             unit), or lower 'gossip.max_streams'"
-        );
+        let remedy = "raise it (`ulimit -n`, or LimitNOFILE= in a unit), or lower 'gossip.max_streams'";
+        log::warn!(target: "agent", "the limit of open files is {limit}, but {needed} may be needed: {remedy}");
     }
 }

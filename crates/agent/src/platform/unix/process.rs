@@ -13,7 +13,7 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, setrlim
 use rustix::time::{ClockId, clock_gettime};
 use tokio::process::{Child, Command};
 
-use super::{open_files, systemd};
+use super::open_files;
 
 /// The shell that runs scripts.
 pub(crate) const SHELL: &str = "/bin/sh";
@@ -26,13 +26,12 @@ pub(crate) type OwnedPipe = OwnedFd;
 /// Creates the command that runs a script.
 pub(crate) fn shell(script: &str) -> Command {
     let mut command = Command::new(SHELL);
-    match open_files::inherited_limit() {
+    match open_files::INHERITED.get() {
         None => command.args(["-c", script]),
         Some(limit) => command.args(["-c", WITH_FILE_LIMIT, SHELL, &limit.to_string(), script]),
     };
-    for variable in systemd::VARIABLES {
-        command.env_remove(variable);
-    }
+    // The service manager has set these for this process only.
+    command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
     command
 }
 
@@ -62,17 +61,13 @@ impl ProcessTree {
 
     /// Asks all processes to end.
     pub(crate) fn terminate(&mut self) {
-        self.signal(Signal::TERM);
+        // The process group may have just ended.
+        let _ = self.0.map(|group| kill_process_group(group, Signal::TERM));
     }
 
     /// Ends all processes at once.
     pub(crate) fn kill(&mut self) {
-        self.signal(Signal::KILL);
-    }
-
-    fn signal(&self, signal: Signal) {
-        // The process group may have just ended.
-        let _ = self.0.map(|group| kill_process_group(group, signal));
+        let _ = self.0.map(|group| kill_process_group(group, Signal::KILL));
     }
 }
 

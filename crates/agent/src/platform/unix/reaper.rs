@@ -4,9 +4,8 @@
 //! until process 1 waits for it.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
 
 use rustix::process::{Pid, WaitOptions, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,7 +18,6 @@ fn reserved() -> MutexGuard<'static, BTreeSet<u32>> {
 }
 
 /// Keeps the exit status of a shell command for the task that runs it. Drop this after reading it.
-#[derive(Debug)]
 pub(crate) struct Reservation(Option<u32>);
 
 impl Reservation {
@@ -33,9 +31,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        if let Some(process) = self.0 {
-            reserved().remove(&process);
-        }
+        reserved().retain(|&process| Some(process) != self.0);
     }
 }
 
@@ -48,46 +44,15 @@ pub(crate) fn start() -> io::Result<()> {
     tokio::spawn(async move {
         // Another program may have run as process 1 before, and left children.
         loop {
-            for orphan in zombies().filter(|zombie| !reserved().contains(zombie)) {
-                let orphan = i32::try_from(orphan).ok().and_then(Pid::from_raw);
-                // An error means that the orphan has already been reaped.
-                let _ = orphan.map(|orphan| waitpid(Some(orphan), WaitOptions::NOHANG));
+            // `waitid` without a process id does not serve here: it repeats a reserved zombie, and hides all others.
+            let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+            let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+            for id in ids.filter(|id| !reserved().contains(id)) {
+                // This affects only a child that has ended.
+                let _ = Pid::from_raw(id.cast_signed()).map(|id| waitpid(Some(id), WaitOptions::NOHANG));
             }
             child_ended.recv().await;
         }
     });
     Ok(())
-}
-
-/// The children of this process that have ended and were not waited for.
-///
-/// `waitid` without a process id does not serve here: it repeats a reserved zombie, and hides all others.
-fn zombies() -> impl Iterator<Item = u32> {
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    processes.filter_map(|process| {
-        let id = process.file_name().to_str()?.parse().ok()?;
-        let stat = fs::read(process.path().join("stat")).ok()?;
-        is_zombie_of(std::process::id(), &stat).then_some(id)
-    })
-}
-
-/// Reads `/proc/PID/stat`: `PID (NAME) STATE PARENT ...`. The name may contain blanks and parentheses.
-fn is_zombie_of(parent: u32, stat: &[u8]) -> bool {
-    let stat = String::from_utf8_lossy(stat);
-    let mut fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
-    fields.next() == Some("Z") && fields.next().and_then(|id| id.parse().ok()) == Some(parent)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn zombie_is_recognised_by_state_and_parent() {
-        assert!(is_zombie_of(1, b"72 (sleep) Z 1 72 1 0 -1"));
-        assert!(is_zombie_of(1, b"72 (a) S 7 (b) Z 1 72 1"));
-        assert!(!is_zombie_of(1, b"72 (sleep) S 1 72 1 0 -1"));
-        assert!(!is_zombie_of(1, b"72 (sleep) Z 12 72 1 0 -1"));
-        assert!(!is_zombie_of(1, b""));
-    }
 }

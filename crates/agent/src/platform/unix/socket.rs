@@ -1,48 +1,26 @@
 //! The RPC socket in the file system.
 
 use std::fs::{self, File, Permissions, TryLockError};
-use std::io;
-use std::os::fd::OwnedFd;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use rustix::fs::{Mode, fchmod};
 use socket2::{Domain, SockAddr, Socket, Type};
 pub(crate) use tokio::net::UnixListener;
 
+use crate::files::directory_of;
 use crate::rpc::listener::{BACKLOG, ClientStream};
 use crate::text::os_error;
 
 /// Mode of the socket file: only its owner can connect.
 const MODE: u32 = 0o600;
-/// How long to wait while another agent holds the lock of the directory.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause between two attempts to take the lock.
-const LOCK_POLL: Duration = Duration::from_millis(10);
-
-/// Formats the error for a Unix socket. `remedy` is an alternative to another path.
-fn unix_error(path: &Path, problem: &str, remedy: &str) -> String {
-    format!(
-        "Error starting RPC listener: listen unix {}: bind: {problem}\n    \
-         ({remedy}set another path with -rpc-addr or 'rpc_addr')",
-        path.display()
-    )
-}
-
-/// Formats an error of the system for a Unix socket.
-fn unix_os_error(path: &Path, error: &io::Error) -> String {
-    let remedy = match error.kind() {
-        io::ErrorKind::NotFound => "create its directory, or ",
-        io::ErrorKind::PermissionDenied => "allow the agent's user to write to its directory, or ",
-        _ => "",
-    };
-    unix_error(path, &os_error(error), remedy)
-}
 
 /// Checks that a path is free, or belongs to a socket.
 pub(crate) fn check_path(path: &Path) -> io::Result<()> {
     match path.metadata() {
-        Ok(found) if !found.file_type().is_socket() => Err(io::ErrorKind::AddrInUse.into()),
+        Ok(found) if !found.file_type().is_socket() => Err(ErrorKind::AddrInUse.into()),
         _ => Ok(()),
     }
 }
@@ -59,8 +37,7 @@ pub(crate) async fn accept(listener: &UnixListener) -> io::Result<ClientStream> 
     Ok(ClientStream { reader: Box::new(reader), writer: Box::new(writer), from })
 }
 
-/// The file of a Unix socket of this agent. Dropping this removes the file, unless another file has replaced
-/// it.
+/// The file of a Unix socket of this agent. Dropping this removes the file, unless another file has replaced it.
 #[derive(Debug)]
 pub(crate) struct SocketFile {
     path: PathBuf,
@@ -70,8 +47,7 @@ pub(crate) struct SocketFile {
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        let found = fs::symlink_metadata(&self.path);
-        if found.is_ok_and(|found| (found.dev(), found.ino()) == self.identity) {
+        if self.path.symlink_metadata().is_ok_and(|found| (found.dev(), found.ino()) == self.identity) {
             // If this fails, the next agent finds the socket dead and replaces it.
             let _ = fs::remove_file(&self.path);
         }
@@ -81,54 +57,52 @@ impl Drop for SocketFile {
 /// Creates a socket at a path. Replaces a dead socket, which has no listener any more.
 pub(crate) fn bind(path: &Path) -> Result<(UnixListener, SocketFile), String> {
     // Two agents that find the same dead socket must not remove each other's new socket.
-    let _lock = lock_directory(path);
-    let made = match make_socket(path) {
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            remove_stale_socket(path)?;
-            make_socket(path)
-        }
-        made => made,
+    let _lock = lock_directory(directory_of(path));
+    let error = |problem: &str, remedy: &str| {
+        let hint = format!("{remedy}set another path with -rpc-addr or 'rpc_addr'");
+        format!("Error starting RPC listener: listen unix {}: bind: {problem}\n    ({hint})", path.display())
     };
-    made.map_err(|error| unix_os_error(path, &error))
+    let system_error = |cause: io::Error| {
+        let remedy = match cause.kind() {
+            ErrorKind::NotFound => "create its directory, or ",
+            ErrorKind::PermissionDenied => "allow the agent's user to write to its directory, or ",
+            _ => "",
+        };
+        error(&os_error(&cause), remedy)
+    };
+    if let Ok(found) = path.symlink_metadata() {
+        if !found.file_type().is_socket() {
+            return Err(error("file exists", "the file is not a socket: remove it, or "));
+        }
+        match probe(path).map_err(|error| error.kind()) {
+            Err(ErrorKind::ConnectionRefused) => fs::remove_file(path).map_err(system_error)?,
+            Err(ErrorKind::NotFound) => {}
+            Err(ErrorKind::PermissionDenied) => {
+                return Err(error(
+                    "permission denied",
+                    "another user's agent may listen there: stop it, or ",
+                ));
+            }
+            _ => return Err(error("address already in use", "another agent listens there: stop it, or ")),
+        }
+    }
+    make_socket(path).map_err(system_error)
 }
 
-/// Removes a dead socket. Fails if the path belongs to a live socket or to another kind of file.
-fn remove_stale_socket(path: &Path) -> Result<(), String> {
-    let error = |error| unix_os_error(path, &error);
-    let found = match fs::symlink_metadata(path) {
-        Err(source) if source.kind() == io::ErrorKind::NotFound => return Ok(()),
-        found => found.map_err(error)?,
-    };
-    if !found.file_type().is_socket() {
-        return Err(unix_error(path, "file exists", "the file is not a socket: remove it, or "));
-    }
-    match probe(path).map_err(|error| error.kind()) {
-        Err(io::ErrorKind::ConnectionRefused) => fs::remove_file(path).map_err(error),
-        Err(io::ErrorKind::NotFound) => Ok(()),
-        Err(io::ErrorKind::PermissionDenied) => {
-            let remedy = "another user's agent may listen there: stop it, or ";
-            Err(unix_error(path, "permission denied", remedy))
-        }
-        _ => Err(unix_error(path, "address already in use", "another agent listens there: stop it, or ")),
-    }
-}
-
-/// Creates a socket to which only its owner can connect, at any moment. On Linux, the file is created with
-/// the mode of the socket. Elsewhere, the mode is set before the socket listens, and until then all
-/// connections are refused.
+/// Creates a socket to which only its owner can connect, at any moment. On Linux, the file is created with the mode of
+/// the socket. Elsewhere, the mode is set before the socket listens, and until then all connections are refused.
 fn make_socket(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
-    let socket = File::from(OwnedFd::from(Socket::new(Domain::UNIX, Type::STREAM, None)?));
-    let _ = socket.set_permissions(Permissions::from_mode(MODE));
-    let socket = Socket::from(OwnedFd::from(socket));
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    let _ = fchmod(&socket, Mode::RUSR | Mode::WUSR);
     socket.bind(&SockAddr::unix(path)?)?;
-    let made = fs::symlink_metadata(path)?;
+    let made = path.symlink_metadata()?;
     let file = SocketFile { path: path.to_owned(), identity: (made.dev(), made.ino()) };
-    if made.permissions().mode() & 0o777 != MODE {
+    if made.mode() & 0o777 != MODE {
         fs::set_permissions(path, Permissions::from_mode(MODE))?;
     }
     socket.listen(BACKLOG.cast_signed())?;
     socket.set_nonblocking(true)?;
-    Ok((UnixListener::from_std(OwnedFd::from(socket).into())?, file))
+    Ok((UnixListener::from_std(socket.into())?, file))
 }
 
 /// Connects to the socket, to check whether an agent listens there.
@@ -139,20 +113,15 @@ fn probe(path: &Path) -> io::Result<()> {
     socket.connect(&SockAddr::unix(path)?)
 }
 
-/// Locks the directory of the socket, so that other agents do not replace dead sockets there at the same
-/// time. Continues without the lock if locking fails, or takes longer than [`LOCK_TIMEOUT`]. The lock only
-/// matters if two agents start at the same moment with the same path, which is a configuration error.
+/// Locks a directory against other agents. Gives up after a second, or at an error: the lock only matters if two
+/// agents start at the same moment with the same path, which is a configuration error.
 fn lock_directory(path: &Path) -> Option<File> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let directory = File::open(parent.unwrap_or_else(|| Path::new("."))).ok()?;
-    let end = Instant::now() + LOCK_TIMEOUT;
-    loop {
-        match directory.try_lock() {
-            Ok(()) => return Some(directory),
-            Err(TryLockError::WouldBlock) if Instant::now() < end => std::thread::sleep(LOCK_POLL),
-            Err(_) => return None,
-        }
+    let directory = File::open(path).ok()?;
+    for _ in 0..100 {
+        let Err(TryLockError::WouldBlock) = directory.try_lock() else { break };
+        std::thread::sleep(Duration::from_millis(10));
     }
+    Some(directory)
 }
 
 #[cfg(test)]
