@@ -1,5 +1,5 @@
-// A simulated Serf cluster for JavaScript, in browsers and in Node.js: full nodes on a virtual network in virtual time,
-// run by the WebAssembly module of this project. See docs/internals/wasm.md.
+// A simulated Serf cluster for browsers and Node.js. A WebAssembly module runs full nodes on a virtual network, in virtual
+// time. See docs/internals/wasm.md.
 //
 //     const bytes = await (await fetch("serf.wasm")).arrayBuffer();      // in Node.js: await readFile("serf.wasm")
 //     const cluster = await Cluster.create(bytes, { nodes: 30, seed: 7, loss: 0.05 });
@@ -7,10 +7,11 @@
 //     cluster.step(20_000);
 //     console.log(cluster.events(), cluster.members(0)[3].status);
 //
-// Nodes are numbers from 0, times are simulated milliseconds. An invalid call throws an Error and changes nothing. The same
-// seed and the same calls give the same run, to the byte, here and in the native simulator.
+// Nodes are numbers from 0, times are simulated milliseconds. An invalid call throws a ClusterError and changes nothing. The
+// same seed and the same calls give the same run, to the byte, here and in the native simulator.
 
-const text = { encode: new TextEncoder(), decode: new TextDecoder() };
+const encoder = new TextEncoder();
+const decoder = new TextDecoder();
 
 /** An invalid call, or a failure of the module. */
 export class ClusterError extends Error {
@@ -21,32 +22,32 @@ export class ClusterError extends Error {
 class Module {
   static async load(wasm) {
     const instance = await WebAssembly.instantiate(wasm, {});
-    // Bytes give an instance and its module, a module gives an instance.
+    // `instantiate` returns { module, instance } for bytes, and only the instance for a compiled module.
     return new Module((instance.instance ?? instance).exports);
   }
 
   #exports;
-  #broken = null;
+  #failure = null;
 
   constructor(exports) {
     this.#exports = exports;
   }
 
-  /** Carries out a request. */
+  /** Sends a request to the module and returns its result. Throws a ClusterError if it is rejected or the module fails. */
   call(request) {
-    if (this.#broken) throw new ClusterError(this.#broken);
-    const bytes = text.encode.encode(JSON.stringify(request, plain));
+    if (this.#failure) throw new ClusterError(this.#failure);
+    const bytes = encoder.encode(JSON.stringify(request, stringifyUnsafeNumbers));
     let status;
     try {
-      const place = this.#exports.serf_reserve(bytes.length);
-      if (place === 0) throw new ClusterError(`a request of ${bytes.length} bytes is too long`);
-      new Uint8Array(this.#exports.memory.buffer, place, bytes.length).set(bytes);
+      const address = this.#exports.serf_reserve(bytes.length);
+      if (address === 0) throw new ClusterError(`a request of ${bytes.length} bytes is too long`);
+      new Uint8Array(this.#exports.memory.buffer, address, bytes.length).set(bytes);
       status = this.#exports.serf_call();
     } catch (trap) {
       if (!(trap instanceof WebAssembly.RuntimeError)) throw trap;
       // A panic of the module is a bug. The cluster is unusable.
-      this.#broken = `the module failed, which is a bug: ${this.#answer() || trap.message}`;
-      throw new ClusterError(this.#broken, { cause: trap });
+      this.#failure = `the module failed, which is a bug: ${this.#answer() || trap.message}`;
+      throw new ClusterError(this.#failure, { cause: trap });
     }
     const answer = this.#answer();
     if (status !== 0) throw new ClusterError(answer);
@@ -55,17 +56,20 @@ class Module {
 
   #answer() {
     const { memory, serf_answer, serf_answer_len } = this.#exports;
-    return text.decode.decode(new Uint8Array(memory.buffer, serf_answer(), serf_answer_len()));
+    return decoder.decode(new Uint8Array(memory.buffer, serf_answer(), serf_answer_len()));
   }
 }
 
-/** JSON has no BigInt, NaN and inexact numbers. They become strings: the module reads a BigInt and rejects the others. */
-function plain(key, value) {
+/**
+ * Converts numbers that JSON cannot represent exactly to strings: BigInts, NaN, infinities, and numbers from 2^53 on. The
+ * module accepts a BigInt as a seed, and rejects the others.
+ */
+function stringifyUnsafeNumbers(key, value) {
   if (typeof value === "bigint" || Number.isNaN(value) || Math.abs(value) === Infinity) return `${value}`;
   return typeof value === "number" && Math.abs(value) >= 2 ** 53 ? `${value}, which is not exact` : value;
 }
 
-/** A cluster. Made by {@link Cluster.create}. */
+/** A simulated cluster. {@link Cluster.create} returns one. */
 export class Cluster {
   #module;
 
@@ -76,8 +80,8 @@ export class Cluster {
    * @param {object} [options]
    * @param {number} [options.nodes] 1 to 1000, 10 by default. 1000 nodes take about 150 MB
    * @param {number | bigint | string} [options.seed] 0 to 2^64 - 1, 1 by default. Use a BigInt or a string from 2^53 on
-   * @param {"lan" | "wan" | "local" | "fast"} [options.profile] the timings of the nodes, "lan" by default
-   * @param {boolean} [options.formed] whether the nodes know each other from the start, true by default. Otherwise each
+   * @param {"lan" | "wan" | "local" | "fast"} [options.profile] the timing profile of the nodes, "lan" by default
+   * @param {boolean} [options.formed] whether the nodes list each other from the start, true by default. Otherwise each
    *   joins node 0
    * @param {number} [options.latency] latency of a packet in milliseconds, 0 to 60000, 0.3 by default
    * @param {number} [options.jitter] maximum random addition to the latency, 0.2 by default

@@ -1,4 +1,4 @@
-// node --test, with the module's file in SERF_WASM (build.sh does it): what JavaScript sees of the cluster.
+// Tests of the JavaScript API and of the demo. build.sh runs them with `node --test`. SERF_WASM is the path of the module.
 
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
@@ -8,9 +8,9 @@ import { Cluster, ClusterError } from "./cluster.js";
 import { Scene } from "./demo/scene.js";
 
 const wasm = await readFile(process.env.SERF_WASM);
-const of = (events, kind) => events.filter(({ event }) => event === kind);
+const ofKind = (events, kind) => events.filter(({ event }) => event === kind);
 
-test("the same seed and the same calls give the same run, and another seed another", async () => {
+test("the digest depends only on the seed and the calls", async () => {
   const run = async (seed) => {
     const cluster = await Cluster.create(wasm, { nodes: 20, seed, loss: 0.1, formed: false });
     cluster.step(5_000);
@@ -26,30 +26,30 @@ test("the same seed and the same calls give the same run, and another seed anoth
   assert.notEqual(await run(2n ** 64n - 1n), digest);
 });
 
-test("a cluster is cut, healed, crashed, left and restarted", async () => {
+test("a cluster recovers from a partition, a crash and a leave", async () => {
   const cluster = await Cluster.create(wasm, { nodes: 12, profile: "fast" });
   cluster.partition(2);
   cluster.step(60_000);
   assert.deepEqual(cluster.nodes().map(({ knows }) => knows), Array(12).fill(6));
   cluster.heal();
-  // The parts look for each other, now and then.
+  // Nodes try to reconnect to failed members about every 30 seconds.
   for (let i = 0; i < 60 && cluster.nodes().some(({ knows }) => knows < 12); i++) cluster.step(10_000);
   assert.deepEqual(cluster.nodes().map(({ knows }) => knows), Array(12).fill(12));
   cluster.events();
   cluster.crash(3);
   cluster.step(30_000);
-  const failed = of(cluster.events(), "member-failed");
+  const failed = ofKind(cluster.events(), "member-failed");
   assert.equal(failed.length, 11);
   assert.ok(failed.every(({ node, members }) => node !== 3 && members[0] === 3));
   cluster.leave(8);
   cluster.step(30_000);
-  assert.deepEqual(of(cluster.events(), "left").map(({ node }) => node), [8]);
+  assert.deepEqual(ofKind(cluster.events(), "left").map(({ node }) => node), [8]);
   assert.equal(cluster.members(0)[8].status, "left");
   assert.throws(() => cluster.members(3), new ClusterError("node 3 is down: restart it first"));
   cluster.restart(3);
   cluster.restart(8);
   cluster.step(20_000);
-  assert.deepEqual(of(cluster.events(), "joined").map(({ contacted }) => contacted), [3, 3]);
+  assert.deepEqual(ofKind(cluster.events(), "joined").map(({ contacted }) => contacted), [3, 3]);
   assert.equal(cluster.stats().up, 12);
   assert.ok(cluster.nodes().every(({ state, alive }) => state === "alive" && alive === 11));
 });
@@ -60,9 +60,9 @@ test("events and queries reach all nodes, with any text", async () => {
   const query = cluster.query(9, "who");
   cluster.step(10_000);
   const events = cluster.events();
-  assert.equal(of(events, "user").length, 30);
-  assert.ok(of(events, "user").every((e) => e.name === "déploiement" && e.payload === "✓ \0 \"v2\" 🚀"));
-  assert.equal(of(events, "answer").filter((e) => e.query === query && e.node === 9).length, 30);
+  assert.equal(ofKind(events, "user").length, 30);
+  assert.ok(ofKind(events, "user").every((e) => e.name === "déploiement" && e.payload === "✓ \0 \"v2\" 🚀"));
+  assert.equal(ofKind(events, "answer").filter((e) => e.query === query && e.node === 9).length, 30);
   assert.ok(cluster.packets().every(([from, to]) => from < 30 && to < 30));
 });
 
@@ -97,7 +97,7 @@ test("invalid calls are rejected without effect", async () => {
 });
 
 test("a failed module rejects further calls", async () => {
-  // Four functions, of which the second, serf_call, fails; the answer is five bytes at 0.
+  // A minimal module with the four exports. Its serf_call traps, and its answer is the five bytes at address 0.
   const bytes = (...parts) => parts.flatMap((p) => (typeof p === "string" ? [p.length, ...new TextEncoder().encode(p)] : p));
   const section = (number, ...parts) => [number, bytes(...parts).length, ...bytes(...parts)];
   const failing = new Uint8Array([
@@ -107,9 +107,9 @@ test("a failed module rejects further calls", async () => {
     ...section(5, [1, 0, 1]),
     ...section(7, 5, "memory", [2, 0], "serf_reserve", [0, 0], "serf_call", [0, 1], "serf_answer", [0, 2], "serf_answer_len", [0, 3]),
     ...section(10, [4, 4, 0, 0x41, 8, 0x0b, 3, 0, 0, 0x0b, 4, 0, 0x41, 0, 0x0b, 4, 0, 0x41, 5, 0x0b]),
-    ...section(11, [1, 0, 0x41, 0, 0x0b], "words"),
+    ...section(11, [1, 0, 0x41, 0, 0x0b], "panic"),
   ]);
-  const failed = { name: "ClusterError", message: "the module failed, which is a bug: words" };
+  const failed = { name: "ClusterError", message: "the module failed, which is a bug: panic" };
   await assert.rejects(Cluster.create(failing), failed);
 });
 
@@ -122,27 +122,27 @@ test("the demo's scene follows the cluster and draws it", async () => {
     scene.draw(context, 800, 600);
   };
   run(1, 0);
-  assert.ok(calls.arc >= 10 && scene.opinions(4).length === 1);
-  const [x, y] = scene.place(4);
-  assert.equal(scene.at(x + 3, y - 3), 4);
-  assert.equal(scene.at(400, 300), null);
-  scene.act("crash", 4);
+  assert.ok(calls.arc >= 10 && scene.statusShares(4).length === 1);
+  const [x, y] = scene.position(4);
+  assert.equal(scene.nodeAt(x + 3, y - 3), 4);
+  assert.equal(scene.nodeAt(400, 300), null);
+  scene.applyTool("crash", 4);
   run(100, 200);
-  assert.notDeepEqual(scene.opinions(4), scene.opinions(5));
+  assert.notDeepEqual(scene.statusShares(4), scene.statusShares(5));
   assert.ok(scene.lines().some((line) => line.includes("n4 failed") && line.includes("reported by 9")), scene.lines().join());
-  scene.act("crash", 4);
-  scene.act("event", 0);
-  scene.act("query", 3);
-  scene.act("leave", 7);
+  scene.applyTool("crash", 4);
+  scene.applyTool("event", 0);
+  scene.applyTool("query", 3);
+  scene.applyTool("leave", 7);
   run(100, 200);
-  for (const line of ["n7 left", "n4 joined", "event “deploy”", "n3 asks, answers: "]) {
+  for (const line of ["n7 left", "n4 joined", "event “deploy”", "query of n3, answered by "]) {
     assert.ok(scene.lines().some((text) => text.includes(line)), `${line}: ${scene.lines().join()}`);
   }
   scene.split();
   scene.cut(0, 1);
   run(50, 200);
-  assert.equal(scene.opinions(9).length, 2);
-  assert.ok(scene.place(9)[0] < 370 && scene.place(0)[0] > 430);
+  assert.equal(scene.statusShares(9).length, 2);
+  assert.ok(scene.position(9)[0] < 370 && scene.position(0)[0] > 430);
   scene.heal();
   run(10, 100);
   assert.ok(calls.stroke > 10);
@@ -152,7 +152,7 @@ test("an event reaches 1000 nodes", async () => {
   const cluster = await Cluster.create(wasm, { nodes: 1000, loss: 0.01 });
   cluster.event(0, "x");
   cluster.step(3_000);
-  assert.equal(of(cluster.events(), "user").length, 1000);
+  assert.equal(ofKind(cluster.events(), "user").length, 1000);
 });
 
 test("the demo lists a rejected command", () => {

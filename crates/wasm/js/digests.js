@@ -1,14 +1,15 @@
-// node digests.js serf.wasm < JSON: prints the digest of each cluster and scenario. tests/node.rs compares them with those
-// of the native simulator.
+// Prints the digest of each cluster and scenario in the input. tests/node.rs compares them with the native simulator.
+//
+//     node digests.js serf.wasm < input.json
 
 import { readFileSync } from "node:fs";
 
 import { Cluster } from "./cluster.js";
 
 const wasm = new WebAssembly.Module(readFileSync(process.argv[2]));
-const { worlds, scenarios } = JSON.parse(readFileSync(0, "utf8"));
+const { clusters, scenarios } = JSON.parse(readFileSync(0, "utf8"));
 
-for (const options of worlds) {
+for (const options of clusters) {
   const cluster = await Cluster.create(wasm, options);
   cluster.step(10_000);
   cluster.event(1, "deploy", "v1");

@@ -8,17 +8,17 @@ use serfdom_proto::serf::{Command, Status};
 use serfdom_sim::{Link, Scenario, Sim, run_scenario};
 use serfdom_wasm::Module;
 
-fn ask(module: &mut Module, request: Value) -> Value {
+fn call(module: &mut Module, request: Value) -> Value {
     module.call(request.to_string().as_bytes()).unwrap_or_else(|reason| panic!("{request}: {reason}"))
 }
 
-fn refused(module: &mut Module, request: Value) -> String {
+fn rejection(module: &mut Module, request: Value) -> String {
     module.call(request.to_string().as_bytes()).expect_err(&request.to_string()).to_string()
 }
 
 fn created(options: Value) -> Module {
     let mut module = Module::default();
-    ask(&mut module, create(options));
+    call(&mut module, create(options));
     module
 }
 
@@ -31,21 +31,21 @@ fn create(options: Value) -> Value {
 }
 
 /// Takes all events and returns those of one kind.
-fn told(module: &mut Module, event: &str) -> Vec<Value> {
-    let all = ask(module, json!({"do": "events"}));
-    all.as_array().unwrap().iter().filter(|told| told["event"] == event).cloned().collect()
+fn take_events(module: &mut Module, event: &str) -> Vec<Value> {
+    let all = call(module, json!({"do": "events"}));
+    all.as_array().unwrap().iter().filter(|item| item["event"] == event).cloned().collect()
 }
 
 #[test]
 fn module_matches_simulator() {
     let mut module = created(json!({"nodes": 12, "seed": 42, "link": {"loss": 0.1}, "formed": false}));
-    ask(&mut module, json!({"do": "step", "ms": 10_000}));
-    ask(&mut module, json!({"do": "event", "node": 3, "name": "deploy", "payload": "v1"}));
-    ask(&mut module, json!({"do": "partition", "parts": 2}));
-    ask(&mut module, json!({"do": "step", "ms": 30_000.5}));
-    ask(&mut module, json!({"do": "heal"}));
-    ask(&mut module, json!({"do": "crash", "node": 7}));
-    ask(&mut module, json!({"do": "step", "ms": 30_000}));
+    call(&mut module, json!({"do": "step", "ms": 10_000}));
+    call(&mut module, json!({"do": "event", "node": 3, "name": "deploy", "payload": "v1"}));
+    call(&mut module, json!({"do": "partition", "parts": 2}));
+    call(&mut module, json!({"do": "step", "ms": 30_000.5}));
+    call(&mut module, json!({"do": "heal"}));
+    call(&mut module, json!({"do": "crash", "node": 7}));
+    call(&mut module, json!({"do": "step", "ms": 30_000}));
 
     let mut sim = Sim::new(42);
     sim.network.link = Link::lossy(0.1);
@@ -62,16 +62,16 @@ fn module_matches_simulator() {
     sim.kill(7);
     sim.run(Duration::from_secs(30));
 
-    assert_eq!(ask(&mut module, json!({"do": "digest"})), format!("{:016x}", sim.digest()));
+    assert_eq!(call(&mut module, json!({"do": "digest"})), format!("{:016x}", sim.digest()));
     assert_eq!(sim.status(0, 7), Status::Failed);
-    let members = ask(&mut module, json!({"do": "members", "of": 0}));
+    let members = call(&mut module, json!({"do": "members", "of": 0}));
     assert_eq!(members[7], json!({"node": 7, "name": "n0007", "addr": "10.0.0.8:7946", "status": "failed"}));
 }
 
 #[test]
 fn scenario_matches_simulator() {
     let played = run_scenario(&Scenario::draw(5, 7), None).unwrap();
-    let scenario = ask(&mut Module::default(), json!({"do": "scenario", "seed": "5", "nodes": 7}));
+    let scenario = call(&mut Module::default(), json!({"do": "scenario", "seed": "5", "nodes": 7}));
     assert_eq!(scenario["digest"], format!("{:016x}", played.digest));
     assert_eq!(scenario["steps"], played.steps);
 }
@@ -79,115 +79,118 @@ fn scenario_matches_simulator() {
 #[test]
 fn crashed_node_is_failed_until_restart() {
     let mut module = created(json!({"nodes": 8, "profile": "fast"}));
-    ask(&mut module, json!({"do": "crash", "node": 2}));
-    ask(&mut module, json!({"do": "step", "ms": 20_000}));
-    let failed = told(&mut module, "member-failed");
+    call(&mut module, json!({"do": "crash", "node": 2}));
+    call(&mut module, json!({"do": "step", "ms": 20_000}));
+    let failed = take_events(&mut module, "member-failed");
     assert_eq!(failed.len(), 7);
-    assert!(failed.iter().all(|told| told["members"] == json!([2]) && told["node"] != 2));
-    let nodes = ask(&mut module, json!({"do": "nodes"}));
+    assert!(failed.iter().all(|item| item["members"] == json!([2]) && item["node"] != 2));
+    let nodes = call(&mut module, json!({"do": "nodes"}));
     assert_eq!(
         nodes[2],
         json!({"state": "down", "knows": 0, "alive": 0, "suspect": 0, "leaving": 0, "failed": 7, "left": 0})
     );
     assert_eq!((&nodes[3]["knows"], &nodes[3]["alive"]), (&json!(7), &json!(6)));
-    assert_eq!(refused(&mut module, json!({"do": "members", "of": 2})), "node 2 is down: restart it first");
-    ask(&mut module, json!({"do": "restart", "node": 2}));
-    ask(&mut module, json!({"do": "step", "ms": 20_000}));
-    let events = ask(&mut module, json!({"do": "events"}));
-    let joined = events.as_array().unwrap().iter().find(|told| told["event"] == "joined").unwrap();
+    assert_eq!(rejection(&mut module, json!({"do": "members", "of": 2})), "node 2 is down: restart it first");
+    call(&mut module, json!({"do": "restart", "node": 2}));
+    call(&mut module, json!({"do": "step", "ms": 20_000}));
+    let events = call(&mut module, json!({"do": "events"}));
+    let joined = events.as_array().unwrap().iter().find(|item| item["event"] == "joined").unwrap();
     assert_eq!(
         (&joined["node"], &joined["contacted"], &joined["failed"]),
         (&json!(2), &json!(3), &json!([]))
     );
-    let nodes = ask(&mut module, json!({"do": "nodes"}));
+    let nodes = call(&mut module, json!({"do": "nodes"}));
     assert!(nodes.as_array().unwrap().iter().all(|node| node["knows"] == 8 && node["alive"] == 7));
 }
 
 #[test]
 fn process_ends_after_leave() {
     let mut module = created(json!({"nodes": 5}));
-    ask(&mut module, json!({"do": "leave", "node": 4}));
-    ask(&mut module, json!({"do": "leave", "node": 4}));
-    ask(&mut module, json!({"do": "step", "ms": 30_000}));
-    assert_eq!(told(&mut module, "left").len(), 1);
-    let nodes = ask(&mut module, json!({"do": "nodes"}));
+    call(&mut module, json!({"do": "leave", "node": 4}));
+    call(&mut module, json!({"do": "leave", "node": 4}));
+    call(&mut module, json!({"do": "step", "ms": 30_000}));
+    assert_eq!(take_events(&mut module, "left").len(), 1);
+    let nodes = call(&mut module, json!({"do": "nodes"}));
     assert_eq!((&nodes[4]["state"], &nodes[4]["left"]), (&json!("down"), &json!(4)));
     // A node without peers leaves at once.
     let mut module = created(json!({"nodes": 1}));
-    ask(&mut module, json!({"do": "leave", "node": 0}));
-    ask(&mut module, json!({"do": "step", "ms": 30_000}));
-    assert_eq!(told(&mut module, "left").len(), 1);
-    assert_eq!(ask(&mut module, json!({"do": "stats"}))["up"], 0);
+    call(&mut module, json!({"do": "leave", "node": 0}));
+    call(&mut module, json!({"do": "step", "ms": 30_000}));
+    assert_eq!(take_events(&mut module, "left").len(), 1);
+    assert_eq!(call(&mut module, json!({"do": "stats"}))["up"], 0);
 }
 
 #[test]
 fn events_and_queries_reach_all_nodes() {
     let mut module = created(json!({"nodes": 20, "link": {"loss": 0.02}}));
-    ask(&mut module, json!({"do": "event", "node": 1, "name": "deploy", "payload": "v2"}));
-    let query = ask(&mut module, json!({"do": "query", "node": 5, "name": "who", "payload": ""}));
-    ask(&mut module, json!({"do": "step", "ms": 10_000}));
-    let events = ask(&mut module, json!({"do": "events"}));
+    call(&mut module, json!({"do": "event", "node": 1, "name": "deploy", "payload": "v2"}));
+    let query = call(&mut module, json!({"do": "query", "node": 5, "name": "who", "payload": ""}));
+    call(&mut module, json!({"do": "step", "ms": 10_000}));
+    let events = call(&mut module, json!({"do": "events"}));
     let of = |event: &str| -> Vec<&Value> {
-        events.as_array().unwrap().iter().filter(|told| told["event"] == event).collect()
+        events.as_array().unwrap().iter().filter(|item| item["event"] == event).collect()
     };
     assert_eq!(of("user").len(), 20);
-    assert!(of("user").iter().all(|told| told["name"] == "deploy" && told["payload"] == "v2"));
+    assert!(of("user").iter().all(|item| item["name"] == "deploy" && item["payload"] == "v2"));
     assert_eq!(of("query").len(), 20);
-    assert!(of("query").iter().all(|told| told["source"] == 5));
+    assert!(of("query").iter().all(|item| item["source"] == 5));
     // Each response is sent only once, straight to the querying node, so packet loss can drop some.
     assert!((15..=20).contains(&of("answer").len()), "{}", of("answer").len());
-    assert!(of("answer").iter().all(|told| {
-        told["query"] == query
-            && told["payload"] == format!("n{:04}", told["from"].as_u64().unwrap())
-            && told["node"] == 5
+    assert!(of("answer").iter().all(|item| {
+        item["query"] == query
+            && item["payload"] == format!("n{:04}", item["from"].as_u64().unwrap())
+            && item["node"] == 5
     }));
     assert_eq!(of("query-ended").len(), 1);
-    let packets = ask(&mut module, json!({"do": "packets"}));
+    let packets = call(&mut module, json!({"do": "packets"}));
     assert!((100..=2000).contains(&packets.as_array().unwrap().len()));
-    assert_eq!(ask(&mut module, json!({"do": "packets"})), json!([]));
+    assert_eq!(call(&mut module, json!({"do": "packets"})), json!([]));
 }
 
 #[test]
 fn cut_blocks_one_or_both_directions() {
     let mut module = created(json!({"nodes": 2}));
-    ask(&mut module, json!({"do": "cut", "from": 0, "to": 1, "one_way": false}));
-    ask(&mut module, json!({"do": "step", "ms": 60_000}));
-    assert_eq!(told(&mut module, "member-failed").len(), 2);
-    ask(&mut module, json!({"do": "heal"}));
-    ask(&mut module, json!({"do": "join", "node": 0, "to": 1}));
-    ask(&mut module, json!({"do": "step", "ms": 10_000}));
-    assert_eq!(told(&mut module, "member-join").len(), 2);
-    let before = ask(&mut module, json!({"do": "stats"}));
-    ask(&mut module, json!({"do": "cut", "from": 0, "to": 1, "one_way": true}));
-    ask(&mut module, json!({"do": "packets"}));
-    ask(&mut module, json!({"do": "step", "ms": 3_000}));
-    let packets = ask(&mut module, json!({"do": "packets"}));
+    call(&mut module, json!({"do": "cut", "from": 0, "to": 1, "one_way": false}));
+    call(&mut module, json!({"do": "step", "ms": 60_000}));
+    assert_eq!(take_events(&mut module, "member-failed").len(), 2);
+    call(&mut module, json!({"do": "heal"}));
+    call(&mut module, json!({"do": "join", "node": 0, "to": 1}));
+    call(&mut module, json!({"do": "step", "ms": 10_000}));
+    assert_eq!(take_events(&mut module, "member-join").len(), 2);
+    let before = call(&mut module, json!({"do": "stats"}));
+    call(&mut module, json!({"do": "cut", "from": 0, "to": 1, "one_way": true}));
+    call(&mut module, json!({"do": "packets"}));
+    call(&mut module, json!({"do": "step", "ms": 3_000}));
+    let packets = call(&mut module, json!({"do": "packets"}));
     assert!(!packets.as_array().unwrap().is_empty());
     assert!(packets.as_array().unwrap().iter().all(|packet| *packet == json!([1, 0])));
-    assert!(ask(&mut module, json!({"do": "stats"}))["lost"].as_u64() > before["lost"].as_u64());
-    ask(&mut module, json!({"do": "partition", "parts": [0, 7]}));
-    ask(&mut module, json!({"do": "link", "latency": 1, "loss": 1}));
-    ask(&mut module, json!({"do": "step", "ms": 3_000}));
-    assert_eq!(ask(&mut module, json!({"do": "packets"})), json!([]));
+    assert!(call(&mut module, json!({"do": "stats"}))["lost"].as_u64() > before["lost"].as_u64());
+    call(&mut module, json!({"do": "partition", "parts": [0, 7]}));
+    call(&mut module, json!({"do": "link", "latency": 1, "loss": 1}));
+    call(&mut module, json!({"do": "step", "ms": 3_000}));
+    assert_eq!(call(&mut module, json!({"do": "packets"})), json!([]));
 }
 
 #[test]
 fn full_event_buffer_drops_and_counts_oldest_events() {
     let mut module = created(json!({"nodes": 150}));
-    ask(&mut module, json!({"do": "partition", "parts": 2}));
-    ask(&mut module, json!({"do": "step", "ms": 120_000}));
+    call(&mut module, json!({"do": "partition", "parts": 2}));
+    call(&mut module, json!({"do": "step", "ms": 120_000}));
     // Each of the 150 nodes reports 75 failed members.
-    let dropped = ask(&mut module, json!({"do": "stats"}))["events_dropped"].as_u64().unwrap();
-    assert_eq!((dropped, told(&mut module, "member-failed").len()), (1_250, 10_000));
+    let dropped = call(&mut module, json!({"do": "stats"}))["events_dropped"].as_u64().unwrap();
+    assert_eq!((dropped, take_events(&mut module, "member-failed").len()), (1_250, 10_000));
 }
 
 #[test]
 fn invalid_request_is_rejected_without_effect() {
     let mut module = Module::default();
-    assert_eq!(refused(&mut module, json!({"do": "step", "ms": 1})), "there is no cluster: create one first");
-    ask(&mut module, create(json!({"nodes": 3})));
-    ask(&mut module, json!({"do": "step", "ms": 1_000}));
-    let digest = ask(&mut module, json!({"do": "digest"}));
+    assert_eq!(
+        rejection(&mut module, json!({"do": "step", "ms": 1})),
+        "there is no cluster: create one first"
+    );
+    call(&mut module, create(json!({"nodes": 3})));
+    call(&mut module, json!({"do": "step", "ms": 1_000}));
+    let digest = call(&mut module, json!({"do": "digest"}));
     for (request, reason) in [
         (create(json!({"nodes": 1_000_000_000})), "nodes must be 1 to 1000, not 1000000000"),
         (create(json!({"nodes": 0})), "nodes must be 1 to 1000, not 0"),
@@ -220,13 +223,13 @@ fn invalid_request_is_rejected_without_effect() {
         (json!({"do": "scenario", "seed": 1, "nodes": 33}), "nodes must be 3 to 32, not 33"),
         (json!({"do": "heal", "all": 1}), "invalid request: unknown field `all`, there are no fields"),
     ] {
-        assert_eq!(refused(&mut module, request.clone()), reason, "{request}");
+        assert_eq!(rejection(&mut module, request.clone()), reason, "{request}");
     }
     // Nested too deeply, a list, truncated, empty, and invalid UTF-8.
     for request in ["[".repeat(60_000).as_bytes(), b"[\"crash\",9]", b"{\"do\":", b"", b"\xff\xfe"] {
         assert!(module.call(request).unwrap_err().to_string().starts_with("invalid request: "));
     }
-    assert_eq!(ask(&mut module, json!({"do": "digest"})), digest);
+    assert_eq!(call(&mut module, json!({"do": "digest"})), digest);
     // Requests that the nodes reject.
     for (request, reason) in [
         (
@@ -238,9 +241,9 @@ fn invalid_request_is_rejected_without_effect() {
             "query exceeds limit of 1024 bytes",
         ),
     ] {
-        assert_eq!(refused(&mut module, request.clone()), reason, "{request}");
+        assert_eq!(rejection(&mut module, request.clone()), reason, "{request}");
     }
-    assert_eq!(ask(&mut module, json!({"do": "events"})), json!([]));
+    assert_eq!(call(&mut module, json!({"do": "events"})), json!([]));
 }
 
 proptest! {
@@ -253,7 +256,7 @@ proptest! {
         for request in requests {
             let _ = module.call(&request);
         }
-        let stats = ask(&mut module, json!({"do": "stats"}));
+        let stats = call(&mut module, json!({"do": "stats"}));
         prop_assert_eq!(&stats["nodes"], 4);
     }
 }

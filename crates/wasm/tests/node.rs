@@ -30,7 +30,7 @@ fn module_under_node_has_the_digests_of_the_native_simulator() {
     }
     assert!(built.status.success(), "build.sh: {}{}", text(&built.stdout), text(&built.stderr));
 
-    let worlds: Vec<Value> =
+    let clusters: Vec<Value> =
         [(5, 1, "lan"), (40, 2, "lan"), (25, 3, "wan"), (16, u64::MAX, "fast"), (12, 4, "local")]
             .into_iter()
             .map(|(nodes, seed, profile)| {
@@ -41,13 +41,13 @@ fn module_under_node_has_the_digests_of_the_native_simulator() {
             })
             .collect();
     let scenarios: Vec<Value> = (1..=12).map(|seed| json!({"seed": seed, "nodes": 9})).collect();
-    let native: Vec<String> = worlds.iter().map(world).chain(scenarios.iter().map(scenario)).collect();
+    let native: Vec<String> = clusters.iter().map(cluster).chain(scenarios.iter().map(scenario)).collect();
 
     let mut node = Command::new("node");
     node.arg(here.join("js/digests.js")).arg(out.join("site/serf.wasm"));
-    let told = done(node, &json!({"worlds": worlds, "scenarios": scenarios}).to_string());
-    assert!(told.status.success(), "node: {}", text(&told.stderr));
-    let wasm: Vec<String> = text(&told.stdout).lines().map(str::to_owned).collect();
+    let digests = done(node, &json!({"clusters": clusters, "scenarios": scenarios}).to_string());
+    assert!(digests.status.success(), "node: {}", text(&digests.stderr));
+    let wasm: Vec<String> = text(&digests.stdout).lines().map(str::to_owned).collect();
     for (native, wasm) in native.iter().zip(&wasm) {
         println!("native {native}, WebAssembly {wasm}");
     }
@@ -55,7 +55,7 @@ fn module_under_node_has_the_digests_of_the_native_simulator() {
 }
 
 /// Does the same as `digests.js`, directly on the simulator.
-fn world(options: &Value) -> String {
+fn cluster(options: &Value) -> String {
     let nodes = options["nodes"].as_u64().unwrap() as usize;
     let profile = match options["profile"].as_str().unwrap() {
         "wan" => Config::wan,
