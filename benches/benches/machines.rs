@@ -63,10 +63,10 @@ fn simulation(nodes: usize, time: Duration, runs: usize) {
     sim.introduce_all();
     let (mut best, mut datagrams) = (Duration::MAX, 0);
     for _ in 0..runs {
-        let (began, sent) = (Clock::now(), sim.traffic().datagrams);
+        let (began, sent) = (Clock::now(), sim.traffic.datagrams);
         sim.run(time);
         if began.elapsed() < best {
-            (best, datagrams) = (began.elapsed(), sim.traffic().datagrams - sent);
+            (best, datagrams) = (began.elapsed(), sim.traffic.datagrams - sent);
         }
     }
     println!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serfdom_proto::serf::{Command, Event, Query};
 use serfdom_proto::swim::Address;
-use serfdom_sim::{Attack, Base, Claim, Number, Sim};
+use serfdom_sim::{Attack, Base, Claim, Number, RawMessage, Sim};
 
 /// Time limit for an event. It covers two push/pulls, in case gossip does not reach the node.
 const LATE: Duration = Duration::from_secs(90);
@@ -19,8 +19,8 @@ pub fn node(mut bytes: &[u8]) {
         bytes = after;
         let from = if kind & 1 == 0 { sim.addr(1) } else { stranger() };
         match kind / 2 % 4 {
-            0 => sim.inject_datagram(0, from, part.to_vec()),
-            1 => sim.inject_stream(0, from, part),
+            0 => sim.inject(0, RawMessage { from, bytes: part.to_vec(), stream: false }),
+            1 => sim.inject(0, RawMessage { from, bytes: part.to_vec(), stream: true }),
             2 => sim.run(Duration::from_millis(u64::from(length))),
             _ => {
                 let payload = part.to_vec();
@@ -86,7 +86,7 @@ pub(crate) fn seeds() -> Vec<(String, Vec<u8>)> {
             for about in [0, 1] {
                 let about = Some(about);
                 let attack = Attack { to: 0, to_all: false, from: None, about, claim, number: *number };
-                let forged = attack.forge(&sim, 1).expect("it is up");
+                let forged = attack.forge(&sim, 1).expect("it is up").message;
                 let kind = 1 + 2 * u8::from(forged.stream);
                 let length = u16::try_from(forged.bytes.len()).expect("a short message").to_le_bytes();
                 // Repeat the message after a pause, when the first one may have taken effect.

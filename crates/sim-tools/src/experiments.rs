@@ -110,13 +110,13 @@ impl Partition {
                 sim.network.heal();
                 // Number of pairs of nodes of which the first lists the second as alive.
                 let alive = |sim: &Sim| -> usize {
-                    let gauges = (0..*nodes).filter_map(|at| sim.node(at)).map(|node| node.gauges());
-                    gauges.map(|gauges| gauges.members - gauges.failed - gauges.left).sum()
+                    sim.nodes().map(|node| node.gauges()).map(|all| all.members - all.failed - all.left).sum()
                 };
                 let (split, began) = (alive(&sim), sim.now());
-                let mut wait = |so: &dyn Fn(usize) -> bool| {
-                    sim.until(Duration::from_secs(3600), Duration::from_millis(500), |sim| so(alive(sim)))?;
-                    Some(sim.now().since(began).as_secs_f64())
+                let mut wait = |done: &dyn Fn(usize) -> bool| {
+                    let (limit, step) = (Duration::from_secs(3600), Duration::from_millis(500));
+                    sim.until(limit, step, |sim| done(alive(sim)))
+                        .then(|| sim.now().since(began).as_secs_f64())
                 };
                 [wait(&|alive| alive > split), wait(&|alive| alive == nodes * nodes)]
             },

@@ -2,18 +2,21 @@
 //! end, when there have been no faults for a while.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
-use serfdom_proto::serf::{Command, Event, MemberEventKind, NodeState, QueryReply, Status};
+use serfdom_proto::serf::QueryReply::{Ack, Response};
+use serfdom_proto::serf::{Command, Event, MemberEvent, MemberEventKind as Kind, NodeState, Status};
 use serfdom_proto::swim::{CommandId, Instant, Name, State};
 
 use crate::hostile::{Claim, Counter, EVENT, Forged, MEMBER, QUERY};
-use crate::network::NodeIndex;
-use crate::sim::Sim;
+use crate::sim::{NodeIndex, Sim};
+
+/// Time in which all nodes should receive a refutation.
+const REFUTATION_TIME: Duration = Duration::from_secs(3);
 
 /// A broken rule.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{what} (nodes {nodes:?})")]
 pub struct Violation {
     /// The rule: the text of `what` without its values. A shrunk scenario must break the same rule.
     pub rule: &'static str,
@@ -23,283 +26,184 @@ pub struct Violation {
     pub nodes: Vec<NodeIndex>,
 }
 
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (nodes {:?})", self.what, self.nodes)
-    }
-}
+pub(crate) type Verdict<T = ()> = Result<T, Violation>;
 
-/// Checks a rule: returns a [`Violation`] unless the condition is true. The arguments are the condition, the nodes
-/// concerned, and what was observed.
+/// Checks a rule: returns a [`Violation`] with these nodes and this observation, unless the condition is true.
 macro_rules! ensure {
-    ($condition:expr, $nodes:expr, $what:literal $(, $value:expr)*) => {{
+    ($condition:expr, $nodes:expr, $what:literal) => {
         let holds: bool = $condition;
         if !holds {
-            let (rule, what) = ($what, format!($what $(, $value)*));
-            return Err($crate::check::Violation { rule, nodes: $nodes.to_vec(), what });
+            return Err($crate::Violation { rule: $what, nodes: $nodes.to_vec(), what: format!($what) });
         }
-    }};
+    };
 }
 pub(crate) use ensure;
 
 /// Checks the rules for one simulation.
 #[derive(Debug, Default)]
 pub(crate) struct Checker {
-    /// The node of each name. `None` for the names of invented members and of replaced nodes.
-    names: BTreeMap<Name, Option<NodeIndex>>,
-    views: Vec<View>,
-    /// The highest incarnation that each node has announced for itself.
-    incarnations: Vec<u32>,
-    /// User events by payload. The value is the Lamport time, once a node has reported the event.
-    events: BTreeMap<Vec<u8>, Option<u64>>,
-    /// Number of user events, of queries, and of joins and leaves so far. They limit the Lamport clocks.
-    begun: [u64; 3],
-    /// How far nodes advanced the clocks by refutations and name conflicts before their last restart.
-    defended_before: [u64; 3],
-    /// The highest incarnation that hostile messages claimed for each member.
-    claimed_incarnations: BTreeMap<Name, u32>,
-    /// The highest time that they claimed for each Lamport clock.
+    members: BTreeMap<Name, MemberHistory>,
+    processes: Vec<ProcessHistory>,
+    /// How far commands, refutations and name conflicts may have advanced each Lamport clock.
+    ticks: [u64; 3],
+    /// The highest time that hostile messages claimed for each Lamport clock.
     claimed_clocks: [u64; 3],
-    /// The payloads of forged user events, with their Lamport times.
-    claimed_events: BTreeMap<Vec<u8>, u64>,
-    /// Members that a hostile message claimed to be at another address.
-    moved: BTreeSet<Name>,
-    commands: BTreeMap<CommandId, SentCommand>,
-    last_event: Option<Vec<u8>>,
-    last_query: Option<CommandId>,
-    /// For each node: the time of its last refutation, the number of refutations so far, and the nodes that
-    /// have declared it dead since.
-    refutations: Vec<(Instant, u64, BTreeSet<NodeIndex>)>,
+    /// The Lamport time of each user event, real or forged, by payload. `None` until a node reports a real one.
+    event_times: BTreeMap<Vec<u8>, Option<u64>>,
+    /// The payloads of the real user events, oldest first.
+    fired: Vec<Vec<u8>>,
+    /// The replies to each query: the sender, and whether it is an acknowledgement.
+    replies: BTreeMap<CommandId, BTreeSet<(Name, bool)>>,
     /// The time since which nodes and network have had no faults. `None` while there are faults.
     pub(crate) calm_since: Option<Instant>,
 }
 
-/// A command, and the replies if it is a query.
-#[derive(Debug)]
-struct SentCommand {
-    at: NodeIndex,
-    start_count: u32,
-    done: bool,
-    /// The sender of each reply, and whether it is an acknowledgement.
-    replies: BTreeSet<(Name, bool)>,
+/// What has happened to the member with one name.
+#[derive(Debug, Default)]
+struct MemberHistory {
+    /// `None` for an invented member and for a replaced node.
+    node: Option<NodeIndex>,
+    /// The highest incarnation that the member has announced, or that a hostile message has claimed.
+    incarnation: u32,
+    /// Whether a hostile message has claimed another address.
+    moved: bool,
+    /// Its last incarnation and state at each node. They stay after a removal: nodes keep the incarnation for a day.
+    listed: BTreeMap<NodeIndex, (u32, State)>,
+    /// Number of refutations by its process, the time of the last one, and the nodes that have declared it dead since.
+    refutations: (u64, Instant, BTreeSet<NodeIndex>),
 }
 
 /// What a node has shown since it was last started.
-#[derive(Debug, Clone, Default)]
-struct View {
-    start_count: u32,
+#[derive(Debug, Default)]
+struct ProcessHistory {
     clocks: [u64; 3],
-    defended: [u64; 3],
-    /// Incarnation and state of each member. Removed members stay in this list, because nodes remember their
-    /// last incarnation for a day.
-    members: Vec<Option<(u32, State)>>,
+    /// The part of [`Checker::ticks`] that comes from refutations and name conflicts of this process.
+    ticks: [u64; 3],
     reported: BTreeMap<Name, Status>,
     events: BTreeSet<Vec<u8>>,
+    pending: BTreeSet<CommandId>,
 }
 
 impl Checker {
-    /// Creates a checker for the current nodes of a simulation.
-    pub(crate) fn new(sim: &Sim) -> Self {
-        let count = sim.node_count();
-        Self {
-            names: (0..count).map(|at| (sim.name(at), Some(at))).collect(),
-            views: vec![View { members: vec![None; count], ..View::default() }; count],
-            incarnations: vec![0; count],
-            refutations: vec![Default::default(); count],
-            ..Self::default()
+    /// Registers a process that has just started. With a new name, it replaces the former node at this index.
+    pub(crate) fn add_process(&mut self, sim: &Sim, at: NodeIndex) {
+        self.processes.resize_with(sim.node_count(), ProcessHistory::default);
+        self.processes[at] = ProcessHistory::default();
+        for member in self.members.values_mut() {
+            member.node.take_if(|node| *node == at);
+            member.listed.remove(&at);
         }
+        self.members.entry(sim.name(at)).or_default().node = Some(at);
     }
 
     /// Registers a hostile message before it is sent.
-    pub(crate) fn forged(&mut self, claim: Claim, forged: &Forged) {
-        let Forged { name, value, payload, .. } = forged;
-        if matches!(claim, Claim::Elsewhere | Claim::Here) {
-            self.moved.insert(name.clone());
-        }
-        self.names.entry(name.clone()).or_default();
+    pub(crate) fn add_forged(&mut self, claim: Claim, Forged { name, value, payload, .. }: &Forged) {
+        let member = self.members.entry(name.clone()).or_default();
+        member.moved |= matches!(claim, Claim::Elsewhere | Claim::Here);
         match claim.counter() {
-            Counter::Incarnation => {
-                let highest = self.claimed_incarnations.entry(name.clone()).or_default();
-                *highest = (*highest).max(*value as u32);
-            }
+            Counter::Incarnation => member.incarnation = member.incarnation.max(*value as u32),
             Counter::Sequence => {}
             Counter::Clock(clock) => {
                 self.claimed_clocks[clock] = self.claimed_clocks[clock].max(*value);
-                self.claimed_events.insert(payload.clone(), *value);
+                self.event_times.insert(payload.clone(), Some(*value));
             }
         }
     }
 
-    /// Registers that another node, with this name, is about to replace a node.
-    pub(crate) fn replaced(&mut self, at: NodeIndex, name: Name) {
-        self.names.values_mut().filter(|who| **who == Some(at)).for_each(|who| *who = None);
-        self.names.insert(name, Some(at));
-        self.incarnations[at] = 0;
-        self.refutations[at] = Default::default();
-        for view in &mut self.views {
-            view.members[at] = None;
-        }
-    }
-
-    /// Whether the name belongs to an invented member or to a replaced node.
-    pub(crate) fn is_unowned(&self, name: &Name) -> bool {
-        self.names.get(name) == Some(&None)
-    }
-
-    /// Registers a command before it is sent to a node. The payload of a user event must be unique.
-    pub(crate) fn add_command(&mut self, at: NodeIndex, start_count: u32, id: CommandId, command: &Command) {
-        match command {
+    /// Registers a command before it is sent to a node, and returns it. The payload of a user event must be unique.
+    pub(crate) fn add_command(&mut self, at: NodeIndex, id: CommandId, command: Command) -> Command {
+        self.processes[at].pending.insert(id);
+        match &command {
             Command::UserEvent { payload, .. } => {
-                self.begun[EVENT] += 1;
-                self.events.insert(payload.clone(), None);
-                self.last_event = Some(payload.clone());
+                self.ticks[EVENT] += 1;
+                self.event_times.insert(payload.clone(), None);
+                self.fired.push(payload.clone());
             }
             Command::Query { .. } => {
-                self.begun[QUERY] += 1;
-                self.last_query = Some(id);
+                self.ticks[QUERY] += 1;
+                self.replies.insert(id, BTreeSet::new());
             }
             Command::Join { .. } | Command::Leave { .. } | Command::ForceLeave { .. } => {
-                self.begun[MEMBER] += 1;
+                self.ticks[MEMBER] += 1;
             }
             _ => {}
         }
-        self.commands.insert(id, SentCommand { at, start_count, done: false, replies: BTreeSet::new() });
+        command
+    }
+
+    /// Whether the name belongs to a current node, not to an invented member or a replaced node.
+    pub(crate) fn is_node(&self, name: &Name) -> bool {
+        self.members.get(name).is_some_and(|member| member.node.is_some())
     }
 
     /// Checks a node after it received an input.
-    pub(crate) fn check_node(&mut self, sim: &Sim, at: NodeIndex) -> Result<(), Violation> {
+    pub(crate) fn check_node(&mut self, sim: &Sim, at: NodeIndex) -> Verdict {
         let Some(node) = sim.node(at) else { return Ok(()) };
-        let count = self.views.len();
-        if self.views[at].start_count != sim.start_count(at) {
-            add(&mut self.defended_before, self.views[at].defended);
-            self.views[at] =
-                View { start_count: sim.start_count(at), members: vec![None; count], ..View::default() };
+        let (gossip, own) = (node.gossip(), self.members.entry(sim.name(at)).or_default());
+        own.incarnation = own.incarnation.max(gossip.local().incarnation);
+        if gossip.stats().refuted != own.refutations.0 {
+            // Without live peers, no node receives the refutation. The time zero exempts it from the rules.
+            let time = if gossip.members().present() > 1 { sim.now() } else { Instant::ZERO };
+            own.refutations = (gossip.stats().refuted, time, BTreeSet::new());
         }
-        let gossip = node.gossip();
-        self.incarnations[at] = self.incarnations[at].max(gossip.local().incarnation);
-        let refutations = &mut self.refutations[at];
-        if gossip.stats().refuted != refutations.1 {
-            // Without live peers, no node receives the refutation. The time zero
-            // excludes it from [`check_false_death`].
-            let calm = if gossip.members().present() > 1 { sim.now() } else { Instant::ZERO };
-            *refutations = (calm, gossip.stats().refuted, BTreeSet::new());
-        }
-        let mut known = 0;
         for member in gossip.members().iter() {
-            known += 1;
-            let (name, who) = (&member.name, self.names.get(&member.name));
-            ensure!(who.is_some(), [at], "{at} lists unknown {name}");
-            let Some(&Some(who)) = who else { continue };
-            let (incarnation, state) = (member.incarnation, member.state);
-            let claimed = self.claimed_incarnations.get(&member.name).copied().unwrap_or_default();
-            let own = self.incarnations[who];
-            ensure!(
-                incarnation <= own.max(claimed),
-                [at, who],
-                "{at} has incarnation {incarnation} of {who}, whose own is {own}"
-            );
-            if let Some((before, was)) = self.views[at].members[who].replace((incarnation, state)) {
-                ensure!(
-                    incarnation >= before,
-                    [at, who],
-                    "{at} had incarnation {before} of {who}, now {incarnation}"
-                );
-                ensure!(
-                    !was.is_gone() || state.is_gone() || incarnation > before || who == at,
-                    [at, who],
-                    "{at} changed {who} from {was:?} to {state:?}, incarnation {before}"
-                );
-            }
+            let (name, now, state) = (&member.name, member.incarnation, member.state);
+            let history = self.members.get_mut(name);
+            ensure!(history.is_some(), [at], "{at} lists unknown {name}");
+            let Some(history @ &mut MemberHistory { node: Some(of), .. }) = history else { continue };
+            let most = history.incarnation;
+            ensure!(now <= most, [at, of], "{at} has incarnation {now} of {of}, the maximum is {most}");
+            let Some((before, was)) = history.listed.insert(at, (now, state)) else { continue };
+            ensure!(now >= before, [at, of], "{at} had incarnation {before} of {of}, now {now}");
+            let valid = !was.is_gone() || state.is_gone() || now > before || of == at;
+            ensure!(valid, [at, of], "{at} changed {of} from {was:?} to {state:?}, incarnation {before}");
         }
         let (state, status) = (gossip.local().state, sim.status(at, at));
-        ensure!(
-            node.state() != NodeState::Alive || (!state.is_gone() && status == Status::Alive),
-            [at],
-            "{at} lists itself as {state:?}, {status}"
-        );
+        let valid = node.state() != NodeState::Alive || (!state.is_gone() && status == Status::Alive);
+        ensure!(valid, [at], "{at} lists itself as {state:?}, {status}");
         // The gossip layer queues at most one message per member.
-        let queued = gossip.queued();
+        let (queued, known) = (gossip.queued(), gossip.members().iter().count());
         ensure!(queued <= known, [at], "{at} has {queued} messages queued for {known} members");
-        let gauges = node.gauges();
-        let view = &mut self.views[at];
-        // A name conflict makes a node send a query, which advances the query clock by 1. A refuted leave
-        // advances the member clock by up to 2: if the leave comes from a push/pull, the node adds 1 to its
-        // time, and the new join is 1 later.
-        view.defended = [0, node.stats().conflicts, 2 * node.stats().refuted];
+        // A name conflict makes a node send a query, which advances the query clock by 1. A refuted leave advances the
+        // member clock by up to 2: the node adds 1 to the time of a leave from a push/pull, and its join is 1 later.
+        let ticks = [0, node.stats().conflicts, 2 * node.stats().refuted];
+        let (gauges, process) = (node.gauges(), &mut self.processes[at]);
         let clocks = [gauges.event_time, gauges.query_time, gauges.member_time];
-        let before = std::mem::replace(&mut view.clocks, clocks);
-        let mut defended = self.defended_before;
-        self.views.iter().for_each(|view| add(&mut defended, view.defended));
         for (i, what) in ["event", "query", "member"].into_iter().enumerate() {
-            let (time, before) = (clocks[i], before[i]);
+            self.ticks[i] += ticks[i] - process.ticks[i];
+            let (time, before) = (clocks[i], process.clocks[i]);
             ensure!(time >= before, [at], "the {what} clock of {at}: {time} < {before}");
-            let most = self.claimed_clocks[i].saturating_add(1 + self.begun[i] + defended[i]);
+            let most = self.claimed_clocks[i].saturating_add(1 + self.ticks[i]);
             ensure!(time <= most, [at], "the {what} clock of {at} is at {time}, the maximum is {most}");
         }
+        (process.clocks, process.ticks) = (clocks, ticks);
         Ok(())
     }
 
     /// Checks an event that a node reports.
-    pub(crate) fn check_event(&mut self, sim: &Sim, at: NodeIndex, event: &Event) -> Result<(), Violation> {
-        if self.views[at].start_count != sim.start_count(at) {
-            self.check_node(sim, at)?;
-        }
-        let view = &mut self.views[at];
+    pub(crate) fn check_event(&mut self, sim: &Sim, at: NodeIndex, event: &Event) -> Verdict {
+        let process = &mut self.processes[at];
         match event {
-            Event::Member(event) => {
-                for member in &event.members {
-                    use MemberEventKind::{Failed, Join, Leave, Reap, Update};
-                    let (kind, name, before) = (event.kind, &member.name, view.reported.remove(&member.name));
-                    let after = match (kind, before) {
-                        (Join, None | Some(Status::Left | Status::Failed)) => Some(Status::Alive),
-                        (Leave, Some(Status::Alive | Status::Failed)) => Some(Status::Left),
-                        (Failed, Some(Status::Alive)) => Some(Status::Failed),
-                        (Update, Some(Status::Alive)) => Some(Status::Alive),
-                        (Reap, Some(Status::Left | Status::Failed)) => None,
-                        _ => {
-                            ensure!(false, [at], "{at} reports {kind} of {name}, which was {before:?}");
-                            None
-                        }
-                    };
-                    // If a hostile message moved the member to another address, no node answers probes there.
-                    if let (Failed, Some(Some(who))) = (kind, self.names.get(name))
-                        && !self.moved.contains(name)
-                    {
-                        check_false_death(&mut self.refutations[*who], self.calm_since, sim, at, *who)?;
-                    }
-                    view.reported.extend(after.map(|status| (name.clone(), status)));
-                }
+            Event::Member(MemberEvent { kind, members, .. }) => {
+                members.iter().try_for_each(|member| self.check_change(sim, at, *kind, &member.name))?;
             }
             Event::User(event) => {
-                let payload = event.payload.to_vec();
-                let claimed = self.claimed_events.get(&payload) == Some(&event.ltime);
-                let time = self.events.get_mut(&payload);
-                let valid = time.as_ref().map_or(claimed, |time| time.is_none_or(|time| time == event.ltime));
+                let mut time = self.event_times.get_mut(&event.payload[..]);
+                let valid = time.as_mut().is_some_and(|time| *time.get_or_insert(event.ltime) == event.ltime);
                 ensure!(valid, [at], "{at} reports {event:?}, which was not sent, or with the time {time:?}");
-                if let Some(time) = time {
-                    *time = Some(event.ltime);
-                }
-                ensure!(view.events.insert(payload), [at], "{at} reports {event:?} again");
+                ensure!(process.events.insert(event.payload.to_vec()), [at], "{at} reports {event:?} again");
             }
-            Event::NameLost { ours, all } => ensure!(
-                self.moved.contains(&sim.name(at)),
-                [at],
-                "{at} shuts down: only {ours} of {all} votes confirm its name"
-            ),
+            Event::NameLost { ours, all } => {
+                let moved = self.members[&sim.name(at)].moved;
+                ensure!(moved, [at], "{at} shuts down: only {ours} of {all} votes confirm its name");
+            }
             Event::Done { id, .. } => {
-                let open = self.commands.get_mut(id).filter(|sent| !sent.done && sent.at == at);
-                ensure!(open.is_some(), [at], "{at} completes {id:?}, which is not pending");
-                open.into_iter().for_each(|sent| sent.done = true);
+                ensure!(process.pending.remove(id), [at], "{at} completes {id:?}, which is not pending");
             }
-            Event::QueryReply { id, answer } => {
-                let (from, ack) = match answer {
-                    QueryReply::Ack { from } => (from, true),
-                    QueryReply::Response { from, .. } => (from, false),
-                    _ => return Ok(()),
-                };
-                let sent = self.commands.get_mut(id);
-                let valid = self.names.contains_key(from)
-                    && sent.is_some_and(|sent| sent.replies.insert((from.clone(), ack)));
+            Event::QueryReply { id, answer: answer @ (Ack { from } | Response { from, .. }) } => {
+                let reply = (from.clone(), matches!(answer, Ack { .. }));
+                let is_new = self.replies.get_mut(id).is_some_and(|replies| replies.insert(reply));
+                let valid = is_new && self.members.contains_key(from);
                 ensure!(valid, [at], "{at} has an invalid answer to {id:?} from {from}");
             }
             _ => {}
@@ -307,140 +211,207 @@ impl Checker {
         Ok(())
     }
 
-    /// Checks that all live nodes received the last tags and the last event of a node, and
-    /// answered its last query.
-    pub(crate) fn check_spread(
-        &self,
-        sim: &Sim,
-        from: NodeIndex,
-        live: &[NodeIndex],
-    ) -> Result<(), Violation> {
+    /// Checks that a member event follows from the previous one, and that a failure does not ignore a refutation.
+    fn check_change(&mut self, sim: &Sim, at: NodeIndex, kind: Kind, name: &Name) -> Verdict {
+        let status = self.processes[at].reported.entry(name.clone()).or_insert(Status::None);
+        let next = match (kind, *status) {
+            (Kind::Join, Status::None | Status::Left | Status::Failed) => Some(Status::Alive),
+            (Kind::Leave, Status::Alive | Status::Failed) => Some(Status::Left),
+            (Kind::Failed, Status::Alive) => Some(Status::Failed),
+            (Kind::Update, Status::Alive) => Some(Status::Alive),
+            (Kind::Reap, Status::Left | Status::Failed) => Some(Status::None),
+            _ => None,
+        };
+        ensure!(next.is_some(), [at], "{at} reports {kind} of {name}, which was {status}");
+        *status = next.unwrap_or(*status);
+
+        // If a hostile message moved the member to another address, no node answers probes there.
+        let member = self.members.get_mut(name).filter(|member| kind == Kind::Failed && !member.moved);
+        let Some(member @ &mut MemberHistory { node: Some(of), .. }) = member else { return Ok(()) };
+        let (count, when, ref mut accusers) = member.refutations;
+        let refuted_in_calm = count > 0 && self.calm_since.is_some_and(|calm| calm <= when);
+        // If `at` has the current incarnation, it received the refutation. Then it acts on a later accusation.
+        let incarnation = |at| sim.gossip_member(at, of).map(|member| member.incarnation);
+        if refuted_in_calm && sim.now().since(when) >= REFUTATION_TIME && incarnation(at) < incarnation(of) {
+            accusers.insert(at);
+            // One or two nodes may miss the refutation by chance.
+            let are_few = accusers.len() <= 2 || accusers.len() * 2 < sim.nodes().count();
+            ensure!(are_few, [at, of], "{accusers:?} declare {of} dead, which refuted that at {when:?}");
+        }
+        Ok(())
+    }
+
+    /// Checks that all live nodes received the last tags and the last event of a node, and answered its last query.
+    pub(crate) fn check_spread(&self, sim: &Sim, from: NodeIndex, live: &[NodeIndex]) -> Verdict {
         let tags = sim.node(from).map(|node| node.tags().clone());
-        let sent = self.last_query.and_then(|id| self.commands.get(&id));
         for &at in live {
             let member = sim.node(at).and_then(|node| node.member(sim.name(from).as_bytes()));
-            let known = member.as_ref().map(|member| member.tags());
-            ensure!(known == tags, [from, at], "{at} has not received the new tags of {from}");
-            let received = self.last_event.as_ref().is_none_or(|event| self.views[at].events.contains(event));
+            let listed = member.map(|member| member.tags());
+            ensure!(listed == tags, [from, at], "{at} has not received the new tags of {from}");
+            let received = self.fired.last().is_none_or(|event| self.processes[at].events.contains(event));
             ensure!(received, [from, at], "{at} has not received the event of {from}");
-            let name = sim.name(at);
-            let replied = |sent: &SentCommand| {
-                [true, false].iter().all(|ack| sent.replies.contains(&(name.clone(), *ack)))
-            };
-            ensure!(sent.is_none_or(replied), [from, at], "{at} has not answered the query of {from}");
+            let expected = BTreeSet::from([(sim.name(at), true), (sim.name(at), false)]);
+            let replied = self.replies.values().last().is_none_or(|replies| replies.is_superset(&expected));
+            ensure!(replied, [from, at], "{at} has not answered the query of {from}");
         }
         Ok(())
     }
 
     /// Checks the rules for a cluster that has had no faults for a while.
-    pub(crate) fn check_at_rest(&self, sim: &Sim) -> Result<(), Violation> {
-        let (live, gone): (Vec<_>, Vec<_>) = (0..self.views.len()).partition(|at| sim.is_live(*at));
-        for &at in &live {
-            let Some(node) = sim.node(at) else { continue };
-            for other in 0..self.views.len() {
-                let (status, is_live) = (sim.status(at, other), sim.is_live(other));
-                ensure!(
-                    is_live == (status == Status::Alive) && status != Status::Leaving,
-                    [at, other],
-                    "{at} lists {other} as {status}, but it is {}",
-                    if is_live { "running" } else { "not running" }
-                );
-                if let (Some(member), Some(there), true) =
-                    (node.member(sim.name(other).as_bytes()), sim.node(other), is_live)
-                {
-                    ensure!(
-                        member.tags() == *there.tags() && member.addr == sim.addr(other),
-                        [at, other],
-                        "{at} has outdated tags or an outdated address of {other}"
-                    );
+    pub(crate) fn check_at_rest(&self, sim: &Sim) -> Verdict {
+        let (live, gone): (Vec<_>, Vec<_>) = (0..sim.node_count()).partition(|at| sim.is_live(*at));
+        for (at, node) in live.iter().filter_map(|at| Some((*at, sim.node(*at)?))) {
+            for &of in &live {
+                let (status, member) = (sim.status(at, of), node.member(sim.name(of).as_bytes()));
+                ensure!(status == Status::Alive, [at, of], "{at} lists {of} as {status}, but it is running");
+                let actual = sim.node(of).map(|node| (node.tags().clone(), sim.addr(of)));
+                let is_current = member.map(|member| (member.tags(), member.addr.clone())) == actual;
+                ensure!(is_current, [at, of], "{at} has outdated tags or an outdated address of {of}");
+            }
+            for &of in &gone {
+                let status = sim.status(at, of);
+                let valid = !matches!(status, Status::Alive | Status::Leaving);
+                ensure!(valid, [at, of], "{at} lists {of} as {status}, but it is not running");
+                for &other in live.iter().filter(|_| status == Status::Left) {
+                    let agree = sim.status(other, of) != Status::Failed;
+                    ensure!(agree, [at, other, of], "{at} lists {of} as left, {other} lists it as failed");
                 }
             }
-            for member in node.gossip().members().iter() {
-                let (name, state) = (&member.name, member.state);
-                let exists = state.is_gone() || matches!(self.names.get(name), Some(Some(_)));
-                ensure!(exists, [at], "{at} lists {name} as {state:?}, which does not exist");
+            let (gossip, gauges) = (node.gossip(), node.gauges());
+            for (name, state) in gossip.members().iter().map(|member| (&member.name, member.state)) {
+                let valid = state.is_gone() || self.is_node(name);
+                ensure!(valid, [at], "{at} lists {name} as {state:?}, which does not exist");
                 ensure!(state != State::Suspect, [at], "{at} still suspects {name}");
             }
-            let gauges = node.gauges();
-            let queued =
-                gauges.intent_queue + gauges.event_queue + gauges.query_queue + node.gossip().queued();
+            let queued = gauges.intent_queue + gauges.event_queue + gauges.query_queue + gossip.queued();
             // The health score recovers only with successful probes, which need a live peer.
+            let is_idle = (gauges.health_score == 0 && queued == 0) || gossip.members().present() <= 1;
             ensure!(
-                (gauges.health_score == 0 && queued == 0) || node.gossip().members().present() <= 1,
+                is_idle,
                 [at],
                 "{at} has {queued} messages queued, or a health score above 0: {gauges:?}"
             );
-        }
-        for gone in gone {
-            let with = |status| live.iter().find(|at| sim.status(**at, gone) == status);
-            if let (Some(&a), Some(&b)) = (with(Status::Left), with(Status::Failed)) {
-                let nodes = [a, b, gone];
-                ensure!(false, nodes, "{a} lists {gone} as left, {b} lists it as failed");
-            }
-        }
-        let reported = |at: NodeIndex, payload: &Vec<u8>| self.views[at].events.contains(payload);
-        // A hostile message may have advanced a node's clock so far that the node drops the event as too old.
-        let missed = |at: NodeIndex, ltime: Option<u64>| {
-            sim.node(at).zip(ltime).is_some_and(|(node, ltime)| {
-                node.gauges().event_time > ltime.saturating_add(node.config().event_buffer as u64)
-            })
-        };
-        for (payload, ltime) in &self.events {
-            let Some(&knows) = live.iter().find(|at| reported(**at, payload)) else { continue };
             // Nodes that were stopped may have missed events.
-            for &at in live.iter().filter(|at| sim.start_count(**at) == 1) {
-                ensure!(
-                    reported(at, payload) || missed(at, *ltime),
-                    [knows, at],
-                    "{knows} reported event {}, {at} did not",
-                    String::from_utf8_lossy(payload)
-                );
+            for payload in self.fired.iter().filter(|_| sim.hosts[at].start_count == 1) {
+                let reported = |at: &NodeIndex| self.processes[*at].events.contains(payload);
+                let Some(other) = live.iter().copied().find(reported) else { continue };
+                // A hostile message may have advanced the node's clock so far that it drops the event as too old.
+                let oldest = gauges.event_time.saturating_sub(node.config().event_buffer as u64);
+                let valid = reported(&at) || self.event_times[payload].is_some_and(|time| time < oldest);
+                let payload = payload.escape_ascii();
+                ensure!(valid, [other, at], "{other} reported event {payload}, {at} did not");
             }
         }
-        for (id, sent) in &self.commands {
-            let at = sent.at;
-            let over = sent.done || !sim.is_up(at) || sim.start_count(at) != sent.start_count;
-            ensure!(over, [at], "{at} has not completed {id:?}");
+        for (at, ProcessHistory { pending, .. }) in self.processes.iter().enumerate() {
+            ensure!(pending.is_empty() || !sim.is_up(at), [at], "{at} has not completed {pending:?}");
         }
         Ok(())
     }
 }
 
-fn add(sum: &mut [u64; 3], more: [u64; 3]) {
-    sum.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
-}
+#[cfg(test)]
+mod tests {
+    use serfdom_proto::serf::Outcome;
 
-/// Time in which all nodes should learn of a refutation.
-const HEARD: Duration = Duration::from_secs(3);
+    use super::*;
+    use crate::Link;
 
-/// Checks that a refutation is effective when the node `at` declares the node `who` dead.
-fn check_false_death(
-    refutations: &mut (Instant, u64, BTreeSet<NodeIndex>),
-    calm_since: Option<Instant>,
-    sim: &Sim,
-    at: NodeIndex,
-    who: NodeIndex,
-) -> Result<(), Violation> {
-    let calm = calm_since.is_some_and(|calm| calm <= refutations.0);
-    if !calm || refutations.1 == 0 || !sim.is_up(who) || sim.now().since(refutations.0) < HEARD {
-        return Ok(());
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn cluster(nodes: usize) -> (Sim, Checker) {
+        let sim = Sim::converged(1, nodes, &Sim::lan(0), Link::lan()).unwrap();
+        let mut check = Checker::default();
+        (0..nodes).for_each(|at| check.add_process(&sim, at));
+        // The nodes were introduced without messages, so the checker has not seen their first incarnations.
+        for node in sim.nodes().map(|node| node.gossip().local()) {
+            check.members.get_mut(&node.name).unwrap().incarnation = node.incarnation;
+        }
+        (sim, check)
     }
-    // If `at` knows the current incarnation, it received the refutation. Then it acts on a later accusation.
-    let incarnation = |of: NodeIndex| {
-        let name = sim.name(who);
-        sim.node(of).and_then(|node| node.gossip().members().get(name.as_bytes())).map(|m| m.incarnation)
-    };
-    if incarnation(at) >= incarnation(who) {
-        return Ok(());
+
+    fn check_nodes(sim: &Sim, check: &mut Checker) -> Verdict {
+        (0..sim.node_count()).try_for_each(|at| check.check_node(sim, at))
     }
-    refutations.2.insert(at);
-    let others = (0..sim.node_count()).filter(|other| *other != who && sim.is_up(*other)).count();
-    // One or two nodes may miss the refutation by chance.
-    let (when, _, accusers) = refutations;
-    ensure!(
-        accusers.len() <= 2 || accusers.len() * 2 <= others,
-        [at, who],
-        "{accusers:?} declare {who} dead, which refuted that at {when:?}"
-    );
-    Ok(())
+
+    fn fire(id: CommandId) -> Command {
+        Command::UserEvent { id, name: "deploy".into(), payload: vec![1], coalesce: false }
+    }
+
+    #[track_caller]
+    fn assert_broken(verdict: Verdict, text: &str) {
+        let violation = verdict.expect_err(text);
+        assert!(violation.what.contains(text), "{violation}");
+    }
+
+    #[test]
+    fn unregistered_event_breaks_the_rules_for_events_and_clocks() {
+        let (mut sim, mut check) = cluster(3);
+        check_nodes(&sim, &mut check).unwrap();
+        sim.command(0, fire);
+        assert_broken(check.check_node(&sim, 0), "the event clock of 0 is at 2, the maximum is 1");
+        let events: Vec<_> = std::iter::from_fn(|| sim.take_event()).collect();
+        let mut verdicts = events.iter().map(|(at, event)| check.check_event(&sim, *at, event));
+        assert!(verdicts.any(|verdict| verdict.is_err_and(|broken| broken.what.contains("was not sent"))));
+    }
+
+    #[test]
+    fn events_and_completions_must_be_reported_once() {
+        let (mut sim, mut check) = cluster(3);
+        let id = sim.command(0, |id| check.add_command(0, id, fire(id)));
+        assert_broken(check.check_spread(&sim, 0, &[1]), "1 has not received the event of 0");
+        let until = sim.now() + 10 * SECOND;
+        while let Some((at, event)) = sim.advance(until) {
+            if let Event::User(_) = event {
+                check.check_event(&sim, at, &event).unwrap();
+                assert_broken(check.check_event(&sim, at, &event), "again");
+            }
+        }
+        assert_broken(check.check_at_rest(&sim), "0 has not completed");
+        let done = Event::Done { id, outcome: Outcome::Ok };
+        assert_broken(check.check_event(&sim, 1, &done), "not pending");
+        check.check_event(&sim, 0, &done).unwrap();
+        assert_broken(check.check_event(&sim, 0, &done), "not pending");
+        check.check_at_rest(&sim).unwrap();
+        check.processes[2].events.clear();
+        assert_broken(check.check_at_rest(&sim), "2 did not");
+    }
+
+    #[test]
+    fn incarnation_must_not_decrease_or_exceed_the_announced_one() {
+        let (mut sim, mut check) = cluster(2);
+        check_nodes(&sim, &mut check).unwrap();
+        sim.command(1, |id| Command::SetTags { id, tags: [("a".to_owned(), "b".to_owned())].into() });
+        sim.run(SECOND);
+        assert_broken(check.check_node(&sim, 0), "the maximum is");
+        check.check_node(&sim, 1).unwrap();
+        check.check_node(&sim, 0).unwrap();
+        check.members.get_mut(&sim.name(1)).unwrap().listed.insert(0, (9, State::Alive));
+        assert_broken(check.check_node(&sim, 0), "0 had incarnation 9 of 1");
+    }
+
+    #[test]
+    fn undetected_crash_breaks_the_rules_at_rest() {
+        let (mut sim, check) = cluster(3);
+        sim.kill(2);
+        assert_broken(check.check_at_rest(&sim), "0 lists 2 as alive, but it is not running");
+    }
+
+    #[test]
+    fn failure_must_follow_a_join_and_respect_a_refutation() {
+        let (mut sim, mut check) = cluster(5);
+        let name = sim.name(4);
+        assert_broken(check.check_change(&sim, 0, Kind::Failed, &name), "0 reports member-failed of n0004");
+        // Node 4 raises its incarnation, as in a refutation, but no other node receives that.
+        sim.network.partitions.insert(4, 1);
+        sim.command(4, |id| Command::SetTags { id, tags: [("a".to_owned(), "b".to_owned())].into() });
+        check.calm_since = Some(sim.now());
+        check.members.get_mut(&name).unwrap().refutations = (1, sim.now(), BTreeSet::new());
+        sim.run(REFUTATION_TIME);
+        let mut fail = |at| {
+            check.check_change(&sim, at, Kind::Join, &name)?;
+            check.check_change(&sim, at, Kind::Failed, &name)
+        };
+        assert_eq!((fail(0), fail(1)), (Ok(()), Ok(())));
+        assert_broken(fail(2), "{0, 1, 2} declare 4 dead");
+    }
 }

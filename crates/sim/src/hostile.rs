@@ -1,28 +1,23 @@
-//! Forged messages that no correct node sends. They come from the address of a member or of a stranger.
+//! Forged messages that no correct node sends, and replays of recorded messages.
 //!
-//! Each message carries one counter with a harmful value: the lowest, the highest, or one close to the value
-//! that the recipient knows. The simulation reads that value from the recipient's state. In a cluster without
-//! encryption, a real attacker can learn it too.
+//! Each forged message carries one counter with a harmful value: the lowest, the highest, or one close to the value
+//! that the recipient has. In a cluster without encryption, a real attacker can learn that value too.
 
-use serfdom_proto::swim::{Address, Name, Rng};
+use serfdom_proto::swim::{Address, Input, Name, Rng, StreamEvent};
 use serfdom_proto::wire::list::List;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
-use serfdom_proto::wire::serf::{
-    Event, FLAG_ACK, Join, Leave, MessageKind, PushPull, Query, QueryResponse, UserEvent, UserEvents,
-};
-use serfdom_proto::wire::swim::{
-    Accusation, Ack, Alive, IndirectPing, Kind, Nack, NodeState, Ping, PushPullHeader, Source,
-};
-use serfdom_proto::wire::{serf, swim};
+use serfdom_proto::wire::serf::{self, Join, Leave, MessageKind};
+use serfdom_proto::wire::swim::{self, Ack, Kind, Nack, Ping};
 
-use crate::network::NodeIndex;
-use crate::sim::Sim;
+use crate::sim::{NodeIndex, Sim, random};
+use crate::streams::RESET;
 
 /// Protocol versions that current nodes announce.
 const VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 4];
-/// Versions that are incompatible with [`VERSIONS`]: a maximum below the version in use, and a version in use
-/// above the maximum of the other nodes.
+/// Incompatible versions: a maximum below the version in use, and a version in use above the others' maximum.
 const ODD_VERSIONS: [[u8; 6]; 2] = [[1, 1, 1, 2, 5, 4], [1, 9, 9, 2, 9, 9]];
+/// Numbers of recorded datagrams and stream messages from which on new ones replace earlier ones.
+const SAMPLES: [usize; 2] = [1024, 64];
 
 /// The value of a counter in a hostile message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +33,7 @@ pub struct Number {
 pub enum Base {
     /// The lowest value of the counter.
     Lowest,
-    /// The value that the recipient knows.
+    /// The value that the recipient has.
     Seen,
     /// The highest value of the counter.
     Highest,
@@ -52,12 +47,9 @@ impl Number {
             3 | 4 => (1 << 32) + [-1, 0, 1][rng.below(3)],
             _ => (1 << rng.below(64)) + [-1, 0, 1][rng.below(3)],
         };
-        match rng.below(4) {
-            0 => Self { base: Base::Lowest, offset },
-            1 => Self { base: Base::Seen, offset },
-            2 => Self { base: Base::Seen, offset: -offset },
-            _ => Self { base: Base::Highest, offset: -offset },
-        }
+        let choices = [(Base::Lowest, 1), (Base::Seen, 1), (Base::Seen, -1), (Base::Highest, -1)];
+        let (base, sign) = choices[rng.below(4)];
+        Self { base, offset: sign * offset }
     }
 
     fn value(self, seen: u64, highest: u64) -> u64 {
@@ -66,8 +58,7 @@ impl Number {
             Base::Seen => seen,
             Base::Highest => highest,
         };
-        let value = i128::from(base) + self.offset;
-        u64::try_from(value.clamp(0, i128::from(highest))).unwrap_or(highest)
+        (i128::from(base) + self.offset).clamp(0, highest.into()) as u64
     }
 }
 
@@ -115,15 +106,13 @@ pub enum Claim {
     EventClock,
     /// A full state: time of the sender's query clock.
     QueryClock,
-    /// A full state with a member's latest intent: time of the member clock. The flag also
-    /// lists the member as left.
+    /// A full state with a member's latest intent: time of the member clock. The flag also lists the member as left.
     Intent(bool),
     /// A full state with a past user event: time of the event clock.
     PastEvent,
 }
 
 /// The counter that a claim carries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Counter {
     Incarnation,
     Sequence,
@@ -137,35 +126,14 @@ pub(crate) const MEMBER: usize = 2;
 
 impl Claim {
     /// All claims.
+    #[rustfmt::skip]
     pub const ALL: [Self; 28] = [
-        Self::Alive,
-        Self::Elsewhere,
-        Self::Here,
-        Self::OddVersions(0),
-        Self::OddVersions(1),
-        Self::Suspect,
-        Self::Dead,
-        Self::Left,
-        Self::Ping,
-        Self::IndirectPing,
-        Self::Ack,
-        Self::Nack,
-        Self::Join,
-        Self::Leave(false),
-        Self::Leave(true),
-        Self::Event,
-        Self::Query,
-        Self::Response,
-        Self::StateOf(0),
-        Self::StateOf(1),
-        Self::StateOf(2),
-        Self::StateOf(3),
-        Self::MemberClock,
-        Self::EventClock,
-        Self::QueryClock,
-        Self::Intent(false),
-        Self::Intent(true),
-        Self::PastEvent,
+        Self::Alive, Self::Elsewhere, Self::Here, Self::OddVersions(0), Self::OddVersions(1),
+        Self::Suspect, Self::Dead, Self::Left,
+        Self::Ping, Self::IndirectPing, Self::Ack, Self::Nack,
+        Self::Join, Self::Leave(false), Self::Leave(true), Self::Event, Self::Query, Self::Response,
+        Self::StateOf(0), Self::StateOf(1), Self::StateOf(2), Self::StateOf(3),
+        Self::MemberClock, Self::EventClock, Self::QueryClock, Self::Intent(false), Self::Intent(true), Self::PastEvent,
     ];
 
     pub(crate) fn counter(self) -> Counter {
@@ -196,21 +164,17 @@ pub struct Attack {
     pub number: Number,
 }
 
-/// A hostile message, ready to be sent.
+/// An encoded [`Attack`].
 #[derive(Debug)]
 pub struct Forged {
-    /// The forged address of the sender.
-    pub from: Address,
-    /// The datagram, or the data sent over the stream.
-    pub bytes: Vec<u8>,
-    /// Whether the message is sent over a stream.
-    pub stream: bool,
+    /// The message for [`Sim::inject`].
+    pub message: RawMessage,
     /// The member that the message is about.
-    pub name: Name,
+    pub(crate) name: Name,
     /// The value of its counter.
-    pub value: u64,
+    pub(crate) value: u64,
     /// A payload that differs from those of all other messages. Only some claims send it.
-    pub payload: Vec<u8>,
+    pub(crate) payload: Vec<u8>,
 }
 
 impl Attack {
@@ -227,168 +191,182 @@ impl Attack {
 
     /// Encodes the message. `serial` must be unique: it selects the payload and the name of an invented
     /// member. Returns `None` if the recipient is down.
-    #[must_use]
     pub fn forge(&self, sim: &Sim, serial: u32) -> Option<Forged> {
-        let node = sim.node(self.to)?;
-        let from = self.from.map_or_else(|| unused(1), |at| sim.addr(at));
-        let (name, home) = match self.about {
-            Some(at) => (sim.name(at), sim.addr(at)),
-            None => (format!("ghost{}", serial % 4).as_str().into(), unused(2)),
+        let (recipient, identity) = (sim.node(self.to)?, |at| (sim.name(at), sim.addr(at)));
+        let from = self.from.map_or_else(|| ("stranger".into(), unused_address(1)), identity);
+        let invented = (format!("ghost{}", serial % 4).as_str().into(), unused_address(2));
+        let about = self.about.map_or(invented, identity);
+        let incarnation = recipient.gossip().members().get(about.0.as_bytes()).map_or(0, |m| m.incarnation);
+        let gauges = recipient.gauges();
+        let clocks = [gauges.event_time, gauges.query_time, gauges.member_time];
+        let value = match self.claim.counter() {
+            Counter::Incarnation => self.number.value(incarnation.into(), u32::MAX.into()),
+            Counter::Sequence => self.number.value(0, u32::MAX.into()),
+            Counter::Clock(clock) => self.number.value(clocks[clock], u64::MAX),
         };
-        let gauges = node.gauges();
-        let (seen, highest) = match self.claim.counter() {
-            Counter::Incarnation => {
-                let known = node.gossip().members().get(name.as_bytes()).map_or(0, |m| m.incarnation);
-                (u64::from(known), u64::from(u32::MAX))
-            }
-            Counter::Sequence => (0, u64::from(u32::MAX)),
-            Counter::Clock(clock) => {
-                ([gauges.event_time, gauges.query_time, gauges.member_time][clock], u64::MAX)
-            }
-        };
-        let value = self.number.value(seen, highest);
         let payload = format!("forged {serial}").into_bytes();
-        let sender = self.from.map_or_else(|| "stranger".into(), |at| sim.name(at));
-        let mut forged = Forged { from, bytes: Vec::new(), stream: false, name, value, payload };
-        forged.write(self.claim, &sender, &home);
-        Some(forged)
+        let message = encode(self.claim, &from, &about, value, &payload);
+        Some(Forged { message, name: about.0, value, payload })
     }
 }
 
-impl Forged {
-    fn write(&mut self, claim: Claim, sender: &Name, home: &Address) {
-        let Self { from, name, value: ltime, payload, .. } = &*self;
-        let (ltime, node) = (*ltime, name.as_bytes());
-        // Exact for incarnations and sequence numbers, because `forge` clamps them to 32 bits.
-        let small = ltime as u32;
-        let sender = sender.as_bytes();
-        let source = Source { addr: from.host.as_bytes().into(), port: from.port, node: sender };
-        let payload = Some(payload.as_slice().into());
-        let mut out = Vec::new();
-        match claim {
-            Claim::Alive | Claim::Elsewhere | Claim::Here | Claim::OddVersions(_) => {
-                let place = match claim {
-                    Claim::Elsewhere => &unused(3),
-                    Claim::Here => from,
-                    _ => home,
-                };
-                let versions = match claim {
-                    Claim::OddVersions(which) => ODD_VERSIONS[usize::from(which) % ODD_VERSIONS.len()],
-                    _ => VERSIONS,
-                };
-                let alive = Alive {
-                    incarnation: small,
-                    node,
-                    addr: place.host.as_bytes().into(),
-                    port: place.port,
-                    meta: None,
-                    vsn: Some((&versions[..]).into()),
-                };
-                swim::put(&mut out, Kind::Alive, |w| alive.write(w));
-            }
-            Claim::Suspect | Claim::Dead | Claim::Left => {
-                let kind = if claim == Claim::Suspect { Kind::Suspect } else { Kind::Dead };
-                let from = if claim == Claim::Left { node } else { sender };
-                let accusation = Accusation { incarnation: small, node, from };
-                swim::put(&mut out, kind, |w| accusation.write(w));
-            }
-            Claim::Ping => {
-                let ping = Ping { seq: small, node, source, ..Ping::default() };
-                swim::put(&mut out, Kind::Ping, |w| ping.write(w));
-            }
-            Claim::IndirectPing => {
-                let (target, port) = (home.host.as_bytes().into(), home.port);
-                let ping = IndirectPing { seq: small, target, port, node, nack: true, source };
-                swim::put(&mut out, Kind::IndirectPing, |w| ping.write(w));
-            }
-            Claim::Ack => swim::put(&mut out, Kind::Ack, |w| Ack { seq: small, ..Ack::default() }.write(w)),
-            Claim::Nack => swim::put(&mut out, Kind::Nack, |w| Nack { seq: small }.write(w)),
-            Claim::Join => gossip(&mut out, MessageKind::Join, |w| Join { ltime, node }.write(w)),
-            Claim::Leave(prune) => {
-                gossip(&mut out, MessageKind::Leave, |w| Leave { ltime, node, prune }.write(w));
-            }
-            Claim::Event => {
-                let event = UserEvent { ltime, name: b"deploy", payload, coalesce: false };
-                gossip(&mut out, MessageKind::UserEvent, |w| event.write(w));
-            }
-            Claim::Query => {
-                let query = Query {
-                    ltime,
-                    id: small,
-                    addr: from.host.as_bytes().into(),
-                    port: from.port,
-                    source_node: sender,
-                    flags: FLAG_ACK,
-                    relay_factor: 2,
-                    timeout: 3_000_000_000,
-                    name: b"who",
-                    payload,
-                    ..Query::default()
-                };
-                gossip(&mut out, MessageKind::Query, |w| query.write(w));
-            }
-            Claim::Response => {
-                let response = QueryResponse { ltime, id: small, from: node, flags: 0, payload };
-                gossip(&mut out, MessageKind::QueryResponse, |w| response.write(w));
-            }
-            Claim::StateOf(_)
-            | Claim::MemberClock
-            | Claim::EventClock
-            | Claim::QueryClock
-            | Claim::Intent(_)
-            | Claim::PastEvent => {
-                self.stream = true;
-                self.write_state(claim, home, &mut out);
-            }
+type NamedAddress = (Name, Address);
+
+fn encode(claim: Claim, from: &NamedAddress, about: &NamedAddress, ltime: u64, payload: &[u8]) -> RawMessage {
+    let (sender, node, home) = (from.0.as_bytes(), about.0.as_bytes(), &about.1);
+    let source = swim::Source { addr: from.1.host.as_bytes().into(), port: from.1.port, node: sender };
+    // Exact for incarnations and sequence numbers, because `forge` clamps them to 32 bits.
+    let (incarnation, seq) = (ltime as u32, ltime as u32);
+    let alive = |at: &Address, versions: &[u8]| {
+        let (addr, port, vsn) = (at.host.as_bytes().into(), at.port, Some(versions.into()));
+        let alive = swim::Alive { incarnation, node, addr, port, meta: None, vsn };
+        swim_bytes(Kind::Alive, |w| alive.write(w))
+    };
+    let accuse = |kind, from| swim_bytes(kind, |w| swim::Accusation { incarnation, node, from }.write(w));
+    let event = serf::Event { name: b"deploy", payload: Some(payload.into()) };
+    let payload = Some(payload.into());
+    let bytes = match claim {
+        Claim::Alive => alive(home, &VERSIONS),
+        Claim::Elsewhere => alive(&unused_address(3), &VERSIONS),
+        Claim::Here => alive(&from.1, &VERSIONS),
+        Claim::OddVersions(which) => alive(home, &ODD_VERSIONS[usize::from(which) % ODD_VERSIONS.len()]),
+        Claim::Suspect => accuse(Kind::Suspect, sender),
+        Claim::Dead => accuse(Kind::Dead, sender),
+        Claim::Left => accuse(Kind::Dead, node),
+        Claim::Ping => swim_bytes(Kind::Ping, |w| Ping { seq, node, source, ..Ping::default() }.write(w)),
+        Claim::IndirectPing => {
+            let (target, port) = (home.host.as_bytes().into(), home.port);
+            let ping = swim::IndirectPing { seq, target, port, node, nack: true, source };
+            swim_bytes(Kind::IndirectPing, |w| ping.write(w))
         }
-        self.bytes = out;
-    }
-
-    /// Encodes a full state that names at most one member. All counters except one are 0.
-    fn write_state(&self, claim: Claim, home: &Address, out: &mut Vec<u8>) {
-        let Self { name, value: ltime, payload, .. } = self;
-        let only = |of: Claim| if claim == of { *ltime } else { 0 };
-        let (intents, left) = ([(name.as_bytes(), *ltime)], [name.as_bytes()]);
-        let events = [Event { name: b"deploy", payload: Some(payload.as_slice().into()) }];
-        let moments = [Some(UserEvents { ltime: *ltime, events: List::of(&events) })];
-        let state = PushPull {
-            ltime: only(Claim::MemberClock),
-            status_ltimes: List::of(if matches!(claim, Claim::Intent(_)) { &intents } else { &[] }),
-            left_members: List::of(if claim == Claim::Intent(true) { &left } else { &[] }),
-            event_ltime: only(Claim::EventClock),
-            events: List::of(if claim == Claim::PastEvent { &moments } else { &[] }),
-            query_ltime: only(Claim::QueryClock),
-        };
-        let mut user = Vec::new();
-        serf::put(&mut user, MessageKind::PushPull, |w| state.write(w));
-        let nodes = i64::from(matches!(claim, Claim::StateOf(_)));
-        let header = PushPullHeader { nodes, user_state_len: user.len() as i64, ..PushPullHeader::default() };
-        swim::put(out, Kind::PushPull, |w| header.write(w));
-        if let Claim::StateOf(state) = claim {
-            let node = NodeState {
-                name: name.as_bytes(),
-                addr: home.host.as_bytes().into(),
-                port: home.port,
-                meta: None,
-                incarnation: *ltime as u32,
-                state: i64::from(state),
-                vsn: Some((&VERSIONS[..]).into()),
-            };
-            node.write(&mut Writer::new(out, Dialect::Gossip));
+        Claim::Ack => swim_bytes(Kind::Ack, |w| Ack { seq, ..Ack::default() }.write(w)),
+        Claim::Nack => swim_bytes(Kind::Nack, |w| Nack { seq }.write(w)),
+        Claim::Join => serf_bytes(MessageKind::Join, |w| Join { ltime, node }.write(w)),
+        Claim::Leave(prune) => serf_bytes(MessageKind::Leave, |w| Leave { ltime, node, prune }.write(w)),
+        Claim::Event => {
+            let event = serf::UserEvent { ltime, name: event.name, payload, coalesce: false };
+            serf_bytes(MessageKind::UserEvent, |w| event.write(w))
         }
-        out.extend_from_slice(&user);
+        Claim::Query => {
+            let mut query = serf::Query { ltime, id: seq, name: b"who", payload, ..Default::default() };
+            (query.addr, query.port, query.source_node) = (source.addr, source.port, sender);
+            (query.flags, query.relay_factor, query.timeout) = (serf::FLAG_ACK, 2, 3_000_000_000);
+            serf_bytes(MessageKind::Query, |w| query.write(w))
+        }
+        Claim::Response => {
+            let response = serf::QueryResponse { ltime, id: seq, from: node, flags: 0, payload };
+            serf_bytes(MessageKind::QueryResponse, |w| response.write(w))
+        }
+        _ => encode_state(claim, about, ltime, event),
+    };
+    RawMessage { from: from.1.clone(), stream: bytes[0] == Kind::PushPull as u8, bytes }
+}
+
+/// Encodes a full state that names at most one member. All counters except one are 0.
+fn encode_state(claim: Claim, (name, home): &NamedAddress, ltime: u64, event: serf::Event<'_>) -> Vec<u8> {
+    let only = |of: Claim| if claim == of { ltime } else { 0 };
+    let (intents, left, events) = ([(name.as_bytes(), ltime)], [name.as_bytes()], [event]);
+    let events = [Some(serf::UserEvents { ltime, events: List::of(&events) })];
+    let state = serf::PushPull {
+        ltime: only(Claim::MemberClock),
+        status_ltimes: List::of(if matches!(claim, Claim::Intent(_)) { &intents } else { &[] }),
+        left_members: List::of(if claim == Claim::Intent(true) { &left } else { &[] }),
+        event_ltime: only(Claim::EventClock),
+        events: List::of(if claim == Claim::PastEvent { &events } else { &[] }),
+        query_ltime: only(Claim::QueryClock),
+    };
+    let mut user = Vec::new();
+    serf::put(&mut user, MessageKind::PushPull, |w| state.write(w));
+    let nodes = i64::from(matches!(claim, Claim::StateOf(_)));
+    let header = swim::PushPullHeader { nodes, user_state_len: user.len() as i64, ..Default::default() };
+    let mut bytes = swim_bytes(Kind::PushPull, |w| header.write(w));
+    if let Claim::StateOf(state) = claim {
+        let (name, addr, port) = (name.as_bytes(), home.host.as_bytes().into(), home.port);
+        let (incarnation, state, vsn) = (ltime as u32, state.into(), Some(VERSIONS[..].into()));
+        let member = swim::NodeState { name, addr, port, meta: None, incarnation, state, vsn };
+        member.write(&mut Writer::new(&mut bytes, Dialect::Gossip));
     }
+    [bytes, user].concat()
 }
 
-/// Appends a Serf message, wrapped in a user message of the gossip layer.
-fn gossip(out: &mut Vec<u8>, kind: MessageKind, body: impl FnOnce(&mut Writer<'_>)) {
-    out.push(Kind::User as u8);
-    serf::put(out, kind, body);
+fn swim_bytes(kind: Kind, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    swim::put(&mut bytes, kind, body);
+    bytes
 }
 
-/// An address that no node has.
-fn unused(number: u8) -> Address {
+/// Encodes a Serf message, wrapped in a user message of the gossip layer.
+fn serf_bytes(kind: MessageKind, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
+    let mut bytes = vec![Kind::User as u8];
+    serf::put(&mut bytes, kind, body);
+    bytes
+}
+
+fn unused_address(number: u8) -> Address {
     Address::new(&[10, 255, 255, number], 7946)
+}
+
+/// A forged or recorded message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RawMessage {
+    /// The address of the sender.
+    pub from: Address,
+    /// The datagram, or the data of one write by the node that opened the stream.
+    pub bytes: Vec<u8>,
+    /// Whether the message is sent over a stream.
+    pub stream: bool,
+}
+
+/// Uniform samples of all datagrams and of all stream messages received so far.
+#[derive(Debug)]
+pub(crate) struct Recorder {
+    rng: Rng,
+    kept: [Vec<RawMessage>; 2],
+    seen: [usize; 2],
+}
+
+impl Sim {
+    /// Delivers a message to a node at once. It is lost if the node is down or stalled. A stream is reset after the
+    /// last byte, so the node cannot reply.
+    pub fn inject(&mut self, at: NodeIndex, RawMessage { from, mut bytes, stream }: RawMessage) {
+        if !self.is_responsive(at) {
+            return;
+        }
+        self.digest.word(self.now.as_nanos());
+        self.digest.bytes(&bytes);
+        if !stream {
+            return self.input(at, Input::Datagram { from, bytes: &mut bytes });
+        }
+        let (id, reset) = (self.hosts[at].next_accepted(), StreamEvent::Failed(RESET.into()));
+        for event in [StreamEvent::Accepted { from }, StreamEvent::Data(&bytes), reset] {
+            self.input(at, Input::Stream { id, event });
+        }
+    }
+
+    /// Records a sample of the messages that nodes receive from now on.
+    pub fn record(&mut self) {
+        let rng = random(self.seed, 0x7265_636f, 0);
+        self.recorder = Some(Recorder { rng, kept: Default::default(), seen: [0; 2] });
+    }
+
+    /// The datagrams and the stream messages recorded so far.
+    pub fn recorded(&self) -> [&[RawMessage]; 2] {
+        self.recorder.as_ref().map_or([&[], &[]], |recorder| recorder.kept.each_ref().map(Vec::as_slice))
+    }
+
+    /// Reservoir sampling: every message so far is kept with the same probability.
+    pub(crate) fn sample(&mut self, from: NodeIndex, bytes: &[u8], stream: bool) {
+        let Some(Recorder { rng, kept, seen }) = &mut self.recorder else { return };
+        let (i, from) = (usize::from(stream), &self.configs[from].gossip.advertise);
+        seen[i] += 1;
+        let slot = if kept[i].len() < SAMPLES[i] { kept[i].len() } else { rng.below(seen[i]) };
+        let message = || RawMessage { from: from.clone(), bytes: bytes.to_vec(), stream };
+        if slot == kept[i].len() {
+            kept[i].push(message());
+        } else if let Some(slot) = kept[i].get_mut(slot) {
+            *slot = message();
+        }
+    }
 }
 
 #[cfg(test)]

@@ -4,26 +4,19 @@
 //!
 //! A simulation uses no threads, no system clock and no files. [`parallel`] runs several of them at once.
 //!
-//! Where to begin in the code:
-//!
-//! - `sim.rs` has the event loop, `Sim::process`. `Sim::send` delays, duplicates or loses a datagram. `streams.rs` does the
-//!   same for streams, where lost packets are repeated. `network.rs` has the latencies and losses.
-//! - `Sim::kill` and `Sim::power_off` crash a node. `host.rs` has what surrounds its process: buffers, clock and disk.
-//! - `scenario.rs` draws random faults and commands, and `runner.rs` performs them.
-//! - `check.rs` has the rules that every cluster must keep.
+//! - `sim.rs` has the event loop, `Sim::step`. `host.rs` has what surrounds a process: buffers, clock and disk.
+//! - `network.rs` delays, duplicates and loses datagrams. `streams.rs` retransmits the lost packets of streams.
+//! - `scenario.rs` draws random faults and commands, `runner.rs` performs them, and `check.rs` has the rules.
 #![forbid(unsafe_code)]
 
 mod check;
-mod clock;
 mod digest;
 mod host;
 mod hostile;
 pub mod measure;
 mod network;
 pub mod parallel;
-mod pool;
 mod queue;
-mod recorder;
 mod runner;
 mod scenario;
 mod sim;
@@ -31,12 +24,11 @@ mod streams;
 
 pub use check::Violation;
 pub use host::Stall;
-pub use hostile::{Attack, Base, Claim, Forged, Number};
-pub use network::{Fault, Latency, Link, Network, NodeIndex, PairLink};
-pub use recorder::Recorded;
+pub use hostile::{Attack, Base, Claim, Forged, Number, RawMessage};
+pub use network::{Fault, Latency, Link, Network, PairLink, Traffic};
 pub use runner::{Completed, TraceEvent, Tracer, run_scenario};
 pub use scenario::{Action, Scenario};
-pub use sim::{Profile, Sim, Traffic, profile, random};
+pub use sim::{NodeIndex, Profile, Sim, profile, random};
 
 /// Compiles and runs the examples in `docs/internals/simulation.md`.
 #[cfg(doctest)]

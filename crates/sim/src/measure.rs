@@ -4,16 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serfdom_proto::serf::{Command, Config, ConfigError, Event, MemberEventKind, Status};
-use serfdom_proto::swim::{Name, push_pull_scale};
+use serfdom_proto::swim::{Name, Stats, push_pull_scale};
 
 use crate::{Link, NodeIndex, Sim};
 
-/// Time in which the gossip caused by a push/pull ends.
-const SETTLING: Duration = Duration::from_secs(10);
-/// Time limit for an event. A node that gossip misses waits for a push/pull, which may take minutes.
-const EVENT_LIMIT: Duration = Duration::from_secs(600);
-/// Minimum and maximum time limit for the detection of a crash.
-const CRASH_LIMIT: [Duration; 2] = [Duration::from_secs(300), Duration::from_secs(24 * 3600)];
+const SECOND: Duration = Duration::from_secs(1);
 
 /// A change that the nodes of a cluster learn of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,38 +28,32 @@ pub enum Change {
 /// When nodes learned of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spread {
-    /// The time at which each node learned of it, in ascending order. Nodes that did not learn of it in time
-    /// are missing.
+    /// The time at which each node learned of it, in ascending order. Nodes that exceeded the time limit are missing.
     pub times: Vec<Duration>,
     /// Number of nodes that should learn of it.
     pub wanted: usize,
 }
 
 impl Spread {
-    /// Seconds until this share of the nodes knew, from 0 (the first node) to 1 (all). `None` if the share was
-    /// not reached.
-    #[must_use]
+    /// Seconds until it reached this share of the nodes, from 0 (the first node) to 1 (all). `None` if it did not.
     pub fn until(&self, share: f64) -> Option<f64> {
         let count = (self.wanted as f64 * share).ceil() as usize;
         self.times.get(count.max(1) - 1).map(Duration::as_secs_f64)
     }
 }
 
-/// Changes the cluster, and waits until all other nodes have learned of it, or until the time limit.
-///
-/// # Panics
-/// If there are fewer than two nodes.
+/// Changes the cluster, and waits until all other nodes have learned of it, or until the time limit. Panics if
+/// there are fewer than two nodes.
 pub fn spread(sim: &mut Sim, change: Change, limit: Duration) -> Spread {
     let nodes = sim.node_count();
-    let crash = matches!(change, Change::Kill | Change::PowerLoss);
-    if crash {
+    if matches!(change, Change::Kill | Change::PowerLoss) {
         // Within three probes, each node has connected to the members that it observes. The crash comes at a
         // random fraction of a second, because probes start at whole seconds.
         let probes = sim.node(0).map_or(Duration::ZERO, |node| 3 * node.gossip().config().probe_interval);
         let fraction = sim.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
-        sim.run(probes.max(Duration::from_secs(3)) + Duration::from_millis(fraction));
+        sim.run(probes.max(3 * SECOND) + Duration::from_millis(fraction));
     } else {
-        sim.run(Duration::from_secs(2));
+        sim.run(2 * SECOND);
     }
     let subject = match change {
         Change::Event | Change::Leave => 0,
@@ -86,30 +75,26 @@ pub fn spread(sim: &mut Sim, change: Change, limit: Duration) -> Spread {
         Change::Kill => sim.kill(subject),
         Change::PowerLoss => sim.power_off(subject),
     }
+    let reports = |event: &Event, kind| members(event, kind).any(|member| *member == name);
     let is_report = |event: &Event| match change {
         Change::Event => matches!(event, Event::User(_)),
-        Change::Leave => members(event, MemberEventKind::Leave).any(|who| *who == name),
-        Change::Join => members(event, MemberEventKind::Join).any(|who| *who == name),
-        Change::Kill | Change::PowerLoss => members(event, MemberEventKind::Failed).any(|who| *who == name),
+        Change::Leave => reports(event, MemberEventKind::Leave),
+        Change::Join => reports(event, MemberEventKind::Join),
+        Change::Kill | Change::PowerLoss => reports(event, MemberEventKind::Failed),
     };
     let (began, mut times) = (sim.now(), Vec::new());
     while times.len() < wanted
         && let Some((at, event)) = sim.advance(began + limit)
     {
-        if at != subject && is_report(&event) {
-            times.push(sim.now().since(began));
-        }
+        times.extend((at != subject && is_report(&event)).then(|| sim.now().since(began)));
     }
     Spread { times, wanted }
 }
 
 /// The names of the members in an event, if it is a member event of this kind.
 pub fn members(event: &Event, kind: MemberEventKind) -> impl Iterator<Item = &Name> {
-    let members = match event {
-        Event::Member(event) if event.kind == kind => event.members.as_slice(),
-        _ => &[],
-    };
-    members.iter().map(|member| &member.name)
+    let event = if let Event::Member(event) = event { Some(event) } else { None };
+    event.filter(|event| event.kind == kind).into_iter().flat_map(|event| &event.members).map(|m| &m.name)
 }
 
 /// What the nodes of a cluster without changes send and report.
@@ -133,48 +118,34 @@ pub struct Rest {
 pub fn rest(sim: &mut Sim, time: Duration) -> Rest {
     // Without packet loss, because retransmitted data would be counted twice.
     let loss = std::mem::take(&mut sim.network.link.loss);
-    let before = sim.traffic().stream_bytes;
-    let (join, until) = (sim.join(0, 1), sim.now() + Duration::from_secs(60));
-    while let Some((_, event)) = sim.advance(until) {
-        if matches!(event, Event::Done { id, .. } if id == join) {
-            break;
-        }
-    }
-    let push_pull_bytes = sim.traffic().stream_bytes - before;
+    let (before, join, until) = (sim.traffic.stream_bytes, sim.join(0, 1), sim.now() + 60 * SECOND);
+    let is_joined = |event| matches!(event, Event::Done { id, .. } if id == join);
+    while sim.advance(until).is_some_and(|(_, event)| !is_joined(event)) {}
+    let push_pull_bytes = sim.traffic.stream_bytes - before;
     sim.network.link.loss = loss;
-    sim.run(SETTLING);
+    // The gossip that the push/pull causes ends in this time.
+    sim.run(10 * SECOND);
 
-    let count = |sim: &Sim| {
-        let stats = (0..sim.node_count()).filter_map(|at| sim.node(at)).map(|node| *node.gossip().stats());
-        stats.fold((0, 0), |sum, stats| (sum.0 + stats.push_pull_time.count(), sum.1 + stats.failed_probes))
+    let counters = |sim: &Sim| {
+        let sum = |counter: fn(&Stats) -> u64| sim.nodes().map(|node| counter(node.gossip().stats())).sum();
+        let push_pulls = sum(|stats| stats.push_pull_time.count());
+        [sim.traffic.datagrams, sim.traffic.bytes, push_pulls, sum(|stats| stats.failed_probes)]
     };
-    let (traffic, (push_pulls, failed_probes)) = (sim.traffic(), count(sim));
-    let (mut failure_reports, mut reported) = (0, BTreeSet::new());
-    let until = sim.now() + time;
+    let (before, until, mut reports) = (counters(sim), sim.now() + time, Vec::new());
     while let Some((_, event)) = sim.advance(until) {
-        for member in members(&event, MemberEventKind::Failed) {
-            failure_reports += 1;
-            reported.insert(member.clone());
-        }
+        reports.extend(members(&event, MemberEventKind::Failed).cloned());
     }
-    let (traffic_now, (push_pulls_now, failed_probes_now)) = (sim.traffic(), count(sim));
-    // Push/pulls are unevenly distributed, and a short run may have any number of them. So they are not part of
-    // the rate.
-    let push_pulls = (push_pulls_now - push_pulls) * push_pull_bytes;
-    let bytes = (traffic_now.bytes() - traffic.bytes()).saturating_sub(push_pulls);
+    let after = counters(sim);
+    let [datagrams, bytes, push_pulls, failed_probes] = std::array::from_fn(|i| after[i] - before[i]);
+    // Push/pulls are unevenly distributed, and a short run may have any number of them. So the rate excludes them.
+    let bytes = bytes.saturating_sub(push_pulls * push_pull_bytes);
     let rate = |count: u64| count as f64 / time.as_secs_f64() / sim.node_count() as f64;
-    Rest {
-        datagrams: rate(traffic_now.datagrams - traffic.datagrams),
-        bytes: rate(bytes),
-        push_pull_bytes,
-        failed_probes: failed_probes_now - failed_probes,
-        failure_reports,
-        reported_members: reported.len(),
-    }
+    let [datagrams, bytes] = [datagrams, bytes].map(rate);
+    let (failure_reports, reported_members) = (reports.len(), BTreeSet::from_iter(reports).len());
+    Rest { datagrams, bytes, push_pull_bytes, failed_probes, failure_reports, reported_members }
 }
 
 /// The interval at which a node starts push/pulls in a cluster of this size. Zero if push/pull is disabled.
-#[must_use]
 pub fn push_pull_interval(node: &Config, nodes: usize) -> Duration {
     node.gossip.push_pull_interval.saturating_mul(push_pull_scale(nodes))
 }
@@ -207,31 +178,27 @@ pub struct Measured {
 }
 
 impl Forecast {
-    /// Simulates a converged cluster: first at rest, then with an event, then with a crash.
-    ///
-    /// # Errors
-    /// If the configuration of the nodes is invalid.
-    ///
-    /// # Panics
-    /// If there are fewer than two nodes.
+    /// Simulates a converged cluster: first at rest, then with an event, then with a crash. Fails if the configuration
+    /// is invalid. Panics if there are fewer than two nodes.
     pub fn run(&self, seed: u64) -> Result<Measured, ConfigError> {
         let mut node = self.node.clone();
         (node.coalesce_period, node.user_coalesce_period) = (Duration::ZERO, Duration::ZERO);
         let mut sim = Sim::converged(seed, self.nodes, &node, self.link)?;
         let rest = rest(&mut sim, self.rest);
-        let event = spread(&mut sim, Change::Event, EVENT_LIMIT);
+        // A node that gossip misses waits for a push/pull, which may take minutes.
+        let event = spread(&mut sim, Change::Event, 600 * SECOND);
         let crash = spread(&mut sim, Change::PowerLoss, self.crash_limit());
         Ok(Measured { rest, event, crash, digest: sim.digest() })
     }
 
-    /// Twice the longest suspicion, within [`CRASH_LIMIT`].
+    /// The time limit for the detection of a crash: twice the longest suspicion, from 5 minutes to a day.
     fn crash_limit(&self) -> Duration {
         let gossip = &self.node.gossip;
         let scale = libm::log10(self.nodes as f64).max(1.0)
             * f64::from(gossip.suspicion_mult)
             * f64::from(gossip.suspicion_max_timeout_mult);
         let longest = Duration::try_from_secs_f64(2.0 * scale * gossip.probe_interval.as_secs_f64());
-        longest.unwrap_or(Duration::MAX).clamp(CRASH_LIMIT[0], CRASH_LIMIT[1])
+        longest.unwrap_or(Duration::MAX).clamp(300 * SECOND, 24 * 3600 * SECOND)
     }
 }
 

@@ -1,63 +1,49 @@
-//! The virtual network: latency and loss of each packet. `Sim::send` applies them to datagrams, and
-//! `streams.rs` to streams.
+//! The virtual network: the latency and loss of each packet, and the transport of datagrams.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_proto::swim::Rng;
+use serfdom_proto::swim::{Address, Rng};
 
-/// Index of a node in the simulation. 0 is the node that was added first.
-pub type NodeIndex = usize;
+use crate::host::INTERFACE_QUEUE;
+use crate::sim::{Message, NodeIndex, Scheduled, Sim};
+
+/// Size of the IPv4 and UDP headers of a datagram in bytes.
+const HEADERS: usize = 28;
 
 /// A distribution of latencies.
 #[derive(Debug, Clone, Copy, PartialEq)]
+#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Latency {
     /// A constant.
     Fixed(Duration),
     /// Uniform between the two values.
     Uniform(Duration, Duration),
-    /// A normal distribution, cut off at zero.
-    Normal {
-        /// The mean.
-        mean: Duration,
-        /// The standard deviation.
-        deviation: Duration,
-    },
-    /// A log-normal distribution. It has a heavy tail: few values are far above the
-    /// median, at most 1000 times.
-    LogNormal {
-        /// The median.
-        median: Duration,
-        /// The standard deviation of the logarithm. 0.5 is moderate, 1 is extreme.
-        sigma: f64,
-    },
+    /// A normal distribution with this mean and standard deviation, cut off at zero.
+    Normal { mean: Duration, deviation: Duration },
+    /// A log-normal distribution. It has a heavy tail: few values are far above the median, at most 1000 times.
+    /// `sigma` is the standard deviation of the logarithm: 0.5 is moderate, 1 is extreme.
+    LogNormal { median: Duration, sigma: f64 },
 }
 
 impl Latency {
-    /// Draws a random latency.
+    /// Draws a random latency. Uses `libm`, so that the same seed gives the same result on every platform.
     pub fn draw(&self, rng: &mut Rng) -> Duration {
+        // The standard normal distribution, by the Box-Muller transform.
+        let mut normal = || {
+            let (a, b) = (1.0 - rng.unit(), rng.unit());
+            libm::sqrt(-2.0 * libm::log(a)) * libm::cos(std::f64::consts::TAU * b)
+        };
         match *self {
             Self::Fixed(time) => time,
             Self::Uniform(least, most) => least + rng.duration(most.saturating_sub(least)),
             Self::Normal { mean, deviation } => {
-                let seconds = mean.as_secs_f64() + deviation.as_secs_f64() * normal(rng);
-                Duration::from_secs_f64(seconds.max(0.0))
+                Duration::from_secs_f64((mean.as_secs_f64() + deviation.as_secs_f64() * normal()).max(0.0))
             }
-            Self::LogNormal { median, sigma } => {
-                // `libm` instead of the platform's `exp`: the same seed must give the same
-                // result on every platform.
-                median.mul_f64(libm::exp(sigma * normal(rng)).min(1e3))
-            }
+            Self::LogNormal { median, sigma } => median.mul_f64(libm::exp(sigma * normal()).min(1e3)),
         }
     }
-}
-
-/// Draws from the standard normal distribution, by the Box-Muller transform.
-fn normal(rng: &mut Rng) -> f64 {
-    let (a, b) = (1.0 - rng.unit(), rng.unit());
-    libm::sqrt(-2.0 * libm::log(a)) * libm::cos(std::f64::consts::TAU * b)
 }
 
 /// The properties of a link from one node to another. Shares are between 0 and 1.
@@ -73,8 +59,7 @@ pub struct Link {
     pub duplication: f64,
     /// Share of datagrams that are delayed by up to 4 times their latency, so that later ones overtake them.
     pub reordering: f64,
-    /// Bytes that a node can send per second. All links of the node that have a limit share
-    /// it. `None` is unlimited.
+    /// Bytes that a node can send per second. All links of the node that have a limit share it. `None` is unlimited.
     pub bandwidth: Option<u64>,
     /// Maximum payload of a datagram in bytes. Longer datagrams are lost. `None` is unlimited.
     pub mtu: Option<usize>,
@@ -88,23 +73,14 @@ impl Default for Link {
 
 impl Link {
     /// A local network: 0.3 to 0.5 ms latency and no loss.
-    #[must_use]
     pub fn lan() -> Self {
-        Self {
-            latency: Latency::Fixed(Duration::from_micros(300)),
-            jitter: Duration::from_micros(200),
-            loss: 0.0,
-            duplication: 0.0,
-            reordering: 0.0,
-            bandwidth: None,
-            mtu: None,
-        }
+        Self::lossy(0.0)
     }
 
     /// [`Link::lan`] with this share of packets lost.
-    #[must_use]
     pub fn lossy(loss: f64) -> Self {
-        Self { loss, ..Self::lan() }
+        let (latency, jitter) = (Latency::Fixed(Duration::from_micros(300)), Duration::from_micros(200));
+        Self { latency, jitter, loss, duplication: 0.0, reordering: 0.0, bandwidth: None, mtu: None }
     }
 
     /// The latency of one packet, without the delay by limited bandwidth.
@@ -129,11 +105,12 @@ pub struct Fault {
 pub type PairLink = Arc<dyn Fn(NodeIndex, NodeIndex, Link) -> Link + Send + Sync>;
 
 /// The virtual network: which nodes can reach each other, and with what latency and loss.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
 pub struct Network {
     /// The link between all nodes.
     pub link: Link,
     /// Changes the link for single pairs of nodes. It can model zones, or positions on a map.
+    #[debug(skip)]
     pub pair_link: Option<PairLink>,
     /// Nodes in different partitions cannot reach each other. A node that is not listed is in partition 0.
     pub partitions: BTreeMap<NodeIndex, u32>,
@@ -143,34 +120,72 @@ pub struct Network {
     pub faults: BTreeMap<NodeIndex, Fault>,
 }
 
-impl fmt::Debug for Network {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Network").field("link", &self.link).field("cuts", &self.cuts).finish_non_exhaustive()
-    }
-}
-
 impl Network {
     /// Removes all partitions, cuts and faults of nodes. Links do not change.
     pub fn heal(&mut self) {
-        self.partitions.clear();
-        self.cuts.clear();
-        self.faults.clear();
+        (self.partitions, self.cuts, self.faults) = Default::default();
     }
 
     /// The link from one node to another. Its loss includes all faults. A node always reaches itself.
-    #[must_use]
     pub fn link(&self, from: NodeIndex, to: NodeIndex) -> Link {
-        let mut link = self.pair_link.as_ref().map_or(self.link, |pair_link| pair_link(from, to, self.link));
+        let link = self.pair_link.as_ref().map_or(self.link, |pair_link| pair_link(from, to, self.link));
         let partition = |at| self.partitions.get(&at).copied().unwrap_or_default();
         let fault = |at| self.faults.get(&at).copied().unwrap_or_default();
-        link.loss = if from == to {
-            0.0
-        } else if partition(from) != partition(to) || self.cuts.contains(&(from, to)) {
-            1.0
-        } else {
-            1.0 - (1.0 - link.loss) * (1.0 - fault(from).loss_out) * (1.0 - fault(to).loss_in)
+        let is_cut = partition(from) != partition(to) || self.cuts.contains(&(from, to));
+        let passing = (1.0 - link.loss) * (1.0 - fault(from).loss_out) * (1.0 - fault(to).loss_in);
+        let loss = if is_cut { 1.0 } else { 1.0 - passing };
+        Link { loss: if from == to { 0.0 } else { loss }, ..link }
+    }
+}
+
+/// Counters of the network traffic since the start of the simulation.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Traffic {
+    /// Datagrams sent.
+    pub datagrams: u64,
+    /// Bytes of all datagrams and streams, headers included.
+    pub bytes: u64,
+    /// Datagrams that reached a node.
+    pub delivered: u64,
+    /// Datagrams lost in the network, duplicates and datagrams above the MTU included.
+    pub lost: u64,
+    /// Datagrams dropped because a buffer was full: at a stalled or slow node, or at a slow network interface.
+    pub dropped: u64,
+    /// Bytes sent over streams, headers included.
+    pub stream_bytes: u64,
+    /// Processed events of the simulation, such as deadlines, datagrams and stream data.
+    pub steps: u64,
+}
+
+impl Sim {
+    /// Sends a datagram over the network, which may lose, duplicate or delay it.
+    pub(crate) fn send_datagram(&mut self, from: NodeIndex, to: &Address, bytes: Vec<u8>) {
+        self.traffic.datagrams += 1;
+        self.traffic.bytes += (bytes.len() + HEADERS) as u64;
+        let route = self.by_addr.get(to).map(|&to| (to, self.network.link(from, to)));
+        let Some((to, link)) = route.filter(|(_, link)| link.mtu.is_none_or(|mtu| bytes.len() <= mtu)) else {
+            self.traffic.lost += 1;
+            return self.hosts[from].recycle(bytes);
         };
-        link
+        let sent = self.hosts[from].transmit(self.now, &link, bytes.len() + HEADERS);
+        if sent.since(self.now) > INTERFACE_QUEUE {
+            self.traffic.dropped += 1;
+            return self.hosts[from].recycle(bytes);
+        }
+        let copies = if chance(&mut self.rng, link.duplication) { 2 } else { 1 };
+        for bytes in std::iter::repeat_n(bytes, copies) {
+            if chance(&mut self.rng, link.loss) {
+                self.traffic.lost += 1;
+                self.hosts[from].recycle(bytes);
+                continue;
+            }
+            let mut time = link.time(&mut self.rng);
+            if chance(&mut self.rng, link.reordering) {
+                time += time.mul_f64(4.0 * self.rng.unit());
+            }
+            self.queue.plan(sent + time, Scheduled::Arrival(Message::Datagram { from, to, bytes }));
+        }
     }
 }
 

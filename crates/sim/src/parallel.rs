@@ -1,48 +1,34 @@
-//! Runs simulations in parallel. Each one uses one thread, so its result does not
-//! depend on the number of threads.
+//! Runs simulations in parallel. Each one uses one thread, so its result does not depend on the number of threads.
 
-use std::io::{IsTerminal, Write};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::io::{IsTerminal, Write, stderr};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Calls `work` with every index below `count`, on up to `jobs` threads. The results are in the order of the
-/// indices. One job runs on this thread, because some platforms have no others. If standard error is a terminal, it
-/// shows the progress.
-///
-/// # Panics
-/// If `work` panics.
+/// Calls `work` with every index below `count`, on up to `jobs` threads, and returns the results in the order of the
+/// indices. One job runs on this thread, because some platforms have no others. Shows the progress if standard error is
+/// a terminal. Panics if `work` panics.
 pub fn par_map<T: Send>(jobs: usize, count: usize, work: impl Fn(usize) -> T + Sync) -> Vec<T> {
-    let (next, finished) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    let is_terminal = std::io::stderr().is_terminal();
     let show = |finished: usize| {
-        if is_terminal {
-            let end = if finished == count { "\n" } else { "" };
-            // Progress is optional output, so errors are ignored.
-            let _ = write!(std::io::stderr(), "\rsimulating: {finished} of {count}{end}");
-        }
+        let end = if finished == count { "\n" } else { "" };
+        // Progress is optional output, so errors are ignored.
+        let _ = stderr().is_terminal().then(|| write!(stderr(), "\rsimulating: {finished} of {count}{end}"));
     };
     show(0);
-    let work = |i| {
-        let result = work(i);
-        show(finished.fetch_add(1, Ordering::Relaxed) + 1);
-        result
-    };
-    if jobs <= 1 || count <= 1 {
-        return (0..count).map(work).collect();
-    }
+    let (next, finished) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let worker = || {
-        let indices = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        indices.take_while(|i| *i < count).map(|i| (i, work(i))).collect::<Vec<_>>()
+        let indices = std::iter::repeat_with(|| next.fetch_add(1, Relaxed)).take_while(|i| *i < count);
+        let results = indices.map(|i| (i, work(i)));
+        results.inspect(|_| show(finished.fetch_add(1, Relaxed) + 1)).collect::<Vec<_>>()
     };
-    let mut done: Vec<(usize, T)> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..jobs.min(count)).map(|_| scope.spawn(worker)).collect();
-        threads.into_iter().flat_map(|t| t.join().unwrap_or_else(|p| std::panic::resume_unwind(p))).collect()
+    let mut results = std::thread::scope(|scope| {
+        let others: Vec<_> = (1..jobs.min(count)).map(|_| scope.spawn(worker)).collect();
+        let others = others.into_iter().flat_map(|thread| thread.join().expect("`work` does not panic"));
+        worker().into_iter().chain(others).collect::<Vec<_>>()
     });
-    done.sort_by_key(|(i, _)| *i);
-    done.into_iter().map(|(_, result)| result).collect()
+    results.sort_by_key(|(i, _)| *i);
+    results.into_iter().map(|(_, result)| result).collect()
 }
 
 /// The default number of threads: the parallelism available to this process.
-#[must_use]
 pub fn default_jobs() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }

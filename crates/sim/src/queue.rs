@@ -1,5 +1,3 @@
-//! The event queue of the simulation.
-
 use std::collections::BTreeMap;
 
 use serfdom_proto::swim::Instant;
@@ -11,13 +9,9 @@ pub(crate) struct Queue<T> {
     planned: u64,
 }
 
-impl<T> Default for Queue<T> {
-    fn default() -> Self {
-        Self { events: BTreeMap::new(), planned: 0 }
-    }
-}
-
 impl<T> Queue<T> {
+    pub(crate) const EMPTY: Self = Self { events: BTreeMap::new(), planned: 0 };
+
     pub(crate) fn plan(&mut self, at: Instant, event: T) {
         self.planned += 1;
         self.events.insert((at, self.planned), event);
@@ -26,7 +20,6 @@ impl<T> Queue<T> {
     /// Removes the earliest event that is planned up to this time.
     pub(crate) fn pop(&mut self, until: Instant) -> Option<(Instant, T)> {
         let first = self.events.first_entry().filter(|first| first.key().0 <= until)?;
-        let ((at, _), event) = first.remove_entry();
-        Some((at, event))
+        Some((first.key().0, first.remove()))
     }
 }

@@ -4,46 +4,21 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use serfdom_proto::serf::snapshot::Replay;
-use serfdom_proto::serf::{Command, Event, MemberEventKind, Outcome, Query, Status};
-use serfdom_proto::swim::{Address, CommandId, Instant, Name, Peer};
+use serfdom_proto::serf::{self, Command, Event, MemberEventKind, Outcome, Status};
+use serfdom_proto::swim::{CommandId, Instant, Name};
 
-use crate::check::{Checker, Violation, ensure};
-use crate::hostile::{Attack, Base, Claim, Number};
-use crate::network::{Fault, NodeIndex};
+use crate::check::{Checker, Verdict, Violation, ensure};
 use crate::queue::Queue;
-use crate::recorder::Recorded;
-use crate::scenario::{Action, FORMING, Scenario};
-use crate::sim::Sim;
+use crate::scenario::{Action, FORMED, Scenario};
+use crate::{Attack, Base, Claim, Fault, NodeIndex, Number, RawMessage, Sim};
 
-/// How often the cluster is checked for being at rest, and how long it may take to get there. Push/pulls and
-/// attempts to reconnect to failed members are a minute apart, and some clusters need many of them.
-const SETTLE_STEP: Duration = Duration::from_secs(30);
-const SETTLE_LIMIT: Duration = Duration::from_secs(600);
-/// Number of attempts to reach all nodes by gossip.
-const ATTEMPTS: u32 = 4;
-/// Time in which gossip must reach all nodes, and a query must be answered.
-const GOSSIP: Duration = Duration::from_secs(10);
-/// Time for which a false accusation must have no effect. It is longer than the longest suspicion.
-const ACCUSED: Duration = Duration::from_secs(30);
-/// Time in which all nodes must detect a crash.
-const CRASH: Duration = Duration::from_secs(30);
-/// Time in which all nodes must list a restarted node as alive.
-const BACK: Duration = Duration::from_secs(90);
-/// Time in which all nodes must learn of a leave.
-const LEAVE: Duration = Duration::from_secs(180);
-/// Time for which the cluster must then stay at rest.
-const REST_TIME: Duration = Duration::from_secs(120);
-/// Time from the end of a leave to the end of the process.
-const LEFT_FOR: Duration = Duration::from_secs(10);
-/// Time after which a join that reached no node is retried.
-const REJOIN: Duration = Duration::from_secs(5);
+const SECOND: Duration = Duration::from_secs(1);
 /// Duration of [`Action::Slow`].
 const SLOW: Duration = Duration::from_secs(20);
-/// Maximum number of datagrams that [`Action::Replay`] sends.
-const REPLAYED: usize = 64;
-/// Datagrams that a node at rest may send per second: a ping, an ack, and some reserve for push/pulls.
-const REST_RATE_MAX: f64 = 4.0;
+/// Time from [`Action::Leave`] to the end of the process: 12 seconds for the leave, and 10 more.
+const LEAVING: Duration = Duration::from_secs(22);
+/// Time after which a join that reached no node is retried.
+const REJOIN: Duration = Duration::from_secs(5);
 
 /// The result of a scenario that broke no rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,102 +48,89 @@ pub type Tracer<'a> = &'a mut dyn FnMut(Instant, TraceEvent<'_>);
 struct Runner<'a> {
     sim: Sim,
     check: Checker,
-    /// Steps that follow from actions: processes that end, joins that are retried, and so on.
-    later: Queue<Later>,
+    /// Steps that follow from actions, each with its node and the node's start count at the time.
+    later: Queue<(Later, NodeIndex, u32)>,
+    /// The last number that made a tag, a payload or a name unique.
     serial: u32,
-    /// Whether the network has no faults.
     network_is_healthy: bool,
     /// When the last fault of a node ends.
     faults_end: Instant,
     /// While the cluster should be at rest: the number of nodes that may report a change, and those that have.
     quiet: Option<(usize, BTreeSet<NodeIndex>)>,
-    tracer: Option<Tracer<'a>>,
+    tracer: Tracer<'a>,
 }
 
-#[derive(Debug, Clone, Copy)]
 enum Later {
-    End(NodeIndex, u32),
-    Join(NodeIndex, u32),
-    EndSlow(NodeIndex),
+    Kill,
+    Join,
+    EndSlow,
 }
 
-/// Runs a scenario. The listener receives the trace.
-///
-/// # Errors
-/// The first broken rule. A panic breaks a rule as well.
+/// Runs a scenario. Fails with the first broken rule. A panic breaks a rule as well.
 pub fn run_scenario(scenario: &Scenario, tracer: Option<Tracer<'_>>) -> Result<Completed, Violation> {
-    let played = catch_unwind(AssertUnwindSafe(|| Runner::new(scenario, tracer).run_scenario(scenario)));
-    played.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|t| (*t).to_owned()));
-        Err(Violation { rule: "nodes do not panic", what: text.unwrap_or_default(), nodes: Vec::new() })
-    })
+    let mut runner = Runner {
+        sim: Sim::new(scenario.seed),
+        check: Checker::default(),
+        later: Queue::EMPTY,
+        serial: 0,
+        network_is_healthy: true,
+        faults_end: Instant::ZERO,
+        quiet: None,
+        tracer: if let Some(tracer) = tracer { tracer } else { &mut |_, _| {} },
+    };
+    catch_unwind(AssertUnwindSafe(|| runner.run_scenario(scenario))).unwrap_or_else(|panic| {
+        let literal = panic.downcast_ref::<&str>().map(ToString::to_string);
+        let what = panic.downcast_ref().cloned().or(literal).unwrap_or_default();
+        Err(Violation { rule: "nodes do not panic", what, nodes: Vec::new() })
+    })?;
+    Ok(Completed { digest: runner.sim.digest(), time: runner.sim.elapsed(), steps: runner.sim.traffic.steps })
 }
 
-impl<'a> Runner<'a> {
-    fn new(scenario: &Scenario, tracer: Option<Tracer<'a>>) -> Self {
-        let mut sim = Sim::new(scenario.seed);
-        sim.network.link = scenario.link;
+impl Runner<'_> {
+    fn run_scenario(&mut self, scenario: &Scenario) -> Verdict {
+        self.sim.network.link = scenario.link;
         for at in 0..scenario.nodes {
             let mut config = Sim::lan(at);
-            config.snapshot = scenario.files.then(|| Replay::new(false).finish());
+            config.snapshot = scenario.files.then(|| serf::snapshot::Replay::new(false).finish());
             if scenario.forgetful {
-                config.reconnect_timeout = Duration::from_secs(90);
-                config.tombstone_timeout = Duration::from_secs(60);
-                config.recent_intent_timeout = Duration::from_secs(30);
+                (config.reconnect_timeout, config.tombstone_timeout) = (90 * SECOND, 60 * SECOND);
+                config.recent_intent_timeout = 30 * SECOND;
             }
-            sim.add(config).expect("settings that work");
+            self.sim.add(config).expect("the LAN profile is valid");
+            self.check.add_process(&self.sim, at);
         }
-        Self {
-            check: Checker::new(&sim),
-            sim,
-            later: Queue::default(),
-            serial: 0,
-            network_is_healthy: true,
-            faults_end: Instant::ZERO,
-            quiet: None,
-            tracer,
-        }
-    }
-
-    fn run_scenario(mut self, scenario: &Scenario) -> Result<Completed, Violation> {
-        for at in 1..scenario.nodes {
-            self.join(at)?;
-        }
-        self.run(Instant::ZERO + FORMING)?;
-        if scenario.actions.iter().any(|(_, action)| matches!(action, Action::Replay(..))) {
-            self.sim.record();
-        }
+        (1..scenario.nodes).try_for_each(|at| self.join(at))?;
+        self.run(FORMED)?;
         let mut actions = scenario.actions.clone();
         actions.sort_by_key(|(when, _)| *when);
+        if actions.iter().any(|(_, action)| matches!(action, Action::Replay(..))) {
+            self.sim.record();
+        }
         for (when, action) in actions {
             self.run(when)?;
             self.perform(action)?;
         }
+        self.recover(scenario)?;
+        self.exercise(scenario)?;
         self.rest(scenario)
     }
 
-    fn trace(&mut self, what: TraceEvent<'_>) {
-        if let Some(tracer) = &mut self.tracer {
-            tracer(self.sim.now(), what);
-        }
-    }
-
-    /// Runs up to a time and checks the rules after every step.
-    fn run(&mut self, until: Instant) -> Result<(), Violation> {
-        while let Some((when, what)) = self.later.pop(until) {
+    /// Runs up to a time, with the steps that follow from earlier actions.
+    fn run(&mut self, until: Instant) -> Verdict {
+        while let Some((when, (what, at, start_count))) = self.later.pop(until) {
             self.step_until(when)?;
             match what {
-                Later::End(at, start_count) if self.sim.start_count(at) == start_count => self.sim.kill(at),
-                Later::Join(at, start_count) if self.sim.start_count(at) == start_count => self.join(at)?,
-                Later::EndSlow(at) => self.sim.set_handling(at, Duration::ZERO),
-                _ => {}
+                Later::EndSlow => self.sim.set_handling(at, Duration::ZERO),
+                _ if self.sim.hosts[at].start_count != start_count => {}
+                Later::Kill => self.sim.kill(at),
+                Later::Join => self.join(at)?,
             }
         }
         self.step_until(until)
     }
 
-    fn step_until(&mut self, until: Instant) -> Result<(), Violation> {
+    /// Runs the simulation up to a time and checks the rules after every step.
+    fn step_until(&mut self, until: Instant) -> Verdict {
         loop {
             while let Some((at, event)) = self.sim.take_event() {
                 self.handle_event(at, &event)?;
@@ -176,28 +138,24 @@ impl<'a> Runner<'a> {
             if !self.sim.step(until) {
                 return Ok(());
             }
-            self.check.check_node(&self.sim, self.sim.last_recipient())?;
+            self.check.check_node(&self.sim, self.sim.last_recipient)?;
         }
     }
 
-    fn handle_event(&mut self, at: NodeIndex, event: &Event) -> Result<(), Violation> {
-        // Members that are gone are removed after a timeout, so a cluster at rest may report that.
-        if let (Some((reports_max, reporting)), Event::Member(event)) = (&mut self.quiet, event)
-            && event.kind != MemberEventKind::Reap
-            && !self.check.is_unowned(&event.members[0].name)
-        {
-            reporting.insert(at);
+    fn handle_event(&mut self, at: NodeIndex, event: &Event) -> Verdict {
+        if let (Some((most, reporting)), Event::Member(event)) = (&mut self.quiet, event) {
             let (kind, name) = (event.kind, &event.members[0].name);
-            let few = reporting.len() <= *reports_max;
-            ensure!(few, [at], "{at} reports {kind} of {name}, but no node has changed");
+            // Members that are gone are removed after a timeout, so a cluster at rest may report that.
+            reporting.extend((kind != MemberEventKind::Reap && self.check.is_node(name)).then_some(at));
+            ensure!(reporting.len() <= *most, [at], "{at} reports {kind} of {name}, but no node has changed");
         }
-        self.trace(TraceEvent::Event(at, event));
+        (self.tracer)(self.sim.now, TraceEvent::Event(at, event));
         self.check.check_event(&self.sim, at, event)?;
         match event {
             Event::Done { outcome: Outcome::Joined { contacted, failed }, .. }
                 if contacted.is_empty() && !failed.is_empty() =>
             {
-                self.plan(REJOIN, Later::Join(at, self.sim.start_count(at)));
+                self.plan(REJOIN, Later::Join, at);
             }
             Event::NameLost { .. } => self.sim.kill(at),
             Event::Query(query) => {
@@ -209,316 +167,255 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    fn plan(&mut self, after: Duration, what: Later) {
-        self.later.plan(self.sim.now() + after, what);
+    fn plan(&mut self, after: Duration, what: Later, at: NodeIndex) {
+        self.later.plan(self.sim.now + after, (what, at, self.sim.hosts[at].start_count));
     }
 
     /// Sends a command to a node, unless the node is down.
-    fn command(
-        &mut self,
-        at: NodeIndex,
-        command: impl FnOnce(CommandId) -> Command,
-    ) -> Result<(), Violation> {
-        if !self.sim.is_up(at) {
-            return Ok(());
+    fn command(&mut self, at: NodeIndex, command: impl FnOnce(CommandId) -> Command) -> Verdict {
+        if self.sim.is_up(at) {
+            self.sim.command(at, |id| self.check.add_command(at, id, command(id)));
         }
-        let start_count = self.sim.start_count(at);
-        self.sim.command(at, |id| {
-            let command = command(id);
-            self.check.add_command(at, start_count, id, &command);
-            command
-        });
         self.check.check_node(&self.sim, at)
     }
 
     /// Makes a node join all other running nodes.
-    fn join(&mut self, at: NodeIndex) -> Result<(), Violation> {
+    fn join(&mut self, at: NodeIndex) -> Verdict {
         let others = (0..self.sim.node_count()).filter(|other| *other != at && self.sim.is_up(*other));
-        let peer = |other| Peer { addr: self.sim.addr(other), name: Some(self.sim.name(other)) };
-        let peers: Vec<Peer> = others.map(peer).collect();
+        let peers = others.map(|other| self.sim.peer(other)).collect();
         self.command(at, |id| Command::Join { id, peers, ignore_old: false })
     }
 
-    fn perform(&mut self, action: Action) -> Result<(), Violation> {
-        self.trace(TraceEvent::Action(action));
-        self.note_fault(action);
-        let nodes = self.sim.node_count();
-        match action {
-            Action::Kill(at) => self.sim.kill(at),
-            Action::PowerOff(at) => self.sim.power_off(at),
-            // A node that is up is not started again, even if it is frozen.
-            Action::Start(at) if self.sim.is_up(at) => {}
-            Action::Start(at) => {
-                self.sim.start(at).expect("settings that worked");
-                self.check.check_node(&self.sim, at)?;
-                if !self.sim.remembers_others(at) {
-                    self.join(at)?;
-                }
-            }
-            Action::Stall(at, how, time) => self.sim.stall_for(at, how, time),
-            Action::Slow(at, time) => {
-                self.sim.set_handling(at, time);
-                self.plan(SLOW, Later::EndSlow(at));
-            }
-            Action::Pace(at, ppm) => self.sim.set_pace(at, ppm),
-            // Only running nodes receive commands.
-            Action::Leave(at)
-            | Action::ForceLeave(at, ..)
-            | Action::Tags(at)
-            | Action::Event(at)
-            | Action::Query(at)
-                if self.sim.is_stalled(at) || !self.sim.is_up(at) => {}
-            Action::Leave(at) => {
-                self.command(at, |id| Command::Leave { id })?;
-                self.plan(2 * Duration::from_secs(6) + LEFT_FOR, Later::End(at, self.sim.start_count(at)));
-            }
-            Action::ForceLeave(at, of, prune) => {
-                let name = self.sim.name(of);
-                self.command(at, |id| Command::ForceLeave { id, name, prune })?;
-            }
-            Action::Tags(at) => {
-                let tags = [("n".to_owned(), self.serial().to_string())].into();
-                self.command(at, |id| Command::SetTags { id, tags })?;
-            }
-            Action::Event(at) => {
-                let (name, payload) = ("deploy".into(), self.serial().to_string().into_bytes());
-                self.command(at, |id| Command::UserEvent { id, name, payload, coalesce: false })?;
-            }
-            Action::Query(at) => {
-                let query = Query::new("who").with_acks();
-                self.command(at, |id| Command::Query { id, query })?;
-            }
-            Action::Cut(from, to) => {
-                self.sim.network.cuts.insert((from, to));
-            }
-            Action::Split(bits) => {
-                self.sim.network.partitions = (0..nodes).map(|at| (at, bits >> (at % 32) & 1)).collect();
-            }
-            Action::Bad(at, loss_out, loss_in) => {
-                self.sim.network.faults.insert(at, Fault { loss_out, loss_in, refuses_streams: false });
-            }
-            Action::Refuse(at) => {
-                self.sim.network.faults.insert(at, Fault { refuses_streams: true, ..Fault::default() });
-            }
-            Action::Loss(loss) => self.sim.network.link.loss = loss,
-            Action::Heal => self.heal_network(),
-            Action::Attack(attack) => {
-                let serial = self.serial();
-                if let Some(forged) = attack.forge(&self.sim, serial) {
-                    self.check.forged(attack.claim, &forged);
-                    for at in (0..nodes).filter(|at| attack.to_all || *at == attack.to) {
-                        self.inject(at, forged.stream, forged.from.clone(), &forged.bytes)?;
-                    }
-                }
-            }
-            Action::Replay(at, place) => {
-                let [datagrams, streams] = self.sim.recorded().map(|recorded| {
-                    let place = place as usize % recorded.len().max(1);
-                    recorded[place..].iter().take(REPLAYED).cloned().collect::<Vec<_>>()
-                });
-                for Recorded { from, bytes } in datagrams {
-                    self.inject(at, false, from, &bytes)?;
-                }
-                if let Some(Recorded { from, bytes }) = streams.into_iter().next() {
-                    self.inject(at, true, from, &bytes)?;
-                }
-            }
-            Action::Replace(at) => {
-                let name: Name = format!("r{:04}", self.serial()).as_str().into();
-                self.sim.kill(at);
-                self.sim.wipe(at);
-                self.check.replaced(at, name.clone());
-                self.sim.start_with(at, |config| config.gossip.name = name).expect("settings that worked");
-                self.check.check_node(&self.sim, at)?;
-                self.join(at)?;
-            }
-        }
-        Ok(())
+    /// Starts a node with this name. It joins the others, unless its snapshot file names some.
+    fn start(&mut self, at: NodeIndex, name: Name) -> Verdict {
+        self.sim.start_with(at, |config| config.gossip.name = name).expect("the LAN profile is valid");
+        self.check.add_process(&self.sim, at);
+        self.check.check_node(&self.sim, at)?;
+        if self.sim.remembers_others(at) { Ok(()) } else { self.join(at) }
     }
 
-    /// Delivers a forged or repeated message to a node.
-    fn inject(&mut self, at: NodeIndex, stream: bool, from: Address, bytes: &[u8]) -> Result<(), Violation> {
-        if stream {
-            self.sim.inject_stream(at, from, bytes);
-        } else {
-            self.sim.inject_datagram(at, from, bytes.to_vec());
-        }
+    fn inject(&mut self, at: NodeIndex, message: RawMessage) -> Verdict {
+        self.sim.inject(at, message);
         self.check.check_node(&self.sim, at)
     }
 
-    /// Notes since when nodes and network have no faults. Commands are not faults.
-    fn note_fault(&mut self, action: Action) {
-        let mut until = self.sim.now();
-        match action {
-            Action::Leave(_)
-            | Action::ForceLeave(..)
-            | Action::Tags(_)
-            | Action::Event(_)
-            | Action::Query(_) => return,
-            Action::Stall(_, _, time) => until += time,
-            Action::Slow(..) => until += SLOW,
-            Action::Cut(..) | Action::Split(_) | Action::Bad(..) | Action::Refuse(_) | Action::Loss(_) => {
-                self.network_is_healthy = false;
-            }
-            Action::Heal => self.network_is_healthy = true,
-            _ => {}
-        }
-        self.faults_end = self.faults_end.max(until);
-        self.check.calm_since = self.network_is_healthy.then_some(self.faults_end);
-    }
-
-    fn heal_network(&mut self) {
-        self.sim.network.heal();
-        self.sim.network.link.loss = 0.0;
-    }
-
-    /// A number that makes tags, payloads and names unique.
     fn serial(&mut self) -> u32 {
         self.serial += 1;
         self.serial
     }
 
-    /// Ends all faults. The cluster must then recover, work like a new one, and stay at rest.
-    fn rest(mut self, scenario: &Scenario) -> Result<Completed, Violation> {
-        self.trace(TraceEvent::Rest);
-        let nodes = self.sim.node_count();
-        self.check.calm_since = Some(self.sim.now());
-        self.heal_network();
-        for at in 0..nodes {
+    fn perform(&mut self, action: Action) -> Verdict {
+        use Action::*;
+        (self.tracer)(self.sim.now, TraceEvent::Action(action));
+        let is_unavailable = |at| !self.sim.is_responsive(at);
+        match action {
+            // Only running nodes receive commands. Commands are not faults.
+            Leave(at) | ForceLeave(at, ..) | Tags(at) | Event(at) | Query(at) if is_unavailable(at) => Ok(()),
+            Leave(at) => {
+                self.plan(LEAVING, Later::Kill, at);
+                self.command(at, |id| Command::Leave { id })
+            }
+            ForceLeave(at, of, prune) => {
+                let name = self.sim.name(of);
+                self.command(at, |id| Command::ForceLeave { id, name, prune })
+            }
+            Tags(at) => {
+                let tags = [("n".to_owned(), self.serial().to_string())].into();
+                self.command(at, |id| Command::SetTags { id, tags })
+            }
+            Event(at) => {
+                let (name, payload) = ("deploy".into(), self.serial().to_string().into_bytes());
+                self.command(at, |id| Command::UserEvent { id, name, payload, coalesce: false })
+            }
+            Query(at) => {
+                self.command(at, |id| Command::Query { id, query: serf::Query::new("who").with_acks() })
+            }
+            fault => self.perform_fault(fault),
+        }
+    }
+
+    fn perform_fault(&mut self, action: Action) -> Verdict {
+        use Action::*;
+        let duration = match action {
+            Stall(_, _, time) => time,
+            Slow(..) => SLOW,
+            _ => Duration::ZERO,
+        };
+        self.faults_end = self.faults_end.max(self.sim.now + duration);
+        let harms_network = matches!(action, Cut(..) | Split(_) | Bad(..) | Refuse(_) | Loss(_));
+        self.network_is_healthy = action == Heal || (self.network_is_healthy && !harms_network);
+        self.check.calm_since = self.network_is_healthy.then_some(self.faults_end);
+        let (nodes, network) = (0..self.sim.node_count(), &mut self.sim.network);
+        match action {
+            Cut(from, to) => _ = network.cuts.insert((from, to)),
+            Split(bits) => network.partitions = nodes.map(|at| (at, bits >> (at % 32) & 1)).collect(),
+            Bad(at, loss_out, loss_in) => {
+                network.faults.insert(at, Fault { loss_out, loss_in, refuses_streams: false });
+            }
+            Refuse(at) => _ = network.faults.insert(at, Fault { refuses_streams: true, ..Fault::default() }),
+            Loss(loss) => network.link.loss = loss,
+            Heal => {
+                network.heal();
+                network.link.loss = 0.0;
+            }
+            Kill(at) => self.sim.kill(at),
+            PowerOff(at) => self.sim.power_off(at),
+            // A node that is up is not started again, even if it is frozen.
+            Start(at) if self.sim.is_up(at) => {}
+            Start(at) => self.start(at, self.sim.name(at))?,
+            Stall(at, how, time) => self.sim.stall_for(at, how, time),
+            Slow(at, time) => {
+                self.sim.set_handling(at, time);
+                self.plan(SLOW, Later::EndSlow, at);
+            }
+            Pace(at, ppm) => self.sim.set_pace(at, ppm),
+            Attack(attack) => {
+                let serial = self.serial();
+                let Some(forged) = attack.forge(&self.sim, serial) else { return Ok(()) };
+                self.check.add_forged(attack.claim, &forged);
+                for at in nodes.filter(|at| attack.to_all || *at == attack.to) {
+                    self.inject(at, forged.message.clone())?;
+                }
+            }
+            Replay(at, first) => {
+                let skipped = |all: &[RawMessage]| first as usize % all.len().max(1);
+                let [datagrams, streams] = self.sim.recorded().map(|all| all[skipped(all)..].iter());
+                let messages: Vec<_> = datagrams.take(64).chain(streams.take(1)).cloned().collect();
+                messages.into_iter().try_for_each(|message| self.inject(at, message))?;
+            }
+            Replace(at) => {
+                let name = format!("r{:04}", self.serial());
+                self.sim.kill(at);
+                self.sim.wipe(at);
+                self.start(at, name.as_str().into())?;
+            }
+            Leave(_) | ForceLeave(..) | Tags(_) | Event(_) | Query(_) => unreachable!("not a fault"),
+        }
+        Ok(())
+    }
+
+    /// Ends all faults, and waits until all nodes agree.
+    fn recover(&mut self, scenario: &Scenario) -> Verdict {
+        (self.tracer)(self.sim.now, TraceEvent::Rest);
+        self.perform_fault(Action::Heal)?;
+        self.check.calm_since = Some(self.sim.now);
+        for at in 0..scenario.nodes {
             self.sim.resume(at);
             self.check.check_node(&self.sim, at)?;
             self.sim.set_handling(at, Duration::ZERO);
             self.sim.set_pace(at, 0);
         }
-        // Nodes may have lost all contact. A restarted node knows no live member if it could reach none,
-        // or if its snapshot file names only dead ones. Members that were unreachable for too long are
-        // removed. Members that were force-left are not contacted again. In these cases, operators have
-        // to join the nodes again.
+        // Operators have to join nodes that may have lost all contact. Members that were unreachable for too long are
+        // removed. Members that were force-left are not contacted again. A restarted node lists no live member if it
+        // could reach none, or if its snapshot file names only dead ones.
         let forced = scenario.actions.iter().any(|(_, action)| matches!(action, Action::ForceLeave(..)));
-        let restarted = (0..nodes).any(|at| self.sim.start_count(at) > 1);
-        if scenario.forgetful || forced || restarted {
-            for at in 0..nodes {
-                if self.sim.is_live(at) {
-                    self.join(at)?;
-                }
-            }
+        if scenario.forgetful || forced || self.sim.hosts.iter().any(|host| host.start_count > 1) {
+            self.live_nodes().into_iter().try_for_each(|at| self.join(at))?;
         }
-        self.settle()?;
-        self.exercise(scenario)?;
-        self.settle()?;
-        let before = self.sim.traffic().datagrams;
-        self.idle(REST_TIME, 0)?;
-        self.check.check_at_rest(&self.sim)?;
-        let up = (0..nodes).filter(|at| self.sim.is_up(*at)).count();
-        let rate =
-            (self.sim.traffic().datagrams - before) as f64 / REST_TIME.as_secs_f64() / up.max(1) as f64;
-        ensure!(rate <= REST_RATE_MAX, [], "each node sends {rate:.1} datagrams per second at rest");
-        for node in (0..nodes).filter_map(|at| self.sim.node(at)) {
-            let (name, gone) = (&node.config().gossip.name, node.gauges().failed + node.gauges().left);
-            ensure!(!scenario.forgetful || gone == 0, [], "{name} still lists {gone} former members");
-        }
-        Ok(Completed { digest: self.sim.digest(), time: self.sim.elapsed(), steps: self.sim.traffic().steps })
+        self.settle()
     }
 
-    /// Waits until all nodes agree.
-    fn settle(&mut self) -> Result<(), Violation> {
-        let began = self.sim.now();
+    fn live_nodes(&self) -> Vec<NodeIndex> {
+        (0..self.sim.node_count()).filter(|at| self.sim.is_live(*at)).collect()
+    }
+
+    /// Waits until all nodes agree, for up to 10 minutes. Push/pulls and attempts to reconnect to failed members are a
+    /// minute apart, and some clusters need many of them.
+    fn settle(&mut self) -> Verdict {
+        let limit = self.sim.now + 600 * SECOND;
         loop {
-            self.run(self.sim.now() + SETTLE_STEP)?;
+            self.run(self.sim.now + 30 * SECOND)?;
             let verdict = self.check.check_at_rest(&self.sim);
-            if verdict.is_ok() || self.sim.now().since(began) >= SETTLE_LIMIT {
+            if verdict.is_ok() || self.sim.now >= limit {
                 return verdict;
             }
         }
     }
 
-    /// Uses the recovered cluster. Whatever happened before, everything must work as in a new cluster,
-    /// and within the time limits.
-    fn exercise(&mut self, scenario: &Scenario) -> Result<(), Violation> {
-        let live: Vec<NodeIndex> = (0..self.sim.node_count()).filter(|at| self.sim.is_live(*at)).collect();
-        let &[_, _, ..] = &live[..] else { return Ok(()) };
-        let pick = |skip: u64| live[(scenario.seed + skip) as usize % live.len()];
-        let (first, second) = (pick(0), pick(1));
-        let others = |of: NodeIndex| live.iter().copied().filter(move |at| *at != of);
+    /// Uses the recovered cluster. Everything must work as in a new cluster, and within the time limits.
+    fn exercise(&mut self, scenario: &Scenario) -> Verdict {
+        let live = self.live_nodes();
+        let [_, _, ..] = live[..] else { return Ok(()) };
+        let [a, b] = [0, 1].map(|skip| live[(scenario.seed + skip) as usize % live.len()]);
 
-        // Gossip misses a node occasionally, so there are several attempts.
+        // Gossip misses a node occasionally, so there are four attempts of 10 seconds.
         for attempt in 1.. {
-            self.perform(Action::Tags(first))?;
-            self.perform(Action::Event(first))?;
-            self.perform(Action::Query(first))?;
-            self.run(self.sim.now() + GOSSIP)?;
-            match self.check.check_spread(&self.sim, first, &live) {
-                Err(late) if attempt == ATTEMPTS => return Err(late),
-                Err(_) => {}
+            self.perform(Action::Tags(a))?;
+            self.perform(Action::Event(a))?;
+            self.perform(Action::Query(a))?;
+            self.run(self.sim.now + 10 * SECOND)?;
+            match self.check.check_spread(&self.sim, a, &live) {
                 Ok(()) => break,
+                Err(late) if attempt == 4 => return Err(late),
+                Err(_) => {}
             }
         }
 
-        // Send a false accusation while `first` and `second` can reach each other only through other nodes.
+        // Send a false accusation while `a` and `b` can reach each other only through other nodes.
         let (claim, number) = (Claim::Suspect, Number { base: Base::Seen, offset: 0 });
-        let (from, about) = (None, Some(second));
-        self.perform(Action::Attack(Attack { to: first, to_all: false, from, about, claim, number }))?;
+        let attack = Attack { to: a, to_all: false, from: None, about: Some(b), claim, number };
+        self.perform(Action::Attack(attack))?;
         if live.len() > 2 {
-            self.perform(Action::Cut(first, second))?;
-            self.perform(Action::Cut(second, first))?;
+            self.perform(Action::Cut(a, b))?;
+            self.perform(Action::Cut(b, a))?;
         }
-        let failed = |sim: &Sim| sim.node(first).map_or(0, |node| node.gossip().stats().failed_probes);
-        let before = failed(&self.sim);
-        // A node that misses the refutation may believe the accusation.
-        self.idle(ACCUSED, live.len() / 3)?;
+        let failed_probes = |sim: &Sim| sim.node(a).map_or(0, |node| node.gossip().stats().failed_probes);
+        let before = failed_probes(&self.sim);
+        // This is longer than the longest suspicion. A node that misses the refutation may believe the accusation.
+        self.idle(30 * SECOND, live.len() / 3)?;
         // One failed probe is allowed, because the network may delay an ack for too long.
-        ensure!(
-            live.len() <= 2 || failed(&self.sim) <= before + 1,
-            [first, second],
-            "{first} does not reach {second} with indirect probes"
-        );
+        let reaches = live.len() <= 2 || failed_probes(&self.sim) <= before + 1;
+        ensure!(reaches, [a, b], "{a} does not reach {b} with indirect probes");
         self.perform(Action::Heal)?;
 
-        self.perform(Action::Kill(second))?;
-        let sees = |status| move |sim: &Sim, at: NodeIndex| sim.status(at, second) == status;
-        self.wait(CRASH, "has not detected the crash", others(second), sees(Status::Failed))?;
-        self.perform(Action::Start(second))?;
-        ensure!(
-            !scenario.files || self.sim.remembers_others(second),
-            [second],
-            "the snapshot file of {second} lists no other node"
-        );
-        self.wait(BACK, "does not list the restarted node as alive", others(second), sees(Status::Alive))?;
-        let knows = |sim: &Sim, at: NodeIndex| sim.status(second, at) == Status::Alive;
-        self.wait(BACK, "is not listed as alive by the restarted node", others(second), knows)?;
+        self.perform(Action::Kill(b))?;
+        self.wait(30, "has not detected the crash", |sim, at| sim.status(at, b) == Status::Failed)?;
+        self.perform(Action::Start(b))?;
+        let remembers = !scenario.files || self.sim.remembers_others(b);
+        ensure!(remembers, [b], "the snapshot file of {b} lists no other node");
+        self.wait(90, "does not list the restarted node", |sim, at| sim.status(at, b) == Status::Alive)?;
+        self.wait(90, "is not listed by the restarted node", |sim, at| sim.status(b, at) == Status::Alive)?;
 
-        self.perform(Action::Leave(first))?;
+        self.perform(Action::Leave(a))?;
         // In some scenarios, members that left are removed within 2 minutes.
-        let sees = |sim: &Sim, at: NodeIndex| matches!(sim.status(at, first), Status::Left | Status::None);
-        self.wait(LEAVE, "has not learned of the leave", others(first), sees)
+        let has_left = |status| matches!(status, Status::Left | Status::None);
+        self.wait(180, "has not learned of the leave", |sim, at| has_left(sim.status(at, a)))
     }
 
-    /// Waits until `so` returns true for all of these nodes. If the limit is reached, a rule is broken.
-    fn wait(
-        &mut self,
-        limit: Duration,
-        rule: &'static str,
-        nodes: impl Iterator<Item = NodeIndex>,
-        so: impl Fn(&Sim, NodeIndex) -> bool,
-    ) -> Result<(), Violation> {
-        let began = self.sim.now();
-        for at in nodes {
-            while !so(&self.sim, at) {
-                let passed = self.sim.now().since(began);
-                if passed >= limit {
-                    let what = format!("{at} {rule} after {passed:?}");
-                    return Err(Violation { rule, what, nodes: vec![at] });
+    /// Waits until all nodes agree. The cluster must then stay at rest for 2 minutes.
+    fn rest(&mut self, scenario: &Scenario) -> Verdict {
+        self.settle()?;
+        let (before, up) = (self.sim.traffic.datagrams, self.sim.nodes().count());
+        self.idle(120 * SECOND, 0)?;
+        self.check.check_at_rest(&self.sim)?;
+        let rate = (self.sim.traffic.datagrams - before) as f64 / (120 * up.max(1)) as f64;
+        // A ping, an ack, and some reserve for push/pulls.
+        ensure!(rate <= 4.0, [], "each node sends {rate:.1} datagrams per second at rest");
+        for node in self.sim.nodes() {
+            let (name, gone) = (&node.config().gossip.name, node.gauges().failed + node.gauges().left);
+            ensure!(!scenario.forgetful || gone == 0, [], "{name} still lists {gone} former members");
+        }
+        Ok(())
+    }
+
+    /// Waits until `done` returns true for each live node. The rule is broken if that takes more than `secs` seconds.
+    fn wait(&mut self, secs: u32, rule: &'static str, done: impl Fn(&Sim, NodeIndex) -> bool) -> Verdict {
+        let deadline = self.sim.now + secs * SECOND;
+        for at in self.live_nodes() {
+            while !done(&self.sim, at) {
+                if self.sim.now >= deadline {
+                    return Err(Violation { rule, what: format!("{at} {rule} in {secs}s"), nodes: vec![at] });
                 }
-                self.run(self.sim.now() + Duration::from_secs(1))?;
+                self.run(self.sim.now + SECOND)?;
             }
         }
         Ok(())
     }
 
     /// Runs for this time. At most `reports_max` nodes may report a change of a member.
-    fn idle(&mut self, time: Duration, reports_max: usize) -> Result<(), Violation> {
+    fn idle(&mut self, time: Duration, reports_max: usize) -> Verdict {
         self.quiet = Some((reports_max, BTreeSet::new()));
-        self.step_until(self.sim.now() + time)?;
+        self.step_until(self.sim.now + time)?;
         self.quiet = None;
         Ok(())
     }

@@ -5,13 +5,10 @@ use std::time::Duration;
 
 use serfdom_proto::swim::{Instant, Rng};
 
-use crate::host::Stall;
-use crate::hostile::Attack;
-use crate::network::{Latency, Link, NodeIndex};
-use crate::sim::random;
+use crate::{Attack, Latency, Link, NodeIndex, Stall, random};
 
 /// No action happens before this time, so that the cluster can form.
-pub(crate) const FORMING: Duration = Duration::from_secs(20);
+pub(crate) const FORMED: Instant = Instant::from_nanos(20_000_000_000);
 
 /// An action of a scenario: a fault, a command or a hostile message.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -20,8 +17,7 @@ pub enum Action {
     Kill(NodeIndex),
     /// The host of a node loses power.
     PowerOff(NodeIndex),
-    /// A node that is down starts again. If its snapshot file names no other members, it
-    /// joins the running nodes.
+    /// A node that is down starts again. If its snapshot file names no other members, it joins the running nodes.
     Start(NodeIndex),
     /// A node stalls for this time.
     Stall(NodeIndex, Stall, Duration),
@@ -78,46 +74,38 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Draws the scenario of a seed, with 3 to `most` nodes.
-    ///
-    /// Half of the scenarios have hostile actions. These are last in the list, whatever their time,
-    /// and use their own random number generator. So the other actions and their numbers are the
-    /// same with and without them.
-    #[must_use]
+    /// Draws the scenario of a seed, with 3 to `most` nodes. Half of the scenarios have hostile actions. These are last
+    /// in the list and use their own random numbers, so the other actions are the same with and without them.
     pub fn draw(seed: u64, most: usize) -> Self {
-        let mut rng = random(seed, 0x7363_656e, 0);
-        let nodes = 3 + rng.below(most.max(3) - 2);
-        let link = link(&mut rng);
-        let forgetful = rng.below(4) == 0;
-        let mut at = Instant::ZERO + FORMING;
-        let count = 5 + rng.below(40);
-        let mut actions = Vec::with_capacity(count);
+        let rng = &mut random(seed, 0x7363_656e, 0);
+        let (nodes, link, forgetful) = (3 + rng.below(most.max(3) - 2), draw_link(rng), rng.below(4) == 0);
+        let (count, mut last, mut actions) = (5 + rng.below(40), FORMED, Vec::new());
         // A third of the scenarios have one kind of fault only.
-        let theme = (rng.below(3) == 0).then(|| rng.below(5));
+        let theme = (rng.below(3) == 0).then(|| pick(rng, &THEMES));
         for _ in 0..count {
-            at += Duration::from_millis(rng.below(6000) as u64);
-            actions.push((at, draw_action(&mut rng, nodes, theme)));
+            last += Duration::from_millis(rng.below(6000) as u64);
+            actions.push((last, draw_action(rng, nodes, theme)));
         }
-        let files = rng.below(2) == 0;
-        let mut rng = random(seed, 0x686f_7374, 0);
-        if rng.below(2) == 0 {
-            for _ in 0..1 + rng.below(16) {
-                let when = Instant::ZERO + FORMING + rng.duration(at.since(Instant::ZERO + FORMING));
-                actions.push((when, hostile(&mut rng, nodes)));
-            }
+        let (files, rng) = (rng.below(2) == 0, &mut random(seed, 0x686f_7374, 0));
+        let hostile = if rng.below(2) == 0 { 1 + rng.below(16) } else { 0 };
+        for _ in 0..hostile {
+            actions.push((FORMED + rng.duration(last.since(FORMED)), draw_hostile_action(rng, nodes)));
         }
         Self { seed, nodes, link, forgetful, files, actions }
     }
 
     /// The same scenario with only these actions, given by their numbers.
-    #[must_use]
     pub fn keeping(&self, kept: &[usize]) -> Self {
         let actions = kept.iter().filter_map(|i| self.actions.get(*i).copied()).collect();
         Self { actions, ..self.clone() }
     }
 }
 
-fn link(rng: &mut Rng) -> Link {
+fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    choices[rng.below(choices.len())]
+}
+
+fn draw_link(rng: &mut Rng) -> Link {
     let ms = Duration::from_millis;
     let latency = match rng.below(4) {
         0 => Latency::Fixed(Duration::from_micros(200)),
@@ -125,57 +113,49 @@ fn link(rng: &mut Rng) -> Link {
         2 => Latency::Normal { mean: ms(20), deviation: ms(8) },
         _ => Latency::LogNormal { median: ms(15), sigma: 0.8 },
     };
-    Link {
-        latency,
-        jitter: [Duration::ZERO, ms(2)][rng.below(2)],
-        loss: [0.0, 0.0, 0.01, 0.05][rng.below(4)],
-        duplication: [0.0, 0.0, 0.05][rng.below(3)],
-        reordering: [0.0, 0.0, 0.1][rng.below(3)],
-        bandwidth: None,
-        mtu: None,
-    }
+    let (jitter, loss) = (ms(pick(rng, &[0, 2])), pick(rng, &[0.0, 0.0, 0.01, 0.05]));
+    let (duplication, reordering) = (pick(rng, &[0.0, 0.0, 0.05]), pick(rng, &[0.0, 0.0, 0.1]));
+    Link { latency, jitter, loss, duplication, reordering, ..Link::lan() }
 }
 
-fn draw_action(rng: &mut Rng, nodes: usize, theme: Option<usize>) -> Action {
-    let at = rng.below(nodes);
+/// The kinds of [`draw_action`] that a scenario with one theme draws from.
+const THEMES: [&[usize]; 5] = [
+    &[0, 0, 1, 2, 2, 2, 6, 8],            // restarts
+    &[11, 11, 12, 12, 13, 14, 15, 15, 9], // network faults
+    &[3, 3, 3, 4, 5, 9, 10],              // slow processes
+    &[6, 7, 7, 8, 2, 0, 9],               // operator commands
+    &[8, 9, 9, 10],                       // events and queries without faults
+];
+
+fn draw_action(rng: &mut Rng, nodes: usize, theme: Option<&[usize]>) -> Action {
+    let (at, ms) = (rng.below(nodes), Duration::from_millis);
     let other = (at + 1 + rng.below(nodes - 1)) % nodes;
-    let kind = match theme {
-        // Restarts; network faults; slow processes; operator commands; events and queries without faults.
-        Some(0) => [0, 0, 1, 2, 2, 2, 6, 8][rng.below(8)],
-        Some(1) => [11, 11, 12, 12, 13, 14, 15, 15, 9][rng.below(9)],
-        Some(2) => [3, 3, 3, 4, 5, 9, 10][rng.below(7)],
-        Some(3) => [6, 7, 7, 8, 2, 0, 9][rng.below(7)],
-        Some(_) => [8, 9, 9, 10][rng.below(4)],
-        None => rng.below(18),
-    };
+    let kind = if let Some(kinds) = theme { pick(rng, kinds) } else { rng.below(18) };
     match kind {
         0 => Action::Kill(at),
         1 => Action::PowerOff(at),
         2 => Action::Start(at),
-        3 => {
-            let how = [Stall::Frozen, Stall::Deaf][rng.below(2)];
-            Action::Stall(at, how, Duration::from_millis(100 << rng.below(10)))
-        }
-        4 => Action::Slow(at, Duration::from_millis(1 << rng.below(9))),
-        5 => Action::Pace(at, [-100_000, -500, 500, 100_000][rng.below(4)]),
+        3 => Action::Stall(at, pick(rng, &[Stall::Frozen, Stall::Deaf]), ms(100 << rng.below(10))),
+        4 => Action::Slow(at, ms(1 << rng.below(9))),
+        5 => Action::Pace(at, pick(rng, &[-100_000, -500, 500, 100_000])),
         6 => Action::Leave(at),
         7 => Action::ForceLeave(at, other, rng.below(3) == 0),
         8 => Action::Tags(at),
         10 => Action::Query(at),
         11 => Action::Cut(at, other),
         12 => Action::Split(rng.next_u32()),
-        13 => Action::Bad(at, [0.0, 0.8, 1.0][rng.below(3)], [0.0, 0.8, 1.0][rng.below(3)]),
-        14 => Action::Loss([0.0, 0.1, 0.3][rng.below(3)]),
+        13 => Action::Bad(at, pick(rng, &[0.0, 0.8, 1.0]), pick(rng, &[0.0, 0.8, 1.0])),
+        14 => Action::Loss(pick(rng, &[0.0, 0.1, 0.3])),
         15 => Action::Heal,
         _ => Action::Event(at),
     }
 }
 
-fn hostile(rng: &mut Rng, nodes: usize) -> Action {
+fn draw_hostile_action(rng: &mut Rng, nodes: usize) -> Action {
     match rng.below(9) {
         0 => Action::Replay(rng.below(nodes), rng.next_u32()),
-        2 => Action::Refuse(rng.below(nodes)),
         1 => Action::Replace(rng.below(nodes)),
+        2 => Action::Refuse(rng.below(nodes)),
         _ => Action::Attack(Attack::draw(rng, nodes)),
     }
 }

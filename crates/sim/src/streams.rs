@@ -6,26 +6,21 @@ use std::time::Duration;
 
 use serfdom_proto::swim::{Input, Instant, StreamAction, StreamEvent, StreamId};
 
-use crate::host::Message;
-use crate::network::{NodeIndex, chance};
-use crate::sim::{Scheduled, Sim};
+use crate::network::chance;
+use crate::sim::{Message, NodeIndex, Scheduled, Sim};
 
-/// Delay of the first retransmission. It doubles after every loss.
+/// Delay of the first retransmission. It doubles after every loss, up to [`RETRY_MAX`].
 const RETRY_FIRST: Duration = Duration::from_millis(200);
-/// The same for the packet that opens a connection.
+/// The same for the packets that open a connection.
 const RETRY_DIAL: Duration = Duration::from_secs(1);
-/// Maximum delay of a retransmission.
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// Error of a dial to a host on which no process listens.
 const REFUSED: &str = "connection refused";
-/// Error of a connection whose other end was aborted.
-const RESET: &str = "connection reset by peer";
+pub(crate) const RESET: &str = "connection reset by peer";
 /// Maximum payload of a stream packet in bytes.
 const SEGMENT: usize = 1460;
 /// Size of the headers of a stream packet in bytes.
 const HEADERS: usize = 52;
 
-/// An item that is sent over a stream.
 #[derive(Debug)]
 pub(crate) enum StreamItem {
     Dial,
@@ -46,223 +41,185 @@ impl StreamItem {
     }
 }
 
-/// The two ends of a connection: first the one that dialled, then the other.
-pub(crate) type Connection = [End; 2];
+/// Identifies one end of a connection. The end that dialled has an even ID. The opposite end of `id` is `id ^ 1`.
+pub(crate) type EndId = u64;
 
-#[derive(Debug)]
+/// One end of a connection. Both exist until both are closed and have nothing to send.
+#[derive(Debug, Default)]
 pub(crate) struct End {
     host: NodeIndex,
+    /// The start count of the process that owns this end. 0 until the connection is accepted.
     start_count: u32,
-    id: StreamId,
-    /// Whether the node still receives events of this stream.
-    open: bool,
+    /// The ID under which the node receives events. `None` unless this end is open.
+    stream: Option<StreamId>,
     /// Items to send, and how many packets of each have not got through yet.
     queue: VecDeque<(StreamItem, usize)>,
-    /// Whether the first item in the queue waits for a retransmission.
-    waiting: bool,
+    /// Whether a retransmission is scheduled.
+    retransmits: bool,
     retry: Duration,
     /// Arrival time of the last item that got through. Later items do not arrive earlier.
-    last: Instant,
+    last_arrival: Instant,
     /// Writes that were not reported to the node as written.
     unreported: u32,
 }
 
-impl End {
-    fn new(host: NodeIndex, start_count: u32, id: StreamId, open: bool) -> Self {
-        let (queue, last) = Default::default();
-        Self { host, start_count, id, open, queue, waiting: false, retry: RETRY_DIAL, last, unreported: 0 }
-    }
-}
-
 impl Sim {
-    /// Performs a stream action of a node.
-    pub(crate) fn stream_action(&mut self, at: NodeIndex, id: StreamId, action: StreamAction) {
-        match action {
-            StreamAction::Dial { to, .. } => {
-                let there = self.by_addr.get(&to).copied();
-                let near = End::new(at, self.hosts[at].start_count, id, true);
-                let far = End::new(there.unwrap_or(at), u32::MAX, StreamId(0), false);
-                self.dialled += 1;
-                let conn = self.dialled;
-                self.connections.insert(conn, [near, far]);
-                self.hosts[at].streams.insert(id, (conn, 0));
-                if there.is_some() {
-                    self.push(conn, 0, StreamItem::Dial);
-                } else {
-                    self.arrive_later(self.now + RETRY_FIRST, conn, 0, StreamItem::Reset("no route to host"));
+    pub(crate) fn stream_action(&mut self, at: NodeIndex, stream: StreamId, action: StreamAction) {
+        match (action, self.hosts[at].streams.get(&stream).copied()) {
+            (StreamAction::Dial { to, .. }, _) => {
+                let (id, peer) = (self.next_end, self.by_addr.get(&to).copied());
+                self.next_end += 2;
+                let end = |host| End { host, retry: RETRY_DIAL, ..End::default() };
+                self.ends.extend([(id, end(at)), (id ^ 1, end(peer.unwrap_or(at)))]);
+                self.open(id, at, stream);
+                match peer {
+                    Some(_) => self.send_item(id, StreamItem::Dial),
+                    None => self.plan_item(self.now + RETRY_FIRST, id, StreamItem::Reset("no route to host")),
                 }
             }
-            StreamAction::Write(bytes) => {
-                let Some(&(conn, end)) = self.hosts[at].streams.get(&id) else { return };
-                if let Some(connection) = self.connections.get_mut(&conn) {
-                    connection[end].unreported += 1;
-                }
-                self.push(conn, end, StreamItem::Data(bytes));
-                self.report_written(conn, end);
+            (StreamAction::Write(bytes), Some(id)) => {
+                self.end(id).unreported += 1;
+                self.send_item(id, StreamItem::Data(bytes));
+                self.report_written(id);
             }
-            StreamAction::Close => self.close(at, id, Some(StreamItem::End)),
-            StreamAction::Abort => self.close(at, id, Some(StreamItem::Reset(RESET))),
+            (StreamAction::Close, Some(id)) => self.close(id, Some(StreamItem::End)),
+            (StreamAction::Abort, Some(id)) => self.close(id, Some(StreamItem::Reset(RESET))),
+            (_, None) => {}
         }
     }
 
-    /// Closes the node's end of a stream and sends the last item. Only [`StreamItem::End`] lets queued data arrive.
-    fn close(&mut self, at: NodeIndex, id: StreamId, last: Option<StreamItem>) {
-        let Some((conn, end)) = self.hosts[at].streams.remove(&id) else { return };
-        if let Some(connection) = self.connections.get_mut(&conn) {
-            connection[end].open = false;
-            if !matches!(last, Some(StreamItem::End)) {
-                connection[end].queue.clear();
-            }
+    fn end(&mut self, id: EndId) -> &mut End {
+        self.ends.get_mut(&id).expect("the connection exists")
+    }
+
+    fn open(&mut self, id: EndId, at: NodeIndex, stream: StreamId) {
+        self.hosts[at].streams.insert(stream, id);
+        self.end(id).start_count = self.hosts[at].start_count;
+        self.end(id).stream = Some(stream);
+    }
+
+    /// Closes an end and sends the last item. Only [`StreamItem::End`] lets queued data arrive.
+    fn close(&mut self, id: EndId, last: Option<StreamItem>) {
+        if let Some(stream) = self.end(id).stream.take() {
+            self.hosts[self.ends[&id].host].streams.remove(&stream);
         }
-        if let Some(last) = last {
-            self.push(conn, end, last);
+        if !matches!(last, Some(StreamItem::End)) {
+            self.end(id).queue.clear();
         }
-        self.remove_if_closed(conn);
+        last.into_iter().for_each(|last| self.send_item(id, last));
+        self.remove_if_closed(id);
     }
 
     /// Closes all streams of a node that stops. Peers receive a reset, unless the host has no power.
-    pub(crate) fn drop_streams(&mut self, at: NodeIndex) {
-        while let Some((&id, _)) = self.hosts[at].streams.first_key_value() {
-            let last = (!self.hosts[at].powered_off).then_some(StreamItem::Reset(RESET));
-            self.close(at, id, last);
+    pub(crate) fn abort_streams(&mut self, at: NodeIndex) {
+        while let Some((_, &id)) = self.hosts[at].streams.first_key_value() {
+            self.close(id, (!self.hosts[at].powered_off).then_some(StreamItem::Reset(RESET)));
         }
     }
 
-    fn push(&mut self, conn: u32, from: usize, item: StreamItem) {
-        let Some(connection) = self.connections.get_mut(&conn) else { return };
-        let packets = item.size().0;
-        connection[from].queue.push_back((item, packets));
-        if !connection[from].waiting {
-            self.transmit_queue(conn, from);
+    fn remove_if_closed(&mut self, id: EndId) {
+        let is_closed = |end: &End| end.stream.is_none() && end.queue.is_empty();
+        if is_closed(&self.ends[&id]) && is_closed(&self.ends[&(id ^ 1)]) {
+            self.ends.remove(&id);
+            self.ends.remove(&(id ^ 1));
         }
     }
 
-    /// Retransmits the first item of the queue after the delay.
-    pub(crate) fn retry(&mut self, conn: u32, from: usize) {
-        let Some(connection) = self.connections.get_mut(&conn) else { return };
-        connection[from].waiting = false;
-        self.transmit_queue(conn, from);
-        self.report_written(conn, from);
-        self.remove_if_closed(conn);
+    fn send_item(&mut self, from: EndId, item: StreamItem) {
+        let (end, (packets, _)) = (self.end(from), item.size());
+        end.queue.push_back((item, packets));
+        if !end.retransmits {
+            self.transmit_queue(from);
+        }
+    }
+
+    pub(crate) fn retransmit(&mut self, from: EndId) {
+        let Some(end) = self.ends.get_mut(&from) else { return };
+        end.retransmits = false;
+        self.transmit_queue(from);
+        self.report_written(from);
+        self.remove_if_closed(from);
     }
 
     /// Sends the items in the queue until a packet is lost.
-    fn transmit_queue(&mut self, conn: u32, from: usize) {
-        let Some(connection) = self.connections.get_mut(&conn) else { return };
-        let here = connection[from].host;
-        let link = self.network.link(here, connection[1 - from].host);
-        let end = &mut connection[from];
-        while let Some((item, packets)) = end.queue.front_mut() {
-            *packets = (0..*packets).filter(|_| chance(&mut self.rng, link.loss)).count();
-            if *packets > 0 {
-                end.waiting = true;
-                self.queue.plan(self.now + end.retry, Scheduled::Retry(conn, from));
-                end.retry = RETRY_MAX.min(end.retry * 2);
+    fn transmit_queue(&mut self, from: EndId) {
+        let link = self.network.link(self.ends[&from].host, self.ends[&(from ^ 1)].host);
+        let end = self.ends.get_mut(&from).expect("the connection exists");
+        while let Some((item, packets)) = end.queue.pop_front() {
+            let lost = (0..packets).filter(|_| chance(&mut self.rng, link.loss)).count();
+            if lost > 0 {
+                end.queue.push_front((item, lost));
+                self.queue.plan(self.now + end.retry, Scheduled::Retransmission(from));
+                (end.retransmits, end.retry) = (true, RETRY_MAX.min(end.retry * 2));
                 return;
             }
-            end.retry = RETRY_FIRST;
-            let bytes = item.size().1;
+            let (_, bytes) = item.size();
+            self.traffic.bytes += bytes as u64;
             self.traffic.stream_bytes += bytes as u64;
-            let sent = self.hosts[here].transmit(self.now, &link, bytes);
-            end.last = end.last.max(sent + link.time(&mut self.rng));
-            let Some((item, _)) = end.queue.pop_front() else { return };
-            let message = Message::StreamItem { conn, to: 1 - from, item };
-            self.queue.plan(end.last, Scheduled::Message(message));
+            let arrival = self.hosts[end.host].transmit(self.now, &link, bytes) + link.time(&mut self.rng);
+            (end.retry, end.last_arrival) = (RETRY_FIRST, end.last_arrival.max(arrival));
+            self.queue.plan(end.last_arrival, Scheduled::Arrival(Message::Stream { to: from ^ 1, item }));
         }
     }
 
-    /// Reports writes to the node as done when the data has left its interface. Reports none while a
-    /// retransmission is pending.
-    fn report_written(&mut self, conn: u32, end: usize) {
-        let Some(connection) = self.connections.get_mut(&conn) else { return };
-        let near = &mut connection[end];
-        if near.waiting {
-            return;
-        }
-        let when = self.now.max(self.hosts[near.host].sending_until);
-        for _ in 0..std::mem::take(&mut near.unreported) {
-            self.arrive_later(when, conn, end, StreamItem::Written);
-        }
+    /// Reports writes to the node when the data has left its interface, unless a retransmission is pending.
+    fn report_written(&mut self, id: EndId) {
+        let when = self.now.max(self.hosts[self.ends[&id].host].sending_until);
+        let end = self.end(id);
+        let writes = if end.retransmits { 0 } else { std::mem::take(&mut end.unreported) };
+        (0..writes).for_each(|_| self.plan_item(when, id, StreamItem::Written));
     }
 
-    fn arrive_later(&mut self, when: Instant, conn: u32, to: usize, item: StreamItem) {
-        self.queue.plan(when, Scheduled::Message(Message::StreamItem { conn, to, item }));
+    fn plan_item(&mut self, when: Instant, to: EndId, item: StreamItem) {
+        self.queue.plan(when, Scheduled::Arrival(Message::Stream { to, item }));
     }
 
     /// Handles an item in the recipient's operating system. Returns the node, if it must receive the item.
-    pub(crate) fn accept_item(&mut self, conn: u32, to: usize, item: &StreamItem) -> Option<NodeIndex> {
-        let end = &mut self.connections.get_mut(&conn)?[to];
-        let at = end.host;
+    pub(crate) fn accept_item(&mut self, to: EndId, item: &StreamItem) -> Option<NodeIndex> {
+        let &End { host: at, start_count, .. } = self.ends.get(&to)?;
         let host = &mut self.hosts[at];
-        if !matches!(item, StreamItem::Dial) {
-            if host.node.is_some() && host.start_count == end.start_count {
+        let refuses = self.network.faults.get(&at).is_some_and(|fault| fault.refuses_streams);
+        match item {
+            // The operating system accepts connections even while the process is stalled.
+            StreamItem::Dial if host.node.is_some() && !refuses => {
+                let stream = host.next_accepted();
+                self.open(to, at, stream);
+                self.send_item(to, StreamItem::Connected);
                 return Some(at);
             }
-            if !host.powered_off && !matches!(item, StreamItem::Reset(_)) {
-                end.queue.clear();
-                self.push(conn, to, StreamItem::Reset(RESET));
-            }
-            self.remove_if_closed(conn);
-            return None;
+            StreamItem::Dial if host.powered_off => {}
+            StreamItem::Dial => self.send_item(to, StreamItem::Reset(REFUSED)),
+            _ if host.node.is_some() && host.start_count == start_count => return Some(at),
+            // The process that owned this end is gone.
+            _ if host.powered_off || matches!(item, StreamItem::Reset(_)) => self.remove_if_closed(to),
+            _ => self.close(to, Some(StreamItem::Reset(RESET))),
         }
-        if host.node.is_none() || self.network.faults.get(&at).is_some_and(|fault| fault.refuses_streams) {
-            if !host.powered_off {
-                self.push(conn, to, StreamItem::Reset(REFUSED));
-            }
-            return None;
-        }
-        // The operating system accepts connections even while the process is stalled.
-        end.id = host.next_accepted();
-        end.start_count = host.start_count;
-        end.open = true;
-        host.streams.insert(end.id, (conn, to));
-        self.push(conn, to, StreamItem::Connected);
-        Some(at)
+        None
     }
 
-    /// Passes an item to the node.
-    pub(crate) fn deliver_item(&mut self, conn: u32, to: usize, item: StreamItem) {
-        let Some(connection) = self.connections.get_mut(&conn) else { return };
-        let far = self.configs[connection[1 - to].host].gossip.advertise.clone();
-        let end = &mut connection[to];
-        if !end.open {
-            return;
-        }
-        let (at, id) = (end.host, end.id);
-        let over = matches!(item, StreamItem::Reset(_));
-        if over {
-            end.open = false;
-            end.queue.clear();
-        }
+    /// Passes an item to the node, unless its end is closed.
+    pub(crate) fn deliver_item(&mut self, to: EndId, item: StreamItem) {
+        let Some(&End { host: at, stream: Some(id), .. }) = self.ends.get(&to) else { return };
+        let peer = self.ends[&(to ^ 1)].host;
         let (kind, event) = match &item {
-            StreamItem::Dial => (1, StreamEvent::Accepted { from: far }),
+            StreamItem::Dial => (1, StreamEvent::Accepted { from: self.addr(peer) }),
             StreamItem::Connected => (2, StreamEvent::Connected),
-            StreamItem::Data(bytes) => {
-                self.digest.bytes(bytes);
-                if let (Some(recorder), 1) = (&mut self.recorder, to) {
-                    recorder.record(true, &far, bytes);
-                }
-                (3, StreamEvent::Data(bytes))
-            }
+            StreamItem::Data(bytes) => (3, StreamEvent::Data(bytes)),
             StreamItem::Written => (4, StreamEvent::Written),
             StreamItem::End => (5, StreamEvent::Ended),
             StreamItem::Reset(REFUSED) => (6, StreamEvent::Refused(REFUSED.into())),
             StreamItem::Reset(reason) => (6, StreamEvent::Failed((*reason).into())),
         };
+        if let StreamItem::Data(bytes) = &item {
+            self.digest.bytes(bytes);
+            // Only the data of the node that dialled can be replayed over a new stream.
+            if to % 2 == 1 {
+                self.sample(peer, bytes, true);
+            }
+        } else if let StreamItem::Reset(_) = item {
+            self.close(to, None);
+        }
         self.digest.word(kind << 56 | id.0);
-        if over {
-            self.hosts[at].streams.remove(&id);
-        }
         self.input(at, Input::Stream { id, event });
-        self.remove_if_closed(conn);
-    }
-
-    fn remove_if_closed(&mut self, conn: u32) {
-        let over = |c: &Connection| c.iter().all(|end| !end.open && end.queue.is_empty());
-        // A connection that was not accepted yet stays while its near end is open. If the near end has closed
-        // it, the far end does not need it.
-        if self.connections.get(&conn).is_some_and(over) {
-            self.connections.remove(&conn);
-        }
     }
 }

@@ -36,7 +36,7 @@ fn cluster_forms_by_joins_despite_packet_loss() {
     }
     assert_eq!(joined, 4);
     assert!((0..5).all(|at| sim.node(at).unwrap().member_count() == 5));
-    assert!(sim.traffic().lost > 0);
+    assert!(sim.traffic.lost > 0);
     // Nodes repeat push/pulls from time to time. Each of them ends.
     assert!((0..100).any(|_| {
         sim.run(SECOND);
@@ -228,10 +228,10 @@ fn until_joined(sim: &mut Sim) -> (Vec<String>, Duration) {
 fn frozen_node_is_failed_and_returns_after_it_resumes() {
     let mut sim = formed(6, 10, Link::lan());
     sim.stall(3, Stall::Frozen);
-    assert!(sim.until(60 * SECOND, SECOND, |sim| sim.status(0, 3) == Status::Failed).is_some());
+    assert!(sim.until(60 * SECOND, SECOND, |sim| sim.status(0, 3) == Status::Failed));
     sim.resume(3);
     let back = sim.until(60 * SECOND, SECOND, |sim| (0..10).all(|at| sim.status(at, 3) == Status::Alive));
-    assert!(back.is_some());
+    assert!(back);
     // The node reads waiting datagrams before it checks its deadlines, so it suspects no member.
     assert!((0..10).all(|at| sim.status(3, at) == Status::Alive));
 }
@@ -259,10 +259,10 @@ fn blocked_node_fails_its_probe_and_frozen_node_does_not() {
 fn small_mtu_and_low_bandwidth_drop_datagrams() {
     let mut sim = formed(7, 10, Link { mtu: Some(20), ..Link::lan() });
     sim.run(5 * SECOND);
-    assert!(sim.traffic().lost > 0 && sim.traffic().delivered == 0);
+    assert!(sim.traffic.lost > 0 && sim.traffic.delivered == 0);
     let mut sim = formed(7, 10, Link { bandwidth: Some(50), ..Link::lan() });
     sim.run(60 * SECOND);
-    assert!(sim.traffic().dropped > 0);
+    assert!(sim.traffic.dropped > 0);
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn recorded_streams_can_be_replayed() {
     sim.wipe(2);
     sim.start(2).unwrap();
     assert_eq!(sim.node(2).unwrap().member_count(), 1);
-    streams.into_iter().for_each(|recorded| sim.inject_stream(2, recorded.from, &recorded.bytes));
+    streams.into_iter().for_each(|recorded| sim.inject(2, recorded));
     assert_eq!(sim.status(2, 1), Status::Alive);
 }
 
@@ -356,7 +356,7 @@ fn address_of_a_reaped_member_does_not_merge_two_clusters() {
     sim.run(10 * SECOND);
     sim.power_off(2);
     let reaped = |sim: &Sim| (0..2).all(|at| sim.status(at, 2) == Status::None);
-    assert!(sim.until(600 * SECOND, SECOND, reaped).is_some());
+    assert!(sim.until(600 * SECOND, SECOND, reaped));
     sim.start_with(2, |config| config.gossip.name = "other".into()).unwrap();
     sim.join(2, 3);
     let calls = |sim: &Sim| (0..2).map(|at| sim.node(at).unwrap().stats().reconnects).sum::<u64>();
@@ -382,7 +382,7 @@ fn node_rejoins_from_snapshot_file_after_power_loss() {
         // By then the operating system has written the file to disk.
         sim.run(40 * SECOND);
         sim.power_off(3);
-        assert!(sim.until(60 * SECOND, SECOND, |sim| sim.status(0, 3) == Status::Failed).is_some());
+        assert!(sim.until(60 * SECOND, SECOND, |sim| sim.status(0, 3) == Status::Failed));
         if wiped {
             sim.wipe(3);
         }

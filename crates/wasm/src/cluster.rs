@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::{Value, json};
-use serfdom_proto::serf::{Command, Event, NodeState, Outcome, Query, QueryOutcome, QueryReply, Status};
-use serfdom_proto::swim::{CommandId, Name, Peer, State};
-use serfdom_sim::{NodeIndex, Sim, profile};
+use serfdom_proto::serf::{
+    Command, Event, Node, NodeState, Outcome, Query, QueryOutcome, QueryReply, Status,
+};
+use serfdom_proto::swim::{CommandId, Instant, Name, Peer, State};
+use serfdom_sim::{Link, NodeIndex, Profile, Sim};
 
-use crate::request::{Create, NODES_MAX, Parts, Request, RequestError, STEP_MAX, millis, within};
+use crate::request::{Parts, Request, Result, STEP_MAX, millis, within};
 
 /// Maximum number of buffered events. Beyond it, the oldest events are dropped and counted.
 const EVENTS_MAX: usize = 10_000;
@@ -19,30 +21,27 @@ const CONTACTED: usize = 3;
 #[derive(Debug)]
 pub(crate) struct Cluster {
     sim: Sim,
-    numbers: BTreeMap<Name, NodeIndex>,
+    indices: BTreeMap<Name, NodeIndex>,
     events: VecDeque<Value>,
     events_dropped: u64,
     packets: VecDeque<(NodeIndex, NodeIndex)>,
 }
 
 impl Cluster {
-    pub(crate) fn new(create: &Create) -> Result<Self, RequestError> {
-        within("nodes", create.nodes, 1..=NODES_MAX)?;
-        let profile = profile(&create.profile).ok_or("profile must be lan, wan, local or fast")?;
-        let mut sim = Sim::new(create.seed);
-        create.link.apply(&mut sim.network.link)?;
-        for at in 0..create.nodes {
+    /// If `formed`, the nodes list each other from the start. Otherwise each joins node 0.
+    pub(crate) fn new(nodes: usize, seed: u64, profile: Profile, formed: bool, link: Link) -> Result<Self> {
+        let mut sim = Sim::new(seed);
+        sim.network.link = link;
+        for at in 0..nodes {
             sim.add(Sim::profiled(at, profile))?;
         }
-        if create.formed {
+        if formed {
             sim.introduce_all();
         } else {
-            (1..create.nodes).for_each(|at| {
-                sim.join(at, 0);
-            });
+            (1..nodes).for_each(|at| _ = sim.join(at, 0));
         }
-        let numbers = (0..create.nodes).map(|at| (sim.name(at), at)).collect();
-        Ok(Self { sim, numbers, events: VecDeque::new(), events_dropped: 0, packets: VecDeque::new() })
+        let indices = (0..nodes).map(|at| (sim.name(at), at)).collect();
+        Ok(Self { sim, indices, events: VecDeque::new(), events_dropped: 0, packets: VecDeque::new() })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -50,34 +49,26 @@ impl Cluster {
     }
 
     /// Carries out a request. Its indices of nodes must be valid.
-    pub(crate) fn perform(&mut self, request: Request) -> Result<Value, RequestError> {
+    pub(crate) fn perform(&mut self, request: Request) -> Result<Value> {
+        let (nodes, network) = (self.len(), &mut self.sim.network);
         match request {
-            Request::Create(_) | Request::Scenario { .. } => unreachable!("these need no cluster"),
-            Request::Step { ms } => {
-                within("ms", ms, 0.0..=STEP_MAX)?;
-                self.step(ms);
-            }
-            Request::Link(change) => change.apply(&mut self.sim.network.link)?,
-            Request::Cut { from, to, one_way } => {
-                self.sim.network.cuts.insert((from, to));
-                if !one_way {
-                    self.sim.network.cuts.insert((to, from));
-                }
-            }
+            Request::Create { .. } | Request::Scenario { .. } => unreachable!("these need no cluster"),
+            Request::Step { ms } => self.run(self.sim.now() + millis("ms", ms, STEP_MAX)?),
+            Request::Link(change) => network.link = change.apply(network.link)?,
+            Request::Cut { from, to, one_way: true } => network.cuts.extend([(from, to)]),
+            Request::Cut { from, to, one_way: false } => network.cuts.extend([(from, to), (to, from)]),
             Request::Partition { parts: Parts::Count(parts) } => {
-                let nodes = self.len();
                 within("parts", parts, 1..=nodes)?;
-                self.sim.network.partitions =
-                    (0..nodes).map(|at| (at, (at * parts / nodes) as u32)).collect();
+                network.partitions = (0..nodes).map(|at| (at, (at * parts / nodes) as u32)).collect();
             }
             Request::Partition { parts: Parts::Each(parts) } => {
-                within("the length of parts", parts.len(), self.len()..=self.len())?;
-                self.sim.network.partitions = parts.into_iter().enumerate().collect();
+                within("the length of parts", parts.len(), nodes..=nodes)?;
+                network.partitions = parts.into_iter().enumerate().collect();
             }
-            Request::Heal {} => self.sim.network.heal(),
+            Request::Heal {} => network.heal(),
             Request::Crash { node } => self.sim.kill(node),
             Request::Restart { node } => self.restart(node)?,
-            Request::Join { node, to } => self.join(node, vec![self.peer(to)])?,
+            Request::Join { node, to } => self.join(node, vec![self.sim.peer(to)])?,
             // The process of the node ends when the leave is complete.
             Request::Leave { node } => drop(self.command(node, |id| Command::Leave { id })?),
             Request::Event { node, name, payload } => {
@@ -89,7 +80,7 @@ impl Cluster {
                 return Ok(json!(self.command(node, |id| Command::Query { id, query })?.0));
             }
             Request::Members { of } => return self.members(of),
-            Request::Nodes {} => return Ok(self.nodes()),
+            Request::Nodes {} => return Ok((0..nodes).map(|of| self.summary(of)).collect()),
             Request::Events {} => {
                 self.collect_events();
                 return Ok(json!(std::mem::take(&mut self.events)));
@@ -101,38 +92,35 @@ impl Cluster {
         Ok(Value::Null)
     }
 
-    /// Advances the simulated time.
-    fn step(&mut self, ms: f64) {
-        let until = self.sim.now() + millis(ms);
-        loop {
+    fn run(&mut self, until: Instant) {
+        self.collect_events();
+        while self.sim.step(until) {
+            self.packets.extend(self.sim.last_datagram());
+            if self.packets.len() > PACKETS_MAX {
+                self.packets.pop_front();
+            }
             self.collect_events();
-            if !self.sim.step(until) {
-                return;
-            }
-            if let Some(from) = self.sim.last_sender() {
-                if self.packets.len() == PACKETS_MAX {
-                    self.packets.pop_front();
-                }
-                self.packets.push_back((from, self.sim.last_recipient()));
-            }
         }
     }
 
     /// Starts a new process for a node, which joins through some of the running nodes.
-    fn restart(&mut self, at: NodeIndex) -> Result<(), RequestError> {
+    fn restart(&mut self, at: NodeIndex) -> Result<()> {
         self.sim.start(at)?;
-        let nodes = self.len();
-        let others = (1..nodes).map(|i| (at + i) % nodes).filter(|other| self.sim.is_live(*other));
-        let peers: Vec<Peer> = others.take(CONTACTED).map(|other| self.peer(other)).collect();
+        let others = (at + 1..self.len()).chain(0..at).filter(|other| self.sim.is_live(*other));
+        let peers: Vec<Peer> = others.take(CONTACTED).map(|other| self.sim.peer(other)).collect();
         if peers.is_empty() { Ok(()) } else { self.join(at, peers) }
     }
 
-    fn join(&mut self, at: NodeIndex, peers: Vec<Peer>) -> Result<(), RequestError> {
+    fn join(&mut self, at: NodeIndex, peers: Vec<Peer>) -> Result<()> {
         self.command(at, |id| Command::Join { id, peers, ignore_old: false }).map(drop)
     }
 
-    fn members(&self, of: NodeIndex) -> Result<Value, RequestError> {
-        let node = self.sim.node(of).ok_or_else(|| is_down(of))?;
+    fn running(&self, at: NodeIndex) -> Result<&Node> {
+        self.sim.node(at).ok_or_else(|| format!("node {at} is down: restart it first").into())
+    }
+
+    fn members(&self, of: NodeIndex) -> Result<Value> {
+        let node = self.running(of)?;
         let members = (0..self.len()).filter_map(|at| {
             let member = node.member(self.sim.name(at).as_bytes())?;
             let (name, addr) = (member.name.to_string(), member.addr.to_string());
@@ -141,49 +129,30 @@ impl Cluster {
         Ok(members.collect())
     }
 
-    /// The state of each node, the number of nodes that it lists as alive, and how many other nodes list it in each
-    /// state.
-    fn nodes(&self) -> Value {
-        let row = |of: NodeIndex| {
-            let others = (0..self.len()).filter(|at| *at != of);
-            let views: Vec<&str> = others.map(|at| self.view(at, of)).collect();
-            let count = |view: &str| views.iter().filter(|other| **other == view).count();
-            json!({
-                "state": self.sim.node(of).map_or("down", |node| node.state().as_str()),
-                "knows": (0..self.len()).filter(|at| self.sim.status(of, *at) == Status::Alive).count(),
-                "alive": count("alive"),
-                "suspect": count("suspect"),
-                "leaving": count("leaving"),
-                "failed": count("failed"),
-                "left": count("left"),
-            })
-        };
-        (0..self.len()).map(row).collect()
-    }
-
-    /// The state of the node `of` in the member list of the node `at`.
-    fn view(&self, at: NodeIndex, of: NodeIndex) -> &'static str {
-        let name = self.sim.name(of);
-        let member = self.sim.node(at).and_then(|node| node.gossip().members().get(name.as_bytes()));
-        match self.sim.status(at, of) {
-            Status::Alive if member.is_some_and(|member| member.state == State::Suspect) => "suspect",
+    /// The state of a node, the number of nodes that it lists as alive, and how many others list it in each state.
+    fn summary(&self, of: NodeIndex) -> Value {
+        let state = self.sim.node(of).map_or("down", |node| node.state().as_str());
+        let knows = (0..self.len()).filter(|at| self.sim.status(of, *at) == Status::Alive).count();
+        let suspects = |at| self.sim.gossip_member(at, of).map(|member| member.state) == Some(State::Suspect);
+        let view = |at| match self.sim.status(at, of) {
+            Status::Alive if suspects(at) => "suspect",
             status => status.as_str(),
+        };
+        let views: Vec<&str> = (0..self.len()).filter(|at| *at != of).map(view).collect();
+        let mut summary = json!({"state": state, "knows": knows});
+        for name in ["alive", "suspect", "leaving", "failed", "left"] {
+            summary[name] = json!(views.iter().filter(|view| **view == name).count());
         }
+        summary
     }
 
     /// Totals since the cluster was created.
     fn stats(&self) -> Value {
-        let traffic = self.sim.traffic();
+        let traffic = self.sim.traffic;
         json!({
-            "time": self.time(),
-            "nodes": self.len(),
-            "up": (0..self.len()).filter(|at| self.sim.is_up(*at)).count(),
-            "datagrams": traffic.datagrams,
-            "delivered": traffic.delivered,
-            "lost": traffic.lost,
-            "bytes": traffic.bytes(),
-            "steps": traffic.steps,
-            "events_dropped": self.events_dropped,
+            "time": self.time(), "nodes": self.len(), "up": self.sim.nodes().count(),
+            "datagrams": traffic.datagrams, "delivered": traffic.delivered, "lost": traffic.lost,
+            "bytes": traffic.bytes, "steps": traffic.steps, "events_dropped": self.events_dropped,
         })
     }
 
@@ -192,19 +161,9 @@ impl Cluster {
         self.sim.elapsed().as_secs_f64() * 1e3
     }
 
-    fn peer(&self, at: NodeIndex) -> Peer {
-        Peer { addr: self.sim.addr(at), name: Some(self.sim.name(at)) }
-    }
-
-    /// Passes a command to a node. Returns an error if the node rejects it at once.
-    fn command(
-        &mut self,
-        at: NodeIndex,
-        command: impl FnOnce(CommandId) -> Command,
-    ) -> Result<CommandId, RequestError> {
-        if !self.sim.is_up(at) {
-            return Err(is_down(at).into());
-        }
+    /// Passes a command to a node. Fails if the node is down, or rejects it at once.
+    fn command(&mut self, at: NodeIndex, command: impl FnOnce(CommandId) -> Command) -> Result<CommandId> {
+        self.running(at)?;
         self.collect_events();
         let sent = self.sim.command(at, command);
         let mut rejected = None;
@@ -223,14 +182,12 @@ impl Cluster {
         }
     }
 
-    /// Buffers an event. Names and fields match the agent's JSON output where it has the same event. Nodes are
-    /// identified by their index.
+    /// Buffers an event. Names and fields match the agent's JSON output, but nodes are identified by their index.
     fn handle_event(&mut self, at: NodeIndex, event: Event) {
-        let number = |name: &Name| self.numbers.get(name).copied();
+        let (index, text) = (|name: &Name| self.indices.get(name).copied(), String::from_utf8_lossy);
         let mut event = match event {
             Event::Member(event) => {
-                let members: Vec<_> =
-                    event.members.iter().filter_map(|member| number(&member.name)).collect();
+                let members: Vec<_> = event.members.iter().filter_map(|member| index(&member.name)).collect();
                 json!({"event": event.kind.to_string(), "members": members})
             }
             Event::User(event) => {
@@ -238,17 +195,16 @@ impl Cluster {
                 json!({"event": "user", "name": name, "ltime": event.ltime, "payload": text(&event.payload)})
             }
             Event::Query(query) => {
-                let event = json!({
-                    "event": "query", "name": query.name.to_string(), "ltime": query.ltime,
-                    "source": number(&query.source), "payload": text(&query.payload),
-                });
                 // Every queried node responds with its name.
                 let (key, payload) = (query.key, self.sim.name(at).as_bytes().to_vec());
                 self.sim.command(at, |id| Command::Respond { id, key, payload });
-                event
+                json!({
+                    "event": "query", "name": query.name.to_string(), "ltime": query.ltime,
+                    "source": index(&query.source), "payload": text(&query.payload),
+                })
             }
             Event::QueryReply { id, answer: QueryReply::Response { from, payload } } => {
-                json!({"event": "answer", "query": id.0, "from": number(&from), "payload": text(&payload)})
+                json!({"event": "answer", "query": id.0, "from": index(&from), "payload": text(&payload)})
             }
             Event::QueryEnded { id, reason } => {
                 let reason = match reason {
@@ -278,13 +234,4 @@ impl Cluster {
         (event["time"], event["node"]) = (json!(self.time()), json!(at));
         self.events.push_back(event);
     }
-}
-
-fn is_down(node: NodeIndex) -> String {
-    format!("node {node} is down: restart it first")
-}
-
-/// Replaces invalid UTF-8.
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
