@@ -10,16 +10,12 @@ use tokio::sync::Mutex;
 use crate::catalog::{DRAINED_TAG, FAILING_TAG};
 use crate::config::tags;
 
-/// The current tags. All changes go through this store.
-#[derive(Debug)]
-pub(crate) struct TagStore {
-    path: Option<PathBuf>,
-    /// Locked during a whole change, so that the file and the announced tags agree.
-    state: Mutex<State>,
-}
+/// The current tags. All changes go through this store. It is locked during a whole change, so that the file and the
+/// announced tags agree.
+pub(crate) struct TagStore(Mutex<State>);
 
-#[derive(Debug)]
 struct State {
+    path: Option<PathBuf>,
     /// The tags of the operator. Only these are saved.
     tags: Tags,
     /// The names of the failing checks.
@@ -32,18 +28,15 @@ struct State {
 
 impl TagStore {
     /// Creates a store with the tags that the node has at its start. `failing` names all checks.
-    #[must_use]
     pub(crate) fn new(path: Option<PathBuf>, tags: Tags, failing: String) -> Self {
         let configured_drain = tags.get(DRAINED_TAG).cloned();
-        Self { path, state: Mutex::new(State { tags, configured_drain, reserved: failing.clone(), failing }) }
+        Self(Mutex::new(State { path, tags, configured_drain, reserved: failing.clone(), failing }))
     }
 
     /// Changes the tags: checks their size, saves them to the file, then announces them.
-    ///
-    /// # Errors
-    /// The text for the operator. Tags that are too long or cannot be saved change nothing.
+    /// The error is the text for the operator. Tags that are too long or cannot be saved change nothing.
     pub(crate) async fn set(&self, serf: &Serf, make: impl FnOnce(Tags) -> Tags) -> Result<(), String> {
-        let mut state = self.state.lock().await;
+        let mut state = self.0.lock().await;
         let tags = make(state.tags.clone());
         if !fit(&tags) {
             return Err(TagsTooLong.to_string());
@@ -51,20 +44,19 @@ impl TagStore {
         if [&state.reserved, &state.failing].iter().any(|names| !fit(&with_failing(&tags, names))) {
             return Err(format!("{TagsTooLong}, with the room for the names of failing checks"));
         }
-        if let Some(path) = self.path.clone() {
-            let tags = tags.clone();
+        if let (Some(path), tags) = (state.path.clone(), tags.clone()) {
             // On a blocking thread, so that a slow disk does not stop the node.
             let saved = tokio::task::spawn_blocking(move || tags::save(&path, &tags)).await;
             saved.map_err(|e| e.to_string())??;
         }
         state.tags = tags;
-        state.announce(serf).await
+        announce(serf, &state).await
     }
 
     /// Applies a reloaded configuration: the names of all checks, and the tags unless a file stores them. The result
     /// of `serf drain` stays, unless the configured value of its tag has changed.
     pub(crate) async fn reload(&self, serf: &Serf, tags: Option<Tags>, checks: String) -> Result<(), String> {
-        let mut state = self.state.lock().await;
+        let mut state = self.0.lock().await;
         state.reserved = checks;
         let Some(mut tags) = tags else { return Ok(()) };
         let configured = tags.get(DRAINED_TAG).cloned();
@@ -85,16 +77,14 @@ impl TagStore {
 
     /// Announces the names of the failing checks. It needs no disk, so it also works if the disk is full.
     pub(crate) async fn set_failing(&self, serf: &Serf, failing: String) -> Result<(), String> {
-        let mut state = self.state.lock().await;
+        let mut state = self.0.lock().await;
         state.failing = failing;
-        state.announce(serf).await
+        announce(serf, &state).await
     }
 }
 
-impl State {
-    async fn announce(&self, serf: &Serf) -> Result<(), String> {
-        serf.set_tags(with_failing(&self.tags, &self.failing)).await.map_err(|e| e.to_string())
-    }
+async fn announce(serf: &Serf, state: &State) -> Result<(), String> {
+    serf.set_tags(with_failing(&state.tags, &state.failing)).await.map_err(|e| e.to_string())
 }
 
 /// Adds the tag for failing checks, unless `failing` is empty.

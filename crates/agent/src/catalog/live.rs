@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use serfdom::{Member, Serf};
+use log::Level;
+use serfdom::{Member, Serf, Stats};
 
-use super::{
-    Catalog, Entry, LABEL_MAX, RoundTrips, has_control_character, is_port_tag, parse_port, stable_hash,
-};
+use super::{Catalog, Entry, LABEL_MAX, RoundTrips, has_control_character, is_invalid_port, stable_hash};
 use crate::config::Config;
 use crate::logging::log_limiter::LogLimiter;
 use crate::rpc::service::member_record;
@@ -35,24 +34,19 @@ struct State {
 
 impl LiveCatalog {
     pub(crate) fn new(serf: &Serf, telemetry: &Telemetry, config: &Config) -> Self {
-        Self {
-            serf: serf.clone(),
-            telemetry: telemetry.clone(),
-            joins: config.node.awaits_join,
-            serves_dns: config.dns_addr.is_some(),
-            log: LogLimiter::new("agent", log::Level::Warn),
-            state: Mutex::default(),
-        }
+        let (serf, telemetry, log) = (serf.clone(), telemetry.clone(), LogLimiter::new("agent", Level::Warn));
+        let (joins, serves_dns) = (config.node.awaits_join, config.dns_addr.is_some());
+        Self { serf, telemetry, joins, serves_dns, log, state: Mutex::default() }
     }
 
     pub(crate) fn get(&self) -> Arc<Catalog> {
         let members = self.serf.members();
-        let awaits_join = members.len() <= 1 && self.awaits_join();
+        // The first join is that of the local node. A snapshot also names a cluster.
+        let is_waiting = |stats: Stats| stats.serf.joins <= 1 && (self.joins || stats.gauges.rejoining);
+        let awaits_join = members.len() <= 1 && is_waiting(self.serf.stats());
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((source, catalog)) = &state.cached
-            && Arc::ptr_eq(source, &members)
-            && catalog.awaits_join == awaits_join
-        {
+        let cached = state.cached.as_ref().filter(|(source, _)| Arc::ptr_eq(source, &members));
+        if let Some((_, catalog)) = cached.filter(|(_, catalog)| catalog.awaits_join == awaits_join) {
             return catalog.clone();
         }
         let records = members.iter().map(member_record);
@@ -66,13 +60,6 @@ impl LiveCatalog {
         let Some(local) = self.serf.coordinate() else { return RoundTrips::new() };
         let coordinates = self.serf.coordinates().into_iter();
         coordinates.map(|(name, coordinate)| (name.to_string(), local.distance_to(&coordinate))).collect()
-    }
-
-    /// Whether the configuration or the snapshot names a cluster, but no other member has appeared yet.
-    fn awaits_join(&self) -> bool {
-        let stats = self.serf.stats();
-        // The first join is that of the local node.
-        stats.serf.joins <= 1 && (self.joins || stats.gauges.rejoining)
     }
 
     /// Logs the warnings that are not `known`. Returns the hashes of all current warnings.
@@ -95,7 +82,7 @@ impl LiveCatalog {
         let name = (entry.hostname != entry.name)
             .then(|| format!("the name is not a valid and unique host name; using {}", entry.hostname));
         let tags = entry.tags.iter().filter_map(|(key, value)| {
-            let problem = if is_port_tag(key) && parse_port(value).is_none() {
+            let problem = if is_invalid_port(key, value) {
                 format!("is {}, which is not a port; set a number from 1 to 65535", quote(value.as_bytes()))
             } else if has_control_character(value) {
                 "has a line break or control character, which templates reject".to_owned()

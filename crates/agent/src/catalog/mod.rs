@@ -1,17 +1,17 @@
 //! The catalog: the members as DNS, templates, service discovery and conditions of event handlers see them.
 
 mod live;
-mod selector;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fmt;
 use std::net::IpAddr;
+use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serfdom_client::message::Member;
 
 pub(crate) use self::live::LiveCatalog;
-pub use self::selector::{InvalidSelector, Selector};
 
 /// The tag with the names of a member's failing checks, separated by commas. It is absent while all checks pass.
 pub const FAILING_TAG: &str = "failing";
@@ -28,7 +28,7 @@ const HOSTNAME_MAX: usize = 120;
 pub type RoundTrips = HashMap<String, Duration>;
 
 /// The members of a cluster at one time.
-#[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Catalog {
     /// The name of the local node.
     pub local: String,
@@ -61,15 +61,14 @@ impl Catalog {
         entries.sort_by(|a, b| (b.status == "alive", &b.hostname).cmp(&(a.status == "alive", &a.hostname)));
         let (mut taken, mut conflicts) = (HashSet::new(), 0_u64);
         for entry in &mut entries {
-            if taken.insert(entry.hostname.to_ascii_lowercase()) {
-                continue;
-            }
-            let derived = derive_hostname(entry.hostname.as_bytes());
-            entry.hostname.clone_from(&derived);
-            // A member can choose a name that derives to itself, so only a counter is sure to end this loop.
-            while !taken.insert(entry.hostname.to_ascii_lowercase()) {
-                conflicts += 1;
-                entry.hostname = format!("{derived}-{conflicts}");
+            if !taken.insert(entry.hostname.to_ascii_lowercase()) {
+                let derived = derive_hostname(entry.hostname.as_bytes());
+                entry.hostname.clone_from(&derived);
+                // A member can choose a name that derives to itself, so only a counter is sure to end this loop.
+                while !taken.insert(entry.hostname.to_ascii_lowercase()) {
+                    conflicts += 1;
+                    entry.hostname = format!("{derived}-{conflicts}");
+                }
             }
         }
         entries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -82,7 +81,6 @@ impl Catalog {
     }
 
     /// The local node.
-    #[must_use]
     pub fn local_entry(&self) -> Option<&Entry> {
         self.entries.iter().find(|entry| entry.name == self.local)
     }
@@ -95,18 +93,13 @@ impl Catalog {
 
 impl Entry {
     fn of(member: &Member) -> Option<Self> {
-        let name = member.name.to_string();
-        Some(Self {
-            hostname: if is_hostname(&name) { name.clone() } else { derive_hostname(member.name.as_bytes()) },
-            name,
-            ip: member.ip()?.to_canonical(),
-            status: member.status.to_string(),
-            tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
-        })
+        let (name, bytes) = (member.name.to_string(), member.name.as_bytes());
+        let hostname = if is_hostname(&name) { name.clone() } else { derive_hostname(bytes) };
+        let tags = member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        Some(Self { name, hostname, ip: member.ip()?, status: member.status.to_string(), tags })
     }
 
     /// Whether the member is alive, passes its checks and is not drained.
-    #[must_use]
     pub fn is_available(&self) -> bool {
         self.status == "alive"
             && self.tags.get(FAILING_TAG).is_none_or(String::is_empty)
@@ -115,12 +108,52 @@ impl Entry {
 
     /// The port in the tag `port_SERVICE` or, without that tag, in `port`. The service matches in any case.
     /// `None` if both tags are missing, or if the value is not a port.
-    #[must_use]
     pub fn port(&self, service: &str) -> Option<u16> {
-        let is_wanted =
-            |key: &str| key.strip_prefix("port_").is_some_and(|it| it.eq_ignore_ascii_case(service));
-        let named = self.tags.iter().find_map(|(key, value)| is_wanted(key).then_some(value));
+        let mut named = self.tags.iter().filter_map(|(key, port)| Some((key.strip_prefix("port_")?, port)));
+        let named = named.find_map(|(name, port)| name.eq_ignore_ascii_case(service).then_some(port));
         parse_port(named.or_else(|| self.tags.get("port"))?)
+    }
+}
+
+/// The tags that a member must have. The value `*` matches any value without control characters, but in a port
+/// tag only a valid port. As text, it is `KEY=VALUE,KEY=VALUE`. An empty one is `*`, and matches all members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Selector(pub BTreeMap<String, String>);
+
+/// A text is not a selector.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid selector {0:?}: write KEY=VALUE with each key once, as in role=web,port=*")]
+pub struct InvalidSelector(String);
+
+impl Selector {
+    /// Whether a member with these tags is selected.
+    pub fn matches(&self, tags: &BTreeMap<String, String>) -> bool {
+        self.0.iter().all(|(key, wanted)| match tags.get(key) {
+            Some(value) if wanted == "*" => !is_invalid_port(key, value) && !has_control_character(value),
+            value => value == Some(wanted),
+        })
+    }
+}
+
+impl FromStr for Selector {
+    type Err = InvalidSelector;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSelector> {
+        let mut tags = BTreeMap::new();
+        for pair in text.split(',').filter(|_| text != "*") {
+            let (key, value) = pair.trim().split_once('=').unwrap_or_default();
+            if key.is_empty() || tags.insert(key.to_owned(), value.to_owned()).is_some() {
+                return Err(InvalidSelector(text.to_owned()));
+            }
+        }
+        Ok(Self(tags))
+    }
+}
+
+impl fmt::Display for Selector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let pairs: Vec<_> = self.0.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        if pairs.is_empty() { f.write_str("*") } else { f.write_str(&pairs.join(",")) }
     }
 }
 
@@ -129,8 +162,9 @@ pub(crate) fn has_control_character(text: &str) -> bool {
     text.contains(|c: char| c.is_control() && c != '\t' || matches!(c, '\u{2028}' | '\u{2029}'))
 }
 
-fn is_port_tag(key: &str) -> bool {
-    key == "port" || key.starts_with("port_")
+/// Whether a tag is `port` or `port_NAME`, but its value is not a port.
+fn is_invalid_port(key: &str, value: &str) -> bool {
+    (key == "port" || key.starts_with("port_")) && parse_port(value).is_none()
 }
 
 /// Parses a number from 1 to 65535 that consists only of digits.
@@ -148,6 +182,12 @@ pub(crate) fn is_hostname(text: &str) -> bool {
     text.len() <= HOSTNAME_MAX && text.split('.').all(is_label)
 }
 
+/// Validates the name of a check or a template.
+pub(crate) fn validate_name(name: &str) -> Result<(), String> {
+    let error = || format!("'name' is {name:?}; set a short name of letters, digits, '-' and '_'");
+    is_hostname(name).then_some(()).ok_or_else(error)
+}
+
 /// Makes a host name from any name: its first letters and digits, and a hash of all of it.
 fn derive_hostname(name: &[u8]) -> String {
     let readable: String =
@@ -157,7 +197,6 @@ fn derive_hostname(name: &[u8]) -> String {
 }
 
 /// Replaces all characters but ASCII letters and digits with `_`, for labels of Prometheus and groups of Ansible.
-#[must_use]
 pub fn identifier(text: &str) -> String {
     text.replace(|character: char| !character.is_ascii_alphanumeric(), "_")
 }
