@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{sleep, timeout};
@@ -17,51 +18,47 @@ use crate::text::{os_error, printable};
 
 /// Maximum number of bytes of output in an error message.
 const REPORTED_MAX: usize = 1024;
-/// How long output is read after the shell has failed. A background process may keep the output open.
-const OUTPUT_GRACE: Duration = Duration::from_millis(100);
 
-/// Starts a script. Returns its process, and one pipe with standard output and standard error in their order.
-pub(crate) fn spawn(script: &str, configure: impl FnOnce(&mut Command)) -> io::Result<(Child, ChildStdout)> {
-    let (output, printed) = io::pipe()?;
-    let output = ChildStdout::from_std(OwnedPipe::from(output).into())?;
+/// Starts a script. Keep the reservation until the exit status has been read.
+pub(crate) fn spawn(
+    script: &str,
+    setup: impl FnOnce(&mut Command),
+) -> io::Result<(Child, Output, Reservation)> {
+    let (pipe, printed) = io::pipe()?;
+    let pipe = ChildStdout::from_std(OwnedPipe::from(pipe).into())?;
     let mut command = shell(script);
     // The output of a script can reach the log and other members.
-    command.env_remove("SERF_ENCRYPT_KEY");
-    configure(command.stdout(printed.try_clone()?).stderr(printed));
+    setup(command.env_remove("SERF_ENCRYPT_KEY").stdout(printed.try_clone()?).stderr(printed));
     // `command` holds the agent's copies of the write end. Drop them, or the output never ends.
-    Ok((command.spawn()?, output))
+    let child = command.spawn()?;
+    let reservation = Reservation::of(child.id());
+    Ok((child, Output { pipe, tail: VecDeque::new(), total: 0 }, reservation))
 }
 
 /// Runs a script until its shell exits. `file` is the value of `SERF_FILE`. Processes that the script leaves in
 /// the background continue. At the time limit, or if the future is dropped, all its processes are killed.
-///
-/// # Errors
-/// One line for the operator: how the script ended, and the end of its output.
+/// The error is one line for the operator: how the script ended, and the end of its output.
 pub(crate) async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(), String> {
-    let started = spawn(script, |command| {
-        ProcessTree::prepare(command.envs(file.map(|file| ("SERF_FILE", file))).stdin(Stdio::null()));
-    });
-    let (child, mut output) =
+    let file = file.map(|file| ("SERF_FILE", file));
+    let started = spawn(script, |command| ProcessTree::prepare(command.envs(file).stdin(Stdio::null())));
+    let (leader, mut output, _reservation) =
         started.map_err(|error| format!("cannot start {SHELL}: {}", os_error(&error)))?;
-    let _reservation = Reservation::of(child.id());
-    let (mut group, mut tail) =
-        (KillOnDrop { tree: ProcessTree::of(&child), leader: child }, OutputTail::default());
+    let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
     let status = tokio::select! {
         status = group.leader.wait() => status.map_err(|error| os_error(&error).to_string())?,
         () = sleep(limit) => return Err(format!("timed out after {limit:?}")),
-        (_, never) = async { tokio::join!(tail.read(&mut output, REPORTED_MAX), pending()) } => never,
+        never = output.read(REPORTED_MAX).then(|()| pending()) => never,
     };
     if status.success() {
         // A daemon that the script has started would receive SIGPIPE from a closed pipe.
-        tokio::spawn(async move { tail.read(&mut output, 0).await });
+        tokio::spawn(async move { output.read(0).await });
         return Ok(());
     }
-    let _ = timeout(OUTPUT_GRACE, tail.read(&mut output, REPORTED_MAX)).await;
-    let text = String::from_utf8_lossy(tail.bytes.make_contiguous());
-    Err(match printable(&text.split_whitespace().collect::<Vec<_>>().join(" ")) {
-        text if text.is_empty() => exit_description(status),
-        text => format!("{}: {text}", exit_description(status)),
-    })
+    // A background process may keep the output open.
+    let _ = timeout(Duration::from_millis(100), output.read(REPORTED_MAX)).await;
+    let text = String::from_utf8_lossy(output.tail.make_contiguous());
+    let text = printable(&text.split_whitespace().collect::<Vec<_>>().join(" "));
+    Err(exit_description(status) + if text.is_empty() { "" } else { ": " } + &text)
 }
 
 /// The processes of a script. Dropping this kills them, unless the leader's exit status has been read.
@@ -78,22 +75,22 @@ impl Drop for KillOnDrop {
     }
 }
 
-/// The end of the output of a script.
-#[derive(Default)]
-pub(crate) struct OutputTail {
-    pub(crate) bytes: VecDeque<u8>,
+/// Standard output and standard error of a script, in their order.
+pub(crate) struct Output {
+    pipe: ChildStdout,
+    pub(crate) tail: VecDeque<u8>,
     /// The size of the whole output.
     pub(crate) total: u64,
 }
 
-impl OutputTail {
-    /// Reads until all processes have closed the output. Keeps the last `kept` bytes.
-    pub(crate) async fn read(&mut self, output: &mut ChildStdout, kept: usize) {
+impl Output {
+    /// Reads until all processes have closed the output. Keeps the last `kept` bytes in `tail`.
+    pub(crate) async fn read(&mut self, kept: usize) {
         let mut buffer = vec![0; 4096];
-        while let Ok(len @ 1..) = output.read(&mut buffer).await {
+        while let Ok(len @ 1..) = self.pipe.read(&mut buffer).await {
             self.total += len as u64;
-            self.bytes.extend(&buffer[..len]);
-            self.bytes.drain(..self.bytes.len().saturating_sub(kept));
+            self.tail.extend(&buffer[..len]);
+            self.tail.drain(..self.tail.len().saturating_sub(kept));
         }
     }
 }

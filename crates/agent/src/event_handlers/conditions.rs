@@ -5,9 +5,10 @@ use std::sync::Arc;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use serfdom::{Event, MemberEvent, Query, QueryReply, Serf};
+use serfdom::{Event, MemberEvent, Query, QueryReply, Serf, Tags};
 
-use crate::catalog::{AWAITS_JOIN, Catalog, Selector, stable_hash};
+use super::input::HandlerEvent;
+use crate::catalog::{AWAITS_JOIN, Catalog, LiveCatalog, Selector, stable_hash};
 use crate::events::{EventHandler, InvalidHandler};
 use crate::rpc::queries::PING;
 
@@ -33,7 +34,6 @@ pub struct HandlerObject {
     majority: Option<Majority>,
 }
 
-/// The value of `majority`.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 #[serde(untagged, expecting = "'majority' must be true, false or a number of members")]
 enum Majority {
@@ -55,16 +55,15 @@ impl<'de> Deserialize<'de> for HandlerSettings {
 impl HandlerSettings {
     /// Returns one handler for each event filter.
     pub(crate) fn parse(&self) -> Result<Vec<EventHandler>, InvalidHandler> {
-        match self.clone() {
-            Self::Text(text) => EventHandler::parse_list(&text),
-            Self::Object(HandlerObject { on, run, subject, one_of, majority }) => {
-                let majority = majority.and_then(|majority| match majority {
-                    Majority::Required(is_required) => is_required.then_some(1),
-                    Majority::AtLeast(members) => Some(members),
-                });
-                EventHandler::for_filters(&on, &run, &Conditions { subject, one_of, majority })
-            }
-        }
+        let HandlerObject { on, run, subject, one_of, majority } = match self {
+            Self::Text(text) => return EventHandler::parse_list(text),
+            Self::Object(object) => object.clone(),
+        };
+        let majority = majority.and_then(|majority| match majority {
+            Majority::Required(is_required) => is_required.then_some(1),
+            Majority::AtLeast(members) => Some(members),
+        });
+        EventHandler::for_filters(&on, &run, &Conditions { subject, one_of, majority })
     }
 }
 
@@ -81,71 +80,55 @@ pub(crate) struct Conditions {
 
 impl Conditions {
     /// Applies `where` and `one_of`. Returns the part of the event that the local node handles, if any.
-    pub(super) fn select(
-        &self,
-        event: &Arc<Event>,
-        catalog: impl FnOnce() -> Arc<Catalog>,
-    ) -> Option<Arc<Event>> {
+    pub(super) fn select(&self, event: &Arc<Event>, catalog: &LiveCatalog) -> Option<Arc<Event>> {
         if self.subject.is_none() && self.one_of.is_none() {
             return Some(event.clone());
         }
-        let catalog = catalog();
-        let matches = |tags: &_| self.subject.as_ref().is_none_or(|subject| subject.matches(tags));
-        let candidates: Option<Vec<_>> =
-            self.one_of.as_ref().map(|one_of| catalog.available(one_of).map(|it| it.name.as_str()).collect());
-        let is_candidate = |names: &Vec<_>| !catalog.awaits_join && names.contains(&catalog.local.as_str());
-        if !candidates.as_ref().is_none_or(is_candidate) {
+        let catalog = catalog.get();
+        let candidates = self.one_of.iter().flat_map(|one_of| catalog.available(one_of));
+        let candidates: Vec<_> = candidates.map(|entry| &entry.name).collect();
+        if self.one_of.is_some() && (catalog.awaits_join || !candidates.contains(&&catalog.local)) {
             return None;
         }
-        let is_chosen =
-            |key: &[u8]| candidates.as_ref().is_none_or(|names| scores_highest(&catalog.local, names, key));
-        let (name, ltime) = match &**event {
-            Event::Member(MemberEvent { kind, members }) => {
-                // Each node groups members into events in its own way, so the choice is made for each member.
-                let members =
-                    members.iter().filter(|it| matches(&it.tags()) && is_chosen(it.name.as_bytes()));
-                let event = MemberEvent { kind: *kind, members: members.cloned().collect() };
-                return (!event.members.is_empty()).then(|| Arc::new(Event::Member(event)));
-            }
-            Event::User(event) => (&event.name, event.ltime),
-            Event::Query(query) => (&query.name, query.ltime),
-            _ => return None,
+        // Rendezvous hashing (Thaler and Ravishankar, 1996): the candidate with the highest hash of key and name is
+        // chosen. Nodes that disagree about other candidates still choose the same one.
+        let is_handled = |tags: &Tags, key: &[u8]| {
+            let score = |name: &str| stable_hash(&[key, name.as_bytes()]);
+            let own = (score(&catalog.local), &catalog.local);
+            self.subject.as_ref().is_none_or(|subject| subject.matches(tags))
+                && candidates.iter().all(|&name| (score(name), name) <= own)
         };
-        let local = catalog.local_entry()?;
-        (matches(&local.tags) && is_chosen(&[name.as_bytes(), &ltime.to_be_bytes()].concat()))
+        if let Event::Member(MemberEvent { kind, members }) = &**event {
+            // Each node groups members into events in its own way, so the choice is made for each member.
+            let members = members.iter().filter(|member| is_handled(&member.tags(), member.name.as_bytes()));
+            let event = MemberEvent { kind: *kind, members: members.cloned().collect() };
+            return (!event.members.is_empty()).then(|| Arc::new(Event::Member(event)));
+        }
+        let HandlerEvent { name, ltime, .. } = HandlerEvent::of(event)?;
+        is_handled(&catalog.local_entry()?.tags, &[name, &ltime.to_be_bytes()].concat())
             .then(|| event.clone())
     }
 }
 
-/// Rendezvous hashing (Thaler and Ravishankar, 1996): the candidate with the highest hash of key and name is chosen.
-/// Nodes that disagree about other candidates still choose the same one.
-fn scores_highest(local: &str, candidates: &[&str], key: &[u8]) -> bool {
-    let score = |name: &str| stable_hash(&[key, name.as_bytes()]);
-    let own = (score(local), local);
-    candidates.iter().all(|name| (score(name), *name) <= own)
-}
-
-/// Confirms that more than half of the alive and failed members answer a ping, and at least `minimum`. The error
-/// is the reason for the log.
+/// Confirms that more than half of the alive and failed members answer a ping, and at least `min`.
 ///
 /// The member list alone is not enough. A node that is cut off detects failures one by one, and still lists most
 /// members as alive when it reports the first.
-pub(super) async fn confirm_majority(serf: &Serf, catalog: &Catalog, minimum: usize) -> Result<(), String> {
+pub(super) async fn confirm_majority(serf: Serf, catalog: Arc<Catalog>, min: usize) -> Result<(), String> {
     if catalog.awaits_join {
         return Err(AWAITS_JOIN.into());
     }
     let with_status = |status| catalog.entries.iter().filter(move |entry| entry.status == status);
     let alive: Vec<_> = with_status("alive").map(|entry| &entry.name).collect();
-    let needed = minimum.max((alive.len() + with_status("failed").count()) / 2 + 1);
+    let needed = min.max((alive.len() + with_status("failed").count()) / 2 + 1);
     if alive.len() < needed {
         return Err(format!("too few members are alive: found {}, need {needed}", alive.len()));
     }
     let mut replies = serf.query(Query::new(PING).with_acks()).await.map_err(|error| error.to_string())?;
     let mut answered = 0;
     while let Some(reply) = replies.next().await {
-        answered += usize::from(
-            matches!(reply, QueryReply::Ack { from } if alive.binary_search(&&from.to_string()).is_ok()),
-        );
+        let QueryReply::Ack { from } = reply else { continue };
+        answered += usize::from(alive.binary_search(&&from.to_string()).is_ok());
         if answered >= needed {
             return Ok(());
         }

@@ -8,11 +8,12 @@ use serde_json::{Value, json};
 use serfdom::{Event, Member};
 use serfdom_proto::wire::tags::{self, Tags};
 
+use crate::catalog::identifier;
 use crate::events::EventDocument;
 use crate::platform::process::{environment_text, shell_safe};
 
 /// An event that handlers can receive.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Default)]
 pub(super) struct HandlerEvent<'a> {
     /// The event type, as filters name it.
     pub(super) kind: &'static str,
@@ -20,22 +21,20 @@ pub(super) struct HandlerEvent<'a> {
     pub(super) members: &'a [Member],
     /// The name of a user event or query.
     pub(super) name: &'a [u8],
-    ltime: u64,
+    pub(super) ltime: u64,
     payload: &'a [u8],
 }
 
 impl<'a> HandlerEvent<'a> {
     /// Returns `None` for an event that handlers do not receive.
     pub(super) fn of(event: &'a Event) -> Option<Self> {
-        let (kind, name, ltime, payload) = match event {
-            Event::Member(e) => {
-                return Some(Self { kind: e.kind.as_str(), members: &e.members, ..Self::default() });
-            }
-            Event::User(e) => ("user", &e.name, e.ltime, &e.payload),
-            Event::Query(e) => ("query", &e.name, e.ltime, &e.payload),
+        let (kind, members, name, ltime, payload): (_, &[_], _, _, &[_]) = match event {
+            Event::Member(e) => (e.kind.as_str(), &e.members, &[][..], 0, &[]),
+            Event::User(e) => ("user", &[], e.name.as_bytes(), e.ltime, &e.payload),
+            Event::Query(e) => ("query", &[], e.name.as_bytes(), e.ltime, &e.payload),
             _ => return None,
         };
-        Some(Self { kind, members: &[], name: name.as_bytes(), ltime, payload })
+        Some(Self { kind, members, name, ltime, payload })
     }
 
     /// The memory that the event uses while it is queued, in bytes.
@@ -45,8 +44,7 @@ impl<'a> HandlerEvent<'a> {
         size_of::<Event>() + members + self.name.len() + self.payload.len()
     }
 
-    /// Formats the event as text for standard input: a line for each member, or the payload. Adds a missing
-    /// newline to a payload that is not empty.
+    /// The text for standard input: a line for each member, or the payload. It is empty or ends with a newline.
     pub(super) fn text(&self) -> Vec<u8> {
         let mut text: Vec<u8> = self.members.iter().flat_map(member_line).collect();
         text.extend(self.payload);
@@ -58,7 +56,7 @@ impl<'a> HandlerEvent<'a> {
 }
 
 /// The node that runs the handlers.
-#[derive(Debug, Clone, Default)]
+#[derive(Default)]
 pub(super) struct LocalNode {
     pub(super) name: Vec<u8>,
     pub(super) tags: Tags,
@@ -67,32 +65,27 @@ pub(super) struct LocalNode {
 impl LocalNode {
     /// The variables to add to the agent's environment. If a name occurs twice, the last value counts.
     pub(super) fn environment(&self, event: &HandlerEvent<'_>, json: bool) -> Vec<(OsString, OsString)> {
-        let mut variables: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
-        let mut set = |name: &str, value: &[u8]| variables.push((name.into(), value.to_vec()));
+        // The environment cannot contain zero bytes: with one, no script would start.
+        let text = |bytes: &[u8]| environment_text(bytes.iter().copied().filter(|byte| *byte != 0).collect());
+        let mut variables = Vec::new();
+        let mut set = |name: &str, value: &[u8]| variables.push((name.into(), text(value)));
         set("SERF_EVENT", event.kind.as_bytes());
         set("SERF_SELF_NAME", &self.name);
         set("SERF_SELF_ROLE", role(&self.tags));
-        let ltime = event.ltime.to_string();
-        match event.kind {
-            "user" => {
-                set("SERF_USER_EVENT", &shell_safe(event.name));
-                set("SERF_USER_LTIME", ltime.as_bytes());
-            }
-            "query" => {
-                set("SERF_QUERY_NAME", &shell_safe(event.name));
-                set("SERF_QUERY_LTIME", ltime.as_bytes());
-            }
-            _ => {}
+        if event.kind == "user" {
+            set("SERF_USER_EVENT", &shell_safe(event.name));
+            set("SERF_USER_LTIME", event.ltime.to_string().as_bytes());
+        } else if event.kind == "query" {
+            set("SERF_QUERY_NAME", &shell_safe(event.name));
+            set("SERF_QUERY_LTIME", event.ltime.to_string().as_bytes());
         }
         if json {
             set("SERF_EVENT_JSON", b"1");
         }
         for (name, value) in &self.tags {
-            variables.push(([b"SERF_TAG_", &*variable(name)].concat(), value.clone()));
+            set(&format!("SERF_TAG_{}", variable(name)), value);
         }
-        // The environment cannot contain zero bytes: with one, no script would start.
-        let text = |bytes: Vec<u8>| environment_text(bytes.into_iter().filter(|byte| *byte != 0).collect());
-        variables.into_iter().map(|(name, value)| (text(name), text(value))).collect()
+        variables
     }
 
     /// Formats an event and this node as one line of JSON.
@@ -107,27 +100,17 @@ impl LocalNode {
         let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let tags: Value = self.tags.iter().map(|(name, value)| (lossy(name), lossy(value))).collect();
         let node = json!({ "name": lossy(&self.name), "tags": tags });
-        let input = Input { event: EventDocument::of(event), node };
-        let mut line =
-            serde_json::to_vec(&input).expect("maps with string keys always serialize into memory");
-        line.push(b'\n');
-        line
+        let line = serde_json::to_string(&Input { event: EventDocument::of(event), node });
+        (line.expect("maps with string keys always serialize") + "\n").into_bytes()
     }
 }
 
 /// Formats `NAME⇥IP⇥ROLE⇥TAGS`. Only tabs and newlines in values are escaped, as `\t` and `\n`.
 fn member_line(member: &Member) -> Vec<u8> {
     let tags = tags::decode(&member.meta).0;
-    let mut line = escaped(member.name.as_bytes());
-    line.extend(format!("\t{}\t", member.addr.host).bytes());
-    line.extend(escaped(role(&tags)));
-    line.push(b'\t');
-    for (n, (name, value)) in tags.iter().enumerate() {
-        if n > 0 {
-            line.push(b',');
-        }
-        line.extend(escaped(&[name, &b"="[..], value].concat()));
-    }
+    let pairs: Vec<_> = tags.iter().map(|(name, value)| [name, &b"="[..], value].concat()).collect();
+    let (ip, pairs) = (member.addr.host.to_string(), pairs.join(&b','));
+    let mut line = [member.name.as_bytes(), ip.as_bytes(), role(&tags), &pairs].map(escaped).join(&b'\t');
     line.push(b'\n');
     line
 }
@@ -146,20 +129,11 @@ fn role(tags: &Tags) -> &[u8] {
 }
 
 /// Converts the name of a tag to upper case, with `_` for all characters but A to Z, digits and `_`.
-fn variable(name: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(name.len());
-    for chunk in name.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            // Each character becomes one byte, even if its upper case consists of several letters.
-            let mut upper = character.to_uppercase();
-            out.push(match (upper.next(), upper.next()) {
-                (Some(letter @ ('A'..='Z' | '0'..='9' | '_')), None) => letter as u8,
-                _ => b'_',
-            });
-        }
-        out.extend(chunk.invalid().iter().map(|_| b'_'));
-    }
-    out
+fn variable(name: &[u8]) -> String {
+    // Each character and each invalid byte becomes one character, even if its upper case has several letters.
+    let upper = |c: char| if c.to_uppercase().len() == 1 { c.to_uppercase().to_string() } else { "_".into() };
+    let chunks = name.utf8_chunks().flat_map(|it| it.valid().chars().chain(it.invalid().iter().map(|_| '_')));
+    identifier(&chunks.map(upper).collect::<String>())
 }
 
 #[cfg(test)]
@@ -342,7 +316,7 @@ mod tests {
             (b"", ""),
             (b"a=b c", "A_B_C"),
         ] {
-            assert_eq!(String::from_utf8(variable(name)).expect("ASCII"), want);
+            assert_eq!(variable(name), want);
         }
     }
 

@@ -1,5 +1,4 @@
-//! One run of a script: starts it, writes its input, reads its output, and ends it after the timeout. Keeps
-//! only a limited part of the output.
+//! One run of a script: starts it, writes its input, reads its output, and ends it after the timeout.
 
 use std::ffi::OsString;
 use std::future::pending;
@@ -8,14 +7,13 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{OptionFuture, join3};
 use tokio::io::AsyncWriteExt;
-use tokio::process::{Child, ChildStdin, ChildStdout};
-use tokio::sync::mpsc;
+use tokio::process::ChildStdin;
 use tokio::time::sleep;
 
 use crate::platform::process::ProcessTree;
-use crate::platform::reaper::Reservation;
-use crate::shell::{self, OutputTail, exit_description};
+use crate::shell::{self, Output, exit_description};
 use crate::text::{os_error, printable};
 
 /// Maximum number of bytes of output to keep, as in HashiCorp's agent.
@@ -24,72 +22,50 @@ const KEPT_MAX: usize = 8192;
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// Time between SIGTERM and SIGKILL.
 const TERMINATION_GRACE: Duration = Duration::from_secs(2);
-/// How long output is read after SIGKILL. Only processes that left the process group can still hold it open.
-const KILL_GRACE: Duration = Duration::from_secs(1);
 
-/// A script, and what it receives for one event.
-#[derive(Debug)]
+/// A script, and what it receives for one event of the type `kind`.
 pub(super) struct ScriptRun {
     pub(super) script: Arc<str>,
-    /// The type of the event.
     pub(super) kind: &'static str,
     pub(super) environment: Vec<(OsString, OsString)>,
     pub(super) stdin: Vec<u8>,
     pub(super) timeout: Option<Duration>,
 }
 
-/// Dropped when a script has received its input. The agent waits for that before it ends.
-pub(super) type InputGuard = mpsc::Sender<()>;
-
-/// The result of a run.
-struct RunResult {
-    status: ExitStatus,
-    /// The last [`KEPT_MAX`] bytes of the output.
-    output: Vec<u8>,
-    /// The size of the whole output.
-    total: u64,
-    timed_out: bool,
-}
-
 impl ScriptRun {
-    /// Runs the script until the shell has exited and all processes have closed the output. Returns the
-    /// response to a query: the kept output, if the script succeeded in time and printed anything.
-    pub(super) async fn execute(self, input_guard: InputGuard) -> Option<Vec<u8>> {
-        let script = &self.script;
-        let RunResult { status, output, total, timed_out } = match self.run_to_end(input_guard).await {
-            Ok(result) => result,
-            Err(error) => {
-                log::error!(target: "agent", "Error invoking script '{script}': {}", os_error(&error));
-                return None;
-            }
-        };
+    /// Runs the script, and drops `input_guard` as soon as it has received its input. Returns the response to a
+    /// query: the kept output, if the script succeeded in time and printed anything.
+    pub(super) async fn execute(&self, input_guard: impl Send) -> Option<Vec<u8>> {
+        let (script, ended) = (&self.script, self.run_to_end(input_guard).await);
+        let report = |error| log::error!(target: "agent", "Error invoking script '{script}': {error}");
+        let (status, output, timed_out) = ended.map_err(|error| report(os_error(&error).to_string())).ok()?;
+        let (total, output) = (output.total, Vec::from(output.tail));
         log::debug!(target: "agent", "Event '{}' script output: {}", self.kind, escape_for_log(&output));
         if total > KEPT_MAX as u64 {
-            log::warn!(
-                target: "agent",
-                "Script '{script}' generated {total} bytes of output, truncated to {KEPT_MAX}"
-            );
+            log::warn!(target: "agent", "Script '{script}' generated {total} bytes of output, truncated to {KEPT_MAX}");
         }
         if !status.success() {
-            log::error!(target: "agent", "Error invoking script '{script}': {}", exit_description(status));
+            report(exit_description(status));
         }
         (status.success() && !timed_out && total > 0).then_some(output)
     }
 
-    async fn run_to_end(&self, input_guard: InputGuard) -> io::Result<RunResult> {
-        let (mut child, mut output) = self.spawn()?;
-        let _reservation = Reservation::of(child.id());
-        let limit = self.timeout.map(|timeout| (timeout, ProcessTree::of(&child)));
-        let input = self.write_input(child.stdin.take(), input_guard);
-        let (mut tail, mut timed_out) = (OutputTail::default(), false);
-        let read = tail.read(&mut output, KEPT_MAX);
-        let end = async {
-            if self.timeout.is_none() {
-                return tokio::join!(child.wait(), read).0;
+    /// Waits until the shell has exited and all processes have closed the output. Also returns whether it timed out.
+    async fn run_to_end(&self, input_guard: impl Send) -> io::Result<(ExitStatus, Output, bool)> {
+        let (mut child, mut output, _reservation) = shell::spawn(&self.script, |command| {
+            command.envs(self.environment.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
+            // Without a timeout it stays in the agent's process group, as scripts may expect: Ctrl-C interrupts both.
+            if self.timeout.is_some() {
+                ProcessTree::prepare(command);
             }
-            read.await;
-            // Read the exit status only now, even if the shell has exited before. Until then no other process
-            // can get the id of the process group, which may still have to be killed.
+        })?;
+        let limit = self.timeout.map(|timeout| (timeout, ProcessTree::of(&child)));
+        let (input, mut timed_out) = (self.write_input(child.stdin.take(), input_guard), false);
+        let end = async {
+            // With a timeout, the exit status is read last. Until then no other process can get the id of the process
+            // group, which may still have to be killed.
+            let early = OptionFuture::from(self.timeout.is_none().then(|| child.wait()));
+            let _ = tokio::join!(early, output.read(KEPT_MAX));
             child.wait().await
         };
         let warn_if_slow = async {
@@ -104,32 +80,18 @@ impl ScriptRun {
             tree.terminate();
             sleep(TERMINATION_GRACE).await;
             tree.kill();
-            sleep(KILL_GRACE).await;
+            // Only processes that have left the process group can still hold the output open.
+            sleep(Duration::from_secs(1)).await;
         };
-        let ended = tokio::select! {
-            status = end => Some(status?),
-            () = terminate => None,
-            () = async { tokio::join!(input, warn_if_slow, pending::<()>()); } => None,
+        let status = tokio::select! {
+            status = end => status,
+            () = terminate => child.wait().await,
+            (.., never) = join3(input, warn_if_slow, pending()) => never,
         };
-        let status = match ended {
-            Some(status) => status,
-            None => child.wait().await?,
-        };
-        Ok(RunResult { status, output: tail.bytes.into(), total: tail.total, timed_out })
+        Ok((status?, output, timed_out))
     }
 
-    fn spawn(&self) -> io::Result<(Child, ChildStdout)> {
-        shell::spawn(&self.script, |command| {
-            command.envs(self.environment.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
-            if self.timeout.is_some() {
-                // Allows to end all processes of the script. Without a timeout the script stays in the agent's
-                // process group, as scripts may expect: Ctrl-C in a terminal then interrupts both.
-                ProcessTree::prepare(command);
-            }
-        })
-    }
-
-    async fn write_input(&self, stdin: Option<ChildStdin>, _input_guard: InputGuard) {
+    async fn write_input(&self, stdin: Option<ChildStdin>, _input_guard: impl Send) {
         if let Some(mut stdin) = stdin
             && let Err(error) = stdin.write_all(&self.stdin).await
             // Member events have a line for each member, and many scripts do not read all of them.
@@ -142,12 +104,8 @@ impl ScriptRun {
 
 /// Formats output for the log. Keeps newlines and tabs, and escapes other control characters.
 fn escape_for_log(output: &[u8]) -> String {
-    let text = String::from_utf8_lossy(output);
-    let pieces = text.split_inclusive(['\n', '\t']).map(|piece| {
-        let rest = piece.trim_end_matches(['\n', '\t']);
-        printable(rest) + &piece[rest.len()..]
-    });
-    pieces.collect()
+    let escape_line = |line: &str| line.split('\t').map(printable).collect::<Vec<_>>().join("\t");
+    String::from_utf8_lossy(output).split('\n').map(escape_line).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -169,12 +127,22 @@ mod tests {
         runtime.block_on(future)
     }
 
+    struct RunResult {
+        status: ExitStatus,
+        output: Vec<u8>,
+        total: u64,
+        timed_out: bool,
+    }
+
     fn run_to_end(run: &ScriptRun) -> io::Result<RunResult> {
-        block_on(run.run_to_end(mpsc::channel(1).0))
+        block_on(async {
+            let (status, output, timed_out) = run.run_to_end(()).await?;
+            Ok(RunResult { status, output: output.tail.into(), total: output.total, timed_out })
+        })
     }
 
     fn response(run: ScriptRun) -> Option<String> {
-        let response = block_on(run.execute(mpsc::channel(1).0));
+        let response = block_on(run.execute(()));
         response.map(|response| String::from_utf8_lossy(&response).into_owned())
     }
 

@@ -1,41 +1,27 @@
-//! Decides which run of a script is next. Each script has a queue. Runs start in the order in which they were
-//! queued, one at a time.
-//!
-//! If a run takes too long, other scripts stop waiting for it. Further runs of the same script still wait.
-//! This module reads no clock and starts no process.
+//! Decides which run of a script is next. Runs start in the order in which they were queued, one at a time. If a run
+//! takes too long, other scripts stop waiting for it. Further runs of the same script still wait.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum size of a queue in bytes: about 5,000 user events of the usual size, or the joins of 20,000
 /// members. Beyond it the oldest run is dropped, user events and queries first. Other scripts lose nothing.
-pub(super) const QUEUE_SIZE_MAX: usize = 4 << 20;
+const QUEUE_SIZE_MAX: usize = 4 << 20;
 
-/// The queues of all scripts. `J` describes a run.
-#[derive(Debug)]
+/// One queue for each script. `J` describes a run.
 pub(super) struct Scheduler<J> {
-    queues: BTreeMap<Arc<str>, ScriptQueue<J>>,
-    /// The script that the others wait for.
-    blocking: Option<Arc<str>>,
+    queues: BTreeMap<Arc<str>, Queue<J>>,
+    /// The script that the others wait for. Take it to let them continue.
+    pub(super) blocking: Option<Arc<str>>,
     /// The number of the next queued run.
     number: u64,
 }
 
-#[derive(Debug)]
-struct ScriptQueue<J> {
-    /// Runs for member events, the oldest first.
-    members: VecDeque<Waiting<J>>,
-    /// Runs for user events and queries, the oldest first.
-    others: VecDeque<Waiting<J>>,
+struct Queue<J> {
+    /// The runs with their sizes, in the order in which they are dropped: by `of_members`, then by number.
+    runs: BTreeMap<(bool, u64), (usize, J)>,
     bytes: usize,
     is_running: bool,
-}
-
-#[derive(Debug)]
-struct Waiting<J> {
-    number: u64,
-    bytes: usize,
-    job: J,
 }
 
 impl<J> Scheduler<J> {
@@ -46,76 +32,46 @@ impl<J> Scheduler<J> {
     /// Queues a run that uses this number of bytes while it waits. `of_members`: it is for a member event.
     /// Returns the number of runs that were dropped from a full queue.
     pub(super) fn enqueue(&mut self, script: &Arc<str>, of_members: bool, bytes: usize, job: J) -> u64 {
-        let queue = self.queues.entry(script.clone()).or_insert_with(|| ScriptQueue {
-            members: VecDeque::new(),
-            others: VecDeque::new(),
-            bytes: 0,
-            is_running: false,
-        });
-        let part = if of_members { &mut queue.members } else { &mut queue.others };
-        part.push_back(Waiting { number: self.number, bytes, job });
+        let empty = Queue { runs: BTreeMap::new(), bytes: 0, is_running: false };
+        let queue = self.queues.entry(script.clone()).or_insert(empty);
+        queue.runs.insert((of_members, self.number), (bytes, job));
         queue.bytes += bytes;
         self.number += 1;
         let mut dropped = 0;
         // A single run may exceed the limit, or it could never start.
-        while queue.bytes > QUEUE_SIZE_MAX && queue.waiting() > 1 {
-            let oldest = queue.others.pop_front().or_else(|| queue.members.pop_front());
-            queue.bytes -= oldest.map_or(0, |oldest| oldest.bytes);
+        while queue.bytes > QUEUE_SIZE_MAX && queue.runs.len() > 1 {
+            queue.bytes -= queue.runs.pop_first().map_or(0, |(_, (bytes, _))| bytes);
             dropped += 1;
         }
         dropped
     }
 
-    /// Removes and returns the next run with its script, and marks it as started. `None` while the others
-    /// wait for a run.
+    /// Removes the next run and marks it as started. Returns `None` while the others wait for a run.
     pub(super) fn next(&mut self) -> Option<(Arc<str>, J)> {
-        if self.blocking.is_some() {
-            return None;
-        }
-        let idle = self.queues.iter_mut().filter(|(_, queue)| !queue.is_running);
-        let first = idle.filter_map(|(script, queue)| Some((queue.first()?, script, queue)));
-        let ((_, of_members), script, queue) = first.min_by_key(|(first, ..)| *first)?;
-        let part = if of_members { &mut queue.members } else { &mut queue.others };
-        let Waiting { bytes, job, .. } = part.pop_front()?;
+        let ready = self.queues.iter_mut().filter(|(_, queue)| self.blocking.is_none() && !queue.is_running);
+        let heads = ready.filter_map(|(script, queue)| {
+            let first = |of_members| Some(*queue.runs.range((of_members, 0)..).next()?.0);
+            let oldest = first(false).into_iter().chain(first(true)).min_by_key(|(_, number)| *number)?;
+            Some((oldest, script, queue))
+        });
+        let (key, script, queue) = heads.min_by_key(|((_, number), ..)| *number)?;
+        let (bytes, job) = queue.runs.remove(&key)?;
         queue.bytes -= bytes;
         queue.is_running = true;
-        let script = script.clone();
         self.blocking = Some(script.clone());
-        Some((script, job))
+        Some((script.clone(), job))
     }
 
-    /// Lets the other scripts continue beside the one that they wait for. Returns that script.
-    pub(super) fn unblock_others(&mut self) -> Option<Arc<str>> {
-        self.blocking.take()
-    }
-
-    /// Marks the run of a script as ended. Returns whether the others waited for it.
-    pub(super) fn finish(&mut self, script: &Arc<str>) -> bool {
-        if let Some(queue) = self.queues.get_mut(script) {
-            queue.is_running = false;
-            if queue.waiting() == 0 {
-                self.queues.remove(script);
-            }
-        }
-        self.blocking.take_if(|blocking| blocking == script).is_some()
+    /// Marks the run of a script as ended.
+    pub(super) fn finish(&mut self, script: &Arc<str>) {
+        self.queues.entry(script.clone()).and_modify(|queue| queue.is_running = false);
+        self.queues.retain(|_, queue| queue.is_running || !queue.runs.is_empty());
+        self.blocking.take_if(|blocking| blocking == script);
     }
 
     /// The number of queued runs.
     pub(super) fn waiting(&self) -> usize {
-        self.queues.values().map(ScriptQueue::waiting).sum()
-    }
-}
-
-impl<J> ScriptQueue<J> {
-    fn waiting(&self) -> usize {
-        self.members.len() + self.others.len()
-    }
-
-    /// The number of the oldest run, and whether it is for a member event.
-    fn first(&self) -> Option<(u64, bool)> {
-        let first = |part: &VecDeque<Waiting<J>>| part.front().map(|waiting| waiting.number);
-        let members = first(&self.members).map(|number| (number, true));
-        members.into_iter().chain(first(&self.others).map(|number| (number, false))).min()
+        self.queues.values().map(|queue| queue.runs.len()).sum()
     }
 }
 
@@ -155,7 +111,7 @@ mod tests {
     fn hung_script_blocks_only_its_own_runs_after_patience_expires() {
         let mut scheduler = scheduler_with(&[("hang", 1), ("hang", 2), ("a", 3), ("b", 4), ("a", 5)]);
         assert_eq!(next(&mut scheduler), run("hang", 1));
-        assert_eq!(scheduler.unblock_others().as_deref(), Some("hang"));
+        assert_eq!(scheduler.blocking.take().as_deref(), Some("hang"));
         assert_eq!(next(&mut scheduler), run("a", 3));
         assert_eq!(next(&mut scheduler), None, "the others wait for a");
         scheduler.finish(&"hang".into());
@@ -174,7 +130,7 @@ mod tests {
         let mut scheduler = scheduler_with(&[("a", 1), ("b", 2), ("a", 3), ("c", 4)]);
         let mut begun = Vec::new();
         while let Some(begins) = next(&mut scheduler) {
-            scheduler.unblock_others();
+            scheduler.blocking.take();
             begun.push(begins.1);
         }
         assert_eq!(begun, [1, 2, 4]);
@@ -217,7 +173,7 @@ mod tests {
     fn all(scheduler: &mut Scheduler<u32>, scripts: &[&Arc<str>]) -> Vec<u32> {
         let mut runs = Vec::new();
         while scheduler.waiting() > 0 {
-            scripts.iter().for_each(|script| _ = scheduler.finish(script));
+            scripts.iter().for_each(|script| scheduler.finish(script));
             runs.extend(scheduler.next().map(|(_, job)| job));
         }
         runs
