@@ -1,7 +1,6 @@
 //! Health checks of local services. The names of the failing checks are the value of the tag `failing`.
 
-mod attempt;
-mod config;
+mod check;
 #[cfg(test)]
 mod tests;
 
@@ -13,9 +12,8 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use self::attempt::attempt;
-pub(crate) use self::config::Check;
-pub use self::config::CheckSettings;
+pub(crate) use self::check::Check;
+pub use self::check::CheckSettings;
 use crate::rpc::service::Service;
 use crate::telemetry::Telemetry;
 
@@ -39,9 +37,8 @@ impl Checks {
     /// Starts the checks. The node has started with all of them in its tag, so that it receives no traffic before
     /// its services are ready.
     pub(crate) fn start(service: Arc<Service>, checks: Vec<Check>) -> Self {
-        let states =
-            checks.iter().map(|check| (check.name.clone(), State { is_failing: true, ..State::default() }));
-        let states = watch::Sender::new(states.collect());
+        let failing = State { is_failing: true, ..State::default() };
+        let states = watch::Sender::new(checks.iter().map(|check| (check.name.clone(), failing)).collect());
         let mut this = Self { service, checks: Vec::new(), states, runners: JoinSet::new(), publisher: None };
         this.replace(checks);
         this
@@ -54,10 +51,8 @@ impl Checks {
         }
         self.publisher.get_or_insert_with(|| {
             let (service, announced) = (self.service.clone(), failing(&self.states.borrow()));
-            tokio::spawn(publish(self.states.subscribe(), announced, move |failing| {
-                let service = service.clone();
-                async move { service.tags.set_failing(&service.serf, failing).await }
-            }))
+            let set_tag = async move |failing| service.tags.set_failing(&service.serf, failing).await;
+            tokio::spawn(publish(self.states.subscribe(), announced, set_tag))
         });
         self.states.send_modify(|states| {
             // Until its first result, a new check leaves the node as it is: in service or not.
@@ -67,8 +62,8 @@ impl Checks {
         });
         let telemetry = &self.service.telemetry;
         telemetry.count(|agent| agent.checks.retain(|name, _| self.states.borrow().contains_key(name)));
-        self.runners =
-            checks.iter().map(|check| run(check.clone(), self.states.clone(), telemetry.clone())).collect();
+        let start = |check| run(check, self.states.clone(), telemetry.clone());
+        self.runners = checks.iter().cloned().map(start).collect();
         self.checks = checks;
     }
 
@@ -118,18 +113,16 @@ impl State {
 }
 
 async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry) {
-    let name = &check.name;
-    let mut ticks = interval(check.every);
+    let (name, mut ticks) = (&check.name, interval(check.every.to_std()));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let result = attempt(&check).await;
+        let result = check.attempt().await;
+        let has_failed = result.is_err();
         let has_changed = states.send_if_modified(|states| {
             let Some(state) = states.get_mut(name) else { return false };
-            let has_changed = state.record(&check, result.is_err());
-            telemetry.count(|agent| {
-                agent.checks.entry(name.clone()).or_default().record(result.is_err(), state.is_failing);
-            });
+            let (has_changed, is_failing) = (state.record(&check, has_failed), state.is_failing);
+            telemetry.count(|it| it.checks.entry(name.clone()).or_default().record(has_failed, is_failing));
             has_changed
         });
         match result {
@@ -142,15 +135,15 @@ async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry) 
 }
 
 async fn first_results(mut states: watch::Receiver<States>) {
-    let _ =
-        states.wait_for(|states| states.values().all(|state| state.has_result || !state.is_failing)).await;
+    let is_decided = |state: &State| state.has_result || !state.is_failing;
+    let _ = states.wait_for(|states| states.values().all(is_decided)).await;
 }
 
 /// Calls `set_tag` when the value of the tag differs from `announced`, at most once in [`TAG_INTERVAL`].
-async fn publish<F: Future<Output = Result<(), String>>>(
+async fn publish(
     mut states: watch::Receiver<States>,
     mut announced: String,
-    set_tag: impl Fn(String) -> F,
+    set_tag: impl AsyncFn(String) -> Result<(), String>,
 ) {
     // The first results are announced together. Otherwise the first of them would delay the others.
     first_results(states.clone()).await;

@@ -27,9 +27,9 @@ fn first_result_decides_and_later_ones_need_a_streak() {
 #[tokio::test(start_paused = true)]
 async fn tag_is_set_only_on_change_and_at_most_every_five_seconds() {
     let (states, start, sent) = (watch::Sender::new(States::new()), Instant::now(), Mutex::new(Vec::new()));
-    let publisher = publish(states.subscribe(), String::new(), |value| {
+    let publisher = publish(states.subscribe(), String::new(), async |value| {
         sent.lock().expect("not poisoned").push(format!("{}:{value}", start.elapsed().as_secs()));
-        async { Ok(()) }
+        Ok(())
     });
     let flap = async move {
         for (second, is_failing) in [(1, true), (2, false), (7, true), (8, false), (20, true), (30, true)] {
@@ -61,7 +61,7 @@ async fn http_check_passes_with_status_200_to_399() {
             assert!(request.starts_with(b"GET /?full HTTP/1.1\r\nhost: 127.0.0.1:"));
             stream.write_all(response.as_bytes()).await.expect("written");
         };
-        let result = tokio::join!(attempt(&check), serve).0;
+        let result = tokio::join!(check.attempt(), serve).0;
         assert!(format!("{result:?}").contains(wanted), "{response}: {result:?}");
     }
 }
@@ -70,13 +70,13 @@ async fn http_check_passes_with_status_200_to_399() {
 async fn silent_server_passes_tcp_check_and_fails_http_check() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
-    assert_eq!(attempt(&check(json!({"tcp": address}))).await, Ok(()));
+    assert_eq!(check(json!({"tcp": address})).attempt().await, Ok(()));
     let http = check(json!({"http": format!("http://{address}"), "timeout": "50ms"}));
-    assert_eq!(attempt(&http).await, Err("timed out after 50ms".into()));
+    assert_eq!(http.attempt().await, Err("timed out after 50ms".into()));
 }
 
 #[tokio::test]
 async fn failed_command_reports_its_output_on_one_line() {
-    let result = attempt(&check(json!({"run": "echo disk; echo full >&2; exit 3"}))).await;
+    let result = check(json!({"run": "echo disk; echo full >&2; exit 3"})).attempt().await;
     assert_eq!(result, Err("exit status 3: disk full".into()));
 }
