@@ -1,12 +1,14 @@
 //! Renders templates with `minijinja`: the functions and filters that they can use, and their limits.
 
+use std::iter::zip;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minijinja::ErrorKind::{InvalidOperation, OutOfFuel, UndefinedError};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Enumerator, Kwargs, Object, ValueKind};
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, Output, State, UndefinedBehavior, Value};
+use minijinja::{AutoEscape, Environment, Error, Output, State, UndefinedBehavior, Value};
 use serde::{Deserialize, Serialize};
 
 use super::worker;
@@ -19,14 +21,17 @@ use crate::text::{logged_name, printable};
 const FUEL: u64 = 2_000_000;
 /// Maximum size of the result in bytes.
 const OUTPUT_MAX: usize = 16 << 20;
-/// Maximum depth of macros and recursive loops, in the units of `minijinja`. It fits the stack of a thread.
-const RECURSION_MAX: usize = 100;
+
+/// The input of the engine. Without a cluster, only the syntax is checked.
+pub(super) type Job = (Source, Option<(Arc<Catalog>, RoundTrips)>);
+/// The output of the engine: the text, and whether it depends on round-trip times.
+pub(super) type Rendered = (String, bool);
 
 /// The text of a template with valid syntax.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Source {
-    job: Job,
-    /// Whether the result depends on round-trip times.
+    pub(super) path: String,
+    text: String,
     pub(super) uses_round_trips: bool,
 }
 
@@ -34,84 +39,56 @@ impl Source {
     pub(super) fn read(path: &str) -> Result<Self, String> {
         let bytes = files::read(path.as_ref()).map_err(|error| error.to_string())?;
         let text = String::from_utf8(bytes).map_err(|_| format!("{path} is not UTF-8; save it as UTF-8"))?;
-        let text = text.trim_start_matches('\u{feff}');
+        let text = text.trim_start_matches('\u{feff}').to_owned();
         if text.trim().is_empty() {
             return Err(format!("{path} is empty"));
         }
-        let job = Job { path: path.to_owned(), text: text.to_owned(), cluster: None };
-        Ok(Self { uses_round_trips: worker::run(job.clone())?.uses_round_trips, job })
-    }
-
-    /// Renders the template. The error has the file and the line.
-    pub(super) fn render(self, catalog: Arc<Catalog>, round_trips: RoundTrips) -> Result<String, String> {
-        Ok(worker::run(Job { cluster: Some((catalog, round_trips)), ..self.job })?.text)
+        let source = Self { path: path.to_owned(), text, uses_round_trips: false };
+        Ok(Self { uses_round_trips: worker::run((source.clone(), None))?.1, ..source })
     }
 }
 
-/// The input of the engine.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct Job {
-    pub(super) path: String,
-    text: String,
-    /// `None`: only the syntax is checked.
-    cluster: Option<(Arc<Catalog>, RoundTrips)>,
-}
-
-/// The output of the engine.
-#[derive(Deserialize, Serialize)]
-pub(super) struct Rendered {
-    text: String,
-    uses_round_trips: bool,
-}
-
-impl Job {
-    pub(super) fn run(self) -> Result<Rendered, String> {
-        let describe = |error| describe(&self.path, &error);
-        let engine = environment().map_err(describe)?;
-        let template = engine.template_from_named_str(&self.path, &self.text).map_err(describe)?;
-        let text = self.cluster.map(|(catalog, round_trips)| template.render(context(&catalog, round_trips)));
-        let text = text.transpose().map_err(describe)?.unwrap_or_default();
-        if text.len() > OUTPUT_MAX {
-            return Err(format!("{}: the result is larger than {} MiB", self.path, OUTPUT_MAX >> 20));
-        }
-        let names = template.undeclared_variables(false);
-        Ok(Rendered { text, uses_round_trips: names.contains("rtt") || names.contains("nearest") })
+/// Runs a job in this process. The error has the file and the line.
+pub(super) fn render((Source { path, text, .. }, cluster): Job) -> Result<Rendered, String> {
+    let describe = |error| describe(&path, &error);
+    let engine = environment().map_err(describe)?;
+    let template = engine.template_from_named_str(&path, &text).map_err(describe)?;
+    let result = cluster.map(|(catalog, round_trips)| template.render(context(catalog, &round_trips)));
+    let result = result.transpose().map_err(describe)?.unwrap_or_default();
+    if result.len() > OUTPUT_MAX {
+        return Err(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20));
     }
+    let names = template.undeclared_variables(false);
+    Ok((result, names.contains("rtt") || names.contains("nearest")))
 }
 
 fn describe(path: &str, error: &Error) -> String {
     let problem = match (error.kind(), error.detail()) {
-        (ErrorKind::OutOfFuel, _) => {
-            "the template takes too many steps or too much memory; shorten its loops".into()
-        }
-        (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
+        (OutOfFuel, _) => "the template takes too many steps or too much memory; shorten its loops".into(),
+        (InvalidOperation, Some(detail)) => detail.to_owned(),
         (kind, Some(detail)) => format!("{kind}: {detail}"),
         (kind, None) => kind.to_string(),
     };
-    let remedy = match error.kind() {
-        ErrorKind::UndefinedError => "; if a member may lack a tag, select with KEY=\"*\" or add a default",
-        _ => "",
-    };
+    let remedy = "; if a member may lack a tag, select with KEY=\"*\" or add a default";
+    let remedy = if error.kind() == UndefinedError { remedy } else { "" };
     format!("{path}:{}: {}{remedy}", error.line().unwrap_or(1), printable(&problem))
 }
 
 fn environment<'a>() -> Result<Environment<'a>, Error> {
-    let mut engine = Environment::new();
-    engine.set_syntax(
-        SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build()?,
-    );
+    let (mut engine, mut syntax) = (Environment::new(), SyntaxConfig::builder());
+    engine.set_syntax(syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build()?);
     engine.set_undefined_behavior(UndefinedBehavior::SemiStrict);
     // Errors then name the undefined expression.
     engine.set_debug(true);
     engine.set_fuel(Some(FUEL));
-    engine.set_recursion_limit(RECURSION_MAX);
+    // This depth of macros and recursive loops fits the stack of a thread.
+    engine.set_recursion_limit(100);
     // With escaping, the results of macros count as checked, so they may have several lines.
     engine.set_auto_escape_callback(|_| AutoEscape::Custom("line".into()));
     engine.set_formatter(print_on_one_line);
     engine.add_filter("multiline", Value::from_safe_string);
-    engine.add_filter("quote", |text: String| {
-        format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""))
-    });
+    let quote = |text: String| format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""));
+    engine.add_filter("quote", quote);
     engine.add_filter("shell_quote", |text: String| format!("'{}'", text.replace('\'', r"'\''")));
     Ok(engine)
 }
@@ -119,75 +96,61 @@ fn environment<'a>() -> Result<Environment<'a>, Error> {
 /// Prints a value. Other members choose names and tags, and a line break would let them add lines to the file.
 fn print_on_one_line(out: &mut Output<'_>, _: &mut State<'_, '_>, value: &Value) -> Result<(), Error> {
     if let Some(text) = value.as_str().filter(|text| !value.is_safe() && has_control_character(text)) {
-        let message = format!(
-            "the value '{}' has a line break or control character; correct it, or allow it with the filter \
-             'multiline'",
-            logged_name(text.as_bytes())
-        );
-        return Err(Error::new(ErrorKind::InvalidOperation, message));
+        let remedy = "correct it, or allow it with the filter 'multiline'";
+        let text = logged_name(text.as_bytes());
+        let message = format!("the value '{text}' has a line break or control character; {remedy}");
+        return Err(Error::new(InvalidOperation, message));
     }
     Ok(write!(out, "{value}")?)
 }
 
 /// The variables and functions that describe the cluster.
-fn context(catalog: &Arc<Catalog>, round_trips: RoundTrips) -> Value {
-    let members = |include: fn(&Entry) -> bool| {
-        let catalog = catalog.clone();
-        Value::from_function(move |state: &State<'_, '_>, tags: Kwargs| -> Result<Value, Error> {
-            state.consume_fuel(catalog.entries.len() as u64 / 4)?;
-            let pairs = tags.args().map(|key| match tags.get::<Value>(key)? {
-                value if value.is_undefined() => Err(ErrorKind::UndefinedError.into()),
-                // Jinja would print `True`.
-                value if value.kind() == ValueKind::Bool => Ok((key.to_owned(), value.is_true().to_string())),
-                value => Ok((key.to_owned(), value.to_string())),
-            });
-            let selector = Selector(pairs.collect::<Result<_, Error>>()?);
-            Ok(select(&catalog, |entry| selector.matches(&entry.tags) && include(entry)).collect())
-        })
-    };
-    let round_trips = Arc::new(round_trips);
-    let round_trip = move |member: &Member| member.catalog.round_trip(&member.entry().name, &round_trips);
-    let rtt = {
-        let round_trip = round_trip.clone();
-        move |member: &Member| {
-            round_trip(member).map_or(Value::UNDEFINED, |it| (it.as_secs_f64() * 1e3).into())
-        }
-    };
-    let nearest = move |mut members: Vec<Value>| {
-        members
-            .sort_by_cached_key(|it| it.downcast_object_ref().and_then(&round_trip).unwrap_or(Duration::MAX));
+fn context(catalog: Arc<Catalog>, round_trips: &RoundTrips) -> Value {
+    let times: Vec<_> = catalog.entries.iter().map(|it| catalog.round_trip(&it.name, round_trips)).collect();
+    let Catalog { local, entries, .. } = Arc::unwrap_or_clone(catalog);
+    let all: Arc<[_]> = zip(entries, times).map(|(entry, rtt)| Arc::new(Member { entry, rtt })).collect();
+    let node = all.iter().find(|member| member.entry.name == local).cloned();
+    let rtt = |member: &Member| member.rtt.map_or(Value::UNDEFINED, |it| (it.as_secs_f64() * 1e3).into());
+    let nearest = |mut members: Vec<Value>| {
+        let rtt = |member: &Value| member.downcast_object_ref::<Member>()?.rtt;
+        members.sort_by_cached_key(|member| rtt(member).unwrap_or(Duration::MAX));
         members
     };
     Value::from_pairs([
-        ("node", select(catalog, |entry| entry.name == catalog.local).next().unwrap_or_default()),
-        ("members", members(Entry::is_available)),
-        ("all_members", members(|_| true)),
+        ("node", node.map(Value::from_dyn_object).unwrap_or_default()),
+        ("members", select(all.clone(), Entry::is_available)),
+        ("all_members", select(all, |_| true)),
         ("rtt", Value::from_function(rtt)),
         ("nearest", Value::from_function(nearest)),
     ])
 }
 
-fn select(catalog: &Arc<Catalog>, include: impl Fn(&Entry) -> bool) -> impl Iterator<Item = Value> {
-    let positions = (0..catalog.entries.len()).filter(move |&position| include(&catalog.entries[position]));
-    positions.map(|position| Value::from_object(Member { catalog: catalog.clone(), position }))
+/// A function that returns the included members with the tags in its keyword arguments.
+fn select(all: Arc<[Arc<Member>]>, include: fn(&Entry) -> bool) -> Value {
+    Value::from_function(move |state: &State<'_, '_>, tags: Kwargs| -> Result<Value, Error> {
+        state.consume_fuel(all.len() as u64 / 4)?;
+        let pairs = tags.args().map(|key| match tags.get::<Value>(key)? {
+            value if value.is_undefined() => Err(UndefinedError.into()),
+            // Jinja would print `True`.
+            value if value.kind() == ValueKind::Bool => Ok((key.to_owned(), value.is_true().to_string())),
+            value => Ok((key.to_owned(), value.to_string())),
+        });
+        let selector = Selector(pairs.collect::<Result<_, Error>>()?);
+        let selected = all.iter().filter(|it| selector.matches(&it.entry.tags) && include(&it.entry));
+        Ok(selected.cloned().map(Value::from_dyn_object).collect())
+    })
 }
 
 /// A member as a template sees it.
 #[derive(Debug)]
 struct Member {
-    catalog: Arc<Catalog>,
-    position: usize,
-}
-
-impl Member {
-    fn entry(&self) -> &Entry {
-        &self.catalog.entries[self.position]
-    }
+    entry: Entry,
+    rtt: Option<Duration>,
 }
 
 impl Object for Member {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        let entry = self.entry();
+        let entry = &self.entry;
         let endpoint = |port| SocketAddr::new(entry.ip, port).to_string();
         Some(match key.as_str()? {
             "name" => entry.name.as_str().into(),

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
-use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{OnceCell, watch};
+use tokio::time::timeout;
 
-use super::target::PendingMarker;
-use super::{Cluster, Outcome, Template, TemplateError};
+use super::target::{clear_pending, is_pending};
+use super::{Cluster, Outcome, Template, TemplateError, TemplateSettings};
 use crate::shell;
 
 /// Pause before a failed update is repeated. It doubles up to [`REFRESH_INTERVAL`].
@@ -22,42 +21,32 @@ pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> 
     for template in group {
         outcomes.push(template.write(cluster).await);
     }
-    let mut command_result = None;
+    let limit = group.iter().map(|it| it.settings.timeout.to_std()).max().unwrap_or_default();
+    let command_result = OnceCell::new();
     for (template, outcome) in group.iter().zip(&mut outcomes) {
-        if template.settings.then.is_empty()
-            || template.with_target(|to| Ok(PendingMarker::of(to).exists())).await != Ok(true)
-        {
-            continue;
-        }
-        if command_result.is_none() {
-            let file = Some(template.settings.to.as_ref()).filter(|_| group.len() == 1);
-            let limit = group.iter().map(|it| it.settings.timeout.to_std()).max().unwrap_or_default();
-            command_result = Some(shell::run(&template.settings.then, file, limit).await);
-        }
-        let finished = match &command_result {
-            Some(Err(error)) => Err(TemplateError::Then(error.clone())),
-            _ => template.with_target(|to| PendingMarker::of(to).remove()).await,
-        };
-        if outcome.is_ok() {
-            *outcome = finished.map(|()| true);
+        let TemplateSettings { to, then, .. } = &template.settings;
+        let file = (group.len() == 1).then(|| to.as_ref());
+        if !then.is_empty() && template.with_target(|to| Ok(is_pending(to))).await == Ok(true) {
+            let finished = match command_result.get_or_init(|| shell::run(then, file, limit)).await {
+                Ok(()) => template.with_target(clear_pending).await,
+                Err(error) => Err(TemplateError::Then(error.clone())),
+            };
+            *outcome = outcome.clone().and(finished).map(|()| true);
         }
     }
     outcomes
 }
 
 /// Calls [`update`] at the start and after changes, until the sender of `changes` is dropped. An update that has
-/// begun is completed.
-///
-/// `report` receives each outcome, and whether it is worth a log line. A repeated outcome is not.
+/// begun is completed. `report` receives each outcome, and whether it is news that is worth a log line.
 pub async fn follow(
     group: &[Template],
     cluster: &impl Cluster,
     mut changes: watch::Receiver<()>,
     mut report: impl FnMut(&Template, &Outcome, bool),
 ) {
-    let settings = || group.iter().map(|template| &template.settings);
-    let wait = settings().map(|it| it.wait.to_std()).min().unwrap_or_default();
-    let wait_max = settings().map(|it| it.wait_max.to_std()).min().unwrap_or_default().max(wait);
+    let wait = group.iter().map(|it| it.settings.wait.to_std()).min().unwrap_or_default();
+    let wait_max = group.iter().map(|it| it.settings.wait_max.to_std()).min().unwrap_or_default().max(wait);
     let uses_round_trips = group.iter().any(|it| it.source.as_ref().is_ok_and(|it| it.uses_round_trips));
     let (mut previous, mut retry) = (Vec::new(), None);
     loop {
@@ -74,21 +63,16 @@ pub async fn follow(
         retry = outcomes.iter().any(Result::is_err).then_some(pause);
         previous = outcomes;
         let pause = retry.or_else(|| uses_round_trips.then_some(REFRESH_INTERVAL));
-        tokio::select! {
-            _ = changes.changed() => {}
-            Some(()) = OptionFuture::from(pause.map(sleep)) => {}
-        }
+        let _ = timeout(pause.unwrap_or(Duration::MAX), changes.changed()).await;
     }
 }
 
 fn is_news(previous: &Outcome, outcome: &Outcome) -> bool {
+    // The output of a command often has a time or a process ID, which differs in each run.
+    let text = |error: &TemplateError| error.to_string().replace(char::is_numeric, "");
     match (previous, outcome) {
         (Ok(_), Ok(has_changed)) => *has_changed,
-        // The output of a command often has a time or a process ID, which differs in each run.
-        (Err(old), Err(new @ (TemplateError::Check(_) | TemplateError::Then(_)))) => {
-            let [old, new] = [old, new].map(|error| error.to_string().replace(char::is_numeric, ""));
-            old != new
-        }
+        (Err(old), Err(new @ (TemplateError::Check(_) | TemplateError::Then(_)))) => text(old) != text(new),
         _ => previous != outcome,
     }
 }

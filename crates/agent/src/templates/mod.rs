@@ -1,7 +1,5 @@
-//! Templates: files that follow the members of the cluster. The agent and `serf render` share this code; each of
-//! them implements [`Cluster`].
+//! Templates: files that follow the members of the cluster. The agent and `serf render` each implement [`Cluster`].
 
-mod config;
 mod engine;
 mod follow;
 pub(crate) mod runner;
@@ -10,15 +8,22 @@ mod target;
 mod tests;
 mod worker;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-pub use self::config::TemplateSettings;
+use futures_util::future::OptionFuture;
+use serde::{Deserialize, Serialize};
+use serfdom::duration::GoDuration;
+use tokio::task::spawn_blocking;
+
 use self::engine::Source;
 pub use self::follow::{follow, update};
-use self::target::{Candidate, PendingMarker};
+use self::target::Candidate;
 pub use self::worker::enable_workers;
-use crate::catalog::{AWAITS_JOIN, Catalog, RoundTrips, Selector};
+use crate::catalog::{AWAITS_JOIN, Catalog, RoundTrips, Selector, validate_name};
+use crate::config::duration_text;
 use crate::files::FileError;
 use crate::shell;
 
@@ -29,6 +34,73 @@ pub trait Cluster {
 
     /// The current round-trip times, or why they cannot be read. It is only called for templates that use them.
     fn round_trips(&self) -> impl Future<Output = Result<RoundTrips, String>> + Send;
+}
+
+/// An item of `templates`, or the flags of `serf render`. An empty text means that a key is not set.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields, expecting = "an object with the keys from and to")]
+pub struct TemplateSettings {
+    /// The name under which the HTTP API serves the result.
+    pub name: String,
+    /// The path of the template.
+    pub from: String,
+    /// The path of the file to write.
+    pub to: String,
+    /// The minimum number of available members, by [`Selector`].
+    pub needs: BTreeMap<String, usize>,
+    /// The command that must accept the new file.
+    pub check: String,
+    /// The command to run after the file has changed.
+    pub then: String,
+    /// How long the members must be unchanged before the file is updated. Default: 500 ms.
+    #[serde(with = "duration_text")]
+    pub wait: GoDuration,
+    /// The longest delay of an update while members keep changing. It is at least `wait`. Default: 5 s.
+    #[serde(with = "duration_text")]
+    pub wait_max: GoDuration,
+    /// The time limit for each of `check` and `then`. Default: 30 s.
+    #[serde(with = "duration_text")]
+    pub timeout: GoDuration,
+}
+
+impl Default for TemplateSettings {
+    fn default() -> Self {
+        let (name, from, to, needs, check, then) = Default::default();
+        let [wait, wait_max, timeout] = [500, 5_000, 30_000].map(|ms| Duration::from_millis(ms).into());
+        Self { name, from, to, needs, check, then, wait, wait_max, timeout }
+    }
+}
+
+impl TemplateSettings {
+    /// Validates the settings and reads the template. The error says which setting is wrong and what to do. An error
+    /// in the template itself is kept in the result: see [`Template::source_error`].
+    pub fn load(self) -> Result<Template, String> {
+        if self.from.is_empty() {
+            return Err("'from' is missing; set the path of the template".into());
+        }
+        if !self.name.is_empty() {
+            validate_name(&self.name)?;
+        }
+        if self.to.is_empty() && !(self.check.is_empty() && self.then.is_empty()) {
+            return Err("'check' and 'then' need a file; set 'to'".into());
+        }
+        if self.writes(&self.from) {
+            return Err("'to' is the template itself; set another file".into());
+        }
+        if self.timeout.to_std().is_zero() {
+            return Err("'timeout' must be greater than 0".into());
+        }
+        let parse = |selector: &str| selector.parse().map_err(|error| format!("'needs': {error}"));
+        let needs = self.needs.iter().map(|(selector, &count)| Ok((parse(selector)?, count)));
+        let source = Source::read(&self.from).map_err(TemplateError::Render);
+        Ok(Template { source, needs: needs.collect::<Result<_, String>>()?, settings: self })
+    }
+
+    /// Whether `to` is this file.
+    pub(crate) fn writes(&self, path: &str) -> bool {
+        let resolve = |path: &str| Path::new(path).canonicalize().or_else(|_| std::path::absolute(path)).ok();
+        !self.to.is_empty() && resolve(&self.to) == resolve(path)
+    }
 }
 
 /// A template with its settings. [`TemplateSettings::load`] creates it.
@@ -67,41 +139,29 @@ pub type Outcome = Result<bool, TemplateError>;
 
 impl Template {
     /// The error if the template could not be read, or has invalid syntax.
-    #[must_use]
     pub fn source_error(&self) -> Option<&TemplateError> {
         self.source.as_ref().err()
     }
 
-    /// Renders the template without writing a file.
-    ///
-    /// # Errors
-    /// Too few members are available, or the template has an error or exceeds its limits.
+    /// Renders the template without writing a file. Fails if too few members are available, or if the template has an
+    /// error or exceeds its limits.
     pub async fn render(&self, cluster: &impl Cluster) -> Result<String, TemplateError> {
-        self.render_catalog(cluster.catalog(), cluster).await
-    }
-
-    async fn render_catalog(
-        &self,
-        catalog: Arc<Catalog>,
-        cluster: &impl Cluster,
-    ) -> Result<String, TemplateError> {
-        let source = self.source.clone()?;
-        let round_trips =
-            if source.uses_round_trips { cluster.round_trips().await } else { Ok(RoundTrips::new()) };
-        let round_trips = round_trips
-            .map_err(|error| TemplateError::Render(format!("cannot read round-trip times: {error}")))?;
+        // Read before the first `await`, so that it is the catalog that the caller has just examined.
+        let (catalog, source) = (cluster.catalog(), self.source.clone()?);
+        let round_trips = OptionFuture::from(source.uses_round_trips.then(|| cluster.round_trips())).await;
+        let unreadable = |error| TemplateError::Render(format!("cannot read round-trip times: {error}"));
+        let round_trips = round_trips.transpose().map_err(unreadable)?.unwrap_or_default();
         for (selector, needed) in &self.needs {
             let found = catalog.available(selector).count();
             if found < *needed {
                 return Err(TemplateError::Needs(selector.clone(), found, *needed));
             }
         }
-        let rendered = tokio::task::spawn_blocking(move || source.render(catalog, round_trips)).await;
-        rendered.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TemplateError::Render)
+        let rendered = spawn_blocking(move || worker::run((source, Some((catalog, round_trips))))).await;
+        Ok(rendered.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TemplateError::Render)?.0)
     }
 
     /// Describes the outcome of an update in one line.
-    #[must_use]
     pub fn describe(&self, outcome: &Outcome) -> String {
         let to = &self.settings.to;
         match outcome {
@@ -114,27 +174,19 @@ impl Template {
 
     /// Renders the template, checks the result and replaces the file. Does not run the `then` command.
     async fn write(&self, cluster: &impl Cluster) -> Outcome {
-        let catalog = cluster.catalog();
         // A missing file is created before the join, because its program may need it to start.
-        if catalog.awaits_join && self.with_target(|to| Ok(to.exists())).await? {
+        if cluster.catalog().awaits_join && self.with_target(|to| Ok(to.exists())).await? {
             return Err(TemplateError::AwaitsJoin);
         }
-        let text = self.render_catalog(catalog, cluster).await?;
-        let Some(candidate) = self.with_target(move |to| Candidate::write(to, text.as_bytes())).await? else {
-            return Ok(false);
-        };
-        let TemplateSettings { check, timeout, .. } = &self.settings;
+        let text = self.render(cluster).await?;
+        let written = self.with_target(move |to| Candidate::write(to, text.as_bytes())).await?;
+        let Some(candidate) = written else { return Ok(false) };
+        let TemplateSettings { check, timeout, then, .. } = &self.settings;
         if !check.is_empty() {
             shell::run(check, Some(&candidate.path), timeout.to_std()).await.map_err(TemplateError::Check)?;
         }
-        let has_command = !self.settings.then.is_empty();
-        self.with_target(move |to| {
-            let marker = Some(PendingMarker::of(to)).filter(|marker| has_command && !marker.exists());
-            marker.iter().try_for_each(PendingMarker::create)?;
-            candidate.commit().inspect_err(|_| drop(marker.iter().try_for_each(PendingMarker::remove)))?;
-            Ok(true)
-        })
-        .await
+        let has_command = !then.is_empty();
+        self.with_target(move |_| candidate.commit(has_command)).await.map(|()| true)
     }
 
     /// Works on the file on a blocking thread, so that a slow disk does not stop the node.
@@ -143,7 +195,7 @@ impl Template {
         work: impl FnOnce(&Path) -> Result<T, FileError> + Send + 'static,
     ) -> Result<T, TemplateError> {
         let to = PathBuf::from(&self.settings.to);
-        let done = tokio::task::spawn_blocking(move || work(&to).map_err(|error| error.to_string())).await;
+        let done = spawn_blocking(move || work(&to).map_err(|error| error.to_string())).await;
         done.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TemplateError::Write)
     }
 }

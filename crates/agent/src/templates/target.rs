@@ -28,19 +28,17 @@ impl Candidate {
             Err(error) => Err(error),
         };
         let old = old.map_err(FileError::of("open", &target))?;
-        if old.as_ref().is_some_and(|old| old.len() == content.len() as u64)
-            && files::read(&target)? == content
-        {
+        let has_same_size = old.as_ref().is_some_and(|old| old.len() == content.len() as u64);
+        if has_same_size && files::read(&target)? == content {
             return Ok(None);
         }
         let candidate = Self { path: beside(&target, &format!("new-{}", std::process::id())), target };
-        let path = &candidate.path;
+        let Self { path, target } = &candidate;
         // A crash of a process with the same ID may have left this file.
         let _ = fs::remove_file(path);
         let mut file = create_private(path).map_err(FileError::of("create", path))?;
         if let Some(old) = &old {
-            keep_owner(&file, old)
-                .map_err(FileError::of("keep the owner and group of", &candidate.target))?;
+            keep_owner(&file, old).map_err(FileError::of("keep the owner and group of", target))?;
         }
         let written = file.write_all(content).and_then(|()| match old {
             Some(old) => file.set_permissions(old.permissions()),
@@ -52,14 +50,21 @@ impl Candidate {
     }
 
     /// Replaces the target atomically. A mount point, such as `/etc/hosts` in a container, is overwritten in place.
-    pub(super) fn commit(self) -> Result<(), FileError> {
-        match fs::rename(&self.path, &self.target) {
-            Err(error) if error.kind() == ErrorKind::ResourceBusy => {
-                serfdom::files::replace(&self.target, &files::read(&self.path)?)
-            }
-            renamed => renamed,
+    /// With `has_command`, the target is [pending](is_pending) afterwards.
+    pub(super) fn commit(self, has_command: bool) -> Result<(), FileError> {
+        let is_marked_here = has_command && !is_pending(&self.target);
+        if is_marked_here {
+            let marker = pending_marker(&self.target);
+            create_private(&marker).map_err(FileError::of("create", &marker))?;
         }
-        .map_err(FileError::of("replace", &self.target))
+        let replaced = fs::rename(&self.path, &self.target).or_else(|error| match error.kind() {
+            ErrorKind::ResourceBusy => serfdom::files::replace(&self.target, &fs::read(&self.path)?),
+            _ => Err(error),
+        });
+        if replaced.is_err() && is_marked_here {
+            let _ = clear_pending(&self.target);
+        }
+        replaced.map_err(FileError::of("replace", &self.target))
     }
 }
 
@@ -69,30 +74,20 @@ impl Drop for Candidate {
     }
 }
 
-/// An empty file that exists from the replacement of a target until its `then` command has succeeded. Without it,
-/// a restarted agent would find the target up to date, and never run the command.
-pub(super) struct PendingMarker(PathBuf);
+/// Whether the target has been replaced, but its `then` command has not succeeded yet. An empty file marks that.
+/// Without it, a restarted agent would find the target up to date, and never run the command.
+pub(super) fn is_pending(target: &Path) -> bool {
+    pending_marker(target).symlink_metadata().is_ok()
+}
 
-impl PendingMarker {
-    pub(super) fn of(target: &Path) -> Self {
-        Self(beside(target.canonicalize().as_deref().unwrap_or(target), "pending"))
-    }
+pub(super) fn clear_pending(target: &Path) -> Result<(), FileError> {
+    let marker = pending_marker(target);
+    let removed = if is_pending(target) { fs::remove_file(&marker) } else { Ok(()) };
+    removed.map_err(FileError::of("remove", &marker))
+}
 
-    pub(super) fn exists(&self) -> bool {
-        self.0.symlink_metadata().is_ok()
-    }
-
-    pub(super) fn create(&self) -> Result<(), FileError> {
-        create_private(&self.0).map(drop).map_err(FileError::of("create", &self.0))
-    }
-
-    pub(super) fn remove(&self) -> Result<(), FileError> {
-        if self.exists() {
-            fs::remove_file(&self.0).map_err(FileError::of("remove", &self.0))
-        } else {
-            Ok(())
-        }
-    }
+fn pending_marker(target: &Path) -> PathBuf {
+    beside(target.canonicalize().as_deref().unwrap_or(target), "pending")
 }
 
 /// A path in the directory of the target. The leading dot hides it from patterns such as `include conf.d/*`.

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use super::engine::{Job, Rendered};
+use super::engine::{Job, Rendered, render};
 use crate::platform::process::{limit_this_process, this_program};
 use crate::text::os_error;
 
@@ -15,7 +15,6 @@ const ARGUMENT: &str = "-template-worker";
 const CPU_MAX: u64 = 5;
 /// Maximum memory of a worker, in MiB.
 const MEMORY_MAX: u64 = 512;
-
 /// Whether this program can be started as a worker.
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
@@ -31,19 +30,17 @@ pub fn enable_workers() {
 fn serve() -> io::Result<()> {
     limit_this_process(CPU_MAX, MEMORY_MAX << 20);
     let job: Job = serde_json::from_str(&io::read_to_string(io::stdin())?)?;
-    let mut output = io::stdout();
-    output.write_all(&serde_json::to_vec(&job.run())?)?;
-    output.flush()
+    io::stdout().write_all(&serde_json::to_vec(&render(job))?)?;
+    io::stdout().flush()
 }
 
 /// Runs a job, and blocks until it has ended.
 pub(super) fn run(job: Job) -> Result<Rendered, String> {
     if !IS_ENABLED.load(Relaxed) {
-        return job.run();
+        return render(job);
     }
-    let path = &job.path;
-    let output =
-        exchange(&job).map_err(|error| format!("{path}: cannot start a process: {}", os_error(&error)))?;
+    let (path, output) = (&job.0.path, exchange(&job));
+    let output = output.map_err(|error| format!("{path}: cannot start a process: {}", os_error(&error)))?;
     serde_json::from_slice(&output).map_err(|_| {
         format!("{path}: the template has crashed, or needs more than {CPU_MAX} s or {MEMORY_MAX} MiB; simplify it")
     })?
