@@ -1,5 +1,4 @@
-//! The DNS server. It is off by default. This file has the sockets; [`zone`] defines the names, and [`response`]
-//! writes the messages.
+//! The DNS server: its sockets. [`zone`] defines the names, and [`response`] writes the messages.
 
 mod response;
 mod response_limit;
@@ -22,7 +21,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use self::response::{InvalidQuery, QUERY_MAX, Transport, respond};
+use self::response::{QUERY_MAX, Transport, respond};
 use self::response_limit::ResponseLimit;
 use self::zone::Zone;
 use crate::catalog::LiveCatalog;
@@ -38,15 +37,12 @@ use crate::text::os_error;
 pub(crate) const LIMITS: Limits = Limits { connections: 128, streams: 0, queries: 0 };
 /// Time in which a TCP client must send a query and read the response.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A zone is used at least this many times as long as it took to build. So a large cluster that changes all the
-/// time does not keep the agent busy.
+/// A zone is used at least this many times as long as it took to build, so constant changes cost little time.
 const ZONE_LIFETIME_FACTOR: u32 = 10;
 /// How long the order by round-trip time is used. Estimates change with each probe, about once a second.
 const DISTANCE_LIFETIME: Duration = Duration::from_secs(1);
 /// After this many bytes of UDP responses, the node runs before the next query is read.
 const BURST_MAX: usize = 32 << 10;
-/// Attempts to find a port that is free for TCP and for UDP, if the configured port is 0.
-const BIND_ATTEMPTS: usize = 10;
 
 /// The sockets of a server that has not started yet.
 pub(crate) struct Listener {
@@ -66,17 +62,15 @@ pub(crate) async fn listen(config: &Config) -> Result<Option<Listener>, String> 
         Ok(Listener { address, apex, udp: UdpSocket::bind(address).await?, tcp })
     };
     let mut listener: io::Result<_> = bind().await;
-    for _ in 1..BIND_ATTEMPTS {
+    // With port 0, the port that is free for TCP may be taken for UDP.
+    for _ in 1..10 {
         if listener.is_err() && address.port() == 0 {
             listener = bind().await;
         }
     }
+    let hint = "set another address with -dns-addr or 'dns_addr'; ports below 1024 need privileges";
     listener.map(Some).map_err(|error| {
-        format!(
-            "Error starting DNS listener: listen {address}: bind: {}\n    (set another address with -dns-addr or \
-             'dns_addr'; ports below 1024 need privileges)",
-            os_error(&error)
-        )
+        format!("Error starting DNS listener: listen {address}: bind: {}\n    ({hint})", os_error(&error))
     })
 }
 
@@ -84,17 +78,11 @@ impl Listener {
     /// Starts the tasks that answer queries. Returns the address, with the actual port.
     pub(crate) fn start(self, catalog: &Arc<LiveCatalog>, telemetry: &Telemetry) -> SocketAddr {
         let random = RandomState::new();
-        let server = Arc::new(Server {
-            catalog: catalog.clone(),
-            telemetry: telemetry.clone(),
-            log: LogLimiter::new("agent.dns", log::Level::Warn),
-            state: Mutex::new(State {
-                zone: Zone::new(catalog.get(), self.apex),
-                rebuild_after: Instant::now(),
-                by_distance: None,
-                rng: Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8)),
-            }),
-        });
+        let rng = Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8));
+        let zone = Zone::new(catalog.get(), self.apex);
+        let state = Mutex::new(State { zone, rebuild_after: Instant::now(), by_distance: None, rng });
+        let log = LogLimiter::new("agent.dns", log::Level::Warn);
+        let server = Arc::new(Server { catalog: catalog.clone(), telemetry: telemetry.clone(), log, state });
         tokio::spawn(server.clone().serve_udp(self.udp));
         tokio::spawn(server.serve_tcp(self.tcp));
         self.address
@@ -118,17 +106,10 @@ struct State {
 
 impl Server {
     async fn serve_udp(self: Arc<Self>, socket: UdpSocket) {
-        let mut limit = ResponseLimit::new(Instant::now());
-        let (mut buffer, mut sent) = ([0; QUERY_MAX], 0);
+        let (mut limit, mut buffer, mut sent) = (ResponseLimit::new(Instant::now()), [0; QUERY_MAX], 0);
         loop {
-            let (len, from) = match socket.recv_from(&mut buffer).await {
-                Ok(received) => received,
-                Err(error) if concerns_one_datagram(&error) => continue,
-                Err(error) => {
-                    self.pause_after(&error).await;
-                    continue;
-                }
-            };
+            let received = socket.recv_from(&mut buffer).await;
+            let Some((len, from)) = self.or_pause(received).await else { continue };
             let allowed = limit.allowed(Instant::now(), from.ip());
             if allowed == 0 {
                 self.telemetry.count(|agent| agent.limited_dns_responses += 1);
@@ -150,21 +131,13 @@ impl Server {
     async fn serve_tcp(self: Arc<Self>, listener: TcpListener) {
         let limit = ConnectionLimit::new(LIMITS);
         loop {
-            match listener.accept().await {
-                Ok((stream, from)) => {
-                    tokio::spawn(self.clone().serve_connection(stream, from, limit.admit(true)));
-                }
-                Err(error) => self.pause_after(&error).await,
+            if let Some((stream, from)) = self.or_pause(listener.accept().await).await {
+                tokio::spawn(self.clone().serve_client(stream, from, limit.admit(true)));
             }
         }
     }
 
-    async fn serve_connection(
-        self: Arc<Self>,
-        mut stream: TcpStream,
-        from: SocketAddr,
-        admission: Admission,
-    ) {
+    async fn serve_client(self: Arc<Self>, mut stream: TcpStream, from: SocketAddr, admission: Admission) {
         let _ = stream.set_nodelay(true);
         let serve = async {
             while let Ok(Some(())) = timeout(TCP_TIMEOUT, self.exchange(&mut stream, from)).await {
@@ -187,7 +160,7 @@ impl Server {
     async fn exchange(&self, stream: &mut TcpStream, from: SocketAddr) -> Option<()> {
         let mut buffer = [0; QUERY_MAX];
         let Some(query) = buffer.get_mut(..stream.read_u16().await.ok()?.into()) else {
-            self.report_invalid(InvalidQuery::TooLong, from);
+            self.report_invalid(format_args!("it is longer than {QUERY_MAX} bytes"), from);
             return None;
         };
         stream.read_exact(query).await.ok()?;
@@ -228,8 +201,12 @@ impl Server {
         self.log.log(format_args!("invalid query: {reason} from={from}"));
     }
 
-    async fn pause_after(&self, error: &io::Error) {
-        self.log.log(format_args!("cannot receive queries: {}", os_error(error)));
-        sleep(ACCEPT_PAUSE).await;
+    /// Logs an error of a socket and pauses, unless the error concerns only one client.
+    async fn or_pause<T>(&self, received: io::Result<T>) -> Option<T> {
+        if let Some(error) = received.as_ref().err().filter(|error| !concerns_one_datagram(error)) {
+            self.log.log(format_args!("cannot receive queries: {}", os_error(error)));
+            sleep(ACCEPT_PAUSE).await;
+        }
+        received.ok()
     }
 }

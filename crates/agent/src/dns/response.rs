@@ -8,7 +8,7 @@ use domain::base::message_builder::{AnswerBuilder, PushError, RecordSectionBuild
 use domain::base::rdata::ComposeRecordData;
 use domain::base::record::ComposeRecord;
 use domain::base::wire::Composer;
-use domain::base::{Message, MessageBuilder, Name, Rtype, ToName, Ttl};
+use domain::base::{Header, Message, MessageBuilder, Name, Rtype, ToName, Ttl};
 use domain::rdata::{A, Aaaa, Ptr, Soa, Srv, Txt};
 use serfdom_proto::swim::Rng;
 
@@ -18,8 +18,6 @@ use super::zone::{Host, Lookup, Zone};
 const UDP_MIN: usize = 512;
 /// Maximum size of a query in bytes. EDNS announces it. It fits into one packet on all IPv6 paths.
 pub(super) const QUERY_MAX: usize = 1232;
-/// Size of an OPT record without options, in bytes.
-const OPT_SIZE: usize = 11;
 /// Members change at any time, so clients must not cache records.
 const TTL: Ttl = Ttl::ZERO;
 /// Size of the header in bytes. The question follows it.
@@ -33,6 +31,11 @@ const POINTER_LIMIT: usize = 1 << 14;
 /// The name of the question, compressed.
 const QUESTION: &[u8] = &pointer(HEADER_SIZE);
 
+/// Members of the zone, in the order of the answer.
+type Hosts<'a> = &'a mut dyn Iterator<Item = usize>;
+/// Adding records fails at the first one that does not fit.
+type Pushed = Result<(), PushError>;
+
 /// How a response reaches the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transport {
@@ -41,72 +44,40 @@ pub(super) enum Transport {
     Tcp,
 }
 
-/// Why a message gets no response.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum InvalidQuery {
-    #[error("it is shorter than a DNS header")]
-    TooShort,
-    #[error("it is longer than {QUERY_MAX} bytes")]
-    TooLong,
-    /// Two servers could otherwise answer each other forever.
-    #[error("it is a response")]
-    Response,
-}
-
-/// Answers a query. `by_distance` returns all members of the zone, the nearest first.
+/// Answers a query, or returns why it gets no response. `by_distance` returns all members, the nearest first.
 pub(super) fn respond<'a>(
     zone: &Zone,
     query: &[u8],
     transport: Transport,
     rng: &mut Rng,
     by_distance: impl FnOnce() -> &'a [usize],
-) -> Result<Vec<u8>, InvalidQuery> {
-    let query = Message::from_octets(query).map_err(|_| InvalidQuery::TooShort)?;
+) -> Result<Vec<u8>, &'static str> {
+    let query = Message::from_octets(query).map_err(|_| "it is shorter than a DNS header")?;
+    // Two servers could otherwise answer each other forever.
     if query.header().qr() {
-        return Err(InvalidQuery::Response);
+        return Err("it is a response");
     }
-    let mut response = Response::new(zone, &query, transport);
-    if query.header().opcode() != Opcode::QUERY {
-        return Ok(response.finish(OptRcode::NOTIMP));
-    }
-    let Some((name, rtype, class)) = response.question.take() else {
-        return Ok(response.finish(OptRcode::FORMERR));
+    let Ok(message) = MessageBuilder::from_target(Vec::with_capacity(2 * UDP_MIN));
+    let mut message = message.question();
+    // A compressed question would make the response longer than the query. `is_compressed` misses a name that
+    // begins with a pointer.
+    let question = query.sole_question().ok().filter(|it| !it.qname().is_compressed());
+    let question = question.filter(|it| query.as_slice()[HEADER_SIZE] < 0xc0 && message.push(it).is_ok());
+    let opt = question.and_then(|_| query.opt());
+    let udp_size = opt.as_ref().map_or(0, |opt| opt.udp_payload_size().into()).max(UDP_MIN);
+    let limit = if let Transport::Udp(max) = transport { udp_size.min(max) } else { u16::MAX.into() };
+    // The limit of the builder is exclusive. An OPT record has the fields, and the root as its name.
+    message.set_push_limit((limit + 1).saturating_sub(if opt.is_some() { 1 + FIELDS_SIZE } else { 0 }));
+    let mut response = Response { zone, transport, answer: message.answer(), targets: Vec::new() };
+    let code = match question {
+        _ if query.header().opcode() != Opcode::QUERY => OptRcode::NOTIMP,
+        None => OptRcode::FORMERR,
+        Some(_) if opt.as_ref().is_some_and(|opt| opt.version() > 0) => OptRcode::BADVERS,
+        Some(it) if ![Class::IN, Class::ANY].contains(&it.qclass()) => OptRcode::REFUSED,
+        Some(it) if [Rtype::AXFR, Rtype::IXFR].contains(&it.qtype()) => OptRcode::REFUSED,
+        Some(it) => response.push_answers(&it.qname().to_canonical_name(), it.qtype(), rng, by_distance),
     };
-    if response.edns_version.is_some_and(|version| version > 0) {
-        return Ok(response.finish(OptRcode::BADVERS));
-    }
-    if ![Class::IN, Class::ANY].contains(&class) || [Rtype::AXFR, Rtype::IXFR].contains(&rtype) {
-        return Ok(response.finish(OptRcode::REFUSED));
-    }
-    let labels = name.iter().filter(|label| !label.is_root());
-    let labels: Vec<_> = labels.map(|label| str::from_utf8(label.as_slice()).unwrap_or("\u{fffd}")).collect();
-    let written = match zone.lookup(&labels) {
-        // NXDOMAIN would make a proxy drop its servers while its agent restarts.
-        Lookup::Missing if zone.catalog.awaits_join => return Ok(response.finish(OptRcode::SERVFAIL)),
-        Lookup::Missing => return Ok(response.finish(OptRcode::NXDOMAIN)),
-        Lookup::Apex if [Rtype::SOA, Rtype::ANY].contains(&rtype) => response.answer.push(soa(zone)),
-        Lookup::Apex | Lookup::Parent => Ok(()),
-        Lookup::Reverse(hosts) if rtype == Rtype::PTR => hosts
-            .iter()
-            .try_for_each(|&host| response.answer.push(Record(QUESTION, Ptr::new(&zone.hosts[host].name)))),
-        Lookup::Reverse(_) | Lookup::Outside => return Ok(response.finish(OptRcode::REFUSED)),
-        Lookup::Members { mut hosts, service, nearest } => {
-            if [Rtype::A, Rtype::AAAA].contains(&rtype) {
-                zone.retain_family(&mut hosts, rtype == Rtype::A);
-            }
-            let hosts: &mut dyn Iterator<Item = usize> =
-                if nearest { &mut in_order(&hosts, by_distance()) } else { &mut shuffled(hosts, rng) };
-            match rtype {
-                Rtype::SRV => response.push_services(hosts, service, nearest),
-                Rtype::A | Rtype::AAAA | Rtype::ANY => response.push_addresses(hosts),
-                Rtype::TXT => response.push_tags(hosts),
-                _ => Ok(()),
-            }
-        }
-    };
-    // Over TCP the client cannot get more, so the records that fit are the answer.
-    response.answer.header_mut().set_tc(written.is_err() && transport != Transport::Tcp);
-    Ok(response.finish(OptRcode::NOERROR))
+    Ok(response.finish(query.header(), code, opt.is_some()))
 }
 
 /// Yields members in random order. It costs time only for the members that are taken.
@@ -121,79 +92,73 @@ fn in_order(hosts: &[usize], all: &[usize]) -> impl Iterator<Item = usize> {
     all.iter().copied().filter(move |&host| is_selected[host])
 }
 
-/// A response that is being written. A method that adds records fails at the first one that does not fit.
 struct Response<'a> {
     zone: &'a Zone,
     answer: AnswerBuilder<Vec<u8>>,
-    /// The question, with its name in lower case. `None` unless the query has exactly one valid question.
-    question: Option<(Name<Vec<u8>>, Rtype, Class)>,
-    /// `None` if the client does not use EDNS.
-    edns_version: Option<u8>,
+    transport: Transport,
     /// The targets of SRV records, with their positions. Their addresses go into the additional section.
     targets: Vec<(&'a Host, usize)>,
 }
 
-impl<'a> Response<'a> {
-    fn new(zone: &'a Zone, query: &Message<&[u8]>, transport: Transport) -> Self {
-        let Ok(mut message) = MessageBuilder::from_target(Vec::with_capacity(2 * UDP_MIN));
-        let header = message.header_mut();
-        header.set_id(query.header().id());
-        header.set_qr(true);
-        header.set_opcode(query.header().opcode());
-        header.set_rd(query.header().rd());
-        let mut message = message.question();
-        // A compressed question would make the response longer than the query. `is_compressed` misses a name that
-        // begins with a pointer.
-        let question = query
-            .sole_question()
-            .ok()
-            .filter(|it| !it.qname().is_compressed() && query.as_slice()[HEADER_SIZE] < 0xc0);
-        let question = question.filter(|it| message.push(it).is_ok());
-        let opt = question.and_then(|_| query.opt());
-        let limit = match transport {
-            Transport::Udp(max) => {
-                opt.as_ref().map_or(0, |it| usize::from(it.udp_payload_size())).max(UDP_MIN).min(max)
+impl Response<'_> {
+    /// Adds the records for a name in lower case. Returns the response code.
+    fn push_answers<'a>(
+        &mut self,
+        name: &Name<Vec<u8>>,
+        rtype: Rtype,
+        rng: &mut Rng,
+        by_distance: impl FnOnce() -> &'a [usize],
+    ) -> OptRcode {
+        let (zone, labels) = (self.zone, name.iter().filter(|label| !label.is_root()));
+        let labels: Vec<_> = labels.map(|it| str::from_utf8(it.as_slice()).unwrap_or("\u{fffd}")).collect();
+        let written = match zone.lookup(&labels) {
+            Err(code) => return code,
+            Ok(Lookup::Apex) if [Rtype::SOA, Rtype::ANY].contains(&rtype) => self.answer.push(soa(zone)),
+            Ok(Lookup::Apex | Lookup::Parent) => Ok(()),
+            Ok(Lookup::Reverse(_)) if rtype != Rtype::PTR => return OptRcode::REFUSED,
+            Ok(Lookup::Reverse(hosts)) => {
+                let mut names = hosts.iter().map(|&host| &zone.hosts[host].name);
+                names.try_for_each(|name| self.answer.push(Record(QUESTION, Ptr::new(name))))
             }
-            Transport::Tcp => u16::MAX.into(),
+            Ok(Lookup::Members { mut hosts, service, nearest }) => {
+                if [Rtype::A, Rtype::AAAA].contains(&rtype) {
+                    zone.retain_family(&mut hosts, rtype == Rtype::A);
+                }
+                let mut hosts: Hosts<'_> =
+                    if nearest { &mut in_order(&hosts, by_distance()) } else { &mut shuffled(hosts, rng) };
+                match rtype {
+                    Rtype::SRV => self.push_services(hosts, service, nearest),
+                    Rtype::A | Rtype::AAAA | Rtype::ANY => self.push_addresses(hosts),
+                    Rtype::TXT => (&mut hosts).try_for_each(|host| self.push_tags(host)),
+                    _ => Ok(()),
+                }
+            }
         };
-        // The limit of the builder is exclusive.
-        message.set_push_limit((limit + 1).saturating_sub(if opt.is_some() { OPT_SIZE } else { 0 }));
-        Self {
-            zone,
-            answer: message.answer(),
-            question: question.map(|it| (it.qname().to_canonical_name(), it.qtype(), it.qclass())),
-            edns_version: opt.map(|it| it.version()),
-            targets: Vec::new(),
-        }
+        // Over TCP the client cannot get more, so the records that fit are the answer.
+        self.answer.header_mut().set_tc(written.is_err() && self.transport != Transport::Tcp);
+        OptRcode::NOERROR
     }
 
-    fn push_addresses(&mut self, hosts: impl Iterator<Item = usize>) -> Result<(), PushError> {
+    fn push_addresses(&mut self, hosts: Hosts<'_>) -> Pushed {
         let mut shared = HashSet::new();
-        hosts
-            .map(|host| &self.zone.hosts[host])
-            .filter(|host| !host.shares_ip || shared.insert(host.ip))
-            .try_for_each(|host| push_address(&mut self.answer, QUESTION, host.ip))
+        let hosts = hosts.map(|host| &self.zone.hosts[host]);
+        let mut distinct = hosts.filter(|host| !host.shares_ip || shared.insert(host.ip));
+        distinct.try_for_each(|host| push_address(&mut self.answer, QUESTION, host.ip))
     }
 
     /// Adds one SRV record for each member that has the port. With `ranked`, earlier members have priority.
-    fn push_services(
-        &mut self,
-        hosts: impl Iterator<Item = usize>,
-        service: &str,
-        ranked: bool,
-    ) -> Result<(), PushError> {
+    fn push_services(&mut self, hosts: Hosts<'_>, service: &str, ranked: bool) -> Pushed {
         let zone = self.zone;
-        let mut services = hosts.filter_map(|host| Some((host, zone.port(host, service)?)));
+        let mut services = hosts.filter_map(|host| Some((&zone.hosts[host], zone.port(host, service)?)));
         let mut chosen = Vec::new();
         let (mut end, limit) = (self.answer.as_slice().len(), self.answer.push_limit().unwrap_or_default());
         let (mut addresses, mut with_addresses) = (0, 0);
         let is_complete = services.all(|(host, port)| {
-            let Host { name, ip, .. } = &zone.hosts[host];
             // Priority, weight and port come before the target.
             let target = end + POINTER_SIZE + FIELDS_SIZE + 6;
-            end = target + name.len();
-            addresses += if target < POINTER_LIMIT { POINTER_SIZE } else { name.len() };
-            addresses += FIELDS_SIZE + if ip.is_ipv4() { 4 } else { 16 };
+            end = target + host.name.len();
+            addresses += if target < POINTER_LIMIT { POINTER_SIZE } else { host.name.len() };
+            addresses += FIELDS_SIZE + if host.ip.is_ipv4() { 4 } else { 16 };
             with_addresses += usize::from(end + addresses < limit);
             chosen.push((host, port, target));
             end < limit
@@ -204,34 +169,31 @@ impl<'a> Response<'a> {
         }
         for (rank, (host, port, target)) in (1..).zip(chosen) {
             let priority = if ranked { rank } else { 1 };
-            self.answer.push(Record(QUESTION, Srv::new(priority, 1, port, &zone.hosts[host].name)))?;
-            self.targets.push((&zone.hosts[host], target));
+            self.answer.push(Record(QUESTION, Srv::new(priority, 1, port, &host.name)))?;
+            self.targets.push((host, target));
         }
         if is_complete { Ok(()) } else { Err(PushError::LimitExceeded) }
     }
 
-    /// Adds one TXT record for each member: the string `node=HOSTNAME`, and `KEY=VALUE` for each tag that fits into
-    /// a string.
-    fn push_tags(&mut self, mut hosts: impl Iterator<Item = usize>) -> Result<(), PushError> {
-        hosts.try_for_each(|host| {
-            let entry = self.zone.entry(host);
-            let tags = entry.tags.iter().map(|(key, value)| (key.as_str(), value));
-            let mut strings = Vec::with_capacity(UDP_MIN);
-            for (key, value) in [("node", &entry.hostname)].into_iter().chain(tags) {
-                if let Ok(len) = u8::try_from(key.len() + 1 + value.len()) {
-                    for part in [&[len], key.as_bytes(), b"=", value.as_bytes()] {
-                        strings.extend_from_slice(part);
-                    }
-                }
-            }
-            Txt::from_octets(strings).map_or(Ok(()), |text| self.answer.push(Record(QUESTION, text)))
-        })
+    /// Adds the TXT record of a member: `node=HOSTNAME`, and `KEY=VALUE` for each tag that fits into a string.
+    fn push_tags(&mut self, host: usize) -> Pushed {
+        let (entry, mut strings) = (self.zone.entry(host), Vec::with_capacity(UDP_MIN));
+        let tags = entry.tags.iter().map(|(key, value)| (key.as_str(), value));
+        for (key, value) in [("node", &entry.hostname)].into_iter().chain(tags) {
+            let Ok(len) = u8::try_from(key.len() + 1 + value.len()) else { continue };
+            [&[len], key.as_bytes(), b"=", value.as_bytes()].iter().for_each(|part| strings.extend(*part));
+        }
+        Txt::from_octets(strings).map_or(Ok(()), |text| self.answer.push(Record(QUESTION, text)))
     }
 
-    /// Adds the authority section and the additional section, as far as they fit.
-    fn finish(mut self, code: OptRcode) -> Vec<u8> {
+    /// Completes the header. Adds the authority section and the additional section, as far as they fit.
+    fn finish(mut self, query: Header, code: OptRcode, has_edns: bool) -> Vec<u8> {
         let is_authoritative = [OptRcode::NOERROR, OptRcode::NXDOMAIN].contains(&code);
         let header = self.answer.header_mut();
+        header.set_id(query.id());
+        header.set_qr(true);
+        header.set_opcode(query.opcode());
+        header.set_rd(query.rd());
         header.set_rcode(code.rcode());
         header.set_aa(is_authoritative);
         let is_negative = is_authoritative && !header.tc() && self.answer.counts().ancount() == 0;
@@ -246,7 +208,7 @@ impl<'a> Response<'a> {
             let owner = if position < POINTER_LIMIT { &pointer(position) } else { host.name.as_slice() };
             push_address(&mut additional, owner, host.ip)
         });
-        if self.edns_version.is_some() {
+        if has_edns {
             // The limit has left room for this record.
             additional.clear_push_limit();
             let _ = additional.opt(|opt| {
@@ -278,14 +240,10 @@ const fn pointer(position: usize) -> [u8; POINTER_SIZE] {
     (0xc000 | position as u16).to_be_bytes()
 }
 
-fn push_address(
-    section: &mut impl RecordSectionBuilder<Vec<u8>>,
-    owner: &[u8],
-    ip: IpAddr,
-) -> Result<(), PushError> {
+fn push_address(to: &mut impl RecordSectionBuilder<Vec<u8>>, owner: &[u8], ip: IpAddr) -> Pushed {
     match ip {
-        IpAddr::V4(ip) => section.push(Record(owner, A::new(ip))),
-        IpAddr::V6(ip) => section.push(Record(owner, Aaaa::new(ip))),
+        IpAddr::V4(ip) => to.push(Record(owner, A::new(ip))),
+        IpAddr::V6(ip) => to.push(Record(owner, Aaaa::new(ip))),
     }
 }
 

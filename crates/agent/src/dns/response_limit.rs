@@ -1,7 +1,7 @@
 //! Limits UDP responses. The source address of a query can be forged, to flood another host with the responses.
 
 use std::hash::{BuildHasher, RandomState};
-use std::net::IpAddr;
+use std::net::IpAddr::{self, V4, V6};
 use std::time::{Duration, Instant};
 
 /// Maximum size of a UDP response to this machine, in bytes. It is the most that a datagram holds.
@@ -32,30 +32,25 @@ impl ResponseLimit {
             self.window_start = now;
             self.spent.fill(0);
         }
-        match client.to_canonical() {
-            ip if ip.is_loopback() => LOOPBACK_MAX,
-            ip if is_private(ip) && *self.bucket(ip) < BUDGET => PRIVATE_MAX,
+        match self.spent_by(client) {
+            Some(spent) if *spent < BUDGET => PRIVATE_MAX,
+            None if client.to_canonical().is_loopback() => LOOPBACK_MAX,
             _ => 0,
         }
     }
 
     /// Records by how many bytes a response has exceeded its query.
     pub(super) fn spend(&mut self, client: IpAddr, bytes: usize) {
-        let client = client.to_canonical();
-        if is_private(client) {
-            *self.bucket(client) += bytes;
-        }
+        self.spent_by(client).into_iter().for_each(|spent| *spent += bytes);
     }
 
-    fn bucket(&mut self, client: IpAddr) -> &mut usize {
-        &mut self.spent[self.hasher.hash_one(client) as usize % BUCKETS]
-    }
-}
-
-fn is_private(ip: IpAddr) -> bool {
-    match ip {
-        // Overlay networks use 100.64.0.0/10 (RFC 6598).
-        IpAddr::V4(ip) => ip.is_private() || ip.is_link_local() || matches!(ip.octets(), [100, 64..128, ..]),
-        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_unicast_link_local(),
+    /// The spent part of a client's budget. Only private addresses have a budget.
+    fn spent_by(&mut self, client: IpAddr) -> Option<&mut usize> {
+        let is_private = match client.to_canonical() {
+            // Overlay networks use 100.64.0.0/10 (RFC 6598).
+            V4(ip) => ip.is_private() || ip.is_link_local() || matches!(ip.octets(), [100, 64..128, ..]),
+            V6(ip) => ip.is_unique_local() || ip.is_unicast_link_local(),
+        };
+        is_private.then(|| &mut self.spent[self.hasher.hash_one(client) as usize % BUCKETS])
     }
 }

@@ -171,7 +171,7 @@ fn unsupported_messages_get_their_error_code() {
         assert_eq!(ask(&small(), &changed(at, byte), UDP).opt_rcode(), code);
     }
     let response = respond(&small(), &changed(2, 0x80), UDP, &mut Rng::from_seed([1; 32]), || &[]);
-    assert_eq!(response, Err(InvalidQuery::Response));
+    assert_eq!(response, Err("it is a response"));
 }
 
 #[test]

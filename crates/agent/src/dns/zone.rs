@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use domain::base::Name;
+use domain::base::iana::OptRcode;
 
 use crate::catalog::{Catalog, Entry, RoundTrips};
 
@@ -39,10 +40,6 @@ pub(super) struct Host {
 
 /// What a name stands for.
 pub(super) enum Lookup<'a> {
-    /// The name is not in the zone.
-    Outside,
-    /// The name is in the zone, but does not exist.
-    Missing,
     /// The name is the domain.
     Apex,
     /// The name has no records, but longer names may have some. Resolvers that ask label by label
@@ -59,34 +56,25 @@ impl Zone {
         let (hosts, by_tag, by_name, by_ip) = Default::default();
         let mut zone = Self { catalog: catalog.clone(), apex, hosts, by_tag, by_name, by_ip, ipv4_hosts: 0 };
         for (position, entry) in catalog.entries.iter().enumerate().filter(|(_, it)| it.is_available()) {
-            zone.insert(position, entry);
-        }
-        for host in &mut zone.hosts {
-            host.shares_ip = zone.by_ip[&host.ip].len() > 1;
-        }
-        zone
-    }
-
-    fn insert(&mut self, position: usize, entry: &Entry) {
-        let hostname = entry.hostname.to_ascii_lowercase();
-        let Ok(name) = format!("{hostname}.node.{}", self.apex).parse() else { return };
-        let host = self.hosts.len();
-        let only_port = entry.port("").filter(|_| !entry.tags.keys().any(|key| key.starts_with("port_")));
-        self.hosts.push(Host { entry: position, name, ip: entry.ip, shares_ip: false, only_port });
-        self.ipv4_hosts += usize::from(entry.ip.is_ipv4());
-        self.by_ip.entry(entry.ip).or_default().push(host);
-        for (dot, _) in hostname.match_indices('.') {
-            self.by_name.entry(hostname[dot + 1..].to_owned()).or_default();
-        }
-        self.by_name.insert(hostname, Some(host));
-        for (key, value) in &entry.tags {
-            let values = self.by_tag.entry(key.to_ascii_lowercase()).or_default();
-            let hosts = values.entry(value.to_ascii_lowercase()).or_default();
-            // Two tags of one member may differ only in case.
-            if hosts.last() != Some(&host) {
-                hosts.push(host);
+            let (host, hostname) = (zone.hosts.len(), entry.hostname.to_ascii_lowercase());
+            let Ok(name) = format!("{hostname}.node.{}", zone.apex).parse() else { continue };
+            let only_port = entry.port("").filter(|_| !entry.tags.keys().any(|key| key.starts_with("port_")));
+            zone.hosts.push(Host { entry: position, name, ip: entry.ip, shares_ip: false, only_port });
+            zone.ipv4_hosts += usize::from(entry.ip.is_ipv4());
+            zone.by_ip.entry(entry.ip).or_default().push(host);
+            for (dot, _) in hostname.match_indices('.') {
+                zone.by_name.entry(hostname[dot + 1..].to_owned()).or_default();
+            }
+            zone.by_name.insert(hostname, Some(host));
+            for (key, value) in &entry.tags {
+                let values = zone.by_tag.entry(key.to_ascii_lowercase()).or_default();
+                let hosts = values.entry(value.to_ascii_lowercase()).or_default();
+                // Two tags of one member may differ only in case.
+                hosts.extend((hosts.last() != Some(&host)).then_some(host));
             }
         }
+        zone.hosts.iter_mut().for_each(|host| host.shares_ip = zone.by_ip[&host.ip].len() > 1);
+        zone
     }
 
     pub(super) fn entry(&self, host: usize) -> &Entry {
@@ -110,47 +98,45 @@ impl Zone {
     /// All members, the nearest first. Members without an estimate are last.
     pub(super) fn by_distance(&self, round_trips: &RoundTrips) -> Vec<usize> {
         let mut hosts: Vec<_> = (0..self.hosts.len()).collect();
-        hosts.sort_by_cached_key(|&host| {
-            self.catalog.round_trip(&self.entry(host).name, round_trips).unwrap_or(Duration::MAX)
-        });
+        let round_trip = |host| self.catalog.round_trip(&self.entry(host).name, round_trips);
+        hosts.sort_by_cached_key(|&host| round_trip(host).unwrap_or(Duration::MAX));
         hosts
     }
 
-    /// Finds a name by its labels in lower case, without the root label.
-    pub(super) fn lookup<'a>(&self, labels: &[&'a str]) -> Lookup<'a> {
-        let (labels_below, domain) =
-            labels.split_at(labels.len().saturating_sub(self.apex.label_count() - 1));
+    /// Finds a name by its labels in lower case, without the root label. The error is the response code.
+    pub(super) fn lookup<'a>(&self, labels: &[&'a str]) -> Result<Lookup<'a>, OptRcode> {
+        let (below, domain) = labels.split_at(labels.len().saturating_sub(self.apex.label_count() - 1));
         let apex = self.apex.iter().filter(|label| !label.is_root()).map(|label| label.as_slice());
         if !apex.eq(domain.iter().map(|label| label.as_bytes())) {
             let hosts = reverse_address(labels).and_then(|ip| self.by_ip.get(&ip));
-            return hosts.cloned().map_or(Lookup::Outside, Lookup::Reverse);
+            return hosts.cloned().map(Lookup::Reverse).ok_or(OptRcode::REFUSED);
         }
-        let (service, labels) = match labels_below {
-            [] => return Lookup::Apex,
-            ["_tcp" | "_udp", ..] => return Lookup::Parent,
+        let (service, labels) = match below {
+            [] => return Ok(Lookup::Apex),
+            ["_tcp" | "_udp", ..] => return Ok(Lookup::Parent),
             [service, "_tcp" | "_udp", rest @ ..] if service.starts_with('_') => (&service[1..], rest),
             labels => ("", labels),
         };
+        // NXDOMAIN would make a proxy drop its servers while its agent restarts.
+        let missing = if self.catalog.awaits_join { OptRcode::SERVFAIL } else { OptRcode::NXDOMAIN };
         let (hosts, nearest) = match labels {
             [name @ .., "node"] if !name.is_empty() => match self.by_name.get(&name.join(".")) {
                 Some(Some(host)) => (vec![*host], false),
-                Some(None) => return Lookup::Parent,
-                None => return Lookup::Missing,
+                parent => return parent.map(|_| Lookup::Parent).ok_or(missing),
             },
-            _ if self.catalog.awaits_join => return Lookup::Missing,
+            _ if self.catalog.awaits_join => return Err(missing),
             pairs if pairs.len() % 2 == 0 => (self.with_tags(pairs), false),
             ["nearest", pairs @ ..] => (self.with_tags(pairs), true),
-            [key, ..] if *key == "node" || self.by_tag.contains_key(*key) => return Lookup::Parent,
-            _ => return Lookup::Missing,
+            [key, ..] if *key == "node" || self.by_tag.contains_key(*key) => return Ok(Lookup::Parent),
+            _ => return Err(missing),
         };
-        if hosts.is_empty() { Lookup::Missing } else { Lookup::Members { hosts, service, nearest } }
+        if hosts.is_empty() { Err(missing) } else { Ok(Lookup::Members { hosts, service, nearest }) }
     }
 
     /// The members that have all of these tags, each given as value and key.
     fn with_tags(&self, pairs: &[&str]) -> Vec<usize> {
-        let mut lists = pairs.chunks_exact(2).map(|pair| {
-            self.by_tag.get(pair[1]).and_then(|values| values.get(pair[0])).map_or(&[][..], Vec::as_slice)
-        });
+        let with_tag = |pair: &[&str]| Some(self.by_tag.get(pair[1])?.get(pair[0])?.as_slice());
+        let mut lists = pairs.chunks_exact(2).map(|pair| with_tag(pair).unwrap_or_default());
         let mut hosts = lists.next().map_or_else(|| (0..self.hosts.len()).collect(), <[_]>::to_vec);
         for list in lists {
             let mut others = list.iter().peekable();
