@@ -9,8 +9,6 @@ use super::fault::Fault;
 const RETENTION: Duration = Duration::from_secs(300);
 /// A smaller step of the system clock is not reported, in seconds.
 const JUMP_MIN: f64 = 2.0;
-/// The clocks are not compared if reading them takes longer: the process was interrupted in between.
-const READ_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Default)]
 pub(crate) struct History {
@@ -18,52 +16,40 @@ pub(crate) struct History {
     clocks: Option<(Instant, f64)>,
     /// When the system clock last jumped, and by how many seconds.
     jump: Option<(Instant, i64)>,
-    stalls: Counter,
-    conflicts: Counter,
-}
-
-/// A counter with the time of its last change.
-#[derive(Clone, Default)]
-struct Counter {
-    value: u64,
-    changed: Option<Instant>,
-}
-
-impl Counter {
-    fn set(&mut self, now: Instant, value: u64) {
-        if value != self.value {
-            *self = Self { value, changed: Some(now) };
-        }
-    }
+    /// When the number of stalls last changed, and its value.
+    stalls: Option<(Instant, u64)>,
+    conflicts: Option<(Instant, u64)>,
 }
 
 impl History {
     pub(crate) fn record(&mut self, stats: &serfdom::Stats) {
         let (now, system) = (Instant::now(), SystemTime::now());
-        if now.elapsed() < READ_MAX {
+        // If reading the clocks took longer, the process was interrupted in between.
+        if now.elapsed() < Duration::from_millis(100) {
             self.compare_clocks(now, system.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64());
         }
-        self.stalls.set(now, stats.driver.stalls);
-        self.conflicts.set(now, stats.gossip.conflicts);
+        let (stalls, conflicts) = (stats.driver.stalls, stats.gossip.conflicts);
+        for (last, count) in [(&mut self.stalls, stalls), (&mut self.conflicts, conflicts)] {
+            if count != last.map_or(0, |(_, count)| count) {
+                *last = Some((now, count));
+            }
+        }
     }
 
     fn compare_clocks(&mut self, now: Instant, system: f64) {
-        if let Some((before, system_before)) = self.clocks.replace((now, system)) {
-            let jump = system - system_before - (now - before).as_secs_f64();
-            if jump.abs() >= JUMP_MIN {
-                self.jump = Some((now, jump.round() as i64));
-            }
+        let Some((before, system_before)) = self.clocks.replace((now, system)) else { return };
+        let jump = system - system_before - (now - before).as_secs_f64();
+        if jump.abs() >= JUMP_MIN {
+            self.jump = Some((now, jump.round() as i64));
         }
     }
 
     pub(super) fn faults(&self, now: Instant) -> Vec<Fault> {
         let ago = |at: Instant| (now - at < RETENTION).then(|| (now - at).as_secs());
-        let faults = [
-            self.jump.and_then(|(at, seconds)| Some(Fault::ClockJumped { ago: ago(at)?, seconds })),
-            self.stalls.changed.and_then(ago).map(|ago| Fault::Stalled { ago }),
-            self.conflicts.changed.and_then(ago).map(|ago| Fault::NameClaimed { ago }),
-        ];
-        faults.into_iter().flatten().collect()
+        let jump = self.jump.and_then(|(at, seconds)| Some(Fault::ClockJumped { ago: ago(at)?, seconds }));
+        let stall = self.stalls.and_then(|(at, _)| Some(Fault::Stalled { ago: ago(at)? }));
+        let conflict = self.conflicts.and_then(|(at, _)| Some(Fault::NameClaimed { ago: ago(at)? }));
+        [jump, stall, conflict].into_iter().flatten().collect()
     }
 }
 

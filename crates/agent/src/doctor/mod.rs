@@ -1,7 +1,5 @@
-//! `serf doctor`: probes peers, and names the faults that keep nodes from forming a cluster.
-//!
-//! A running agent examines its peers with its current keys and members. [`examine_without_agent`] does the same
-//! from a configuration, for an agent that does not start.
+//! `serf doctor`: probes peers, and names the faults that keep nodes from forming a cluster. A running agent uses its
+//! current keys and members. [`examine_without_agent`] uses a configuration, for an agent that does not start.
 
 mod fault;
 pub(crate) mod history;
@@ -9,41 +7,35 @@ mod probe;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::io::ErrorKind;
+use std::io::ErrorKind::ConnectionRefused;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use serfdom::transport::advertise::interfaces;
-use serfdom::{Serf, Status};
+use serfdom::{Address, Peer, Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
-use serfdom_proto::swim::{Address, Name, Peer};
-use serfdom_proto::wire::Malformed;
+use serfdom_proto::wire::Malformed::{EncryptionNotConfigured, EncryptionRequired, NoMatchingKey};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use self::fault::Fault;
-use self::probe::{Prober, TcpFailure};
+use self::probe::Prober;
+use self::probe::TcpFailure::{self, Closed, Connect, Silent, Unreadable};
 use crate::config::address::resolve;
 use crate::config::{Config, HostNames};
 use crate::rpc::service::Service;
 use crate::text::logged_name;
 
-/// Maximum number of peers of each kind in one run: live members, failed members, and addresses. All are probed
-/// at the same time.
+/// Maximum number of live members, of failed members and of addresses in one run. All are probed at the same time.
 const PEERS_MAX: usize = 32;
 /// Number of peers whose member lists are compared with the local one. A list can have megabytes.
 const LISTS_MAX: usize = 3;
-/// Minimum time that a probe waits. TCP repeats a lost handshake after one second. Windows reports a
-/// refused connection only after two.
-const TIMEOUT_MIN: Duration = Duration::from_millis(if cfg!(windows) { 3000 } else { 1500 });
-/// Maximum time that a probe waits.
-const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// A peer that needs this long for a ping is overloaded. It is the probe timeout of the profile `lan`.
 const SLOW: Duration = Duration::from_millis(500);
 
 /// A node at an address. The name is empty for a peer that is not a member.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 struct Node {
     name: Vec<u8>,
     address: SocketAddr,
@@ -51,12 +43,7 @@ struct Node {
 
 impl Node {
     fn new(name: &[u8], address: &Address) -> Option<Self> {
-        let address = address.socket_addr()?;
-        Some(Self { name: name.to_vec(), address: (address.ip().to_canonical(), address.port()).into() })
-    }
-
-    fn finding(&self, fault: &Fault) -> Finding {
-        fault.finding(&self.name, &self.address.to_string())
+        Some(Self { name: name.to_vec(), address: address.socket_addr()? })
     }
 }
 
@@ -66,16 +53,13 @@ pub(crate) struct Doctor {
     prober: Prober,
     /// The name and the advertised address. Without an agent, the address may be the wildcard.
     local: Node,
-    /// The bound gossip port. It is also the default port of addresses.
-    port: u16,
     /// Whether the local node answers pings.
     is_running: bool,
-    packet_size: usize,
     start_join: Vec<String>,
     /// A reload changes these.
     retry_join: watch::Receiver<Vec<String>>,
-    /// The addresses of the other live members by name.
-    members: BTreeMap<Vec<u8>, SocketAddr>,
+    /// The other live members by name.
+    members: BTreeMap<Vec<u8>, Node>,
     failed: Vec<Node>,
     /// The local node, if it runs in this process.
     serf: Option<Serf>,
@@ -90,7 +74,7 @@ pub async fn examine_without_agent(config: &Config, address: &str) -> DoctorResp
         own.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     // HashiCorp's agent may run with this configuration.
-    doctor.is_running = doctor.prober.tcp_ping(own, &doctor.local.name).await.is_ok();
+    doctor.is_running = doctor.prober.answers(own, &doctor.local.name).await;
     if doctor.is_running {
         doctor.set_members(doctor.prober.members(own).await);
     }
@@ -106,80 +90,61 @@ pub(crate) async fn examine(service: &Service, address: &str) -> DoctorResponse 
         let members = members.iter().filter(|member| member.status == status);
         members.filter_map(|member| Node::new(member.name.as_bytes(), &member.addr)).collect()
     });
-    let mut doctor =
-        Doctor { port: serf.local_addr().port(), failed, serf: Some(serf.clone()), ..configured.clone() };
-    doctor.prober.keys = serf.keys().local();
+    let mut doctor = Doctor { failed, serf: Some(serf.clone()), ..configured.clone() };
+    doctor.prober.bind.set_port(serf.local_addr().port());
+    doctor.prober.gossip.keys = serf.keys().local();
     doctor.set_members(live);
     let mut report = doctor.examine(address).await;
     let faults = service.telemetry.fault_history(&serf.stats()).faults(Instant::now());
-    report.findings.splice(0..0, faults.iter().map(|fault| doctor.local.finding(fault)));
+    let Node { name, address } = &doctor.local;
+    report.findings.splice(0..0, faults.iter().map(|fault| fault.finding(name, address)));
     report
 }
 
 /// Chooses at most [`PEERS_MAX`] nodes at random, so that repeated runs cover a large cluster.
-fn sample(mut nodes: Vec<Node>) -> Vec<Node> {
-    let random = RandomState::new();
+fn sample<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> impl Iterator<Item = &'a Node> {
+    let (mut nodes, random) = (Vec::from_iter(nodes), RandomState::new());
     nodes.sort_by_cached_key(|node| random.hash_one(node));
-    nodes.truncate(PEERS_MAX);
-    nodes
+    nodes.into_iter().take(PEERS_MAX)
 }
 
 impl Doctor {
     pub(crate) fn new(config: &Config, retry_join: watch::Receiver<Vec<String>>) -> Self {
-        let (node, gossip) = (&config.node, &config.node.gossip);
-        let (ip, port) = (node.bind.ip(), node.bind.port());
-        let address = (node.advertise.unwrap_or(ip), node.advertise_port.unwrap_or(port)).into();
-        Self {
-            prober: Prober {
-                bind: ip,
-                label: node.gossip.label.clone(),
-                keys: node.gossip.keys.clone(),
-                verify_incoming: gossip.verify_incoming,
-                verify_outgoing: gossip.verify_outgoing,
-                timeout: gossip.probe_timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX),
-            },
-            local: Node { name: node.gossip.name.as_bytes().to_vec(), address },
-            port,
-            is_running: true,
-            packet_size: gossip.packet_size,
-            start_join: config.settings.start_join.clone(),
-            retry_join,
-            members: BTreeMap::new(),
-            failed: Vec::new(),
-            serf: None,
-        }
+        let serfdom::Config { bind, advertise, advertise_port, .. } = config.node;
+        let (ip, port) = (bind.ip(), bind.port());
+        let address = (advertise.unwrap_or(ip), advertise_port.unwrap_or(port)).into();
+        let prober = Prober { bind, gossip: config.node.gossip.clone() };
+        let local = Node { name: prober.gossip.name.as_bytes().to_vec(), address };
+        let (start_join, (members, failed)) = (config.settings.start_join.clone(), Default::default());
+        Self { prober, local, is_running: true, start_join, retry_join, members, failed, serf: None }
     }
 
     /// Takes the live members, among them the local node with its advertised address.
     fn set_members(&mut self, live: Vec<Node>) {
-        self.members = live.into_iter().map(|node| (node.name, node.address)).collect();
-        self.local.address = self.members.remove(&self.local.name).unwrap_or(self.local.address);
+        self.members = live.into_iter().map(|node| (node.name.clone(), node)).collect();
+        self.local = self.members.remove(&self.local.name).unwrap_or_else(|| self.local.clone());
     }
 
-    fn live(&self) -> impl Iterator<Item = Node> {
-        self.members.iter().map(|(name, &address)| Node { name: name.clone(), address })
+    fn member_at(&self, address: SocketAddr) -> Option<&Node> {
+        self.members.values().find(|member| member.address == address)
     }
 
     async fn examine(&self, address: &str) -> DoctorResponse {
-        let addresses = match address {
-            "" if self.members.is_empty() => [&self.start_join[..], &self.retry_join.borrow()].concat(),
-            "" => Vec::new(),
-            address => vec![address.to_owned()],
-        };
-        let (mut peers, mut skipped) = (Vec::new(), 0);
+        let (mut peers, mut findings, mut skipped) = (Vec::new(), Vec::new(), 0);
+        let mut addresses = vec![address.to_owned()];
         if address.is_empty() {
-            peers = [self.live().collect(), self.failed.clone()].map(sample).concat();
+            let joins = [&self.start_join[..], &self.retry_join.borrow()].concat();
+            addresses = if self.members.is_empty() { joins } else { Vec::new() };
+            peers.extend(sample(self.members.values()).chain(sample(&self.failed)).cloned());
             let counts = [self.members.len(), self.failed.len(), addresses.len()];
             skipped = counts.iter().map(|count| count.saturating_sub(PEERS_MAX) as u64).sum();
         }
-        let mut findings = Vec::new();
-        for found in join_all(addresses.into_iter().take(PEERS_MAX).map(|text| self.resolve(text))).await {
+        // All nodes may have the same join addresses, their own among them.
+        let is_own_join = |to| address.is_empty() && (self.is_advertised(to) || self.is_bound(to));
+        for found in join_all(addresses.iter().take(PEERS_MAX).map(|text| self.resolve(text))).await {
             match found {
+                Ok(peer) if is_own_join(peer.address) => {}
                 Ok(peer) if peers.iter().any(|known| known.address == peer.address) => {}
-                // All nodes may have the same join addresses, their own among them.
-                Ok(peer)
-                    if address.is_empty()
-                        && (self.is_advertised(peer.address) || self.is_bound(peer.address)) => {}
                 Ok(peer) => peers.push(peer),
                 Err(finding) => findings.push(finding),
             }
@@ -187,33 +152,29 @@ impl Doctor {
         let results = join_all(peers.iter().map(|peer| self.examine_peer(peer))).await;
         let mut lists = 0;
         for (peer, result) in peers.iter().zip(results) {
-            let faults = match result {
-                Err(fault) => vec![fault],
-                Ok(faults) if lists == LISTS_MAX || self.is_bound(peer.address) => faults,
-                Ok(mut faults) => {
-                    lists += 1;
-                    self.examine_member_list(peer, &mut faults).await;
-                    faults
-                }
-            };
-            findings.extend(faults.iter().map(|fault| peer.finding(fault)));
+            let has_list = result.is_ok() && !self.is_bound(peer.address);
+            let mut faults = result.unwrap_or_else(|fault| vec![fault]);
+            if has_list && lists < LISTS_MAX {
+                lists += 1;
+                self.examine_member_list(peer, &mut faults).await;
+            }
+            findings.extend(faults.iter().map(|fault| fault.finding(&peer.name, peer.address)));
         }
         findings.sort_by(|a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
         DoctorResponse { examined: peers.len() as u64, findings, skipped }
     }
 
     /// Finds the peer for the name of a member, or for `[NAME/]HOST[:PORT]`.
-    async fn resolve(&self, text: String) -> Result<Node, Finding> {
-        let mut known = self.live().chain(self.failed.iter().chain([&self.local]).cloned());
+    async fn resolve(&self, text: &str) -> Result<Node, Finding> {
+        let mut known = self.members.values().chain(&self.failed).chain([&self.local]);
         if let Some(member) = known.find(|member| member.name == text.as_bytes()) {
-            return Ok(member);
+            return Ok(member.clone());
         }
-        let (host, port) = (text.rsplit('/').next().unwrap_or_default().to_owned(), self.port);
+        let (host, port) = (text.rsplit('/').next().unwrap_or_default().to_owned(), self.prober.bind.port());
         let found = spawn_blocking(move || resolve(&host, Some(port), HostNames::Resolve)).await;
-        let found =
-            found.map_err(|error| error.to_string()).and_then(|it| it.map_err(|error| error.to_string()));
-        let address = found.map_err(|error| Fault::ConversionError(error).finding(b"", &text))?;
-        Ok(self.live().find(|member| member.address == address).unwrap_or(Node { name: Vec::new(), address }))
+        let found = found.map_or_else(|panic| Err(panic.to_string()), |it| it.map_err(|e| e.to_string()));
+        let address = found.map_err(|error| Fault::InvalidAddress { error }.finding(b"", text))?;
+        Ok(self.member_at(address).cloned().unwrap_or(Node { name: Vec::new(), address }))
     }
 
     /// Whether the local node advertises this address, or would do so after its start.
@@ -225,86 +186,61 @@ impl Doctor {
     fn is_bound(&self, address: SocketAddr) -> bool {
         let (bind, ip) = (self.prober.bind, address.ip());
         let is_own = || ip.is_loopback() || interfaces().is_ok_and(|all| all.iter().any(|it| it.ip == ip));
-        address.port() == self.port && (bind == ip || bind.is_unspecified() && is_own())
+        address.port() == bind.port() && (bind.ip() == ip || bind.ip().is_unspecified() && is_own())
     }
 
     /// Whether a live member answers a ping from the gossip socket. A firewall may allow that, and still drop
     /// the answers to probes, which use temporary ports.
-    async fn has_gossip_with(&self, member: &Node) -> bool {
-        let Some(serf) = self.serf.as_ref().filter(|_| self.members.contains_key(&member.name)) else {
-            return false;
-        };
-        let ping =
-            || serf.ping(Peer { addr: member.address.into(), name: Some(Name::from(&member.name[..])) });
-        ping().await.is_ok() || ping().await.is_ok()
+    async fn has_gossip_with(&self, node: &Node) -> bool {
+        let Some(serf) = &self.serf else { return false };
+        let ping = || serf.ping(Peer { addr: node.address.into(), name: Some(node.name[..].into()) });
+        self.members.contains_key(&node.name) && (ping().await.is_ok() || ping().await.is_ok())
     }
 
     /// Returns the faults of a peer that answers over TCP, or the reason why it does not.
     async fn examine_peer(&self, peer: &Node) -> Result<Vec<Fault>, Fault> {
         let (prober, to) = (&self.prober, peer.address);
-        let (tcp, has_udp) = tokio::join!(prober.tcp_ping(to, &peer.name), prober.udp_ping(to, 0));
-        match tcp {
-            Err(failure) => Err(self.explain(peer, failure, has_udp).await),
+        let faults = match tokio::join!(prober.tcp_ping(to, &peer.name), prober.udp_ping(to, 0)) {
+            (Err(failure), has_udp) => return Err(self.explain(peer, failure, has_udp).await),
             // Further probes would time out, and report faults of the network that do not exist.
-            Ok(time) if time >= SLOW => Err(Fault::PeerSlow(time)),
-            Ok(_) if self.is_bound(to) || !has_udp && self.has_gossip_with(peer).await => Ok(Vec::new()),
-            Ok(_) => {
-                let faults = if has_udp { self.examine_udp(peer).await } else { vec![Fault::UdpBlocked] };
-                // All these faults follow from silence, which has another cause if the peer has stalled since.
-                if faults.is_empty() || prober.tcp_ping(to, b"").await.is_ok_and(|time| time < SLOW) {
-                    Ok(faults)
-                } else {
-                    Err(Fault::PeerSilent)
-                }
+            (Ok(time), _) if time >= SLOW => return Err(Fault::PeerSlow { time }),
+            (_, has_udp) if self.is_bound(to) || !has_udp && self.has_gossip_with(peer).await => Vec::new(),
+            (_, false) => vec![Fault::UdpBlocked],
+            (_, true) => {
+                let (size, return_path) = tokio::join!(prober.size_fault(to), self.examine_return_path(peer));
+                size.into_iter().chain(return_path).collect()
             }
-        }
+        };
+        // All these faults follow from silence, which has another cause if the peer has stalled since.
+        let is_certain = faults.is_empty() || prober.tcp_ping(to, b"").await.is_ok_and(|time| time < SLOW);
+        is_certain.then_some(faults).ok_or(Fault::PeerSilent)
     }
 
     /// Finds the reason for a failed TCP ping.
     async fn explain(&self, peer: &Node, failure: TcpFailure, has_udp: bool) -> Fault {
-        let (prober, to) = (&self.prober, peer.address);
-        let answers_without_label = async || {
-            !prober.label.is_empty()
-                && Prober { label: Vec::new(), ..prober.clone() }.tcp_ping(to, b"").await.is_ok()
-        };
+        let (prober, to, ip) = (&self.prober, peer.address, self.prober.bind.ip());
+        let (mut no_label, mut no_keys) = (prober.clone(), prober.clone());
+        no_label.gossip.label.clear();
+        no_keys.gossip.keys.clear();
         match failure {
-            TcpFailure::Closed if !peer.name.is_empty() && prober.tcp_ping(to, b"").await.is_ok() => {
-                let is_replaced =
-                    self.failed.contains(peer) && self.live().any(|member| member.address == to);
+            Closed if !peer.name.is_empty() && prober.answers(to, b"").await => {
+                let is_replaced = self.failed.contains(peer) && self.member_at(to).is_some();
                 if is_replaced { Fault::Replaced } else { Fault::OtherNodeAnswers }
             }
-            TcpFailure::Connect(_) | TcpFailure::Closed if has_udp => Fault::TcpBlocked,
-            TcpFailure::Connect(error) if error.kind() == ErrorKind::ConnectionRefused => Fault::Refused,
-            TcpFailure::Connect(_) if prober.bind.is_loopback() && !to.ip().is_loopback() => {
-                Fault::BoundToLoopback(prober.bind)
-            }
-            TcpFailure::Connect(_) => Fault::Unreachable,
-            TcpFailure::Closed | TcpFailure::Silent
-                if peer.name.is_empty() && prober.is_rpc_port(to).await =>
-            {
-                Fault::RpcPort
-            }
-            TcpFailure::Silent => Fault::PeerSilent,
+            Connect(_) | Closed if has_udp => Fault::TcpBlocked,
+            Connect(error) if error.kind() == ConnectionRefused => Fault::Refused,
+            Connect(_) if ip.is_loopback() && !to.ip().is_loopback() => Fault::BoundToLoopback { ip },
+            Connect(_) => Fault::Unreachable,
+            Closed | Silent if peer.name.is_empty() && prober.is_rpc_port(to).await => Fault::RpcPort,
+            Silent => Fault::PeerSilent,
             // The label is part of the encryption, so this comes before the keys.
-            _ if answers_without_label().await => Fault::PeerHasNoLabel,
-            TcpFailure::Closed => Fault::LabelsDiffer,
-            TcpFailure::Unreadable(Malformed::EncryptionNotConfigured) => Fault::LocalNodeHasNoKey,
-            TcpFailure::Unreadable(Malformed::NoMatchingKey) => Fault::KeysDiffer,
-            TcpFailure::Unreadable(Malformed::EncryptionRequired)
-                if Prober { keys: Vec::new(), ..prober.clone() }.tcp_ping(to, b"").await.is_ok() =>
-            {
-                Fault::PeerHasNoKey
-            }
-            TcpFailure::Unreadable(_) => Fault::OtherProgram,
+            _ if !prober.gossip.label.is_empty() && no_label.answers(to, b"").await => Fault::PeerHasNoLabel,
+            Closed => Fault::LabelsDiffer,
+            Unreadable(EncryptionNotConfigured) => Fault::LocalNodeHasNoKey,
+            Unreadable(NoMatchingKey) => Fault::KeysDiffer,
+            Unreadable(EncryptionRequired) if no_keys.answers(to, b"").await => Fault::PeerHasNoKey,
+            Unreadable(_) => Fault::OtherProgram,
         }
-    }
-
-    /// Examines both directions of the path to a peer that answers small datagrams.
-    async fn examine_udp(&self, peer: &Node) -> Vec<Fault> {
-        let full = self.packet_size;
-        let (limit, return_path) =
-            tokio::join!(self.prober.size_limit(peer.address, full), self.examine_return_path(peer));
-        limit.map(|limit| Fault::SizeLimit { full, limit }).into_iter().chain(return_path).collect()
     }
 
     /// Checks that a peer reaches the local node at its advertised address.
@@ -316,31 +252,28 @@ impl Doctor {
         if is_member && (prober.indirect_ping(to, &self.local).await || self.has_gossip_with(peer).await) {
             return None;
         }
-        let source = SocketAddr::new(prober.source_ip(to).await?, self.port);
-        if advertised == source || advertised.ip().is_unspecified() {
-            if prober.is_behind_nat(to).await {
-                return Some(Fault::BehindNat);
-            }
-            return is_member.then_some(Fault::InboundUdpBlocked { port: self.port });
+        let (source, port) = (prober.source_ip(to).await?, prober.bind.port());
+        let is_behind_nat = prober.is_behind_nat(to, source);
+        if advertised == (source, port).into() || advertised.ip().is_unspecified() {
+            let blocked = is_member.then_some(Fault::InboundUdpBlocked { port });
+            return if is_behind_nat.await { Some(Fault::BehindNat) } else { blocked };
         }
         // Behind NAT, a node often cannot reach its own outer address, although its peers can.
         let is_unreachable = is_member
             || advertised.ip().is_loopback() && !to.ip().is_loopback()
-            || self.is_running
-                && prober.tcp_ping(advertised, &self.local.name).await.is_err()
-                && !prober.is_behind_nat(to).await;
-        is_unreachable.then_some(Fault::LocalAdvertisesUnreachable(advertised))
+            || self.is_running && !prober.answers(advertised, &self.local.name).await && !is_behind_nat.await;
+        is_unreachable.then_some(Fault::LocalAdvertisesUnreachable { advertised })
     }
 
     /// Compares the member list of a peer with the local one, and checks the address that the peer advertises.
     async fn examine_member_list(&self, peer: &Node, faults: &mut Vec<Fault>) {
-        let theirs = self.prober.members(peer.address).await;
-        let duplicates = theirs.iter().filter_map(|node| {
-            if node.name == self.local.name {
-                return (!self.is_advertised(node.address)).then_some(Fault::LocalNameTaken(node.address));
+        let (prober, theirs) = (&self.prober, self.prober.members(peer.address).await);
+        let duplicates = theirs.iter().filter_map(|&Node { ref name, address: there }| {
+            if *name == self.local.name {
+                return (!self.is_advertised(there)).then_some(Fault::LocalNameTaken { there });
             }
-            let here = self.members.get(&node.name).copied().filter(|here| *here != node.address)?;
-            Some(Fault::DuplicateName { here, name: logged_name(&node.name), there: node.address })
+            let here = self.members.get(name)?.address;
+            (here != there).then(|| Fault::DuplicateName { name: logged_name(name), here, there })
         });
         faults.extend(duplicates.take(PEERS_MAX));
         let is_listed = theirs.is_empty() || theirs.iter().any(|node| node.name == self.local.name);
@@ -350,13 +283,12 @@ impl Doctor {
         }
         if theirs.iter().all(|node| node.address != peer.address) {
             // The list does not say which member the peer is, but the peer answers only pings for its own name.
-            let is_peer =
-                async |node: Node| self.prober.tcp_ping(peer.address, &node.name).await.ok().map(|_| node);
-            let found = join_all(sample(theirs).into_iter().map(is_peer)).await.into_iter().flatten().next();
-            if let Some(node) = found
-                && self.prober.tcp_ping(node.address, &node.name).await.is_err()
+            let is_peer = async |node: Node| prober.answers(peer.address, &node.name).await.then_some(node);
+            let found = join_all(sample(&theirs).cloned().map(is_peer)).await;
+            if let Some(node) = found.iter().flatten().next()
+                && !prober.answers(node.address, &node.name).await
             {
-                faults.push(Fault::PeerAdvertisesUnreachable(node.address));
+                faults.push(Fault::PeerAdvertisesUnreachable { advertised: node.address });
             }
         }
     }

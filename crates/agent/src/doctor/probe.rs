@@ -1,5 +1,4 @@
-//! The probes of `serf doctor`. They use sockets of their own and ordinary gossip messages, which HashiCorp's
-//! agent answers too.
+//! The probes: ordinary gossip messages from sockets of their own. HashiCorp's agent answers them too.
 
 use std::borrow::Cow;
 use std::io;
@@ -8,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use serfdom_client::Client;
-use serfdom_proto::swim::{Address, State};
+use serfdom_proto::swim::{Address, Config, State};
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::compress::Compressor;
 use serfdom_proto::wire::encrypt::Key;
@@ -20,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
 use tokio::time::timeout;
 
-use super::Node;
+use super::{Fault, Node};
 
 /// A datagram is sent this many times before it counts as blocked.
 const ATTEMPTS: u32 = 6;
@@ -30,21 +29,15 @@ const SEQ: u32 = 1;
 const SOURCE: Source<'static> = Source { addr: Cow::Borrowed(&[]), port: 0, node: b"serf doctor" };
 /// Members with a longer name are skipped. Such a name would not fit into a datagram.
 const NAME_MAX: usize = 1 << 10;
-/// Maximum size of a received datagram.
+/// Maximum sizes in bytes: of a received datagram, of the reply to a TCP ping, and of a member list as transferred.
 const DATAGRAM_MAX: usize = 64 << 10;
-/// Maximum size of the reply to a TCP ping.
 const ACK_MAX: usize = 1 << 10;
-/// Maximum size of a peer's member list, as transferred.
 const STATE_MAX: usize = 8 << 20;
-/// Maximum number of members that are read from that list.
+/// Maximum number of members that are read from a list.
 const MEMBERS_MAX: usize = 100_000;
-/// Sizes to try if a datagram of full size is lost. They fit common tunnels, and the minimums of IPv6 and IPv4.
-const SMALLER_SIZES: [usize; 6] = [1400, 1350, 1300, 1200, 1000, 548];
 
 /// Why a TCP exchange has failed.
-#[derive(Debug)]
 pub(super) enum TcpFailure {
-    /// There is no connection.
     Connect(io::Error),
     /// The peer has accepted the connection, but does not reply.
     Silent,
@@ -58,13 +51,8 @@ pub(super) enum TcpFailure {
 #[derive(Clone)]
 pub(super) struct Prober {
     /// The address that the node is bound to. Probes start there, so that they take the same route.
-    pub(super) bind: IpAddr,
-    pub(super) label: Vec<u8>,
-    pub(super) keys: Vec<Key>,
-    pub(super) verify_incoming: bool,
-    pub(super) verify_outgoing: bool,
-    /// How long a probe waits for its answer.
-    pub(super) timeout: Duration,
+    pub(super) bind: SocketAddr,
+    pub(super) gossip: Config,
 }
 
 impl Prober {
@@ -75,56 +63,59 @@ impl Prober {
         Ok(self.exchange(to, &ping(name, SOURCE), ACK_MAX, is_ack).await?.1)
     }
 
+    pub(super) async fn answers(&self, to: SocketAddr, name: &[u8]) -> bool {
+        self.tcp_ping(to, name).await.is_ok()
+    }
+
     /// The live members that a peer lists: a push/pull with an empty state. Empty if the exchange fails.
     pub(super) async fn members(&self, to: SocketAddr) -> Vec<Node> {
         let request = message(Kind::PushPull, |w| PushPullHeader::default().write(w));
         let read = |reply: StreamMessage<'_>| {
             let StreamMessage::PushPull(state) = reply else { return None };
-            let live = state.nodes().filter(|node| {
-                (0..=State::Suspect as i64).contains(&node.state) && node.name.len() <= NAME_MAX
-            });
+            let live = state.nodes().filter(|node| (0..=State::Suspect as i64).contains(&node.state));
             let nodes = live.filter_map(|node| Node::new(node.name, &Address::new(&node.addr, node.port)));
-            Some(nodes.take(MEMBERS_MAX).collect())
+            Some(nodes.filter(|node| node.name.len() <= NAME_MAX).take(MEMBERS_MAX).collect())
         };
         self.exchange(to, &request, STATE_MAX, read).await.map(|(nodes, _)| nodes).unwrap_or_default()
     }
 
     /// Whether an agent accepts commands at this address. The probe sends no token.
     pub(super) async fn is_rpc_port(&self, to: SocketAddr) -> bool {
-        matches!(timeout(self.timeout, Client::connect(&to.to_string(), "")).await, Ok(Ok(_)))
+        matches!(timeout(self.timeout(), Client::connect(&to.to_string(), "")).await, Ok(Ok(_)))
     }
 
     /// Whether a peer answers a ping that is padded to `size` bytes.
     pub(super) async fn udp_ping(&self, to: SocketAddr, size: usize) -> bool {
-        self.is_acknowledged(to, size, |_| ping(b"", SOURCE)).await
+        self.until_ack(to, size, |_| ping(b"", SOURCE)).await.is_ok()
     }
 
-    /// The largest tested size of a datagram that reaches the peer, if datagrams of `full` size do not. It is 0
-    /// if none of these sizes does.
-    pub(super) async fn size_limit(&self, to: SocketAddr, full: usize) -> Option<usize> {
+    /// If datagrams of full size do not reach a peer, finds the largest tested size that does.
+    pub(super) async fn size_fault(&self, to: SocketAddr) -> Option<Fault> {
+        let full = self.gossip.packet_size;
         if self.udp_ping(to, full).await {
             return None;
         }
-        let sizes = SMALLER_SIZES.into_iter().filter(|size| *size < full);
+        // These fit common tunnels, and the minimums of IPv6 and IPv4.
+        let sizes = [1400, 1350, 1300, 1200, 1000, 548].into_iter().filter(|size| *size < full);
         let passed = join_all(sizes.map(async |size| self.udp_ping(to, size).await.then_some(size))).await;
-        Some(passed.into_iter().flatten().max().unwrap_or_default())
+        let limit = passed.into_iter().flatten().max();
+        Some(limit.map_or(Fault::OnlyTinyPackets { full }, |limit| Fault::SizeLimit { full, limit }))
     }
 
-    /// Whether a peer gets an answer when it pings `target`.
-    pub(super) async fn indirect_ping(&self, via: SocketAddr, target: &Node) -> bool {
-        let (host, port) = (octets(target.address.ip()).into(), target.address.port());
-        let request =
-            IndirectPing { seq: SEQ, target: host, port, node: &target.name, nack: false, source: SOURCE };
-        self.is_acknowledged(via, 0, |_| message(Kind::IndirectPing, |w| request.write(w))).await
+    /// Whether a peer gets an answer when it pings `node`.
+    pub(super) async fn indirect_ping(&self, via: SocketAddr, node: &Node) -> bool {
+        let Address { host, port } = node.address.into();
+        let (target, node) = (host.as_bytes().into(), &node.name);
+        let request = IndirectPing { seq: SEQ, target, port, node, nack: false, source: SOURCE };
+        self.until_ack(via, 0, |_| message(Kind::IndirectPing, |w| request.write(w))).await.is_ok()
     }
 
-    /// Whether a peer that answers pings sees this machine under another address. The ping asks for an answer at
-    /// the local address of its socket. That answer passes a stateful firewall, but not NAT.
-    pub(super) async fn is_behind_nat(&self, to: SocketAddr) -> bool {
-        let Some(ip) = self.source_ip(to).await else { return false };
-        !self
-            .is_acknowledged(to, 0, |port| ping(b"", Source { addr: octets(ip).into(), port, ..SOURCE }))
-            .await
+    /// Whether a peer that answers pings sees this machine under another address than its [source](Self::source_ip).
+    /// The ping asks for an answer at that address. The answer passes a stateful firewall, but not NAT.
+    pub(super) async fn is_behind_nat(&self, to: SocketAddr, source: IpAddr) -> bool {
+        let host = Address::from(SocketAddr::new(source, 0)).host;
+        let request = |port| ping(b"", Source { addr: host.as_bytes().into(), port, ..SOURCE });
+        self.until_ack(to, 0, request).await.is_err()
     }
 
     /// The local address from which this machine sends to a peer.
@@ -143,14 +134,14 @@ impl Prober {
         read: impl FnOnce(StreamMessage<'_>) -> Option<T>,
     ) -> Result<(T, Duration), TcpFailure> {
         let (mut compressor, mut bytes) = (Compressor::default(), Vec::new());
-        let seal =
-            StreamSeal { label: &self.label, send_label_header: true, key: self.key(), compress: None };
+        let (label, key) = (&self.gossip.label, self.key());
+        let seal = StreamSeal { label, send_label_header: true, key, compress: None };
         seal_stream(request, &seal, &nonce().map_err(TcpFailure::Connect)?, &mut compressor, &mut bytes);
         let start = Instant::now();
         let connect = async {
             let socket = if to.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
             socket.bind(self.local_address(to))?;
-            timeout(self.timeout, socket.connect(to)).await?
+            timeout(self.timeout(), socket.connect(to)).await?
         };
         let mut stream = connect.await.map_err(TcpFailure::Connect)?;
         // The peer's kernel accepts the connection, however busy its agent is.
@@ -170,27 +161,24 @@ impl Prober {
             }
             Err(TcpFailure::Unreadable(Malformed::Truncated))
         };
-        let value = timeout(self.timeout, reply).await.map_err(|_| TcpFailure::Silent)??;
+        let value = timeout(self.timeout(), reply).await.map_err(|_| TcpFailure::Silent)??;
         Ok((value, start.elapsed().saturating_sub(2 * round_trip)))
     }
 
-    /// Repeats a datagram of at least `size` bytes until an ack arrives. `request` receives the local port.
-    async fn is_acknowledged(&self, to: SocketAddr, size: usize, request: impl Fn(u16) -> Vec<u8>) -> bool {
-        let attempts = async {
-            // Not connected: a peer with several addresses may answer from another one.
-            let socket = UdpSocket::bind(self.local_address(to)).await?;
-            let mut request = request(socket.local_addr()?.port());
-            // Receivers ignore the bytes after a message.
-            request.resize(request.len() + size.saturating_sub(self.datagram(&request)?.len()), 0);
-            for _ in 0..ATTEMPTS {
-                socket.send_to(&self.datagram(&request)?, to).await?;
-                if let Ok(received) = timeout(self.timeout / ATTEMPTS, self.receive_ack(&socket)).await {
-                    return received;
-                }
+    /// Repeats a datagram of at least `size` bytes until an ack arrives. `make` receives the local port.
+    async fn until_ack(&self, to: SocketAddr, size: usize, make: impl Fn(u16) -> Vec<u8>) -> io::Result<()> {
+        // Not connected: a peer with several addresses may answer from another one.
+        let socket = UdpSocket::bind(self.local_address(to)).await?;
+        let mut request = make(socket.local_addr()?.port());
+        // Receivers ignore the bytes after a message.
+        request.resize(request.len() + size.saturating_sub(self.datagram(&request)?.len()), 0);
+        for _ in 0..ATTEMPTS {
+            socket.send_to(&self.datagram(&request)?, to).await?;
+            if let Ok(received) = timeout(self.timeout() / ATTEMPTS, self.receive_ack(&socket)).await {
+                return received;
             }
-            Err(io::ErrorKind::TimedOut.into())
-        };
-        attempts.await.is_ok()
+        }
+        Err(io::ErrorKind::TimedOut.into())
     }
 
     async fn receive_ack(&self, socket: &UdpSocket) -> io::Result<()> {
@@ -210,25 +198,29 @@ impl Prober {
 
     fn datagram(&self, message: &[u8]) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        let layers = Outbound { label: &self.label, key: self.key(), compress: None, checksum: None };
+        let layers = Outbound { label: &self.gossip.label, key: self.key(), compress: None, checksum: None };
         seal_packet(message, &layers, &nonce()?, &mut Compressor::default(), &mut bytes);
         Ok(bytes)
     }
 
     fn local_address(&self, to: SocketAddr) -> SocketAddr {
-        match to {
-            _ if self.bind.is_ipv4() == to.is_ipv4() => (self.bind, 0).into(),
-            SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-            SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-        }
+        let any = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        SocketAddr::new(if self.bind.is_ipv4() == to.is_ipv4() { self.bind.ip() } else { any }, 0)
+    }
+
+    /// How long a probe waits. TCP repeats a lost handshake after 1 s. Windows reports a refusal only after 2 s.
+    fn timeout(&self) -> Duration {
+        let min = Duration::from_millis(if cfg!(windows) { 3000 } else { 1500 });
+        self.gossip.probe_timeout.clamp(min, Duration::from_secs(5))
     }
 
     fn key(&self) -> Option<&Key> {
-        self.keys.first().filter(|_| self.verify_outgoing)
+        self.gossip.keys.first().filter(|_| self.gossip.verify_outgoing)
     }
 
     fn inbound(&self) -> Inbound<'_> {
-        Inbound { label: &self.label, keys: &self.keys, verify_incoming: self.verify_incoming }
+        let Config { label, keys, verify_incoming, .. } = &self.gossip;
+        Inbound { label, keys, verify_incoming: *verify_incoming }
     }
 }
 
@@ -242,15 +234,8 @@ fn ping(node: &[u8], source: Source<'_>) -> Vec<u8> {
     message(Kind::Ping, |w| Ping { seq: SEQ, node, source, ..Ping::default() }.write(w))
 }
 
-fn octets(ip: IpAddr) -> Vec<u8> {
-    match ip {
-        IpAddr::V4(ip) => ip.octets().into(),
-        IpAddr::V6(ip) => ip.octets().into(),
-    }
-}
-
 fn nonce() -> io::Result<[u8; 12]> {
     let mut nonce = [0; 12];
-    getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
+    getrandom::fill(&mut nonce).map_err(io::Error::other)?;
     Ok(nonce)
 }
