@@ -18,7 +18,6 @@ use crate::text::os_error;
 
 /// Minimum of `every`. Shorter intervals would keep the agent busy.
 const EVERY_MIN: Duration = Duration::from_millis(100);
-const NOT_HTTP: &str = "'http' is not a plain HTTP URL; write http://HOST:PORT/PATH, or use 'run' with curl for HTTPS and passwords";
 
 /// An item of `checks`, as written. An empty text means that a key is not set.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -60,7 +59,8 @@ impl CheckSettings {
         if [http, tcp, run].iter().filter(|text| !text.is_empty()).count() != 1 {
             Err("set exactly one of 'http', 'tcp' and 'run'".into())
         } else if !http.is_empty() && http_request(http).is_none() {
-            Err(NOT_HTTP.into())
+            let remedy = "write http://HOST:PORT/PATH, or use 'run' with curl for HTTPS and passwords";
+            Err(format!("'http' is not a plain HTTP URL; {remedy}"))
         } else if !tcp.is_empty() && !is_address(tcp) {
             Err(format!("'tcp' is {tcp:?}; write HOST:PORT"))
         } else if every.to_std() < EVERY_MIN {

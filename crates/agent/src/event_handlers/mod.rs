@@ -126,8 +126,8 @@ impl Runner {
                 },
                 Some(script) = running.next() => self.scheduler.finish(&script),
                 Some(()) = OptionFuture::from(patience) => {
-                    let slow = self.scheduler.blocking.take().unwrap_or_default();
-                    log::warn!(target: "agent", "script '{slow}' is still running: other scripts no longer wait for it");
+                    let it = self.scheduler.blocking.take().unwrap_or_default();
+                    log::warn!(target: "agent", "script '{it}' is still running: other scripts no longer wait for it");
                 }
             }
         }
