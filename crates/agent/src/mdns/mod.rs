@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
+use ipnet::IpNet;
 use serfdom::{NodeState, Serf, Status};
 use socket2::Domain;
 use tokio::net::UdpSocket;
@@ -71,7 +72,7 @@ pub(crate) fn start(serf: &Serf, Config { settings, .. }: &Config) -> Result<(),
         ));
     }
     for socket in listeners.into_iter().flatten() {
-        tokio::spawn(respond(socket, service.clone()));
+        tokio::spawn(respond(socket::allowed_senders(&socket), socket, service.clone()));
     }
     let domains = [(Domain::IPV4, settings.mdns_disable_ipv4), (Domain::IPV6, settings.mdns_disable_ipv6)];
     let sockets = move || {
@@ -82,17 +83,21 @@ pub(crate) fn start(serf: &Serf, Config { settings, .. }: &Config) -> Result<(),
     Ok(())
 }
 
-/// Answers questions, directly to their senders.
-async fn respond(socket: UdpSocket, service: Arc<Service>) {
-    let malformed = LogLimiter::new("agent.mdns", log::Level::Debug);
+/// Answers questions from these networks, directly to their senders.
+async fn respond(senders: Vec<IpNet>, socket: UdpSocket, service: Arc<Service>) {
+    let refused = LogLimiter::new("agent.mdns", log::Level::Debug);
     let (mut buffer, mut limit) = (vec![0; DATAGRAM_MAX], RateLimit::default());
     loop {
         match socket.recv_from(&mut buffer).await {
+            Ok((_, from)) if !senders.iter().any(|network| network.contains(&from.ip())) => {
+                refused
+                    .log(format_args!("message refused: the sender is not in a local network from={from}"));
+            }
             Ok((n, from)) => match service.answer(&buffer[..n]) {
                 // A failure does no harm: nodes that get no answer ask again.
                 Ok(Some(answer)) if limit.allows(Instant::now()) => drop(socket.send_to(&answer, from).await),
                 Ok(_) => {}
-                Err(error) => malformed.log(format_args!("message refused: {error} from={from}")),
+                Err(error) => refused.log(format_args!("message refused: {error} from={from}")),
             },
             Err(error) if concerns_one_datagram(&error) => {}
             Err(error) => {

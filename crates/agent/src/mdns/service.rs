@@ -40,8 +40,9 @@ pub(super) struct Found {
 /// The name that all members of the cluster share. `None` if it does not fit into a DNS name.
 pub(crate) fn service_name(cluster: &str) -> Option<Name<'static>> {
     let dotted = format!("_serf_{cluster}._tcp.local");
-    let fits = dotted.split('.').all(|label| (1..=LABEL_MAX).contains(&label.len()));
-    (fits && dotted.len() + 2 <= NAME_MAX).then(|| Name::new_unchecked(&dotted).into_owned())
+    let labels: Vec<_> = dotted.split('.').map(|label| Label::new_unchecked(label.as_bytes())).collect();
+    let fits = labels.iter().all(|label| (1..=LABEL_MAX).contains(&label.len()));
+    (fits && dotted.len() + 2 <= NAME_MAX).then(|| Name::new_with_labels(&labels).into_owned())
 }
 
 /// The labels of a node or host name, or `default` if it has none. The name only distinguishes members, so it is cut.

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
+use ipnet::IpNet;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 
@@ -21,8 +22,8 @@ pub(super) fn listen(domain: Domain, interface: Option<&Interface>) -> io::Resul
     // Systems other than Linux also require this option for a shared port.
     #[cfg(all(unix, not(target_os = "linux")))]
     socket.set_reuse_port(true)?;
-    // Bound to the group, the socket takes no packets that are meant for other programs. Windows does not allow that.
     if domain == Domain::IPV4 {
+        // Bound to the group, the socket takes no packets that are meant for other programs. Windows does not allow it.
         let ip = if cfg!(windows) { Ipv4Addr::UNSPECIFIED } else { GROUP_V4 };
         socket.bind(&SocketAddr::from((ip, PORT)).into())?;
         socket.join_multicast_v4(&GROUP_V4, &address_v4(interface)?)?;
@@ -35,6 +36,19 @@ pub(super) fn listen(domain: Domain, interface: Option<&Interface>) -> io::Resul
         socket.join_multicast_v6(&GROUP_V6, index)?;
     }
     UdpSocket::from_std(socket.into())
+}
+
+/// The networks from which a socket of [`listen`] takes questions. Routers do not forward packets to the group, but a
+/// socket with a wildcard address also receives unicast from other networks (RFC 6762, section 5.5).
+pub(super) fn allowed_senders(socket: &UdpSocket) -> Vec<IpNet> {
+    if socket.local_addr().is_ok_and(|address| address.ip().is_multicast()) {
+        return ["0.0.0.0/0", "::/0"].into_iter().flat_map(str::parse).collect();
+    }
+    let subnets = if_addrs::get_if_addrs().into_iter().flatten().flat_map(|interface| match interface.addr {
+        if_addrs::IfAddr::V4(address) => IpNet::new(address.ip.into(), address.prefixlen),
+        if_addrs::IfAddr::V6(address) => IpNet::new(address.ip.into(), address.prefixlen),
+    });
+    subnets.chain(["169.254.0.0/16", "fe80::/10"].into_iter().flat_map(str::parse)).collect()
 }
 
 /// A socket that sends questions and receives the answers, with the group to send to.

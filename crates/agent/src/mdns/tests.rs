@@ -214,6 +214,11 @@ fn unusual_node_and_host_names_are_shortened() {
 }
 
 #[test]
+fn backslash_in_a_cluster_name_is_no_escape() {
+    assert_eq!(service_name("a\\.b").expect("it fits").get_labels().len(), 4);
+}
+
+#[test]
 fn answers_per_second_are_limited() {
     let mut rate_limit = RateLimit::default();
     let now = Instant::now();
@@ -269,7 +274,7 @@ async fn search_finds_other_members_and_joins_them() {
     for other in [&a, &b] {
         let socket = local_socket().await;
         targets.push(socket.local_addr().expect("bound"));
-        tokio::spawn(respond(socket, service(other)));
+        tokio::spawn(respond(socket::allowed_senders(&socket), socket, service(other)));
     }
     tokio::spawn(search(&c).run(sockets(targets)));
     joined(&mut events, 3).await;
@@ -280,7 +285,7 @@ async fn answers_and_search_continue_after_malformed_messages() {
     let ((a, _), (b, mut events)) = (node("a").await, node("b").await);
     let socket = local_socket().await;
     let target = socket.local_addr().expect("bound");
-    tokio::spawn(respond(socket, service(&a)));
+    tokio::spawn(respond(socket::allowed_senders(&socket), socket, service(&a)));
     let hostile = local_socket().await;
     for n in 0..300_u32 {
         let garbage: Vec<u8> = (0..n).map(|i| (i * 7 + n) as u8).collect();
@@ -298,6 +303,27 @@ async fn answers_and_search_continue_after_malformed_messages() {
     });
     tokio::spawn(search(&b).run(sockets(vec![malicious, target])));
     joined(&mut events, 2).await;
+}
+
+#[tokio::test]
+async fn questions_from_other_networks_are_not_answered() {
+    let (socket, outsider) = (local_socket().await, local_socket().await);
+    let allows = |ip: &str| {
+        let ip: std::net::IpAddr = ip.parse().expect("an address");
+        socket::allowed_senders(&socket).iter().any(|network| network.contains(&ip))
+    };
+    assert_eq!(
+        ["127.0.0.2", "fe80::1", "203.0.113.9", "2001:db8::9"].map(allows),
+        [true, true, false, false]
+    );
+    let (target, question) = (socket.local_addr().expect("bound"), web().query());
+    tokio::spawn(respond(vec!["127.0.0.2/32".parse().expect("a network")], socket, Arc::new(web())));
+    let neighbour = UdpSocket::bind("127.0.0.2:0").await.expect("a port");
+    outsider.send_to(&question, target).await.expect("sent");
+    neighbour.send_to(&question, target).await.expect("sent");
+    neighbour.recv(&mut [0; DATAGRAM_MAX]).await.expect("an answer");
+    let outsider = outsider.into_std().expect("a socket");
+    assert_eq!(outsider.recv(&mut [0]).map_err(|error| error.kind()), Err(io::ErrorKind::WouldBlock));
 }
 
 #[tokio::test]
