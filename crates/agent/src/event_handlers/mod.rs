@@ -1,4 +1,4 @@
-//! Event handlers: the scripts that an agent runs for events, in the order of [`scheduler`]. A script receives the
+//! Event handlers: the scripts that an agent runs for events, in the order of the configuration. A script receives the
 //! event on its standard input. Its output is logged, and answers a query. Reading events never waits for a script.
 
 pub(crate) mod conditions;
@@ -7,16 +7,16 @@ mod process;
 mod scheduler;
 
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use serfdom::{Event, Events, Serf};
 use serfdom_proto::wire::tags;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::conditions::confirm_majority;
@@ -48,7 +48,13 @@ impl Handlers {
         let (serf, telemetry, catalog) = (serf.clone(), telemetry.clone(), catalog.clone());
         let local = LocalNode { name: serf.name().as_bytes().to_vec(), ..LocalNode::default() };
         let (scheduler, drops) = (Scheduler::new(), LogLimiter::new("agent", log::Level::Warn));
-        tokio::spawn(Runner { serf, telemetry, catalog, active, scheduler, drops, local }.run(events));
+        let (runner, inputs) =
+            (Runner { serf, telemetry, catalog, active, scheduler, drops, local }, sender.clone());
+        tokio::spawn(async move {
+            // The runs are dropped when they have written their input. Their scripts then have no timeout.
+            let _runs = runner.run(events).await;
+            inputs.closed().await;
+        });
         Self(sender)
     }
 
@@ -106,14 +112,18 @@ struct Runner {
 }
 
 impl Runner {
-    /// Runs until the node has shut down.
-    async fn run(mut self, mut events: Events) {
-        let (mut running, mut patience_end) = (FuturesUnordered::new(), None);
+    /// Runs until the node has shut down. Returns the runs that have not ended.
+    async fn run(mut self, mut events: Events) -> JoinSet<Arc<str>> {
+        let (mut running, mut patience_end) = (JoinSet::new(), None);
         loop {
             while let Some((script, job)) = self.scheduler.next() {
                 patience_end = Instant::now().checked_add(job.handlers.patience);
-                self.scheduler.blocking.take_if(|_| job.handlers.patience.is_zero());
-                running.push(self.start(script.clone(), job).map(|_| script));
+                if job.handlers.patience.is_zero() {
+                    self.scheduler.blocking = None;
+                }
+                // After a panic in one run, the next run of its script still starts.
+                let run = AssertUnwindSafe(self.start(script.clone(), job)).catch_unwind();
+                running.spawn(run.map(|_| script));
             }
             let patience = patience_end.filter(|_| self.scheduler.blocking.is_some()).map(sleep_until);
             tokio::select! {
@@ -124,7 +134,7 @@ impl Runner {
                     Some(event) => self.enqueue(Arc::new(event)),
                     None => break,
                 },
-                Some(script) = running.next() => self.scheduler.finish(&script),
+                Some(Ok(script)) = running.join_next() => self.scheduler.finish(&script),
                 Some(()) = OptionFuture::from(patience) => {
                     let it = self.scheduler.blocking.take().unwrap_or_default();
                     log::warn!(target: "agent", "script '{it}' is still running: other scripts no longer wait for it");
@@ -134,6 +144,7 @@ impl Runner {
         if let waiting @ 1.. = self.scheduler.waiting() {
             log::warn!(target: "agent", "shutting down: dropped {waiting} queued event handler runs");
         }
+        running
     }
 
     /// Logs an event, and queues all handlers whose filter matches it.
@@ -160,7 +171,7 @@ impl Runner {
         }
     }
 
-    fn start(&mut self, script: Arc<str>, job: Job) -> JoinHandle<()> {
+    fn start(&mut self, script: Arc<str>, job: Job) -> impl Future<Output = ()> + use<> {
         let EventHandlers { timeout, json, .. } = *job.handlers;
         // After the node has shut down, scripts receive its last known tags.
         if let Some(local) = self.serf.local_member() {
@@ -173,7 +184,7 @@ impl Runner {
         let run = ScriptRun { script, kind: input.kind, environment, stdin, timeout };
         let (input_guard, telemetry) = (self.active.clone(), self.telemetry.clone());
         let majority = job.majority.map(|min| confirm_majority(self.serf.clone(), self.catalog.get(), min));
-        tokio::spawn(async move {
+        async move {
             if let Some(Err(reason)) = OptionFuture::from(majority).await {
                 telemetry.count(|agent| agent.handler_runs_without_majority += 1);
                 return log::warn!(target: "agent", "skipped script '{}', which needs a majority: {reason}", run.script);
@@ -187,7 +198,7 @@ impl Runner {
                 let name = logged_name(query.name.as_bytes());
                 log::warn!(target: "agent", "Failed to respond to query 'query: {name}': {error}");
             }
-        })
+        }
     }
 }
 

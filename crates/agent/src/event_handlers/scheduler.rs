@@ -50,7 +50,8 @@ impl<J> Scheduler<J> {
     pub(super) fn next(&mut self) -> Option<(Arc<str>, J)> {
         let ready = self.queues.iter_mut().filter(|(_, queue)| self.blocking.is_none() && !queue.is_running);
         let heads = ready.filter_map(|(script, queue)| {
-            let first = |of_members| Some(*queue.runs.range((of_members, 0)..).next()?.0);
+            let first =
+                |of_members| Some(*queue.runs.range((of_members, 0)..(of_members, u64::MAX)).next()?.0);
             let oldest = first(false).into_iter().chain(first(true)).min_by_key(|(_, number)| *number)?;
             Some((oldest, script, queue))
         });
