@@ -99,16 +99,20 @@ async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, nex
     response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
     let (path, took) = (route.as_ref().map_or(OTHER, MatchedPath::as_str), start.elapsed());
     cx.service.telemetry.record_http_request(path, method.as_str(), status, took);
-    let url = &url[..url.floor_char_boundary(LOGGED_MAX)];
-    log::debug!(target: "agent.http", "{} {method} {} {status} in {took:?}", cx.address, printable(url));
+    log::debug!(target: "agent.http", "{} {method} {} {status} in {took:?}", cx.address, logged(&url));
     response
+}
+
+/// Formats a URL for the log: escaped, and cut after [`LOGGED_MAX`] bytes.
+fn logged(url: &str) -> String {
+    printable(&url[..url.floor_char_boundary(LOGGED_MAX)])
 }
 
 /// Checks the authorization of a request, and reads its body.
 async fn authorize(cx: Context, request: Request, next: Next) -> ApiResult {
     let (parts, body) = request.into_parts();
     if let Err(error) = cx.auth.check(&parts.headers, parts.method.is_safe()) {
-        cx.logs.auth.log(format_args!("denied {}: {error} from={}", parts.uri.path(), cx.address));
+        cx.logs.auth.log(format_args!("denied {}: {error} from={}", logged(parts.uri.path()), cx.address));
         let is_unauthorized = matches!(error, AuthError::MissingToken | AuthError::WrongToken);
         let status = if is_unauthorized { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
         if error == AuthError::WrongToken {

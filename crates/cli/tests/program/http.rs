@@ -371,6 +371,9 @@ fn requests_without_the_configured_token_are_rejected() {
     }
     agent.wait_log("[WARN] agent.http: denied /v1/events: wrong token: send the agent's rpc_auth from=127.");
     assert!(!agent.log().contains("secret"));
+    assert_eq!(send(&http, &format!("GET /v1/render/\u{9b}{}", "x".repeat(3000)), &[], "").status, 401);
+    agent.wait_log("denied /v1/render/\\u009bxxx");
+    assert!(!agent.log().contains(&"x".repeat(1000)), "the path is cut");
 
     let guess = format!("GET /v1/members HTTP/1.1\r\n{foreign}\r\nAuthorization: Bearer guess\r\n\r\n");
     let mut stream = connect(&http);
