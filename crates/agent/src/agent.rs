@@ -106,7 +106,7 @@ async fn run_agent(sources: &Sources, log: &Log) -> Result<u8, String> {
         .map_err(|error| UdpTcp.bind(config.node.bind, &runtime).map_or_else(start_error, |_| error))?;
     let http = http::listen(&config).await?;
     let dns = dns::listen(&config).await?;
-    // Until here a signal ends the process at once, even during a name lookup.
+    // Until here a signal ends the process at once, even during a name lookup. Only process 1 does not receive it.
     let signal_error = |error| format!("Error: cannot listen for signals: {error}");
     let signals = Signal::listen_for_agent().map_err(signal_error)?;
     let dumps = Signal::listen(SignalKind::DumpMetrics).map_err(signal_error)?;
@@ -251,8 +251,9 @@ impl Agent<'_> {
                     return Shutdown::Immediate(SUCCESS);
                 }
                 Some(loaded) = OptionFuture::from(reload.as_mut()) => {
-                    if let Ok(loaded) = loaded {
-                        self.apply(loaded, &mut settings);
+                    match loaded {
+                        Ok(loaded) => self.apply(loaded, &mut settings),
+                        Err(error) => console::print(Error, format!("Failed to reload configs: {error}")),
                     }
                     reload = std::mem::take(&mut reload_again).then(|| start_reload(sources));
                     if reload.is_none() {

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn http_address_defaults_to_loopback_and_port_7374() {
+    fn listener_address_defaults_to_loopback_and_the_given_port() {
         for (text, address) in [
             (":", "127.0.0.1:7374"),
             (":80", "127.0.0.1:80"),

@@ -177,7 +177,9 @@ impl File<'_> {
         let locations: Vec<_> = parts.iter().map(|part| self.location(part)).collect();
         if let Err(text) = self.loader.values.insert(key, &value, &locations) {
             match invalid_item(key, &value) {
-                Some((index, item)) => self.error(parts[index], &format!("{key}[{item}]"), text),
+                Some((index, item)) => {
+                    self.error(parts.get(index).unwrap_or(&raw), &format!("{key}[{item}]"), text)
+                }
                 None => self.error(raw, key, text),
             }
         }

@@ -462,7 +462,7 @@ fn check_file(path: &Path) -> io::Result<()> {
     match path.metadata() {
         Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
         Ok(found) if !found.is_file() => Err(io::Error::other("not a regular file")),
-        Ok(_) => File::options().read(true).write(true).open(path).map(drop),
+        Ok(_) => File::options().read(true).append(true).open(path).map(drop),
         Err(_) => check_directory(path),
     }
 }

@@ -28,7 +28,8 @@ impl Profile {
             Self::Local => serfdom::Config::local(name),
             Self::Fast => serfdom::Config::fast(name),
         };
-        // Events are held back, so that handlers and RPC streams receive similar events together.
+        // Events are held back, so that handlers and RPC streams receive similar events together: for at most 3 s, or
+        // until no event has arrived for 1 s.
         let periods = (Duration::from_secs(3), Duration::from_secs(1));
         (config.user_coalesce_period, config.user_quiescent_period) = periods;
         (config.coalesce_period, config.quiescent_period) = match self {

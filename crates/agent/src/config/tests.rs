@@ -45,6 +45,21 @@ fn settings(text: &str) -> Settings {
 }
 
 #[test]
+fn private_key_of_serde_json_causes_an_error_and_no_panic() {
+    let line = first_line(r#"{"start_join": {"$serde_json::private::RawValue": "[\"a\", 1]"}}"#);
+    assert!(line.contains("invalid type"), "{line}");
+}
+
+#[test]
+fn http_and_dns_have_default_ports() {
+    let config = checked(&[("a.json", r#"{"http_addr": ":", "dns_addr": ":"}"#)], Vec::new()).1.config;
+    assert_eq!(
+        [config.http_addr, config.dns_addr].map(|it| it.map(|it| it.port())),
+        [Some(7374), Some(8600)]
+    );
+}
+
+#[test]
 fn files_and_directories_are_read_in_order() {
     let directory = Directory::new();
     let name = |name: &str| format!("{{\"node_name\": \"{name}\", \"start_join\": [\"{name}\"]}}");
