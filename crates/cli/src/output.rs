@@ -17,7 +17,7 @@ pub(crate) struct Output {
     pub(crate) colours: bool,
     /// Whether the screen can be cleared.
     pub(crate) clears: bool,
-    /// After a failed write, further output is dropped. Commands that run until interrupted then end.
+    /// After a failed write, further output is dropped. Commands that only print then end.
     pub(crate) error: Option<io::Error>,
 }
 
@@ -54,12 +54,16 @@ impl Output {
 
     /// Prints a result in the selected format.
     pub(crate) fn report(&mut self, text: impl AsRef<[u8]>, document: &impl Serialize) {
-        if self.is_json { self.line(json::to_string_pretty(document)) } else { self.line(text) }
+        if self.is_json { self.json(json::to_string_pretty(document)) } else { self.line(text) }
     }
 
     /// Like [`report`](Self::report), for commands that print several results. Each document has one line.
     pub(crate) fn record(&mut self, text: impl AsRef<[u8]>, document: &impl Serialize) {
-        if self.is_json { self.line(json::to_string_line(document)) } else { self.line(text) }
+        if self.is_json { self.json(json::to_string_line(document)) } else { self.line(text) }
+    }
+
+    fn json(&mut self, document: String) {
+        self.line(if self.is_terminal { printable_json(&document) } else { document });
     }
 
     /// Escapes text from other nodes for a terminal. Programs receive it unchanged.
@@ -113,6 +117,11 @@ pub(crate) fn one_line(bytes: &[u8]) -> Vec<u8> {
     out
 }
 
+/// Escapes the characters that JSON allows in strings, but a terminal interprets. The document keeps its meaning.
+fn printable_json(document: &str) -> String {
+    Vec::from_iter(document.replace('\x7f', r"\u007f").lines().map(printable)).join("\n")
+}
+
 /// Without leading and trailing whitespace.
 pub(crate) fn trimmed(text: &[u8]) -> &[u8] {
     str::from_utf8(text).map_or_else(|_| text.trim_ascii(), |text| text.trim().as_bytes())
@@ -151,6 +160,14 @@ mod tests {
             b"a\\r\\n\\tb\\x1b\\u0085\xc3\xa9\xff\\x00"
         );
         assert_eq!(Output::terminal(|_| None).with_name("", b"a\n\xff", ""), "a\\n\u{fffd}".as_bytes());
+    }
+
+    #[test]
+    fn json_for_terminals_has_no_control_characters_and_the_same_meaning() {
+        let name = "\u{1b}\u{7f}\u{9b}\u{202e}\n\u{e9}";
+        let text = printable_json(&json::to_string_pretty(&[name]));
+        assert_eq!(text, "[\n  \"\\u001b\\u007f\\u009b\\u202e\\n\u{e9}\"\n]");
+        assert_eq!(serde_json::from_str::<Vec<String>>(&text).expect("JSON"), [name]);
     }
 
     #[test]
