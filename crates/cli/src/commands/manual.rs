@@ -151,6 +151,7 @@ Common to all commands:
   from other nodes are escaped. Colours are off if `NO_COLOR` is set, or if `TERM` is `dumb` or missing. Output to a pipe or
   a file never has headings or colours.
 - **A closed pipe** (`serf monitor | head -1`) ends the command without an error. A full disk is an error.
+  In both cases a rolling query fails before its next batch, and `render -to` continues to write its file.
 - **Timeouts**: connecting takes at most 10 seconds. A response has no time limit; Ctrl-C stops waiting.
 ";
 

@@ -80,31 +80,35 @@ async fn send(agent: &Client, query: &QueryRequest, early: bool, out: &mut Outpu
     let mut pending_acks = if query.request_ack { pending_responses.clone() } else { BTreeSet::new() };
     let mut replies = agent.query(query.clone()).await.map_err(failed("Error sending query"))?;
     out.line_unless_json(out.with_name("Query '", &query.name, "' dispatched"));
-    let (mut acks, mut responses) = (Vec::new(), Vec::new());
+    // Only JSON output keeps the replies.
+    let (mut acks, mut responses, mut ack_count, mut response_count) =
+        (Vec::new(), BTreeMap::new(), 0_u64, 0_u64);
     while out.error.is_none() && !(early && pending_acks.is_empty() && pending_responses.is_empty()) {
         match next_reply(&mut replies).await {
             Some(QueryReply::Ack { from }) => {
                 out.line_unless_json(out.with_name("Ack from '", &from, "'"));
                 pending_acks.remove(&from);
-                acks.push(from.to_string());
+                acks.extend(out.is_json.then(|| from.to_string()));
+                ack_count += 1;
             }
             Some(QueryReply::Response { from, payload }) => {
                 // Most commands end their output with a line break.
                 let text = out.escape_block(payload.strip_suffix(b"\n").unwrap_or(&payload));
                 out.line_unless_json([out.with_name("Response from '", &from, "': "), text].concat());
                 pending_responses.remove(&from);
-                responses.push((from.to_string(), Text::from(payload).to_string()));
+                responses.extend(out.is_json.then(|| (from.to_string(), Text::from(payload).to_string())));
+                response_count += 1;
             }
             None => break,
         }
     }
     if query.request_ack {
-        out.line_unless_json(format!("Total Acks: {}", acks.len()));
+        out.line_unless_json(format!("Total Acks: {ack_count}"));
     }
-    let total = format!("Total Responses: {}", responses.len());
+    let total = format!("Total Responses: {response_count}");
     // `null` if there are none, as in HashiCorp's Serf.
     let acks = Some(acks).filter(|acks| !acks.is_empty());
-    out.report(total, &json!({"Acks": acks, "Responses": BTreeMap::from_iter(responses)}));
+    out.report(total, &json!({"Acks": acks, "Responses": responses}));
     Ok(())
 }
 

@@ -44,6 +44,13 @@ pub(super) async fn run(
     let mut report = Report { total: members.len(), ..Report::default() };
     let mut remaining = members.into_iter().map(|member| member.name);
     while remaining.len() > 0 && !(flags.is_on("stop-on-failure") && report.failed > 0) {
+        if out.error.is_some() {
+            let (count, total) = (remaining.len(), report.total);
+            return Err(format!(
+                "Error: results cannot be printed; {count} of {total} nodes were not queried"
+            )
+            .into());
+        }
         // The agent keeps each query until its timeout, or until the connection closes.
         let agent = reconnect(flags).await?;
         // An operator may have drained a node during the previous batch.
