@@ -93,7 +93,10 @@ async fn run(service: &Service, groups: &[Group], checked: impl Future, replaced
     };
     let notify_until_replaced = async { drop(select(pin!(notify), pin!(replaced)).await) };
     let report = |template: &Template, outcome: &Outcome, is_news: bool| {
-        service.telemetry.record_template(&template.settings.to, outcome);
+        // A reload may have removed the template and its metrics during the update.
+        if service.templates.borrow().iter().any(|current| current.settings.to == template.settings.to) {
+            service.telemetry.record_template(&template.settings.to, outcome);
+        }
         let level = match outcome {
             _ if !is_news => Level::Debug,
             Ok(_) => Level::Info,

@@ -172,6 +172,18 @@ fn hung_command_does_not_delay_other_templates_after_a_reload() {
 }
 
 #[test]
+fn template_that_is_removed_during_an_update_has_no_metrics() {
+    let then = "echo >started; while test -s started; do sleep 0.1; done; false";
+    let agent = configured("a", &json!({"templates": [{"from": "names.j2", "to": "removed", "then": then}]}));
+    wait_file(&agent, "started", "\n");
+    reload(&agent, &json!({"templates": [{"from": "names.j2", "to": "second"}]}));
+    wait_file(&agent, "second", "a;");
+    agent.write("started", "");
+    agent.wait_log("[ERR] agent.template:");
+    assert!(!get(&address(&agent, "HTTP"), "/metrics").body.contains("file=\"removed\""));
+}
+
+#[test]
 fn first_update_waits_for_the_first_results_of_local_checks() {
     let checks = json!([{"name": "slow", "run": "sleep 1", "timeout": "90s"}]);
     let templates = json!([{"from": "names.j2", "to": "out", "then": "(cat out; echo) >>history"}]);
@@ -194,6 +206,18 @@ fn rolling_query_skips_a_node_that_is_drained_meanwhile() {
     form_cluster(&[&a, &b]);
     let (is_ok, text) = run(&b, "query", "-at-a-time=1 deploy");
     assert!(is_ok && text.contains("[2/2] b skipped: the member is drained"), "{text}");
+}
+
+#[test]
+fn rolling_query_stops_if_its_results_cannot_be_written() {
+    let [a, b] =
+        ["a", "b"].map(|name| configured(name, &json!({"event_handlers": ["query=echo 1 | tee ran"]})));
+    form_cluster(&[&a, &b]);
+    let full = std::fs::File::create("/dev/full").expect("a device");
+    let arguments = ["query", &format!("-rpc-addr={}", a.rpc), "-at-a-time=1", "deploy"];
+    let output = Command::new(Program::Ours.path()).args(arguments).stdout(full).output().expect("it runs");
+    assert_eq!((output.status.code(), a.read("ran"), b.read("ran")), (Some(1), "1\n".into(), String::new()));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("1 of 2 nodes"), "{output:?}");
 }
 
 struct KillOnDrop(Child);
