@@ -1,6 +1,7 @@
 //! Runs simulations in parallel. Each one uses one thread, so its result does not depend on the number of threads.
 
 use std::io::{IsTerminal, Write, stderr};
+use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Calls `work` with every index below `count`, on up to `jobs` threads, and returns the results in the order of the
@@ -21,7 +22,8 @@ pub fn par_map<T: Send>(jobs: usize, count: usize, work: impl Fn(usize) -> T + S
     };
     let mut results = std::thread::scope(|scope| {
         let others: Vec<_> = (1..jobs.min(count)).map(|_| scope.spawn(worker)).collect();
-        let others = others.into_iter().flat_map(|thread| thread.join().expect("`work` does not panic"));
+        let others =
+            others.into_iter().flat_map(|thread| thread.join().unwrap_or_else(|it| resume_unwind(it)));
         worker().into_iter().chain(others).collect::<Vec<_>>()
     });
     results.sort_by_key(|(i, _)| *i);

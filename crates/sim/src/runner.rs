@@ -368,18 +368,24 @@ impl Runner<'_> {
         ensure!(reaches, [a, b], "{a} does not reach {b} with indirect probes");
         self.perform(Action::Heal)?;
 
+        // A node that has stopped since the start of the exercise breaks these rules too.
+        let [but_a, but_b] = [a, b].map(|node| Vec::from_iter(live.iter().copied().filter(|at| *at != node)));
         self.perform(Action::Kill(b))?;
-        self.wait(30, "has not detected the crash", |sim, at| sim.status(at, b) == Status::Failed)?;
+        self.wait(30, &but_b, "has not detected the crash", |sim, at| sim.status(at, b) == Status::Failed)?;
         self.perform(Action::Start(b))?;
         let remembers = !scenario.files || self.sim.remembers_others(b);
         ensure!(remembers, [b], "the snapshot file of {b} lists no other node");
-        self.wait(90, "does not list the restarted node", |sim, at| sim.status(at, b) == Status::Alive)?;
-        self.wait(90, "is not listed by the restarted node", |sim, at| sim.status(b, at) == Status::Alive)?;
+        self.wait(90, &but_b, "does not list the restarted node", |sim, at| {
+            sim.status(at, b) == Status::Alive
+        })?;
+        self.wait(90, &but_b, "is not listed by the restarted node", |sim, at| {
+            sim.status(b, at) == Status::Alive
+        })?;
 
         self.perform(Action::Leave(a))?;
         // In some scenarios, members that left are removed within 2 minutes.
         let has_left = |status| matches!(status, Status::Left | Status::None);
-        self.wait(180, "has not learned of the leave", |sim, at| has_left(sim.status(at, a)))
+        self.wait(180, &but_a, "has not learned of the leave", |sim, at| has_left(sim.status(at, a)))
     }
 
     /// Waits until all nodes agree. The cluster must then stay at rest for 2 minutes.
@@ -398,10 +404,16 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Waits until `done` returns true for each live node. The rule is broken if that takes more than `secs` seconds.
-    fn wait(&mut self, secs: u32, rule: &'static str, done: impl Fn(&Sim, NodeIndex) -> bool) -> Verdict {
+    /// Waits until `done` returns true for these nodes. The rule is broken if that takes more than `secs` seconds.
+    fn wait(
+        &mut self,
+        secs: u32,
+        nodes: &[NodeIndex],
+        rule: &'static str,
+        done: impl Fn(&Sim, NodeIndex) -> bool,
+    ) -> Verdict {
         let deadline = self.sim.now + secs * SECOND;
-        for at in self.live_nodes() {
+        for &at in nodes {
             while !done(&self.sim, at) {
                 if self.sim.now >= deadline {
                     return Err(Violation { rule, what: format!("{at} {rule} in {secs}s"), nodes: vec![at] });
