@@ -27,7 +27,7 @@ pub const WRONG_TOKENS_MAX: u32 = 3;
 ///
 /// Read from the socket again only when `next_step` returns `None`. The buffer then holds part of a single
 /// request: at most [`REQUEST_BYTES_MAX`] and one read.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Connection {
     token: Text,
     decoder: FrameDecoder,
@@ -38,14 +38,19 @@ pub struct Connection {
 }
 
 /// The next value to read from the connection. `room` is its maximum size in bytes.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 enum Stage {
-    #[default]
     Header,
     /// The body, if the command has one, of an accepted request.
-    Body { command: Command, seq: u64, room: usize },
+    Body {
+        command: Command,
+        seq: u64,
+        room: usize,
+    },
     /// The body of a request that has already been rejected. It is skipped.
-    RejectedBody { room: usize },
+    RejectedBody {
+        room: usize,
+    },
     /// No further value. The reason is kept until it is returned as the last step.
     Closed(Option<CloseReason>),
 }
@@ -87,8 +92,8 @@ pub enum CloseReason {
 impl Connection {
     /// Creates the state of a new connection. If the agent's `token` is empty, clients need not authenticate.
     pub fn new(token: impl Into<Text>) -> Self {
-        let token = token.into();
-        Self { authenticated: token.is_empty(), token, ..Self::default() }
+        let (token, decoder, stage) = (token.into(), FrameDecoder::default(), Stage::Header);
+        Self { authenticated: token.is_empty(), token, decoder, stage, has_handshake: false, wrong_tokens: 0 }
     }
 
     /// Appends received bytes, in pieces of any size.

@@ -178,13 +178,17 @@ macro_rules! records {
             }
 
             fn encode(&self, writer: &mut Writer<'_>) {
-                let mut keys = [$($key),*];
-                // Go writes the fields in this order.
-                keys.sort_unstable();
-                writer.map(keys.len());
-                for key in keys {
+                static KEYS: std::sync::LazyLock<Vec<&str>> = std::sync::LazyLock::new(|| {
+                    // Go writes the fields in ascending order.
+                    std::collections::BTreeSet::from([$($key),*]).into_iter().collect()
+                });
+                writer.map(KEYS.len());
+                for &key in &*KEYS {
                     writer.key(key);
-                    $(if key == $key { self.$field.encode(writer) })*
+                    match key {
+                        $($key => self.$field.encode(writer),)*
+                        _ => unreachable!("every field has a match arm"),
+                    }
                 }
             }
         }
