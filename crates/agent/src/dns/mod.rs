@@ -35,6 +35,8 @@ use crate::text::os_error;
 
 /// Limit for TCP clients. Resolvers use one connection each, and close it soon.
 pub(crate) const LIMITS: Limits = Limits { connections: 128, streams: 0, queries: 0 };
+/// Number of attempts to bind port 0. The port that is free for TCP may be taken for UDP.
+const BIND_ATTEMPTS: u32 = 10;
 /// Time in which a TCP client must send a query and read the response.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A zone is used at least this many times as long as it took to build, so constant changes cost little time.
@@ -62,8 +64,7 @@ pub(crate) async fn listen(config: &Config) -> Result<Option<Listener>, String> 
         Ok(Listener { address, apex, udp: UdpSocket::bind(address).await?, tcp })
     };
     let mut listener: io::Result<_> = bind().await;
-    // With port 0, the port that is free for TCP may be taken for UDP.
-    for _ in 1..10 {
+    for _ in 1..BIND_ATTEMPTS {
         if listener.is_err() && address.port() == 0 {
             listener = bind().await;
         }

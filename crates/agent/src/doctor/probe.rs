@@ -29,9 +29,11 @@ const SEQ: u32 = 1;
 const SOURCE: Source<'static> = Source { addr: Cow::Borrowed(&[]), port: 0, node: b"serf doctor" };
 /// Members with a longer name are skipped. Such a name would not fit into a datagram.
 const NAME_MAX: usize = 1 << 10;
-/// Maximum sizes in bytes: of a received datagram, of the reply to a TCP ping, and of a member list as transferred.
+/// Maximum size of a received datagram, in bytes.
 const DATAGRAM_MAX: usize = 64 << 10;
+/// Maximum size of the reply to a TCP ping, in bytes.
 const ACK_MAX: usize = 1 << 10;
+/// Maximum size of a member list as transferred, in bytes.
 const STATE_MAX: usize = 8 << 20;
 /// Maximum number of members that are read from a list.
 const MEMBERS_MAX: usize = 100_000;

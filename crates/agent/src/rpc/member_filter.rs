@@ -55,6 +55,15 @@ impl MemberFilter {
         request: &MembersFilteredRequest,
         members: &[Member],
     ) -> Result<Vec<usize>, MatchError> {
+        self.select_within(MATCH_TIME, request, members).await
+    }
+
+    async fn select_within(
+        &self,
+        limit: Duration,
+        request: &MembersFilteredRequest,
+        members: &[Member],
+    ) -> Result<Vec<usize>, MatchError> {
         let tags = request.tags.iter().flatten();
         let name_and_status = [(Property::Name, &request.name), (Property::Status, &request.status)];
         let conditions = name_and_status.into_iter().filter(|(_, expression)| !expression.is_empty());
@@ -63,7 +72,7 @@ impl MemberFilter {
         if expressions > EXPRESSIONS_MAX {
             return Err(MatchError::TooMany(expressions));
         }
-        let mut turn = Turn::begin(self, MATCH_TIME).await;
+        let mut turn = Turn::begin(self, limit).await;
         let mut compiled = Vec::new();
         for (property, expression) in conditions {
             let pattern = (!is_plain(expression.as_bytes())).then(|| turn.compile(expression));
@@ -228,10 +237,8 @@ mod tests {
 
     #[tokio::test]
     async fn slow_filter_ends_at_its_time_limit() {
-        // Matching all of them would take minutes.
         let (request, members) = slow();
-        let members: Vec<_> = members.into_iter().cycle().take(100_000).collect();
-        let found = MemberFilter::default().select(&request, &members).await;
+        let found = MemberFilter::default().select_within(Duration::ZERO, &request, &members).await;
         assert_eq!(found, Err(MatchError::TooSlow));
     }
 

@@ -35,7 +35,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const LINGER: Duration = Duration::from_secs(1);
 /// Delay of the response to a wrong token, against guessing. Other clients do not wait.
 pub(crate) const WRONG_TOKEN_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of event streams per client: one for each kind of event, and a few more.
+/// Maximum number of event streams per client: one for each kind of event, and a few more. At this limit and the next,
+/// a new request is rejected, because the same client owns all others.
 const STREAMS_MAX: usize = 64;
 /// Maximum number of pending queries per client. Each is a task, and tools need far fewer.
 const QUERIES_MAX: usize = 256;
