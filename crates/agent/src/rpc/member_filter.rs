@@ -75,13 +75,12 @@ impl MemberFilter {
         let mut turn = Turn::begin(self, limit).await;
         let mut compiled = Vec::new();
         for (property, expression) in conditions {
-            let pattern = (!is_plain(expression.as_bytes())).then(|| turn.compile(expression));
-            compiled.push((property, expression.as_bytes(), pattern.transpose()?));
+            compiled.push((property, turn.compile(expression)?));
             turn = turn.pause_if_over().await?;
         }
         let mut selected = Vec::new();
         'members: for (position, member) in members.iter().enumerate() {
-            for (property, expression, pattern) in &compiled {
+            for (property, condition) in &compiled {
                 let text = match property {
                     Property::Name => member.name.as_bytes(),
                     Property::Status => member.status.as_str().as_bytes(),
@@ -90,7 +89,7 @@ impl MemberFilter {
                         tags::find(&member.meta, key.as_bytes()).unwrap_or_default()
                     }
                 };
-                let is_met = pattern.as_ref().map_or(*expression == text, |pattern| pattern.matches(text));
+                let is_met = condition.is_met(text);
                 turn.unchecked += 1 + text.len();
                 if turn.unchecked >= BYTES_PER_CHECK {
                     turn = turn.pause_if_over().await?;
@@ -111,6 +110,26 @@ enum Property<'a> {
     Status,
     /// The value of this tag. A missing tag has an empty value.
     Tag(&'a Text),
+}
+
+/// What a whole text must match. The two most usual forms are much faster than the regex engine.
+enum Condition<'a> {
+    Word(&'a [u8]),
+    /// `WORD.*`. The pattern decides if the rest of the text is unusual: `.` does not match a line break.
+    Prefix(&'a [u8], Arc<Pattern>),
+    Pattern(Arc<Pattern>),
+}
+
+impl Condition<'_> {
+    fn is_met(&self, text: &[u8]) -> bool {
+        match self {
+            Self::Word(word) => *word == text,
+            Self::Prefix(word, pattern) => {
+                text.starts_with(word) && (text.iter().all(u8::is_ascii_graphic) || pattern.matches(text))
+            }
+            Self::Pattern(pattern) => pattern.matches(text),
+        }
+    }
 }
 
 /// Whether an expression matches itself and nothing else.
@@ -150,8 +169,15 @@ impl<'a> Turn<'a> {
         Ok(Self::begin(filter, rest).await)
     }
 
-    /// Compiles an expression that must match a whole text.
-    fn compile(&mut self, expression: &Text) -> Result<Arc<Pattern>, MatchError> {
+    fn compile<'e>(&mut self, expression: &'e Text) -> Result<Condition<'e>, MatchError> {
+        Ok(match expression.as_bytes() {
+            word if is_plain(word) => Condition::Word(word),
+            [word @ .., b'.', b'*'] if is_plain(word) => Condition::Prefix(word, self.pattern(expression)?),
+            _ => Condition::Pattern(self.pattern(expression)?),
+        })
+    }
+
+    fn pattern(&mut self, expression: &Text) -> Result<Arc<Pattern>, MatchError> {
         if let Some((_, pattern)) = self.compiled.iter().find(|(kept, _)| kept == expression) {
             return Ok(pattern.clone());
         }
@@ -221,6 +247,17 @@ mod tests {
             let found = names(&request(name, status, tags)).await;
             let expected = expected.iter().map(|&name| name.into()).collect();
             assert_eq!(found, Ok(expected), "{name} {status} {tags:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn prefix_selects_the_same_members_as_the_regex_engine() {
+        let names: [&[u8]; 9] =
+            [b"", b"we", b"web", b"web-1", b"xweb", b"web 1", b"web\n", b"web\xff", "web\u{e9}".as_bytes()];
+        let (filter, members) = (MemberFilter::default(), names.map(|name| member(name, &[])));
+        for word in ["", "web", "web-", "web "] {
+            let select = async |name: String| filter.select(&request(&name, "", &[]), &members).await;
+            assert_eq!(select(format!("{word}.*")).await, select(format!("(?:{word}).*")).await, "{word}");
         }
     }
 
