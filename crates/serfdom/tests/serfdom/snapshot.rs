@@ -11,9 +11,9 @@ use crate::cluster::{addr, becomes, config, start};
 use crate::{on_both, within};
 
 /// The path of a snapshot in a temporary directory, which is removed when dropped.
-struct Addresses(PathBuf);
+struct SnapshotFile(PathBuf);
 
-impl Addresses {
+impl SnapshotFile {
     fn new() -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("serf-snapshot-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
@@ -35,21 +35,21 @@ impl Addresses {
     }
 }
 
-impl Drop for Addresses {
+impl Drop for SnapshotFile {
     fn drop(&mut self) {
         drop(std::fs::remove_dir_all(self.0.parent().unwrap()));
     }
 }
 
-fn recording(name: &str, bind: &str, place: &Addresses) -> Config {
-    Config { snapshot_path: Some(place.0.clone()), ..config(name, bind) }
+fn recording(name: &str, bind: &str, file: &SnapshotFile) -> Config {
+    Config { snapshot_path: Some(file.0.clone()), ..config(name, bind) }
 }
 
 #[test]
 fn restarted_node_rejoins_without_repeated_events() {
     on_both(async || {
-        let place = Addresses::new();
-        let (a, _) = Serf::start(recording("a", "127.0.71.1:0", &place)).await.unwrap();
+        let file = SnapshotFile::new();
+        let (a, _) = Serf::start(recording("a", "127.0.71.1:0", &file)).await.unwrap();
         let b = start("b", "127.0.71.2:0").await;
         within(a.join([addr(&b)])).await.unwrap();
         for node in [&a, &b] {
@@ -70,9 +70,9 @@ fn restarted_node_rejoins_without_repeated_events() {
         within(a.shutdown()).await;
         // The shutdown has written everything.
         for line in [format!("alive: a {bind}"), format!("alive: b {}", addr(&b)), "event-clock: 1".into()] {
-            assert!(place.has(&line), "{line}: {}", place.read());
+            assert!(file.has(&line), "{line}: {}", file.read());
         }
-        let (a, mut events) = Serf::start(recording("a", &bind, &place)).await.unwrap();
+        let (a, mut events) = Serf::start(recording("a", &bind, &file)).await.unwrap();
         becomes(&a, "b", Some(Status::Alive)).await;
         assert!(a.stats().gauges.event_time >= 2);
         b.user_event("new", b"2", false).await.unwrap();
@@ -89,9 +89,9 @@ fn restarted_node_rejoins_without_repeated_events() {
 fn leave_is_recorded_and_prevents_rejoin_unless_configured() {
     on_both(async || {
         for rejoin in [false, true] {
-            let place = Addresses::new();
+            let file = SnapshotFile::new();
             let settings = |bind: &str| {
-                crate::changed(Config { rejoin_after_leave: rejoin, ..recording("a", bind, &place) }, |c| {
+                crate::changed(Config { rejoin_after_leave: rejoin, ..recording("a", bind, &file) }, |c| {
                     c.leave_propagate_delay = Duration::ZERO
                 })
             };
@@ -101,7 +101,7 @@ fn leave_is_recorded_and_prevents_rejoin_unless_configured() {
             becomes(&a, "b", Some(Status::Alive)).await;
             becomes(&b, "a", Some(Status::Alive)).await;
             within(a.leave()).await.unwrap();
-            assert!(place.has("leave"), "{}", place.read());
+            assert!(file.has("leave"), "{}", file.read());
             becomes(&b, "a", Some(Status::Left)).await;
             let bind = addr(&a);
             within(a.shutdown()).await;
@@ -121,14 +121,14 @@ fn leave_is_recorded_and_prevents_rejoin_unless_configured() {
 #[test]
 fn dropped_node_completes_its_snapshot() {
     on_both(async || {
-        let place = Addresses::new();
-        let (a, _) = Serf::start(recording("a", "127.0.73.1:0", &place)).await.unwrap();
+        let file = SnapshotFile::new();
+        let (a, _) = Serf::start(recording("a", "127.0.73.1:0", &file)).await.unwrap();
         for _ in 0..50 {
             a.user_event("e", b"", false).await.unwrap();
         }
         drop(a);
         within(async {
-            while !place.has("event-clock: 50") {
+            while !file.has("event-clock: 50") {
                 tokio::task::yield_now().await;
             }
         })
@@ -143,8 +143,8 @@ fn invalid_snapshot_path_is_reported_like_hashicorp_serf() {
             ("/nonexistent/dir/snap", "open /nonexistent/dir/snap: no such file or directory"),
             ("/", "open /: is a directory"),
         ] {
-            let place = Some(Path::new(path).to_owned());
-            let wrong = Config { snapshot_path: place, ..config("a", "127.0.74.1:0") };
+            let file = Some(Path::new(path).to_owned());
+            let wrong = Config { snapshot_path: file, ..config("a", "127.0.74.1:0") };
             let error = Serf::start(wrong).await.unwrap_err();
             assert_eq!(
                 error.to_string(),
@@ -159,9 +159,9 @@ fn invalid_snapshot_path_is_reported_like_hashicorp_serf() {
 #[test]
 fn two_nodes_restarted_together_rejoin() {
     on_both(async || {
-        let places = [Addresses::new(), Addresses::new()];
-        let (a, _) = Serf::start(recording("a", "127.0.75.1:0", &places[0])).await.unwrap();
-        let (b, _) = Serf::start(recording("b", "127.0.75.2:0", &places[1])).await.unwrap();
+        let files = [SnapshotFile::new(), SnapshotFile::new()];
+        let (a, _) = Serf::start(recording("a", "127.0.75.1:0", &files[0])).await.unwrap();
+        let (b, _) = Serf::start(recording("b", "127.0.75.2:0", &files[1])).await.unwrap();
         within(a.join([addr(&b)])).await.unwrap();
         becomes(&a, "b", Some(Status::Alive)).await;
         becomes(&b, "a", Some(Status::Alive)).await;
@@ -169,8 +169,8 @@ fn two_nodes_restarted_together_rejoin() {
         within(a.shutdown()).await;
         within(b.shutdown()).await;
         // When the first node starts, the other one is not running yet.
-        let (a, _) = Serf::start(recording("a", &binds[0], &places[0])).await.unwrap();
-        let (b, _) = Serf::start(recording("b", &binds[1], &places[1])).await.unwrap();
+        let (a, _) = Serf::start(recording("a", &binds[0], &files[0])).await.unwrap();
+        let (b, _) = Serf::start(recording("b", &binds[1], &files[1])).await.unwrap();
         becomes(&a, "b", Some(Status::Alive)).await;
         becomes(&b, "a", Some(Status::Alive)).await;
     });
