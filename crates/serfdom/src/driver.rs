@@ -11,6 +11,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
 use std::io;
+use std::sync::mpsc::Receiver;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -21,7 +22,7 @@ use serfdom_proto::swim::{
 };
 use tokio::sync::oneshot;
 
-use crate::handle::{CommandResult, Handle, Requests, Shared};
+use crate::handle::{CommandResult, Handle, Requests, Shared, Subscription};
 use crate::net::{Boxed, Datagrams, would_block};
 use crate::runtime::Runtime;
 use crate::streams::{Report, Streams};
@@ -103,6 +104,7 @@ pub(crate) struct Driver<S: Service> {
     notices: Vec<Notice>,
     stats: DriverStats,
     pub(crate) service: S,
+    subscriptions: Receiver<Subscription<S>>,
     /// The callers that wait for the outcomes of their commands.
     pub(crate) callers: HashMap<CommandId, oneshot::Sender<CommandResult<S>>>,
     pub(crate) must_stop: bool,
@@ -112,7 +114,13 @@ pub(crate) struct Driver<S: Service> {
 }
 
 impl<S: Service> Driver<S> {
-    pub(crate) fn spawn(handle: &Handle<S>, service: S, requests: Requests<S>, sockets: Sockets) {
+    pub(crate) fn spawn(
+        handle: &Handle<S>,
+        service: S,
+        requests: Requests<S>,
+        subscriptions: Receiver<Subscription<S>>,
+        sockets: Sockets,
+    ) {
         let runtime = &handle.runtime;
         let mut driver = Self {
             streams: Streams::new(runtime.clone(), sockets.listener, sockets.dialer),
@@ -131,6 +139,7 @@ impl<S: Service> Driver<S> {
             notices: Vec::new(),
             stats: DriverStats::default(),
             service,
+            subscriptions,
             callers: HashMap::new(),
             must_stop: false,
             shared: handle.shared.clone(),
@@ -152,10 +161,10 @@ impl<S: Service> Driver<S> {
             driver.service.after_turn(machine, driver.stats);
         });
         // Variables are dropped in reverse order, also if the runtime drops this task.
-        let Self { mut requests, callers, service, streams, datagrams, .. } = self;
+        let Self { mut requests, callers, service, subscriptions, streams, datagrams, .. } = self;
         datagrams.close().await;
         streams.stop().await;
-        drop((service, callers));
+        drop((service, subscriptions, callers));
         // Also drop requests that are being sent right now. Their callers would wait forever.
         requests.close();
         while requests.recv().await.is_some() {}
@@ -293,6 +302,7 @@ impl<S: Service> Driver<S> {
 
     /// Handles all output of the machine.
     fn drain(&mut self, machine: &mut S::Machine) {
+        self.subscriptions.try_iter().for_each(|add| add(&mut self.service));
         loop {
             match machine.poll() {
                 Output::Datagram(transmit) => self.transmit(machine, transmit),

@@ -86,6 +86,9 @@ type Request<S> = Box<dyn FnOnce(&mut Driver<S>, &mut <S as Service>::Machine) +
 
 pub(crate) type Requests<S> = mpsc::UnboundedReceiver<Request<S>>;
 
+/// Adds a subscriber to a service.
+pub(crate) type Subscription<S> = Box<dyn FnOnce(&mut S) + Send>;
+
 type Command<S> = <<S as Service>::Machine as Machine>::Command;
 
 pub(crate) type CommandResult<S> = Result<<S as Service>::Outcome, <S as Service>::Error>;
@@ -132,6 +135,7 @@ impl<S: Service> RequestSender<S> {
 pub(crate) struct Handle<S: Service> {
     #[deref]
     requests: RequestSender<S>,
+    subscriptions: std::sync::mpsc::Sender<Subscription<S>>,
     pub(crate) shared: Arc<Shared<S::Machine>>,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) resolver: Arc<dyn Resolver>,
@@ -170,8 +174,19 @@ impl<S: Service> Handle<S> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let requests = RequestSender(sender);
         let service = service(requests.clone(), &runtime);
-        let handle = Self { requests, shared, runtime, resolver, event_queue, name, local_addr, advertise };
-        Driver::spawn(&handle, service, receiver, sockets);
+        let (subscriptions, added) = std::sync::mpsc::channel();
+        let handle = Self {
+            requests,
+            subscriptions,
+            shared,
+            runtime,
+            resolver,
+            event_queue,
+            name,
+            local_addr,
+            advertise,
+        };
+        Driver::spawn(&handle, service, receiver, added, sockets);
         Ok(Arc::new(handle))
     }
 
@@ -179,6 +194,14 @@ impl<S: Service> Handle<S> {
     pub(crate) async fn resolve(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> JoinTargets {
         let texts = addresses.into_iter().map(|address| address.as_ref().to_owned()).collect();
         resolve_all(texts, self.local_addr.port(), &self.resolver, &self.runtime).await
+    }
+
+    /// Adds a subscriber before the next events are published. A request could run later than that, so the caller
+    /// could read an old state and still miss its change. Without a driver, the subscriber is dropped.
+    pub(crate) fn subscribe(&self, add: impl FnOnce(&mut S) + Send + 'static) {
+        let _ = self.subscriptions.send(Box::new(add));
+        // Wakes the driver, so that subscriptions do not pile up on an idle node.
+        let _ = self.request(|_, _| {});
     }
 
     /// Reads the machine, also after the node has stopped.

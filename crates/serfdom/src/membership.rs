@@ -144,8 +144,10 @@ impl Membership {
     /// commands and log lines are not part of it. After the member has stopped, the subscription ends at once.
     pub fn subscribe(&self) -> Events<MembershipEvent> {
         let (subscriber, events) = subscription(self.handle.event_queue);
-        // Without a member, the subscriber is dropped, which ends the subscription.
-        let _ = self.handle.request(|driver, _| driver.service.0.push(subscriber));
+        self.handle.subscribe(|Subscribers(all)| {
+            all.retain(EventSender::is_open);
+            all.push(subscriber);
+        });
         events
     }
 

@@ -333,10 +333,13 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// Subscribes to all events from now on. Each subscription has its own queue of [`Config::event_queue`] events.
     /// Results of commands and log lines are not part of it. After the node has stopped, the subscription ends at once.
+    /// To follow the members, subscribe first and then read them: every later change causes an event.
     pub fn subscribe(&self) -> Events<Event<I, A>> {
         let (subscriber, events) = subscription(self.handle.event_queue);
-        // Without a node, the subscriber is dropped, which ends the subscription.
-        let _ = self.handle.request(|driver, _| driver.service.subscribers.push(subscriber));
+        self.handle.subscribe(|service| {
+            service.subscribers.retain(|send| send(None));
+            service.subscribers.push(subscriber);
+        });
         events
     }
 
@@ -377,6 +380,9 @@ fn subscription<I: Identity, A: NodeAddress>(capacity: usize) -> (Subscriber, Ev
     // A full queue drops these events before member events.
     let is_minor = |event: &Event<I, A>| matches!(event, Event::User(_) | Event::Query(_));
     let (sender, events) = subscription::queue(capacity, is_minor, |count| Some(Event::Lagged(count)));
-    let send = move |event: &Event| identity::event(event).is_none_or(|event| sender.send(event));
+    let send = move |event: Option<&Event>| match event.and_then(identity::event) {
+        Some(event) => sender.send(event),
+        None => sender.is_open(),
+    };
     (Box::new(send), events)
 }

@@ -15,8 +15,8 @@ use crate::{
     RequestSender, Service, Stats,
 };
 
-/// Sends an event to a subscriber. Returns false if the subscriber is gone.
-pub(crate) type Subscriber = Box<dyn Fn(&Event) -> bool + Send>;
+/// Sends an event, if there is one, to a subscriber. Returns false if the subscriber is gone.
+pub(crate) type Subscriber = Box<dyn Fn(Option<&Event>) -> bool + Send>;
 
 pub(crate) struct NodeService {
     pub(crate) requests: RequestSender<Self>,
@@ -33,7 +33,7 @@ pub(crate) struct NodeService {
 
 impl NodeService {
     fn publish(&mut self, event: &Event) {
-        self.subscribers.retain(|send| send(event));
+        self.subscribers.retain(|send| send(Some(event)));
     }
 }
 

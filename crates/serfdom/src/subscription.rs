@@ -59,6 +59,11 @@ pub(crate) fn queue<E>(
 }
 
 impl<E> EventSender<E> {
+    /// Whether the subscriber still exists.
+    pub(crate) fn is_open(&self) -> bool {
+        self.queue.strong_count() > 0
+    }
+
     /// Adds an event to the queue. Returns false if the subscriber is gone.
     pub(crate) fn send(&self, event: E) -> bool {
         self.change(|queue| {
@@ -153,5 +158,16 @@ mod tests {
         sender.send(2);
         drop(sender);
         assert_eq!(reader.await.expect("no panic"), [Some(1), Some(2), None]);
+    }
+
+    #[tokio::test]
+    async fn dropped_subscriptions_do_not_pile_up_on_an_idle_node() {
+        let config = crate::Config { bind: "127.0.0.1:0".parse().unwrap(), ..crate::Config::local("a") };
+        let (serf, _events) = crate::Serf::start(config).await.unwrap();
+        (0..100).for_each(|_| drop(serf.subscribe()));
+        // The driver needs two iterations for the requests before this one.
+        let (sender, count) = tokio::sync::oneshot::channel();
+        serf.handle.request(|driver, _| _ = sender.send(driver.service.subscribers.len())).unwrap();
+        assert_eq!(count.await, Ok(2), "the first subscriber and the last");
     }
 }

@@ -318,6 +318,20 @@ fn member_list_is_shared_while_unchanged() {
     });
 }
 
+#[tokio::test]
+async fn subscriber_receives_every_event_after_its_subscription() {
+    let a = start("a", "127.0.0.1:0").await;
+    // More requests than the driver runs in one iteration. It runs none of them before this task waits.
+    let mut sent: Vec<_> = (0..100).map(|n| Box::pin(a.user_event("n", [n], false))).collect();
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    assert!(sent.iter_mut().all(|request| request.as_mut().poll(&mut context).is_pending()));
+    let mut events = a.subscribe();
+    for request in sent {
+        within(request).await.unwrap();
+    }
+    assert_eq!(std::iter::from_fn(|| events.try_recv()).count(), 100);
+}
+
 #[test]
 fn slow_subscriber_learns_how_many_events_it_missed() {
     on_both(async || {
