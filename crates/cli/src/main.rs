@@ -47,10 +47,11 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
         Ok(flags) => flags,
         Err(_) if command.ignores_arguments => Flags::new(command),
         Err(error) => {
+            let help = if error.is_empty() { help::command(command) } else { help_after_error(command, out) };
             if !error.is_empty() {
                 error_line(&error);
             }
-            out.line(command.prefix.to_owned() + &help::command(command));
+            out.line(command.prefix.to_owned() + &help);
             return 1;
         }
     };
@@ -63,7 +64,7 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
         Ok(()) => return 0,
         Err(Failure::Exit(code)) => return code,
         Err(Failure::Message(message)) => message,
-        Err(Failure::Usage(message)) => format!("{message}\n\n{}", help::command(command)),
+        Err(Failure::Usage(message)) => format!("{message}\n\n{}", help_after_error(command, out)),
         Err(Failure::Help) => help::command(command),
     };
     let message = command.prefix.to_owned() + &message;
@@ -73,6 +74,14 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
         false => out.line(message),
     }
     1
+}
+
+/// On a terminal, the whole help would push the error off the screen.
+fn help_after_error(command: &Command, out: &Output) -> String {
+    match out.is_terminal {
+        true => format!("Run `serf help {}` for all flags and examples.", command.name),
+        false => help::command(command),
+    }
 }
 
 /// What to do for a command line.
@@ -127,6 +136,14 @@ mod tests {
                 format!("run {} [{}]", command.name, rest.join(" "))
             }
         }
+    }
+
+    #[test]
+    fn error_on_a_terminal_is_followed_by_one_line_of_help() {
+        let (command, pipe) = (named("agent").expect("a command"), Output::default());
+        assert_eq!(help_after_error(command, &pipe), help::command(command));
+        let help = help_after_error(command, &Output { is_terminal: true, ..pipe });
+        assert_eq!(help, "Run `serf help agent` for all flags and examples.");
     }
 
     #[test]
