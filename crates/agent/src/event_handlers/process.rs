@@ -47,6 +47,12 @@ impl ScriptRun {
         if !status.success() {
             report(exit_description(status));
         }
+        // With these codes the shell reports a command that is not executable or not found. Its message names it.
+        if matches!(status.code(), Some(126 | 127))
+            && let Some(line) = String::from_utf8_lossy(&output).lines().last()
+        {
+            log::error!(target: "agent", "script '{script}' cannot run a command: {}", printable(line));
+        }
         (status.success() && !timed_out && total > 0).then_some(output)
     }
 

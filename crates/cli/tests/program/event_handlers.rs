@@ -195,6 +195,14 @@ fn handler_timeout_does_not_apply_while_the_agent_shuts_down() {
 }
 
 #[test]
+fn message_of_the_shell_is_logged_for_a_script_that_is_not_executable() {
+    let agent = started("careless", r#"{"event_handlers": ["user=./config.json"]}"#, &[]);
+    fire(&agent, "e", "");
+    agent.wait_log("[ERR] agent: Error invoking script './config.json': exit status 126");
+    agent.wait_log("[ERR] agent: script './config.json' cannot run a command: ");
+}
+
+#[test]
 fn excessive_handler_output_is_truncated() {
     let agent = started(
         "drowned",
