@@ -82,7 +82,7 @@ impl InvalidHandler {
             let note = "a command that contains '=' needs a filter first, as in '*=COMMAND'";
             return format!("events are '*' and {}; {note}", kinds.join(", "));
         };
-        if written.starts_with(kind) {
+        if written == kind {
             format!("an event filter has no spaces, and only 'user' and 'query' take ':NAME'; write '{kind}'")
         } else {
             format!("did you mean '{kind}'?")
@@ -264,7 +264,7 @@ mod tests {
         for (text, message, hint) in [
             ("FOO=bar ./x", "Event 'FOO' invoking 'bar ./x'", "as in '*=COMMAND'"),
             ("member-join,=x", "Event '' invoking 'x'", "events are '*' and member-join, "),
-            ("member-joined=x", "Event 'member-joined' invoking 'x'", "write 'member-join'"),
+            ("member-joined=x", "Event 'member-joined' invoking 'x'", "did you mean 'member-join'?"),
             ("user, query=x", "Event ' query' invoking 'x'", "write 'query'"),
             ("member-join:x=y=z", "Event 'member-join:x' invoking 'y=z'", "only 'user' and 'query' take"),
             ("member-jion=x", "Event 'member-jion' invoking 'x'", "did you mean 'member-join'?"),
