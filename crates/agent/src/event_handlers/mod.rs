@@ -48,13 +48,7 @@ impl Handlers {
         let (serf, telemetry, catalog) = (serf.clone(), telemetry.clone(), catalog.clone());
         let local = LocalNode { name: serf.name().as_bytes().to_vec(), ..LocalNode::default() };
         let (scheduler, drops) = (Scheduler::new(), LogLimiter::new("agent", log::Level::Warn));
-        let (runner, inputs) =
-            (Runner { serf, telemetry, catalog, active, scheduler, drops, local }, sender.clone());
-        tokio::spawn(async move {
-            // The runs are dropped when they have written their input. Their scripts then have no timeout.
-            let _runs = runner.run(events).await;
-            inputs.closed().await;
-        });
+        tokio::spawn(Runner { serf, telemetry, catalog, active, scheduler, drops, local }.run(events));
         Self(sender)
     }
 
@@ -112,8 +106,8 @@ struct Runner {
 }
 
 impl Runner {
-    /// Runs until the node has shut down. Returns the runs that have not ended.
-    async fn run(mut self, mut events: Events) -> JoinSet<Arc<str>> {
+    /// Runs until the node has shut down.
+    async fn run(mut self, mut events: Events) {
         let (mut running, mut patience_end) = (JoinSet::new(), None);
         loop {
             while let Some((script, job)) = self.scheduler.next() {
@@ -144,7 +138,8 @@ impl Runner {
         if let waiting @ 1.. = self.scheduler.waiting() {
             log::warn!(target: "agent", "shutting down: dropped {waiting} queued event handler runs");
         }
-        running
+        // The runs still read the output of their scripts, which would otherwise receive SIGPIPE.
+        running.detach_all();
     }
 
     /// Logs an event, and queues all handlers whose filter matches it.
@@ -182,15 +177,15 @@ impl Runner {
         let environment = self.local.environment(&input, json);
         let stdin = if json { self.local.json(&job.event) } else { input.text() };
         let run = ScriptRun { script, kind: input.kind, environment, stdin, timeout };
-        let (input_guard, telemetry) = (self.active.clone(), self.telemetry.clone());
-        let majority = job.majority.map(|min| confirm_majority(self.serf.clone(), self.catalog.get(), min));
+        let (input_guard, serf, telemetry) = (self.active.clone(), self.serf.clone(), self.telemetry.clone());
+        let majority = job.majority.map(|min| confirm_majority(serf.clone(), self.catalog.get(), min));
         async move {
             if let Some(Err(reason)) = OptionFuture::from(majority).await {
                 telemetry.count(|agent| agent.handler_runs_without_majority += 1);
                 return log::warn!(target: "agent", "skipped script '{}', which needs a majority: {reason}", run.script);
             }
             let start = Instant::now();
-            let response = run.execute(input_guard).await;
+            let response = run.execute(input_guard, serf.closed()).await;
             telemetry.record_script_run(&run.script, start.elapsed());
             if let (Event::Query(query), Some(response)) = (&*job.event, response)
                 && let Err(error) = query.respond(response).await

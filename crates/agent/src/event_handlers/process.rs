@@ -34,9 +34,10 @@ pub(super) struct ScriptRun {
 
 impl ScriptRun {
     /// Runs the script, and drops `input_guard` as soon as it has received its input. Returns the response to a
-    /// query: the kept output, if the script succeeded in time and printed anything.
-    pub(super) async fn execute(&self, input_guard: impl Send) -> Option<Vec<u8>> {
-        let (script, ended) = (&self.script, self.run_to_end(input_guard).await);
+    /// query: the kept output, if the script succeeded in time and printed anything. The timeout does not apply after
+    /// `shutdown`, because scripts outlive the agent.
+    pub(super) async fn execute(&self, input_guard: impl Send, shutdown: impl Future) -> Option<Vec<u8>> {
+        let (script, ended) = (&self.script, self.run_to_end(input_guard, shutdown).await);
         let report = |error| log::error!(target: "agent", "Error invoking script '{script}': {error}");
         let (status, output, timed_out) = ended.map_err(|error| report(os_error(&error).to_string())).ok()?;
         let (total, output) = (output.total, Vec::from(output.tail));
@@ -57,7 +58,11 @@ impl ScriptRun {
     }
 
     /// Waits until the shell has exited and all processes have closed the output. Also returns whether it timed out.
-    async fn run_to_end(&self, input_guard: impl Send) -> io::Result<(ExitStatus, Output, bool)> {
+    async fn run_to_end(
+        &self,
+        input_guard: impl Send,
+        shutdown: impl Future,
+    ) -> io::Result<(ExitStatus, Output, bool)> {
         let (mut child, mut output, _reservation) = shell::spawn(&self.script, |command| {
             command.envs(self.environment.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
             // Without a timeout it stays in the agent's process group, as scripts may expect: Ctrl-C interrupts both.
@@ -80,7 +85,7 @@ impl ScriptRun {
         };
         let terminate = async {
             let Some((timeout, mut tree)) = limit else { return pending().await };
-            sleep(timeout).await;
+            let Err(_) = tokio::time::timeout(timeout, shutdown).await else { return pending().await };
             timed_out = true;
             log::error!(target: "agent", "script '{}' timed out, terminating it", self.script);
             tree.terminate();
@@ -142,13 +147,13 @@ mod tests {
 
     fn run_to_end(run: &ScriptRun) -> io::Result<RunResult> {
         block_on(async {
-            let (status, output, timed_out) = run.run_to_end(()).await?;
+            let (status, output, timed_out) = run.run_to_end((), pending::<()>()).await?;
             Ok(RunResult { status, output: output.tail.into(), total: output.total, timed_out })
         })
     }
 
     fn response(run: ScriptRun) -> Option<String> {
-        let response = block_on(run.execute(()));
+        let response = block_on(run.execute((), pending::<()>()));
         response.map(|response| String::from_utf8_lossy(&response).into_owned())
     }
 

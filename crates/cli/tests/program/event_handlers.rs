@@ -175,12 +175,12 @@ fn handlers_outlive_the_agent_and_the_last_one_gets_its_input() {
 }
 
 #[test]
-fn handler_timeout_does_not_apply_while_the_agent_shuts_down() {
+fn handler_has_no_timeout_and_can_print_while_the_agent_shuts_down() {
     // The handler stops the agent. The update of the template delays its exit beyond the timeout of the handler.
     let then = "echo yes >updating; while [ ! -e begun ] && [ -e updating ]; do sleep 0.05; done; sleep 3";
     let config = serde_json::json!({
         "event_handler_timeout": "2s",
-        "event_handlers": [format!("user=kill $PPID; {HANGS}")],
+        "event_handlers": [format!("user=kill $PPID; sleep 1; echo output; {HANGS}")],
         "templates": [{"from": "template", "to": "file", "then": then}],
     });
     let mut agent = configured("stopping", &config.to_string(), &[]);
