@@ -62,7 +62,8 @@ impl Output {
         if self.is_json { self.json(json::to_string_line(document)) } else { self.line(text) }
     }
 
-    fn json(&mut self, document: String) {
+    /// Prints a JSON document, whatever the selected format.
+    pub(crate) fn json(&mut self, document: String) {
         self.line(if self.is_terminal { printable_json(&document) } else { document });
     }
 

@@ -33,7 +33,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         Some(name) => hosts.find(|host| host.hostname == name).map_or_else(|| json!({}), variables),
         None => inventory(hosts),
     };
-    out.line(serfdom_agent::json::to_string_pretty(&document));
+    out.json(serfdom_agent::json::to_string_pretty(&document));
     Ok(())
 }
 
