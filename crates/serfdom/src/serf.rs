@@ -333,7 +333,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// Subscribes to all events from now on. Each subscription has its own queue of [`Config::event_queue`] events.
     /// Results of commands and log lines are not part of it. After the node has stopped, the subscription ends at once.
-    /// To follow the members, subscribe first and then read them: every later change causes an event.
+    /// Not every change of a member causes an event. To follow the member list, use [`Serf::watch_members`].
     pub fn subscribe(&self) -> Events<Event<I, A>> {
         let (subscriber, events) = subscription(self.handle.event_queue);
         self.handle.subscribe(|service| {
