@@ -196,8 +196,8 @@ impl<S: Service> Handle<S> {
         resolve_all(texts, self.local_addr.port(), &self.resolver, &self.runtime).await
     }
 
-    /// Adds a subscriber before the next events are published. A request could run later than that, so the caller
-    /// could read an old state and still miss its change. Without a driver, the subscriber is dropped.
+    /// Adds a subscriber before the next events are published. This is not a request, because the driver may publish
+    /// more events before it runs one. After the driver has stopped, the subscriber is dropped.
     pub(crate) fn subscribe(&self, add: impl FnOnce(&mut S) + Send + 'static) {
         let _ = self.subscriptions.send(Box::new(add));
         // Wakes the driver, so that subscriptions do not pile up on an idle node.

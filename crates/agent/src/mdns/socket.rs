@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use ipnet::IpNet;
+use serfdom::transport::advertise::interfaces;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 
@@ -44,10 +45,7 @@ pub(super) fn allowed_senders(socket: &UdpSocket) -> Vec<IpNet> {
     if socket.local_addr().is_ok_and(|address| address.ip().is_multicast()) {
         return ["0.0.0.0/0", "::/0"].into_iter().flat_map(str::parse).collect();
     }
-    let subnets = if_addrs::get_if_addrs().into_iter().flatten().flat_map(|interface| match interface.addr {
-        if_addrs::IfAddr::V4(address) => IpNet::new(address.ip.into(), address.prefixlen),
-        if_addrs::IfAddr::V6(address) => IpNet::new(address.ip.into(), address.prefixlen),
-    });
+    let subnets = interfaces().into_iter().flatten().flat_map(|it| IpNet::new(it.ip, it.prefix));
     subnets.chain(["169.254.0.0/16", "fe80::/10"].into_iter().flat_map(str::parse)).collect()
 }
 

@@ -115,7 +115,7 @@ enum Property<'a> {
 /// What a whole text must match. The two most usual forms are much faster than the regex engine.
 enum Condition<'a> {
     Word(&'a [u8]),
-    /// `WORD.*`. The pattern decides if the rest of the text is unusual: `.` does not match a line break.
+    /// `WORD.*`. Only texts that are not visible ASCII need the pattern, because `.` does not match every byte.
     Prefix(&'a [u8], Arc<Pattern>),
     Pattern(Arc<Pattern>),
 }

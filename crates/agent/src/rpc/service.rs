@@ -71,8 +71,10 @@ pub(crate) struct ClientErrorLogs {
 pub(crate) async fn serve(service: Arc<Service>, listener: Listener) {
     let limit = ConnectionLimit::new(LIMITS);
     let warnings = || LogLimiter::new("agent.ipc", log::Level::Warn);
-    let [protocol, accept_errors] = [(); 2].map(|()| LogLimiter::new("agent.ipc", log::Level::Error));
-    let client_errors = ClientErrorLogs { limit: warnings(), auth: warnings(), protocol, slow: warnings() };
+    let errors = || LogLimiter::new("agent.ipc", log::Level::Error);
+    let client_errors =
+        ClientErrorLogs { limit: warnings(), auth: warnings(), protocol: errors(), slow: warnings() };
+    let accept_errors = errors();
     loop {
         let client = match listener.accept().await {
             Ok(accepted) => accepted,

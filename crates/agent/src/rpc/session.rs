@@ -35,10 +35,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const LINGER: Duration = Duration::from_secs(1);
 /// Delay of the response to a wrong token, against guessing. Other clients do not wait.
 pub(crate) const WRONG_TOKEN_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of event streams per client: one for each kind of event, and a few more. At this limit and the next,
-/// a new request is rejected, because the same client owns all others.
+/// Maximum number of event streams per client: one for each kind of event, and a few more. At the limit a new stream
+/// is rejected, because the same client owns all others.
 const STREAMS_MAX: usize = 64;
-/// Maximum number of pending queries per client. Each is a task, and tools need far fewer.
+/// Maximum number of pending queries per client. Each is a task, and tools need far fewer. At the limit a new query is
+/// rejected.
 const QUERIES_MAX: usize = 256;
 /// Maximum size of the filters of an event stream as text, in bytes. Each event is compared with all of them.
 const FILTERS_SIZE_MAX: usize = 4096;
@@ -119,12 +120,18 @@ pub(super) async fn run(
     errors: ClientErrorLogs,
     admission: Admission,
 ) {
-    let (ClientStream { reader, writer, from }, Admission { slot, closed }) = (stream, admission);
-    let (writer, received_queries) = (Mutex::new(writer), ReceivedQueries::default());
-    let client = Arc::new(Client { service, from, errors, writer, received_queries });
-    let (tasks, streams, query_permits) =
-        (JoinSet::new(), BTreeMap::new(), Arc::new(Semaphore::new(QUERIES_MAX)));
-    let mut session = Session { client: client.clone(), slot, tasks, streams, monitor: None, query_permits };
+    let ClientStream { reader, writer, from } = stream;
+    let Admission { slot, closed } = admission;
+    let received_queries = ReceivedQueries::default();
+    let client = Arc::new(Client { service, from, errors, writer: Mutex::new(writer), received_queries });
+    let mut session = Session {
+        client: client.clone(),
+        slot,
+        tasks: JoinSet::new(),
+        streams: BTreeMap::new(),
+        monitor: None,
+        query_permits: Arc::new(Semaphore::new(QUERIES_MAX)),
+    };
     tokio::select! {
         biased;
         Ok(reached) = closed => {
@@ -277,7 +284,8 @@ impl Session {
         let (client, query) = (self.client.clone(), queries::from_request(request)?.until_timeout());
         let replies = queries::send(&client.service.serf, query).await.map_err(|error| error.to_string())?;
         Ok(Box::pin(async move {
-            let (_held, from) = ((permit, held), &client.from);
+            let _held = (permit, held);
+            let from = &client.from;
             if let Err(error) = queries::stream_replies(seq, replies, &client).await {
                 log::error!(target: "agent.ipc", "Failed to stream response to ipc.client: {from}: {error}");
             }

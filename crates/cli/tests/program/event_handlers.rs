@@ -176,11 +176,14 @@ fn handlers_outlive_the_agent_and_the_last_one_gets_its_input() {
 
 #[test]
 fn handler_has_no_timeout_and_can_print_while_the_agent_shuts_down() {
-    // The handler stops the agent. The update of the template delays its exit beyond the timeout of the handler.
-    let then = "echo yes >updating; while [ ! -e begun ] && [ -e updating ]; do sleep 0.05; done; sleep 3";
+    // The handler stops the agent. The template's command delays the exit beyond the handler's timeout, and then
+    // until the handler has printed.
+    let until = |file| format!("while [ ! -e {file} ] && [ -e updating ]; do sleep 0.05; done");
+    let then = format!("echo yes >updating; {}; sleep 3; touch late; {}", until("stopping"), until("begun"));
+    let handler = format!("user=kill $PPID; touch stopping; {}; echo output; {HANGS}", until("late"));
     let config = serde_json::json!({
         "event_handler_timeout": "2s",
-        "event_handlers": [format!("user=kill $PPID; sleep 1; echo output; {HANGS}")],
+        "event_handlers": [handler],
         "templates": [{"from": "template", "to": "file", "then": then}],
     });
     let mut agent = configured("stopping", &config.to_string(), &[]);

@@ -4,7 +4,7 @@ use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::fs::{Mode, fchmod};
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -16,6 +16,10 @@ use crate::text::os_error;
 
 /// Mode of the socket file: only its owner can connect.
 const MODE: u32 = 0o600;
+/// How long to wait while another agent holds the lock of the directory.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause between two attempts to take the lock.
+const LOCK_POLL: Duration = Duration::from_millis(10);
 
 /// Checks that a path is free, or belongs to a socket.
 pub(crate) fn check_path(path: &Path) -> io::Result<()> {
@@ -113,13 +117,13 @@ fn probe(path: &Path) -> io::Result<()> {
     socket.connect(&SockAddr::unix(path)?)
 }
 
-/// Locks a directory against other agents. Gives up after a second, or at an error: the lock only matters if two
-/// agents start at the same moment with the same path, which is a configuration error.
+/// Locks a directory against other agents. Gives up after [`LOCK_TIMEOUT`], or at an error. The lock only matters if
+/// two agents start at the same moment with the same path, which is a configuration error.
 fn lock_directory(path: &Path) -> Option<File> {
     let directory = File::open(path).ok()?;
-    for _ in 0..100 {
-        let Err(TryLockError::WouldBlock) = directory.try_lock() else { break };
-        std::thread::sleep(Duration::from_millis(10));
+    let deadline = Instant::now() + LOCK_TIMEOUT;
+    while matches!(directory.try_lock(), Err(TryLockError::WouldBlock)) && Instant::now() < deadline {
+        std::thread::sleep(LOCK_POLL);
     }
     Some(directory)
 }
