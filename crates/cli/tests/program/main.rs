@@ -1,18 +1,30 @@
 //! Tests that run the `serf` binary: alone, and in clusters with HashiCorp's `serf` if it is installed.
 
+mod addresses;
 mod agents;
 mod client_limits;
 mod configuration;
+mod deprecated;
+mod dns_clients;
+mod drains;
 mod event_handlers;
 mod extensions;
 mod fake_agent;
 mod files;
 mod hostile_clients;
 mod http;
+mod http_checks;
+mod http_clients;
 mod join;
+mod life_cycle;
 mod mixed_clusters;
 mod output_formats;
 mod process;
+mod restarts;
 mod rpc_client;
 mod service_discovery;
 mod startup;
+mod stored_formats;
+mod template_targets;
+mod text_input;
+mod warnings;

@@ -1,0 +1,1 @@
+//! Routes and flags that are deprecated keep working.

@@ -1,0 +1,1 @@
+//! What DNS clients and resolvers expect of the DNS server.

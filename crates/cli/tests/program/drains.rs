@@ -1,0 +1,1 @@
+//! A drain across reloads and restarts.

@@ -1,0 +1,1 @@
+//! HTTP and HTTPS checks against servers that differ in their habits.

@@ -1,0 +1,1 @@
+//! What HTTP clients and proxies expect of the HTTP API.

@@ -1,0 +1,1 @@
+//! What a cluster and a restarted agent know of each other.

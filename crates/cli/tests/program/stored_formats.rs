@@ -1,0 +1,1 @@
+//! Files that a released agent wrote open whole.

@@ -1,0 +1,1 @@
+//! Files and variables as people save or type them.

@@ -1,0 +1,1 @@
+//! Commands that warn of members that they missed.
