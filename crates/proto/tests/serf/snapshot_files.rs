@@ -1,4 +1,4 @@
-//! Snapshot files that HashiCorp's Serf wrote, and hand-written ones. `expected.json` contains what
+//! Snapshot files that HashiCorp's Serf wrote, and synthetic ones. `expected.json` contains what
 //! HashiCorp's Serf reads from each. Random files are read as well.
 
 use std::net::SocketAddr;

@@ -134,7 +134,7 @@ fn round_trip_preserves_data_with_every_algorithm() {
 }
 
 /// Made with liblz4 1.9.4, libzstd 1.5.4 at level 19 and libbrotli 1.0.9 at quality 11. The Snappy stream was
-/// written by hand from the description of the format.
+/// assembled from the description of the format, so it is synthetic.
 #[test]
 fn streams_of_other_libraries_are_decompressed() {
     let made = [

@@ -106,7 +106,7 @@ fn unpack(payload: &[u8], budget: usize) -> (Vec<Result<Kind, Malformed>>, usize
 #[test]
 fn invalid_parts_are_dropped_and_valid_ones_kept() {
     let parts = [&nack()[..], &[], &[99], &[6, 0x80], &[0x0c, 0, 0, 0, 0, 8], &nack()];
-    // Built by hand, because `pack_compound` rejects such parts.
+    // Assembled here, because `pack_compound` rejects such parts.
     let mut packet = vec![7, parts.len() as u8];
     parts.iter().for_each(|part| packet.extend_from_slice(&(part.len() as u16).to_be_bytes()));
     parts.iter().for_each(|part| packet.extend_from_slice(part));
