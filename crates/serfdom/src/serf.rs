@@ -205,6 +205,15 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         self.shared.members(&self.handle.shared)
     }
 
+    /// The members that failed while this node was cut off, as they were before, sorted by name.
+    ///
+    /// A node is cut off if it loses one of several peers and no peer answers it meanwhile. [`Serf::members`] lists
+    /// such members as failed, but they are probably still running. A program that routes requests can keep using them.
+    /// The list is empty again three probe intervals after a peer answers.
+    pub fn silent_members(&self) -> Vec<Member<I, A>> {
+        self.handle.read(Node::silent_members).iter().filter_map(identity::member).collect()
+    }
+
     /// Returns a watch that waits for changes of the member list. The first one may already have happened.
     pub fn watch_members(&self) -> MemberWatch<I, A> {
         let mut changes = self.shared.changes.clone();

@@ -33,6 +33,19 @@ pub enum Stall {
     Blocked,
 }
 
+/// What the firewall of a host rejects. It drops such datagrams, and refuses such connections at once.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Firewall {
+    /// Nothing.
+    #[default]
+    Open,
+    /// Everything that is sent to the node's port. The node can still open streams, and receives their replies.
+    RejectsIncoming,
+    /// Everything that the node sends, too.
+    RejectsAll,
+}
+
 /// A node and its environment.
 #[derive(Debug, Default)]
 pub(crate) struct Host {
@@ -42,6 +55,7 @@ pub(crate) struct Host {
     pub(crate) start_count: u32,
     /// A host with power refuses connections while the process is down. One without does not respond.
     pub(crate) powered_off: bool,
+    pub(crate) firewall: Firewall,
     pub(crate) clock: Clock,
     /// The node's next deadline, by its own clock.
     pub(crate) due: Option<Instant>,

@@ -23,7 +23,7 @@ mod sim;
 mod streams;
 
 pub use check::Violation;
-pub use host::Stall;
+pub use host::{Firewall, Stall};
 pub use hostile::{Attack, Base, Claim, Forged, Number, RawMessage};
 pub use network::{Fault, Latency, Link, Network, PairLink, Traffic};
 pub use runner::{Completed, TraceEvent, Tracer, run_scenario};

@@ -164,6 +164,7 @@ impl Sim {
         self.traffic.datagrams += 1;
         self.traffic.bytes += (bytes.len() + HEADERS) as u64;
         let route = self.by_addr.get(to).map(|&to| (to, self.network.link(from, to)));
+        let route = route.filter(|(to, _)| !self.is_rejected(from, *to));
         let Some((to, link)) = route.filter(|(_, link)| link.mtu.is_none_or(|mtu| bytes.len() <= mtu)) else {
             self.traffic.lost += 1;
             return self.hosts[from].recycle(bytes);

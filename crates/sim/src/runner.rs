@@ -1,5 +1,7 @@
 //! Runs a scenario and checks the rules, both during the run and after its last action.
 
+mod outage;
+
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -111,6 +113,7 @@ impl Runner<'_> {
             self.perform(action)?;
         }
         self.recover(scenario)?;
+        self.outages(scenario)?;
         self.exercise(scenario)?;
         self.rest(scenario)
     }
@@ -188,10 +191,15 @@ impl Runner<'_> {
 
     /// Starts a node with this name. It joins the others, unless its snapshot file names some.
     fn start(&mut self, at: NodeIndex, name: Name) -> Verdict {
+        self.start_alone(at, name)?;
+        if self.sim.remembers_others(at) { Ok(()) } else { self.join(at) }
+    }
+
+    /// Starts a node with this name, and without a join address.
+    fn start_alone(&mut self, at: NodeIndex, name: Name) -> Verdict {
         self.sim.start_with(at, |config| config.gossip.name = name).expect("the LAN profile is valid");
         self.check.add_process(&self.sim, at);
-        self.check.check_node(&self.sim, at)?;
-        if self.sim.remembers_others(at) { Ok(()) } else { self.join(at) }
+        self.check.check_node(&self.sim, at)
     }
 
     fn inject(&mut self, at: NodeIndex, message: RawMessage) -> Verdict {
@@ -395,8 +403,9 @@ impl Runner<'_> {
         self.idle(120 * SECOND, 0)?;
         self.check.check_at_rest(&self.sim)?;
         let rate = (self.sim.traffic.datagrams - before) as f64 / (120 * up.max(1)) as f64;
-        // A ping, an ack, and some reserve for push/pulls.
-        ensure!(rate <= 4.0, [], "each node sends {rate:.1} datagrams per second at rest");
+        // A ping, an ack, and some reserve for push/pulls. All nodes together also ping each lost member 6 times.
+        let rate_max = 4.0 + (6 * (scenario.nodes - up)) as f64 / up.max(1) as f64;
+        ensure!(rate <= rate_max, [], "each node sends {rate:.1} datagrams per second at rest");
         for node in self.sim.nodes() {
             let (name, gone) = (&node.config().gossip.name, node.gauges().failed + node.gauges().left);
             ensure!(!scenario.forgetful || gone == 0, [], "{name} still lists {gone} former members");

@@ -10,7 +10,7 @@ use serfdom_proto::serf::{Command, Config, ConfigError, Event, Node, NodeState, 
 use serfdom_proto::swim::{self, Address, CommandId, Input, Instant, Machine, Name, Output, Peer, Rng};
 
 use crate::digest::Digest;
-use crate::host::{Disk, Host, Stall};
+use crate::host::{Disk, Firewall, Host, Stall};
 use crate::hostile::Recorder;
 use crate::network::{Link, Network, Traffic};
 use crate::queue::Queue;
@@ -193,6 +193,16 @@ impl Sim {
     /// Deletes the snapshot file of a node. The node must be down.
     pub fn wipe(&mut self, at: NodeIndex) {
         self.hosts[at].disk = Disk::default();
+    }
+
+    /// Sets the firewall of a node's host. It stays across restarts.
+    pub fn set_firewall(&mut self, at: NodeIndex, firewall: Firewall) {
+        self.hosts[at].firewall = firewall;
+    }
+
+    /// Whether a firewall rejects new traffic from one node to another.
+    pub(crate) fn is_rejected(&self, from: NodeIndex, to: NodeIndex) -> bool {
+        self.hosts[from].firewall == Firewall::RejectsAll || self.hosts[to].firewall != Firewall::Open
     }
 
     /// Stalls a node until [`Sim::resume`] is called.

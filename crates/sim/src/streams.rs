@@ -177,8 +177,9 @@ impl Sim {
     /// Handles an item in the recipient's operating system. Returns the node, if it must receive the item.
     pub(crate) fn accept_item(&mut self, to: EndId, item: &StreamItem) -> Option<NodeIndex> {
         let &End { host: at, start_count, .. } = self.ends.get(&to)?;
+        let refuses = self.network.faults.get(&at).is_some_and(|fault| fault.refuses_streams)
+            || self.is_rejected(self.ends[&(to ^ 1)].host, at);
         let host = &mut self.hosts[at];
-        let refuses = self.network.faults.get(&at).is_some_and(|fault| fault.refuses_streams);
         match item {
             // The operating system accepts connections even while the process is stalled.
             StreamItem::Dial if host.node.is_some() && !refuses => {

@@ -389,7 +389,7 @@ fn node_rejoins_from_snapshot_file_after_power_loss() {
         sim.start(3).unwrap();
         assert_eq!(sim.remembers_others(3), !wiped);
         sim.run(2 * SECOND);
-        // A node without known members waits until another one connects.
-        assert_eq!(sim.node(3).unwrap().member_count(), if wiped { 1 } else { 4 });
+        // The peers find a node that has no snapshot.
+        assert_eq!(sim.node(3).unwrap().member_count(), 4);
     }
 }

@@ -91,6 +91,7 @@ impl Serf {
         let intent = Intent { kind: IntentKind::Leave, ltime, from_push_pull };
         let Some(at) = self.table.find(node) else {
             self.missing.remove(node);
+            self.give_up(node);
             return self.buffer_intent(node, intent);
         };
         let is_me = self.is_me(node);
@@ -136,6 +137,13 @@ impl Serf {
         // The tombstone starts now. Counted from the failure, it could expire at once.
         self.mark_gone(at, Status::Left);
         self.report_member(MemberEventKind::Leave, at, true);
+        self.give_up(self.table[at].name.clone().as_bytes());
+    }
+
+    /// Stops waiting for the return of a member that has left.
+    fn give_up(&mut self, name: &[u8]) {
+        self.recall.remove(name);
+        self.end_silence_of(name);
     }
 
     pub(crate) fn join_intent(&mut self, join: &Join<'_>, from_push_pull: bool) -> bool {

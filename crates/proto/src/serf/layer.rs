@@ -4,9 +4,10 @@
 
 use crate::prelude::*;
 use crate::serf::{
-    Config, Cutoff, Delivery, DuplicateCache, EarlyMessages, Event, EventBuffer, IntentBuffer, KeyQuery,
-    LamportClock, MissingMembers, NameCounts, NodeState, Outbox, PendingQueries, QueueKind, Queues,
-    ReceivedQueries, Recorder, Stats, Table, Tuning, Vivaldi, Votes, check_length,
+    Config, Cutoff, Defeat, Delivery, DuplicateCache, EarlyMessages, Event, EventBuffer, FirstState,
+    IntentBuffer, KeyQuery, LamportClock, MissingMembers, NameCounts, NodeState, Outbox, PendingQueries,
+    QueueKind, Queues, Recall, ReceivedQueries, Recorder, SilentMembers, Stats, Table, Tuning, Vivaldi,
+    Votes, check_length,
 };
 use crate::swim::{
     Address, Backlog, Claim, Delegate, Instant, LogLimiter, Name, Notice, Notification, Origin, Peer,
@@ -62,6 +63,8 @@ pub(crate) struct Serf {
     pub(crate) key_queries: Vec<KeyQuery>,
     /// Votes on the owner of this node's name, while a conflict query runs.
     pub(crate) votes: Option<Votes>,
+    /// A lost vote on this node's name, until this node has pinged the winner.
+    pub(crate) defeat: Option<Defeat>,
     /// Whether a join or rejoin started by this node has reached a member.
     pub(crate) has_joined: bool,
     /// Another node won the conflict about this node's name: this node must shut down.
@@ -76,6 +79,11 @@ pub(crate) struct Serf {
     /// Whether the running join of this node ignores older events. None if no join is running.
     pub(crate) join_ignores_old: Option<bool>,
     pub(crate) missing: MissingMembers,
+    pub(crate) recall: Recall,
+    pub(crate) first_state: FirstState,
+    pub(crate) silent: SilentMembers,
+    /// Some members of the snapshot. A state with one of them is from the cluster that this node was in.
+    pub(crate) former_peers: Vec<Name>,
     pub(crate) last_reap: Instant,
     /// None if coordinates are disabled.
     pub(crate) vivaldi: Option<Vivaldi>,
@@ -114,6 +122,7 @@ impl Serf {
             datagrams: Vec::new(),
             key_queries: Vec::new(),
             votes: None,
+            defeat: None,
             has_joined: false,
             lost_name: false,
             acks: Quota::new(ACK_QUOTA),
@@ -125,6 +134,10 @@ impl Serf {
             queues: Queues::default(),
             join_ignores_old: None,
             missing: MissingMembers::default(),
+            recall: Recall::default(),
+            first_state: FirstState::default(),
+            silent: SilentMembers::default(),
+            former_peers: Vec::new(),
             last_reap: Instant::ZERO,
             vivaldi,
             recorder: Recorder::default(),
@@ -249,6 +262,8 @@ impl Delegate for Serf {
                 self.merge_remote_state(bytes, join, initiated);
             }
             Notification::PingCompleted { member, rtt, payload } => self.ping_completed(member, rtt, payload),
+            Notification::LostInSilence(member) => self.lost_in_silence(member),
+            Notification::UnknownPeer(peer) => self.unknown_peer(peer),
         }
     }
 
@@ -288,6 +303,11 @@ impl Delegate for Serf {
     /// A peer that the identity policy rejects gets the reason, so that it does not count the join as successful.
     fn explains_refusals(&self) -> bool {
         self.config.policies.identity.is_some()
+    }
+
+    /// A container or a virtual machine often restarts under its name at another address.
+    fn releases_dead_names(&self) -> bool {
+        true
     }
 
     fn ack_payload(&mut self, out: &mut Vec<u8>) -> bool {

@@ -23,6 +23,9 @@ impl Serf {
     /// The gossip layer reports a member that was unknown or gone. The first one is the local node.
     pub(crate) fn member_joined(&mut self, member: &swim::Member) {
         let name = member.name.as_bytes();
+        self.recall.remove(name);
+        self.recall.remove_address(&member.addr);
+        self.end_silence_of(name);
         let at = match self.table.find(name) {
             None => {
                 self.make_room();
@@ -60,6 +63,7 @@ impl Serf {
             Status::Alive if member.state != State::Left => {
                 self.mark_gone(at, Status::Failed);
                 self.stats.failed += 1;
+                self.recall.insert(self.now, &member.name, &member.addr);
                 self.report_member(MemberEventKind::Failed, at, false);
             }
             Status::Alive | Status::Leaving => {

@@ -15,12 +15,15 @@ mod stats;
 mod tasks;
 
 // Members
+mod cut_off;
+mod first_state;
 mod intents;
 mod member;
 mod membership;
 mod name_conflict;
 mod names;
 mod push_pull;
+mod recall;
 mod reconnect;
 mod table;
 pub(crate) mod tags;
@@ -68,17 +71,20 @@ pub use user_event::{EventTooLong, USER_EVENT_MAX};
 // Internal names, for the other modules.
 use broadcast::{QueueKind, Queues};
 use coordinate::{BadCoordinate, CachedCoordinate, DIMENSIONS, TINY, Tuning, Vivaldi};
+use cut_off::SilentMembers;
 use duplicates::{Delivery, DuplicateCache};
+use first_state::FirstState;
 use incoming_query::{QueryOrigin, ReceivedQueries};
 use intents::{IntentBuffer, IntentKind};
 use keys::KeyQuery;
 use lamport::{LamportClock, TRUSTED_MAX};
 use layer::{Certificate, Serf, decode, encode};
-use name_conflict::Votes;
+use name_conflict::{Defeat, Votes};
 use names::validate_name;
 use outbox::Outbox;
 use outgoing_query::{PendingQueries, Requester};
 use push_pull::{Cutoff, EarlyMessages};
+use recall::Recall;
 use reconnect::{MissingMembers, Rejoin};
 use snapshot::{Clock, Recorder, Snapshot, Write};
 use stats::NameCounts;

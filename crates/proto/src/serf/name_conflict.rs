@@ -3,28 +3,46 @@
 //!
 //! Half of the responses would not be enough, because the only one could come from an invented member. Each
 //! member has one vote, which counts only if it comes from the member's own address.
+//!
+//! The members also name another address if this node has just moved from there. So this node shuts down only if
+//! a node with its name answers a ping at that address.
 
 use crate::prelude::*;
-use crate::serf::{Event, NodeState, Query, QueryKey, Requester, Serf, Versions, decode, encode};
-use crate::swim::{Address, LoggedName, Name, Severity, Topic};
+use crate::serf::{Event, Node, NodeState, Query, QueryKey, Requester, Serf, Task, Versions, decode, encode};
+use crate::swim::{Address, Cx, LoggedName, Name, Peer, Severity, Topic};
 use crate::wire::serf::ConflictResponse;
 use crate::wire::{List, MessageKind, serf};
 
 /// The internal query for the address of a name.
 const QUERY: &str = "_serf_conflict";
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+/// Most pings to the winner of a vote. More than one, because datagrams get lost.
+const WINNER_PINGS: u32 = 5;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Votes {
     /// Members that list a node of this name.
     all: usize,
     /// Members that list this node under the name.
     ours: usize,
+    /// The address in the last vote for another node.
+    other: Option<Address>,
+}
+
+/// A vote that this node has lost.
+#[derive(Debug)]
+pub(crate) struct Defeat {
+    all: usize,
+    ours: usize,
+    winner: Address,
+    pings: u32,
+    awaits_ack: bool,
 }
 
 impl Serf {
     /// Another node claims the name of this node. Starts a query about it, unless one is running.
     pub(crate) fn start_conflict_query(&mut self) {
-        if self.votes.is_some() || self.state != NodeState::Alive {
+        if self.votes.is_some() || self.defeat.is_some() || self.state != NodeState::Alive {
             return;
         }
         let query = Query::new(QUERY).with_payload(self.name().as_bytes()).until_timeout();
@@ -80,16 +98,20 @@ impl Serf {
                 return self.unreadable(format_args!("conflict response from '{from}'"), &err);
             }
         };
-        let is_ours = self.is_our_address(&Address::new(&member.addr, member.port));
-        if let Some(votes) = &mut self.votes {
-            votes.all += 1;
-            votes.ours += usize::from(is_ours);
+        let owner = Address::new(&member.addr, member.port);
+        let is_ours = self.is_our_address(&owner);
+        let Some(votes) = &mut self.votes else { return };
+        votes.all += 1;
+        if is_ours {
+            votes.ours += 1;
+        } else {
+            votes.other = Some(owner);
         }
     }
 
-    /// Evaluates the votes, and shuts this node down if it has lost its name.
+    /// Evaluates the votes. If this node has lost, [`Node::ping_winner`] follows.
     pub(crate) fn count_votes(&mut self) {
-        let Some(Votes { all, ours }) = self.votes.take() else { return };
+        let Some(Votes { all, ours, other }) = self.votes.take() else { return };
         if all == 0 || ours > all / 2 {
             let text = format_args!("majority in name conflict resolution [{ours} / {all}]");
             return self.log(Severity::Info, text);
@@ -107,10 +129,39 @@ impl Serf {
             );
             return self.log(Severity::Warn, text);
         }
+        self.defeat = other.map(|winner| Defeat { all, ours, winner, pings: 0, awaits_ack: false });
+    }
+
+    /// Shuts this node down if the winner of the vote has answered.
+    pub(crate) fn winner_pinged(&mut self, has_answered: bool) {
+        let Some(defeat) = self.defeat.take() else { return };
+        let Defeat { all, ours, ref winner, pings, .. } = defeat;
+        if !has_answered && pings < WINNER_PINGS {
+            self.defeat = Some(Defeat { awaits_ack: false, ..defeat });
+            return;
+        }
+        if !has_answered {
+            let text = format_args!("keeping the node name: no node with this name answers at {winner}");
+            return self.log(Severity::Info, text);
+        }
+
         let text = format_args!("minority in name conflict resolution, quitting [{ours} / {all}]");
         self.log(Severity::Warn, text);
         self.outbox.flush();
         self.outbox.push(Event::NameLost { ours, all });
         self.lost_name = true;
+    }
+}
+
+impl Node {
+    /// Pings the winner of a lost vote, unless a ping is running.
+    pub(crate) fn ping_winner(&mut self) {
+        let Some(defeat) = self.serf.defeat.as_mut().filter(|defeat| !defeat.awaits_ack) else { return };
+        defeat.awaits_ack = true;
+        defeat.pings += 1;
+
+        let peer = Peer::new(defeat.winner.clone(), self.name().clone());
+        let id = self.add_task(Task::PingWinner, None);
+        self.gossip.ping_on_request(&mut Cx::new(self.serf.now, &mut self.serf, None), id, peer, false);
     }
 }

@@ -67,6 +67,7 @@ impl Node {
                 self.serf.table.insert(Record::new(member.identity.clone(), Status::Alive));
             }
         }
+        self.serf.state_merged(true);
         self.after_input();
     }
 
@@ -77,7 +78,13 @@ impl Node {
         members
     }
 
-    /// Changes whenever [`Node::members`] changes.
+    /// The members that failed while this node was cut off, as they were before, sorted by name. Empty unless
+    /// [`Gauges::cut_off`] is set. [`Node::members`] lists them as failed, but they are probably still running.
+    pub fn silent_members(&self) -> Vec<Member> {
+        self.serf.silent.to_vec()
+    }
+
+    /// Changes whenever [`Node::members`] or [`Node::silent_members`] changes, and when the first state is merged.
     pub fn members_version(&self) -> u64 {
         self.serf.table.version
     }
@@ -165,6 +172,9 @@ impl Node {
             left: table.count(Status::Left),
             suspected: self.gossip.members().count(State::Suspect),
             rejoining: self.rejoin.is_some(),
+            awaits_state: self.awaits_state(),
+            rejoined: self.serf.first_state.has_rejoined(),
+            cut_off: self.serf.silent.len() > 0,
             health_score: self.gossip.health(),
             member_time: member_clock.time(),
             event_time: event_clock.time(),
@@ -241,6 +251,15 @@ impl Node {
         if self.reconnect_at.take_if(|at| *at <= now).is_some() {
             self.reconnect();
         }
+        if is_due(self.recall_at()) {
+            self.recall_round();
+        }
+        if is_due(self.serf.first_state.fetch_at()) {
+            self.fetch_state();
+        }
+        if is_due(self.serf.silent.release_at()) {
+            self.serf.release_silent();
+        }
         if self.queue_check_at.take_if(|at| *at <= now).is_some() {
             self.serf.check_queues();
         }
@@ -259,6 +278,9 @@ impl Node {
             (serf.reap_at(), Reason::Reap),
             (self.reconnect_at, Reason::Reconnect),
             (self.rejoin.as_ref().and_then(|rejoin| rejoin.next_round), Reason::Reconnect),
+            (self.recall_at(), Reason::Reconnect),
+            (serf.first_state.fetch_at(), Reason::PushPull),
+            (serf.silent.release_at(), Reason::Reap),
             (self.queue_check_at, Reason::Queue),
             (serf.outbox.due(), Reason::Queue),
             (serf.pending_queries.deadlines.first().map(|(due, _)| due), Reason::Command),
@@ -277,6 +299,9 @@ impl Node {
             return self.stop();
         }
         self.end_leave();
+        self.ping_winner();
+        self.schedule_fetch();
+        self.serf.note_last_answer(self.gossip.last_answer());
         for query in mem::take(&mut self.serf.key_queries) {
             self.handle_key_query(query);
         }

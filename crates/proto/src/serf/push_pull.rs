@@ -78,6 +78,21 @@ impl Serf {
             Ok(state) => state,
             Err(err) => return self.unreadable(format_args!("remote state"), &err),
         };
+        if !self.first_state.is_merged() && self.is_own_state(bytes) {
+            return;
+        }
+
+        let mut members = 0;
+        let mut lists_me = false;
+        let mut lists_former_peer = false;
+        for (node, _) in state.status_ltimes.iter() {
+            members += 1;
+            lists_me |= self.is_me(node);
+            lists_former_peer |= self.former_peers.iter().any(|name| name.as_bytes() == node);
+        }
+        let reveals_cluster = lists_me && self.reveals_cluster(members);
+        self.state_merged(lists_me);
+
         // A clock shows the time of the next message, which no message has used yet.
         self.member_clock.witness_clock(state.ltime, initiated);
         self.event_clock.witness_clock(state.event_ltime, initiated);
@@ -99,7 +114,11 @@ impl Serf {
         }
 
         // `join` is also set on a reconnect to a failed member, but then this node was in the cluster before.
-        self.choose_cutoff(&state, join && initiated && self.join_ignores_old.is_some());
+        let is_own_join = join && initiated && self.join_ignores_old.is_some();
+        self.choose_cutoff(&state, is_own_join, lists_me || lists_former_peer);
+        if reveals_cluster {
+            self.correct_cutoff(&state);
+        }
         // The slots of a ring buffer are not in the order of time after it has wrapped.
         let mut slots = state.events.iter().flatten().peekable();
         while slots.peek().is_some() {
@@ -110,16 +129,37 @@ impl Serf {
         self.release_early();
     }
 
+    /// Whether this node has exchanged states with itself. A list of join addresses may include its own.
+    fn is_own_state(&self, state: &[u8]) -> bool {
+        let mut own = Vec::new();
+        self.write_local_state(&mut own);
+        own == state
+    }
+
+    /// Decides again if the first state came from a peer that had just restarted, too, and had no clocks.
+    fn correct_cutoff(&mut self, state: &PushPull<'_>) {
+        let is_from_empty_state = self.seen_events.start == 1 && self.seen_queries.start == 1;
+        if is_from_empty_state && self.former_peers.is_empty() {
+            self.seen_events.start = state.event_ltime.clamp(1, self.event_clock.time());
+            self.seen_queries.start = state.query_ltime.clamp(1, self.query_clock.time());
+            self.record_cutoff();
+        }
+    }
+
     /// Decides from which Lamport times on user events and queries are accepted, unless that is final. The
     /// local clocks must have witnessed the peer's clocks before.
     ///
     /// A new node accepts nothing from before, whichever side begins the first exchange. An unknown node can begin one
     /// with an invented state, so the first join of this node replaces that decision.
-    fn choose_cutoff(&mut self, state: &PushPull<'_>, own_join: bool) {
+    ///
+    /// A later join ignores the old events of another cluster. Those of the node's own cluster are missed events.
+    fn choose_cutoff(&mut self, state: &PushPull<'_>, own_join: bool, is_own_cluster: bool) {
         let events = state.event_ltime.min(self.event_clock.time());
         let queries = state.query_ltime.min(self.query_clock.time());
-        if self.cutoff == Cutoff::Final && own_join && self.join_ignores_old == Some(true) {
+        if self.cutoff == Cutoff::Final && own_join && !is_own_cluster && self.join_ignores_old == Some(true)
+        {
             self.seen_events.start = self.seen_events.start.max(events);
+            self.record_cutoff();
         }
         if self.cutoff == Cutoff::Final || (self.cutoff == Cutoff::Provisional && !own_join) {
             return;
@@ -129,6 +169,7 @@ impl Serf {
         self.seen_events.start = if from_now { events } else { 0 };
         self.seen_queries.start = if from_now { queries } else { 0 };
         self.cutoff = if own_join { Cutoff::Final } else { Cutoff::Provisional };
+        self.record_cutoff();
     }
 
     /// Holds a user event or a query of another node if this node has yet to join. Returns whether it did.
@@ -159,6 +200,7 @@ impl Serf {
 
     /// A peer without Serf state has joined. Messages that arrive from now on are new.
     pub(crate) fn joined_without_state(&mut self) {
+        self.state_merged(false);
         if self.cutoff == Cutoff::Undecided {
             self.cutoff = Cutoff::Provisional;
         }

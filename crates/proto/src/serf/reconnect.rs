@@ -7,6 +7,8 @@
 //!   The whole cluster makes [`MISSING_CALLS`] calls to missing members per interval, without a time limit.
 //!   So two parts of a split cluster find each other after any time.
 //!
+//! `recall.rs` also pings the members that this node has lost in the last minutes.
+//!
 //! Each call names the called member, so a different node at a reused address does not answer and merge two clusters.
 
 use crate::prelude::*;
@@ -106,6 +108,9 @@ impl Node {
         known.retain(|(name, addr)| name != serf.name() && !serf.is_our_address(addr));
         if !known.is_empty() {
             let until = serf.now + serf.config.reconnect_timeout;
+            for (name, addr) in &known {
+                self.serf.recall.insert(self.serf.now, name, addr);
+            }
             self.rejoin = Some(Rejoin { known, next: 0, pause: PAUSE_MIN, next_round: None, until });
             self.start_rejoin_round();
         }

@@ -110,6 +110,12 @@ pub struct Gauges {
     pub suspected: usize,
     /// Whether the node still tries to rejoin the members of its snapshot.
     pub rejoining: bool,
+    /// Whether the member list is incomplete: the node has or expects a cluster, but has merged no full state yet.
+    pub awaits_state: bool,
+    /// Whether the first full state listed this node. Otherwise the node is new, or its peer has just restarted, too.
+    pub rejoined: bool,
+    /// Whether members have failed while no peer answered this node; see [`crate::serf::Node::silent_members`].
+    pub cut_off: bool,
     /// Local health score of the gossip layer. 0 is healthy.
     pub health_score: u32,
     /// Lamport clock of join and leave intents.

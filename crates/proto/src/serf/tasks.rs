@@ -20,8 +20,14 @@ pub(crate) enum Task {
     Join(CommandId),
     /// A call to a failed or missing member.
     Reconnect,
+    /// A ping to a member that this node has lost recently.
+    Recall,
     /// A call to a member of the snapshot.
     Rejoin,
+    /// A push/pull for the first full state.
+    Fetch,
+    /// A ping to the node that has won the vote on this node's name.
+    PingWinner,
     LeaveIntent,
     /// The leave message of this node in the gossip layer.
     GossipLeave,
@@ -167,7 +173,7 @@ impl Node {
         }
     }
 
-    fn add_task(&mut self, task: Task, timeout: Option<Instant>) -> CommandId {
+    pub(crate) fn add_task(&mut self, task: Task, timeout: Option<Instant>) -> CommandId {
         self.tasks.last_id += 1;
         self.tasks.running.insert(CommandId(self.tasks.last_id), (task, timeout));
         CommandId(self.tasks.last_id)
@@ -219,6 +225,9 @@ impl Node {
         match (task, outcome) {
             (Task::Join(id), Joined { contacted, failed }) => self.join_ended(id, contacted, failed),
             (Task::Rejoin, Joined { contacted, .. }) => self.rejoin_call_ended(!contacted.is_empty()),
+            (Task::Reconnect, Joined { failed, .. }) => self.reconnect_failed(&failed),
+            (Task::Recall, outcome) => self.recall_ping_ended(id, matches!(outcome, Pong(_))),
+            (Task::PingWinner, outcome) => self.serf.winner_pinged(matches!(outcome, Pong(_))),
             (Task::GossipLeave, outcome) => {
                 if let Failed(err) = outcome {
                     let text = format_args!("timeout waiting for leave broadcast: {err}");

@@ -86,7 +86,8 @@ pub struct Config {
     pub keys: Vec<Key>,
     /// Maximum size of a datagram that is filled with gossip, in bytes.
     pub packet_size: usize,
-    /// Time after which a node at another address may take over the name of a dead node. Zero for never.
+    /// Time after which a node at another address may take over the name of a dead node. Zero for never, unless
+    /// the delegate [releases such names](crate::swim::Delegate::releases_dead_names) at once, as the Serf layer does.
     pub dead_node_reclaim: Duration,
     /// Whether a new member is accepted only after a connection on which its certificate carries its name. This needs a
     /// transport that verifies certificates. With any other transport, the node would accept no members.

@@ -2,7 +2,7 @@
 //! delegate cannot call back into the machine: it answers, and queues its own work.
 
 use crate::prelude::*;
-use crate::swim::{Address, Backlog, Identity, Instant, Member, PeerCertificate, Recipient, State};
+use crate::swim::{Address, Backlog, Identity, Instant, Member, Peer, PeerCertificate, Recipient, State};
 
 /// The layer above. All methods have defaults that do nothing, so a program that needs only membership implements none.
 #[expect(unused_variables, reason = "the defaults do nothing")]
@@ -47,6 +47,12 @@ pub trait Delegate {
     /// Whether a joining peer that [`Delegate::accept_merge`] rejects gets the reason instead of the local
     /// state. By default it gets the state, as from HashiCorp's Serf: then each side rejects only for itself.
     fn explains_refusals(&self) -> bool {
+        false
+    }
+
+    /// Whether a node at another address may take over the name of a dead member as soon as it refutes the death.
+    /// Applies only while [`crate::swim::Config::dead_node_reclaim`] is zero.
+    fn releases_dead_names(&self) -> bool {
         false
     }
 
@@ -120,4 +126,8 @@ pub enum Notification<'a> {
     RemoteState { bytes: &'a [u8], join: bool, initiated: bool },
     /// A node answered the direct ping of a probe in time, with this payload in its ack.
     PingCompleted { member: &'a Member, rtt: Duration, payload: &'a [u8] },
+    /// Follows `Left` if no peer has answered this node during the whole suspicion. This node may be cut off.
+    LostInSilence(&'a Member),
+    /// A node that is unknown or dead here has pinged this node by name. So it lists this node as a member.
+    UnknownPeer(&'a Peer),
 }

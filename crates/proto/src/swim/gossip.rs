@@ -5,9 +5,9 @@ use crate::swim::{
     AckBatch, Address, Check, Claim, Command, CommandId, Config, ConfigError, Delegate, Departed, Event,
     Exchange, Failure, FairScheduler, INCARNATION_RAISES, Identity, Input, Instant, JoinTask, KeyChange,
     Keyring, KeyringError, META_MAX, Member, Members, Name, Notice, Notification, Origin, Outcome, Output,
-    PART_OVERHEAD, Pacer, Parts, PeerCertificate, Phase, Probe, Quota, REFUTATION_REQUESTS, Reason, Relay,
-    Rng, Severity, Slot, Stats, StreamId, TimeMap, Timer, Topic, TopicLimiter, TransmitQueue, UNPROVEN_BYTES,
-    Unverified, gets_gossip, retransmit_limit,
+    PART_OVERHEAD, Pacer, Parts, PeerCertificate, Phase, Probe, Quota, REFUTATION_REQUESTS, Reason, Recovery,
+    Relay, Rng, Severity, Slot, Stats, StreamId, TimeMap, Timer, Topic, TopicLimiter, TransmitQueue,
+    UNPROVEN_BYTES, Unverified, gets_gossip, retransmit_limit,
 };
 use crate::wire::Compressor;
 use crate::wire::packet::Unpacker;
@@ -45,6 +45,7 @@ pub struct Gossip {
     pub(crate) next_stream: u64,
     pub(crate) joins: BTreeMap<CommandId, JoinTask>,
     pub(crate) unverified: Unverified,
+    pub(crate) recovery: Recovery,
     /// Commands that wait for their broadcast.
     broadcasting: BTreeSet<CommandId>,
     pub(crate) outputs: VecDeque<Output<Event>>,
@@ -182,6 +183,7 @@ impl Gossip {
             next_stream: 2,
             joins: BTreeMap::new(),
             unverified: Unverified::default(),
+            recovery: Recovery::default(),
             broadcasting: BTreeSet::new(),
             outputs: VecDeque::new(),
             stats: Stats::default(),
@@ -350,7 +352,7 @@ impl Gossip {
             {
                 self.done(id, Outcome::Failed(Failure::NameRequired));
             }
-            Command::Ping { id, peer } => self.ping_on_request(cx, id, peer),
+            Command::Ping { id, peer } => self.ping_on_request(cx, id, peer, true),
             Command::Send { to, bytes } => self.send_user(&to, &bytes),
             Command::Wake => {}
             Command::SendReliable { id, to, bytes } => self.send_user_reliably(cx, id, to, &bytes),
@@ -414,6 +416,7 @@ impl Gossip {
             Timer::UrgentGossip => self.gossip_round(cx, Phase::Urgent),
             Timer::PushPull => self.periodic_push_pull(cx),
             Timer::Verification => self.call_unverified(cx.now),
+            Timer::Claimants => self.invite_claimants(cx.now),
             Timer::Stream(id) => self.stream_timed_out(cx, id),
             Timer::JoinAgain(id) => self.join_again(cx, id),
             Timer::Command(id) => self.end_broadcast(id, Outcome::Failed(Failure::Timeout)),
@@ -451,7 +454,10 @@ impl Gossip {
             self.timers.cancel(timer);
         } else if self.timers.get(&timer).is_none() {
             let step = interval.as_nanos().max(1);
-            let phase = u128::from(self.schedule.phase.as_nanos()) % step;
+            let mut phase = u128::from(self.schedule.phase.as_nanos()) % step;
+            if timer == Timer::ProbeTick {
+                phase = (step * PROBE_WINDOW.start + phase * (PROBE_WINDOW.end - PROBE_WINDOW.start)) / 100;
+            }
             let rest = (u128::from(now.as_nanos()) + step - phase) % step;
             let wait = Duration::from_nanos(u64::try_from(step - rest).unwrap_or(u64::MAX));
             self.timers.set(timer, now + wait);
@@ -526,6 +532,10 @@ impl Gossip {
         }
     }
 }
+
+/// The part of an interval in which all nodes probe, in percent. Another node probes a member in each interval, so the
+/// member waits up to 1.2 intervals for its next probe. With phases from the whole interval, it could wait for two.
+const PROBE_WINDOW: core::ops::Range<u128> = 50..70;
 
 /// See [`Gossip::push_pull_after_growth`]. Gossip reaches all members of very small clusters directly.
 const GROWTH_MIN: usize = 2;

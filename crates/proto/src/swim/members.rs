@@ -256,9 +256,7 @@ impl Members {
     /// members, and each member is chosen by one node.
     pub(crate) fn walk(&self, from: Slot, cursor: &mut usize, k: usize, fit: Filter<'_>) -> Vec<Slot> {
         let others = self.ring.len() - 1;
-        // A step near the golden ratio of the ring size keeps successive distances far apart.
-        let first = (others as f64 * 0.618) as usize;
-        let step = (first.max(1)..=others).find(|step| gcd(*step, others) == 1).unwrap_or(1);
+        let step = walk_step(others);
         let at = self.position(from);
         let sequence = (0..others).map(|_| {
             let distance = 1 + (*cursor % others) * step % others;
@@ -266,6 +264,17 @@ impl Members {
             self.ring[(at + distance) % (others + 1)]
         });
         sequence.filter(|slot| fit(*slot, &self[*slot])).take(k).collect()
+    }
+
+    /// Returns the member at position `cursor` of a sequence like that of [`Members::walk`], but without the members
+    /// that are gone. So the result is the same on nodes that have forgotten them and on nodes that have not.
+    pub(crate) fn present_at(&self, from: Slot, mut cursor: usize) -> Option<Slot> {
+        if self.present() == self.known() {
+            return self.walk(from, &mut cursor, 1, &|_, _| true).pop();
+        }
+        let others = self.present() - usize::from(!self[from].state.is_gone());
+        let skipped = (cursor.checked_rem(others)? * walk_step(others)) % others;
+        self.neighbours(from, true).nth(skipped)
     }
 
     /// Like [`Members::walk`], from a random position.
@@ -285,6 +294,12 @@ impl Members {
 }
 
 type Filter<'f> = &'f dyn Fn(Slot, &Member) -> bool;
+
+/// A step that visits each of `n` positions once. Near the golden ratio, it keeps successive positions far apart.
+fn walk_step(n: usize) -> usize {
+    let first = (n as f64 * 0.618) as usize;
+    (first.max(1)..=n).find(|step| gcd(*step, n) == 1).unwrap_or(1)
+}
 
 fn gcd(a: usize, b: usize) -> usize {
     if b == 0 { a } else { gcd(b, a % b) }

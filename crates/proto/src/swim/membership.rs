@@ -71,7 +71,7 @@ impl Notification<'_> {
             Self::PingCompleted { member, rtt, payload } => {
                 Event::PingCompleted { member: member.clone(), rtt, payload: payload.to_vec() }
             }
-            Self::RemoteState { .. } => return None,
+            Self::RemoteState { .. } | Self::LostInSilence(_) | Self::UnknownPeer(_) => return None,
         })
     }
 }

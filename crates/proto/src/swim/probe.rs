@@ -101,8 +101,8 @@ impl Gossip {
             self.forget_gone_for(cx.now, self.config.gossip_to_the_dead);
         }
         let interval = self.config.probe_interval.as_nanos().max(1);
-        let mut cursor = (u128::from(cx.now.as_nanos()) / interval) as usize;
-        self.members.walk(self.me, &mut cursor, 1, &|_, m| !m.state.is_gone()).pop()
+        let cursor = (u128::from(cx.now.as_nanos()) / interval) as usize;
+        self.members.present_at(self.me, cursor)
     }
 
     pub(crate) fn forget_gone_for(&mut self, now: Instant, keep: Duration) {
@@ -271,9 +271,14 @@ impl Gossip {
                 return;
             }
         }
-        if is_first {
-            self.acks.to = Some((self.named_peer(to, source.node), is_proven));
+        if !is_first {
+            return;
         }
+        let sender = self.named_peer(to, source.node);
+        if !is_member && !ping.node.is_empty() {
+            self.pinged_by_non_member(cx, from, &sender);
+        }
+        self.acks.to = Some((sender, is_proven));
     }
 
     /// Whether an ack of `len` bytes may be sent to an address without a known member. An ack to the sender is free
@@ -377,7 +382,7 @@ impl Gossip {
                 probe.has_relayed_ack = true;
                 self.probe = Some(probe);
                 // The ack counts as a nack: a relay responded, so this node's own connection works.
-                return self.on_nack(from, seq);
+                return self.on_nack(cx.now, from, seq);
             }
             self.set_codecs(probe.target, from, ack.codecs);
             let rtt = cx.now.since(probe.sent);
@@ -389,9 +394,11 @@ impl Gossip {
             if let Some(seq) = self.check_of(probe.target) {
                 self.end_check(seq);
             }
+            self.answered(cx.now);
             return self.finish_probe(cx, probe, -1);
         }
         if self.checks.contains_key(&seq) {
+            self.answered(cx.now);
             self.end_check(seq);
         } else if let Some((id, sent)) = self.pings.remove(&seq) {
             self.timers.cancel(Timer::Ping(seq));
@@ -414,19 +421,21 @@ impl Gossip {
         self.send_direct(cx, to, message, piggyback);
     }
 
-    pub(crate) fn on_nack(&mut self, from: &Address, seq: u32) {
+    pub(crate) fn on_nack(&mut self, now: Instant, from: &Address, seq: u32) {
         let Some(probe) = self.probe.as_mut().filter(|probe| probe.seq == seq) else { return };
         // Each relay counts once. Otherwise a malicious peer could improve this node's health with repeated nacks.
         if probe.nacks.len() < probe.expected_nacks && !probe.nacks.contains(from) {
             probe.nacks.push(from.clone());
         }
+        self.answered(now);
     }
 
-    pub(crate) fn ping_on_request(&mut self, cx: &mut Cx<'_>, id: CommandId, peer: Peer) {
+    /// Runs a ping command. Without `piggyback`, a peer that is down or foreign uses up and receives no gossip.
+    pub(crate) fn ping_on_request(&mut self, cx: &mut Cx<'_>, id: CommandId, peer: Peer, piggyback: bool) {
         let seq = self.next_seq();
         self.timers.set(Timer::Ping(seq), cx.now + self.config.probe_timeout);
         self.pings.insert(seq, (id, cx.now));
-        self.send_direct(cx, &peer, &self.ping_message(seq, peer.name()), true);
+        self.send_direct(cx, &peer, &self.ping_message(seq, peer.name()), piggyback);
     }
 
     pub(crate) fn source(&self) -> Source<'_> {

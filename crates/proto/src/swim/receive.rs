@@ -44,16 +44,17 @@ impl Gossip {
             Kind::Ping => self.on_ping(cx, from, &Ping::read(r)?),
             Kind::IndirectPing => self.on_indirect_ping(cx, from, &IndirectPing::read(r)?),
             Kind::Ack => self.on_ack(cx, from, &Ack::read(r)?),
-            Kind::Nack => self.on_nack(from, Nack::read(r)?.seq),
+            Kind::Nack => self.on_nack(cx.now, from, Nack::read(r)?.seq),
             Kind::Suspect => {
                 let a = Accusation::read(r)?;
                 self.suspect(cx, a.incarnation, a.node, a.from);
-                self.answer_accusation(cx, a.node, from);
+                self.answer_accusation(cx, a.node, from, false);
             }
             Kind::Dead => {
                 let a = Accusation::read(r)?;
+                let is_refuted = a.incarnation < self.local().incarnation;
                 self.dead(cx, a.incarnation, a.node, a.from, None);
-                self.answer_accusation(cx, a.node, from);
+                self.answer_accusation(cx, a.node, from, is_refuted);
             }
             Kind::Alive => {
                 let Alive { node: name, addr, port, meta, incarnation, vsn } = Alive::read(r)?;

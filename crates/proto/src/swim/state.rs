@@ -65,13 +65,13 @@ impl Gossip {
         let Some(slot) = found else { return self.add_member(cx, claim, known) };
         let member = &self.members[slot];
         let is_newer = claim.incarnation > known;
-        if has_moved && member.state == State::Left && !is_newer {
+        if has_moved && !is_newer && self.is_vacant(cx, member) {
             return;
         }
         if (has_moved || member.state.is_gone() && is_newer) && self.must_verify(cx, claim) {
             return self.verify(cx, claim);
         }
-        if has_moved && !self.can_move(cx.now, member) {
+        if has_moved && !self.can_move(cx, member) {
             return self.conflict(cx, slot, claim);
         }
         if slot == self.me {
@@ -93,15 +93,21 @@ impl Gossip {
         }
     }
 
-    /// Whether another address may take over the name of a member. After a leave, memberlist accepts any claim, but
-    /// this node requires a newer incarnation. An honest new node announces one after it learns the old one.
-    fn can_move(&self, now: Instant, member: &Member) -> bool {
-        let reclaim = self.config.dead_node_reclaim;
+    /// Whether another address may take over the name of a member at once. That needs a newer incarnation, which an
+    /// honest node announces after it learns the old one. After a leave, memberlist accepts any claim.
+    fn is_vacant(&self, cx: &Cx<'_>, member: &Member) -> bool {
         match member.state {
             State::Alive | State::Suspect => false,
-            State::Dead => !reclaim.is_zero() && member.since.is_none_or(|since| now.since(since) > reclaim),
+            State::Dead => self.config.dead_node_reclaim.is_zero() && cx.delegate.releases_dead_names(),
             State::Left => true,
         }
+    }
+
+    /// Whether another address may take over the name of a member now.
+    fn can_move(&self, cx: &Cx<'_>, member: &Member) -> bool {
+        let reclaim = self.config.dead_node_reclaim;
+        let has_waited = !reclaim.is_zero() && member.since.is_none_or(|since| cx.now.since(since) > reclaim);
+        self.is_vacant(cx, member) || (member.state == State::Dead && has_waited)
     }
 
     /// Adds an unknown member. `last` is the incarnation with which it left or died, else 0.
@@ -144,7 +150,7 @@ impl Gossip {
         if has_changed {
             self.members.set_identity(slot, self.config.share(claim.identity()));
         }
-        self.members.set_state(slot, State::Alive, cx.now);
+        self.set_state(cx.now, slot, State::Alive);
         self.broadcast(&alive_message(claim), self.members[slot].name.clone(), cx.origin, waiter);
         self.stats.alive += 1;
         if was_gone {
@@ -210,6 +216,7 @@ impl Gossip {
         let text =
             format_args!("Conflicting address for {name}. Mine: {addr} Theirs: {other} Old state: {state}");
         self.notice(cx.now, Severity::Error, Topic::Conflict, text);
+        self.note_claimant(cx, slot, other);
     }
 
     /// Handles a claim by `from` that a node does not respond.
@@ -233,14 +240,15 @@ impl Gossip {
         if slot == self.me {
             return self.refute_accusation(cx, incarnation, "suspect", from);
         }
-        let (mult, n) = (self.config.suspicion_mult, self.members.known());
-        let min = shortest(mult, n, self.config.probe_interval);
+        let mult = self.config.suspicion_mult;
+        let min = shortest(mult, self.members.known(), self.config.probe_interval);
         let max = min.saturating_mul(self.config.suspicion_max_timeout_mult);
-        let suspicion = Suspicion::new(cx.now, from.into(), confirmations_wanted(mult, n), min, max);
+        let confirmations = confirmations_wanted(mult, self.members.present());
+        let suspicion = Suspicion::new(cx.now, from.into(), confirmations, min, max);
         self.timers.set(Timer::Suspicion(slot), suspicion.deadline());
         self.members.suspicions.insert(slot, suspicion);
         self.members[slot].incarnation = incarnation;
-        self.members.set_state(slot, State::Suspect, cx.now);
+        self.set_state(cx.now, slot, State::Suspect);
         self.accuse(cx, slot, incarnation, from, None);
         self.stats.suspect += 1;
         if from != self.config.name.as_bytes() {
@@ -270,6 +278,7 @@ impl Gossip {
             return self.update_suspicion(cx.now, slot, |suspicion| suspicion.began = cx.now);
         }
         let (confirmations, is_degraded) = (suspicion.confirmations(), suspicion.lacks_confirmations());
+        let is_unwitnessed = !suspicion.has_evidence && self.last_answer() < suspicion.began;
         self.stats.degraded_timeouts += u64::from(is_degraded);
         let (incarnation, name) = (self.members[slot].incarnation, self.members[slot].name.clone());
         let text = format_args!(
@@ -279,6 +288,9 @@ impl Gossip {
         self.notice(cx.now, Severity::Info, Topic::Membership, text);
         let me = self.my_name();
         self.dead(cx, incarnation, name.as_bytes(), me.as_bytes(), None);
+        if is_unwitnessed {
+            cx.notify(Notification::LostInSilence(&self.members[slot]));
+        }
         if is_degraded && confirmations == 0 && self.config.observers > 0 {
             // No peer confirmed the suspicion within the longest timeout, so most likely this node's own
             // connection is broken. It sends the accusation only to the member, which can refute it.
@@ -313,10 +325,27 @@ impl Gossip {
         }
         self.end_suspicion(slot);
         self.members[slot].incarnation = incarnation;
-        self.members.set_state(slot, if name == from { State::Left } else { State::Dead }, cx.now);
+        self.set_state(cx.now, slot, if name == from { State::Left } else { State::Dead });
         self.accuse(cx, slot, incarnation, from, waiter);
         self.stats.dead += 1;
         cx.notify(Notification::Left(&self.members[slot]));
+        self.member_gone(cx.now, slot);
+    }
+
+    /// Changes the state of a member. In a small cluster, that changes how many members can confirm suspicions.
+    fn set_state(&mut self, now: Instant, slot: Slot, state: State) {
+        let before = self.members.count(State::Alive);
+        self.members.set_state(slot, state, now);
+        let alive = self.members.count(State::Alive);
+        if before.min(alive) >= self.config.suspicion_mult as usize {
+            return;
+        }
+
+        let witnesses = alive - usize::from(self.local().state == State::Alive);
+        let suspects: Vec<Slot> = self.members.suspicions.keys().copied().collect();
+        for suspect in suspects {
+            self.update_suspicion(now, suspect, |suspicion| suspicion.set_witnesses(witnesses));
+        }
     }
 
     fn refute_accusation(&mut self, cx: &mut Cx<'_>, incarnation: u32, kind: &str, from: &[u8]) {
@@ -325,11 +354,12 @@ impl Gossip {
         self.notice(cx.now, Severity::Warn, Topic::Refute, text);
     }
 
-    /// Sends the current claim of this node to a peer that has passed on an accusation of it. Only needed while
-    /// this node lists no members, because then it has no recipients for gossip.
-    pub(crate) fn answer_accusation(&mut self, cx: &Cx<'_>, accused: &[u8], from: &Address) {
+    /// Sends the current claim of this node to a peer that has passed on an accusation of it. Gossip does not reach
+    /// the peer if this node lists no members, or if the peer has `missed` an earlier refutation.
+    pub(crate) fn answer_accusation(&mut self, cx: &Cx<'_>, accused: &[u8], from: &Address, missed: bool) {
         let is_me = accused == self.config.name.as_bytes();
-        if !is_me || self.left || self.has_peers() || !self.refutation_requests.take(cx.now) {
+        let is_needed = missed || !self.has_peers();
+        if !is_me || self.left || !is_needed || !self.refutation_requests.take(cx.now) {
             return;
         }
         let alive = alive_message(&Claim::alive(self.local(), self.local().incarnation));

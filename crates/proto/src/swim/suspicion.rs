@@ -17,21 +17,32 @@ pub struct Suspicion {
     accusers: Vec<Name>,
     /// If set, the timeout is `max`, whatever the number of confirmations.
     pub(crate) is_prolonged: bool,
-    /// This node has evidence that the process is gone. The suspicion ends as soon as it has `k` confirmations.
+    /// This node has evidence that the process is gone. The suspicion ends as soon as it has `k` confirmations, or
+    /// one of each witness.
     pub(crate) has_evidence: bool,
+    /// The number of other members that are not suspected themselves, up to `k`.
+    witnesses: u32,
 }
 
 impl Suspicion {
     /// Starts a suspicion with `from` as the first accuser.
     pub fn new(now: Instant, from: Name, k: u32, min: Duration, max: Duration) -> Self {
-        Self { began: now, min, max, k, accusers: vec![from], is_prolonged: false, has_evidence: false }
+        let accusers = vec![from];
+        Self { began: now, min, max, k, accusers, is_prolonged: false, has_evidence: false, witnesses: k }
+    }
+
+    /// Sets the number of members that can confirm the suspicion.
+    pub(crate) fn set_witnesses(&mut self, witnesses: usize) {
+        self.witnesses = witnesses.min(self.k as usize) as u32;
     }
 
     /// Returns when the suspicion times out, given the confirmations so far.
     pub fn deadline(&self) -> Instant {
         match self.confirmations() {
             _ if self.is_prolonged => self.began + self.max.max(self.min),
-            c if self.has_evidence && c >= self.k => self.began,
+            // If all peers refuse connections, the cause may be the firewall of this node.
+            0 if self.has_evidence && self.witnesses == 0 && self.k > 0 => self.began + self.min,
+            c if self.has_evidence && c >= self.witnesses => self.began,
             // Use `max` exactly, since `timeout` rounds down to whole milliseconds.
             0 if self.k > 0 => self.began + self.max.max(self.min),
             c => self.began + timeout(c, self.k, self.min, self.max),

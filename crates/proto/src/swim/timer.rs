@@ -23,6 +23,8 @@ pub(crate) enum Timer {
     UrgentGossip,
     PushPull,
     Verification,
+    /// Nodes that claim the names of dead members may take them over (`recovery.rs`).
+    Claimants,
     Stream(StreamId),
     Command(CommandId),
     /// The second state exchange of a join is due.
@@ -35,7 +37,7 @@ impl Timer {
             Self::ProbeTick | Self::Verification => Reason::Probe,
             Self::ProbeUnanswered | Self::ProbeTimeout | Self::ProbeDeadline => Reason::Ack,
             Self::Relay(_) | Self::Check(_) | Self::Ping(_) => Reason::Ack,
-            Self::Suspicion(_) => Reason::Suspicion,
+            Self::Suspicion(_) | Self::Claimants => Reason::Suspicion,
             Self::GossipTick | Self::UrgentGossip => Reason::Gossip,
             Self::PushPull => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,

@@ -19,6 +19,9 @@ pub(crate) use recorder::Recorder;
 pub use recorder::Write;
 pub use replay::{Replay, Skipped, Snapshot};
 
+/// Most members of the snapshot by which a node recognizes its cluster.
+const FORMER_PEERS_MAX: usize = 16;
+
 impl Serf {
     /// Restores the clocks. Messages from before the restart are not reported again.
     pub(crate) fn restore_from(&mut self, mut snapshot: Snapshot) {
@@ -39,8 +42,9 @@ impl Serf {
         self.seen_events.start = self.event_clock.time();
         self.seen_queries.start = self.query_clock.time();
         // A file without other members and without messages belongs to a node that is new, or that has left.
-        let knows_others = snapshot.known.iter().any(|(name, _)| name != self.name());
-        if knows_others || snapshot.event_clock > 0 || snapshot.query_clock > 0 {
+        let others = snapshot.known.iter().map(|(name, _)| name).filter(|name| *name != self.name());
+        self.former_peers = others.take(FORMER_PEERS_MAX).cloned().collect();
+        if !self.former_peers.is_empty() || snapshot.event_clock > 0 || snapshot.query_clock > 0 {
             self.cutoff = Cutoff::Final;
         }
         self.recorder = Recorder::new(self.name().clone(), snapshot);
@@ -70,6 +74,12 @@ impl Serf {
     pub(crate) fn record_member_clock(&mut self) {
         // The clock shows a time that no message has used yet.
         self.recorder.advance(Clock::Member, self.member_clock.time().saturating_sub(1));
+    }
+
+    /// Records from which times on events and queries are accepted. A restarted node ignores the same old ones.
+    pub(crate) fn record_cutoff(&mut self) {
+        self.recorder.advance(Clock::Event, self.seen_events.start.saturating_sub(1));
+        self.recorder.advance(Clock::Query, self.seen_queries.start.saturating_sub(1));
     }
 
     /// Requests the next write, if one is due.

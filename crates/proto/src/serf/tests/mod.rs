@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::swim::{Address, CommandId, Delegate, Input, Instant, Machine, Output, Recipient};
+use crate::wire::Reader;
 use crate::wire::serf::{self, Join, Leave, MessageKind, Query, UserEvent};
 use crate::wire::swim::{self, Accusation, Alive, Kind};
 
@@ -33,6 +34,8 @@ pub(crate) struct Bench {
     incarnation: u32,
     sent: usize,
     posted: Vec<(Address, Vec<u8>)>,
+    /// Whether every ping of the node receives an ack.
+    pub(crate) acks_pings: bool,
 }
 
 pub(crate) fn config() -> Config {
@@ -57,6 +60,7 @@ impl Bench {
             incarnation: 0,
             sent: 0,
             posted: Vec::new(),
+            acks_pings: true,
         }
     }
 
@@ -164,6 +168,11 @@ impl Bench {
                     let skip = if sent.bytes[0] == Kind::HasCrc as u8 { 5 } else { 0 };
                     if let Some((8, message)) = sent.bytes[skip..].split_first() {
                         self.posted.push((sent.to, message.to_vec()));
+                    } else if self.acks_pings && sent.bytes[skip] == Kind::Ping as u8 {
+                        let seq = swim::Ping::read(&mut Reader::new(&sent.bytes[skip + 1..])).unwrap().seq;
+                        let mut ack = Vec::new();
+                        swim::put(&mut ack, Kind::Ack, |w| swim::Ack { seq, ..Default::default() }.write(w));
+                        self.datagram(&ack);
                     }
                 }
                 Output::Timeout(due, _) => return (events, due),

@@ -135,6 +135,16 @@ fn node_shuts_down_only_if_most_members_know_another_owner() {
 }
 
 #[test]
+fn outvoted_node_keeps_its_name_if_the_winner_does_not_answer() {
+    let against: Vec<_> = ["n0", "n1", "n2"].map(|name| (name, known(OTHER))).into();
+    let mut bench = Bench::of_members(3);
+    bench.acks_pings = false;
+    assert_eq!((bench.resolve(&against), bench.node.state()), (None, NodeState::Alive));
+    bench.acks_pings = true;
+    assert_eq!(bench.resolve(&against), Some((0, 3)));
+}
+
+#[test]
 fn held_events_are_reported_before_the_name_is_lost() {
     let hold = 60 * SECOND;
     let mut bench =
