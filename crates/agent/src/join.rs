@@ -1,5 +1,7 @@
 //! Joins a cluster: once, or in the background for as long as the agent runs.
 
+mod seeds;
+
 use std::collections::HashSet;
 use std::future::pending;
 use std::hash::{BuildHasher, RandomState};
@@ -7,8 +9,8 @@ use std::time::Duration;
 
 use serfdom::{Error, ExchangeError, JoinFailure, JoinFailures, Joined, NodeState, Serf, Status};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
+use self::seeds::Seeds;
 use crate::config::Config;
 use crate::config::duration::GoDuration;
 use crate::text::printable;
@@ -53,9 +55,11 @@ pub(crate) fn on_one_line(error: &Error) -> String {
 
 /// Calls the addresses that did not answer the first join, until all have answered or the node leaves.
 pub(crate) async fn retry_unreached(serf: Serf, failed: Vec<JoinFailure>, interval: Duration) {
+    let mut seeds = Seeds::new(&serf);
+    seeds.note_failures(&failed);
     let mut unreached = failed_addresses(failed);
     while !unreached.is_empty() {
-        sleep(interval).await;
+        seeds.wait(interval).await;
         if serf.state() != NodeState::Alive {
             return;
         }
@@ -102,7 +106,7 @@ async fn call_unreached(serf: &Serf, unreached: &mut Vec<String>) {
 ///
 /// The first join is retried every `retry_interval`, until an address answers or `retry_max_attempts` retries have
 /// failed. After that, the addresses are joined again with growing pauses whenever no other member is alive. This
-/// includes the case that only this node itself answered.
+/// includes the case that only this node itself answered. [`Seeds`] finds a returning seed between the attempts.
 pub(crate) struct RetryJoin {
     serf: Serf,
     replay: bool,
@@ -135,10 +139,13 @@ impl RetryJoin {
     async fn keep_joined(&mut self, addresses: &[String]) {
         // After a reload, the list may have new addresses.
         let mut unreached = addresses.to_vec();
+        let mut seeds = Seeds::new(&self.serf);
         let mut failures = 0;
         while !self.has_joined {
             log::info!(target: "agent", "Joining cluster...(replay: {})", self.replay);
-            match join(&self.serf, addresses, self.replay).await {
+            let result = join(&self.serf, addresses, self.replay).await;
+            seeds.note(&result);
+            match result {
                 Ok(joined) => {
                     log_joined(&joined);
                     (unreached, self.has_joined) = (failed_addresses(joined.failed), true);
@@ -155,19 +162,25 @@ impl RetryJoin {
                 // The node is leaving.
                 Err(_) => pending().await,
             }
-            sleep(self.interval).await;
+            if self.has_joined {
+                seeds.wait(self.interval).await;
+            } else {
+                seeds.wait_for_answer(self.interval).await;
+            }
         }
         let (mut pause, mut isolation) = (self.interval, Isolation::default());
         while self.serf.state() == NodeState::Alive {
             if !isolation.needs_join(&self.others()) {
                 call_unreached(&self.serf, &mut unreached).await;
                 pause = self.interval;
-                sleep(pause).await;
+                seeds.wait(pause).await;
                 continue;
             }
             let wait = with_jitter(pause);
             log::info!(target: "agent", "no other member is alive, joining again");
-            match join(&self.serf, addresses, self.replay).await {
+            let result = join(&self.serf, addresses, self.replay).await;
+            seeds.note(&result);
+            match result {
                 Ok(joined) if is_any_alive(&self.others()) => log_joined(&joined),
                 Ok(_) => {
                     let wait = GoDuration::from(wait);
@@ -176,7 +189,7 @@ impl RetryJoin {
                 Err(error @ Error::NotJoined(_)) => log_failed(&error, wait),
                 Err(_) => break,
             }
-            sleep(wait).await;
+            seeds.wait(wait).await;
             pause = (pause * 2).min(REJOIN_INTERVAL_MAX.max(self.interval));
         }
         // The cause of the node's end also ends the agent, with its own exit code.

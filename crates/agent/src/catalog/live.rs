@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use log::Level;
-use serfdom::{Member, Serf, Stats};
+use serfdom::{Member, Serf};
+use tokio::time::{Instant, timeout_at};
 
 use super::{Catalog, Entry, LABEL_MAX, RoundTrips, has_control_character, is_invalid_port, stable_hash};
 use crate::config::Config;
@@ -13,12 +15,19 @@ use crate::rpc::service::member_record;
 use crate::telemetry::Telemetry;
 use crate::text::{logged_name, quote};
 
+/// Least time in which former peers find an agent that has restarted. They ping a failed member twice a second.
+const SETTLE_TIME_MIN: Duration = Duration::from_millis(1500);
+/// The same in probe intervals. A member that still counts as alive is probed within 1.2 intervals.
+const SETTLE_INTERVALS: f64 = 1.5;
+/// Clients wait for this time, so it must stay below their timeouts.
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(8);
+
 /// Builds the catalog at the first request after a change. An agent that never requests it spends nothing on it.
 pub(crate) struct LiveCatalog {
     serf: Serf,
     telemetry: Telemetry,
-    /// Whether the configuration names a cluster to join.
-    joins: bool,
+    /// Until then, the agent or the peer that it has joined may have restarted without its state.
+    settled_at: Instant,
     serves_dns: bool,
     log: LogLimiter,
     state: Mutex<State>,
@@ -35,25 +44,78 @@ struct State {
 impl LiveCatalog {
     pub(crate) fn new(serf: &Serf, telemetry: &Telemetry, config: &Config) -> Self {
         let (serf, telemetry, log) = (serf.clone(), telemetry.clone(), LogLimiter::new("agent", Level::Warn));
-        let (joins, serves_dns) = (config.node.awaits_join, config.dns_addr.is_some());
-        Self { serf, telemetry, joins, serves_dns, log, state: Mutex::default() }
+        let settle_time = config.node.gossip.probe_interval.mul_f64(SETTLE_INTERVALS);
+        let settled_at = Instant::now() + settle_time.clamp(SETTLE_TIME_MIN, SETTLE_TIME_MAX);
+        let serves_dns = config.dns_addr.is_some();
+        Self { serf, telemetry, settled_at, serves_dns, log, state: Mutex::default() }
     }
 
+    /// The catalog for service discovery. While the node is cut off, its silent members count as alive.
     pub(crate) fn get(&self) -> Arc<Catalog> {
         let members = self.serf.members();
-        // The first join is that of the local node. A snapshot also names a cluster.
-        let is_waiting = |stats: Stats| stats.serf.joins <= 1 && (self.joins || stats.gauges.rejoining);
-        let awaits_join = members.len() <= 1 && is_waiting(self.serf.stats());
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let cached = state.cached.as_ref().filter(|(source, _)| Arc::ptr_eq(source, &members));
-        if let Some((_, catalog)) = cached.filter(|(_, catalog)| catalog.awaits_join == awaits_join) {
+        if let Some((source, catalog)) = &state.cached
+            && Arc::ptr_eq(source, &members)
+            && (!catalog.awaits_join || self.awaits_join())
+        {
             return catalog.clone();
         }
-        let records = members.iter().map(member_record);
-        let catalog = Arc::new(Catalog::new(self.serf.name().to_string(), records, awaits_join));
+
+        let catalog = Arc::new(self.build(&self.published_members()));
         state.warnings = self.report_warnings(&catalog, &state.warnings);
         state.cached = Some((members, catalog.clone()));
         catalog
+    }
+
+    /// The catalog with the statuses of `serf members`, also while the node is cut off.
+    pub(crate) fn listed(&self) -> Arc<Catalog> {
+        if self.serf.silent_members().is_empty() {
+            self.get()
+        } else {
+            Arc::new(self.build(&self.serf.members()))
+        }
+    }
+
+    /// The members of [`LiveCatalog::get`].
+    pub(crate) fn published_members(&self) -> Arc<[Member]> {
+        let (members, silent) = (self.serf.members(), self.serf.silent_members());
+        if silent.is_empty() {
+            return members;
+        }
+
+        let is_silent = |member: &Member| silent.binary_search_by(|it| it.name.cmp(&member.name)).is_ok();
+        members.iter().filter(|member| !is_silent(member)).chain(&silent).cloned().collect()
+    }
+
+    fn build(&self, members: &[Member]) -> Catalog {
+        Catalog::new(self.serf.name().to_string(), members.iter().map(member_record), self.awaits_join())
+    }
+
+    /// Whether the member list is incomplete, or may be.
+    pub(crate) fn awaits_join(&self) -> bool {
+        self.serf.stats().gauges.awaits_state || self.is_settling()
+    }
+
+    /// Whether only time can show that the member list is complete.
+    fn is_settling(&self) -> bool {
+        if Instant::now() >= self.settled_at {
+            return false;
+        }
+        let gauges = self.serf.stats().gauges;
+        !gauges.awaits_state && !gauges.rejoined
+    }
+
+    /// Waits for the short time after the start in which the member list only seems complete. A client then
+    /// receives a late answer instead of a short list or an error.
+    pub(crate) async fn settled(&self) {
+        if !self.is_settling() {
+            return;
+        }
+
+        let mut members = self.serf.watch_members();
+        while self.is_settling()
+            && matches!(timeout_at(self.settled_at, members.changed()).await, Ok(Some(_)))
+        {}
     }
 
     pub(crate) fn round_trips(&self) -> RoundTrips {

@@ -18,7 +18,10 @@ pub const FAILING_TAG: &str = "failing";
 /// The tag that is `true` while a member is drained.
 pub const DRAINED_TAG: &str = "drained";
 /// The reason for the operator while [`Catalog::awaits_join`] is set.
-pub(crate) const AWAITS_JOIN: &str = "the agent has found no other member yet";
+pub const AWAITS_JOIN: &str = "the agent has found no other member yet";
+/// As the status in the RPC command `members-filtered`, it selects the members of the catalog. The error is
+/// [`AWAITS_JOIN`] while they are incomplete. Other agents take it for an expression, which matches no member.
+pub const CATALOG_STATUS: &str = "serfdom:catalog";
 /// Maximum length of a DNS label in bytes (RFC 1035, section 2.3.4).
 pub(crate) const LABEL_MAX: usize = 63;
 /// Maximum length of a host name in bytes. Two of them fit into one DNS name: a member's and the domain.
@@ -34,7 +37,7 @@ pub struct Catalog {
     pub local: String,
     /// All members that have an IP address, with any status, sorted by name.
     pub entries: Vec<Entry>,
-    /// Whether the agent still has to join its cluster. The entries are then incomplete.
+    /// Whether the agent has no full member list of its cluster yet. The entries may then be incomplete.
     pub awaits_join: bool,
 }
 

@@ -111,6 +111,7 @@ impl Server {
         loop {
             let received = socket.recv_from(&mut buffer).await;
             let Some((len, from)) = self.or_pause(received).await else { continue };
+            self.catalog.settled().await;
             let allowed = limit.allowed(Instant::now(), from.ip());
             if allowed == 0 {
                 self.telemetry.count(|agent| agent.limited_dns_responses += 1);
@@ -165,6 +166,7 @@ impl Server {
             return None;
         };
         stream.read_exact(query).await.ok()?;
+        self.catalog.settled().await;
         let response = self.answer(query, Transport::Tcp, from)?;
         let len = u16::try_from(response.len()).ok()?.to_be_bytes();
         stream.write_all(&[&len[..], &response].concat()).await.ok()

@@ -73,6 +73,13 @@ faults! {
         "Find 'Conflicting address' in its log. Rename one of the two nodes, unless the member has moved.";
     NotListed: "not-listed", "It answers, but does not list this node as alive.",
         "Check its 'gossip.cidrs_allowed' and 'gossip.max_members', and read its log.";
+    FailedButAnswers: "failed-but-answers", "It answers, but this node lists it as failed.",
+        "It should be back within seconds. Otherwise run `serf join` with its address, and read the logs of both nodes.";
+    CutOff { members: usize }: "cut-off",
+        "It is cut off: {members} member(s) failed while no peer answered. Service discovery still lists them.",
+        "Check its network and firewall. If those members are really gone, remove them with `serf force-leave`.";
+    AwaitsState: "not-joined", "It has not received the member list of its cluster, so it offers no service discovery.",
+        "Check its join addresses, and allow TCP to the gossip port of the members.";
     OtherNodeAnswers: "wrong-advertise", "A node with another name answers at this address.",
         "{ADVERTISE_THERE} Remove a member that is gone with `serf force-leave`.";
     PeerAdvertisesUnreachable { advertised: SocketAddr }: "wrong-advertise",

@@ -95,7 +95,19 @@ pub(crate) async fn examine(service: &Service, address: &str) -> DoctorResponse 
     doctor.prober.gossip.keys = serf.keys().local();
     doctor.set_members(live);
     let mut report = doctor.examine(address).await;
-    let faults = service.telemetry.fault_history(&serf.stats()).faults(Instant::now());
+    let stats = serf.stats();
+    let mut faults = service.telemetry.fault_history(&stats).faults(Instant::now());
+    if stats.gauges.cut_off {
+        faults.push(Fault::CutOff { members: serf.silent_members().len() });
+    }
+    // Any fault of a peer explains it better.
+    if stats.gauges.awaits_state
+        && address.is_empty()
+        && report.findings.is_empty()
+        && !doctor.members.is_empty()
+    {
+        faults.push(Fault::AwaitsState);
+    }
     let Node { name, address } = &doctor.local;
     report.findings.splice(0..0, faults.iter().map(|fault| fault.finding(name, address)));
     report
@@ -153,15 +165,25 @@ impl Doctor {
         let mut lists = 0;
         for (peer, result) in peers.iter().zip(results) {
             let has_list = result.is_ok() && !self.is_bound(peer.address);
+            let has_answered = result.is_ok();
             let mut faults = result.unwrap_or_else(|fault| vec![fault]);
             if has_list && lists < LISTS_MAX {
                 lists += 1;
                 self.examine_member_list(peer, &mut faults).await;
             }
+            if has_answered && self.is_still_failed(peer) {
+                faults.push(Fault::FailedButAnswers);
+            }
             findings.extend(faults.iter().map(|fault| fault.finding(&peer.name, peer.address)));
         }
         findings.sort_by(|a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
         DoctorResponse { examined: peers.len() as u64, findings, skipped }
+    }
+
+    /// Whether a member was failed at the start of the run, and has not returned during it.
+    fn is_still_failed(&self, peer: &Node) -> bool {
+        let member = self.serf.as_ref().and_then(|serf| serf.member(&peer.name[..]));
+        self.failed.contains(peer) && member.is_some_and(|member| member.status == Status::Failed)
     }
 
     /// Finds the peer for the name of a member, or for `[NAME/]HOST[:PORT]`.

@@ -79,12 +79,17 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
+    /// Whether the result depends on a complete member list.
+    pub(super) fn need_all_members(&self) -> bool {
+        self.one_of.is_some() || self.majority.is_some()
+    }
+
     /// Applies `where` and `one_of`. Returns the part of the event that the local node handles, if any.
     pub(super) fn select(&self, event: &Arc<Event>, catalog: &LiveCatalog) -> Option<Arc<Event>> {
         if self.subject.is_none() && self.one_of.is_none() {
             return Some(event.clone());
         }
-        let catalog = catalog.get();
+        let catalog = catalog.listed();
         let candidates = self.one_of.iter().flat_map(|one_of| catalog.available(one_of));
         let candidates: Vec<_> = candidates.map(|entry| &entry.name).collect();
         if self.one_of.is_some() && (catalog.awaits_join || !candidates.contains(&&catalog.local)) {

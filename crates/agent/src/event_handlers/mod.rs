@@ -125,7 +125,12 @@ impl Runner {
                     Some(Event::Lagged(count)) => {
                         log::warn!(target: "agent", "event handlers are too slow: dropped {count} events");
                     }
-                    Some(event) => self.enqueue(Arc::new(event)),
+                    Some(event) => {
+                        if self.active.borrow().list.iter().any(|it| it.conditions.need_all_members()) {
+                            self.catalog.settled().await;
+                        }
+                        self.enqueue(Arc::new(event));
+                    }
                     None => break,
                 },
                 Some(Ok(script)) = running.join_next() => self.scheduler.finish(&script),
@@ -178,7 +183,7 @@ impl Runner {
         let stdin = if json { self.local.json(&job.event) } else { input.text() };
         let run = ScriptRun { script, kind: input.kind, environment, stdin, timeout };
         let (input_guard, serf, telemetry) = (self.active.clone(), self.serf.clone(), self.telemetry.clone());
-        let majority = job.majority.map(|min| confirm_majority(serf.clone(), self.catalog.get(), min));
+        let majority = job.majority.map(|min| confirm_majority(serf.clone(), self.catalog.listed(), min));
         async move {
             if let Some(Err(reason)) = OptionFuture::from(majority).await {
                 telemetry.count(|agent| agent.handler_runs_without_majority += 1);

@@ -42,7 +42,7 @@ struct TargetGroup {
 #[utoipa::path(get, path = "/v1/sd/prometheus", params(PrometheusQuery),
     responses((status = 200, description = "One group for each member.", body = [TargetGroup])))]
 pub(super) async fn prometheus_targets(cx: Context, Query(query): Query<PrometheusQuery>) -> ApiResult {
-    let (endpoint_of, catalog) = (endpoints(&query.r#where, &query.port)?, complete_catalog(&cx)?);
+    let (endpoint_of, catalog) = (endpoints(&query.r#where, &query.port)?, complete_catalog(&cx).await?);
     let group = |entry: &Entry| {
         let targets = vec![endpoint_of(entry)?.to_string()];
         let own = [
@@ -78,7 +78,7 @@ pub(super) struct TraefikQuery {
     responses((status = 200, description = "One service for each value of the tag.", body = Object)))]
 pub(super) async fn traefik_services(cx: Context, Query(query): Query<TraefikQuery>) -> ApiResult {
     let endpoint_of = endpoints(&query.r#where, query.port.as_deref().unwrap_or("http"))?;
-    let (by, catalog) = (query.by.as_deref().unwrap_or("role"), complete_catalog(&cx)?);
+    let (by, catalog) = (query.by.as_deref().unwrap_or("role"), complete_catalog(&cx).await?);
     let document = || {
         let mut services = BTreeMap::<_, Vec<_>>::new();
         for entry in &catalog.entries {
@@ -123,7 +123,7 @@ pub(super) async fn render(
             format!("no template has the name {}; set 'name' in 'templates'", quote(name.as_bytes()));
         return Err((StatusCode::NOT_FOUND, message));
     };
-    complete_catalog(&cx)?;
+    complete_catalog(&cx).await?;
     // A rendering cannot be cancelled. The task keeps the lock even if the client disconnects.
     let (guard, api) = (cx.rendering.clone().lock_owned().await, cx.api.clone());
     let task = tokio::spawn(async move {
@@ -140,7 +140,8 @@ pub(super) async fn render(
 }
 
 /// The catalog. While it is incomplete, the error makes clients keep the members that they have.
-fn complete_catalog(cx: &Context) -> ApiResult<Arc<Catalog>> {
+async fn complete_catalog(cx: &Context) -> ApiResult<Arc<Catalog>> {
+    cx.service.catalog.settled().await;
     let catalog = Some(cx.service.catalog.get()).filter(|catalog| !catalog.awaits_join);
     catalog.ok_or_else(|| unavailable(format!("{AWAITS_JOIN}; try again later")))
 }

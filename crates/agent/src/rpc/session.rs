@@ -20,11 +20,13 @@ use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::catalog::{AWAITS_JOIN, CATALOG_STATUS};
 use crate::events::{EventFilter, event_record};
 use crate::logging::parse_level;
 use crate::rpc::connection_limit::{Admission, Resource, Slot};
 use crate::rpc::listener::{ClientStream, ReadHalf, WriteHalf};
 use crate::rpc::queries::{self, ReceivedQueries};
+use crate::rpc::service::member_record;
 use crate::rpc::service::{ClientErrorLogs, Service, dispatch};
 
 /// How long a client may take for the handshake and authentication. Then its connection is closed.
@@ -82,6 +84,18 @@ impl Client {
                 self.respond(&reply_with(seq, error.to_string(), &MembersResponse::default())).await
             }
         }
+    }
+
+    /// Responds with the members that service discovery publishes, if they are complete.
+    async fn list_catalog(&self, seq: u64) -> io::Result<()> {
+        let catalog = &self.service.catalog;
+        catalog.settled().await;
+        if catalog.awaits_join() {
+            return self.respond(&reply_with(seq, AWAITS_JOIN, &MembersResponse::default())).await;
+        }
+
+        let members = catalog.published_members().iter().map(member_record).collect();
+        self.respond(&reply_with(seq, "", &MembersResponse { members })).await
     }
 
     /// Counts and logs a connection that ends because of an invalid request.
@@ -199,6 +213,9 @@ impl Session {
             Request::Monitor(request) => self.stream_log(seq, &request.log_level.to_string().to_uppercase()),
             Request::Query(request) => self.query(seq, request).await,
             Request::Members => return client.list_members(seq, None).await,
+            Request::MembersFiltered(filter) if filter.status == CATALOG_STATUS => {
+                return client.list_catalog(seq).await;
+            }
             Request::MembersFiltered(filter) => return client.list_members(seq, Some(&filter)).await,
             Request::Stop(StopRequest { stop }) => {
                 self.streams.remove(&stop);

@@ -124,6 +124,10 @@ fn table(p: &mut Page, reading: &Reading) {
 
     // Gossip
     p.gauge("serf_health_score", "Health score of this node; 0 is healthy.").value(gauges.health_score);
+    p.gauge("serf_awaits_state", "1 while the member list is incomplete, otherwise 0.")
+        .value(u8::from(gauges.awaits_state));
+    p.gauge("serf_cut_off", "1 while service discovery keeps members that are silent, otherwise 0.")
+        .value(u8::from(gauges.cut_off));
     p.gauge("serf_encrypted", "1 if gossip is encrypted, otherwise 0.").value(u8::from(gauges.encrypted));
     p.gauge("serf_queue_length", "Messages queued for gossip.").by("queue", [("event", gauges.event_queue),
         ("intent", gauges.intent_queue), ("member_report", gauges.gossip_queue), ("query", gauges.query_queue)]);

@@ -34,6 +34,11 @@ pub trait Cluster {
 
     /// The current round-trip times, or why they cannot be read. It is only called for templates that use them.
     fn round_trips(&self) -> impl Future<Output = Result<RoundTrips, String>> + Send;
+
+    /// Waits if the members will be complete in a moment. By default it returns at once.
+    fn settled(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
 }
 
 /// An item of `templates`, or the flags of `serf render`. An empty text means that a key is not set.
@@ -176,7 +181,10 @@ impl Template {
     async fn write(&self, cluster: &impl Cluster) -> Outcome {
         // A missing file is created before the join, because its program may need it to start.
         if cluster.catalog().awaits_join && self.with_target(|to| Ok(to.exists())).await? {
-            return Err(TemplateError::AwaitsJoin);
+            cluster.settled().await;
+            if cluster.catalog().awaits_join {
+                return Err(TemplateError::AwaitsJoin);
+            }
         }
         let text = self.render(cluster).await?;
         let written = self.with_target(move |to| Candidate::write(to, text.as_bytes())).await?;

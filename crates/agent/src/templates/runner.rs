@@ -30,6 +30,10 @@ impl Cluster for LiveCatalog {
     async fn round_trips(&self) -> Result<RoundTrips, String> {
         Ok(self.round_trips())
     }
+
+    async fn settled(&self) {
+        self.settled().await;
+    }
 }
 
 /// Writes the files of [`Service::templates`].

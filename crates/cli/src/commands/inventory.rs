@@ -1,7 +1,8 @@
 //! `serf inventory`: prints the members as a dynamic inventory for Ansible.
 
-use serfdom_agent::catalog::{Catalog, Entry, identifier};
+use serfdom_agent::catalog::{Entry, identifier};
 
+use super::catalog::{request_catalog, require_complete};
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -23,8 +24,9 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let members = connect(flags).await?.members().await.map_err(failed("Error retrieving members"))?;
-    let (mut catalog, all) = (Catalog::new(String::new(), members, false), flags.is_on("all"));
+    let mut catalog = request_catalog(&connect(flags).await?, String::new()).await?;
+    require_complete(&catalog)?;
+    let all = flags.is_on("all");
     for entry in catalog.entries.iter_mut().filter(|entry| is_reserved(&entry.hostname)) {
         entry.hostname += ".node";
     }

@@ -1,6 +1,7 @@
 //! The commands, one per file. They import what they have in common from this module.
 
 mod agent;
+mod catalog;
 mod completion;
 mod connect;
 mod doctor;

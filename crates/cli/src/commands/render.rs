@@ -7,6 +7,7 @@ use serfdom_agent::platform::{Signal, SignalKind};
 use serfdom_agent::templates::{Cluster, Template, TemplateSettings, follow, update};
 use tokio::sync::watch;
 
+use super::catalog::{self, require_complete};
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -59,6 +60,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let catalog = Arc::new(request_catalog(&client).await?);
     let agent = RemoteAgent(watch::Sender::new((client, catalog)));
     if flags.is_on("dry") || flags.text("to").is_empty() {
+        require_complete(&agent.catalog())?;
         return template.render(&agent).await.map(|text| out.text(text)).map_err(failed("Error"));
     }
     let code = u8::from(flags.is_on("once"));
@@ -125,10 +127,7 @@ fn log_error(text: &str) {
 }
 
 async fn request_catalog(client: &Client) -> Result<Catalog> {
-    let request = async {
-        let members = client.members().await.map_err(failed("Error retrieving members"))?;
-        Ok(Catalog::new(node_name(client).await?.to_string(), members, false))
-    };
+    let request = async { catalog::request_catalog(client, node_name(client).await?.to_string()).await };
     let result = timeout(TIMEOUT, request).await;
     result.map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))?
 }
@@ -154,9 +153,9 @@ impl RemoteAgent {
             if catalog.local_entry().is_some_and(|local| local.status != "alive") {
                 continue;
             }
-            // An agent that has restarted lists only itself until it has joined again.
+            // HashiCorp's agent lists only itself after a restart, until it has joined again.
             let expects_others = old.awaits_join || has_reconnected && old.entries.len() > 1;
-            catalog.awaits_join = expects_others && catalog.entries.len() <= 1;
+            catalog.awaits_join |= expects_others && catalog.entries.len() <= 1;
             let has_changed = catalog != *old;
             self.0.send_replace((client, Arc::new(catalog)));
             changed.send_if_modified(|()| has_changed);
