@@ -1,4 +1,4 @@
-# Builds and tests the files of a release. For a tag, it also publishes them and the site. See release/README.md.
+# Builds and tests the files of a release. For a tag, it also publishes them. Each job can run again. See release/README.md.
 name: release
 on:
   push:
@@ -18,7 +18,7 @@ jobs:
       - run: rustup default 1.95
       - run: sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "CARGO_HOME=$HOME/.cargo" .ci/release
       - uses: actions/upload-artifact@v4
-        with: { name: linux, path: target/artifacts/serfdom-* }
+        with: { name: files-linux, path: target/artifacts/serfdom-*, overwrite: true }
 
   macos:
     runs-on: macos-latest
@@ -27,25 +27,48 @@ jobs:
       - run: rustup default 1.95
       - run: release/build macos-arm64 macos-x86_64
       - uses: actions/upload-artifact@v4
-        with: { name: macos, path: target/artifacts/serfdom-* }
+        with: { name: files-macos, path: target/artifacts/serfdom-*, overwrite: true }
 
   publish:
     if: github.ref_type == 'tag'
     needs: [linux, macos]
     runs-on: ubuntu-24.04
-    permissions: { contents: write, pages: write, id-token: write }
-    environment: github-pages
+    permissions: { contents: write }
     steps:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v5
-        with: { path: target/artifacts, merge-multiple: true }
-      - run: cd target/artifacts && sha256sum serfdom-* >SHA256SUMS
+        with: { pattern: files-*, path: target/artifacts, merge-multiple: true }
+      - run: release/publish "$GITHUB_REF_NAME" target/artifacts
+        env: { GH_TOKEN: "${{ github.token }}" }
+
+  # The site offers the downloads of one version: the latest release.
+  site:
+    needs: publish
+    if: ${{ !contains(github.ref_name, '-') }}
+    runs-on: ubuntu-24.04
+    permissions: { contents: read, pages: write, id-token: write }
+    environment: github-pages
+    concurrency: site
+    env:
+      GH_TOKEN: ${{ github.token }}
+      # The artifact of a failed attempt stays, and the deployment rejects two with one name.
+      ARTIFACT: site-${{ github.run_attempt }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: latest
+        run: |
+          tag=$(gh release view --json tagName --jq .tagName)
+          echo "tag=$tag" >>"$GITHUB_OUTPUT"
       - uses: actions/configure-pages@v5
         id: pages
+      - name: Build the site from the latest release
+        uses: actions/checkout@v5
+        with: { ref: "${{ steps.latest.outputs.tag }}" }
+      - run: gh release download "$TAG" --dir target/artifacts
+        env: { TAG: "${{ steps.latest.outputs.tag }}" }
       - run: cargo install --locked mdbook lychee && site/build "$URL"
         env: { URL: "${{ steps.pages.outputs.base_url }}" }
       - uses: actions/upload-pages-artifact@v4
-        with: { path: target/site }
+        with: { name: "${{ env.ARTIFACT }}", path: target/site }
       - uses: actions/deploy-pages@v4
-      - run: gh release create "$GITHUB_REF_NAME" --notes-file CHANGELOG.md target/artifacts/*
-        env: { GH_TOKEN: "${{ github.token }}" }
+        with: { artifact_name: "${{ env.ARTIFACT }}" }
