@@ -1,0 +1,59 @@
+"""States the flags of every command as facts."""
+
+import re
+from collections.abc import Iterator
+
+from program import Program
+
+# A value of each type. The types that a flag accepts are its kind.
+SAMPLES = {"a boolean": "true", "a number": "3", "a duration": "2s", "any text": "text"}
+# This flag ends each trial with an error, so that no command runs.
+UNDEFINED = "-undefined-flag"
+
+
+def observe(program: Program) -> Iterator[str]:
+    usage = program.run("-h")
+    for command in re.findall(r"(?m)^    (\S+)  ", usage.stdout + usage.stderr):
+        yield f"serf {command}: is a command"
+        result = program.run(command, "-h")
+        for form, text in options(result.stdout + result.stderr):
+            name = re.split("[= ]", form)[0]
+            for statement in [*kind(program, command, name), *described(form, text)]:
+                yield f"serf {command} {name}: {statement}"
+
+    for flag in ["-v", "--version"]:
+        if program.run(flag).stdout == program.run("version").stdout:
+            yield f"serf {flag}: prints the version"
+
+
+def options(help_text: str) -> Iterator[tuple[str, str]]:
+    """The form and the description of each flag in a help text."""
+    section = help_text.partition("\nOptions:\n\n")[2].partition("\n\n")[0]
+    for form, text in re.findall(r"(?m)^  (-\S+(?: [A-Z]+=\S+)?)(.*(?:\n   .*)*)", section):
+        yield form, " ".join(text.split())
+
+
+def kind(program: Program, command: str, flag: str) -> Iterator[str]:
+    for name, value in SAMPLES.items():
+        if f"not defined: {UNDEFINED}\n" in program.run(command, f"{flag}={value}", UNDEFINED).stderr:
+            yield f"accepts {name}"
+
+    # The error names the first undefined flag only if that is not taken as the value.
+    error = program.run(command, flag, "-first-undefined-flag", UNDEFINED).stderr
+    yield "is a switch" if "not defined: -first-undefined-flag\n" in error else "takes a value"
+
+
+def described(form: str, text: str) -> Iterator[str]:
+    """The help texts come from the same table as the parser."""
+    # A default of several words is a description, which may be reworded.
+    default = re.search(r"Default: (\S+)\.(?: |$)", text)
+    if default:
+        yield f"has the default {default[1]}"
+    elif form.endswith("=false"):
+        yield "has the default true"
+    else:
+        yield "has no fixed default"
+    if "Repeatable." in text:
+        yield "is repeatable"
+    if variable := re.search(r"Environment: (\w+)", text):
+        yield f"has the variable {variable[1]}"

@@ -1,0 +1,79 @@
+"""States as facts which configuration keys the agent reads from files, variables and flags."""
+
+import json
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from program import Program
+
+KEY = "MDEyMzQ1Njc4OWFiY2RlZg=="
+# Each command line has its own run. `-syslog` stays off, because the check would open the socket of this machine.
+FLAGS = [
+    "-bind=127.0.0.1:1001 -iface=lo -advertise=192.0.2.1:1002 -discover=east -mdns-iface=lo -mdns-disable-ipv4",
+    f"-mdns-disable-ipv6 -encrypt={KEY} -event-handler=user=one -event-handler=query=two -replay",
+    "-encrypt-file=key -join=192.0.2.2 -join=192.0.2.3 -retry-join=192.0.2.4 -retry-join=192.0.2.5",
+    "-keyring-file=keyring.json -retry-interval=7s -retry-max=8 -rejoin -snapshot=snapshot -tags-file=tags.json",
+    "-log-level=warn -log-format=json -node=web-1 -profile=wan -protocol=4 -rpc-addr=127.0.0.1:1003",
+    "-http-addr=127.0.0.1:1004 -dns-addr=127.0.0.1:1005 -tag a=b -tag c=d -role=web -syslog=false",
+    "-disable-compression -broadcast-timeout=9s",
+    "-config-file=directory/a.json",
+    "-config-dir=directory",
+]
+VARIABLES = [
+    {"SERF_TAGS": "role=web,rack=7", "SERF_RETRY_JOIN": "192.0.2.1,192.0.2.2", "SERF_EVENT_HANDLERS": "user,query=cat"},
+    {"SERF_ENCRYPT_KEY_FILE": "key", "SERF_RPC_AUTH_FILE": "key", "SERF_TAGS_FILE": "tags.json"},
+]
+
+
+def observe(program: Program, fixtures: Path) -> Iterator[str]:
+    shutil.copytree(fixtures, program.directory, dirs_exist_ok=True)
+    program.write("key", KEY)
+    (program.directory / "directory").mkdir()
+    program.write("directory/a.json", '{"node_name": "a", "profile": "wan"}')
+    program.write("directory/b.json", '{"node_name": "b"}')
+
+    for name in ["every-key.json", "lowest-values.json", "highest-values.json", "stored-files.json"]:
+        for key, value, _ in listed(program, f"-config-file={name}"):
+            yield f"key {key}: accepts {value}"
+
+    every_key = json.loads((fixtures / "every-key.json").read_text())
+    program.write("upper-case.json", json.dumps({key.upper(): value for key, value in every_key.items()}))
+    yield from (f"key {key}: has any case" for key, _, _ in listed(program, "-config-file=upper-case.json"))
+    program.write("null.json", json.dumps(dict.fromkeys(every_key) | {"gossip": dict.fromkeys(every_key["gossip"])}))
+    if program.run("agent", "-check-config", "-config-file=null.json").returncode == 0:
+        yield "every key: accepts null"
+
+    for variables in [as_variables(every_key, "SERF"), *VARIABLES]:
+        for key, value, source in listed(program, variables=variables | {"SERF_CONFIG_ENV": "true"}):
+            if source in variables:
+                yield f"variable {source}: sets {key} to {value}"
+
+    for line in FLAGS:
+        for key, value, source in listed(program, *line.split()):
+            yield f"serf agent {source if source.startswith('-') else line}: sets {key} to {value}"
+    for key, value, source in listed(program, "-config-env", variables={"SERF_PROFILE": "wan"}):
+        if source == "SERF_PROFILE":
+            yield f"serf agent -config-env: sets {key} to {value}"
+
+
+def listed(program: Program, *flags: str, variables: dict[str, str] | None = None) -> list[tuple[str, str, str]]:
+    """The key, value and source of each setting of a valid configuration."""
+    result = program.run("agent", "-check-config", *flags, variables=variables)
+    if result.returncode:
+        print(f"serf agent -check-config {' '.join(flags)}\n{result.stdout}{result.stderr}".partition("Usage:")[0])
+        return []
+    return re.findall(r"(?m)^    (\S+) = (.*?)  \(([^;,)]+)", result.stdout)
+
+
+def as_variables(settings: dict[str, Any], prefix: str) -> dict[str, str]:
+    variables: dict[str, str] = {}
+    for key, value in settings.items():
+        name = f"{prefix}_{key.upper()}"
+        if key in ["gossip", "mdns"]:
+            variables |= as_variables(value, name)
+        else:
+            variables[name] = value if isinstance(value, str) else json.dumps(value)
+    return variables

@@ -1,0 +1,73 @@
+"""Tests the comparison of facts, and the facts about documents, metrics and help texts."""
+
+import shutil
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+
+import check
+import documents
+import facts
+import flags
+import metrics
+
+
+def api(path="/a", parameter="p", required=False, field_type="string", schema="A", is_present=True):
+    fields = {"properties": {"f": {"type": field_type}}, "required": ["f"] if is_present else []}
+    response = {"content": {"application/json": {"schema": {"$ref": f"#/components/schemas/{schema}"}}}}
+    parameters = [{"name": parameter, "in": "query", "required": required, "schema": {"type": "string"}}]
+    operation = {"operationId": "a", "parameters": parameters, "responses": {"200": response}}
+    return documents.openapi({"paths": {path: {"get": operation}}, "components": {"schemas": {schema: fields}}})
+
+
+def help_facts(options):
+    found = flags.options(f"Usage\n\nOptions:\n\n{options}\n\nOutput:\n")
+    return [f"{form}: {fact}" for form, text in found for fact in flags.described(form, text)]
+
+
+def breaks(released, current, equivalents=None):
+    return facts.breaks({"section": set(released)}, {"section": set(current)}, equivalents or {})
+
+
+class Facts(unittest.TestCase):
+    def test_changed_document_is_a_break_and_a_new_field_is_not(self):
+        def after(document):
+            return breaks(documents.fields("a", {"n": 1, "port": 1}), documents.fields("a", document))
+
+        for document in [{"port": 1}, {"n": "1", "port": 1}, {"n": 2, "port": 1}, {"n": 1, "port": "1"}]:
+            self.assertTrue(after(document), document)
+        self.assertEqual(after({"n": 1, "port": 2, "new": True}), [])
+
+    def test_changed_route_is_a_break(self):
+        changes = {"path": "/b", "parameter": "q", "required": True, "field_type": "integer", "is_present": False}
+        for name, value in changes.items():
+            self.assertTrue(breaks(api(), api(**{name: value})), name)
+
+    def test_renamed_schema_and_optional_parameter_are_no_breaks(self):
+        self.assertEqual(breaks(api(required=True), api(schema="B")), [])
+
+    def test_changed_metric_is_a_break_and_a_new_series_is_not(self):
+        page = '# TYPE m gauge\nm{status="alive"} 1\n'
+        for old, new in [("m", "n"), ("gauge", "counter"), ("status", "state"), ("alive", "up"), ("}", ',a="b"}')]:
+            self.assertTrue(breaks(metrics.prometheus(page), metrics.prometheus(page.replace(old, new))), new)
+        self.assertEqual(breaks(metrics.prometheus(page), metrics.prometheus(page + 'm{status="new"} 2\n')), [])
+        self.assertTrue(breaks(metrics.statsd("a:1|c"), metrics.statsd("a:1|ms")))
+
+    def test_changed_default_of_a_flag_is_a_break_and_new_wording_is_not(self):
+        released = help_facts("  -wait=TIME   Wait. Default:\n               5s.")
+        self.assertTrue(breaks(released, help_facts("  -wait=TIME   Wait. Default: 6s.")))
+        self.assertEqual(breaks(released, help_facts("  -wait=TIME   Pause. Default: 5s.\n  -new   New.")), [])
+
+    def test_equivalent_must_hold_itself(self):
+        self.assertEqual(breaks(["a: old"], ["a: new"], {"a: old": "a: new"}), [])
+        self.assertTrue(breaks(["a: old"], ["a: other"], {"a: old": "a: new"}))
+
+    def test_edit_of_the_baseline_is_noticed(self):
+        copy = Path(self.enterContext(tempfile.TemporaryDirectory()), "copy")
+        shutil.copytree(check.BASELINE, copy)
+        self.assertEqual(check.digest(copy), check.BASELINE_DIGEST)
+        (copy / "crates.txt").write_text("")
+        self.assertNotEqual(check.digest(copy), check.BASELINE_DIGEST)

@@ -1,0 +1,137 @@
+"""Tests the check of the crates with the real cargo and rustdoc, on a small workspace."""
+
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+
+import facts
+import rust_api
+
+# Each row has an item as released, after a break, and after a compatible change; and a part of the reported fact.
+ITEMS = [
+    ("pub fn removed() {}", "", "pub use inner::removed; mod inner { pub fn removed() {} }", "top::removed: fn"),
+    ("pub fn hidden() {}", "fn hidden() {}", "#[deprecated] #[doc(hidden)] pub fn hidden() {}", "top::hidden: fn"),
+    ("pub fn argument(_: u8) {}", "pub fn argument(_: u16) {}", "pub const fn argument(_a: u8) {}", "argument: fn(u8)"),
+    (
+        "pub fn bound<T: Clone>(_: T) {}",
+        "pub fn bound<T: Clone + Send>(_: T) {}",
+        "pub fn bound<U>(_: U) where U: Clone {}",
+        "top::bound: fn",
+    ),
+    (
+        "pub fn result() -> std::io::Result<u8> { Ok(0) }",
+        "pub fn result() -> std::io::Result<i8> { Ok(0) }",
+        "pub fn result() -> Result<u8, std::io::Error> { Ok(0) }",
+        "top::result: fn",
+    ),
+    ("pub const PORT: u16 = 1;", "pub const PORT: u16 = 2;", "pub const PORT: u16 = 0x1;", "top::PORT: is 1"),
+    (
+        "pub struct Field { pub a: u8, b: u8 }",
+        "pub struct Field { pub a: i8, b: u8 }",
+        "pub struct Field { pub a: u8, pub c: u8, d: i8 }",
+        "Field.a: field u8",
+    ),
+    ("pub struct Open { pub a: u8 }", "pub struct Open { pub a: u8, pub b: u8 }", None, "Open: has exactly"),
+    ("pub struct Plain { pub a: u8 }", "pub struct Plain { pub a: u8, b: u8 }", None, "Plain: has exactly"),
+    ("pub struct Unit;", "#[non_exhaustive] pub struct Unit;", None, "Unit: has exactly"),
+    ("pub enum Closed { A }", "pub enum Closed { A, B }", None, "Closed: has exactly the variants"),
+    ("pub enum Order { A, B }", "pub enum Order { B, A }", "pub enum Order { A = 0, B = 1 }", "Order::A: is 0"),
+    ("pub enum Data { A { a: u8 } }", "pub enum Data { A { a: u8, b: u8 } }", None, "Data::A: has exactly"),
+    (
+        "#[non_exhaustive] pub enum Growing { A }",
+        "#[non_exhaustive] pub enum Growing { B }",
+        "#[non_exhaustive] pub enum Growing { B(u8), A }",
+        "Growing::A: variant",
+    ),
+    (
+        "#[derive(Clone)] pub struct Cloned(u8);",
+        "pub struct Cloned(u8);",
+        "#[derive(Debug)] pub struct Cloned(u8); impl Clone for Cloned { fn clone(&self) -> Self { Self(0) } }",
+        "Cloned: impl Clone",
+    ),
+    ("pub struct Auto(u8);", "pub struct Auto(std::rc::Rc<u8>);", "pub struct Auto(String);", "Auto: impl Send"),
+    (
+        "pub struct Items; impl Iterator for Items { type Item = u8; fn next(&mut self) -> Option<u8> { None } }",
+        "pub struct Items; impl Iterator for Items { type Item = i8; fn next(&mut self) -> Option<i8> { None } }",
+        None,
+        "has Item = u8",
+    ),
+    ("impl From<Unit> for u8 { fn from(_: Unit) -> u8 { 0 } }", "", None, "u8: impl From<top::Unit>"),
+    (
+        "impl Unit { pub fn method(&self) -> Self { Unit } }",
+        "impl Unit { pub fn method(&mut self) -> Self { Unit } }",
+        "mod methods { use super::Unit; impl Unit { pub fn method(&self) -> Unit { Unit } } }",
+        "Unit::method: fn",
+    ),
+    (
+        "pub trait Required { fn a(&self); }",
+        "pub trait Required { fn a(&self); fn b(&self); }",
+        "pub trait Required { fn a(&self) {} fn b(&self) {} }",
+        "Required: requires only [a]",
+    ),
+    ("pub trait Super {}", "pub trait Super: Send {}", None, "Super: extends []"),
+    ("pub trait Object {}", "pub trait Object { fn a<T>(&self) {} }", None, "Object: is dyn compatible"),
+    ("pub use base::Shared;", "", "pub use base::*;", "top::Shared: same as base::Shared"),
+    ("pub use base::Twin;", "pub struct Twin;", None, "top::Twin: same as base::Twin"),
+    (
+        "pub mod old { pub struct Moved; impl Moved { pub fn new() -> Self { Moved } } } pub fn takes(_: old::Moved) {}",
+        "pub mod new { pub struct Moved; } pub fn takes(_: new::Moved) {}",
+        "pub mod old { pub use base::new::Renamed as Moved; } pub fn takes(_: base::new::Renamed) {}",
+        "top::old::Moved: struct",
+    ),
+    (
+        "mod sealed { pub struct Token { pub a: u8 } } pub fn token(_: sealed::Token) {}",
+        "mod sealed { pub struct Token { pub a: i8 } } pub fn token(_: sealed::Token) {}",
+        "pub mod opened { pub struct Token { pub a: u8 } } pub fn token(_: opened::Token) {}",
+        "{Token}.a: field u8",
+    ),
+    ("pub fn gated() {}", '#[cfg(feature = "one")] pub fn gated() {}', None, "no features\n  - top::gated"),
+    (
+        '#[cfg(feature = "one")] pub fn optional() {}',
+        '#[cfg(feature = "two")] pub fn optional() {}',
+        "pub fn optional() {}",
+        "feature one\n  - top::optional",
+    ),
+]
+BASE = "pub struct Shared; pub struct Twin;"
+MOVED_TO_BASE = "pub mod new { pub struct Renamed; impl Renamed { pub fn new() -> Self { Renamed } } }"
+FEATURES = 'default = ["one"]\none = []\ntwo = []\nthree = []'
+
+
+def observe(top, base, features, baseline):
+    package = '[package]\nname = "{}"\nversion = "0.1.0"\nedition = "2024"\n'
+    files = {
+        "Cargo.toml": '[workspace]\nresolver = "3"\nmembers = ["base", "top"]',
+        "base/Cargo.toml": package.format("base"),
+        "base/src/lib.rs": base,
+        "top/Cargo.toml": package.format("top") + f'[dependencies]\nbase.path = "../base"\n[features]\n{features}',
+        "top/src/lib.rs": "\n".join(["#![allow(warnings)]", *top]),
+    }
+    with tempfile.TemporaryDirectory() as directory:
+        for name, text in files.items():
+            Path(directory, name).parent.mkdir(parents=True, exist_ok=True)
+            Path(directory, name).write_text(text)
+        return rust_api.observe(Path(directory), baseline)
+
+
+class RustApi(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        sections = observe([released for released, *_ in ITEMS], BASE, FEATURES, None)
+        cls.baseline = {name: found for name, found in sections.items() if found}
+
+    def breaks(self, top, base, features):
+        return "\n".join(facts.breaks(self.baseline, observe(top, base, features, self.baseline), {}))
+
+    def test_each_break_is_reported(self):
+        report = self.breaks([broken for _, broken, *_ in ITEMS], BASE, "default = []\none = []\ntwo = []")
+        for fact in [*(fact for *_, fact in ITEMS), "has feature three", "feature default enables one"]:
+            with self.subTest(fact):
+                self.assertIn(fact, report)
+
+    def test_additions_and_moves_with_re_exports_pass(self):
+        top = [compatible or released for released, _, compatible, _ in ITEMS]
+        self.assertEqual(self.breaks([*top, "pub fn added() {}"], BASE + MOVED_TO_BASE, FEATURES + "\nfour = []"), "")
