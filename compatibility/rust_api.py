@@ -118,9 +118,10 @@ class Crate:
     def scope(self, crate: str) -> Scope:
         def name_of(id_: int) -> str:
             item = self.paths.resolve(crate, id_)
-            if isinstance(item, Item) and item not in self.paths.paths and item not in self.items:
+            name = self.paths.name(item)
+            if isinstance(item, Item) and name.startswith("{") and item not in self.items:
                 self.items.append(item)
-            return self.paths.name(item)
+            return name
 
         return Scope(name_of)
 
@@ -151,7 +152,7 @@ class Crate:
             if isinstance(attribute, dict) and "repr" in attribute:
                 yield f"{name}: repr {' '.join(str(value) for value in attribute['repr'].values() if value)}"
         for id_ in content.get("impls", []) + content.get("implementations", []):
-            yield from self.implementation(Item(item.crate, id_), public_only=item in self.paths.paths)
+            yield from self.implementation(Item(item.crate, id_), public_only=not name.startswith("{"))
 
     def value(self, name: str, entry: Any, scope: Scope) -> Iterator[str]:
         """An item without parts: a function, a constant, an associated type, or only a name."""

@@ -74,10 +74,8 @@ class Paths:
         # An item can be part of a signature without having a public path.
         unnameable = f"{{{self.json(item)['name']}}}"
         paths = self.paths.get(item, [])
-        if not paths:
-            return unnameable
-        paths = sorted(paths, key=lambda path: (crate_of(path) != item.crate, path.count("::"), path))
-        return next((path for path in paths if path in self.baseline_names), paths[0])
+        names = [*sorted(paths, key=lambda path: (crate_of(path) != item.crate, path.count("::"), path)), unnameable]
+        return next((name for name in names if name in self.baseline_names), names[0])
 
     def walk(self, item: Item | str, path: str, ancestors: list[Item]) -> None:
         self.paths[item].append(path)
