@@ -2,10 +2,13 @@
 //! hint is a line of its own. It names the flags and keys to change.
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serfdom::StartError;
 use serfdom::transport::{BindError, advertise::Interface};
+
+/// The default address of Docker's bridge, the same on every machine.
+const DOCKER_BRIDGE: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 1);
 
 /// The message for a node that cannot start, in the words of HashiCorp's agent, with a hint.
 pub(crate) fn start_error(error: impl Into<StartError>) -> String {
@@ -38,8 +41,14 @@ pub(crate) fn start_error(error: impl Into<StartError>) -> String {
 }
 
 /// Returns a warning if the node listens on IPv6 but advertises an IPv4 address, although this machine has a
-/// global IPv6 address.
+/// global IPv6 address. Also warns if the chosen address is that of Docker's bridge.
 pub(crate) fn advertise_warning(bind: IpAddr, advertised: IpAddr, local: &[Interface]) -> Option<String> {
+    if bind.is_unspecified() && advertised == DOCKER_BRIDGE {
+        return Some(format!(
+            "other machines probably cannot reach the advertised address {advertised}, which Docker uses: set \
+             another address with -advertise or 'advertise'"
+        ));
+    }
     let is_global = |ip| matches!(ip, IpAddr::V6(ip) if !ip.is_loopback() && !ip.is_unicast_link_local());
     let global = local.iter().find(|interface| is_global(interface.ip))?.ip;
     (bind == Ipv6Addr::UNSPECIFIED && advertised.is_ipv4()).then_some(format!(
@@ -64,6 +73,12 @@ pub(crate) fn for_bind(error: &io::Error, setting: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn docker_bridge_gets_a_warning_unless_it_is_bound() {
+        assert!(advertise_warning(Ipv4Addr::UNSPECIFIED.into(), DOCKER_BRIDGE.into(), &[]).is_some());
+        assert_eq!(advertise_warning(DOCKER_BRIDGE.into(), DOCKER_BRIDGE.into(), &[]), None);
+    }
 
     #[test]
     fn ipv6_listener_that_advertises_ipv4_gets_a_warning() {

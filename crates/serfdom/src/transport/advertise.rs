@@ -56,12 +56,25 @@ pub(crate) fn choose(
 /// Returns the private address that peers can most likely reach. It prefers the interface of the default
 /// route, then IPv4 over IPv6, then the larger network.
 fn private_ip(interfaces: &[Interface]) -> Option<IpAddr> {
-    let private = interfaces.iter().filter(|i| match i.ip {
-        // Clouds and overlay networks also use 100.64.0.0/10.
-        IpAddr::V4(ip) => ip.is_private() || matches!(ip.octets(), [100, 64..=127, ..]),
-        IpAddr::V6(ip) => ip.is_unique_local(),
-    });
+    let private = interfaces.iter().filter(|i| is_private(i.ip));
     private.min_by_key(|i| (!i.default_route, i.ip.is_ipv6(), i.prefix)).map(|i| i.ip)
+}
+
+/// Whether an address is in a special-purpose block of RFC 6890 that routers forward. The blocks are those of
+/// HashiCorp's Serf, so both choose the same address. It takes all of 2001::/16 for the RFC's 2001::/23.
+fn is_private(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => {
+            ip.is_private()
+                || matches!(ip.octets(), [100, 64..=127, ..] | [192, 88, 99, _] | [198, 18..=19, ..])
+        }
+        IpAddr::V6(ip) => match ip.segments() {
+            // Documentation and ORCHID are not forwarded.
+            [0x2001, 0xdb8 | 0x10..=0x1f, ..] => false,
+            [0x2001 | 0x2002, ..] | [0x64, 0xff9b, 0, 0, 0, 0, ..] | [0x100, 0, 0, 0, ..] => true,
+            _ => ip.is_unique_local(),
+        },
+    }
 }
 
 /// Lists the addresses of this host's interfaces that are up.
@@ -106,6 +119,16 @@ mod tests {
             ("172.31.255.255", true),
             ("192.168.1.1", true),
             ("fdff::1", true),
+            ("198.19.249.5", true),
+            ("192.88.99.1", true),
+            ("2001:470::1", true),
+            ("2002::1", true),
+            ("64:ff9b::1", true),
+            ("198.20.0.1", false),
+            ("192.0.2.1", false),
+            ("240.0.0.1", false),
+            ("2001:db8::1", false),
+            ("2001:1f::1", false),
             ("8.8.8.8", false),
             ("100.128.0.1", false),
             ("127.0.0.1", false),
