@@ -9,7 +9,7 @@ use serfdom_proto::{serf, swim};
 
 use crate::runtime::Runtime;
 use crate::transport::{Transport, UdpTcp};
-use crate::{MetricsObserver, Name, Resolver, SystemResolver};
+use crate::{JoinConfig, MetricsObserver, Name, Resolver, SystemResolver};
 
 /// The default port for gossip.
 pub const DEFAULT_PORT: u16 = 7946;
@@ -50,6 +50,8 @@ pub struct Config {
     pub runtime: Option<Arc<dyn Runtime>>,
     /// Resolves the addresses passed to [`crate::Serf::join`]. Defaults to [`SystemResolver`].
     pub resolver: Arc<dyn Resolver>,
+    /// The addresses that the node joins by itself. None by default.
+    pub join: JoinConfig,
     /// Capacity of each subscriber's [event queue](crate::Events). Default: 2048.
     pub event_queue: usize,
     /// The keyring file. The node rewrites it whenever a key query changes its keys. The node does not read
@@ -80,6 +82,7 @@ pub struct MembershipConfig {
     pub transport: Arc<dyn Transport>,
     pub runtime: Option<Arc<dyn Runtime>>,
     pub resolver: Arc<dyn Resolver>,
+    pub join: JoinConfig,
     pub event_queue: usize,
     /// All other settings: name, metadata, keys, label, failure detection, gossip, limits.
     pub gossip: swim::Config,
@@ -125,6 +128,7 @@ impl Config {
             transport: Arc::new(UdpTcp),
             runtime: None,
             resolver: Arc::new(SystemResolver),
+            join: JoinConfig::default(),
             event_queue: EVENT_QUEUE,
             keyring_file: None,
             snapshot_path: None,
@@ -158,8 +162,9 @@ impl MembershipConfig {
 /// Drops the settings that only the Serf layer uses.
 impl From<Config> for MembershipConfig {
     fn from(config: Config) -> Self {
-        let Config { bind, advertise, advertise_port, transport, runtime, resolver, event_queue, .. } =
-            config;
+        let Config {
+            bind, advertise, advertise_port, transport, runtime, resolver, join, event_queue, ..
+        } = config;
         let (gossip, _non_exhaustive) = (config.serf.gossip, NonExhaustive);
         Self {
             bind,
@@ -168,6 +173,7 @@ impl From<Config> for MembershipConfig {
             transport,
             runtime,
             resolver,
+            join,
             event_queue,
             gossip,
             _non_exhaustive,

@@ -32,6 +32,7 @@
 //! | to | see |
 //! |---|---|
 //! | choose timings, keys, a snapshot file | [`Config`]: start with [`Config::lan`], `wan`, `local` or `fast` |
+//! | join a cluster at the start, and retry | [`JoinConfig`] |
 //! | read settings from a file or the environment | `Settings`, with the feature `config` |
 //! | list members and their tags | [`Serf::members`], [`Serf::watch_members`], [`Serf::set_tags`] |
 //! | receive events | [`Serf::start`], [`Serf::subscribe`], [`Event`] |
@@ -61,6 +62,9 @@
 //! layer.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod address;
+mod auto_join;
 mod config;
 mod driver;
 #[cfg(feature = "config")]
@@ -92,8 +96,11 @@ mod streams;
 mod subscription;
 #[cfg(test)]
 mod testing;
+#[doc(hidden)]
+pub mod text;
 pub mod transport;
 
+pub use auto_join::JoinConfig;
 pub use config::{Config, DEFAULT_PORT, MembershipConfig};
 pub use driver::DriverStats;
 pub use error::{Error, MembershipError, StartError};

@@ -7,11 +7,12 @@ use std::time::Duration;
 use serfdom_proto::swim::{Command, Input, Machine as _, Member, Membership as Machine, Outcome, Stats};
 use tokio::sync::oneshot;
 
+use crate::auto_join::{Attempt, AutoJoin};
 use crate::mutex::Mutex;
 use crate::{
-    Address, Closed, ConfigError, Delegate, DriverStats, Effect, Error, EventSender, Events, Handle, Joined,
-    MembershipConfig, MembershipError, MembershipEvent, Name, Peer, Service, StartError, driver,
-    subscription,
+    Address, Closed, ConfigError, Delegate, DriverStats, Effect, Error, EventSender, Events, Handle,
+    JoinConfig, JoinTargets, Joined, MembershipConfig, MembershipError, MembershipEvent, Name, Peer,
+    RequestSender, Service, StartError, driver, subscription,
 };
 
 /// A member of a gossip pool: the member list, failure detection, and messages between members. For tags,
@@ -35,7 +36,8 @@ type Version = (u64, u64, u64, usize);
 
 impl Membership {
     /// Starts a member on [`MembershipConfig::runtime`] or, by default, on the current tokio runtime. It
-    /// has no other members until it [joins](Membership::join) a pool. The first event is the member's own join.
+    /// has no other members until it [joins](Membership::join) a pool, or [`MembershipConfig::join`] makes it join.
+    /// The first event is the member's own join.
     pub async fn start(config: MembershipConfig) -> Result<(Self, Events<MembershipEvent>), StartError> {
         Self::start_with(config, Box::new(())).await
     }
@@ -43,15 +45,30 @@ impl Membership {
     /// Like [`Membership::start`], with a delegate. The delegate decides which members to accept, and adds its own
     /// broadcasts and state to gossip. It runs on the driver task, so it must not block.
     pub async fn start_with(
-        config: MembershipConfig,
+        mut config: MembershipConfig,
         delegate: Box<dyn Delegate + Send>,
     ) -> Result<(Self, Events<MembershipEvent>), StartError> {
         let (subscriber, events) = subscription(config.event_queue);
+        let join = std::mem::take(&mut config.join);
         let create = |gossip, seed| {
             Ok(Machine::new(gossip, seed, driver::now(), delegate).map_err(ConfigError::Gossip)?)
         };
         let handle = Handle::start(config, create, |_, _| Subscribers(vec![subscriber]))?;
-        Ok((Self { handle, members: Arc::default() }, events))
+        let member = Self { handle, members: Arc::default() };
+        if !join.is_empty() {
+            member.join_configured(join).await;
+        }
+        Ok((member, events))
+    }
+
+    async fn join_configured(&self, config: JoinConfig) {
+        let join = |member, targets| async move { Attempt::from(join(&member, targets).await) };
+        let has_peers = |machine: &Machine| {
+            machine.gossip().members().iter().filter(|it| !it.state.is_gone()).count() > 1
+        };
+        let mut events = self.subscribe();
+        let stopped = async move { while events.recv().await.is_some() {} };
+        AutoJoin::new(&self.handle, join, has_peers).start(config, stopped).await;
     }
 
     /// Joins a pool by a push/pull with each address. See [`crate::Serf::join`] for formats, time limits and errors.
@@ -59,10 +76,7 @@ impl Membership {
         &self,
         addresses: impl IntoIterator<Item: AsRef<str>>,
     ) -> Result<Joined, MembershipError> {
-        let targets = self.handle.resolve(addresses).await;
-        let outcome = self.handle.command(|id| Command::Join { id, peers: targets.peers() }).await?;
-        let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
-        Ok(targets.finish(contacted, failed)?)
+        join(&self.handle, self.handle.resolve(addresses).await).await
     }
 
     /// Leaves the pool, and waits until the leave has been gossiped. After a timeout, the member has left nevertheless.
@@ -185,6 +199,12 @@ impl Membership {
         })?;
         done.await.map_err(|_| Closed)
     }
+}
+
+async fn join(member: &RequestSender<Subscribers>, targets: JoinTargets) -> Result<Joined, MembershipError> {
+    let outcome = member.command(|id| Command::Join { id, peers: targets.peers() }).await?;
+    let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
+    Ok(targets.finish(contacted, failed)?)
 }
 
 fn subscription(capacity: usize) -> (EventSender<MembershipEvent>, Events<MembershipEvent>) {

@@ -9,14 +9,16 @@ use serfdom_proto::serf::{self, Command, Node, Outcome};
 use serfdom_proto::swim;
 use tokio::sync::{RwLock, watch};
 
+use crate::auto_join::{Attempt, AutoJoin};
 use crate::identity::NodeTypes;
 use crate::mutex::Mutex;
 use crate::runtime::timeout;
 use crate::service::Subscriber;
 use crate::{
-    Address, Closed, Config, Coordinate, Error, Event, Events, Handle, Identity, JoinTargets, Joined,
-    KeyManager, Member, Name, NodeAddress, NodeService, NodeState, Peer, Query, QueryResponses, StartError,
-    Stats, Tags, driver, handle, identity, keyring_file, snapshot, subscription,
+    Address, Closed, Config, Coordinate, Error, Event, Events, Handle, Identity, JoinConfig, JoinTargets,
+    Joined, KeyManager, Member, Name, NodeAddress, NodeService, NodeState, Peer, Query, QueryResponses,
+    RequestSender, StartError, Stats, Status, Tags, driver, handle, identity, keyring_file, snapshot,
+    subscription,
 };
 
 /// How long the shutdown of a node waits for each of its files.
@@ -87,7 +89,8 @@ impl<I: Identity, A: NodeAddress> MemberWatch<I, A> {
 
 impl Serf {
     /// Starts a node on [`Config::runtime`] or, by default, on the current tokio runtime. A new node has no
-    /// other members until it [joins](Serf::join) a cluster. The first event is the node's own join.
+    /// other members until it [joins](Serf::join) a cluster, or [`Config::join`] makes it join. The first event is
+    /// the node's own join.
     ///
     /// If a former run has written [`Config::snapshot_path`], the node does not deliver earlier user events and queries
     /// again. It tries to rejoin the cluster through the members in the file until one answers, for at most
@@ -115,6 +118,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let types = NodeTypes::of::<I, A>(&mut config.policies);
         // Checked before the sockets are bound, so that an invalid setting is not reported as a network error.
         config.check()?;
+        let (join, ignore_old) = (std::mem::take(&mut config.join), !config.replay_events);
+        config.awaits_join |= !join.is_empty();
         let (keyring_path, metrics) = (config.keyring_file.take(), config.metrics.take());
         let store_keys = keyring_path.is_some();
         let mut serf = serf::Config { store_keys, snapshot: None, ..config.serf.clone() };
@@ -142,7 +147,19 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let advertise = advertise.expect("the node was created");
         let (members, key_lock) = Default::default();
         let shared = Arc::new(Shared { name, advertise, members, key_lock, changes, types, files });
-        Ok((Self { handle, shared }, events))
+        let serf = Self { handle, shared };
+        serf.join_configured(join, ignore_old).await;
+        Ok((serf, events))
+    }
+
+    async fn join_configured(&self, config: JoinConfig, ignore_old: bool) {
+        let join =
+            move |node, targets| async move { Attempt::from(join::<A>(&node, targets, ignore_old).await) };
+        let has_peers =
+            |node: &Node| node.members().iter().filter(|it| it.status == Status::Alive).count() > 1;
+        let mut changes = self.shared.changes.clone();
+        let stopped = async move { while changes.changed().await.is_ok() {} };
+        AutoJoin::new(&self.handle, join, has_peers).start(config, stopped).await;
     }
 
     /// Joins the cluster of these nodes. An address has the form `[name/]host[:port]`, or any form that
@@ -155,7 +172,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// # Errors
     /// No node could be contacted, or this node is leaving. The message has the reason for each address.
     pub async fn join(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> Result<Joined<A>, Error> {
-        self.join_targets(self.handle.resolve(addresses).await, true).await
+        join(&self.handle, self.handle.resolve(addresses).await, true).await
     }
 
     /// Like [`Serf::join`], but also delivers user events from before the join, as far as peers still have them.
@@ -163,16 +180,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         &self,
         addresses: impl IntoIterator<Item: AsRef<str>>,
     ) -> Result<Joined<A>, Error> {
-        self.join_targets(self.handle.resolve(addresses).await, false).await
-    }
-
-    async fn join_targets(&self, targets: JoinTargets, ignore_old: bool) -> Result<Joined<A>, Error> {
-        let targets = targets.only(|address| A::from_address(address).map(drop));
-        let peers = targets.peers();
-        let outcome = self.handle.command(|id| Command::Join { id, peers, ignore_old }).await?;
-        let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
-        let Joined { contacted, failed } = targets.finish(contacted, failed)?;
-        Ok(Joined { contacted: contacted.iter().filter_map(|a| A::from_address(a).ok()).collect(), failed })
+        join(&self.handle, self.handle.resolve(addresses).await, false).await
     }
 
     /// Leaves the cluster and announces it, so that peers do not consider this node failed. The node keeps answering
@@ -382,6 +390,19 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     pub fn advertise_addr(&self) -> &A {
         &self.shared.advertise
     }
+}
+
+async fn join<A: NodeAddress>(
+    node: &RequestSender<NodeService>,
+    targets: JoinTargets,
+    ignore_old: bool,
+) -> Result<Joined<A>, Error> {
+    let targets = targets.only(|address| A::from_address(address).map(drop));
+    let peers = targets.peers();
+    let outcome = node.command(|id| Command::Join { id, peers, ignore_old }).await?;
+    let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
+    let Joined { contacted, failed } = targets.finish(contacted, failed)?;
+    Ok(Joined { contacted: contacted.iter().filter_map(|a| A::from_address(a).ok()).collect(), failed })
 }
 
 /// Creates a subscription that converts names and addresses to the program's types.

@@ -5,6 +5,8 @@ use std::str::FromStr;
 use serfdom_proto::wire::host::{self, InvalidIpv4};
 
 use crate::Name;
+use crate::address::{HostPort, SyntaxError, is_url};
+use crate::text::clean;
 
 /// The address of a node to join: `[name/]host[:port]`, such as `web-1/[fd00::1]:7946`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,37 +34,37 @@ pub enum AddressError {
     Port(String),
     #[error(transparent)]
     Ipv4(#[from] InvalidIpv4),
+    #[error("{}", SyntaxError::Url)]
+    Url,
+    #[error("{}", SyntaxError::Colons)]
+    Colons,
 }
 
 impl FromStr for JoinAddress {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
+        let text = clean(text);
+        if is_url(text) {
+            return Err(AddressError::Url);
+        }
         let (name, rest) = match text.split_once('/') {
             Some(("", _)) => return Err(AddressError::EmptyName),
             Some((name, rest)) => (Some(Name::from(name)), rest),
             None => (None, text),
         };
-        let (host, port) = match rest.rsplit_once(':').filter(|_| has_port(rest)) {
-            Some((host, port)) => (unbracket(host)?, Some(parse_port(port)?)),
-            None => (rest.trim_matches(['[', ']']), None),
-        };
+        let HostPort { host, port } = HostPort::parse(rest).map_err(|error| match error {
+            SyntaxError::Url => AddressError::Url,
+            SyntaxError::Colons => AddressError::Colons,
+            _ => AddressError::Bracket,
+        })?;
+        let port = port.map(parse_port).transpose()?;
         if host.is_empty() {
             return Err(AddressError::MissingHost);
         }
         host::parse(host)?;
         Ok(Self { name, host: host.to_owned(), port })
     }
-}
-
-/// More than one colon without brackets means an IPv6 address without a port.
-fn has_port(text: &str) -> bool {
-    if text.starts_with('[') { text.rfind(':') > text.rfind(']') } else { text.matches(':').count() == 1 }
-}
-
-fn unbracket(host: &str) -> Result<&str, AddressError> {
-    let inner = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
-    if inner.contains(['[', ']']) { Err(AddressError::Bracket) } else { Ok(inner) }
 }
 
 fn parse_port(text: &str) -> Result<u16, AddressError> {
@@ -124,6 +126,8 @@ mod tests {
             ("[::1]x:80", AddressError::Bracket),
             ("[::1:80", AddressError::Bracket),
             ("ho]st:80", AddressError::Bracket),
+            ("tcp://host:80", AddressError::Url),
+            ("host:80:80", AddressError::Colons),
         ] {
             assert_eq!(text.parse::<JoinAddress>(), Err(error), "{text}");
         }

@@ -1,9 +1,10 @@
 //! The built-in resolvers: for IP addresses, and for names that the system can look up.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::{ADDRESSES_MAX, Found, JoinAddress, ResolveError, Resolver};
+use crate::address::lookup;
 use crate::net::Boxed;
 use crate::runtime::{Runtime, unblock};
 use crate::{Peer, error_text};
@@ -30,10 +31,12 @@ impl Resolver for SystemResolver {
                 return Ok(vec![peer]);
             }
             let JoinAddress { name, host, .. } = address;
-            let target = (host.clone(), address.port.unwrap_or(port));
+            let (target, port) = (host.clone(), address.port.unwrap_or(port));
             let peer = |addr: SocketAddr| Peer { addr: addr.into(), name: name.clone() };
-            match unblock(&*runtime, move || target.to_socket_addrs()).await {
-                Some(Ok(found)) if found.len() > 0 => Ok(found.take(ADDRESSES_MAX).map(peer).collect()),
+            match unblock(&*runtime, move || lookup(&target, port)).await {
+                Some(Ok(found)) if !found.is_empty() => {
+                    Ok(found.into_iter().take(ADDRESSES_MAX).map(peer).collect())
+                }
                 Some(Ok(_)) => Err(ResolveError::lookup(host, "no such host")),
                 Some(Err(error)) => Err(ResolveError::lookup(host, error_text::lookup(&error))),
                 None => Err(ResolveError::lookup(host, "interrupted")),

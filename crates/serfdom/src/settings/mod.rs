@@ -1,9 +1,11 @@
 //! Settings from files in the agent's format and from the environment. `docs/configuration.md` describes the keys.
 
+mod environment;
+mod join;
+mod removed;
 mod table;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
@@ -14,6 +16,7 @@ use serde_json::Value;
 
 use self::table::SETTINGS;
 use crate::duration::GoDuration;
+use crate::text::{self, json};
 use crate::{Config, write_keyring};
 
 pub use self::table::{InvalidValue, Setting};
@@ -21,16 +24,21 @@ pub use self::table::{InvalidValue, Setting};
 /// Limit for the size of a settings file, in bytes. Real files are far smaller.
 const FILE_MAX: u64 = 1 << 20;
 
+/// The warning for the key `discover`.
+const NO_DISCOVERY: &str = "is ignored, because only the agent has multicast DNS; set 'retry_join'";
+
 /// Values for a [`Config`] from files and the environment. A later value replaces an earlier one for the same key, but
 /// tags are merged. `null`, an empty duration and, outside of `gossip`, zero and empty strings leave the default.
 ///
 /// The keys are those of the agent's configuration files that concern a node, such as `node_name`, `bind`,
-/// `profile`, `tags`, `encrypt_key` or `gossip.probe_interval`; see [`Settings::keys`]. An agent's file can
-/// be used unchanged: keys that only concern the agent are ignored.
+/// `profile`, `tags`, `encrypt_key` or `gossip.probe_interval`; see [`Settings::keys`]. `start_join`, `retry_join`,
+/// `retry_interval` and `retry_max_attempts` set [`Config::join`], and `replay_on_join` sets `replay_events`. An agent's
+/// file can be used unchanged: keys that only concern the agent are ignored.
 ///
 /// The variable for a key has the prefix `SERF_`, capital letters, and an underscore for the dot:
 /// `SERF_NODE_NAME`, `SERF_GOSSIP_PROBE_INTERVAL`. Tags have the form `SERF_TAGS=role=web,rack=7`, and lists
-/// are separated by commas, too. Durations have the form `300ms` or `1h30m`. Booleans are `true` or `false`.
+/// are separated by commas, too. Durations have the form `300ms` or `1h30m`. Booleans are `true` or `false`, in any
+/// case. `SERF_ENCRYPT_KEY_FILE` names a file with the key. Spaces and quotes around a value are ignored.
 ///
 /// ```
 /// # use serfdom::Settings;
@@ -43,6 +51,7 @@ const FILE_MAX: u64 = 1 << 20;
 pub struct Settings {
     /// Values by key, each with the place where it was set, for error messages. `Debug` omits them: they may be keys.
     values: BTreeMap<&'static str, (String, Value)>,
+    warnings: Vec<String>,
 }
 
 /// Why settings are invalid, and how to correct them.
@@ -69,14 +78,17 @@ impl Settings {
 
     /// Adds settings from a JSON object. Fails if a key does not exist, or a value is invalid.
     pub fn json(self, text: &str) -> Result<Self, SettingsError> {
-        self.object("settings", "", text)
+        self.object("settings", "", text.trim_start_matches('\u{feff}'))
     }
 
     /// Adds settings from a JSON file of at most 1 MiB; see [`Settings::json`].
-    pub fn file(self, path: impl AsRef<Path>) -> Result<Self, SettingsError> {
+    pub fn file(mut self, path: impl AsRef<Path>) -> Result<Self, SettingsError> {
         let name = path.as_ref().display().to_string();
-        let text = read(path.as_ref()).map_err(|error| SettingsError::new(&name, error))?;
-        self.object(&name, &format!("{name}: "), &text)
+        let file = text::decode(&read(path.as_ref()).map_err(|error| SettingsError::new(&name, error))?);
+        if let Some(warning) = file.warning() {
+            self.warn(&name, warning);
+        }
+        self.object(&name, &format!("{name}: "), &file.text)
     }
 
     /// Adds settings from the environment. Fails if a value is invalid or not UTF-8. Unknown variables that begin with
@@ -85,13 +97,31 @@ impl Settings {
         self.variables(env::vars_os())
     }
 
-    /// All keys, with their values and help texts.
+    /// What is doubtful in the sources, or has no effect. Each text begins with its place. [`Settings::config`] logs them.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// The warning for a key that is accepted but has no effect. `None` for all other keys.
+    #[doc(hidden)]
+    pub fn removed_key_warning(key: &str) -> Option<String> {
+        removed::warning(key)
+    }
+
+    /// All keys but those for joins, with their values and help texts.
     pub fn keys() -> &'static [Setting] {
         SETTINGS
     }
 
     /// Adds one value. Fails if the key does not exist, or the value is invalid.
     pub fn set(&mut self, key: &str, value: impl Into<Value>) -> Result<(), InvalidValue> {
+        if let Some(key) = find_join(key) {
+            return self.add_join(key, key, value.into());
+        }
+        if let Some(warning) = removed::warning(key) {
+            self.warn("settings", warning);
+            return Ok(());
+        }
         let setting = find(key).ok_or_else(unknown_key)?;
         self.add(setting, setting.key, value.into())
     }
@@ -103,6 +133,7 @@ impl Settings {
 
     /// Adds the values of a later source by the rules of the agent: lists are merged, too.
     pub fn merge(&mut self, later: Self) {
+        self.warnings.extend(later.warnings);
         for (key, (place, mut value)) in later.values {
             if let (Some(Value::Array(old)), Value::Array(new)) = (self.get(key), &mut value) {
                 new.splice(0..0, old.iter().cloned());
@@ -116,6 +147,9 @@ impl Settings {
     /// # Errors
     /// Two values contradict each other, or the keyring file cannot be read. Other conflicts fail the node's start.
     pub fn config(&self) -> Result<Config, SettingsError> {
+        for warning in &self.warnings {
+            log::warn!(target: "serf", "{warning}");
+        }
         let text = |key: &str| self.get(key).and_then(Value::as_str);
         let host = || gethostname::gethostname().to_string_lossy().into_owned();
         let name = text("node_name").map_or_else(host, str::to_owned);
@@ -131,6 +165,11 @@ impl Settings {
         for setting in SETTINGS {
             if let Some((place, value)) = self.values.get(setting.key) {
                 setting.set(config, value).map_err(|reason| SettingsError::new(place, reason))?;
+            }
+        }
+        for key in join::KEYS {
+            if let Some((place, value)) = self.values.get(key) {
+                join::set(key, config, value).map_err(|reason| SettingsError::new(place, reason))?;
             }
         }
         // Indirect probes use the time between the probe timeout and the end of the probe interval.
@@ -161,10 +200,16 @@ impl Settings {
 
     /// Adds a JSON object. Errors name the `source` of the text, or a key after its `prefix`.
     fn object(mut self, source: &str, prefix: &str, text: &str) -> Result<Self, SettingsError> {
-        let value = serde_json::from_str(text).map_err(|error| SettingsError::new(source, error))?;
-        let Value::Object(object) = value else {
-            return Err(SettingsError::new(source, "must be an object: {\"node_name\": ...}"));
+        let mut values = serde_json::Deserializer::from_str(text).into_iter::<Value>();
+        let value = values.next().unwrap_or_else(|| serde_json::from_str(text));
+        let object = match value.map_err(|error| SettingsError::new(source, json::describe(text, &error)))? {
+            Value::Object(object) => object,
+            Value::Null => serde_json::Map::new(),
+            _ => return Err(SettingsError::new(source, "must be an object: {\"node_name\": ...}")),
         };
+        if values.next().is_some() {
+            self.warn(source, "text after the configuration object is ignored");
+        }
         for (key, value) in object {
             match value {
                 value if !key.eq_ignore_ascii_case("gossip") => self.entry(prefix, &key, value)?,
@@ -182,7 +227,18 @@ impl Settings {
 
     fn entry(&mut self, prefix: &str, key: &str, value: Value) -> Result<(), SettingsError> {
         let place = format!("{prefix}{key}");
+        if let Some(key) = find_join(key) {
+            self.add_join_or_warn(key, &place, value);
+            return Ok(());
+        }
+        if let Some(warning) = removed::warning(key) {
+            self.warn(&place, warning);
+            return Ok(());
+        }
         let is_key = |known: &str| known.eq_ignore_ascii_case(key);
+        if is_key("discover") && value.as_str().is_some_and(|name| !name.is_empty()) {
+            self.warn(&place, NO_DISCOVERY);
+        }
         let result = match (find(key), agent_only(is_key)) {
             (Some(setting), _) => self.add(setting, &place, value),
             (_, Some(_)) if value.is_null() || value == "" => Ok(()),
@@ -193,23 +249,31 @@ impl Settings {
         result.map_err(|error| SettingsError::new(place, error))
     }
 
-    fn variables(mut self, all: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, SettingsError> {
-        for (name, value) in all {
-            let Some(name) = name.to_str().filter(|name| name.starts_with("SERF_")) else { continue };
-            let is_key = |key: &str| variable_of(key) == name;
-            let result = match SETTINGS.iter().find(|setting| is_key(setting.key)) {
-                None if name.starts_with("SERF_GOSSIP_") => Err(unknown_key()),
-                _ if value.is_empty() => Ok(()),
-                None => agent_only(is_key).map_or(Ok(()), Err),
-                Some(setting) => setting.parse(&value).and_then(|value| self.add(setting, name, value)),
-            };
-            result.map_err(|error| SettingsError::new(name, error))?;
+    fn warn(&mut self, place: &str, text: impl fmt::Display) {
+        self.warnings.push(format!("{place}: {text}"));
+    }
+
+    /// Validates and stores a value for one of [`join::KEYS`].
+    fn add_join(&mut self, key: &'static str, place: &str, value: Value) -> Result<(), InvalidValue> {
+        if !value.is_null() && value != "" {
+            join::set(key, &mut Config::lan(""), &value)?;
+            self.insert(key, place.to_owned(), value);
         }
-        Ok(self)
+        Ok(())
+    }
+
+    /// An invalid value is only a warning, because the program may make its joins itself.
+    fn add_join_or_warn(&mut self, key: &'static str, place: &str, value: Value) {
+        if let Err(reason) = self.add_join(key, place, value) {
+            self.warn(place, format!("is ignored: it {reason}"));
+        }
     }
 
     /// Validates a value, and stores it as it is written in a file, unless it leaves the default.
-    fn add(&mut self, setting: &Setting, place: &str, value: Value) -> Result<(), InvalidValue> {
+    fn add(&mut self, setting: &Setting, place: &str, mut value: Value) -> Result<(), InvalidValue> {
+        if let Value::String(written) = &mut value {
+            *written = text::setting(setting.key, written).to_owned();
+        }
         if !setting.is_unset(&value) {
             let mut config = Config::lan("");
             setting.set(&mut config, &value)?;
@@ -240,13 +304,17 @@ impl Settings {
             Err(reason) if reason.kind() == ErrorKind::NotFound && create && !keys.is_empty() => {
                 return write_keyring(path, keys).map_err(|reason| failed(&reason));
             }
-            text => text.map_err(|reason| failed(&reason))?,
+            content => text::decode(&content.map_err(|reason| failed(&reason))?).text,
         };
         if !keys.is_empty() && !create {
             return Err(failed(&"conflicts with 'encrypt_key': remove one, or set 'keyring_create'"));
         }
         let texts = serde_json::from_str::<Vec<String>>(&text);
-        let texts = texts.map_err(|_| failed(&"must be a JSON list of keys in base64"))?;
+        // The message of the parser could contain a key.
+        let texts = texts.map_err(|error| {
+            let cause = json::cause(&text, &error).map(|cause| format!(": {cause}")).unwrap_or_default();
+            failed(&format!("must be a JSON list of keys in base64{cause}"))
+        })?;
         *keys =
             texts.iter().map(|text| table::key(text)).collect::<Result<_, _>>().map_err(|e| failed(&e))?;
         if keys.is_empty() { Err(failed(&"has no keys: add one, or remove 'keyring_file'")) } else { Ok(()) }
@@ -282,18 +350,17 @@ fn agent_only(is_key: impl Fn(&str) -> bool) -> Option<InvalidValue> {
 const IGNORED_KEYS: &[&str] = &[
     "log_level", "log_format", "enable_syslog", "syslog_facility", "statsite_addr", "statsd_addr",
     "rpc_addr", "rpc_auth", "MsgpackUseNewTimeFormat", "http_addr", "dns_addr", "dns_domain", "checks", "templates",
-    "start_join", "retry_join", "retry_max_attempts", "retry_interval", "replay_on_join", "discover", "mdns",
-    "event_handlers", "event_handler_patience", "event_handler_timeout", "event_handler_json",
+    "discover", "mdns", "event_handlers", "event_handler_patience", "event_handler_timeout", "event_handler_json",
     "leave_on_terminate", "skip_leave_on_interrupt",
 ];
 
 /// Reads a file up to [`FILE_MAX`], because a device or pipe may be endless.
-fn read(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    if File::open(path)?.take(FILE_MAX + 1).read_to_string(&mut text)? as u64 > FILE_MAX {
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    if File::open(path)?.take(FILE_MAX + 1).read_to_end(&mut content)? as u64 > FILE_MAX {
         return Err(io::Error::other(format!("has more than {FILE_MAX} bytes")));
     }
-    Ok(text)
+    Ok(content)
 }
 
 fn unknown_key() -> InvalidValue {
@@ -304,8 +371,8 @@ fn find(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key.eq_ignore_ascii_case(key))
 }
 
-fn variable_of(key: &str) -> String {
-    format!("SERF_{}", key.replace('.', "_").to_ascii_uppercase())
+fn find_join(key: &str) -> Option<&'static str> {
+    join::KEYS.into_iter().find(|known| known.eq_ignore_ascii_case(key))
 }
 
 #[cfg(test)]
@@ -314,6 +381,7 @@ mod tests {
     use serfdom_proto::wire::compress::Compression;
     use serfdom_proto::wire::encrypt::Key;
 
+    use super::environment::variable_of;
     use super::*;
     use crate::testing::Directory;
 
@@ -417,6 +485,56 @@ mod tests {
     }
 
     #[test]
+    fn variables_are_read_as_people_type_them() {
+        let directory = Directory::new();
+        let key = directory.write("key", &format!("\u{feff}{KEY} \r\n")).display().to_string();
+        let config = env(&[
+            ("SERF_TAGS", "\"role=web, rack=7\"\r"),
+            ("SERF_DISABLE_COORDINATES", "True"),
+            ("SERF_GOSSIP_CIDRS_ALLOWED", r#"["::/0"]"#),
+            ("SERF_ENCRYPT_KEY_FILE", &key),
+            ("SERF_START_JOIN", r#"["a"]"#),
+            ("SERF_RETRY_JOIN", "'b c,d'"),
+            ("SERF_RETRY_INTERVAL", "2s"),
+            ("SERF_RETRY_MAX_ATTEMPTS", "3"),
+            ("SERF_REPLAY_ON_JOIN", "yes"),
+        ])
+        .unwrap();
+        assert_eq!(config.tags, [("rack", "7"), ("role", "web")].map(|(k, v)| (k.into(), v.into())).into());
+        assert!(config.disable_coordinates && config.replay_events);
+        assert_eq!((config.gossip.allowed_networks.len(), config.gossip.keys.len()), (1, 1));
+        assert_eq!(config.join.start, ["a"]);
+        assert_eq!(config.join.retry, ["b", "c", "d"]);
+        assert_eq!((config.join.retry_interval.as_secs(), config.join.retry_max_attempts), (2, 3));
+    }
+
+    #[test]
+    fn setting_without_effect_is_a_warning() {
+        let variable = |name: &str| Settings::new().variables([(name.into(), "1".into())].into_iter());
+        let mut set = Settings::new();
+        set.set("gossip.strict_members", true).unwrap();
+        for (settings, warning) in [
+            (
+                Settings::new().json(r#"{"gossip": {"Replay_Window": 9}}"#),
+                "'gossip.replay_window' has no effect: ",
+            ),
+            (variable("SERF_GOSSIP_STRICT_NETWORKS"), "'gossip.strict_networks' has no effect: "),
+            (Ok(set), "'gossip.strict_members' has no effect: "),
+            (variable("SERF_ENCRYPT"), "SERF_ENCRYPT: is ignored; use "),
+            (Settings::new().json(r#"{"discover": "a"}"#), "only the agent has multicast DNS"),
+            (Settings::new().json(r#"{"retry_interval": 5}"#), "is ignored: it must be a duration, not 5"),
+            (Settings::new().json("{} x"), "text after the configuration object"),
+        ] {
+            let settings = settings.unwrap();
+            assert!(
+                matches!(settings.warnings(), [only] if only.contains(warning)),
+                "{:?}",
+                settings.warnings()
+            );
+        }
+    }
+
+    #[test]
     fn node_name_defaults_to_host_name() {
         assert!(!config_of("{}").gossip.name.as_bytes().is_empty());
     }
@@ -484,7 +602,7 @@ mod tests {
             ("SERF_INTERFACE", "eth1", "only the agent supports this key; set 'bind' to the address"),
             ("SERF_GOSSIP_GOSSIP_NODES", "many", "must be 1 to 64, not \"many\""),
             ("SERF_TAGS", "web", "must be tags such as role=web,rack=7, not \"web\""),
-            ("SERF_DISABLE_COORDINATES", "1", "must be true or false, not \"1\""),
+            ("SERF_DISABLE_COORDINATES", "2", "must be true or false, not \"2\""),
         ] {
             assert_eq!(env(&[(variable, value)]).unwrap_err().to_string(), format!("{variable}: {reason}"));
         }

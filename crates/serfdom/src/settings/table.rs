@@ -1,17 +1,18 @@
 //! The settings of a node: the key, values, field and help text of each.
 
-use std::ffi::OsStr;
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
 
 use base64ct::{Base64, Encoding};
-use serde_json::{Map, Number, Value};
+use serde_json::{Number, Value};
 use serfdom_proto::swim::{IpNet, LABEL_MAX};
 
 use self::Kind::*;
+use crate::address::{self, HostPort};
 use crate::duration::{DurationError, GoDuration};
+use crate::text::{clean, json, variable};
 use crate::{Config, DEFAULT_PORT, Key};
 
 /// A setting of a node: a key of the agent's configuration files that sets a field of [`Config`].
@@ -110,7 +111,8 @@ impl Setting {
             }
             (Tags, Value::Object(tags)) => {
                 for (key, value) in tags {
-                    config.tags.insert(key.clone(), string(key, value)?.to_owned());
+                    let text = if value.is_null() { "" } else { string(key, value)? };
+                    config.tags.insert(key.clone(), text.to_owned());
                 }
             }
             _ => return Err(format!("must be {}, not {}", self.expected(), type_of(value)).into()),
@@ -161,17 +163,18 @@ impl Setting {
     }
 
     /// Converts the text of an environment variable.
-    pub(super) fn parse(&self, text: &OsStr) -> Result<Value, InvalidValue> {
-        let text = text.to_str().ok_or_else(|| "is not UTF-8".to_owned())?;
+    pub(super) fn parse(&self, text: &str) -> Result<Value, InvalidValue> {
         let wrong = || format!("must be {}, not {text:?}", self.values());
         Ok(match self.kind {
             Size(..) | Factor(..) | Version => text.parse::<i64>().map_err(|_| wrong())?.into(),
-            Switch(_) | Off(_) | Flag => text.parse::<bool>().map_err(|_| wrong())?.into(),
-            List(..) => text.split(',').map(str::trim).collect(),
+            Switch(_) | Off(_) | Flag => variable::boolean(text).ok_or_else(wrong)?.into(),
+            List(..) | Tags if variable::is_json(text) => {
+                serde_json::from_str(text).map_err(|error| json::describe(text, &error))?
+            }
+            List(..) => variable::list(self.key, text).into(),
             Tags => {
-                let tag = |(key, value): (&str, &str)| (key.trim().to_owned(), Value::from(value));
-                let tags: Option<Map<_, _>> = text.split(',').map(|t| t.split_once('=').map(tag)).collect();
-                tags.ok_or_else(|| format!("must be tags such as role=web,rack=7, not {text:?}"))?.into()
+                let wrong = |_| format!("must be tags such as role=web,rack=7, not {text:?}");
+                variable::tags(text).map_err(wrong)?.into_iter().collect()
             }
             _ => text.into(),
         })
@@ -232,7 +235,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("tags", Tags, "names and values that all members can read; at most 512 bytes when encoded"),
     row("role", Text("string", |c, role| assign(c.tags.entry("role".into()).or_default(), role.into())),
         "deprecated: sets the tag `role`"),
-    row("bind", Text("address", |c, text| assign(&mut c.bind, address(text)?)),
+    row("bind", Text("address", bind),
         "address for gossip: `HOST`, `HOST:PORT`, `IPV6` or `[IPV6]:PORT`; default port 7946"),
     row("advertise", Text("address", advertise),
         "address at which other members reach this node, if it differs from the bound address"),
@@ -379,8 +382,15 @@ fn parse_all<T: FromStr<Err: Display>>(texts: &[&str]) -> Result<Vec<T>, String>
     texts.iter().map(|text| text.parse().map_err(|error| format!("has an {error}"))).collect()
 }
 
+fn bind(config: &mut Config, text: &str) -> Result<(), String> {
+    let (ip, port) = ip_and_port(text)?;
+    assign(&mut config.bind, SocketAddr::new(ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), port))
+}
+
 fn advertise(config: &mut Config, text: &str) -> Result<(), String> {
-    address(text).map(|addr| (config.advertise, config.advertise_port) = (Some(addr.ip()), Some(addr.port())))
+    let (ip, port) = ip_and_port(text)?;
+    (config.advertise, config.advertise_port) = (ip, Some(port));
+    Ok(())
 }
 
 fn label(config: &mut Config, label: &str) -> Result<(), String> {
@@ -398,17 +408,21 @@ fn network(text: &&str) -> Result<IpNet, String> {
 }
 
 /// An IP address with or without a port, or a port after a colon. Host names are not resolved.
-fn address(text: &str) -> Result<SocketAddr, String> {
-    let ip = |text: &str| text.parse::<IpAddr>().ok();
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-    let port = || Some(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), text.strip_prefix(':')?.parse().ok()?));
-    let found = text.parse().ok().or_else(|| Some(SocketAddr::new(ip(bare)?, DEFAULT_PORT))).or_else(port);
-    found.ok_or_else(|| format!("must be an IP address such as 10.0.0.1 or 10.0.0.1:7946, not {text:?}"))
+fn ip_and_port(text: &str) -> Result<(Option<IpAddr>, u16), String> {
+    let wrong = || format!("must be an IP address such as 10.0.0.1 or 10.0.0.1:7946, not {text:?}");
+    let HostPort { host, port } = HostPort::parse(text).map_err(|error| format!("{}: {error}", wrong()))?;
+    let ip = match address::ip(host) {
+        Ok(None) if host.is_empty() && port.is_some() => None,
+        Ok(None) => return Err(wrong()),
+        Ok(ip) => ip,
+        Err(error) => return Err(format!("{}: {}", wrong(), error.reason)),
+    };
+    Ok((ip, port.map_or(Ok(DEFAULT_PORT), str::parse).map_err(|_| wrong())?))
 }
 
 /// Parses an encryption key. Errors do not contain its text.
 pub(super) fn key(text: &str) -> Result<Key, String> {
-    let bytes = Base64::decode_vec(&text.replace(['\r', '\n'], ""));
+    let bytes = Base64::decode_vec(&clean(text).replace(['\r', '\n'], ""));
     let bytes = bytes.map_err(|_| "must be a key in base64; create one with `serf keygen`")?;
     let len = bytes.len();
     Key::new(&bytes).map_err(|_| format!("must be a key of 16, 24 or 32 bytes in base64, not {len}"))

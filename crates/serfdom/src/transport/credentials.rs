@@ -19,9 +19,9 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serfdom_proto::swim::PeerCertificate;
 use tokio::sync::watch;
 
-use crate::Name;
 #[cfg(feature = "quic")]
 use crate::runtime::{Runtime, sleep};
+use crate::{Name, text};
 
 /// A node's certificate and private key, and the certificate authority whose certificates it accepts. Cloning
 /// is cheap, and [`Credentials::replace`] changes all clones.
@@ -147,7 +147,7 @@ impl Credentials {
     fn load(sources: [(Vec<u8>, String); 3]) -> Result<Self, CredentialsError> {
         let [(certificate, place), (key, key_place), (authority, authority_place)] = sources;
         let chain = parse_all(&certificate, &place, "a certificate")?;
-        let key = PrivateKeyDer::from_pem_slice(&key).map_err(|err| {
+        let key = PrivateKeyDer::from_pem_slice(text::pem(&key).as_bytes()).map_err(|err| {
             let expected = "expected a private key in PEM, without a passphrase (`openssl pkey` removes it)";
             CredentialsError::new(&key_place, format!("{expected}: {err}"))
         })?;
@@ -390,8 +390,8 @@ fn verify_name(chain: &[CertificateDer<'_>], node: &Name) -> io::Result<()> {
 }
 
 /// Parses all items of one kind in PEM data. There must be at least one.
-fn parse_all<T: PemObject>(text: &[u8], place: &str, expected: &str) -> Result<Vec<T>, CredentialsError> {
-    let all: Result<Vec<T>, _> = T::pem_slice_iter(text).collect();
+fn parse_all<T: PemObject>(pem: &[u8], place: &str, expected: &str) -> Result<Vec<T>, CredentialsError> {
+    let all: Result<Vec<T>, _> = T::pem_slice_iter(text::pem(pem).as_bytes()).collect();
     let all = all.and_then(|all| if all.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(all) });
     all.map_err(|err| CredentialsError::new(place, format!("expected {expected} in PEM: {err}")))
 }

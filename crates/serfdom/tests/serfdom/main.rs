@@ -13,6 +13,8 @@ mod policies;
 mod queries;
 #[cfg(any(feature = "quic", feature = "tls"))]
 mod secure;
+#[cfg(feature = "config")]
+mod settings;
 mod snapshot;
 
 use std::future::Future;

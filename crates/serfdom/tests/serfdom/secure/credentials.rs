@@ -123,3 +123,19 @@ fn openssl_commands_in_documentation_create_valid_credentials() {
     rejected(credentials.with_revocations(list), "Revoked");
     std::fs::remove_dir_all(&directory).unwrap();
 }
+
+#[test]
+fn pem_is_read_as_editors_and_variables_store_it() {
+    let authority = Authority::new();
+    let good = authority.sign("a", |_| {});
+    let forms: [fn(&str) -> Vec<u8>; 4] = [
+        |pem| format!("\u{feff}{}", pem.replace('\n', "\r\n")).into(),
+        |pem| format!("\u{feff}{pem}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |pem| format!("  {}", pem.replace('\n', "\u{a0}\n  ")).into(),
+        |pem| format!("\"{}\"", pem.replace('\n', "\\n")).into(),
+    ];
+    for form in forms {
+        let credentials = Credentials::from_pem(form(&good.chain), form(&good.key), form(&authority.pem));
+        assert!(credentials.unwrap().carries("a"));
+    }
+}

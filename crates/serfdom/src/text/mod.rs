@@ -1,0 +1,117 @@
+//! The reader of text from files and environment variables, which the library, the agent and the commands share.
+//!
+//! It removes what editors, shells and web pages add to a text: byte order marks, other encodings than UTF-8, spaces
+//! and quotes.
+
+mod encoding;
+#[cfg(feature = "config")]
+pub mod json;
+pub mod variable;
+
+pub use self::encoding::{Decoded, Encoding, decode};
+
+/// Opening quotes with their closing ones.
+const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’'), ('„', '“')];
+
+/// Whether a character shows nothing, and is not the ordinary space.
+pub fn is_invisible(character: char) -> bool {
+    let has_no_width =
+        matches!(character, '\u{ad}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}' | '\u{feff}');
+    has_no_width || character.is_control() || character.is_whitespace() && character != ' '
+}
+
+/// Whether a character is a space or invisible.
+pub fn is_blank(character: char) -> bool {
+    character == ' ' || is_invisible(character)
+}
+
+/// Removes spaces and invisible characters from both ends.
+pub fn trim(text: &str) -> &str {
+    text.trim_matches(is_blank)
+}
+
+/// Removes spaces, invisible characters and one pair of quotes from both ends.
+///
+/// The quotes stay if another one is between them, as in `"a","b"`, unless they enclose JSON.
+pub fn clean(text: &str) -> &str {
+    let text = trim(text);
+    for (open, close) in QUOTES {
+        let Some(inner) = text.strip_prefix(open).and_then(|rest| rest.strip_suffix(close)) else { continue };
+        if !inner.contains(close) || variable::is_json(inner) {
+            return trim(inner);
+        }
+    }
+    text
+}
+
+/// Whether the text of a key in the configuration is used exactly as written, because a space can be part of it.
+pub fn is_verbatim(key: &str) -> bool {
+    let is_name = matches!(key, "node_name" | "role" | "tags" | "discover" | "gossip.label");
+    is_name || matches!(key, "rpc_auth" | "tags_file" | "keyring_file" | "snapshot_path")
+}
+
+/// The text of a key in a file or flag, cleaned unless it [`is_verbatim`].
+///
+/// A blank text stays invalid. As an empty one, it would leave the default, such as no encryption.
+pub fn setting<'a>(key: &str, text: &'a str) -> &'a str {
+    let cleaned = clean(text);
+    if is_verbatim(key) || cleaned.is_empty() { text } else { cleaned }
+}
+
+/// Why a file does not contain a key or token. The message continues a sentence about the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SecretError {
+    /// The file has only spaces and quotes.
+    #[error("is empty")]
+    Empty,
+    /// The characters of the secret would be a guess.
+    #[error("is not UTF-8")]
+    NotUtf8,
+}
+
+/// The key or token in a file that contains nothing else.
+pub fn secret(content: &[u8]) -> Result<String, SecretError> {
+    let Decoded { text, encoding } = decode(content);
+    match clean(&text) {
+        "" => Err(SecretError::Empty),
+        secret if encoding == Encoding::Windows1252 && !secret.is_ascii() => Err(SecretError::NotUtf8),
+        secret => Ok(secret.to_owned()),
+    }
+}
+
+/// PEM data without indentation. Line breaks may be written as `\n`, because many stores of secrets hold one line.
+pub fn pem(content: &[u8]) -> String {
+    let text = clean(&decode(content).text).replace("\\r", "").replace("\\n", "\n");
+    text.split(['\r', '\n']).flat_map(|line| [trim(line), "\n"]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_pair_of_quotes_and_the_spaces_around_it_are_removed() {
+        for (text, cleaned) in [
+            ("\u{feff} a b\u{a0}\r\n", "a b"),
+            ("\"a\" \r", "a"),
+            ("' a '", "a"),
+            ("“a”", "a"),
+            ("'\"a\"'", "\"a\""),
+            (r#""["a","b"]""#, r#"["a","b"]"#),
+            (r#""a","b""#, r#""a","b""#),
+            ("\"a'", "\"a'"),
+            ("\"", "\""),
+        ] {
+            assert_eq!(clean(text), cleaned, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn characters_of_a_secret_are_not_guessed() {
+        assert_eq!(secret("geheim-ü\n".as_bytes()).as_deref(), Ok("geheim-ü"));
+        assert_eq!(secret(b"geheim\xa0\r\n").as_deref(), Ok("geheim"));
+        assert_eq!(secret(b"geheim-\xfc"), Err(SecretError::NotUtf8));
+        assert_eq!(secret(b"\"\" \r\n"), Err(SecretError::Empty));
+    }
+}
