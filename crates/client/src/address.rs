@@ -4,6 +4,8 @@
 use std::io;
 use std::path::Path;
 
+use serfdom::address::{HostPort, SyntaxError};
+use serfdom::text::clean;
 use serfdom_proto::wire::host::InvalidIpv4;
 
 /// The address of an agent's RPC listener.
@@ -36,8 +38,9 @@ pub const UNIX_PATH_MAX: usize = if cfg!(target_os = "linux") { 107 } else { 103
 
 impl<'a> Address<'a> {
     /// Parses an address, and validates the path of a Unix socket. `unix:7373` is a host with a port; the file of that
-    /// name is `unix:./7373`.
+    /// name is `unix:./7373`. Spaces and quotes around the address are ignored.
     pub fn parse(text: &'a str) -> Result<Self, PathError> {
+        let text = clean(text);
         let Some(path) = text.strip_prefix("unix:") else { return Ok(Self::Tcp(text)) };
         match path.len() {
             0 => Err(PathError::Missing),
@@ -87,30 +90,19 @@ impl AddressError {
     }
 }
 
-const MISSING_PORT: &str = "missing port in address";
+const MISSING_PORT: &str = SyntaxError::AfterBracket.as_str();
 
 /// Splits `HOST:PORT` or `[HOST]:PORT`. The port may be the name of a service. An empty port is 0.
 pub fn split_host_port(address: &str) -> Result<(&str, u16), AddressError> {
     let invalid = |problem| AddressError::Invalid { address: address.into(), problem };
-    // Only a host in brackets may contain colons.
-    let (host, port, without_colon) = if let Some(rest) = address.strip_prefix('[') {
-        let (host, rest) = rest.split_once(']').ok_or_else(|| invalid("missing ']' in address"))?;
-        rest.strip_prefix(':').map(|port| (host, port, port)).ok_or_else(|| invalid(MISSING_PORT))?
-    } else {
-        address
-            .rsplit_once(':')
-            .map(|(host, port)| (host, port, host))
-            .ok_or_else(|| invalid(MISSING_PORT))?
-    };
-    if without_colon.contains(':') {
-        return Err(invalid("too many colons in address"));
+    let HostPort { host, port, .. } = HostPort::parse(address).map_err(|error| invalid(error.as_str()))?;
+    match port {
+        Some("") => Ok((host, 0)),
+        Some(port) => Ok((host, parse_port(port)?)),
+        // Only a host in brackets may contain colons.
+        None if host.contains(':') && !address.contains('[') => Err(invalid(SyntaxError::Colons.as_str())),
+        None => Err(invalid(MISSING_PORT)),
     }
-    for (character, problem) in [('[', "unexpected '[' in address"), (']', "unexpected ']' in address")] {
-        if host.contains(character) || port.contains(character) {
-            return Err(invalid(problem));
-        }
-    }
-    Ok((host, if port.is_empty() { 0 } else { parse_port(port)? }))
 }
 
 fn parse_port(port: &str) -> Result<u16, AddressError> {

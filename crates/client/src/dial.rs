@@ -5,9 +5,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serfdom::address::lookup;
 use serfdom_proto::wire::host;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{Address, AddressError, PathError, os_error, split_host_port};
@@ -51,7 +53,8 @@ pub(crate) async fn dial(address: &str, limit: Duration) -> Result<Stream, DialE
             return dial_unix(path).await.map_err(|source| DialError::Unix { path: path.into(), source });
         }
     };
-    let targets = resolve(host, port, deadline).await?;
+    let timed_out = |_| AddressError::lookup(host, &io::Error::other("i/o timeout"));
+    let targets = timeout_at(deadline, resolve(host, port)).await.map_err(timed_out)??;
     let mut first_error = None;
     for (index, target) in targets.iter().enumerate() {
         let share = deadline.saturating_duration_since(Instant::now()) / (targets.len() - index) as u32;
@@ -82,16 +85,23 @@ async fn dial_unix(_: &Path) -> io::Result<Stream> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-async fn resolve(host: &str, port: u16, deadline: Instant) -> Result<Vec<SocketAddr>, AddressError> {
+/// The addresses to try for a connection to `HOST:PORT`, in the order of the resolver. An empty host is this machine.
+pub async fn resolve_host_port(address: &str) -> Result<Vec<SocketAddr>, AddressError> {
+    let (host, port) = split_host_port(address)?;
+    resolve(host, port).await
+}
+
+async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, AddressError> {
     let ip = match if host.is_empty() { Some(Ipv4Addr::LOCALHOST.into()) } else { host::parse(host)? } {
         // Unix systems take the wildcard for this machine. Windows rejects it.
         Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) if cfg!(windows) => Ipv4Addr::LOCALHOST.into(),
         Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) if cfg!(windows) => Ipv6Addr::LOCALHOST.into(),
         Some(ip) => ip,
         None => {
-            let found = timeout_at(deadline, lookup_host((host, port))).await;
-            let found = found.unwrap_or_else(|_| Err(io::Error::other("i/o timeout")));
-            return found.map(Iterator::collect).map_err(|error| AddressError::lookup(host, &error));
+            let name = host.to_owned();
+            let found = spawn_blocking(move || lookup(&name, port)).await;
+            let found = found.unwrap_or_else(|error| Err(error.into()));
+            return found.map_err(|error| AddressError::lookup(host, &error));
         }
     };
     Ok(vec![SocketAddr::new(ip, port)])

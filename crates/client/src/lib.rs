@@ -40,7 +40,7 @@ mod value;
 pub use address::{Address, AddressError, PathError, UNIX_PATH_MAX, os_error, split_host_port};
 pub use client::{Client, Error, QueryReply, QueryResponses, Records, TIMEOUT};
 pub use connection::{CloseReason, Connection, REQUEST_BYTES_MAX, Step, VERSION, WRONG_TOKENS_MAX};
-pub use dial::DialError;
+pub use dial::{DialError, resolve_host_port};
 pub use frame::BadMessage;
 pub use request::{Command, Request, ResponseBody, record, reply, reply_with};
 pub use value::{Pairs, Text, Value};
