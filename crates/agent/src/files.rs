@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use serfdom::text::{Decoded, decode};
+
 use crate::platform::files::is_public;
 use crate::text::os_error;
 
@@ -37,6 +39,11 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
         return Err(FileError::of("read", path)(error));
     }
     Ok(content)
+}
+
+/// Reads a text file in any of the usual encodings, with the same limit.
+pub(crate) fn read_text(path: &Path) -> Result<Decoded, FileError> {
+    read(path).map(|content| decode(&content))
 }
 
 /// The directory that contains a file.

@@ -4,6 +4,7 @@
 //! at the first argument that is not a flag.
 
 use serde_json::Value;
+use serfdom::text::{clean, variable};
 use serfdom_agent::config::duration::GoDuration;
 use serfdom_agent::text::{nearest, quote};
 use serfdom_client::Text;
@@ -217,10 +218,15 @@ impl Flags {
     /// The value from the command line, from the environment, or the default.
     fn value(&self, name: &str) -> Value {
         let flag = self.row(name);
-        let variable = flag.env.and_then(std::env::var_os).filter(|text| !text.is_empty());
-        let text = variable.as_ref().map_or_else(|| flag.default.into(), |text| text.to_string_lossy());
+        let variable = flag.env.and_then(std::env::var_os).unwrap_or_default();
+        let variable = variable.to_string_lossy();
+        let text = match clean(&variable) {
+            "" => flag.default,
+            text if flag.kind == Kind::Switch && variable::boolean(text) == Some(false) => "false",
+            text => text,
+        };
         // Only the variable of a switch can be invalid.
-        self.given(name).or_else(|| flag.parse(&text).ok()).unwrap_or(Value::Bool(true))
+        self.given(name).or_else(|| flag.parse(text).ok()).unwrap_or(Value::Bool(true))
     }
 }
 

@@ -1,10 +1,11 @@
 //! Addresses in a configuration: `HOST`, `HOST:PORT`, `[IPV6]:PORT`, and a bare IPv6 address.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, SocketAddr};
 
+use serfdom::address::{self, HostPort, mistake_in_host};
+use serfdom::text::clean;
 use serfdom_client::{AddressError, split_host_port};
-use serfdom_proto::wire::host;
 
 /// What happens to host names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,24 +20,48 @@ pub enum HostNames {
 ///
 /// If a name has several addresses, the first IPv4 address is used, because most other members do the same.
 pub fn resolve(text: &str, default_port: Option<u16>, names: HostNames) -> Result<SocketAddr, AddressError> {
+    let text = clean(text);
     let (host, port) = match (default_port, split_host_port(text)) {
-        (Some(port), _) if text.parse::<Ipv6Addr>().is_ok() => (text, port),
+        (Some(port), _) if address::ip(text).is_ok_and(|ip| ip.is_some()) => (text, port),
         (Some(port), Err(error)) if error.is_missing_port() => {
             return resolve(&format!("{text}:{port}"), None, names);
         }
         (_, parts) => parts?,
     };
-    // The zone of an IPv6 address (`fe80::1%eth0`) is ignored.
-    let zoned = host.split_once('%').map(|(ip, _)| ip).filter(|ip| ip.parse::<Ipv6Addr>().is_ok());
-    if let Some(ip) = host::parse(zoned.unwrap_or(host))? {
+    if let Some(ip) = address::ip(host)? {
         return Ok((ip, port).into());
+    }
+    let unknown = || AddressError::lookup(host, &io::Error::other("no such host"));
+    if mistake_in_host(host).is_some() {
+        return Err(unknown());
     }
     if host.is_empty() || names == HostNames::Skip {
         return Ok((Ipv4Addr::UNSPECIFIED, port).into());
     }
-    let found = (host, port).to_socket_addrs().map_err(|error| AddressError::lookup(host, &error))?;
-    let best = found.min_by_key(SocketAddr::is_ipv6).map(|best| (best.ip(), port).into());
-    best.ok_or_else(|| AddressError::lookup(host, &io::Error::other("no such host")))
+    let found = address::lookup(host, port).map_err(|error| AddressError::lookup(host, &error))?;
+    let best = found.into_iter().min_by_key(SocketAddr::is_ipv6);
+    best.map(|best| (best.ip(), port).into()).ok_or_else(unknown)
+}
+
+/// The host of an address. It is the whole text if that is invalid.
+pub(super) fn host_of(text: &str) -> &str {
+    HostPort::parse(text).map_or(text, |parts| parts.host)
+}
+
+/// What to do about an invalid address: the remedy for its mistake, or the general one.
+pub(super) fn remedy<'a>(text: &str, general: &'a str) -> &'a str {
+    mistake_in_host(host_of(text)).unwrap_or(general)
+}
+
+/// The warning for a join address that cannot work.
+pub(super) fn join_warning(text: &str) -> Option<String> {
+    match text.parse::<serfdom::JoinAddress>() {
+        Ok(address) => Some(format!("the join of {text:?} will fail: {}", mistake_in_host(&address.host)?)),
+        Err(error) => {
+            let remedy = mistake_in_host(text).unwrap_or("write HOST, HOST:PORT or NODE/HOST:PORT");
+            Some(format!("{error}, so this join will fail; {remedy}"))
+        }
+    }
 }
 
 /// Resolves an address for the HTTP API or the DNS server. An empty host is 127.0.0.1, an empty port is `port`.

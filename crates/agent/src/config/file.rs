@@ -1,14 +1,17 @@
 //! Configuration files: finds them, and decodes them into values with their places.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::{fmt, fs, io, iter};
+use std::{fmt, iter};
 
 use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value, json};
+use serfdom::text::{Encoding, decode, json::cause};
 
+use super::directory::files_in;
+use super::normalize::normalize;
 use super::settings::{all_keys, check};
 use super::{Kind, Loader, Location};
 use crate::files::{self, FileError};
@@ -22,10 +25,12 @@ const ERRORS_MAX: usize = 100;
 impl Loader {
     /// Reads a file, or all files of a directory that end in `.json`.
     pub(super) fn read(&mut self, path: &Path) {
-        let paths = match if path.is_dir() { files_in(path) } else { Ok([path.to_owned()].into()) } {
-            Ok(paths) => paths,
+        let listed = if path.is_dir() { files_in(path) } else { Ok(([path.to_owned()].into(), [].into())) };
+        let (paths, skipped) = match listed {
+            Ok(listed) => listed,
             Err(error) => return self.report_file(Kind::Read, path, FileError::of("readdir", path)(error)),
         };
+        self.skipped_files.extend(skipped);
         if paths.is_empty() {
             self.report_file(Kind::Warning, path, "no file in this directory ends in .json");
         }
@@ -42,23 +47,35 @@ impl Loader {
         self.report_at(kind, &Location::File(path.into()), "", text);
     }
 
-    pub(super) fn decode(&mut self, path: &Path, text: &[u8]) {
-        if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
-            let text = "the file begins with a byte order mark of UTF-16; save it as UTF-8";
-            return self.report_file(Kind::Decode, path, text);
+    pub(super) fn decode(&mut self, path: &Path, content: &[u8]) {
+        let file = decode(content);
+        let warning = match file.encoding {
+            Encoding::MarkedUtf8 => Some(
+                "the file begins with a byte order mark, which HashiCorp's agent rejects; save it without one",
+            ),
+            Encoding::Wide => {
+                Some("the file is UTF-16 or UTF-32, which HashiCorp's agent rejects; save it as UTF-8")
+            }
+            _ => file.warning(),
+        };
+        if let Some(warning) = warning {
+            self.report_file(Kind::Warning, path, warning);
         }
-        // As in HashiCorp's Serf, U+FFFD replaces invalid UTF-8.
-        let whole = String::from_utf8_lossy(text);
-        let text = whole.trim_start_matches('\u{feff}');
-        if text.len() < whole.len() {
-            let text = "the file begins with a byte order mark, which HashiCorp's agent rejects; save it without one";
-            self.report_file(Kind::Warning, path, text);
-        }
+
+        let text = file.text.as_str();
         let place = |it: &serde_json::Error| Location::Position(path.into(), it.line(), it.column().max(1));
         let mut input = Deserializer::from_str(text);
         let members = match input.deserialize_option(Members) {
             Ok(members) => members,
-            Err(error) => return self.report_at(Kind::Decode, &place(&error), "", without_position(&error)),
+            Err(error) => {
+                let remedy = cause(text, &error).unwrap_or_default();
+                return self.report_with_remedy(
+                    Kind::Decode,
+                    &place(&error),
+                    without_position(&error),
+                    remedy,
+                );
+            }
         };
         File { loader: self, path: path.into(), text, errors: 0, last: (0, 1, 1) }.object("", "", &members);
         if let Err(error) = input.end() {
@@ -68,17 +85,22 @@ impl Loader {
     }
 }
 
-/// The files of a directory that end in `.json`, sorted by the bytes of their names. Sub-directories are
-/// skipped. Links to directories are not, so reading them fails.
-fn files_in(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
-    let mut paths = BTreeSet::new();
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        if entry.file_name().as_encoded_bytes().ends_with(b".json") && !entry.file_type()?.is_dir() {
-            paths.insert(entry.path());
+/// The warning for a key that occurs twice in an object of this JSON, on any level.
+pub(super) fn duplicate_warning(text: &str) -> Option<String> {
+    if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text) {
+        return items.iter().find_map(|item| duplicate_warning(item.get()));
+    }
+    let mut keys = BTreeSet::new();
+    for (key, value) in Deserializer::from_str(text).deserialize_option(Members).ok()? {
+        let key: String = serde_json::from_str(key.get()).ok()?;
+        if !keys.insert(key.clone()) {
+            return Some(format!("duplicate key '{}'; the last value is used", logged_name(key.as_bytes())));
+        }
+        if let Some(warning) = duplicate_warning(value.get()) {
+            return Some(warning);
         }
     }
-    Ok(paths)
+    None
 }
 
 /// The message of an error without its position, which refers to a part of the file.
@@ -134,6 +156,11 @@ impl File<'_> {
                 return;
             }
             let shown = logged_name(format!("{written}{key}").as_bytes());
+            if let Some(text) = serfdom::Settings::removed_key_warning(&format!("{parent}{key}")) {
+                let location = self.location(raw_key);
+                self.loader.report_at(Kind::Warning, &location, "", text);
+                continue;
+            }
             let Some(name) = keys_in(parent).find(|name| name.eq_ignore_ascii_case(key)) else {
                 let hint = nearest_key(key, parent).map(|key| format!("; did you mean '{key}'?"));
                 self.error(raw_key, "", format!("'{shown}' is not a known key{}", hint.unwrap_or_default()));
@@ -161,27 +188,28 @@ impl File<'_> {
     }
 
     fn value(&mut self, key: &str, raw: &RawValue) {
-        let mut value: Value = match serde_json::from_str(raw.get()) {
+        let value: Value = match serde_json::from_str(raw.get()) {
             Ok(Value::Null) => return,
             Ok(value) => value,
             Err(error) => return self.error(raw, key, without_position(&error)),
         };
-        // As in HashiCorp's Serf, `null` is an empty text in lists and objects.
-        let clear = |item: &mut Value| *item = json!("");
-        match &mut value {
-            Value::Array(items) => items.iter_mut().filter(|item| item.is_null()).for_each(clear),
-            Value::Object(members) => members.values_mut().filter(|item| item.is_null()).for_each(clear),
-            _ => {}
-        }
+        let value = match normalize(key, value) {
+            Ok(value) => value,
+            Err(text) => return self.error(raw, key, text),
+        };
         let parts: Vec<&RawValue> = serde_json::from_str(raw.get()).unwrap_or_else(|_| vec![raw]);
         let locations: Vec<_> = parts.iter().map(|part| self.location(part)).collect();
-        if let Err(text) = self.loader.values.insert(key, &value, &locations) {
-            match invalid_item(key, &value) {
-                Some((index, item)) => {
-                    self.error(parts.get(index).unwrap_or(&raw), &format!("{key}[{item}]"), text)
-                }
-                None => self.error(raw, key, text),
+        let Err(text) = self.loader.insert(key, &value, &locations) else {
+            if let (Some(text), Some(location)) = (duplicate_warning(raw.get()), locations.first()) {
+                self.loader.report_at(Kind::Warning, location, key, text);
             }
+            return;
+        };
+        match invalid_item(key, &value) {
+            Some((index, item)) => {
+                self.error(parts.get(index).unwrap_or(&raw), &format!("{key}[{item}]"), text)
+            }
+            None => self.error(raw, key, text),
         }
     }
 

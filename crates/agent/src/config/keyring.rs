@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serfdom::Key;
+use serfdom::text::{clean, is_blank, json};
 
 use crate::files::{self, FileError};
 
@@ -33,6 +34,18 @@ pub fn decode_base64(text: &str) -> Result<Vec<u8>, String> {
     Err(format!("illegal base64 data at input byte {invalid}"))
 }
 
+/// The remedy for a text that is not base64, if it has one of the usual mistakes.
+pub(super) fn mistake_in_key(text: &str) -> Option<&'static str> {
+    let has_name = text.trim_end_matches('=').contains(['=', ':']);
+    if has_name || text.contains(|it| it == '#' || is_blank(it)) {
+        Some("write only one key, without a name, a comment or a space")
+    } else if matches!(text.len(), 22 | 23 | 43) {
+        Some("the key lacks an equals sign at its end")
+    } else {
+        None
+    }
+}
+
 /// Whether the file does not exist. False if the system cannot determine that, so that no file is replaced.
 pub(crate) fn is_missing(path: &Path) -> bool {
     matches!(path.try_exists(), Ok(false))
@@ -41,11 +54,11 @@ pub(crate) fn is_missing(path: &Path) -> bool {
 /// Reads at least one key from a file, with the primary key first. The error is the text for the operator.
 pub fn load_keyring(path: &Path) -> Result<Vec<Key>, String> {
     path.metadata().map_err(|error| FileError::of("stat", path)(error).to_string())?;
-    let text = files::read(path).map_err(|error| format!("Failed to read keyring file: {error}"))?;
-    let texts: Option<Vec<Option<String>>> =
-        serde_json::from_slice(&text).map_err(|error| format!("Failed to decode keyring file: {error}"))?;
+    let text = files::read_text(path).map_err(|error| format!("Failed to read keyring file: {error}"))?.text;
+    let texts: Option<Vec<Option<String>>> = serde_json::from_str(&text)
+        .map_err(|error| format!("Failed to decode keyring file: {}", json::describe(&text, &error)))?;
     let texts = texts.into_iter().flatten().map(Option::unwrap_or_default);
-    let keys: Result<Vec<_>, _> = texts.map(|text| decode_base64(&text)).collect();
+    let keys: Result<Vec<_>, _> = texts.map(|text| decode_base64(clean(&text))).collect();
     let keys = keys.map_err(|error| format!("Failed to decode key from keyring: {error}"))?;
     if keys.is_empty() {
         return Err("Keyring file contains no keys".to_owned());
@@ -103,7 +116,10 @@ mod tests {
                 "[1]",
                 "Failed to decode keyring file: invalid type: integer `1`, expected a string at line 1 column 2",
             ),
-            ("", "Failed to decode keyring file: EOF while parsing a value at line 1 column 0"),
+            (
+                "",
+                "Failed to decode keyring file: EOF while parsing a value at line 1 column 0: the file is empty",
+            ),
             ("null", "Keyring file contains no keys"),
             ("[null]", "Failed to restore keyring: key size must be 16, 24 or 32 bytes"),
         ] {

@@ -1,20 +1,22 @@
 //! Evaluates the values of all sources, and collects what is wrong with them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde_json::Value;
 use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, USER_EVENT_MAX};
-use serfdom::{ConfigError, Key};
+use serfdom::{ConfigError, JoinConfig, Key};
 use serfdom_client::{Address, AddressError};
 
-use super::address::{HostNames, resolve, resolve_listener};
+use super::address::{self, HostNames, resolve, resolve_listener};
 use super::diagnostic::{Diagnostic, Kind, Location, listener_name};
-use super::keyring::{decode_base64, is_missing, load_keyring};
+use super::keyring::{decode_base64, is_missing, load_keyring, mistake_in_key};
+use super::normalize::{self, normalize};
 use super::settings::{SECRETS, Settings};
 use super::{Config, Profile, RpcAddress, Sources, interface, tags, values::Values};
 use crate::catalog::is_hostname;
@@ -38,6 +40,10 @@ const UNSPECIFIED: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::U
 pub(super) struct Loader {
     pub(super) values: Values,
     pub(super) diagnostics: Vec<Diagnostic>,
+    /// The files in configuration directories that do not end in `.json`.
+    pub(super) skipped_files: BTreeSet<PathBuf>,
+    /// The variables that would be settings with `-config-env`, with their keys.
+    pub(super) ignored_variables: BTreeMap<String, &'static str>,
 }
 
 impl Loader {
@@ -46,13 +52,32 @@ impl Loader {
         let mut loader = Self::default();
         sources.warnings.iter().for_each(|warning| loader.warning("", warning));
         sources.files.iter().for_each(|path| loader.read(path));
-        sources.environment.iter().for_each(|(name, value)| loader.variable(name, value));
-        for (flag, key, value) in &sources.flags {
-            if let Err(error) = loader.values.insert(key, value, &[Location::Flag(flag)]) {
+
+        let (ignoring, flags): (Vec<_>, Vec<_>) =
+            sources.flags.iter().partition(|flag| **flag == Sources::IGNORE_ENVIRONMENT);
+        if ignoring.is_empty() {
+            sources.environment.iter().for_each(|(name, value)| loader.variable(name, value));
+        } else {
+            loader.ignore_variables(&sources.environment);
+        }
+
+        for (flag, key, value) in flags {
+            let value = normalize(key, value.clone());
+            if let Err(error) = value.and_then(|value| loader.insert(key, &value, &[Location::Flag(flag)])) {
                 loader.error(key, format!("-{flag}: {error}"), "");
             }
         }
+        loader.warn_of_skipped_files(&sources.files);
         loader
+    }
+
+    /// Adds a normalized value; see [`Values::insert`]. Warns of characters in it that do not show.
+    pub(super) fn insert(&mut self, key: &str, value: &Value, locations: &[Location]) -> Result<(), String> {
+        self.values.insert(key, value, locations)?;
+        if let (Some(text), Some(location)) = (normalize::warning(key, value), locations.first()) {
+            self.report_at(Kind::Warning, location, key, text);
+        }
+        Ok(())
     }
 
     /// Whether all files could be read. Otherwise, the rest may have the values that are missing.
@@ -82,6 +107,8 @@ impl Loader {
         if let Some(error) = configured.apply(&mut node).err().filter(|_| self.is_complete()) {
             self.error(&error.place, format!("Invalid gossip settings: {}", error.reason), "");
         }
+        // The agent makes its joins itself, with its own messages and reloads.
+        node.join = JoinConfig::default();
         (profile.unwrap_or_default(), node)
     }
 
@@ -94,6 +121,9 @@ impl Loader {
                 self.error("node_name", text, "set a name with -node or 'node_name'");
                 String::new()
             });
+        }
+        if self.is_complete() {
+            self.warn_of_ignored_variables(&settings);
         }
         let event_handlers = self.event_handlers(&settings);
         let interface = self.interface("interface", "network interface", &settings.interface);
@@ -120,13 +150,25 @@ impl Loader {
         }
         let advertise = given(&settings.advertise).map(|text| self.gossip_address("advertise", text, names));
         let key = decode_base64(&settings.encrypt_key).map_err(|e| format!("Invalid encryption key: {e}"));
-        // Without a remedy: scripts compare the last line.
-        let key = self.valid(Kind::Value, "encrypt_key", key, "");
+        // Without a remedy for the flag: scripts compare the last line.
+        let is_flag = self.values.location("encrypt_key") == Some(&Location::Flag("encrypt"));
+        let remedy = if is_flag { None } else { mistake_in_key(&settings.encrypt_key) };
+        let key = self.valid(Kind::Value, "encrypt_key", key, remedy.unwrap_or_default());
         let (profile, mut node) = self.node(&settings);
         self.syslog(&settings);
 
         node.bind = bind;
         (node.advertise, node.advertise_port) = advertise.map(|it| (it.ip(), it.port())).unzip();
+        match address::host_of(&settings.advertise) {
+            "" => node.advertise = None,
+            "0.0.0.0" | "::" => {
+                self.warning(
+                    "advertise",
+                    "other members cannot reach a wildcard address; set a real one, or none",
+                );
+            }
+            _ => {}
+        }
         node.broadcast_timeout = settings.broadcast_timeout.to_std();
         node.replay_events = settings.replay_on_join;
         let Settings { start_join, retry_join, discover, dns_domain, .. } = &settings;
@@ -165,13 +207,14 @@ impl Loader {
 
     /// The addresses for RPC, for the HTTP API and for the DNS server.
     fn listeners(&mut self, settings: &Settings, names: HostNames) -> (RpcAddress, [Option<SocketAddr>; 2]) {
-        let remedy = "write HOST:PORT, or unix:PATH with an existing directory";
+        let remedy =
+            address::remedy(&settings.rpc_addr, "write HOST:PORT, or unix:PATH with an existing directory");
         let rpc = self.valid(Kind::Listen, "rpc_addr", rpc_address(&settings.rpc_addr, names), remedy);
         let mut taken = if let Some(RpcAddress::Tcp(rpc)) = rpc { vec![("rpc_addr", rpc)] } else { vec![] };
         let servers = [("http_addr", &settings.http_addr, 7374), ("dns_addr", &settings.dns_addr, 8600)];
         let addresses = servers.map(|(key, text, default_port)| {
+            let remedy = address::remedy(text, "write HOST:PORT, HOST, or :PORT for this machine only");
             let address = resolve_listener(given(text)?, default_port, names);
-            let remedy = "write HOST:PORT, HOST, or :PORT for this machine only";
             let address = self.valid(Kind::Listen, key, address, remedy)?;
             if let Some((other, _)) = taken.iter().find(|(_, other)| overlap(*other, address)) {
                 let text = format!("{address} is already used by the {} listener", listener_name(other));
@@ -287,10 +330,8 @@ impl Loader {
             self.warning("rpc_auth", text);
         }
         for (key, addresses) in [("start_join", &settings.start_join), ("retry_join", &settings.retry_join)] {
-            for (n, address) in addresses.iter().enumerate() {
-                let Err(error) = address.parse::<serfdom::JoinAddress>() else { continue };
-                let text =
-                    format!("{error}, so this join will fail; write HOST, HOST:PORT or NODE/HOST:PORT");
+            for (n, text) in addresses.iter().enumerate() {
+                let Some(text) = address::join_warning(text) else { continue };
                 self.warning(&format!("{key}[{n}]"), text);
             }
         }
@@ -298,7 +339,8 @@ impl Loader {
             [("statsd_addr", &settings.statsd_addr), ("statsite_addr", &settings.statsite_addr)]
         {
             if let Some(Err(error)) = given(text).map(|text| resolve(text, None, HostNames::Skip)) {
-                self.warning(key, format!("{error}, so no metrics are sent; write HOST:PORT or [IPV6]:PORT"));
+                let remedy = address::remedy(text, "write HOST:PORT or [IPV6]:PORT");
+                self.warning(key, format!("{error}, so no metrics are sent; {remedy}"));
             }
         }
         if settings.keyring_create && (settings.keyring_file.is_empty() || settings.encrypt_key.is_empty()) {
@@ -324,7 +366,7 @@ impl Loader {
             }
             Err(error) => (error.to_string(), "write HOST, HOST:PORT, IPV6 or [IPV6]:PORT"),
         };
-        self.error(key, format!("Invalid {key} address: {problem}"), remedy);
+        self.error(key, format!("Invalid {key} address: {problem}"), address::remedy(text, remedy));
         UNSPECIFIED
     }
 
@@ -349,7 +391,8 @@ impl Loader {
         }
         let remedy = "it must be a readable file with an object of strings, such as {\"role\": \"web\"}";
         let Some(found) = self.valid(Kind::Setup, "tags_file", tags::load(path), remedy) else { return };
-        node.tags = found.unwrap_or_default();
+        node.tags = found.tags;
+        found.warnings.iter().for_each(|text| self.warning("tags_file", text));
         if let Err(error) = check_directory(path) {
             self.warning("tags_file", format!("the file cannot be created: {}", os_error(&error)));
         }
@@ -412,7 +455,7 @@ impl Loader {
         value.inspect_err(|error| self.report(kind, key, error, remedy)).ok()
     }
 
-    fn warning(&mut self, key: &str, text: impl Display) {
+    pub(super) fn warning(&mut self, key: &str, text: impl Display) {
         self.report(Kind::Warning, key, text, "");
     }
 
@@ -430,6 +473,12 @@ impl Loader {
     pub(super) fn report_at(&mut self, kind: Kind, location: &Location, key: &str, text: impl Display) {
         let (location, text) = (Some(location.clone()), text.to_string());
         self.diagnostics.push(Diagnostic { kind, location, key: key.into(), text, remedy: String::new() });
+    }
+
+    /// Adds a diagnostic about a file.
+    pub(super) fn report_with_remedy(&mut self, kind: Kind, location: &Location, text: String, remedy: &str) {
+        let location = Some(location.clone());
+        self.diagnostics.push(Diagnostic { kind, location, key: String::new(), text, remedy: remedy.into() });
     }
 }
 

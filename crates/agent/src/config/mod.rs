@@ -4,11 +4,13 @@
 
 pub mod address;
 mod diagnostic;
+mod directory;
 mod environment;
 mod file;
 pub(crate) mod interface;
 pub mod keyring;
 mod loader;
+mod normalize;
 mod profile;
 #[cfg(test)]
 mod reference_tests;
@@ -90,11 +92,18 @@ pub struct Sources {
     /// Configuration files and directories. Later ones override earlier ones.
     pub files: Vec<PathBuf>,
     /// Environment variables, as name and value. They override all files.
+    /// With [`Sources::IGNORE_ENVIRONMENT`] in `flags`, they only cause a warning that they are ignored.
     pub environment: Vec<(OsString, OsString)>,
     /// The settings of the command line, as flag, key and value. They override files and variables.
     pub flags: Vec<(&'static str, &'static str, Value)>,
     /// Warnings about the command line.
     pub warnings: Vec<String>,
+}
+
+impl Sources {
+    /// The item of `flags` for a command line without `-config-env`.
+    pub const IGNORE_ENVIRONMENT: (&'static str, &'static str, Value) =
+        ("config-env", "", Value::Bool(false));
 }
 
 /// A configuration with all errors and warnings. Its `Display` is the output of `serf agent -check-config`.
@@ -146,7 +155,8 @@ impl Loaded {
 
 impl fmt::Display for Loaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for diagnostic in &self.diagnostics {
+        // A start does not print these notes, because later sources are meant to override earlier ones.
+        for diagnostic in self.diagnostics.iter().chain(&self.config.values.overrides()) {
             // Some errors have several lines.
             writeln!(f, "{}", diagnostic.to_string().replace('\n', " "))?;
         }

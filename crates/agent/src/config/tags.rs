@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use serfdom::text::json::describe;
+
 use crate::files::{self, FileError};
 use crate::json;
 
@@ -19,15 +21,28 @@ pub fn parse_all<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Result<Ta
     texts.into_iter().map(parse).collect()
 }
 
-/// Reads the tags from a file. Returns `None` if the file does not exist. The error is the text for the operator.
-pub(super) fn load(path: &Path) -> Result<Option<Tags>, String> {
-    let text = match files::read(path) {
-        Err(error) if error.source.kind() == io::ErrorKind::NotFound => return Ok(None),
-        text => text.map_err(|error| format!("Failed to read tags file: {error}"))?,
+/// The content of a tags file.
+#[derive(Debug, Default)]
+pub(super) struct TagsFile {
+    pub(super) tags: Tags,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Reads the tags from a file. A file that does not exist has none. The error is the text for the operator.
+pub(super) fn load(path: &Path) -> Result<TagsFile, String> {
+    let file = match files::read_text(path) {
+        Err(error) if error.source.kind() == io::ErrorKind::NotFound => return Ok(TagsFile::default()),
+        file => file.map_err(|error| format!("Failed to read tags file: {error}"))?,
     };
-    let tags: Option<BTreeMap<String, Option<String>>> =
-        serde_json::from_slice(&text).map_err(|error| format!("Failed to decode tags file: {error}"))?;
-    Ok(Some(tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect()))
+    let tags: Option<BTreeMap<String, Option<String>>> = serde_json::from_str(&file.text)
+        .map_err(|error| format!("Failed to decode tags file: {}", describe(&file.text, &error)))?;
+    let tags: Tags =
+        tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect();
+
+    let doubt = super::normalize::warning("tags", &serde_json::json!(tags));
+    let warnings = [file.warning().map(str::to_owned), super::file::duplicate_warning(&file.text), doubt];
+    let warnings = warnings.into_iter().flatten().map(|text| format!("{}: {text}", path.display())).collect();
+    Ok(TagsFile { tags, warnings })
 }
 
 /// Writes the tags to a file; see [`serfdom::files::replace`]. The error is the text for the operator.
@@ -56,7 +71,7 @@ mod tests {
     fn saved_tags_are_loaded() {
         let directory = Directory::new();
         let path = directory.path().join("tags");
-        assert_eq!(load(&path).expect("fine"), None);
+        assert!(load(&path).expect("fine").tags.is_empty());
         let tags = parse_all(["role=web", "empty=", "x=<&>"]).expect("valid");
         save(&path, &tags).expect("written");
         let text = std::fs::read_to_string(&path).expect("read");
@@ -64,7 +79,7 @@ mod tests {
             text,
             "{\n  \"empty\": \"\",\n  \"role\": \"web\",\n  \"x\": \"\\u003c\\u0026\\u003e\"\n}"
         );
-        assert_eq!(load(&path).expect("fine"), Some(tags));
+        assert_eq!(load(&path).expect("fine").tags, tags);
     }
 
     #[test]
@@ -73,7 +88,7 @@ mod tests {
         for (text, message) in [
             ("[]", "invalid type: sequence, expected a map at line 1 column 0"),
             ("{\"a\": 1}", "invalid type: integer `1`, expected a string at line 1 column 7"),
-            ("", "EOF while parsing a value at line 1 column 0"),
+            ("", "EOF while parsing a value at line 1 column 0: the file is empty"),
             ("{\"a\"", "EOF while parsing an object at line 1 column 4"),
             ("{} {}", "trailing characters at line 1 column 4"),
         ] {

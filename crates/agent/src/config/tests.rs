@@ -155,6 +155,7 @@ fn valid_configuration_is_shown_with_locations_and_without_secrets() {
     assert_eq!(
         lines,
         [
+            "b.json:1:15: note: 'node_name': overrides the value of a.json:1:15",
             "Configuration is valid!",
             "",
             "Settings, with their sources; all others have their defaults:",
@@ -371,8 +372,7 @@ fn errors_of_all_files_are_reported() {
 fn damaged_files_are_errors() {
     let directory = Directory::new();
     for (bytes, text) in [
-        (&b"\xff\xfe{\0}\0"[..], "the file begins with a byte order mark of UTF-16; save it as UTF-8"),
-        (b"\xfe\xff\0{\0}", "the file begins with a byte order mark of UTF-16; save it as UTF-8"),
+        (&b"\xff\xfe{\0"[..], "EOF while parsing an object"),
         (b"{\"bind\": \"\\ud800\"}", "unexpected end of hex escape"),
         (b"\0\0", "expected value"),
         ("[".repeat(1 << 20).as_bytes(), "invalid type: sequence, expected an object with settings"),
@@ -409,7 +409,7 @@ fn corrupt_files_cause_errors_with_their_place_and_no_panic() {
     };
     assert_eq!(decoded(text.as_bytes()), []);
     for at in 0..text.len() {
-        let error = decoded(&text.as_bytes()[..at]).remove(0);
+        let error = decoded(&text.as_bytes()[..at]).pop().expect("an error");
         assert!(error.is_error() && matches!(error.location, Some(Location::Position(..))), "{error}");
         for byte in *b"\"{}[],:\\\0x1\xff" {
             let mut corrupt = text.as_bytes().to_vec();

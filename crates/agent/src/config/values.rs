@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::{Map, Value};
+use serfdom::address::split_list;
 
-use super::Location;
 use super::settings::{DEFAULTS, SECRETS, check};
+use super::{Diagnostic, Kind, Location};
 
 /// The value of a setting.
 #[derive(Clone, Default)]
@@ -16,49 +17,125 @@ struct Entry {
     is_set: bool,
     /// Where it is set. A list has one location for each item, an object one for each source.
     locations: Vec<Location>,
+    /// Where each member of an object is set last.
+    members: BTreeMap<String, Location>,
 }
 
 /// The values of all settings that the sources contain, by key.
 #[derive(Clone, Default)]
-pub(super) struct Values(BTreeMap<String, Entry>);
+pub(super) struct Values {
+    entries: BTreeMap<String, Entry>,
+    /// Notes about values that have replaced different ones.
+    overrides: Vec<Diagnostic>,
+}
 
 impl Values {
     /// Checks and adds a value from a later source. It replaces the earlier value if it is set. Lists and objects are
     /// merged. `locations` has one item, or one for each item of a list.
     pub(super) fn insert(&mut self, key: &str, value: &Value, locations: &[Location]) -> Result<(), String> {
         let is_set = check(key, value)?;
-        let entry = self.0.entry(key.to_owned()).or_default();
-        match (&mut entry.value, value.clone()) {
+        let (value, locations) = split_addresses(key, value, locations);
+        if is_set && let Some(location) = locations.first() {
+            self.note_overrides(key, &value, location);
+        }
+
+        let entry = self.entries.entry(key.to_owned()).or_default();
+        let names: Vec<_> = value.as_object().into_iter().flat_map(Map::keys).cloned().collect();
+        match (&mut entry.value, value) {
             (Value::Array(items), Value::Array(more)) => items.extend(more),
             (Value::Object(members), Value::Object(more)) => members.extend(more),
-            (_, value) if is_set || !entry.is_set => *entry = Entry { value, is_set, locations: Vec::new() },
+            (_, value) if is_set || !entry.is_set => *entry = Entry { value, is_set, ..Entry::default() },
             _ => return Ok(()),
         }
         entry.is_set |= is_set;
-        entry.locations.extend(locations.iter().cycle().take(value.as_array().map_or(1, Vec::len)).cloned());
+        entry.members.extend(names.into_iter().zip(locations.iter().cycle().cloned()));
+        entry.locations.extend(locations);
         Ok(())
+    }
+
+    /// Notes each tag that a value changes. For other keys, it notes only that one file overrides another.
+    fn note_overrides(&mut self, key: &str, value: &Value, location: &Location) {
+        let Some(entry) = self.entries.get(key).filter(|entry| entry.is_set) else { return };
+        match (value, entry.locations.last(), location) {
+            (Value::Object(tags), ..) => {
+                for (name, tag) in tags {
+                    if let Some(earlier) = entry.members.get(name)
+                        && entry.value[name] != *tag
+                    {
+                        self.overrides.push(tag_note(key, location, name, earlier));
+                    }
+                }
+            }
+            (_, Some(earlier @ Location::Position(..)), Location::Position(..))
+                if !value.is_array() && entry.value != *value =>
+            {
+                self.overrides.push(note(key, location, format!("overrides the value of {earlier}")));
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes about values that have replaced different ones.
+    pub(super) fn overrides(&self) -> Vec<Diagnostic> {
+        let mut notes = self.overrides.clone();
+        // The key `role` overrides the tag in any order.
+        if let (Some(role), Some(tags)) = (self.entries.get("role"), self.entries.get("tags"))
+            && let (Some(location), Some(earlier)) = (role.locations.last(), tags.members.get("role"))
+            && role.is_set
+            && role.value != tags.value["role"]
+        {
+            notes.push(tag_note("role", location, "role", earlier));
+        }
+        notes
     }
 
     /// The values that are set, and the defaults of the others.
     pub(super) fn with_defaults(&self) -> Map<String, Value> {
         let defaults = DEFAULTS.into_iter().map(|(key, value)| (key.to_owned(), value.into()));
-        let set = self.0.iter().filter(|(_, entry)| entry.is_set);
+        let set = self.entries.iter().filter(|(_, entry)| entry.is_set);
         defaults.chain(set.map(|(key, entry)| (key.clone(), entry.value.clone()))).collect()
     }
 
     /// Where a key is set last, or an item of a list, such as `event_handlers[1]`.
     pub(super) fn location(&self, key: &str) -> Option<&Location> {
         match key.strip_suffix(']').and_then(|key| key.split_once('[')) {
-            Some((list, index)) => self.0.get(list)?.locations.get(index.parse::<usize>().ok()?),
-            None => self.0.get(key)?.locations.last(),
+            Some((list, index)) => self.entries.get(list)?.locations.get(index.parse::<usize>().ok()?),
+            None => self.entries.get(key)?.locations.last(),
         }
     }
+}
+
+/// Gives each address of a join list its own item. Returns one location for each item of a list, or one for the value.
+fn split_addresses(key: &str, value: &Value, locations: &[Location]) -> (Value, Vec<Location>) {
+    let Value::Array(items) = value else {
+        return (value.clone(), locations.iter().take(1).cloned().collect());
+    };
+    let mut split: Vec<(Value, Location)> = Vec::new();
+    for (item, location) in items.iter().zip(locations.iter().cycle()) {
+        match (key, item) {
+            ("start_join" | "retry_join", Value::String(text)) => {
+                split.extend(split_list(text).into_iter().map(|address| (address.into(), location.clone())));
+            }
+            _ => split.push((item.clone(), location.clone())),
+        }
+    }
+    let (items, locations) = split.into_iter().unzip();
+    (Value::Array(items), locations)
+}
+
+fn tag_note(key: &str, location: &Location, name: &str, earlier: &Location) -> Diagnostic {
+    note(key, location, format!("overrides the tag '{}' of {earlier}", name.escape_debug()))
+}
+
+fn note(key: &str, location: &Location, text: String) -> Diagnostic {
+    let location = Some(location.clone());
+    Diagnostic { kind: Kind::Note, key: key.into(), location, text, remedy: String::new() }
 }
 
 /// One line for each setting, as in a file, without secrets.
 impl fmt::Display for Values {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (key, Entry { value, is_set, locations }) in &self.0 {
+        for (key, Entry { value, is_set, locations, .. }) in &self.entries {
             let value = if SECRETS.contains(&key.as_str()) { "(not shown)" } else { &value.to_string() };
             let mut locations: Vec<_> = locations.iter().map(ToString::to_string).collect();
             locations.dedup();

@@ -1,16 +1,17 @@
 //! Sends metrics to statsd by UDP, and to statsite by TCP. A task sleeps while there is nothing to send.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 use std::{io, mem};
 
 use futures_util::FutureExt;
+use serfdom_client::resolve_host_port;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpStream, UdpSocket, lookup_host};
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::{Reading, Telemetry, changes::statsd_lines};
-use crate::config::address::{HostNames, resolve};
 use crate::text::os_error;
 
 /// How long changes are collected before they are sent.
@@ -83,8 +84,6 @@ impl Collector {
 
     /// Connects if necessary, and sends the lines. The socket is kept only after a success.
     async fn send(&mut self, mut lines: &str) -> io::Result<()> {
-        let (Self::Statsd(address, _) | Self::Statsite(address, _)) = self;
-        resolve(address, None, HostNames::Skip).map_err(io::Error::other)?;
         match self {
             Self::Statsd(address, connected) => {
                 let socket = match connected.take() {
@@ -100,7 +99,7 @@ impl Collector {
             Self::Statsite(address, connected) => {
                 let mut stream = match connected.take().filter(is_open) {
                     Some(stream) => stream,
-                    None => TcpStream::connect(&*address).await?,
+                    None => TcpStream::connect(&*resolve(address).await?).await?,
                 };
                 stream.write_all(lines.as_bytes()).await?;
                 *connected = Some(stream);
@@ -110,9 +109,13 @@ impl Collector {
     }
 }
 
+async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    resolve_host_port(address).await.map_err(io::Error::other)
+}
+
 async fn connect_udp(address: &str) -> io::Result<UdpSocket> {
     let mut error = io::Error::other("the host name has no addresses");
-    for address in lookup_host(address).await? {
+    for address in resolve(address).await? {
         let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
         let Err(failure) = socket.connect(address).await else { return Ok(socket) };
         error = failure;

@@ -134,6 +134,10 @@ fn sources(flags: &Flags) -> Result<Sources> {
         text.parse::<GoDuration>().map_err(failed("Error"))?;
     }
     let mut sources = config_sources(flags);
+    if !flags.is_on("config-env") {
+        sources.environment = std::env::vars_os().collect();
+        sources.flags.push(Sources::IGNORE_ENVIRONMENT);
+    }
     sources.flags.extend(COMMAND.flags().filter_map(|it| Some((it.name, it.key?, flags.given(it.name)?))));
     if !tags.is_empty() {
         sources.flags.push(("tag", "tags", json!(tags)));
@@ -143,7 +147,7 @@ fn sources(flags: &Flags) -> Result<Sources> {
     }
     if let (Some(path), None) = (given("encrypt-file"), given("encrypt")) {
         sources.warnings.extend(serfdom_agent::exposure_warning(path.as_ref()));
-        sources.flags.push(("encrypt-file", "encrypt_key", json!(read_secret("key", &path)?)));
+        sources.flags.push(("encrypt-file", "encrypt_key", json!(read_secret("key", &path)?.text)));
     }
     // Flags after this argument were not parsed, which is rarely intended.
     sources
@@ -168,7 +172,10 @@ mod tests {
     use crate::flags::Kind;
 
     fn read(line: &str) -> Result<Sources, Failure> {
-        sources(&testing::flags(&COMMAND, line))
+        let mut sources = sources(&testing::flags(&COMMAND, line))?;
+        sources.flags.retain(|flag| *flag != Sources::IGNORE_ENVIRONMENT);
+        sources.environment.clear();
+        Ok(sources)
     }
 
     #[test]

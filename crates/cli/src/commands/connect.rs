@@ -3,10 +3,14 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use serfdom::text::variable;
 use serfdom_client::DialError;
 use tokio::sync::OnceCell;
 
+use super::input::Secret;
 use super::*;
+
+const TOKEN_VARIABLE: &str = "SERF_RPC_AUTH";
 
 /// The flags of all commands that connect to an agent.
 pub(super) const FLAGS: [Flag; 4] = [
@@ -15,7 +19,7 @@ pub(super) const FLAGS: [Flag; 4] = [
         .env("SERF_RPC_ADDR")
         .help("Connect to the agent at this address: HOST:PORT or unix:PATH."),
     Flag::switch("errors-stderr").env("SERF_ERRORS_STDERR").help("Print errors to standard error."),
-    Flag::text("rpc-auth", "TOKEN").env("SERF_RPC_AUTH").help("Authenticate to the agent with this token."),
+    Flag::text("rpc-auth", "TOKEN").env(TOKEN_VARIABLE).help("Authenticate to the agent with this token."),
     Flag::text("rpc-auth-file", "PATH")
         .env("SERF_RPC_AUTH_FILE")
         .help("Read the token from this file, which keeps it out of the process list."),
@@ -55,18 +59,28 @@ pub(super) async fn reconnect(flags: &Flags) -> Result<Client> {
 /// The outer error is about the token, the inner one about the connection.
 pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>> {
     // Read once, because the file of the token may be a pipe.
-    static TOKEN: OnceCell<String> = OnceCell::const_new();
+    static TOKEN: OnceCell<Secret> = OnceCell::const_new();
     let token = TOKEN.get_or_try_init(async || token(flags)).await?;
-    Ok(Client::connect(&flags.text("rpc-addr"), token.as_str()).await)
+    let address = flags.text("rpc-addr");
+    Ok(match Client::connect(&address, token.text.as_str()).await {
+        // The agent's token may really have those spaces or quotes.
+        Err(Error::Agent(_)) if token.verbatim != token.text => {
+            Client::connect(&address, token.verbatim.as_str()).await
+        }
+        connection => connection,
+    })
 }
 
 /// Empty if there is no token. Flags override the environment, and a token overrides a file.
-fn token(flags: &Flags) -> Result<String> {
+fn token(flags: &Flags) -> Result<Secret> {
     let (token, path) = (flags.text("rpc-auth"), flags.text("rpc-auth-file"));
+    let verbatim = std::env::var_os(TOKEN_VARIABLE).unwrap_or_default().to_string_lossy().into_owned();
     match (flags.given("rpc-auth"), flags.given("rpc-auth-file")) {
-        (Some(_), _) => Ok(token),
-        (None, None) if !token.is_empty() => Ok(token),
-        _ if path.is_empty() => Ok(String::new()),
+        (Some(_), _) => Ok(Secret { text: token.clone(), verbatim: token }),
+        (None, None) if !verbatim.is_empty() => {
+            Ok(Secret { text: variable::value("rpc_auth", &verbatim).to_owned(), verbatim })
+        }
+        _ if path.is_empty() => Ok(Secret::default()),
         _ => read_secret("token", &path),
     }
 }
@@ -111,7 +125,7 @@ mod tests {
 
     fn given(arguments: &[&str]) -> Result<String, Failure> {
         let arguments: Vec<_> = arguments.iter().map(|&word| word.into()).collect();
-        token(&Flags::parse(&Command::PLAIN, &arguments).expect("well-formed flags"))
+        token(&Flags::parse(&Command::PLAIN, &arguments).expect("well-formed flags")).map(|token| token.text)
     }
 
     #[test]

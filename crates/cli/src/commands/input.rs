@@ -40,15 +40,22 @@ pub(super) fn name_and_payload(flags: &Flags, what: &str, missing: &str) -> Resu
     Ok((name.clone(), Some(payload).filter(|bytes| !bytes.is_empty())))
 }
 
+/// A token or a key.
+#[derive(Default)]
+pub(super) struct Secret {
+    /// Without the spaces, quotes and byte order mark around it.
+    pub(super) text: String,
+    /// With them, but without the end of its line.
+    pub(super) verbatim: String,
+}
+
 /// Reads a token or a key from a file that contains nothing else. Files keep secrets out of the process list.
-pub(super) fn read_secret(what: &str, path: &str) -> Result<String> {
+pub(super) fn read_secret(what: &str, path: &str) -> Result<Secret> {
     let bytes = read(what, path, File::open(path), SECRET_MAX)?;
-    let reason = match str::from_utf8(&bytes).map(|text| text.trim_end_matches(['\r', '\n'])) {
-        Ok("") => "it is empty",
-        Ok(secret) => return Ok(secret.to_owned()),
-        Err(_) => "it is not UTF-8",
-    };
-    Err(format!("Error reading the {what} in '{path}': {reason}").into())
+    let text = serfdom::text::secret(&bytes);
+    let text = text.map_err(|reason| format!("Error reading the {what} in '{path}': it {reason}"))?;
+    let verbatim = str::from_utf8(&bytes).unwrap_or(&text).trim_end_matches(['\r', '\n']).to_owned();
+    Ok(Secret { text, verbatim })
 }
 
 /// Reads a file of at most `limit` bytes. `what` names its content in errors.

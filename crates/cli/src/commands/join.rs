@@ -1,5 +1,7 @@
 //! `serf join`: makes the agent join a cluster.
 
+use serfdom::address::split_list;
+
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -26,9 +28,16 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if flags.arguments.is_empty() {
         return Err(Failure::Usage("At least one address to join must be specified.".into()));
     }
-    let joined = connect(flags).await?.join(flags.arguments.clone(), flags.is_on("replay")).await;
+    let mut addresses = Vec::new();
+    for argument in &flags.arguments {
+        match str::from_utf8(argument.as_bytes()) {
+            Ok(text) => addresses.extend(split_list(text).into_iter().map(Text::from)),
+            Err(_) => addresses.push(argument.clone()),
+        }
+    }
+    let joined = connect(flags).await?.join(addresses.clone(), flags.is_on("replay")).await;
     let joined = joined.map_err(failed("Error joining the cluster"))?;
-    let addresses: Vec<_> = flags.arguments.iter().map(Text::to_string).collect();
+    let addresses: Vec<_> = addresses.iter().map(Text::to_string).collect();
     let text = format!("Successfully joined cluster by contacting {joined} nodes.");
     out.report(text, &json!({"addresses": addresses, "joined": joined}));
     Ok(())

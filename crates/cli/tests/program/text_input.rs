@@ -1,1 +1,277 @@
-//! Files and variables as people save or type them.
+//! Files and variables as people save or type them: the result of the clean form, or a message that names the cause.
+
+use std::process::Command;
+
+use crate::agents::{Agent, KEYS, Program, converge};
+
+const TOKEN: &str = "s3cretTokenValue1234";
+
+/// The exit code and the output of `serf agent -check-config`.
+pub(crate) fn check(files: &[(&str, &[u8])], variables: &[(&str, &str)], flags: &[&str]) -> (i32, String) {
+    let directory = Agent::new(Program::Ours, "checked", &[]);
+    for (name, content) in files {
+        std::fs::write(directory.path(name), content).expect("a file");
+    }
+    let out = Command::new(Program::Ours.path())
+        .args(["agent", "-check-config"])
+        .args(flags)
+        .env_clear()
+        .envs(variables.iter().copied())
+        .current_dir(directory.path(""))
+        .output()
+        .expect("the program starts");
+    (out.status.code().expect("it exits"), String::from_utf8_lossy(&out.stdout).into_owned())
+}
+
+pub(crate) fn check_file(content: impl AsRef<[u8]>) -> (i32, String) {
+    check(&[("a.json", content.as_ref())], &[], &["-config-file=a.json"])
+}
+
+fn check_variable(name: &str, value: &str) -> (i32, String) {
+    check(&[], &[(name, value)], &["-config-env"])
+}
+
+#[track_caller]
+pub(crate) fn expect((code, output): (i32, String), wanted_code: i32, wanted: &str) {
+    assert!(code == wanted_code && output.contains(wanted), "wanted {wanted:?}, got {code}: {output}");
+}
+
+fn utf16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+/// A secret as editors, shells and web pages leave it.
+fn saved_forms(secret: &str) -> [Vec<u8>; 5] {
+    [
+        format!("\u{feff}{secret}\r\n").into(),
+        format!("{secret} \n").into(),
+        format!("\n\t{secret}\u{a0}\u{200b}\n\n").into(),
+        format!("\"{secret}\" \r\n").into(),
+        utf16(&format!("{secret}\r\n")),
+    ]
+}
+
+#[test]
+fn key_files_give_the_same_key_in_every_form() {
+    let seed = Agent::started(Program::Ours, "seed", &[&format!("-encrypt={}", KEYS[1])]);
+    for (n, content) in saved_forms(KEYS[1]).iter().enumerate() {
+        let variables = [("SERF_ENCRYPT_KEY_FILE", "'key'\r")];
+        expect(check(&[("key", content)], &variables, &["-config-env"]), 0, "encrypt_key = (not shown)");
+
+        let mut agent = Agent::new(Program::Ours, &format!("n{n}"), &["-encrypt-file=key"]);
+        std::fs::write(agent.path("key"), content).expect("a file");
+        agent.start(&[]);
+        agent.join(&seed);
+    }
+}
+
+#[test]
+fn token_files_and_variables_give_the_same_token_in_every_form() {
+    let mut agent = Agent::new(Program::Ours, "guarded", &["-config-env"]);
+    agent.write("token", &format!("{TOKEN} \n"));
+    agent.environment.push(("SERF_RPC_AUTH_FILE", "token".into()));
+    agent.spawn(&[]);
+    agent.wait_log("agent: Serf agent starting");
+    assert!(agent.cli("members", &[&format!("-rpc-auth={TOKEN}")]).status.success());
+
+    let flag = format!("-rpc-auth-file={}", agent.path("copy").display());
+    for content in saved_forms(TOKEN) {
+        std::fs::write(agent.path("copy"), &content).expect("a file");
+        assert!(agent.cli("members", &[&flag]).status.success(), "{content:?}");
+    }
+
+    let mut command = Command::new(Program::Ours.path());
+    command.arg("members").env("SERF_RPC_ADDR", format!("\"{}\"\r", agent.rpc));
+    let out = command.env("SERF_RPC_AUTH", format!("'{TOKEN}' ")).output().expect("it runs");
+    assert!(out.status.success(), "{out:?}");
+}
+
+#[test]
+fn token_that_really_ends_in_a_space_works_with_a_warning() {
+    let mut agent = Agent::new(Program::Ours, "spaced", &["-config-file=a.json"]);
+    agent.write("a.json", &format!(r#"{{"rpc_auth": "{TOKEN} "}}"#));
+    agent.write("token", &format!("{TOKEN} \n"));
+    agent.spawn(&[]);
+    agent.wait_log("agent: Serf agent starting");
+    let flag = format!("-rpc-auth-file={}", agent.path("token").display());
+    assert!(agent.cli("members", &[&flag]).status.success());
+    assert!(agent.log().contains("begins or ends with a space") && !agent.log().contains(TOKEN));
+}
+
+#[test]
+fn configuration_is_read_in_the_encodings_of_windows() {
+    let text = "{\r\n\"tags\": {\"city\": \"Zürich\"}\r\n}\r\n";
+    let without_mark = utf16(text)[2..].to_vec();
+    let big_endian = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect();
+    for content in [utf16(text), without_mark, big_endian] {
+        expect(check_file(content), 0, r#"{"city":"Zürich"}"#);
+    }
+    let windows_1252 = b"{\"tags\": {\"city\": \"Z\xfcrich \x80\"}}";
+    expect(check_file(windows_1252), 0, r#"{"city":"Zürich €"}"#);
+    expect(check_file(windows_1252), 0, "warning: the file is not UTF-8, and is read as Windows-1252");
+}
+
+#[test]
+fn keyring_and_tags_file_are_read_in_the_encodings_of_windows() {
+    let mut agent = Agent::new(Program::Ours, "stored", &["-keyring-file=ring", "-tags-file=tags"]);
+    std::fs::write(agent.path("ring"), utf16(&format!("[\"{} \"]\r\n", KEYS[0]))).expect("a file");
+    std::fs::write(agent.path("tags"), b"{\"city\": \"Z\xfcrich\"}\r\n").expect("a file");
+    agent.start(&[]);
+    assert_eq!(agent.members()[0].2, "city=Zürich");
+    assert!(String::from_utf8_lossy(&agent.cli("keys", &["-list"]).stdout).contains(KEYS[0]));
+    assert!(agent.log().contains("Windows-1252"), "{}", agent.log());
+}
+
+#[test]
+fn error_names_what_json_does_not_allow() {
+    for (text, cause) in [
+        ("{\n // web\n \"node_name\": \"a\"}", "comments"),
+        (r#"{"tags": {"a": "b",}}"#, "trailing comma"),
+        ("node_name: a\n", "YAML"),
+        ("node_name = \"a\"\n", "TOML or HCL"),
+        ("{'node_name': 'a'}", "single quotes"),
+        ("{“node_name”: “a”}", "typographic quotes"),
+        ("{\u{a0}\"node_name\": \"a\"}", "non-breaking space"),
+        (r#"{"snapshot_path": "C:\serf\snapshot"}"#, "backslash"),
+    ] {
+        expect(check_file(text), 1, cause);
+        expect(check(&[("tags", text.as_bytes())], &[], &["-tags-file=tags"]), 1, cause);
+    }
+    let ring = format!("[\"{}\",\n]", KEYS[0]);
+    expect(check(&[("ring", ring.as_bytes())], &[], &["-keyring-file=ring"]), 1, "trailing comma");
+    expect(check_variable("SERF_CHECKS", "[{'name': 'a'}]"), 1, "single quotes");
+    let key = format!("# production\n{}\n", KEYS[0]);
+    expect(check(&[("key", key.as_bytes())], &[], &["-encrypt-file=key"]), 1, "comment");
+}
+
+#[test]
+fn doubtful_value_is_kept_with_a_warning() {
+    for (text, warning) in [
+        (r#"{"tags": {"role": "web "}}"#, "begins or ends with a space"),
+        (r#"{"node_name": "web\u200b-1"}"#, "invisible character"),
+        (r#"{"event_handlers": ["C:\tools\run.cmd"]}"#, "backslash"),
+        (r#"{"tags": {"a": "1", "a": "2"}}"#, "duplicate key 'a'"),
+    ] {
+        expect(check_file(text), 0, warning);
+    }
+    expect(check_variable("SERF_TAGS", "role=web rack=7"), 0, "separate tags with commas");
+    expect(check_variable("SERF_EVENT_HANDLERS", "\"/bin/my script\""), 0, "name of one program");
+    expect(check_variable("serf_encrypt_key", KEYS[0]), 0, "did you mean SERF_ENCRYPT_KEY?");
+}
+
+#[test]
+fn blank_key_does_not_disable_encryption() {
+    expect(check_file(r#"{"encrypt_key": " "}"#), 1, "Invalid encryption key");
+    expect(check_variable("SERF_ENCRYPT_KEY", "\"\""), 1, "Invalid encryption key");
+}
+
+#[test]
+fn skipped_file_with_settings_is_a_warning() {
+    let key = format!(r#"{{"encrypt_key": "{}"}}"#, KEYS[0]);
+    let with = |name, content: &str| {
+        check(&[("a.json", b"{}"), (name, content.as_bytes())], &[], &["-config-dir=.", "-tags-file=tags"])
+    };
+    for name in ["key.json.txt", "key.yaml", "KEY.JSON", "serf.conf", "config"] {
+        expect(with(name, &key), 0, &format!("{name}: warning: the file is skipped"));
+    }
+    for (name, content) in [("a.json.bak", &*key), ("key", KEYS[0]), ("tags", r#"{"role": "web"}"#)] {
+        let (_, output) = with(name, content);
+        assert!(output.starts_with("Configuration is valid!"), "{output}");
+    }
+}
+
+#[test]
+fn ignored_variables_are_a_warning() {
+    for name in ["SERF_ENCRYPT_KEY", "SERF_ENCRYPT_KEY_FILE", "SERF_KEYRING_FILE", "SERF_ENCRYPT"] {
+        expect(check(&[], &[(name, KEYS[0])], &[]), 0, &format!("NOT ENCRYPTED: {name} is ignored"));
+    }
+    expect(check(&[], &[("SERF_RPC_AUTH", TOKEN)], &[]), 0, "NO TOKEN");
+    expect(
+        check(&[], &[("SERF_RETRY_JOIN", "a"), ("SERF_CONFIG_ENV", "No")], &[]),
+        0,
+        "SERF_RETRY_JOIN is ignored",
+    );
+    let (_, output) = check(&[], &[("SERF_RPC_ADDR", "a:1"), ("SERF_EVENT", "user")], &[]);
+    assert!(output.starts_with("Configuration is valid!"), "{output}");
+
+    let mut agent = Agent::new(Program::Ours, "open", &[]);
+    agent.environment.push(("SERF_ENCRYPT_KEY", KEYS[0].into()));
+    agent.start(&[]);
+    let log = agent.log();
+    assert!(log.starts_with("==> Warning: gossip is NOT ENCRYPTED") && !log.contains(KEYS[0]), "{log}");
+}
+
+#[test]
+fn variables_give_the_value_of_the_clean_form() {
+    for (name, value, setting) in [
+        ("SERF_TAGS", "\"role=web,rack=7\"", r#"tags = {"rack":"7","role":"web"}"#),
+        ("SERF_TAGS", "role = \"web\", rack=7,\r", r#"tags = {"rack":"7","role":"web"}"#),
+        ("SERF_TAGS", r#"'{"a": null}'"#, r#"tags = {"a":""}"#),
+        ("SERF_RETRY_JOIN", "a b", r#"retry_join = ["a","b"]"#),
+        ("SERF_RETRY_JOIN", "['a', 'b']", r#"retry_join = ["a","b"]"#),
+        ("SERF_LEAVE_ON_TERMINATE", "True", "leave_on_terminate = true"),
+        ("SERF_GOSSIP_BUDDY", "OFF", "gossip.buddy = false"),
+        ("SERF_GOSSIP_GOSSIP_NODES", "'4'", "gossip.gossip_nodes = 4"),
+        ("SERF_GOSSIP_CIDRS_ALLOWED", "10.0.0.0/8 ::/0", r#"= ["10.0.0.0/8","::/0"]"#),
+        ("SERF_NODE_NAME", "“web-1”\u{a0}", r#"node_name = "web-1""#),
+        ("SERF_EVENT_HANDLERS", "\"user=echo a, b\"", r#"event_handlers = ["user=echo a, b"]"#),
+    ] {
+        expect(check_variable(name, value), 0, setting);
+    }
+}
+
+#[test]
+fn several_join_addresses_in_one_item_are_joined() {
+    let seeds = ["a", "b"].map(|name| Agent::started(Program::Ours, name, &[]));
+    let mut agent = Agent::new(Program::Ours, "c", &["-config-file=a.json"]);
+    agent.write("a.json", &format!(r#"{{"retry_join": ["{},{}"]}}"#, seeds[0].gossip, seeds[1].gossip));
+    agent.start(&[]);
+    agent.wait_log("joined: 2 nodes");
+    converge(&[&seeds[0], &seeds[1], &agent]);
+
+    let out = agent.cli("join", &[&format!("{}, {}\r", seeds[0].gossip, seeds[1].gossip)]);
+    assert_eq!(out.stdout, b"Successfully joined cluster by contacting 2 nodes.\n");
+}
+
+#[test]
+fn keys_inside_lists_match_in_any_case_and_can_be_null() {
+    let text = r#"{"checks": [{"Name": "a", "RUN": "true", "every": null}],
+        "templates": [{"From": "a.json", "To": "out", "wait": null, "Needs": {"Role=web": 1, "a=b": null}}],
+        "event_handlers": [{"On": "user", "Run": "true"}]}"#;
+    expect(check_file(text), 0, r#"checks = [{"name":"a","run":"true"}]"#);
+    expect(check_file(text), 0, r#""needs":{"Role=web":1}"#);
+    expect(check_variable("SERF_CHECKS", r#"[{"Name": "a", "Run": "true", "falls": null}]"#), 0, "valid!");
+    expect(check_file(r#"{"checks": [{"Name": "a", "name": "b"}]}"#), 1, "is the same key");
+}
+
+#[test]
+fn check_names_values_that_a_later_file_overrides() {
+    let with = |first: &str, second: &str| {
+        check(&[("a.json", first.as_bytes()), ("b.json", second.as_bytes())], &[], &["-config-dir=."])
+    };
+    let (web, db) = (r#"{"tags": {"role": "web"}}"#, r#"{"tags": {"role": "db"}}"#);
+    expect(with(web, db), 0, "b.json:1:10: note: 'tags': overrides the tag 'role' of ./a.json:1:10");
+    expect(with(r#"{"role": "db"}"#, web), 0, "note: 'role': overrides the tag 'role' of ./b.json:1:10");
+    expect(with(r#"{"bind": "::1"}"#, r#"{"bind": "::2"}"#), 0, "overrides the value of ./a.json:1:10");
+    assert!(!with(web, web).1.contains("overrides"));
+}
+
+#[test]
+fn removed_gossip_keys_are_warnings() {
+    for (key, value) in [
+        ("accept_encryption_v0", "true"),
+        ("max_streams_per_host", "256"),
+        ("piggyback_to_strangers", "true"),
+        ("plaintext_for", "\"1h\""),
+        ("replay_window", "1024"),
+        ("stream_error_replies", "false"),
+        ("strict_members", "true"),
+        ("strict_networks", "true"),
+        ("strict_ping_source", "true"),
+        ("strict_relay_target", "true"),
+    ] {
+        let warning = format!("warning: 'gossip.{key}' has no effect: ");
+        expect(check_file(format!(r#"{{"gossip": {{"{key}": {value}}}}}"#)), 0, &warning);
+        expect(check_variable(&format!("SERF_GOSSIP_{}", key.to_uppercase()), value), 0, &warning);
+    }
+}

@@ -45,7 +45,7 @@ pub(super) fn set(key: &str, config: &mut Config, value: &Value) -> Result<(), I
 }
 
 fn addresses(value: &Value) -> Option<Vec<String>> {
-    let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+    let items = value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice);
     let mut addresses = Vec::new();
     for item in items.iter().filter(|item| !item.is_null()) {
         addresses.extend(split_list(item.as_str()?).into_iter().map(str::to_owned));

@@ -1,0 +1,74 @@
+//! Configuration directories: the files to read, and the skipped ones that seem to have settings.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde_json::Value;
+
+use super::normalize::texts;
+use super::settings::all_keys;
+use super::{Kind, Loader, Location};
+use crate::files;
+
+/// Extensions that are made for settings.
+const FORMATS: [&str; 8] = ["json", "jsonc", "json5", "jsn", "yaml", "yml", "toml", "hcl"];
+/// Extensions for which the content decides. Those of scripts, templates and backups are in neither list.
+const GENERAL: [&str; 9] = ["", "txt", "rtf", "js", "conf", "config", "cfg", "ini", "env"];
+/// Maximum size of a skipped file that is searched for settings, in bytes. Larger ones are logs or data.
+const SEARCHED_MAX: u64 = 1 << 20;
+
+/// The files of a directory, sorted by the bytes of their names: those that end in `.json`, and the others.
+/// Sub-directories are left out. Links to directories are not, so reading them fails.
+pub(super) fn files_in(directory: &Path) -> io::Result<(BTreeSet<PathBuf>, BTreeSet<PathBuf>)> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if !entry.file_type()?.is_dir() {
+            paths.push(entry.path());
+        }
+    }
+    Ok(paths.into_iter().partition(|path| path.as_os_str().as_encoded_bytes().ends_with(b".json")))
+}
+
+impl Loader {
+    /// Warns of skipped files that seem to have settings. A file that is `given` or that a setting names has its use.
+    pub(super) fn warn_of_skipped_files(&mut self, given: &[PathBuf]) {
+        let values = Value::Object(self.values.with_defaults());
+        let named = texts(&values).into_iter().map(Path::new).chain(given.iter().map(PathBuf::as_path));
+        let used: BTreeSet<_> = named.filter_map(Path::file_name).collect();
+
+        for path in std::mem::take(&mut self.skipped_files) {
+            if !used.contains(path.file_name().unwrap_or_default()) && has_settings(&path) {
+                let text = "the file is skipped, because its name does not end in .json".to_owned();
+                let remedy = "if it has settings for the agent, save them as JSON under such a name";
+                self.report_with_remedy(Kind::Warning, &Location::File(path.into()), text, remedy);
+            }
+        }
+    }
+}
+
+fn has_settings(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let extension = name.trim_end().rsplit_once('.').map_or("", |(_, extension)| extension);
+    if FORMATS.contains(&extension) || name.ends_with(".json.txt") {
+        return true;
+    }
+
+    // A pipe would block the agent.
+    let is_small = path.metadata().is_ok_and(|file| file.is_file() && file.len() <= SEARCHED_MAX);
+    if !is_small || !GENERAL.contains(&extension) {
+        return false;
+    }
+    files::read_text(path).is_ok_and(|file| !file.text.starts_with("#!") && sets_a_key(&file.text))
+}
+
+/// Whether a text has a key of the agent before a colon or an equals sign.
+fn sets_a_key(text: &str) -> bool {
+    text.split_inclusive([':', '=']).filter_map(|part| part.strip_suffix([':', '='])).any(|before| {
+        let before = before.trim_end_matches([' ', '"', '\'']);
+        let word = before.rsplit(['\n', ' ', '\t', '{', '"', '\'']).next().unwrap_or_default();
+        let word = word.strip_prefix("SERF_").unwrap_or(word);
+        all_keys().chain(["gossip"]).any(|key| key.eq_ignore_ascii_case(word))
+    })
+}
