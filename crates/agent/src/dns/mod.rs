@@ -1,16 +1,18 @@
 //! The DNS server: its sockets. [`zone`] defines the names, and [`response`] writes the messages.
 
+mod edns;
 mod response;
 mod response_limit;
 #[cfg(test)]
 mod tests;
+mod udp;
 mod zone;
 
 use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use domain::base::iana::Rcode;
@@ -21,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use self::response::{QUERY_MAX, Transport, respond};
+use self::response::{Transport, respond};
 use self::response_limit::ResponseLimit;
 use self::zone::Zone;
 use crate::catalog::LiveCatalog;
@@ -35,6 +37,8 @@ use crate::text::os_error;
 
 /// Limit for TCP clients. Resolvers use one connection each, and close it soon.
 pub(crate) const LIMITS: Limits = Limits { connections: 128, streams: 0, queries: 0 };
+/// Maximum size of a query in bytes. A question has at most 259; the rest is room for padding and other options.
+const QUERY_MAX: usize = 4096;
 /// Number of attempts to bind port 0. The port that is free for TCP may be taken for UDP.
 const BIND_ATTEMPTS: u32 = 10;
 /// Time in which a TCP client must send a query and read the response.
@@ -61,7 +65,7 @@ pub(crate) async fn listen(config: &Config) -> Result<Option<Listener>, String> 
         let apex = config.settings.dns_domain.to_ascii_lowercase().parse().map_err(io::Error::other)?;
         let tcp = TcpListener::bind(address).await?;
         let address = tcp.local_addr()?;
-        Ok(Listener { address, apex, udp: UdpSocket::bind(address).await?, tcp })
+        Ok(Listener { address, apex, udp: udp::bind(address).await?, tcp })
     };
     let mut listener: io::Result<_> = bind().await;
     for _ in 1..BIND_ATTEMPTS {
@@ -84,7 +88,7 @@ impl Listener {
         let state = Mutex::new(State { zone, rebuild_after: Instant::now(), by_distance: None, rng });
         let log = LogLimiter::new("agent.dns", log::Level::Warn);
         let server = Arc::new(Server { catalog: catalog.clone(), telemetry: telemetry.clone(), log, state });
-        tokio::spawn(server.clone().serve_udp(self.udp));
+        tokio::spawn(server.clone().serve_udp(self.udp, self.address.ip()));
         tokio::spawn(server.serve_tcp(self.tcp));
         self.address
     }
@@ -106,19 +110,21 @@ struct State {
 }
 
 impl Server {
-    async fn serve_udp(self: Arc<Self>, socket: UdpSocket) {
+    async fn serve_udp(self: Arc<Self>, socket: UdpSocket, bound: IpAddr) {
         let (mut limit, mut buffer, mut sent) = (ResponseLimit::new(Instant::now()), [0; QUERY_MAX], 0);
         loop {
-            let received = socket.recv_from(&mut buffer).await;
-            let Some((len, from)) = self.or_pause(received).await else { continue };
+            let received = udp::receive(&socket, &mut buffer).await;
+            let Some(received) = self.or_pause(received).await else { continue };
+            let (len, from, to) = (received.len, received.from, received.to.unwrap_or(bound));
             self.catalog.settled().await;
-            let allowed = limit.allowed(Instant::now(), from.ip());
+            let is_member = |ip| self.current_state().zone.has_address(ip);
+            let allowed = limit.allowed(Instant::now(), from.ip(), is_member);
             if allowed == 0 {
                 self.telemetry.count(|agent| agent.limited_dns_responses += 1);
             }
-            if let Some(response) = self.answer(&buffer[..len], Transport::Udp(allowed), from) {
+            if let Some(response) = self.answer(&buffer[..len], Transport::Udp(allowed), from, to) {
                 limit.spend(from.ip(), response.len().saturating_sub(len));
-                if let Err(error) = socket.send_to(&response, from).await {
+                if let Err(error) = udp::reply(&socket, &received, &response).await {
                     self.log.log(format_args!("cannot send a response: {} to={from}", os_error(&error)));
                 }
                 sent += response.len();
@@ -141,8 +147,9 @@ impl Server {
 
     async fn serve_client(self: Arc<Self>, mut stream: TcpStream, from: SocketAddr, admission: Admission) {
         let _ = stream.set_nodelay(true);
+        let Ok(to) = stream.local_addr() else { return };
         let serve = async {
-            while let Ok(Some(())) = timeout(TCP_TIMEOUT, self.exchange(&mut stream, from)).await {
+            while let Ok(Some(())) = timeout(TCP_TIMEOUT, self.exchange(&mut stream, from, to.ip())).await {
                 // At the limit, the connection that has been idle longest is closed.
                 drop(admission.slot.begin());
                 // Large responses take long. The node runs between two of them.
@@ -159,7 +166,7 @@ impl Server {
     }
 
     /// Answers one query on a connection. Returns `None` if the connection has to be closed.
-    async fn exchange(&self, stream: &mut TcpStream, from: SocketAddr) -> Option<()> {
+    async fn exchange(&self, stream: &mut TcpStream, from: SocketAddr, to: IpAddr) -> Option<()> {
         let mut buffer = [0; QUERY_MAX];
         let Some(query) = buffer.get_mut(..stream.read_u16().await.ok()?.into()) else {
             self.report_invalid(format_args!("it is longer than {QUERY_MAX} bytes"), from);
@@ -167,30 +174,50 @@ impl Server {
         };
         stream.read_exact(query).await.ok()?;
         self.catalog.settled().await;
-        let response = self.answer(query, Transport::Tcp, from)?;
+        let response = self.answer(query, Transport::Tcp, from, to)?;
         let len = u16::try_from(response.len()).ok()?.to_be_bytes();
         stream.write_all(&[&len[..], &response].concat()).await.ok()
     }
 
-    /// Returns the response to a message from the current zone, and counts it.
-    fn answer(&self, query: &[u8], transport: Transport, from: SocketAddr) -> Option<Vec<u8>> {
+    /// Locks the state. Rebuilds the zone if the catalog has changed.
+    fn current_state(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let State { zone, rebuild_after, by_distance, rng } = &mut *state;
         let now = Instant::now();
-        if now >= *rebuild_after
+        if now >= state.rebuild_after
             && let catalog = self.catalog.get()
-            && !Arc::ptr_eq(&catalog, &zone.catalog)
+            && !Arc::ptr_eq(&catalog, &state.zone.catalog)
         {
-            (*zone, *by_distance) = (Zone::new(catalog, zone.apex.clone()), None);
-            *rebuild_after = now + now.elapsed() * ZONE_LIFETIME_FACTOR;
+            state.zone = Zone::new(catalog, state.zone.apex.clone());
+            state.by_distance = None;
+            state.rebuild_after = now + now.elapsed() * ZONE_LIFETIME_FACTOR;
         }
+        state
+    }
+
+    /// Returns the response to a message from the current zone, and counts it.
+    fn answer(&self, query: &[u8], transport: Transport, from: SocketAddr, to: IpAddr) -> Option<Vec<u8>> {
+        let mut state = self.current_state();
+        let State { zone, by_distance, rng, .. } = &mut *state;
+        let mut server = to.to_canonical();
+        // Not all systems report the address that a datagram was sent to.
+        if server.is_unspecified()
+            && let Some(local) = zone.catalog.local_entry()
+        {
+            server = local.ip;
+        }
+
+        let now = Instant::now();
         by_distance.take_if(|(_, sorted)| now.duration_since(*sorted) >= DISTANCE_LIFETIME);
         let sort = || (zone.by_distance(&self.catalog.round_trips()), now);
-        let response = respond(zone, query, transport, rng, || &by_distance.get_or_insert_with(sort).0);
+        let response =
+            respond(zone, query, transport, server, rng, || &by_distance.get_or_insert_with(sort).0);
         let response = response.inspect_err(|error| self.report_invalid(error, from)).ok()?;
         let header = Header::for_message_slice(&response);
         if header.rcode() == Rcode::FORMERR {
-            self.report_invalid("it does not have exactly one valid question", from);
+            self.report_invalid(
+                "it does not have exactly one valid question, or a record is malformed",
+                from,
+            );
         }
         self.telemetry.count(|agent| {
             agent.dns_responses[usize::from(header.rcode().to_int())] += 1;

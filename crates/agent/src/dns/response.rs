@@ -9,15 +9,16 @@ use domain::base::rdata::ComposeRecordData;
 use domain::base::record::ComposeRecord;
 use domain::base::wire::Composer;
 use domain::base::{Header, Message, MessageBuilder, Name, Rtype, ToName, Ttl};
-use domain::rdata::{A, Aaaa, Ptr, Soa, Srv, Txt};
+use domain::rdata::{A, Aaaa, Ns, Ptr, Soa, Srv, Txt};
 use serfdom_proto::swim::Rng;
 
+use super::edns::{Edns, Malformed};
 use super::zone::{Host, Lookup, Zone};
 
 /// Size of a UDP response that every client accepts, in bytes (RFC 1035, section 4.2.1).
 const UDP_MIN: usize = 512;
-/// Maximum size of a query in bytes. EDNS announces it. It fits into one packet on all IPv6 paths.
-pub(super) const QUERY_MAX: usize = 1232;
+/// The size of a UDP query that EDNS announces, in bytes. It fits into one packet on all IPv6 paths.
+const ANNOUNCED_SIZE: u16 = 1232;
 /// Members change at any time, so clients must not cache records.
 const TTL: Ttl = Ttl::ZERO;
 /// Size of the header in bytes. The question follows it.
@@ -44,11 +45,13 @@ pub(super) enum Transport {
     Tcp,
 }
 
-/// Answers a query, or returns why it gets no response. `by_distance` returns all members, the nearest first.
+/// Answers a query, or returns why it gets no response. `server` is the address that the query was sent to.
+/// `by_distance` returns all members, the nearest first.
 pub(super) fn respond<'a>(
     zone: &Zone,
     query: &[u8],
     transport: Transport,
+    server: IpAddr,
     rng: &mut Rng,
     by_distance: impl FnOnce() -> &'a [usize],
 ) -> Result<Vec<u8>, &'static str> {
@@ -63,21 +66,26 @@ pub(super) fn respond<'a>(
     // begins with a pointer.
     let question = query.sole_question().ok().filter(|it| !it.qname().is_compressed());
     let question = question.filter(|it| query.as_slice()[HEADER_SIZE] < 0xc0 && message.push(it).is_ok());
-    let opt = question.and_then(|_| query.opt());
-    let udp_size = opt.as_ref().map_or(0, |opt| opt.udp_payload_size().into()).max(UDP_MIN);
+    let (edns, is_malformed) = match Edns::of(&query) {
+        Ok(edns) => (edns, false),
+        Err(Malformed(edns)) => (edns, true),
+    };
+    let udp_size = edns.map_or(0, |edns| edns.udp_size.into()).max(UDP_MIN);
     let limit = if let Transport::Udp(max) = transport { udp_size.min(max) } else { u16::MAX.into() };
     // The limit of the builder is exclusive. An OPT record has the fields, and the root as its name.
-    message.set_push_limit((limit + 1).saturating_sub(if opt.is_some() { 1 + FIELDS_SIZE } else { 0 }));
-    let mut response = Response { zone, transport, answer: message.answer(), targets: Vec::new() };
+    message.set_push_limit((limit + 1).saturating_sub(if edns.is_some() { 1 + FIELDS_SIZE } else { 0 }));
+    let answer = message.answer();
+    let mut response = Response { zone, transport, server, answer, targets: Vec::new(), has_ns: false };
     let code = match question {
         _ if query.header().opcode() != Opcode::QUERY => OptRcode::NOTIMP,
+        _ if is_malformed => OptRcode::FORMERR,
+        _ if edns.is_some_and(|edns| edns.version > 0) => OptRcode::BADVERS,
         None => OptRcode::FORMERR,
-        Some(_) if opt.as_ref().is_some_and(|opt| opt.version() > 0) => OptRcode::BADVERS,
         Some(it) if ![Class::IN, Class::ANY].contains(&it.qclass()) => OptRcode::REFUSED,
         Some(it) if [Rtype::AXFR, Rtype::IXFR].contains(&it.qtype()) => OptRcode::REFUSED,
         Some(it) => response.push_answers(&it.qname().to_canonical_name(), it.qtype(), rng, by_distance),
     };
-    Ok(response.finish(query.header(), code, opt.is_some()))
+    Ok(response.finish(query.header(), code, edns))
 }
 
 /// Yields members in random order. It costs time only for the members that are taken.
@@ -96,6 +104,10 @@ struct Response<'a> {
     zone: &'a Zone,
     answer: AnswerBuilder<Vec<u8>>,
     transport: Transport,
+    /// The address of the name server. The client reaches it, which is not true of every advertised address.
+    server: IpAddr,
+    /// Whether the answer has the NS record. The address of the name server then goes into the additional section.
+    has_ns: bool,
     /// The targets of SRV records, with their positions. Their addresses go into the additional section.
     targets: Vec<(&'a Host, usize)>,
 }
@@ -113,9 +125,15 @@ impl Response<'_> {
         let labels: Vec<_> = labels.map(|it| str::from_utf8(it.as_slice()).unwrap_or("\u{fffd}")).collect();
         let written = match zone.lookup(&labels) {
             Err(code) => return code,
-            Ok(Lookup::Apex) if [Rtype::SOA, Rtype::ANY].contains(&rtype) => self.answer.push(soa(zone)),
-            Ok(Lookup::Apex | Lookup::Parent) => Ok(()),
-            Ok(Lookup::Reverse(_)) if rtype != Rtype::PTR => return OptRcode::REFUSED,
+            Ok(Lookup::Apex) => self.push_apex(rtype),
+            Ok(Lookup::NameServer) => match (rtype, self.server) {
+                (Rtype::A, IpAddr::V4(_)) | (Rtype::AAAA, IpAddr::V6(_)) | (Rtype::ANY, _) => {
+                    push_address(&mut self.answer, QUESTION, self.server)
+                }
+                _ => Ok(()),
+            },
+            Ok(Lookup::Parent) => Ok(()),
+            Ok(Lookup::Reverse(_)) if ![Rtype::PTR, Rtype::ANY].contains(&rtype) => return OptRcode::REFUSED,
             Ok(Lookup::Reverse(hosts)) => {
                 let mut names = hosts.iter().map(|&host| &zone.hosts[host].name);
                 names.try_for_each(|name| self.answer.push(Record(QUESTION, Ptr::new(name))))
@@ -137,6 +155,17 @@ impl Response<'_> {
         // Over TCP the client cannot get more, so the records that fit are the answer.
         self.answer.header_mut().set_tc(written.is_err() && self.transport != Transport::Tcp);
         OptRcode::NOERROR
+    }
+
+    fn push_apex(&mut self, rtype: Rtype) -> Pushed {
+        if [Rtype::SOA, Rtype::ANY].contains(&rtype) {
+            self.answer.push(soa(self.zone))?;
+        }
+        if [Rtype::NS, Rtype::ANY].contains(&rtype) {
+            self.answer.push(Record(QUESTION, Ns::new(&self.zone.name_server)))?;
+            self.has_ns = true;
+        }
+        Ok(())
     }
 
     fn push_addresses(&mut self, hosts: Hosts<'_>) -> Pushed {
@@ -187,32 +216,37 @@ impl Response<'_> {
     }
 
     /// Completes the header. Adds the authority section and the additional section, as far as they fit.
-    fn finish(mut self, query: Header, code: OptRcode, has_edns: bool) -> Vec<u8> {
+    fn finish(mut self, query: Header, code: OptRcode, edns: Option<Edns>) -> Vec<u8> {
         let is_authoritative = [OptRcode::NOERROR, OptRcode::NXDOMAIN].contains(&code);
         let header = self.answer.header_mut();
         header.set_id(query.id());
         header.set_qr(true);
         header.set_opcode(query.opcode());
         header.set_rd(query.rd());
+        header.set_cd(query.cd());
         header.set_rcode(code.rcode());
         header.set_aa(is_authoritative);
         let is_negative = is_authoritative && !header.tc() && self.answer.counts().ancount() == 0;
         let mut authority = self.answer.authority();
-        if is_negative {
-            // Resolvers take the TTL of a negative answer from this record (RFC 2308, section 5).
-            let _ = authority.push(soa(self.zone));
+        // A negative answer needs this record: resolvers take the TTL from it (RFC 2308, sections 3 and 5).
+        if is_negative && authority.push(soa(self.zone)).is_err() {
+            authority.header_mut().set_tc(true);
         }
         let mut additional = authority.additional();
+        if self.has_ns {
+            let _ = push_address(&mut additional, self.zone.name_server.as_slice(), self.server);
+        }
         // Missing additional records are not a truncation (RFC 2181, section 9).
         let _ = self.targets.iter().try_for_each(|&(host, position)| {
             let owner = if position < POINTER_LIMIT { &pointer(position) } else { host.name.as_slice() };
             push_address(&mut additional, owner, host.ip)
         });
-        if has_edns {
+        if let Some(edns) = edns {
             // The limit has left room for this record.
             additional.clear_push_limit();
             let _ = additional.opt(|opt| {
-                opt.set_udp_payload_size(QUERY_MAX as u16);
+                opt.set_udp_payload_size(ANNOUNCED_SIZE);
+                opt.set_dnssec_ok(edns.dnssec_ok);
                 opt.set_rcode(code);
                 Ok(())
             });

@@ -1,6 +1,7 @@
 //! Names, records, sizes and hostile queries, without sockets.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 use domain::base::iana::OptRcode;
 use domain::base::{Message, MessageBuilder, RecordSection};
@@ -11,6 +12,7 @@ use crate::catalog::Catalog;
 use crate::catalog::tests::{catalog, member};
 
 const UDP: Transport = Transport::Udp(usize::MAX);
+const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 53));
 
 fn zone_of(catalog: Arc<Catalog>) -> Zone {
     Zone::new(catalog, "serf".parse().expect("a name"))
@@ -56,7 +58,7 @@ fn ask(zone: &Zone, query: &[u8], transport: Transport) -> Message<Vec<u8>> {
     let round_trips =
         [("g".to_owned(), Duration::from_millis(9)), ("c".to_owned(), Duration::from_millis(1))];
     let order = zone.by_distance(&round_trips.into());
-    let response = respond(zone, query, transport, &mut Rng::from_seed([1; 32]), || &order);
+    let response = respond(zone, query, transport, SERVER, &mut Rng::from_seed([1; 32]), || &order);
     Message::from_octets(response.expect("a response")).expect("a header")
 }
 
@@ -97,7 +99,16 @@ fn names_resolve_to_available_members() {
         ("node.serf A", "NOERROR"),
         ("com.node.serf A", "NOERROR"),
         ("_tcp.web.role.serf A", "NOERROR"),
-        ("d.node.serf A", "NXDOMAIN"),
+        ("serf NS", "NOERROR ns.serf."),
+        ("ns.serf A", "NOERROR 10.0.0.53"),
+        ("ns.serf AAAA", "NOERROR"),
+        ("nearest.serf A", "NOERROR 10.0.0.1, 10.0.0.2"),
+        ("d.node.serf A", "NOERROR 10.0.0.4"),
+        ("5.0.0.10.in-addr.arpa PTR", "NOERROR e.node.serf."),
+        ("2.0.0.10.in-addr.arpa ANY", "NOERROR b.example.com.node.serf."),
+        ("_http._tcp.d.node.serf SRV", "NXDOMAIN"),
+        ("true.drained.serf A", "NXDOMAIN"),
+        ("f.node.serf A", "NXDOMAIN"),
         ("east.dc.west.dc.serf A", "NXDOMAIN"),
         ("nothing.serf A", "NXDOMAIN"),
         ("example.com A", "REFUSED"),
@@ -110,10 +121,33 @@ fn names_resolve_to_available_members() {
 }
 
 #[test]
+fn no_name_exists_below_one_that_does_not() {
+    let labels = ["_http", "_tcp", "nearest", "node", "web", "role", "east", "dc", "a", "d", "ns"];
+    let zone = small();
+    let mut names = vec![vec!["serf"]];
+    for _ in 0..5 {
+        let mut children = Vec::new();
+        for (parent, label) in names.iter().flat_map(|name| labels.map(|label| (name, label))) {
+            let child = [&[label], &parent[..]].concat();
+            assert!(zone.lookup(parent).is_ok() || zone.lookup(&child).is_err(), "{child:?}");
+            children.push(child);
+        }
+        names = children;
+    }
+}
+
+#[test]
+fn negative_answer_without_room_for_the_soa_record_is_truncated() {
+    for question in ["nothing.serf A", "a.node.serf AAAA"] {
+        assert!(ask(&small(), &query(question, None), Transport::Udp(0)).header().tc(), "{question}");
+    }
+}
+
+#[test]
 fn agent_answers_only_for_itself_before_its_join() {
     let zone = zone_of(Arc::new(Catalog::new("a".into(), [member("a 10.0.0.1 alive role=web")], true)));
-    let answers = ["web.role.serf A", "b.node.serf A", "a.node.serf A"].map(|it| summary(&zone, it));
-    assert_eq!(answers, ["SERVFAIL", "SERVFAIL", "NOERROR 10.0.0.1"]);
+    let answers = ["web.role.serf A", "b.node.serf A", "a.node.serf A", "node.serf A"];
+    assert_eq!(answers.map(|it| summary(&zone, it)), ["SERVFAIL", "SERVFAIL", "NOERROR 10.0.0.1", "NOERROR"]);
 }
 
 #[test]
@@ -126,7 +160,7 @@ fn nearest_members_come_first() {
 fn members_come_in_every_order() {
     let (zone, query, mut rng) = (large(3), query("web.role.serf A", None), Rng::from_seed([1; 32]));
     let responses: BTreeSet<_> =
-        (0..100).map(|_| respond(&zone, &query, UDP, &mut rng, || &[]).ok()).collect();
+        (0..100).map(|_| respond(&zone, &query, UDP, SERVER, &mut rng, || &[]).ok()).collect();
     assert_eq!(responses.len(), 6);
 }
 
@@ -170,7 +204,7 @@ fn unsupported_messages_get_their_error_code() {
     for (at, byte, code) in cases {
         assert_eq!(ask(&small(), &changed(at, byte), UDP).opt_rcode(), code);
     }
-    let response = respond(&small(), &changed(2, 0x80), UDP, &mut Rng::from_seed([1; 32]), || &[]);
+    let response = respond(&small(), &changed(2, 0x80), UDP, SERVER, &mut Rng::from_seed([1; 32]), || &[]);
     assert_eq!(response, Err("it is a response"));
 }
 
@@ -186,26 +220,29 @@ fn damaged_queries_cause_no_panic_and_no_amplification() {
             query[at] = [0, 0xc0, rng.next_u32() as u8][rng.below(3)];
         }
         query.truncate(rng.below(400));
-        let _ = respond(&zone, &query, Transport::Tcp, &mut rng, || &[]);
-        let response = respond(&zone, &query, Transport::Udp(0), &mut rng, || &[]);
+        let _ = respond(&zone, &query, Transport::Tcp, SERVER, &mut rng, || &[]);
+        let response = respond(&zone, &query, Transport::Udp(0), SERVER, &mut rng, || &[]);
         assert!(response.unwrap_or_default().len() <= query.len(), "{query:?}");
     }
 }
 
 #[test]
-fn private_clients_have_a_budget_and_public_clients_have_none() {
+fn private_clients_and_members_have_a_budget_and_other_clients_have_none() {
     let now = Instant::now();
+    let is_member = |ip| ip == Ipv4Addr::new(203, 0, 113, 2);
     for (client, wanted) in [
         ("127.0.0.1", [true; 3]),
         ("::ffff:10.0.0.1", [true, false, true]),
         ("fd00::1", [true, false, true]),
+        ("::ffff:203.0.113.2", [true, false, true]),
         ("203.0.113.1", [false; 3]),
         ("2001:db8::1", [false; 3]),
     ] {
         let (mut limit, ip) = (ResponseLimit::new(now), client.parse().expect("an address"));
-        let first = limit.allowed(now, ip);
+        let first = limit.allowed(now, ip, is_member);
         limit.spend(ip, 128 << 10);
-        let allowed = [first, limit.allowed(now, ip), limit.allowed(now + Duration::from_secs(1), ip)];
+        let later = now + Duration::from_secs(1);
+        let allowed = [first, limit.allowed(now, ip, is_member), limit.allowed(later, ip, is_member)];
         assert_eq!(allowed.map(|bytes| bytes > 0), wanted, "{client}");
     }
 }

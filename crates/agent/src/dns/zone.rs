@@ -10,13 +10,20 @@ use domain::base::iana::OptRcode;
 
 use crate::catalog::{Catalog, Entry, RoundTrips};
 
-/// The available members of a catalog, with indexes. A member is identified by its position in `hosts`.
+/// The label of the name server below the domain.
+const NAME_SERVER: &str = "ns";
+
+/// The live members of a catalog, with indexes. A member is identified by its position in `hosts`.
 pub(super) struct Zone {
     pub(super) catalog: Arc<Catalog>,
     /// The domain.
     pub(super) apex: Name<Vec<u8>>,
+    /// `ns.DOMAIN`.
+    pub(super) name_server: Name<Vec<u8>>,
     pub(super) hosts: Vec<Host>,
-    /// Members by key and value of a tag, both in lower case. Each list is sorted.
+    /// The available members, sorted.
+    available: Vec<usize>,
+    /// Available members by key and value of a tag, both in lower case. Each list is sorted.
     by_tag: HashMap<String, HashMap<String, Vec<usize>>>,
     /// Members by host name in lower case. The parents of a name with dots are present without a member.
     by_name: HashMap<String, Option<usize>>,
@@ -25,7 +32,7 @@ pub(super) struct Zone {
     ipv4_hosts: usize,
 }
 
-/// An available member.
+/// A live member. If it is drained or fails a check, it has its name and address, but no tag or service selects it.
 pub(super) struct Host {
     /// The position in the catalog.
     entry: usize,
@@ -34,6 +41,7 @@ pub(super) struct Host {
     pub(super) ip: IpAddr,
     /// Whether another member has the same address.
     pub(super) shares_ip: bool,
+    is_available: bool,
     /// The port for all services, if the member has no named ports. It saves a search of the tags for each record.
     only_port: Option<u16>,
 }
@@ -42,6 +50,8 @@ pub(super) struct Host {
 pub(super) enum Lookup<'a> {
     /// The name is the domain.
     Apex,
+    /// The name is that of the server itself.
+    NameServer,
     /// The name has no records, but longer names may have some. Resolvers that ask label by label
     /// (RFC 9156) would stop at NXDOMAIN.
     Parent,
@@ -53,19 +63,34 @@ pub(super) enum Lookup<'a> {
 
 impl Zone {
     pub(super) fn new(catalog: Arc<Catalog>, apex: Name<Vec<u8>>) -> Self {
-        let (hosts, by_tag, by_name, by_ip) = Default::default();
-        let mut zone = Self { catalog: catalog.clone(), apex, hosts, by_tag, by_name, by_ip, ipv4_hosts: 0 };
-        for (position, entry) in catalog.entries.iter().enumerate().filter(|(_, it)| it.is_available()) {
+        let mut zone = Self {
+            catalog: catalog.clone(),
+            name_server: format!("{NAME_SERVER}.{apex}").parse().unwrap_or_else(|_| apex.clone()),
+            apex,
+            hosts: Vec::new(),
+            available: Vec::new(),
+            by_tag: HashMap::new(),
+            by_name: HashMap::new(),
+            by_ip: HashMap::new(),
+            ipv4_hosts: 0,
+        };
+        for (position, entry) in catalog.entries.iter().enumerate().filter(|(_, it)| it.status == "alive") {
             let (host, hostname) = (zone.hosts.len(), entry.hostname.to_ascii_lowercase());
             let Ok(name) = format!("{hostname}.node.{}", zone.apex).parse() else { continue };
             let only_port = entry.port("").filter(|_| !entry.tags.keys().any(|key| key.starts_with("port_")));
-            zone.hosts.push(Host { entry: position, name, ip: entry.ip, shares_ip: false, only_port });
+            let (ip, is_available) = (entry.ip, entry.is_available());
+            zone.hosts.push(Host { entry: position, name, ip, shares_ip: false, is_available, only_port });
             zone.ipv4_hosts += usize::from(entry.ip.is_ipv4());
             zone.by_ip.entry(entry.ip).or_default().push(host);
             for (dot, _) in hostname.match_indices('.') {
                 zone.by_name.entry(hostname[dot + 1..].to_owned()).or_default();
             }
             zone.by_name.insert(hostname, Some(host));
+            if !is_available {
+                continue;
+            }
+
+            zone.available.push(host);
             for (key, value) in &entry.tags {
                 let values = zone.by_tag.entry(key.to_ascii_lowercase()).or_default();
                 let hosts = values.entry(value.to_ascii_lowercase()).or_default();
@@ -81,8 +106,15 @@ impl Zone {
         &self.catalog.entries[self.hosts[host].entry]
     }
 
+    /// The port of a service. A member that is not available has no services.
     pub(super) fn port(&self, host: usize, service: &str) -> Option<u16> {
-        self.hosts[host].only_port.or_else(|| self.entry(host).port(service))
+        let Host { is_available, only_port, .. } = self.hosts[host];
+        if is_available { only_port.or_else(|| self.entry(host).port(service)) } else { None }
+    }
+
+    /// Whether a live member has this address.
+    pub(super) fn has_address(&self, ip: IpAddr) -> bool {
+        self.by_ip.contains_key(&ip)
     }
 
     /// Keeps the members with an IPv4 address, or those with an IPv6 address.
@@ -111,33 +143,50 @@ impl Zone {
             let hosts = reverse_address(labels).and_then(|ip| self.by_ip.get(&ip));
             return hosts.cloned().map(Lookup::Reverse).ok_or(OptRcode::REFUSED);
         }
-        let (service, labels) = match below {
+
+        let found = match below {
             [] => return Ok(Lookup::Apex),
-            ["_tcp" | "_udp", ..] => return Ok(Lookup::Parent),
-            [service, "_tcp" | "_udp", rest @ ..] if service.starts_with('_') => (&service[1..], rest),
-            labels => ("", labels),
+            [NAME_SERVER] => return Ok(Lookup::NameServer),
+            ["_tcp" | "_udp", rest @ ..] => self.find(rest, Some("")).map(|_| Lookup::Parent),
+            [service, "_tcp" | "_udp", rest @ ..] if service.starts_with('_') => {
+                self.find(rest, Some(&service[1..]))
+            }
+            labels => self.find(labels, None),
         };
+
         // NXDOMAIN would make a proxy drop its servers while its agent restarts.
-        let missing = if self.catalog.awaits_join { OptRcode::SERVFAIL } else { OptRcode::NXDOMAIN };
-        let (hosts, nearest) = match labels {
-            [name @ .., "node"] if !name.is_empty() => match self.by_name.get(&name.join(".")) {
-                Some(Some(host)) => (vec![*host], false),
-                parent => return parent.map(|_| Lookup::Parent).ok_or(missing),
-            },
-            _ if self.catalog.awaits_join => return Err(missing),
-            pairs if pairs.len() % 2 == 0 => (self.with_tags(pairs), false),
-            ["nearest", pairs @ ..] => (self.with_tags(pairs), true),
-            [key, ..] if *key == "node" || self.by_tag.contains_key(*key) => return Ok(Lookup::Parent),
-            _ => return Err(missing),
-        };
-        if hosts.is_empty() { Err(missing) } else { Ok(Lookup::Members { hosts, service, nearest }) }
+        found.ok_or(if self.catalog.awaits_join { OptRcode::SERVFAIL } else { OptRcode::NXDOMAIN })
     }
 
-    /// The members that have all of these tags, each given as value and key.
+    /// Finds the labels between the service and the domain. If they do not exist, no longer name does (RFC 8020).
+    fn find<'a>(&self, labels: &[&str], service: Option<&'a str>) -> Option<Lookup<'a>> {
+        let members = |hosts: Vec<usize>, nearest| {
+            let service = service.unwrap_or_default();
+            (!hosts.is_empty()).then_some(Lookup::Members { hosts, service, nearest })
+        };
+
+        match labels {
+            ["node"] => Some(Lookup::Parent),
+            [name @ .., "node"] => match *self.by_name.get(&name.join("."))? {
+                Some(host) if service.is_some() && !self.hosts[host].is_available => None,
+                Some(host) => members(vec![host], false),
+                None => Some(Lookup::Parent),
+            },
+            _ if self.catalog.awaits_join => None,
+            pairs if pairs.len() % 2 == 0 => members(self.with_tags(pairs), false),
+            ["nearest", pairs @ ..] => members(self.with_tags(pairs), true),
+            [key, pairs @ ..] if self.by_tag.contains_key(*key) && !self.with_tags(pairs).is_empty() => {
+                Some(Lookup::Parent)
+            }
+            _ => None,
+        }
+    }
+
+    /// The available members that have all of these tags, each given as value and key.
     fn with_tags(&self, pairs: &[&str]) -> Vec<usize> {
         let with_tag = |pair: &[&str]| Some(self.by_tag.get(pair[1])?.get(pair[0])?.as_slice());
         let mut lists = pairs.chunks_exact(2).map(|pair| with_tag(pair).unwrap_or_default());
-        let mut hosts = lists.next().map_or_else(|| (0..self.hosts.len()).collect(), <[_]>::to_vec);
+        let mut hosts = lists.next().map_or_else(|| self.available.clone(), <[_]>::to_vec);
         for list in lists {
             let mut others = list.iter().peekable();
             hosts.retain(|host| {

@@ -31,7 +31,7 @@ fn form_cluster(agents: &[&Agent]) {
 }
 
 /// The address of a listener, from the banner.
-fn address(agent: &Agent, listener: &str) -> String {
+pub(crate) fn address(agent: &Agent, listener: &str) -> String {
     let log = agent.log();
     let (_, rest) = log.split_once(&format!("{listener} addr: '")).expect("a banner");
     rest.split('\'').next().expect("an address").to_owned()
