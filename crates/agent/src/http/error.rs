@@ -1,6 +1,8 @@
 //! Errors as responses. The body is always `{"error": "…"}`.
 
-use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
+};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, body::to_bytes, http::StatusCode};
 use serfdom::{Closed, Error, Failure};
@@ -59,6 +61,8 @@ pub(super) async fn error_document(response: Response) -> Response {
         error = "method not allowed; the header Allow lists those of this path".into();
     } else if parts.status == StatusCode::UNAUTHORIZED {
         headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"serf\""));
+    } else if parts.status == StatusCode::REQUEST_TIMEOUT {
+        headers.insert(CONNECTION, HeaderValue::from_static("close"));
     } else if parts.status == StatusCode::SERVICE_UNAVAILABLE {
         headers.insert(RETRY_AFTER, 1.into());
     }

@@ -2,23 +2,28 @@
 
 use std::convert::Infallible;
 use std::future::ready;
+use std::time::Duration;
 
 use axum::response::sse::{self, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, http::StatusCode};
 use axum_extra::extract::Query;
 use base64ct::{Base64, Encoding};
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serfdom::Event;
 use serfdom_client::{Text, message::EventRequest};
 
 use super::error::{ApiResult, bad_request, limit_error, node_error};
+use super::socket::Socket;
 use super::{Context, routes::NoParameters};
 use crate::events::{EventDocument, EventFilter, KINDS};
 use crate::rpc::connection_limit::{ActiveRequest, Resource};
 use crate::{rpc::service, text::quote};
+
+/// The pause after which a browser reconnects to a stream.
+const RETRY: Duration = Duration::from_secs(2);
 
 #[derive(Default, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -43,11 +48,13 @@ pub(super) async fn stream_events(cx: Context, Query(subscription): Query<Subscr
     let active = cx.slot.hold(Resource::EventStream).map_err(limit_error)?;
     // Subscribe before the response is sent: the client then misses no event that follows the response.
     let events = cx.service.serf.subscribe();
+    let socket = cx.socket.clone();
     let on_lost = move |lost| {
         cx.service.telemetry.count(|agent| agent.dropped_http_events += lost);
         cx.logs.slow.log(format_args!("dropped {lost} events for slow client {}", cx.address));
     };
-    Ok(event_stream(events.filter_map(move |event| ready(cluster_event(&event, &filters, &on_lost))), active))
+    let events = events.filter_map(move |event| ready(cluster_event(&event, &filters, &on_lost)));
+    Ok(event_stream(probed(numbered(events), socket), active))
 }
 
 /// Converts an event that passes one of the filters. The number of lost events includes those that would not pass.
@@ -62,6 +69,28 @@ fn cluster_event(event: &Event, filters: &[EventFilter], on_lost: impl Fn(u64)) 
 pub(super) fn server_sent(kind: &str, document: impl Serialize) -> sse::Event {
     let event = sse::Event::default().event(kind).json_data(document);
     event.expect("maps have string keys, and the output is in memory")
+}
+
+/// Begins a stream with the field `retry`, and gives each event an `id`, counted from 1.
+pub(super) fn numbered(events: impl Stream<Item = sse::Event>) -> impl Stream<Item = sse::Event> {
+    let events = events.enumerate().map(|(index, event)| event.id((index + 1).to_string()));
+    stream::iter([sse::Event::default().retry(RETRY)]).chain(events)
+}
+
+/// Adds a comment when the client stops sending. If the client has disconnected, its system resets the connection,
+/// which ends the stream.
+pub(super) fn probed(
+    events: impl Stream<Item = sse::Event>,
+    socket: Socket,
+) -> impl Stream<Item = sse::Event> {
+    let probe = stream::once(async move {
+        socket.input_ended().await;
+        Some(sse::Event::default().comment(""))
+    });
+
+    // `None` marks the end of the events, so that the stream does not wait for the probe.
+    let events = events.map(Some).chain(stream::iter([None]));
+    stream::select(events, probe).scan((), |(), event| ready(event))
 }
 
 /// A response that sends events as they occur, and a comment after 15 seconds without an event. Proxies often

@@ -1,5 +1,8 @@
 //! The members, their network coordinates, and round-trip times computed from these.
 
+#![allow(deprecated, reason = "the attribute marks parameters in the OpenAPI document")]
+
+use axum::response::IntoResponse;
 use axum::{Json, http::StatusCode};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
@@ -8,6 +11,7 @@ use serfdom_client::{Text, message::MembersFilteredRequest};
 use utoipa::{IntoParams, ToSchema};
 
 use super::Context;
+use super::deprecated::json_line;
 use super::error::{ApiResult, bad_request, unavailable};
 use crate::members::{MemberDocument, RoundTrip};
 use crate::rpc::{member_filter::MatchError, service::member_record};
@@ -95,18 +99,30 @@ struct NodeCoordinate {
     adjustment: f64,
     /// The node's own share of every distance, in seconds.
     height: f64,
+    /// The same four values as an object.
+    coordinate: Position,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(deprecated)]
+struct Position {
+    vec: Vec<f64>,
+    error: f64,
+    adjustment: f64,
+    height: f64,
 }
 
 /// List network coordinates
 #[utoipa::path(get, path = "/v1/coordinates", params(Selection),
     responses((status = 200, description = "The coordinates.", body = Coordinates)))]
 pub(super) async fn coordinates(cx: Context, Query(Selection { node }): Query<Selection>) -> ApiResult {
-    let found = match node {
+    let found = match node.filter(|node| !node.is_empty()) {
         None => cx.service.serf.coordinates(),
         Some(node) => vec![(Name::from(&*node), coordinate(&cx, &node)?)],
     };
     let of_node = |(node, Coordinate { vec, error, adjustment, height }): (Name, Coordinate)| {
-        NodeCoordinate { node: node.to_string(), vec: vec.to_vec(), error, adjustment, height }
+        let coordinate = Position { vec: vec.to_vec(), error, adjustment, height };
+        NodeCoordinate { node: node.to_string(), vec: vec.to_vec(), error, adjustment, height, coordinate }
     };
     Ok(cx.expensive(|| Json(Coordinates { coordinates: found.into_iter().map(of_node).collect() })).await)
 }
@@ -115,10 +131,32 @@ pub(super) async fn coordinates(cx: Context, Query(Selection { node }): Query<Se
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Pair {
-    /// Name of a member.
-    node: String,
+    /// Name of a member. Required unless `to` is given.
+    node: Option<String>,
     /// Name of another member. Default: the agent's own node.
     other: Option<String>,
+    /// Use `node`. With `to`, the response has `from`, `to` and `seconds`.
+    #[deprecated]
+    to: Option<String>,
+    /// Use `other`. Only valid with `to`.
+    #[deprecated]
+    from: Option<String>,
+}
+
+/// The response to a request with `to`.
+#[derive(Serialize, ToSchema)]
+#[schema(deprecated)]
+struct RoundTripSeconds {
+    from: String,
+    to: String,
+    seconds: f64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+enum Estimate {
+    Milliseconds(RoundTrip),
+    Seconds(RoundTripSeconds),
 }
 
 /// Estimate the round-trip time between two members
@@ -126,11 +164,29 @@ pub(super) struct Pair {
 /// Returns the same document as `serf rtt -format=json`. The estimate is the distance between their coordinates; no
 /// packet is sent.
 #[utoipa::path(get, path = "/v1/rtt", params(Pair),
-    responses((status = 200, description = "The estimate.", body = RoundTrip)))]
-pub(super) async fn rtt(cx: Context, Query(Pair { node, other }): Query<Pair>) -> ApiResult<Json<RoundTrip>> {
-    let other = other.unwrap_or_else(|| cx.service.serf.name().to_string());
-    let rtt = coordinate(&cx, &node)?.distance_to(&coordinate(&cx, &other)?);
-    Ok(Json(RoundTrip { node, other, rtt_ms: rtt.as_secs_f64() * 1000.0 }))
+    responses((status = 200, description = "The estimate.", body = Estimate)))]
+pub(super) async fn rtt(cx: Context, Query(pair): Query<Pair>) -> ApiResult {
+    let local = || cx.service.serf.name().to_string();
+    let seconds = |a: &str, b: &str| -> ApiResult<f64> {
+        Ok(coordinate(&cx, a)?.distance_to(&coordinate(&cx, b)?).as_secs_f64())
+    };
+
+    match pair {
+        Pair { node: Some(node), other, to: None, from: None } => {
+            let other = other.unwrap_or_else(local);
+            let rtt_ms = seconds(&node, &other)? * 1000.0;
+            Ok(Json(Estimate::Milliseconds(RoundTrip { node, other, rtt_ms })).into_response())
+        }
+        Pair { node: None, other: None, to: Some(to), from } if !to.is_empty() => {
+            let from = from.filter(|from| !from.is_empty()).unwrap_or_else(local);
+            let seconds = seconds(&from, &to)?;
+            Ok(json_line(&Estimate::Seconds(RoundTripSeconds { from, to, seconds })))
+        }
+        Pair { node: None, to: None, .. } => {
+            Err(bad_request("Failed to deserialize query string: missing field `node`"))
+        }
+        _ => Err(bad_request("give 'node' and optionally 'other', or else 'to' and optionally 'from'")),
+    }
 }
 
 fn coordinate(cx: &Context, node: &str) -> ApiResult<Coordinate> {

@@ -4,12 +4,14 @@
 #![allow(unused_qualifications, reason = "the code that `utoipa::path` generates has them")]
 
 mod auth;
+mod deprecated;
 mod error;
 mod events;
 mod members;
 mod queries;
 mod routes;
 mod service_discovery;
+mod socket;
 mod status;
 
 use std::error::Error;
@@ -31,6 +33,7 @@ use tokio_io_timeout::TimeoutWriter;
 use tower_service::Service as _;
 
 use self::auth::Auth;
+use self::socket::Socket;
 use crate::config::Config;
 use crate::logging::log_limiter::LogLimiter;
 use crate::rpc::connection_limit::{Admission, ConnectionLimit, Limits, Slot};
@@ -55,6 +58,9 @@ struct Api {
     auth: Auth,
     router: Router,
     limit: ConnectionLimit,
+    /// The connections whose client has stopped sending while its query runs. Most of these clients have disconnected,
+    /// so they do not count against the queries of the others.
+    half_closed_queries: ConnectionLimit,
     /// Held by [`Api::expensive`].
     expensive_response: Mutex<()>,
     /// Held while a template is rendered, so that clients cannot multiply the memory that it takes.
@@ -68,6 +74,7 @@ struct Client {
     #[deref]
     api: Arc<Api>,
     address: SocketAddr,
+    socket: Socket,
     slot: Arc<Slot>,
     wrong_tokens: AtomicU32,
 }
@@ -118,6 +125,7 @@ async fn serve(service: Arc<Service>, listener: TcpListener, connections: &Grace
         service,
         router: routes::router(),
         limit: ConnectionLimit::new(LIMITS),
+        half_closed_queries: ConnectionLimit::new(Limits { connections: LIMITS.queries, ..LIMITS }),
         expensive_response: Mutex::default(),
         rendering: Arc::default(),
         logs: ClientErrorLogs { limit: log(), auth: log(), protocol: log(), slow: log() },
@@ -142,10 +150,12 @@ impl Api {
     fn accept(self: &Arc<Self>, stream: TcpStream, address: SocketAddr, watcher: Watcher) {
         self.service.telemetry.count(|agent| agent.http_connections += 1);
         let Admission { slot, closed } = self.limit.admit(self.service.token.is_empty());
-        let client = Arc::new(Client { api: self.clone(), address, slot, wrong_tokens: 0.into() });
+        let socket = Socket::new(stream);
+        let client = Arc::new(Client { api: self.clone(), address, socket, slot, wrong_tokens: 0.into() });
         tokio::spawn(async move {
             tokio::select! {
-                () = client.serve(stream, watcher) => {}
+                () = client.serve(watcher) => {}
+                () = client.socket.reset() => {}
                 Ok(reached) = closed => {
                     client.service.telemetry.count(|agent| agent.dropped_http_connections += 1);
                     client.logs.limit.log(format_args!("{reached}: closing client {address}"));
@@ -165,10 +175,8 @@ impl Api {
 
 impl Client {
     /// Responds to requests until the connection ends.
-    async fn serve(self: &Arc<Self>, stream: TcpStream, watcher: Watcher) {
-        // Responses and events are written whole, so Nagle's algorithm would only delay them.
-        let _ = stream.set_nodelay(true);
-        let mut stream = TimeoutWriter::new(stream);
+    async fn serve(self: &Arc<Self>, watcher: Watcher) {
+        let mut stream = TimeoutWriter::new(self.socket.clone());
         stream.set_timeout(Some(WRITE_TIMEOUT));
         let has_sent_request = AtomicBool::new(false);
         let respond = service_fn(|mut request: Request<Incoming>| {
@@ -178,6 +186,7 @@ impl Client {
         });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_MAX);
+        http.half_close(true);
         let connection = http.serve_connection(TokioIo::new(Box::pin(stream)), respond);
         let Err(error) = watcher.watch(connection).await else { return };
         // A timeout after a response is the normal end of an idle connection.

@@ -6,18 +6,19 @@ use axum::Json;
 use axum::http::header::{ACCEPT, HeaderMap};
 use axum::response::{IntoResponse, sse};
 use axum_extra::extract::Query;
-use futures_util::{Stream, stream};
+use futures_util::{Stream, StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serfdom::{QueryOutcome, QueryReply, QueryResponses, proto::serf::Pattern};
 use serfdom_client::{Text, message};
 use utoipa::ToSchema;
 
-use super::error::{ApiResult, bad_request, limit_error, node_error};
-use super::events::{decode_payload, event_stream, non_empty, server_sent};
+use super::error::{ApiResult, bad_request, limit_error, node_error, unavailable};
+use super::events::{decode_payload, event_stream, non_empty, probed, server_sent};
 use super::{Context, routes::NoParameters};
 use crate::events::Payload;
-use crate::rpc::{connection_limit::Resource, queries};
+use crate::rpc::connection_limit::{ActiveRequest, Admission, Resource};
+use crate::rpc::queries;
 
 /// Maximum `timeout` of a query, in seconds. HTTP clients and proxies rarely wait longer for a response.
 const QUERY_SECONDS_MAX: f64 = 300.0;
@@ -53,7 +54,7 @@ pub(super) struct QueryRequest {
 }
 
 #[derive(Serialize, ToSchema)]
-struct QueryResult {
+pub(super) struct QueryResult {
     /// The name of the query.
     name: String,
     /// The Lamport time of the query.
@@ -69,7 +70,7 @@ struct QueryResult {
 }
 
 #[derive(Serialize, ToSchema)]
-struct QueryResponse {
+pub(super) struct QueryResponse {
     /// Name of the member that responded.
     from: String,
     #[serde(flatten)]
@@ -79,8 +80,8 @@ struct QueryResponse {
 /// Send a query
 ///
 /// Returns one document when all recipients have responded, or at the timeout. A client that accepts
-/// `text/event-stream` receives an event for each `ack` and `response`, and a last event `done`. The query ends
-/// if the client disconnects. By default, a query is limited to 1024 bytes, encoded with its filters
+/// `text/event-stream` receives an event for each `ack` and `response`, and a last event `done`. Such a query
+/// ends if the client disconnects. By default, a query is limited to 1024 bytes, encoded with its filters
 /// (`query_size_limit`).
 #[utoipa::path(post, path = "/v1/queries", request_body = QueryRequest, responses((status = 200,
     description = "The result.", content((QueryResult = "application/json"), (String = "text/event-stream")))))]
@@ -90,14 +91,47 @@ pub(super) async fn send_query(
     headers: HeaderMap,
     Json(request): Json<QueryRequest>,
 ) -> ApiResult {
-    let name = request.name.clone();
-    let query = queries::from_request(rpc_request(request)?).map_err(bad_request)?;
-    let active = cx.slot.hold(Resource::Query).map_err(limit_error)?;
-    let replies = queries::send(&cx.service.serf, query).await.map_err(node_error)?;
+    let query = RunningQuery::send(&cx, request).await?;
     if accepts_event_stream(&headers) {
-        return Ok(event_stream(reply_events(replies), active));
+        return Ok(event_stream(probed(reply_events(query.replies), cx.socket.clone()), query.active));
     }
-    Ok(Json(collect(name, replies).await).into_response())
+    Ok(Json(query.result(&cx).await?).into_response())
+}
+
+/// A query that has been sent.
+pub(super) struct RunningQuery {
+    name: String,
+    pub(super) replies: QueryResponses,
+    pub(super) active: ActiveRequest,
+}
+
+impl RunningQuery {
+    pub(super) async fn send(cx: &Context, request: QueryRequest) -> ApiResult<Self> {
+        let name = request.name.clone();
+        let query = queries::from_request(rpc_request(request)?).map_err(bad_request)?;
+        let active = cx.slot.hold(Resource::Query).map_err(limit_error)?;
+        let replies = queries::send(&cx.service.serf, query).await.map_err(node_error)?;
+        Ok(Self { name, replies, active })
+    }
+
+    /// Waits for all replies. Nothing is written meanwhile, so a client that has stopped sending may be gone.
+    pub(super) async fn result(self, cx: &Context) -> ApiResult<QueryResult> {
+        let Self { name, replies, active } = self;
+        let displaced = async {
+            cx.socket.input_ended().await;
+            drop(active);
+
+            let Admission { slot: _slot, closed } = cx.half_closed_queries.admit(true);
+            let _ = closed.await;
+        };
+
+        tokio::select! {
+            result = collect(name, replies) => Ok(result),
+            () = displaced => {
+                Err(unavailable("too many queries are under way; keep the connection open in both directions"))
+            }
+        }
+    }
 }
 
 /// Validates a request, and converts it to that of the RPC protocol.
@@ -136,25 +170,51 @@ async fn collect(name: String, mut replies: QueryResponses) -> QueryResult {
     QueryResult { name, ltime: replies.ltime(), present: replies.present(), acks, responses, end }
 }
 
-fn accepts_event_stream(headers: &HeaderMap) -> bool {
-    let mut types = headers.get_all(ACCEPT).iter().filter_map(|types| types.to_str().ok());
-    types.any(|types| types.to_ascii_lowercase().contains("text/event-stream"))
+pub(super) fn accepts_event_stream(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(ACCEPT).iter().filter_map(|list| list.to_str().ok());
+    lists.flat_map(|list| list.split(',')).any(|range| {
+        let range = range.to_ascii_lowercase();
+        let mut parts = range.split(';').map(str::trim);
+        // The weight 0 means "not acceptable" (RFC 9110, section 12.4.2).
+        let is_zero = |part: &str| part.strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0));
+        parts.next() == Some("text/event-stream") && !parts.any(is_zero)
+    })
 }
 
-/// An event for each ack and response of a query, and one for its end.
-fn reply_events(replies: QueryResponses) -> impl Stream<Item = sse::Event> {
+/// An item in the stream of a query.
+pub(super) enum Step {
+    Ack { from: String },
+    Response(QueryResponse),
+    Done { end: &'static str },
+}
+
+impl Step {
+    pub(super) fn event(self) -> sse::Event {
+        match self {
+            Self::Ack { from } => server_sent("ack", json!({ "from": from })),
+            Self::Response(response) => server_sent("response", response),
+            Self::Done { end } => server_sent("done", json!({ "end": end })),
+        }
+    }
+}
+
+/// Each ack and response of a query, and its end.
+pub(super) fn steps(replies: QueryResponses) -> impl Stream<Item = Step> {
     stream::unfold(Some(replies), async |replies| {
         let mut replies = replies?;
-        let event = match replies.next().await {
-            Some(QueryReply::Response { from, payload }) => server_sent(
-                "response",
-                QueryResponse { from: from.to_string(), payload: Payload::of(&payload) },
-            ),
-            Some(ack) => server_sent("ack", json!({ "from": ack.sender().to_string() })),
-            None => return Some((server_sent("done", json!({ "end": end_reason(&replies) })), None)),
+        let step = match replies.next().await {
+            Some(QueryReply::Response { from, payload }) => {
+                Step::Response(QueryResponse { from: from.to_string(), payload: Payload::of(&payload) })
+            }
+            Some(ack) => Step::Ack { from: ack.sender().to_string() },
+            None => return Some((Step::Done { end: end_reason(&replies) }, None)),
         };
-        Some((event, Some(replies)))
+        Some((step, Some(replies)))
     })
+}
+
+fn reply_events(replies: QueryResponses) -> impl Stream<Item = sse::Event> {
+    steps(replies).map(Step::event)
 }
 
 fn end_reason(replies: &QueryResponses) -> &'static str {
@@ -221,6 +281,7 @@ mod tests {
             (&["text/event-stream"][..], true),
             (&["application/json, Text/Event-Stream;q=0.5"], true),
             (&["application/json", "text/event-stream"], true),
+            (&["text/event-stream; q=0.0, application/json"], false),
             (&["*/*"], false),
             (&[], false),
         ] {

@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use axum::extract::{MatchedPath, Request};
-use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue};
+use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, HeaderValue};
+use axum::http::{Version, request::Parts};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::{Router, body::Body, http::StatusCode, routing::get};
@@ -13,12 +14,12 @@ use serfdom_client::WRONG_TOKENS_MAX;
 use tokio::time::{sleep, timeout};
 use utoipa::OpenApi;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
-use utoipa::openapi::{Content, Ref, ResponseBuilder};
+use utoipa::openapi::{Content, Deprecated, Ref, ResponseBuilder};
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::auth::AuthError;
 use super::error::{ApiResult, ErrorDocument, bad_request, error_document};
-use super::{Context, events, members, queries, service_discovery, status};
+use super::{Context, deprecated, events, members, queries, service_discovery, status};
 use crate::rpc::session::WRONG_TOKEN_DELAY;
 use crate::telemetry::OTHER;
 use crate::text::{printable, quote};
@@ -62,6 +63,9 @@ pub(super) fn router() -> Router {
         .routes(routes!(service_discovery::traefik_services))
         .routes(routes!(service_discovery::render))
         .routes(routes!(status::scrape_metrics))
+        .routes(routes!(deprecated::deprecated_event))
+        .routes(routes!(deprecated::deprecated_query))
+        .routes(routes!(deprecated::deprecated_stats))
         .route_layer(from_fn(authorize))
         .routes(routes!(status::health))
         .split_for_parts();
@@ -69,9 +73,11 @@ pub(super) fn router() -> Router {
     document.components.get_or_insert_default().add_security_scheme("token", token);
     let error = Content::new(Some(Ref::from_schema_name("Error")));
     let error = ResponseBuilder::new().description("An error.").content("application/json", error).build();
-    let operations = document.paths.paths.values_mut().flat_map(|path| [&mut path.get, &mut path.post]);
-    for operation in operations.flatten() {
-        operation.responses.responses.insert("default".to_owned(), error.clone().into());
+    for (path, item) in &mut document.paths.paths {
+        for operation in [&mut item.get, &mut item.post].into_iter().flatten() {
+            operation.responses.responses.insert("default".to_owned(), error.clone().into());
+            operation.deprecated = deprecated::PATHS.contains(&path.as_str()).then_some(Deprecated::True);
+        }
     }
     let document = document.to_json().expect("the document has string keys");
     let document = ([(CONTENT_TYPE, "application/json")], document);
@@ -110,11 +116,17 @@ fn logged(url: &str) -> String {
 
 /// Checks the authorization of a request, and reads its body.
 async fn authorize(cx: Context, request: Request, next: Next) -> ApiResult {
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
+    complete_host(&mut parts);
     if let Err(error) = cx.auth.check(&parts.headers, parts.method.is_safe()) {
         cx.logs.auth.log(format_args!("denied {}: {error} from={}", logged(parts.uri.path()), cx.address));
-        let is_unauthorized = matches!(error, AuthError::MissingToken | AuthError::WrongToken);
-        let status = if is_unauthorized { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
+        let status = match error {
+            AuthError::MissingToken | AuthError::WrongToken => StatusCode::UNAUTHORIZED,
+            AuthError::HostNotAllowed if parts.headers.get_all(HOST).iter().count() != 1 => {
+                StatusCode::BAD_REQUEST
+            }
+            _ => StatusCode::FORBIDDEN,
+        };
         if error == AuthError::WrongToken {
             sleep(WRONG_TOKEN_DELAY).await;
             if cx.wrong_tokens.fetch_add(1, Relaxed) + 1 >= WRONG_TOKENS_MAX {
@@ -129,6 +141,16 @@ async fn authorize(cx: Context, request: Request, next: Next) -> ApiResult {
     // The request is complete. From here on the connection counts as active.
     let _active = cx.slot.begin();
     Ok(next.run(Request::from_parts(parts, body.into())).await)
+}
+
+/// Sets `Host` to the host that the request is for (RFC 9112, sections 3.2.2 and 3.3). An absolute URL overrides the
+/// header, and HTTP/1.0 needs none. A browser sends neither form to a server.
+fn complete_host(request: &mut Parts) {
+    if let Some(Ok(host)) = request.uri.authority().map(|host| host.as_str().parse()) {
+        request.headers.insert(HOST, host);
+    } else if request.version == Version::HTTP_10 {
+        request.headers.entry(HOST).or_insert(const { HeaderValue::from_static("localhost") });
+    }
 }
 
 async fn read_body(body: Body) -> ApiResult<Vec<u8>> {

@@ -74,6 +74,7 @@ pub(super) struct TraefikQuery {
 /// List services for Traefik
 ///
 /// This is the document for Traefik's HTTP provider. It has no routers, so a member cannot claim a host name.
+/// Without a service, the document is `{}`.
 #[utoipa::path(get, path = "/v1/sd/traefik", params(TraefikQuery),
     responses((status = 200, description = "One service for each value of the tag.", body = Object)))]
 pub(super) async fn traefik_services(cx: Context, Query(query): Query<TraefikQuery>) -> ApiResult {
@@ -88,6 +89,12 @@ pub(super) async fn traefik_services(cx: Context, Query(query): Query<TraefikQue
             let server = entry.is_available().then(|| json!({"url": format!("http://{endpoint}")}));
             services.entry(name).or_default().extend(server);
         }
+
+        // Traefik rejects an empty object at any other level, and then keeps its previous servers.
+        if services.is_empty() {
+            return Json(json!({}));
+        }
+
         let service = |(name, servers)| (name, json!({"loadBalancer": {"servers": servers}}));
         Json(json!({"http": {"services": services.into_iter().map(service).collect::<Value>()}}))
     };

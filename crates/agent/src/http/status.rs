@@ -14,7 +14,7 @@ use super::{Context, routes::NoParameters};
 use crate::{event_handlers::program, rpc::service::stats};
 
 /// The names and values of each section.
-type Info = BTreeMap<String, BTreeMap<String, String>>;
+pub(super) type Info = BTreeMap<String, BTreeMap<String, String>>;
 
 /// Get state and statistics of the agent
 ///
@@ -22,18 +22,18 @@ type Info = BTreeMap<String, BTreeMap<String, String>>;
 #[utoipa::path(get, path = "/v1/info",
     responses((status = 200, description = "Sections of names and values.", body = inline(Info))))]
 pub(super) async fn info(cx: Context, _: Query<NoParameters>) -> Response {
-    let document = || {
-        let mut info = Info::new();
-        for (name, section) in stats(&cx.service).iter() {
-            // Arguments of event handlers may contain secrets, and without a token every client can read this.
-            let shown =
-                |value: String| if *name == "event_handlers" { program(&value).into() } else { value };
-            let section = section.iter().map(|(key, value)| (key.to_string(), shown(value.to_string())));
-            info.insert(name.to_string(), section.collect());
-        }
-        Json(info)
-    };
-    cx.expensive(document).await
+    cx.expensive(|| Json(info_document(&cx))).await
+}
+
+pub(super) fn info_document(cx: &Context) -> Info {
+    let mut info = Info::new();
+    for (name, section) in stats(&cx.service).iter() {
+        // Arguments of event handlers may contain secrets, and without a token every client can read this.
+        let shown = |value: String| if *name == "event_handlers" { program(&value).into() } else { value };
+        let section = section.iter().map(|(key, value)| (key.to_string(), shown(value.to_string())));
+        info.insert(name.to_string(), section.collect());
+    }
+    info
 }
 
 /// Get the metrics for Prometheus

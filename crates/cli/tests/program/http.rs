@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::agents::{Agent, Program, WAIT_MAX, converge, until};
 
 /// Starts an agent with `http` as the HTTP flag. Also returns its HTTP address, which the banner shows.
-fn served(name: &str, http: &str, flags: &[&str], files: &[(&str, &str)]) -> (Agent, String) {
+pub(crate) fn served(name: &str, http: &str, flags: &[&str], files: &[(&str, &str)]) -> (Agent, String) {
     let mut agent = Agent::new(Program::Ours, name, &[&[http], flags].concat());
     files.iter().for_each(|(file, content)| agent.write(file, content));
     agent.spawn(&[]);
@@ -22,11 +22,11 @@ fn served(name: &str, http: &str, flags: &[&str], files: &[(&str, &str)]) -> (Ag
     (agent, address)
 }
 
-fn local(name: &str, flags: &[&str]) -> (Agent, String) {
+pub(crate) fn local(name: &str, flags: &[&str]) -> (Agent, String) {
     served(name, "-http-addr=:0", flags, &[])
 }
 
-fn connect(address: &str) -> TcpStream {
+pub(crate) fn connect(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).expect("the agent listens");
     stream.set_read_timeout(Some(WAIT_MAX)).expect("a timeout can be set");
     stream
@@ -57,7 +57,7 @@ impl Reply {
 }
 
 /// Sends a request on a new connection, and reads until the agent closes it.
-fn send(address: &str, request: &str, headers: &[&str], body: &str) -> Reply {
+pub(crate) fn send(address: &str, request: &str, headers: &[&str], body: &str) -> Reply {
     let mut stream = connect(address);
     let host = if headers.iter().any(|it| it.starts_with("Host:")) { "" } else { "Host: localhost\r\n" };
     let more: String = headers.iter().map(|it| format!("{it}\r\n")).collect();
@@ -66,6 +66,11 @@ fn send(address: &str, request: &str, headers: &[&str], body: &str) -> Reply {
         "{request} HTTP/1.1\r\nConnection: close\r\nContent-Length: {length}\r\n{host}{more}\r\n{body}"
     );
     stream.write_all(head.as_bytes()).expect("written");
+    read_reply(stream)
+}
+
+/// Reads until the agent closes the connection.
+pub(crate) fn read_reply(mut stream: TcpStream) -> Reply {
     let mut all = String::new();
     stream.read_to_string(&mut all).expect("text to its end");
     let (head, body) = all.split_once("\r\n\r\n").expect("a header");
@@ -77,15 +82,15 @@ pub(crate) fn get(address: &str, url: &str) -> Reply {
     send(address, &format!("GET {url}"), &[], "")
 }
 
-fn post(address: &str, url: &str, body: &Value) -> Reply {
+pub(crate) fn post(address: &str, url: &str, body: &Value) -> Reply {
     send(address, &format!("POST {url}"), &["Content-Type: application/json"], &body.to_string())
 }
 
 /// An open event stream. Chunks are not decoded: the agent writes each event as one chunk.
-struct Stream(BufReader<TcpStream>);
+pub(crate) struct Stream(pub(crate) BufReader<TcpStream>);
 
 impl Stream {
-    fn open(address: &str, request: &str, body: &str) -> Self {
+    pub(crate) fn open(address: &str, request: &str, body: &str) -> Self {
         let mut stream = connect(address);
         let length = body.len();
         let head = format!(
@@ -107,7 +112,7 @@ impl Stream {
     }
 
     /// Skips to the next line that starts with `begin`.
-    fn until(&mut self, begin: &str) -> String {
+    pub(crate) fn until(&mut self, begin: &str) -> String {
         loop {
             let line = self.line();
             if line.starts_with(begin) {
@@ -116,7 +121,7 @@ impl Stream {
         }
     }
 
-    fn event(&mut self) -> (String, Value) {
+    pub(crate) fn event(&mut self) -> (String, Value) {
         let kind = self.until("event: ").split_off("event: ".len());
         let data = self.until("data: ");
         (kind, serde_json::from_str(&data["data: ".len()..]).expect("JSON"))
