@@ -1,5 +1,11 @@
 //! `serf simulate`: predicts the behaviour of a cluster by simulating it.
 
+mod deprecated;
+mod plot;
+
+use std::fs::File;
+use std::io::Write;
+
 use serfdom_agent::config::{Profile, Sources, cluster_config};
 use serfdom_sim::measure::{Forecast, Measured, Spread, push_pull_interval};
 use serfdom_sim::parallel::{default_jobs, par_map};
@@ -43,6 +49,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::integer("seed").or("1").help("Use this seed for the first run. Each further run adds 1."),
         Flag::integer("jobs")
             .help("Run this many simulations concurrently, up to 256. Default: limited by processors and free memory."),
+        Flag::text("svg", "PATH").help("Also write a plot of the times to this file, as SVG."),
         Flag::switch("force").help("Start even if there seems to be too little memory."),
         FORMAT,
     ],
@@ -68,8 +75,10 @@ pub(crate) const COMMAND: Command = Command {
         well, so expect larger push/pulls in a real cluster.\n\
         failed_probes: unanswered probes, each of which starts a suspicion. false_failure_reports: how often a node \
         reported a live member as failed. members_reported_failed: the number of these members. All three are sums \
-        over all runs.",
-    failure: "The configuration or a flag is invalid, or there is too little memory.",
+        over all runs.\n\
+        The document also has these deprecated keys: least, most, probe_bytes_per_second, state_bytes_per_second, \
+        state_exchange_bytes, state_exchange_interval_seconds, told_failed and members_told_failed.",
+    failure: "The configuration or a flag is invalid, there is too little memory, or the plot cannot be written.",
     examples: &[
         ("serf simulate -nodes=1000 -loss=5%", "Predict the behaviour of a larger cluster."),
         (
@@ -115,8 +124,20 @@ fn run(flags: &Flags, out: &mut Output) -> Result {
     if needed > MEMORY_NOTE_MIN {
         error_line(&format!("Note: the {needs}."));
     }
+
+    // A path that cannot be written is reported before the simulation, which may take hours.
+    let path = flags.text("svg");
+    let write_error = |error| format!("Error writing -svg={path}: {}", os_error(&error));
+    let plot_file = if path.is_empty() { None } else { Some(File::create(&path).map_err(write_error)?) };
+
     let runs = simulation.run()?;
-    out.report(simulation.text(&runs, out.colours), &simulation.document(&runs));
+    if let Some(mut file) = plot_file {
+        file.write_all(plot::svg(&simulation.heading(), &runs).as_bytes()).map_err(write_error)?;
+    }
+
+    let mut document = simulation.document(&runs);
+    deprecated::add_keys(&mut document);
+    out.report(simulation.text(&runs, out.colours), &document);
     Ok(())
 }
 
