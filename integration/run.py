@@ -126,7 +126,8 @@ def start_programs():
     paste("/etc/serf/nginx.conf.j2", "listen 80", "listen 81")
     write("haproxy-dns.cfg", block("/etc/haproxy/haproxy.cfg").replace(":80", ":82"))
     paste("/etc/caddy/Caddyfile", ":80", ":83")
-    paste("/etc/traefik/traefik.yml", ":80", ":84")
+    traefik = block("/etc/traefik/traefik.yml").replace(":80", ":84")
+    write("/etc/traefik/traefik.yml", traefik + "global: { checkNewVersion: false }\n")
     write("unbound.conf", block("/etc/unbound/unbound.conf.d/serf.conf") + "server:\n port: 54\n do-ip6: no\n")
     write("prometheus.yml", block("/etc/prometheus/prometheus.yml") + block("scrape_configs"))
 
@@ -192,6 +193,24 @@ def drain_under_load(name, port, server):
     print(f"{name}: {statuses['200']} requests at {rate} a second, none lost")
 
 
+def remove_last_server(programs, servers):
+    """The programs that poll a document accept one without servers. The web servers keep running."""
+    def traefik_status():
+        return run("curl -s -o /dev/null -w '%{http_code}' http://127.0.0.1:84/")
+
+    polling = {name: programs[name] for name in ["Prometheus, http_sd", "Prometheus, dns_sd", "Ansible"]}
+    follow(polling, "last drain", lambda: servers[1].serf("drain on"), set())
+    if "Traefik" in programs:
+        until("Traefik without available servers", traefik_status, "503")
+        follow({"Traefik": programs["Traefik"]}, "return", lambda: servers[1].serf("drain off"), {2})
+
+    run("serf force-leave -prune web-3")
+    for server in servers:
+        server.serf("tags -delete role")
+    if "Traefik" in programs:
+        until("Traefik without services", traefik_status, "404")
+
+
 def scenario():
     programs = start_programs()
     one, two, three = map(WebServer, [1, 2, 3])
@@ -217,6 +236,8 @@ def scenario():
     until("/etc/hosts", printed_by("getent -s files hosts"), {1, 2})
     until("Prometheus with all=true", scraped_by("node"), {1, 2, 3})
     until("failover", lambda: "lb takes over 10.0.0.3" in Path("lb.log").read_text(), True)
+
+    remove_last_server(programs, [one, two])
 
     print(f"\n{'seconds until it follows':26}" + "".join(f"{event:>7}" for event in times))
     for name, *row in zip(programs, *times.values()):
