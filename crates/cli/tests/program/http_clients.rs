@@ -78,7 +78,8 @@ fn queries_of_half_closed_clients_have_their_own_limit() {
     let mut clients = Vec::new();
     for sent in 2..=34 {
         clients.push(half_closed(&http, &query_request(endless)));
-        let is_sent = || get(&http, "/v1/info").json()["serf"]["query_time"] == (sent + 1).to_string();
+        let next_time = (sent + 1).to_string();
+        let is_sent = || get(&http, "/v1/info").json()["serf"]["query_time"] == next_time;
         until("the query is sent", || is_sent().then_some(()));
     }
 
