@@ -1,7 +1,8 @@
 //! Query filters: conditions that are sent with a query, and that each node evaluates for itself.
 
 use crate::prelude::*;
-use crate::serf::{Pattern, Query, Record, Serf};
+use crate::serf::pattern::COMPILED_MAX;
+use crate::serf::{Pattern, PatternError, Query, Record, Serf};
 use crate::swim::{Name, Severity, Topic};
 use crate::wire::List;
 use crate::wire::serf::Filter;
@@ -10,9 +11,42 @@ use crate::wire::serf::Filter;
 const FILTERS_MAX: usize = 64;
 /// Compiled size in bytes of ordinary regular expressions. The slowest one costs a millisecond.
 const SMALL: usize = 16 << 10;
-/// Largest compiled size in bytes of a regular expression: enough for a few Unicode classes, or repetitions
-/// of up to some hundreds. The slowest one costs tens of milliseconds, so fewer of them are evaluated.
-const LARGE: usize = 256 << 10;
+/// Largest compiled size in bytes of a regular expression: enough for repetitions of up to about a thousand. The
+/// slowest one costs tens of milliseconds, so fewer of them are evaluated.
+const LARGE: usize = COMPILED_MAX;
+/// Most large expressions in one query: the whole quota of a recipient for one second.
+const LARGE_MAX: usize = 16;
+/// Like [`LARGE_MAX`], for the cost of parsing and case folding, in code points.
+const COST_MAX: usize = 5_000_000;
+
+impl Query {
+    /// Checks that nodes of this library can evaluate the filters. They do not answer a query that fails this check.
+    /// Such a query can still be sent, because HashiCorp's Serf accepts a few more expressions.
+    pub fn check_filters(&self) -> Result<(), PatternError> {
+        let count = self.tags.len() + usize::from(!self.nodes.is_empty());
+        if count > FILTERS_MAX {
+            return Err(PatternError(format!("{count} filters exceed the limit of {FILTERS_MAX}")));
+        }
+
+        let (mut large, mut cost) = (0, 0);
+        let mut charge = |amount: usize| {
+            cost += amount;
+            cost <= COST_MAX
+        };
+        for (tag, expr) in &self.tags {
+            let with_tag = |error: PatternError| PatternError(format!("{} (tag {tag:?})", error.0));
+            let mut compile = |size| Pattern::of_peer(size, expr.as_bytes(), &mut charge).map_err(with_tag);
+            if compile(SMALL)?.is_some() {
+                continue;
+            }
+            large += 1;
+            if large > LARGE_MAX || compile(LARGE)?.is_none() {
+                return Err(with_tag(PatternError::too_complex()));
+            }
+        }
+        Ok(())
+    }
+}
 
 /// Encodes the filters of a query: one for all node names, if there are any, then one for each tag.
 pub(crate) fn encode(query: &Query) -> Vec<Cow<'static, [u8]>> {

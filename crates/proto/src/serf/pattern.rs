@@ -1,20 +1,24 @@
 //! Regular expressions, matched in linear time. The syntax is that of the crate `regex`, which is almost that
 //! of HashiCorp's Serf (RE2). As there, `\d`, `\w`, `\s` and `\b` only match ASCII characters.
 
+mod alphabet;
+
 use core::convert::Infallible;
 
 use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::ast::parse::Parser;
 use regex_syntax::ast::{self, Ast, ClassSetBinaryOp, ClassSetItem, Flag};
+use regex_syntax::hir::Hir;
 use regex_syntax::hir::translate::TranslatorBuilder;
 
+use self::alphabet::Alphabet;
 use crate::prelude::*;
 
 /// Longest accepted expression, in bytes.
 pub const PATTERN_MAX: usize = 4096;
 /// Largest compiled expression, in bytes. 300 host names fit. Matching a tag takes at most a few dozen milliseconds.
-const COMPILED_MAX: usize = 256 << 10;
+pub(super) const COMPILED_MAX: usize = 256 << 10;
 /// The number of Unicode code points. Case folding of a class with all of them takes about 10 ms.
 const CODE_POINTS: u64 = char::MAX as u64 + 1;
 /// The [`ClassCost`] allowed per byte of the size limit. [`COMPILED_MAX`] allows two classes with all code points.
@@ -24,19 +28,28 @@ const PARSE_COST: u64 = 144;
 
 /// A compiled regular expression.
 #[derive(Debug, Clone)]
-pub struct Pattern(Regex);
+pub struct Pattern {
+    regex: Regex,
+    /// Set if the expression is too large for the whole of Unicode.
+    alphabet: Option<Alphabet>,
+}
 
 /// Why an expression was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("error parsing regexp: {0}")]
-pub struct PatternError(String);
+pub struct PatternError(pub(super) String);
+
+impl PatternError {
+    pub(super) fn too_complex() -> Self {
+        Self("expression is too complex: use fewer repetitions and Unicode classes".into())
+    }
+}
 
 impl Pattern {
     /// Compiles an expression that may match anywhere in a text. Fails if it is invalid or too large.
     pub fn new(expression: &str) -> Result<Self, PatternError> {
-        let too_large = "expression is too complex: use fewer repetitions and Unicode classes";
         Self::of_peer(COMPILED_MAX, expression.as_bytes(), &mut |_| true)?
-            .ok_or_else(|| PatternError(too_large.into()))
+            .ok_or_else(PatternError::too_complex)
     }
 
     /// Compiles `^expression$`, as HashiCorp's Serf does. So `a|b` means `(^a)|(b$)`.
@@ -75,16 +88,30 @@ impl Pattern {
             .which_captures(WhichCaptures::Implicit)
             .nfa_size_limit(Some(compiled_max))
             .utf8_empty(false);
-        match Regex::builder().configure(config).build_from_hir(&hir) {
-            Ok(regex) => Ok(Some(Self(regex))),
+        let build = |hir: &Hir| match Regex::builder().configure(config.clone()).build_from_hir(hir) {
+            Ok(regex) => Ok(Some(regex)),
             Err(error) if error.size_limit().is_some() => Ok(None),
             Err(error) => Err(invalid(&error)),
+        };
+        if let Some(regex) = build(&hir)? {
+            return Ok(Some(Self { regex, alphabet: None }));
         }
+
+        // A second attempt takes too long for the quota of small expressions.
+        if compiled_max < COMPILED_MAX {
+            return Ok(None);
+        }
+        let Some(alphabet) = Alphabet::of(&hir) else { return Ok(None) };
+        let regex = build(&alphabet.reduce(&hir))?;
+        Ok(regex.map(|regex| Self { regex, alphabet: Some(alphabet) }))
     }
 
     /// Whether the expression matches somewhere in the text.
     pub fn matches(&self, text: &[u8]) -> bool {
-        self.0.is_match(text)
+        match &self.alphabet {
+            Some(alphabet) => self.regex.is_match(&alphabet.encode(text)),
+            None => self.regex.is_match(text),
+        }
     }
 }
 
@@ -306,6 +333,23 @@ mod tests {
         assert!(is_too_complex(&format!("[{}]", r"\W".repeat(2000))));
         assert!(is_too_complex(&format!("[{}]", r"\pL".repeat(200))));
         assert!(Pattern::new(&r"(?i)[a-zа-я\d]\W[^a]".repeat(20)).is_ok());
+    }
+
+    #[test]
+    fn unicode_classes_can_be_repeated() {
+        for (expression, text, want) in [
+            (r"^\pL{1,20}$", "Zürich", true),
+            (r"^\pL{1,20}$", "Zürich 1", false),
+            (r"^\pL{1,20}$", &"語".repeat(21), false),
+            (r"^[\pL\pN_-]{1,255}$", "東京-٣", true),
+            (r"^\p{Lu}\p{Ll}{2,63}$", "москва", false),
+            (r"(?i)^é\pL{1,63}$", "ÉCOLE", true),
+            (r"^.{1,512}$", "😀", true),
+            (r"^\pL{1,1000}$", "é", true),
+        ] {
+            assert_eq!(is_match(expression, text), want, "{expression} in {text}");
+        }
+        assert_eq!(Pattern::new(r"(\pL{1,1000}-){1,1000}").unwrap_err(), PatternError::too_complex());
     }
 
     #[test]
