@@ -20,6 +20,9 @@ use crate::{Address, Error, Identity, Key, KeyReport, Name, NodeAddress, QueryRe
 ///
 /// A call fails only if its query could not be sent. Failures of single nodes are in the report; see
 /// [`KeyReport::check`]. Nodes that have received a change apply it even if the caller drops the future.
+///
+/// A member that has failed or left misses a change, and does not count as a failure: look for such members in
+/// [`Serf::members`]. [`KeyReport::stores_keys`] shows which nodes lose a change at their next start.
 #[derive(Debug)]
 pub struct KeyManager<'a, I = Name, A = Address> {
     pub(crate) serf: &'a Serf<I, A>,

@@ -3,12 +3,35 @@
 use crate::prelude::*;
 use crate::swim::Name;
 use crate::wire::serf::KeyResponse;
-use crate::wire::{MessageKind, Reader};
+use crate::wire::value::messages;
+use crate::wire::{List, MessageKind, Reader};
 
 /// Limit for the number of different keys in a report. Nodes have a handful; more come from a faulty node.
 const KEYS_MAX: usize = 4096;
 /// Limit for the bytes of an invalid response that appear in the error message.
 const SHOWN_MAX: usize = 32;
+
+/// Values of [`KeysChanged::storage`].
+const IN_FILE: &[u8] = b"file";
+const IN_MEMORY: &[u8] = b"memory";
+
+messages! {
+    /// A [`KeyResponse`] to a successful change. HashiCorp's Serf skips the additional field without a log line.
+    pub(super) struct KeysChanged<'a> {
+        result: bool = Result,
+        message: &'a [u8] = Message,
+        keys: List<'a, &'a [u8]> = Keys,
+        primary_key: &'a [u8] = PrimaryKey,
+        /// Where the node keeps its keys.
+        storage: &'a [u8] = Storage,
+    }
+}
+
+impl KeysChanged<'_> {
+    pub(super) fn new(is_stored: bool) -> Self {
+        Self { result: true, storage: if is_stored { IN_FILE } else { IN_MEMORY }, ..Self::default() }
+    }
+}
 
 /// The responses to a key query.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +49,9 @@ pub struct KeyReport<I = Name> {
     pub keys: BTreeMap<String, usize>,
     /// Only for a list: each primary key in base64, and the number of nodes that encrypt with it.
     pub primary_keys: BTreeMap<String, usize>,
+    /// The nodes that succeeded without a message, and whether each stores its keys for its next start. `None` if a
+    /// node does not report that. Only responses to a change do, and none of HashiCorp's Serf.
+    pub stores_keys: BTreeMap<I, Option<bool>>,
 }
 
 /// A key query did not succeed on all nodes. The messages are those of HashiCorp's Serf.
@@ -44,8 +70,8 @@ pub enum KeyError {
 impl<I: Ord> KeyReport<I> {
     /// A report for this number of nodes, without responses.
     pub fn new(num_nodes: usize) -> Self {
-        let (messages, keys, primary_keys) = Default::default();
-        Self { messages, num_nodes, num_resp: 0, num_err: 0, keys, primary_keys }
+        let (messages, keys, primary_keys, stores_keys) = Default::default();
+        Self { messages, num_nodes, num_resp: 0, num_err: 0, keys, primary_keys, stores_keys }
     }
 
     /// Checks that every node responded and succeeded.
@@ -64,7 +90,11 @@ impl<I: Ord> KeyReport<I> {
         self.num_resp += 1;
         self.num_err += usize::from(result.is_err());
         let is_warning = result.is_ok();
-        let message = result.map_or_else(Some, |warning| (!warning.is_empty()).then_some(warning))?;
+        let (Ok(message) | Err(message)) = result;
+        if is_warning && message.is_empty() {
+            self.stores_keys.insert(from, stores_keys(payload));
+            return None;
+        }
         Some(self.messages.entry(from).insert_entry(message).into_mut().as_str()).filter(|_| is_warning)
     }
 
@@ -84,6 +114,16 @@ impl<I: Ord> KeyReport<I> {
         }
         let message = String::from_utf8_lossy(response.message).into_owned();
         if response.result { Ok(message) } else { Err(message) }
+    }
+}
+
+/// Whether the sender of a response stores its keys. `None` if the response does not report it.
+fn stores_keys(payload: &[u8]) -> Option<bool> {
+    let (_, body) = MessageKind::split(payload).ok()?;
+    match KeysChanged::read(&mut Reader::new(body)).ok()?.storage {
+        IN_FILE => Some(true),
+        IN_MEMORY => Some(false),
+        _ => None,
     }
 }
 

@@ -4,6 +4,7 @@ use base64ct::{Base64, Encoding};
 use zeroize::Zeroizing;
 
 use crate::prelude::*;
+use crate::serf::key_report::KeysChanged;
 use crate::serf::{Event, INTERNAL_PREFIX, Node, Query, QueryKey, RespondError, Serf, encode};
 use crate::swim::{KeyChange, KeyringError, Severity, Topic};
 use crate::wire::serf::{KeyRequest, KeyResponse};
@@ -124,17 +125,20 @@ impl Node {
 impl Serf {
     /// Responds with the result of `action`, and logs a failure.
     pub(crate) fn respond_to_key_query(&mut self, query: QueryKey, action: &str, result: Result<(), String>) {
-        let reason = result.as_ref().err().map_or("", String::as_str);
-        if result.is_err() {
-            let sender = self.received_queries.sender(query);
-            // The response has no message in this case, but the log needs one.
-            let logged = if reason.is_empty() { "invalid request" } else { reason };
-            let text = format_args!("Failed to {action}: {logged} (requested by '{sender}')");
-            self.notice(Severity::Error, Topic::Keys, text);
-        }
-        let message = &reason.as_bytes()[..reason.floor_char_boundary(REASON_MAX)];
-        let response = KeyResponse { result: result.is_ok(), message, ..KeyResponse::default() };
-        let sent = self.respond(query, &encode(MessageKind::KeyResponse, &response));
+        let response = match result {
+            Ok(()) => encode(MessageKind::KeyResponse, &KeysChanged::new(self.config.store_keys)),
+            Err(reason) => {
+                let sender = self.received_queries.sender(query);
+                // The response has no message in this case, but the log needs one.
+                let logged = if reason.is_empty() { "invalid request" } else { &reason };
+                let text = format_args!("Failed to {action}: {logged} (requested by '{sender}')");
+                self.notice(Severity::Error, Topic::Keys, text);
+
+                let message = &reason.as_bytes()[..reason.floor_char_boundary(REASON_MAX)];
+                encode(MessageKind::KeyResponse, &KeyResponse { message, ..KeyResponse::default() })
+            }
+        };
+        let sent = self.respond(query, &response);
         self.log_respond_error("key", sent);
     }
 
