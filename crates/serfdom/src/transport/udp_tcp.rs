@@ -2,6 +2,9 @@
 //!
 //! Link-local IPv6 addresses do not work: they need an interface, and the wire format has no field for it.
 
+#[cfg(target_os = "linux")]
+mod renewal;
+
 use std::future::ready;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
@@ -39,9 +42,13 @@ fn bind(addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindErr
     let tcp: std::net::TcpListener = open(addr, Type::STREAM).map_err(tcp_error)?.into();
     let local = SocketAddr::new(addr.ip(), tcp.local_addr().map_err(tcp_error)?.port());
     let udp = bind_udp(local)?;
+    #[cfg(target_os = "linux")]
+    let datagrams = renewal::RenewedUdp::boxed(udp, runtime);
+    #[cfg(not(target_os = "linux"))]
+    let datagrams = runtime.udp(udp);
     Ok(Sockets {
         local,
-        datagrams: runtime.udp(udp).map_err(|source| BindError::Udp { addr: local, source })?,
+        datagrams: datagrams.map_err(|source| BindError::Udp { addr: local, source })?,
         listener: runtime.listen(tcp).map_err(tcp_error)?,
         dialer: Arc::new(TcpDialer(runtime.clone())),
     })
