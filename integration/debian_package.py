@@ -216,6 +216,17 @@ def upgrade_with_dpkg_keeps_user_and_flags_of_a_drop_in(node, peer):
     node.expect(f"ls {DROP_INS}", "override.conf")
 
 
+def restart_completes_a_running_handler_and_keeps_the_drain(node, _peer):
+    node.run(INSTALL)
+    handler = "user=cd /var/lib/serf; touch started; sleep 5; echo output; touch completed"
+    node.write("/etc/serf/handler.json", {"event_handlers": [handler]}, "644")
+    node.run("systemctl restart serf; serf drain on; serf event -coalesce=false job")
+    node.expect("test -e /var/lib/serf/started")
+    node.run("systemctl restart serf; rm /var/lib/serf/started /var/lib/serf/completed")
+    node.expect("serf members", "machine 127.0.0.1:7946 alive drained=true")
+    node.run("apt purge -y serfdom; test ! -e /var/lib/serf")
+
+
 def disabled_service_stays_disabled(node, _peer):
     node.run(f"dpkg -i serf.deb; systemctl disable --now serf; {INSTALL}")
     node.expect("systemctl show -P UnitFileState serf; systemctl show -P ActiveState serf", "disabled inactive")
@@ -253,7 +264,8 @@ def main():
         run(f"docker network create --internal {NAME}")
         cleanup.callback(run, f"docker network rm {NAME}")
         tests = [upgrade_from_debian_keeps_cluster_and_permissions, fresh_installation_is_local_and_purge_keeps_only_edits,
-                 upgrade_with_dpkg_keeps_user_and_flags_of_a_drop_in, disabled_service_stays_disabled]
+                 upgrade_with_dpkg_keeps_user_and_flags_of_a_drop_in, disabled_service_stays_disabled,
+                 restart_completes_a_running_handler_and_keeps_the_drain]
         with ThreadPoolExecutor(len(tests)) as pool:
             print(*pool.map(lambda test: run_test(test, package), tests), sep="\n")
 

@@ -1,5 +1,7 @@
 //! The life cycle of an agent: start, signals, reload and shutdown. Operators and scripts rely on its messages.
 
+mod startup;
+
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,13 +9,14 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use log::Level::{Error, Info, Warn};
-use serfdom::Serf;
-use serfdom::transport::{Transport, UdpTcp, advertise};
+use serfdom::transport::advertise;
+use serfdom::{Serf, Tags};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use self::startup::{BoundTransport, print_banner, wait_for_checks};
 use crate::catalog::LiveCatalog;
-use crate::checks::{Checks, all_failing};
+use crate::checks::{Check, Checks, all_failing};
 use crate::config::{self, Config, HostNames, Kind, Loaded, RELOADED, Settings, Sources, keyring};
 use crate::doctor::Doctor;
 use crate::event_handlers::Handlers;
@@ -25,7 +28,7 @@ use crate::logging::{Log, console, stdout};
 use crate::platform::{Signal, SignalKind, open_files, reaper, systemd};
 use crate::rpc::listener::BoundListener;
 use crate::rpc::service::{self, Service, serve};
-use crate::tag_store::{TagStore, with_failing};
+use crate::tag_store::TagStore;
 use crate::templates::runner::TemplateRunner;
 use crate::text::os_error;
 use crate::{dns, mdns, telemetry};
@@ -56,6 +59,7 @@ fn run_blocking(sources: &Sources) -> Result<u8, String> {
     let result = runtime.block_on(run_agent(sources, &log));
     // Does not wait for name lookups that are still running.
     runtime.shutdown_background();
+    log.close_syslog();
     // If the start has failed, the log may show the cause.
     result.inspect_err(|_| log.release())
 }
@@ -99,22 +103,35 @@ fn configure(sources: &Sources, log: &Log) -> Result<Config, String> {
 /// Starts all parts of the agent, and stops them at its end. Returns the exit code, or the error of the start.
 async fn run_agent(sources: &Sources, log: &Log) -> Result<u8, String> {
     let mut config = configure(sources, log)?;
-    // Bound before gossip starts: if the address is taken, no member has been contacted yet.
-    let runtime = serfdom::runtime::current().map_err(start_error)?;
-    let rpc_listener = BoundListener::bind(&config.rpc_addr)
-        // If both ports are taken, report the gossip port, as HashiCorp's agent does.
-        .map_err(|error| UdpTcp.bind(config.node.bind, &runtime).map_or_else(start_error, |_| error))?;
+    let tags = TagStore::restore(&config)?;
+    // All are bound before gossip starts: if an address is taken, no member has been contacted yet. If several are
+    // taken, the error names the gossip port, as in HashiCorp's agent.
+    let gossip = BoundTransport::of(&config.node)?;
+    let rpc_listener = BoundListener::bind(&config.rpc_addr)?;
     let http = http::listen(&config).await?;
+    config.http_addr = http.as_ref().map(|it| it.local_addr()).transpose().map_err(|e| e.to_string())?;
     let dns = dns::listen(&config).await?;
     // Until here a signal ends the process at once, even during a name lookup. Only process 1 does not receive it.
     let signal_error = |error| format!("Error: cannot listen for signals: {error}");
-    let signals = Signal::listen_for_agent().map_err(signal_error)?;
+    let mut signals = Signal::listen_for_agent().map_err(signal_error)?;
     let dumps = Signal::listen(SignalKind::DumpMetrics).map_err(signal_error)?;
     reaper::start().map_err(signal_error)?;
     let (telemetry, collectors) = telemetry::start(&config);
-    let failing = all_failing(&config.checks);
+    tokio::spawn(dump_metrics_on_signal(dumps, telemetry.clone()));
+
+    // The banner precedes a wait for checks, so that clients are queued meanwhile. Without that wait it follows all
+    // errors of the start. It must also follow the start of a DNS server whose port the system chooses.
+    let has_early_banner = !config.checks.is_empty() && config.dns_addr.is_none_or(|it| it.port() != 0);
+    if has_early_banner {
+        print_banner(&config, gossip.address, &rpc_listener)?;
+    }
+    let mut checks = Checks::start(telemetry.clone(), config.checks.clone());
+    wait_for_checks(&checks, &config.node.gossip, &mut signals).await;
+
+    let failing = checks.failing();
     let mut node = serfdom::Config { metrics: Some(telemetry.observer()), ..config.node.clone() };
-    node.tags = with_failing(&config.node.tags, &failing);
+    node.transport = Arc::new(gossip);
+    node.tags = tags.at_start(failing.clone());
     let http_connections = if http.is_some() { http::LIMITS.connections } else { 0 };
     let dns_connections = if dns.is_some() { dns::LIMITS.connections } else { 0 };
     let clients = service::LIMITS.connections + http_connections + dns_connections;
@@ -127,21 +144,21 @@ async fn run_agent(sources: &Sources, log: &Log) -> Result<u8, String> {
     {
         log::warn!(target: "agent", "{warning}");
     }
-    tokio::spawn(dump_metrics_on_signal(dumps, telemetry.clone()));
     let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, &config));
     config.dns_addr = dns.map(|listener| listener.start(&catalog, &telemetry));
     let handlers = Handlers::start(&serf, &telemetry, &catalog, events, config.event_handlers.clone());
     mdns::start(&serf, &config).map_err(|e| format!("Error starting mDNS listener: {e}"))?;
-    console::print(Info, "Starting Serf agent RPC...");
+    if !has_early_banner {
+        print_banner(&config, serf.local_addr(), &rpc_listener)?;
+    }
 
     let (leaving, left) = mpsc::channel(1);
-    let tags_file = Some(&config.settings.tags_file).filter(|path| !path.is_empty()).map(Into::into);
     let (retry_join, addresses) = watch::channel(config.settings.retry_join.clone());
     let service = Arc::new(Service {
         serf: serf.clone(),
         token: config.settings.rpc_auth.clone().into_bytes(),
         handlers,
-        tags: TagStore::new(tags_file, config.node.tags.clone(), failing),
+        tags,
         telemetry,
         log: log.clone(),
         member_filter: Default::default(),
@@ -151,15 +168,11 @@ async fn run_agent(sources: &Sources, log: &Log) -> Result<u8, String> {
         templates: watch::Sender::default(),
         left: leaving,
     });
-    config.http_addr = http.as_ref().map(|it| it.local_addr()).transpose().map_err(|e| e.to_string())?;
-    stdout::write(&console::banner(&config, serf.local_addr(), rpc_listener.port()));
-    // Scripts that wait for the RPC port expect the banner in the output by then.
-    let _ = spawn_blocking(stdout::flush).await;
     // The file of a Unix socket is removed when the agent ends.
     let (listener, _socket_file) = rpc_listener.open()?;
     tokio::spawn(serve(service.clone(), listener));
     let http = http.map(|listener| Http::start(service.clone(), listener));
-    let checks = Checks::start(service.clone(), config.checks.clone());
+    checks.update_tag(&service, failing);
     let mut templates = TemplateRunner::default();
     templates.replace(&service, &checks, config.templates.clone());
 
@@ -185,11 +198,22 @@ async fn run_agent(sources: &Sources, log: &Log) -> Result<u8, String> {
     }
     serf.shutdown().await;
     OptionFuture::from(http.map(Http::finish)).await;
-    service.handlers.finish().await;
-    agent.templates.finish().await;
+    tokio::join!(finish_handlers(&service.handlers, &mut agent.signals), agent.templates.finish());
     collectors.finish().await;
     log::info!(target: "agent", "shutdown complete");
     Ok(code)
+}
+
+/// Waits for the event handlers after the node has shut down. A signal ends the wait for their completion.
+async fn finish_handlers(handlers: &Handlers, signals: &mut Signal) {
+    handlers.finish().await;
+    // A service manager kills the processes that outlive the agent.
+    if systemd::has_manager() {
+        tokio::select! {
+            () = handlers.wait_for_scripts() => {}
+            Some(_) = signals.recv() => {}
+        }
+    }
 }
 
 /// Joins `start_join`, reports that the agent is ready, and then joins `retry_join`. Returns only if a join has failed.
@@ -280,8 +304,8 @@ impl Agent<'_> {
     }
 
     /// Applies the settings that can change while the agent runs. An invalid configuration changes nothing.
-    /// Three kinds of errors are skipped: an invalid log level, tags that are too long (the tag store reports
-    /// them), and errors about settings that the agent keeps as they are, such as a keyring file that was deleted.
+    /// Three kinds of errors are skipped: an invalid log level, tags that are too long (the checks then stay
+    /// too), and errors about settings that the agent keeps as they are, such as a keyring file that was deleted.
     fn apply(&mut self, loaded: Loaded, current: &mut Settings) {
         print_warnings(&loaded);
         let restart_for = self.config.need_restart(&loaded.config);
@@ -319,17 +343,21 @@ impl Agent<'_> {
             self.retry_join.send_replace(settings.retry_join.clone());
         }
         let has_tags_file = !self.config.settings.tags_file.is_empty() || !settings.tags_file.is_empty();
-        let (tags, check_names) = ((!has_tags_file).then_some(node.serf.tags), all_failing(&checks));
-        // In the background: the update may take a while to spread, and must not delay signals.
-        let service = self.service.clone();
-        tokio::spawn(async move {
-            if let Err(error) = service.tags.reload(&service.serf, tags, check_names).await {
-                console::print(Error, format!("Failed to update tags: {error}"));
-            }
-        });
-        self.checks.replace(checks);
+        self.replace_tags_and_checks((!has_tags_file).then_some(node.serf.tags), checks);
         self.templates.replace(self.service, &self.checks, templates);
         *current = settings;
+    }
+
+    /// Applies both or neither, because the tags and the names of the checks share one size limit.
+    fn replace_tags_and_checks(&mut self, tags: Option<Tags>, checks: Vec<Check>) {
+        let report = |error: String| console::print(Error, format!("Failed to update tags: {error}"));
+        if let Err(error) = self.service.tags.reload(tags, all_failing(&checks)) {
+            return report(error);
+        }
+        // In the background: the update may take a while to spread, and must not delay signals.
+        let service = self.service.clone();
+        tokio::spawn(async move { service.tags.publish(&service.serf).await.map_err(report) });
+        self.checks.replace(self.service, checks);
     }
 
     /// Leaves the cluster. Gives up after a timeout, or at the next signal. Returns the exit code.

@@ -32,3 +32,5 @@ pub mod text;
 
 pub use agent::run;
 pub use files::exposure_warning;
+pub use rpc::queries::check_query_filters;
+pub use rpc::session::WARNINGS_SECTION;

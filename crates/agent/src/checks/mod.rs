@@ -25,7 +25,7 @@ type States = BTreeMap<String, State>;
 
 /// The running checks of an agent.
 pub(crate) struct Checks {
-    service: Arc<Service>,
+    telemetry: Telemetry,
     checks: Vec<Check>,
     states: watch::Sender<States>,
     runners: JoinSet<()>,
@@ -34,37 +34,58 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    /// Starts the checks. The node has started with all of them in its tag, so that it receives no traffic before
-    /// its services are ready.
-    pub(crate) fn start(service: Arc<Service>, checks: Vec<Check>) -> Self {
+    /// Starts the checks. Each fails until its first result, so that the node receives no traffic before its services
+    /// are ready. [`Self::update_tag`] must follow.
+    pub(crate) fn start(telemetry: Telemetry, checks: Vec<Check>) -> Self {
         let failing = State { is_failing: true, ..State::default() };
         let states = watch::Sender::new(checks.iter().map(|check| (check.name.clone(), failing)).collect());
-        let mut this = Self { service, checks: Vec::new(), states, runners: JoinSet::new(), publisher: None };
-        this.replace(checks);
+        let mut this = Self { telemetry, checks, states, runners: JoinSet::new(), publisher: None };
+        this.start_runners();
         this
     }
 
+    /// The current value of the tag.
+    pub(crate) fn failing(&self) -> String {
+        failing(&self.states.borrow())
+    }
+
+    /// The names of the checks that have no result yet.
+    pub(crate) fn pending(&self) -> Vec<String> {
+        let states = self.states.borrow();
+        states.iter().filter(|(_, state)| !state.has_result).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Starts to update the tag of the node, whose current value is `announced`.
+    pub(crate) fn update_tag(&mut self, service: &Arc<Service>, announced: String) {
+        if self.checks.is_empty() || self.publisher.is_some() {
+            return;
+        }
+        let service = service.clone();
+        let set_tag = async move |failing| service.tags.set_failing(&service.serf, failing).await;
+        self.publisher = Some(tokio::spawn(publish(self.states.subscribe(), announced, set_tag)));
+    }
+
     /// Replaces the checks. A check with a known name keeps its state.
-    pub(crate) fn replace(&mut self, checks: Vec<Check>) {
+    pub(crate) fn replace(&mut self, service: &Arc<Service>, checks: Vec<Check>) {
         if checks == self.checks {
             return;
         }
-        self.publisher.get_or_insert_with(|| {
-            let (service, announced) = (self.service.clone(), failing(&self.states.borrow()));
-            let set_tag = async move |failing| service.tags.set_failing(&service.serf, failing).await;
-            tokio::spawn(publish(self.states.subscribe(), announced, set_tag))
-        });
         self.states.send_modify(|states| {
             // Until its first result, a new check leaves the node as it is: in service or not.
             let new = State { is_failing: !failing(states).is_empty(), ..State::default() };
             let state = |check: &Check| (check.name.clone(), states.get(&check.name).copied().unwrap_or(new));
             *states = checks.iter().map(state).collect();
         });
-        let telemetry = &self.service.telemetry;
-        telemetry.count(|agent| agent.checks.retain(|name, _| self.states.borrow().contains_key(name)));
-        let start = |check| run(check, self.states.clone(), telemetry.clone());
-        self.runners = checks.iter().cloned().map(start).collect();
+        self.telemetry.count(|agent| agent.checks.retain(|name, _| self.states.borrow().contains_key(name)));
         self.checks = checks;
+        self.start_runners();
+        // These may be the first checks.
+        self.update_tag(service, String::new());
+    }
+
+    fn start_runners(&mut self) {
+        let start = |check| run(check, self.states.clone(), self.telemetry.clone());
+        self.runners = self.checks.iter().cloned().map(start).collect();
     }
 
     /// Waits until no check fails only for lack of a result.

@@ -31,9 +31,16 @@ use crate::text::logged_name;
 
 /// How long the agent waits at its end for running scripts to receive their input. They continue without it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long [`Handlers::wait_for_scripts`] waits. The systemd unit allows 30 s for the whole stop.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The event handlers of an agent. The runner holds a receiver, and so does each run until it has written its input.
-pub(crate) struct Handlers(watch::Sender<Arc<EventHandlers>>);
+/// The event handlers of an agent.
+pub(crate) struct Handlers {
+    /// The runner holds a receiver, and so does each run until it has written its input.
+    active: watch::Sender<Arc<EventHandlers>>,
+    /// Each run holds a receiver until its end.
+    runs: watch::Sender<()>,
+}
 
 impl Handlers {
     /// Starts to log events, and to run scripts for them.
@@ -48,25 +55,41 @@ impl Handlers {
         let (serf, telemetry, catalog) = (serf.clone(), telemetry.clone(), catalog.clone());
         let local = LocalNode { name: serf.name().as_bytes().to_vec(), ..LocalNode::default() };
         let (scheduler, drops) = (Scheduler::new(), LogLimiter::new("agent", log::Level::Warn));
-        tokio::spawn(Runner { serf, telemetry, catalog, active, scheduler, drops, local }.run(events));
-        Self(sender)
+        let runs = watch::Sender::new(());
+        let runner = Runner { serf, telemetry, catalog, active, runs: runs.clone(), scheduler, drops, local };
+        tokio::spawn(runner.run(events));
+        Self { active: sender, runs }
     }
 
     /// Replaces the handlers from the next event on. Runs that are already queued do not change.
     pub(crate) fn replace(&self, handlers: EventHandlers) {
-        self.0.send_replace(Arc::new(handlers));
+        self.active.send_replace(Arc::new(handlers));
     }
 
     /// The handlers as `serf info` shows them, by `KIND:NAME`. Of several for the same event, only the last is shown.
     pub(crate) fn entries(&self) -> BTreeMap<String, String> {
         let event = |filter: &EventFilter| format!("{}:{}", filter.kind, filter.name);
-        self.0.borrow().list.iter().map(|it| (event(&it.filter), it.script.to_string())).collect()
+        self.active.borrow().list.iter().map(|it| (event(&it.filter), it.script.to_string())).collect()
     }
 
     /// Waits until the last events are processed and running scripts have received their input, but not
     /// longer than [`SHUTDOWN_TIMEOUT`]. Call this after the node has shut down. The scripts are not stopped.
     pub(crate) async fn finish(&self) {
-        let _ = timeout(SHUTDOWN_TIMEOUT, self.0.closed()).await;
+        let _ = timeout(SHUTDOWN_TIMEOUT, self.active.closed()).await;
+    }
+
+    /// Waits until running scripts have ended, but not longer than [`COMPLETION_TIMEOUT`]. Call this after
+    /// [`Self::finish`].
+    pub(crate) async fn wait_for_scripts(&self) {
+        if self.runs.is_closed() {
+            return;
+        }
+        let count = self.runs.receiver_count();
+        log::info!(target: "agent", "shutting down: waiting for {count} running event handlers");
+        if timeout(COMPLETION_TIMEOUT, self.runs.closed()).await.is_err() {
+            let count = self.runs.receiver_count();
+            log::warn!(target: "agent", "shutting down: {count} event handlers still run after {COMPLETION_TIMEOUT:?}");
+        }
     }
 }
 
@@ -98,6 +121,7 @@ struct Runner {
     telemetry: Telemetry,
     catalog: Arc<LiveCatalog>,
     active: watch::Receiver<Arc<EventHandlers>>,
+    runs: watch::Sender<()>,
     scheduler: Scheduler<Job>,
     /// Limits the log lines about events that are dropped for slow scripts.
     drops: LogLimiter,
@@ -184,7 +208,9 @@ impl Runner {
         let run = ScriptRun { script, kind: input.kind, environment, stdin, timeout };
         let (input_guard, serf, telemetry) = (self.active.clone(), self.serf.clone(), self.telemetry.clone());
         let majority = job.majority.map(|min| confirm_majority(serf.clone(), self.catalog.listed(), min));
+        let run_guard = self.runs.subscribe();
         async move {
+            let _run_guard = run_guard;
             if let Some(Err(reason)) = OptionFuture::from(majority).await {
                 telemetry.count(|agent| agent.handler_runs_without_majority += 1);
                 return log::warn!(target: "agent", "skipped script '{}', which needs a majority: {reason}", run.script);

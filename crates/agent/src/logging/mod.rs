@@ -5,6 +5,7 @@
 
 pub mod console;
 pub(crate) mod log_limiter;
+mod queue;
 pub(crate) mod stdout;
 pub(crate) mod syslog;
 
@@ -78,6 +79,14 @@ impl Log {
         state.held.take().into_iter().flatten().for_each(|text| (state.print)(&text));
     }
 
+    /// Ends the connection to the log daemon, after a short wait for the lines that it has not received yet.
+    pub(crate) fn close_syslog(&self) {
+        let syslog = self.state().syslog.take();
+        if let Some(syslog) = syslog {
+            syslog.flush();
+        }
+    }
+
     /// Watches the log from this level up. The watcher gets the recent lines first, then each new one.
     pub(crate) fn watch(&self, level: Level) -> Watch {
         let mut state = self.state();
@@ -99,7 +108,7 @@ impl Log {
         let line = Line { level, text: format!("{time} [{name}] {subsystem}: {message}").into() };
         let state = &mut *self.state();
         if level <= state.level {
-            if let Some(syslog) = &mut state.syslog {
+            if let Some(syslog) = &state.syslog {
                 syslog.send(level, now.naive_local(), &format!("{subsystem}: {message}"));
             }
             let text = match console::IS_JSON.load(Relaxed) {

@@ -1,21 +1,29 @@
-//! The connection to the system's log daemon: one datagram per line, in the format of RFC 3164.
+//! The connection to the system's log daemon: one message per line, in the format of RFC 3164.
 //!
-//! Sending never blocks. Lines that the daemon does not take at once are dropped and counted. After a restart
-//! of the daemon, the connection is restored.
+//! Sending never blocks. Lines wait in a [`Queue`] while the daemon is slow or restarts.
 
-use std::io::ErrorKind::WouldBlock;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::Duration;
 
 use chrono::NaiveDateTime;
 use log::Level;
 use socket2::{Domain, SockAddr, Socket, Type};
 
+use crate::logging::queue::Queue;
 use crate::text::printable;
 
 /// Sockets of log daemons on Linux, macOS and the BSDs.
 pub(crate) const SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
-/// Maximum size of a datagram. Daemons cut or drop longer ones.
-const DATAGRAM_MAX: usize = 8 << 10;
+/// Maximum size of a message. Daemons cut or drop longer ones.
+const MESSAGE_MAX: usize = 8 << 10;
+/// Pause before a new attempt to connect.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
+/// A message is dropped after this many failed sends, each on a new connection. It may be too long for the system.
+const ATTEMPTS_MAX: usize = 3;
+/// How long an agent that ends waits for the daemon to take the last lines.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The names of all facilities by code. Codes 12 to 15 have no common names.
 #[rustfmt::skip]
 pub(crate) const FACILITIES: [&str; 24] = [
@@ -32,14 +40,11 @@ pub(crate) enum SyslogError {
     NoDaemon,
 }
 
-/// A connection to the log daemon.
+/// Sends lines to the log daemon.
 #[derive(Debug)]
 pub(crate) struct Syslog {
     facility: usize,
-    paths: Vec<PathBuf>,
-    /// `None` while no daemon listens.
-    socket: Option<Socket>,
-    dropped: u64,
+    queue: Queue,
 }
 
 impl Syslog {
@@ -49,22 +54,26 @@ impl Syslog {
         let code = FACILITIES.iter().position(|known| !name.is_empty() && *known == name);
         let facility = code.ok_or(SyslogError::Facility(name))?;
         let paths: Vec<_> = paths.iter().map(|path| path.as_ref().to_owned()).collect();
-        let socket = Some(connect_any(&paths).ok_or(SyslogError::NoDaemon)?);
-        Ok(Self { facility, paths, socket, dropped: 0 })
+        let connection = Some(Connection::to_any(&paths).ok_or(SyslogError::NoDaemon)?);
+        let mut daemon = Daemon { paths, connection };
+        Ok(Self { facility, queue: Queue::to("syslog", move |message| daemon.deliver(message)) })
     }
 
-    /// Sends a line, or counts it as lost. After a loss the daemon first receives the number of lost lines.
-    pub(super) fn send(&mut self, level: Level, at: NaiveDateTime, text: &str) {
-        let note = |count| format!("agent: dropped {count} lines: the log daemon did not accept them");
-        if self.dropped > 0 && self.deliver(&self.datagram(Level::Warn, at, &note(self.dropped))) {
-            self.dropped = 0;
-        }
-        if self.dropped > 0 || !self.deliver(&self.datagram(level, at, text)) {
-            self.dropped += 1;
-        }
+    /// Queues a line, or counts it as lost. After a loss the daemon first receives the number of lost lines.
+    pub(super) fn send(&self, level: Level, at: NaiveDateTime, text: &str) {
+        let note = |count| {
+            let text = format!("agent: dropped {count} lines: the log daemon did not accept them");
+            self.message(Level::Warn, at, &text)
+        };
+        self.queue.write(self.message(level, at, text), note);
     }
 
-    fn datagram(&self, level: Level, at: NaiveDateTime, text: &str) -> String {
+    /// Waits until the daemon has received all lines, but not longer than [`FLUSH_TIMEOUT`].
+    pub(super) fn flush(&self) {
+        self.queue.flush(FLUSH_TIMEOUT);
+    }
+
+    fn message(&self, level: Level, at: NaiveDateTime, text: &str) -> String {
         let severity = match level {
             Level::Error => 3,
             Level::Warn => 4,
@@ -74,33 +83,77 @@ impl Syslog {
         };
         let (time, pid, text) = (at.format("%b %e %H:%M:%S"), std::process::id(), printable(text));
         let mut line = format!("<{}>{time} serf[{pid}]: {text}", self.facility << 3 | severity);
-        line.truncate(line.floor_char_boundary(DATAGRAM_MAX));
+        line.truncate(line.floor_char_boundary(MESSAGE_MAX));
         line
-    }
-
-    fn deliver(&mut self, line: &str) -> bool {
-        match self.socket.as_ref().map(|socket| socket.send(line.as_bytes())) {
-            Some(Ok(_)) => return true,
-            // The daemon is there, but slow.
-            Some(Err(error)) if error.kind() == WouldBlock => return false,
-            // The daemon has gone. A new one may listen.
-            _ => self.socket = connect_any(&self.paths),
-        }
-        self.socket.as_ref().is_some_and(|socket| socket.send(line.as_bytes()).is_ok())
     }
 }
 
-fn connect_any(paths: &[PathBuf]) -> Option<Socket> {
-    let socket = Socket::new(Domain::UNIX, Type::DGRAM, None).ok()?;
-    socket.set_nonblocking(true).ok()?;
-    let connect = |path| socket.connect(&SockAddr::unix(path)?);
-    paths.iter().any(|path| connect(path).is_ok()).then_some(socket)
+/// The log daemon, as the thread of the queue sees it.
+struct Daemon {
+    paths: Vec<PathBuf>,
+    /// `None` after a failure.
+    connection: Option<Connection>,
+}
+
+impl Daemon {
+    /// Sends a message. Blocks while the daemon is slow or absent. Returns false if the message was rejected.
+    fn deliver(&mut self, message: &str) -> bool {
+        for attempt in 0..ATTEMPTS_MAX {
+            // The first failure usually means that a new daemon listens.
+            if attempt > 1 {
+                sleep(RECONNECT_PAUSE);
+            }
+            let mut connection = self.connection.take().unwrap_or_else(|| self.reconnect());
+            if connection.send(message).is_ok() {
+                self.connection = Some(connection);
+                return true;
+            }
+        }
+        false
+    }
+
+    fn reconnect(&self) -> Connection {
+        loop {
+            match Connection::to_any(&self.paths) {
+                Some(connection) => return connection,
+                None => sleep(RECONNECT_PAUSE),
+            }
+        }
+    }
+}
+
+struct Connection {
+    socket: Socket,
+    kind: Type,
+}
+
+impl Connection {
+    fn to_any(paths: &[PathBuf]) -> Option<Self> {
+        let connect = |path: &PathBuf| Self::to(path, Type::DGRAM).or_else(|_| Self::to(path, Type::STREAM));
+        paths.iter().find_map(|path| connect(path).ok())
+    }
+
+    fn to(path: &Path, kind: Type) -> io::Result<Self> {
+        let socket = Socket::new(Domain::UNIX, kind, None)?;
+        // A daemon that accepts no connections must not block the start or a reload.
+        socket.set_nonblocking(true)?;
+        socket.connect(&SockAddr::unix(path)?)?;
+        socket.set_nonblocking(false)?;
+        Ok(Self { socket, kind })
+    }
+
+    fn send(&mut self, message: &str) -> io::Result<()> {
+        // In a stream, a line break ends the message. The message itself has none.
+        let end = if self.kind == Type::STREAM { "\n" } else { "" };
+        self.socket.write_all([message, end].concat().as_bytes())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::net::UnixDatagram;
+    use std::io::{BufRead, BufReader};
+    use std::os::unix::net::{UnixDatagram, UnixListener};
 
     use super::*;
     use crate::files::testing::Directory;
@@ -108,22 +161,26 @@ mod tests {
 
     fn daemon(path: &Path) -> UnixDatagram {
         let socket = UnixDatagram::bind(path).expect("a free path");
-        socket.set_nonblocking(true).expect("possible");
+        socket.set_read_timeout(Some(Duration::from_secs(90))).expect("possible");
         socket
     }
 
-    /// The received lines, without time and process id.
-    fn received(daemon: &UnixDatagram) -> Vec<String> {
-        let mut buffer = vec![0; DATAGRAM_MAX + 1];
-        let mut lines = Vec::new();
-        while let Ok(n) = daemon.recv(&mut buffer) {
-            let line = String::from_utf8(buffer[..n].to_vec()).expect("text");
-            let (priority, rest) = line.split_once('>').expect("a priority");
-            assert_eq!(rest.as_bytes()[15], b' ', "{line}");
-            let text = rest[16..].strip_prefix(&format!("serf[{}]: ", std::process::id())).expect("a tag");
-            lines.push(format!("{priority}>{text}"));
-        }
-        lines
+    /// A message without time and process id.
+    fn shortened(message: &str) -> String {
+        let (priority, rest) = message.split_once('>').expect("a priority");
+        assert_eq!(rest.as_bytes()[15], b' ', "{message}");
+        let text = rest[16..].strip_prefix(&format!("serf[{}]: ", std::process::id())).expect("a tag");
+        format!("{priority}>{text}")
+    }
+
+    /// Waits for the next messages.
+    fn received(daemon: &UnixDatagram, count: usize) -> Vec<String> {
+        let mut buffer = vec![0; MESSAGE_MAX + 1];
+        let receive = |_| {
+            let len = daemon.recv(&mut buffer).expect("a message");
+            shortened(str::from_utf8(&buffer[..len]).expect("text"))
+        };
+        (0..count).map(receive).collect()
     }
 
     #[test]
@@ -143,51 +200,51 @@ mod tests {
         log_line(Level::Info, "two\nlines");
         log_line(Level::Debug, "hidden");
         let lines = ["<131>agent: failed", "<132>agent: [odd] sign", "<133>agent: two\\nlines"];
-        assert_eq!(received(&daemon), lines);
+        assert_eq!(received(&daemon, 3), lines);
         log.state().level = Level::Trace;
         log_line(Level::Trace, "shown");
-        assert_eq!(received(&daemon), ["<135>agent: shown"]);
+        assert_eq!(received(&daemon, 1), ["<135>agent: shown"]);
     }
 
     #[test]
-    fn restarted_daemon_receives_the_number_of_dropped_lines() {
+    fn restarted_daemon_receives_the_lines_of_its_absence() {
         let directory = Directory::new();
         let path = directory.path().join("log");
         let first = daemon(&path);
-        let mut syslog = Syslog::connect("daemon", &[&path]).expect("a daemon");
-        let at = NaiveDateTime::default();
+        let syslog = Syslog::connect("daemon", &[&path]).expect("a daemon");
         drop(first);
         fs::remove_file(&path).expect("its socket");
-        syslog.send(Level::Info, at, "one");
-        syslog.send(Level::Info, at, "two");
-        let second = daemon(&path);
-        syslog.send(Level::Info, at, "three");
-        let expected = ["<28>agent: dropped 2 lines: the log daemon did not accept them", "<29>three"];
-        assert_eq!(received(&second), expected);
-        // If the daemon restarts between two lines, nothing is lost.
-        drop(second);
-        fs::remove_file(&path).expect("its socket");
-        let third = daemon(&path);
-        syslog.send(Level::Info, at, "four");
-        assert_eq!(received(&third), ["<29>four"]);
+
+        syslog.send(Level::Info, NaiveDateTime::default(), "one");
+        syslog.send(Level::Info, NaiveDateTime::default(), "two");
+        assert_eq!(received(&daemon(&path), 2), ["<29>one", "<29>two"]);
     }
 
     #[test]
-    fn slow_daemon_does_not_block_the_sender() {
+    fn stream_socket_receives_one_line_for_each_message() {
+        let directory = Directory::new();
+        let path = directory.path().join("log");
+        let listener = UnixListener::bind(&path).expect("a free path");
+        let syslog = Syslog::connect("user", &[&path]).expect("a daemon");
+        syslog.send(Level::Info, NaiveDateTime::default(), "two\nlines");
+        syslog.send(Level::Error, NaiveDateTime::default(), "last");
+        drop(syslog);
+
+        let lines = BufReader::new(listener.accept().expect("a connection").0).lines();
+        let lines: Vec<_> = lines.map(|line| shortened(&line.expect("text"))).collect();
+        assert_eq!(lines, ["<13>two\\nlines", "<11>last"]);
+    }
+
+    #[test]
+    fn slow_daemon_does_not_block_the_sender_and_receives_the_whole_burst() {
         let directory = Directory::new();
         let path = directory.path().join("log");
         let daemon = daemon(&path);
-        let mut syslog = Syslog::connect("USER", &[path]).expect("a daemon");
-        let at = NaiveDateTime::default();
-        // More than any system buffers.
-        let long = "x".repeat(DATAGRAM_MAX);
-        let sent = 1 << 12;
-        (0..sent).for_each(|_| syslog.send(Level::Info, at, &long));
-        let taken = received(&daemon).len() as u64;
-        assert!(taken > 0 && syslog.dropped == sent - taken, "{taken} taken, {} lost", syslog.dropped);
-        syslog.send(Level::Info, at, "last");
-        assert_eq!(received(&daemon).last().map(String::as_str), Some("<13>last"));
-        assert_eq!(syslog.dropped, 0);
+        let syslog = Syslog::connect("USER", &[path]).expect("a daemon");
+
+        // More than the socket buffers.
+        (0..2000).for_each(|n| syslog.send(Level::Info, NaiveDateTime::default(), &n.to_string()));
+        assert_eq!(received(&daemon, 2000), Vec::from_iter((0..2000).map(|n| format!("<13>{n}"))));
     }
 
     #[test]
@@ -199,11 +256,11 @@ mod tests {
         let day = |day| chrono::NaiveDate::from_ymd_opt(2026, 2, day).and_then(|d| d.and_hms_opt(3, 4, 5));
         let pid = std::process::id();
         for (at, shown) in [(day(1), "Feb  1 03:04:05"), (day(11), "Feb 11 03:04:05")] {
-            let line = syslog.datagram(Level::Error, at.expect("a day"), "agent: text");
+            let line = syslog.message(Level::Error, at.expect("a day"), "agent: text");
             assert_eq!(line, format!("<3>{shown} serf[{pid}]: agent: text"));
         }
-        let long = syslog.datagram(Level::Error, NaiveDateTime::default(), &"é".repeat(DATAGRAM_MAX));
-        assert!((DATAGRAM_MAX - 1..=DATAGRAM_MAX).contains(&long.len()));
+        let long = syslog.message(Level::Error, NaiveDateTime::default(), &"é".repeat(MESSAGE_MAX));
+        assert!((MESSAGE_MAX - 1..=MESSAGE_MAX).contains(&long.len()));
     }
 
     #[test]

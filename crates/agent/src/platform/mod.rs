@@ -7,7 +7,7 @@ mod system;
 
 use std::io;
 
-use futures_util::stream::{BoxStream, SelectAll, StreamExt};
+use futures_util::stream::{self, BoxStream, SelectAll, StreamExt};
 
 pub(crate) use self::system::{files, open_files, process, reaper, socket, systemd};
 
@@ -46,6 +46,11 @@ impl Signal {
     fn and(mut self, kind: SignalKind) -> io::Result<Self> {
         self.0.push(system::signals(kind)?.map(move |()| kind).boxed());
         Ok(self)
+    }
+
+    /// Makes [`Self::recv`] return a signal again.
+    pub(crate) fn put_back(&mut self, kind: SignalKind) {
+        self.0.push(stream::iter([kind]).boxed());
     }
 
     /// Waits for the next signal. Returns `None` if no more can arrive.

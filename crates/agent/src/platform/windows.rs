@@ -189,6 +189,9 @@ pub(crate) mod reaper {
 
 /// Service wrappers on Windows need no notifications.
 pub(crate) mod systemd {
+    pub(crate) fn has_manager() -> bool {
+        false
+    }
     pub(crate) async fn ready(_: &serfdom::Serf) {}
     pub(crate) async fn reloading() {}
     pub(crate) async fn reloaded() {}

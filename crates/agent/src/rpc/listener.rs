@@ -1,5 +1,5 @@
 //! Listeners for RPC clients: a TCP port or a Unix socket. The agent reserves the address early, so that nothing else
-//! has started if the address is taken. It opens the listener last.
+//! has started if the address is taken. It opens the port together with the banner.
 
 use std::io;
 use std::net::SocketAddr;
@@ -55,6 +55,21 @@ impl BoundListener {
     /// The actual port. `None` for a Unix socket.
     pub(crate) fn port(&self) -> Option<u16> {
         if let Self::Tcp(_, address) = self { Some(address.port()) } else { None }
+    }
+
+    /// Opens the port. Clients wait in its queue until [`Self::open`].
+    pub(crate) fn listen(&self) -> Result<(), String> {
+        let Self::Tcp(socket, address) = self else { return Ok(()) };
+        SockRef::from(socket).listen(BACKLOG.cast_signed()).map_err(|error| tcp_error(*address, &error))
+    }
+
+    /// Returns a function with which another thread can open the port. It returns false if the port is taken.
+    pub(crate) fn listen_later(&self) -> impl FnOnce() -> bool + Send + use<> {
+        let socket = match self {
+            Self::Tcp(socket, _) => SockRef::from(socket).try_clone().ok(),
+            Self::Unix(..) => None,
+        };
+        move || socket.is_none_or(|socket| socket.listen(BACKLOG.cast_signed()).is_ok())
     }
 
     /// Starts to accept clients. The file of a Unix socket exists until the [`SocketFile`] is dropped.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serfdom::{Query, QueryEvent, QueryOutcome, QueryReply, QueryResponses, Serf};
 use serfdom_client::message::{QueryRecord, QueryRequest};
-use serfdom_client::{Text, record};
+use serfdom_client::{Pairs, Text, record};
 
 use crate::rpc::service::{error_text, utf8_pairs};
 use crate::rpc::session::Client;
@@ -35,9 +35,21 @@ pub(crate) fn from_request(request: QueryRequest) -> Result<Query, String> {
     // With a negative timeout the query expires at once. Zero would select the default timeout.
     let timeout = Duration::from_nanos(u64::try_from(request.timeout).unwrap_or(1));
     let mut query = Query::new(name).with_payload(payload).with_timeout(timeout);
-    query.tags = utf8_pairs(request.filter_tags).ok_or("Failed to format filters: invalid UTF-8")?;
     (query.ack, query.relay_factor) = (request.request_ack, request.relay_factor);
-    Ok(query.to_nodes(request.filter_nodes.iter().flatten().map(Text::as_bytes)))
+    with_filters(query, request.filter_nodes.as_deref(), request.filter_tags)
+}
+
+/// Checks that agents of this program can evaluate the filters of a query. The error is the text for the operator.
+pub fn check_query_filters(request: &QueryRequest) -> Result<(), String> {
+    with_filters(Query::default(), request.filter_nodes.as_deref(), request.filter_tags.clone()).map(drop)
+}
+
+/// Adds the filters of a request. Rejects those that the recipients would ignore without a reply.
+fn with_filters(query: Query, nodes: Option<&[Text]>, tags: Option<Pairs<Text>>) -> Result<Query, String> {
+    let mut query = query.to_nodes(nodes.into_iter().flatten().map(Text::as_bytes));
+    query.tags = utf8_pairs(tags).ok_or("Failed to format filters: invalid UTF-8")?;
+    query.check_filters().map_err(|error| format!("Failed to format filters: {error}"))?;
+    Ok(query)
 }
 
 /// Streams the replies to a query to the client, and a `done` record at the end. If the node shuts down,

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use serfdom::{Name, Serf, Tags};
+use serfdom::{Name, Serf};
 use serfdom_client::message::*;
 use serfdom_client::{Pairs, Request, Text, reply, reply_with};
 use tokio::sync::{mpsc, watch};
@@ -20,7 +20,7 @@ use crate::rpc::connection_limit::{ConnectionLimit, Limits};
 use crate::rpc::encoded_members::MemberListCache;
 use crate::rpc::listener::Listener;
 use crate::rpc::member_filter::MemberFilter;
-use crate::rpc::{keys, session};
+use crate::rpc::session;
 use crate::tag_store::TagStore;
 use crate::telemetry::Telemetry;
 use crate::templates::Template;
@@ -99,7 +99,6 @@ pub(crate) async fn dispatch(service: &Service, seq: u64, request: Request) -> V
             Err(error) => reply_with(seq, error, &JoinResponse::default()),
         },
         Request::ForceLeave(request) => reply(seq, error_text(force_leave(service, request).await)),
-        Request::Tags(request) => reply(seq, error_text(set_tags(service, request).await)),
         Request::Event(request) => reply(seq, error_text(user_event(service, request).await)),
         Request::Leave => {
             log::info!(target: "agent.ipc", "Graceful leave triggered");
@@ -108,10 +107,6 @@ pub(crate) async fn dispatch(service: &Service, seq: u64, request: Request) -> V
             let left = left.inspect_err(|error| log::error!(target: "agent.ipc", "leave failed: {error}"));
             reply(seq, error_text(left))
         }
-        Request::InstallKey(_) | Request::UseKey(_) | Request::RemoveKey(_) | Request::ListKeys => {
-            keys::execute(&service.serf, seq, &request).await
-        }
-        Request::Stats => reply_with(seq, "", &stats(service)),
         Request::Doctor(request) => {
             // Boxed, because each session would otherwise reserve the memory for all probes.
             reply_with(seq, "", &Box::pin(doctor::examine(service, &request.address.to_string())).await)
@@ -167,14 +162,11 @@ pub(crate) async fn user_event(service: &Service, request: EventRequest) -> Resu
     sent.inspect_err(|error| log::warn!(target: "agent", "failed to send user event: {error}"))
 }
 
-async fn set_tags(service: &Service, request: TagsRequest) -> Result<(), String> {
-    let changes = utf8_pairs(request.tags).ok_or("Failed to encode tags: invalid UTF-8")?;
-    let change = |mut tags: Tags| {
-        request.delete_tags.iter().flatten().for_each(|key| drop(tags.remove(&key.to_string())));
-        tags.extend(changes);
-        tags
-    };
-    service.tags.set(&service.serf, change).await
+/// Changes the tags. Returns the warnings about a drain, if the request sets or deletes its tag.
+pub(super) async fn set_tags(service: &Service, request: TagsRequest) -> Result<Option<Vec<String>>, String> {
+    let set = utf8_pairs(request.tags).ok_or("Failed to encode tags: invalid UTF-8")?;
+    let delete: Vec<String> = request.delete_tags.iter().flatten().map(Text::to_string).collect();
+    service.tags.change(&service.serf, &delete, set).await
 }
 
 /// Converts the tags or tag filters of a request. Returns `None` if a name or value is not UTF-8.

@@ -24,10 +24,16 @@ use crate::catalog::{AWAITS_JOIN, CATALOG_STATUS};
 use crate::events::{EventFilter, event_record};
 use crate::logging::parse_level;
 use crate::rpc::connection_limit::{Admission, Resource, Slot};
+use crate::rpc::keys;
 use crate::rpc::listener::{ClientStream, ReadHalf, WriteHalf};
 use crate::rpc::queries::{self, ReceivedQueries};
-use crate::rpc::service::member_record;
-use crate::rpc::service::{ClientErrorLogs, Service, dispatch};
+use crate::rpc::service::{ClientErrorLogs, Service, dispatch, error_text, member_record, set_tags, stats};
+
+/// The section of a `stats` response that has the warnings about the previous request of the same connection.
+///
+/// It is present, maybe empty, only directly after a change of the keys or of the tag `drained`. The responses to those
+/// requests have no field for warnings, and `serf info` must keep its sections.
+pub const WARNINGS_SECTION: &str = "warnings";
 
 /// How long a client may take for the handshake and authentication. Then its connection is closed.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -120,6 +126,8 @@ struct Session {
     streams: BTreeMap<u64, StreamHandle>,
     monitor: Option<(u64, StreamHandle)>,
     query_permits: Arc<Semaphore>,
+    /// The content of [`WARNINGS_SECTION`] for the next request.
+    warnings: Option<Vec<String>>,
 }
 
 /// An open stream. It ends when this is dropped. Its task is not aborted, because that could cut a record.
@@ -145,6 +153,7 @@ pub(super) async fn run(
         streams: BTreeMap::new(),
         monitor: None,
         query_permits: Arc::new(Semaphore::new(QUERIES_MAX)),
+        warnings: None,
     };
     tokio::select! {
         biased;
@@ -208,6 +217,7 @@ impl Session {
     /// Executes a request and responds. If the request opens a stream, the stream starts after the response.
     async fn execute(&mut self, seq: u64, request: Request) -> io::Result<()> {
         let client = self.client.clone();
+        let warnings = self.warnings.take();
         let task = match request {
             Request::Stream(request) => self.stream_events(seq, &request.kind.to_string()),
             Request::Monitor(request) => self.stream_log(seq, &request.log_level.to_string().to_uppercase()),
@@ -225,11 +235,21 @@ impl Session {
             Request::Respond(RespondRequest { id, payload }) => {
                 return client.respond(&reply(seq, client.received_queries.respond(id, payload).await)).await;
             }
+            Request::Stats => {
+                return client.respond(&reply_with(seq, "", &with_warnings(&client.service, warnings))).await;
+            }
+            Request::InstallKey(_) | Request::UseKey(_) | Request::RemoveKey(_) | Request::ListKeys => {
+                let (response, warnings) = keys::execute(&client.service.serf, seq, &request).await;
+                self.warnings = warnings;
+                return client.respond(&response).await;
+            }
             // These two have several steps. A task completes them even if the connection is closed.
-            Request::Tags(_) => {
-                let task =
-                    async move { client.respond(&dispatch(&client.service, seq, request).await).await };
-                return tokio::spawn(task).await?;
+            Request::Tags(request) => {
+                let service = client.service.clone();
+                let result = tokio::spawn(async move { set_tags(&service, request).await }).await?;
+                let response = reply(seq, error_text(result.as_ref()));
+                self.warnings = result.unwrap_or_default();
+                return client.respond(&response).await;
             }
             Request::Leave => return tokio::spawn(leave(client, seq)).await?,
             request => return client.respond(&dispatch(&client.service, seq, request).await).await,
@@ -308,6 +328,16 @@ impl Session {
             }
         }))
     }
+}
+
+/// The statistics of the agent, with [`WARNINGS_SECTION`] if there is a list of warnings.
+fn with_warnings(service: &Service, warnings: Option<Vec<String>>) -> StatsResponse {
+    let mut sections = stats(service).to_vec();
+    if let Some(warnings) = warnings {
+        let numbered = warnings.into_iter().enumerate().map(|(n, text)| (n.to_string(), text));
+        sections.push((WARNINGS_SECTION.into(), numbered.collect()));
+    }
+    sections.into_iter().collect()
 }
 
 /// Makes the node leave. The agent then ends, even if the client does not read the response.

@@ -10,8 +10,8 @@ pub(crate) const COMMAND: Command = Command {
     usage: "[options] on|off",
     about: "Take the agent's node out of DNS, templates, service discovery, rolling queries and one_of handlers, or \
         put it back. The node stays a member of the cluster.\n\
-        A drained node has the tag drained=true. The tag survives a reload. It survives a restart only if the agent \
-        has a tags file.",
+        A drained node has the tag drained=true. The tag survives a reload. It survives a restart if the agent \
+        has a snapshot or a tags file. Otherwise the command prints a warning to standard error.",
     flags: &[FORMAT],
     has_trailing_flags: true,
     document: r#"{"drained": true}"#,
@@ -29,7 +29,16 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         _ => return Err(Failure::Usage("Write `serf drain on` or `serf drain off`.".into())),
     };
     let set = drained.then_some((DRAINED_TAG, "true")).into_iter().collect();
-    connect(flags).await?.tags(set, vec![DRAINED_TAG.into()]).await.map_err(failed("Error setting tags"))?;
+    let agent = connect(flags).await?;
+    agent.tags(set, vec![DRAINED_TAG.into()]).await.map_err(failed("Error setting tags"))?;
     out.report(text, &json!({"drained": drained}));
+
+    match info::warnings(&agent).await {
+        Some(warnings) => warnings.iter().for_each(|warning| info::warn(warning)),
+        None if drained => {
+            info::warn("this agent keeps the drain across a restart only if it has a tags_file")
+        }
+        None => {}
+    }
     Ok(())
 }

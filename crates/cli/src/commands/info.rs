@@ -1,5 +1,6 @@
 //! `serf info`: prints the state and statistics of the agent.
 
+use serfdom_agent::WARNINGS_SECTION;
 use serfdom_client::message::StatsResponse;
 
 use super::*;
@@ -25,6 +26,17 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let stats = connect(flags).await?.stats().await.map_err(failed("Error querying agent"))?;
     out.report(trimmed(&text(&stats, out)), &document(&stats));
     Ok(())
+}
+
+/// The agent's warnings about the previous request. `None` if the agent does not report any, like HashiCorp's.
+pub(super) async fn warnings(agent: &Client) -> Option<Vec<String>> {
+    let stats = agent.stats().await.ok()?;
+    Some(stats.get(WARNINGS_SECTION)?.iter().map(|(_, text)| text.to_string()).collect())
+}
+
+/// Prints a warning to standard error, also for a script.
+pub(super) fn warn(text: &str) {
+    error_line(&format!("Warning: {}.", escape_control(text)));
 }
 
 fn text(stats: &StatsResponse, out: &Output) -> Vec<u8> {

@@ -11,7 +11,9 @@ pub(crate) const COMMAND: Command = Command {
     about: "Show or change the encryption keys of all agents of a cluster. Agents decrypt with any of their keys and \
         encrypt with the primary key. To replace the primary key, use -install, -use and -remove, in this order. Each \
         step can be repeated safely.\n\
-        The exit code is 0 only if every node answered and none reported an error.",
+        The exit code is 0 only if every node answered and none reported an error.\n\
+        After a change, warnings on standard error name the members that have missed it because they have failed or \
+        left, and those that lose it at a restart because they have no keyring file.",
     flags: &[
         Flag::text("install", "KEY").help("Add this key to all keyrings, for decryption."),
         Flag::text("use", "KEY").help("Make this key the primary key. All nodes must already have it."),
@@ -47,6 +49,9 @@ const ACTIONS: [[&str; 4]; 4] = [
         "Failed to gather member keys"],
 ];
 
+/// Maximum number of members that one warning names. It counts the others.
+const NAMED_MAX: usize = 100;
+
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     // Scripts pass an empty key if a variable is unset, so it counts as missing.
     let is_wanted = |name| flags.given(name).is_some_and(|value| value != false && value != "");
@@ -63,6 +68,45 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         "remove" => agent.remove_key(flags.text(action)).await,
         _ => agent.list_keys().await,
     };
+    let mut warnings = Vec::new();
+    if action != "list" {
+        warnings = match info::warnings(&agent).await {
+            Some(warnings) => warnings,
+            None if result.is_ok() => warnings_from_members(&agent).await,
+            None => Vec::new(),
+        };
+    }
+    let printed = print(result, [action, success, failure], out);
+    warnings.iter().for_each(|warning| info::warn(warning));
+    printed
+}
+
+/// The warnings about a successful change, for an agent that reports none.
+async fn warnings_from_members(agent: &Client) -> Vec<String> {
+    let mut absent = Vec::new();
+    for member in agent.members().await.unwrap_or_default() {
+        if member.status == "failed" || member.status == "left" {
+            absent.push(format!("{} ({})", member.name, member.status));
+        }
+    }
+    absent.sort();
+
+    let mut warnings = Vec::new();
+    if !absent.is_empty() {
+        let names = first_of(&absent, NAMED_MAX);
+        let remedy = "they need the new keys before they return";
+        warnings.push(format!("these members have missed the key change: {names}; {remedy}"));
+    }
+    let unknown = "this agent does not report which members have a keyring_file";
+    warnings.push(format!("{unknown}; without one, they lose the key change at a restart"));
+    warnings
+}
+
+fn print(
+    result: Result<KeyResponse, Error>,
+    [action, success, failure]: [&str; 3],
+    out: &mut Output,
+) -> Result {
     let (report, error) = match result {
         Ok(report) => (report, None),
         Err(Error::Keys { error, report }) => (*report, Some(error)),

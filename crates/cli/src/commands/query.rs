@@ -2,6 +2,7 @@
 
 mod rolling;
 
+use serfdom_agent::check_query_filters;
 use serfdom_client::QueryResponses;
 
 use super::*;
@@ -38,8 +39,8 @@ pub(crate) const COMMAND: Command = Command {
         A query without responses is not an error.\n\
         With -at-a-time, each node gets one line when its result arrives. In JSON, the line has `node`, `status` (ok, \
         failed or skipped), `seconds`, and `response` or `reason`.",
-    failure: "The query was rejected or interrupted, or the agent was not reached. With -at-a-time, also if a node has \
-        failed or none was queried.",
+    failure: "A filter is invalid or too complex, the query was rejected or interrupted, or the agent was not \
+        reached. With -at-a-time, also if a node has failed or none was queried.",
     examples: &[
         ("serf query load", "Query all nodes."),
         ("serf query -tag role=web -timeout=2s uptime", "Query the web servers, with a short timeout."),
@@ -79,6 +80,10 @@ async fn send(agent: &Client, query: &QueryRequest, early: bool, out: &mut Outpu
     let mut pending_responses: BTreeSet<_> = queried.into_iter().map(|member| member.name).collect();
     let mut pending_acks = if query.request_ack { pending_responses.clone() } else { BTreeSet::new() };
     let mut replies = agent.query(query.clone()).await.map_err(failed("Error sending query"))?;
+    // HashiCorp's agent sends any filter.
+    if let Err(error) = check_query_filters(query) {
+        info::warn(&format!("members that run Serfdom ignore this query: {error}"));
+    }
     out.line_unless_json(out.with_name("Query '", &query.name, "' dispatched"));
     // Only JSON output keeps the replies.
     let (mut acks, mut responses, mut ack_count, mut response_count) =

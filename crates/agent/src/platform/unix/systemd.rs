@@ -1,12 +1,15 @@
 //! Notifications for the service manager, as sd_notify(3) describes them: ready, reloading, stopping, status
 //! and watchdog. Without `NOTIFY_SOCKET` in the environment nothing is sent, and no task is started.
 
-use std::io::Error;
+use std::ffi::OsString;
+use std::io::{self, Error};
+use std::os::unix::ffi::OsStringExt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use sd_notify::NotifyState;
 use serfdom::{Event, NodeState, Serf};
+use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -19,8 +22,13 @@ static SENDING: Mutex<()> = Mutex::const_new(());
 /// Reloads are only reported after [`ready`]: a manager takes the end of a reload for the end of the start.
 static IS_READY: AtomicBool = AtomicBool::new(false);
 
-fn has_manager() -> bool {
-    std::env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty())
+/// Whether a service manager runs this process.
+pub(crate) fn has_manager() -> bool {
+    manager_socket().is_some()
+}
+
+fn manager_socket() -> Option<OsString> {
+    std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty())
 }
 
 /// Reports the end of the start. From now on the manager also receives the number of members and watchdog messages.
@@ -65,15 +73,13 @@ pub(crate) async fn reloaded() {
 
 /// Sends lines of the form `NAME=VALUE`.
 pub(crate) async fn send(lines: &str) {
-    if !has_manager() {
-        return;
-    }
+    let Some(socket) = manager_socket() else { return };
     let sending = async {
-        let (lock, lines) = (SENDING.lock().await, lines.to_owned());
+        let (lock, lines) = (SENDING.lock().await, format!("{lines}\n"));
         // The call blocks while the manager does not read.
         spawn_blocking(move || {
             let _lock = lock;
-            sd_notify::notify(&[NotifyState::Custom(&lines)])
+            notify(socket, &lines)
         })
         .await?
     };
@@ -81,6 +87,16 @@ pub(crate) async fn send(lines: &str) {
         let what = lines.lines().next().unwrap_or_default();
         log::warn!(target: "agent", "failed to send {what} to the service manager: {error}");
     }
+}
+
+/// Sends a datagram to a socket: a path, or `@` and a name in the abstract namespace. `sd_notify` supports only paths.
+fn notify(socket: OsString, message: &str) -> io::Result<()> {
+    let mut name = socket.into_vec();
+    if name.starts_with(b"@") {
+        name[0] = 0;
+    }
+    let address = SockAddr::unix(OsString::from_vec(name))?;
+    Socket::new(Domain::UNIX, Type::DGRAM, None)?.send_to(message.as_bytes(), &address).map(drop)
 }
 
 /// The line that the manager shows for the service.

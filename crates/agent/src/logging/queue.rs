@@ -1,0 +1,138 @@
+//! Output through a queue and a thread of its own. A slow reader must not block the node, because its peers would
+//! consider it failed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc::{Sender, channel};
+use std::time::Duration;
+
+/// Maximum size of the queue in bytes: some thousand lines. Further lines are dropped and counted.
+const QUEUE_SIZE_MAX: usize = 1 << 20;
+
+type Condition = Box<dyn FnOnce() -> bool + Send>;
+
+enum Task {
+    Write(String, Option<Condition>),
+    /// Closes the channel.
+    Notify(Sender<()>),
+}
+
+#[derive(Debug)]
+pub(super) struct Queue {
+    tasks: Sender<Task>,
+    counts: Arc<Counts>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    /// The size of the queued texts.
+    size: AtomicUsize,
+    /// Number of lines that were dropped since the last queued line.
+    dropped: AtomicUsize,
+}
+
+impl Queue {
+    /// Starts a thread that passes each text to `sink`, which may block. If it returns false, the text counts as dropped.
+    pub(super) fn to(name: &str, mut sink: impl FnMut(&str) -> bool + Send + 'static) -> Self {
+        let ((tasks, queued), counts) = (channel(), Arc::<Counts>::default());
+        let queue = Self { tasks, counts: counts.clone() };
+        // Without the thread all output is dropped, but the node still works.
+        let _ = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            for task in queued {
+                match task {
+                    Task::Write(text, condition) => {
+                        if condition.is_none_or(|holds| holds()) && !sink(&text) {
+                            counts.dropped.fetch_add(1, Relaxed);
+                        }
+                        counts.size.fetch_sub(text.len(), Relaxed);
+                    }
+                    Task::Notify(written) => drop(written),
+                }
+            }
+        });
+        queue
+    }
+
+    /// Queues a line, or drops it. After a loss, the result of `note` for the number of dropped lines precedes it.
+    pub(super) fn write(&self, text: String, note: impl FnOnce(usize) -> String) {
+        if self.counts.size.load(Relaxed) + text.len() > QUEUE_SIZE_MAX {
+            self.counts.dropped.fetch_add(1, Relaxed);
+            return;
+        }
+        if let dropped @ 1.. = self.counts.dropped.swap(0, Relaxed) {
+            self.push(note(dropped), None);
+        }
+        self.push(text, None);
+    }
+
+    /// Queues a text that is written directly after `condition` has returned true.
+    pub(super) fn write_after(&self, condition: Condition, text: String) {
+        self.push(text, Some(condition));
+    }
+
+    fn push(&self, text: String, condition: Option<Condition>) {
+        self.counts.size.fetch_add(text.len(), Relaxed);
+        let _ = self.tasks.send(Task::Write(text, condition));
+    }
+
+    /// Waits until all texts so far are written, but not longer than `limit`.
+    pub(super) fn flush(&self, limit: Duration) {
+        let (written, closed) = channel();
+        let _ = self.tasks.send(Task::Notify(written));
+        let _ = closed.recv_timeout(limit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::Receiver;
+
+    use super::*;
+
+    const WAIT_MAX: Duration = Duration::from_secs(600);
+
+    /// A queue that blocks each write until the test permits it, then passes the text to the test.
+    fn gated() -> (Queue, Sender<()>, Receiver<String>) {
+        let (open, gate) = channel();
+        let (sender, written) = channel();
+        (
+            Queue::to("test", move |text| gate.recv().is_ok() && sender.send(text.to_owned()).is_ok()),
+            open,
+            written,
+        )
+    }
+
+    fn note(count: usize) -> String {
+        format!("dropped {count}")
+    }
+
+    #[test]
+    fn full_queue_drops_and_counts_further_lines() {
+        const LINE: usize = QUEUE_SIZE_MAX / 8;
+        let (queue, open, written) = gated();
+        ('a'..='t').for_each(|letter| queue.write(letter.to_string().repeat(LINE), note));
+        (0..8).for_each(|_| open.send(()).expect("the thread runs"));
+        queue.flush(WAIT_MAX);
+        assert_eq!(written.try_iter().filter_map(|text| text.chars().next()).collect::<String>(), "abcdefgh");
+
+        queue.write("next".into(), note);
+        (0..2).for_each(|_| open.send(()).expect("the thread runs"));
+        queue.flush(WAIT_MAX);
+        assert_eq!(written.try_iter().collect::<Vec<_>>(), ["dropped 12", "next"]);
+    }
+
+    #[test]
+    fn flush_waits_for_output_until_its_timeout() {
+        let (queue, open, written) = gated();
+        queue.write("one".into(), note);
+        // Returns although the text cannot be written yet.
+        queue.flush(Duration::from_millis(1));
+        queue.write_after(Box::new(|| false), "never".into());
+        queue.write_after(Box::new(|| true), "two".into());
+        assert!(written.try_recv().is_err());
+
+        (0..2).for_each(|_| open.send(()).expect("the thread runs"));
+        queue.flush(WAIT_MAX);
+        assert_eq!(written.try_iter().collect::<Vec<_>>(), ["one", "two"]);
+    }
+}
