@@ -36,19 +36,24 @@ pub(crate) fn from_request(request: QueryRequest) -> Result<Query, String> {
     let timeout = Duration::from_nanos(u64::try_from(request.timeout).unwrap_or(1));
     let mut query = Query::new(name).with_payload(payload).with_timeout(timeout);
     (query.ack, query.relay_factor) = (request.request_ack, request.relay_factor);
-    with_filters(query, request.filter_nodes.as_deref(), request.filter_tags)
+    let query = with_filters(query, request.filter_nodes.as_deref(), request.filter_tags)?;
+    match query.check_filters() {
+        // HashiCorp's agents would answer, and ours would not.
+        Err(error) if !error.is_malformed() => Err(format!("Failed to format filters: {error}")),
+        // Clients of HashiCorp's agent expect a query without replies for a malformed filter. The node logs it.
+        _ => Ok(query),
+    }
 }
 
 /// Checks that agents of this program can evaluate the filters of a query. The error is the text for the operator.
 pub fn check_query_filters(request: &QueryRequest) -> Result<(), String> {
-    with_filters(Query::default(), request.filter_nodes.as_deref(), request.filter_tags.clone()).map(drop)
+    let query = with_filters(Query::default(), request.filter_nodes.as_deref(), request.filter_tags.clone())?;
+    query.check_filters().map_err(|error| error.to_string())
 }
 
-/// Adds the filters of a request. Rejects those that the recipients would ignore without a reply.
 fn with_filters(query: Query, nodes: Option<&[Text]>, tags: Option<Pairs<Text>>) -> Result<Query, String> {
     let mut query = query.to_nodes(nodes.into_iter().flatten().map(Text::as_bytes));
     query.tags = utf8_pairs(tags).ok_or("Failed to format filters: invalid UTF-8")?;
-    query.check_filters().map_err(|error| format!("Failed to format filters: {error}"))?;
     Ok(query)
 }
 

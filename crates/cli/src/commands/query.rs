@@ -36,7 +36,7 @@ pub(crate) const COMMAND: Command = Command {
     document: r#"{"Acks": ["n1", "n2"], "Responses": {"n1": "0.42\n"}}"#,
     output: "Text output shows each response on arrival, without the line break at its end. The JSON document is \
         printed at the end of the query. Acknowledgements are in the order of arrival, and `null` if there are none.\n\
-        A query without responses is not an error.\n\
+        A query without responses is not an error, unless a filter is invalid.\n\
         With -at-a-time, each node gets one line when its result arrives. In JSON, the line has `node`, `status` (ok, \
         failed or skipped), `seconds`, and `response` or `reason`.",
     failure: "A filter is invalid or too complex, the query was rejected or interrupted, or the agent was not \
@@ -80,8 +80,9 @@ async fn send(agent: &Client, query: &QueryRequest, early: bool, out: &mut Outpu
     let mut pending_responses: BTreeSet<_> = queried.into_iter().map(|member| member.name).collect();
     let mut pending_acks = if query.request_ack { pending_responses.clone() } else { BTreeSet::new() };
     let mut replies = agent.query(query.clone()).await.map_err(failed("Error sending query"))?;
-    // HashiCorp's agent sends any filter.
-    if let Err(error) = check_query_filters(query) {
+    // Every agent sends a malformed filter, and HashiCorp's also one that only ours reject.
+    let filters = check_query_filters(query);
+    if let Err(error) = &filters {
         info::warn(&format!("members that run Serfdom ignore this query: {error}"));
     }
     out.line_unless_json(out.with_name("Query '", &query.name, "' dispatched"));
@@ -114,7 +115,7 @@ async fn send(agent: &Client, query: &QueryRequest, early: bool, out: &mut Outpu
     // `null` if there are none, as in HashiCorp's Serf.
     let acks = Some(acks).filter(|acks| !acks.is_empty());
     out.report(total, &json!({"Acks": acks, "Responses": responses}));
-    Ok(())
+    exit_code(filters.is_ok() || ack_count + response_count > 0)
 }
 
 /// If the agent disconnects, the query ends without an error, as in HashiCorp's Serf.

@@ -108,7 +108,7 @@ fn query_with_filters_that_agents_ignore_is_rejected() {
     let agent = Agent::started(Program::Ours, "a", &[]);
     let many = |count, expression| Vec::from_iter((0..count).map(|n| format!("-tag={n}={expression}")));
     for (filters, reason) in [
-        (many(1, "("), "unclosed group: `(` (tag \"0\")"),
+        (many(1, "x{"), "`x{` (tag \"0\")"),
         (many(1, r"(?i)\pL\pL\pL"), "expression is too complex"),
         (many(5, r"(?i)\pL*"), "expression is too complex"),
         (many(17, r"\pL{0,20}"), "expression is too complex"),
@@ -118,6 +118,16 @@ fn query_with_filters_that_agents_ignore_is_rejected() {
         let output = output_and_code(&agent.cli("query", &arguments));
         assert!(output.starts_with("Error sending query: Failed to format filters: "), "{output}");
         assert!(output.contains(reason) && output.ends_with("(1)"), "{output}");
+    }
+}
+
+#[test]
+fn query_with_a_malformed_filter_is_sent_with_a_warning_and_fails() {
+    let agent = Agent::started(Program::Ours, "a", &[]);
+    for filter in ["-tag=role=(", "-tag=role=*web"] {
+        let out = agent.cli("query", &["-timeout=1ms", filter, "load"]);
+        assert_eq!(output_and_code(&out), "Query 'load' dispatched\nTotal Acks: 0\nTotal Responses: 0\n(1)");
+        assert!(stderr(&out).contains("ignore this query: error parsing regexp: "), "{out:?}");
     }
 }
 

@@ -25,7 +25,7 @@ impl Query {
     pub fn check_filters(&self) -> Result<(), PatternError> {
         let count = self.tags.len() + usize::from(!self.nodes.is_empty());
         if count > FILTERS_MAX {
-            return Err(PatternError(format!("{count} filters exceed the limit of {FILTERS_MAX}")));
+            return Err(PatternError::new(format!("{count} filters exceed the limit of {FILTERS_MAX}")));
         }
 
         let (mut large, mut cost) = (0, 0);
@@ -34,7 +34,7 @@ impl Query {
             cost <= COST_MAX
         };
         for (tag, expr) in &self.tags {
-            let with_tag = |error: PatternError| PatternError(format!("{} (tag {tag:?})", error.0));
+            let with_tag = |error: PatternError| error.of_tag(tag);
             let mut compile = |size| Pattern::of_peer(size, expr.as_bytes(), &mut charge).map_err(with_tag);
             if compile(SMALL)?.is_some() {
                 continue;

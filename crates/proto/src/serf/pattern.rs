@@ -36,12 +36,41 @@ pub struct Pattern {
 
 /// Why an expression was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("error parsing regexp: {0}")]
-pub struct PatternError(pub(super) String);
+#[error("error parsing regexp: {reason}")]
+pub struct PatternError {
+    reason: String,
+    is_malformed: bool,
+}
 
 impl PatternError {
+    /// Whether HashiCorp's Serf certainly rejects the expression too, for example because a group is not closed.
+    pub fn is_malformed(&self) -> bool {
+        self.is_malformed
+    }
+
+    pub(super) fn new(reason: String) -> Self {
+        Self { reason, is_malformed: false }
+    }
+
     pub(super) fn too_complex() -> Self {
-        Self("expression is too complex: use fewer repetitions and Unicode classes".into())
+        Self::new("expression is too complex: use fewer repetitions and Unicode classes".into())
+    }
+
+    pub(super) fn of_tag(self, tag: &str) -> Self {
+        Self { reason: format!("{} (tag {tag:?})", self.reason), ..self }
+    }
+}
+
+/// Whether RE2 has the same syntax error. Unlike the crate `regex`, it reads a brace without a count as text.
+fn is_malformed(error: &ast::Error) -> bool {
+    use ast::ErrorKind::{
+        ClassUnclosed, EscapeUnexpectedEof, GroupUnclosed, GroupUnopened, RepetitionMissing,
+        UnsupportedLookAround,
+    };
+    match error.kind() {
+        ClassUnclosed | EscapeUnexpectedEof | GroupUnclosed | GroupUnopened | UnsupportedLookAround => true,
+        RepetitionMissing => !error.pattern().contains('{'),
+        _ => false,
     }
 }
 
@@ -66,17 +95,19 @@ impl Pattern {
         expression: &[u8],
         charge: &mut dyn FnMut(usize) -> bool,
     ) -> Result<Option<Self>, PatternError> {
-        let expression = str::from_utf8(expression).map_err(|_| PatternError("invalid UTF-8".into()))?;
+        let expression = str::from_utf8(expression).map_err(|_| PatternError::new("invalid UTF-8".into()))?;
         if expression.len() > PATTERN_MAX {
-            return Err(PatternError(format!("expression is longer than {PATTERN_MAX} bytes")));
+            return Err(PatternError::new(format!("expression is longer than {PATTERN_MAX} bytes")));
         }
-        let invalid = |cause: &dyn fmt::Display| PatternError(format!("{cause}: `{expression}`"));
+        let invalid = |cause: &dyn fmt::Display| PatternError::new(format!("{cause}: `{expression}`"));
         let mut is_allowed = |cost| cost <= compiled_max as u64 * COST_PER_BYTE && charge(cost as usize);
         let text = translate(expression)?;
         if !is_allowed(text.len() as u64 * PARSE_COST) {
             return Ok(None);
         }
-        let tree = Parser::new().parse(&text).map_err(|error| invalid(error.kind()))?;
+        let parsed = Parser::new().parse(&text);
+        let tree = parsed
+            .map_err(|error| PatternError { is_malformed: is_malformed(&error), ..invalid(error.kind()) })?;
         let Ok(cost) = ast::visit(&tree, ClassCost::default());
         if !is_allowed(cost) {
             return Ok(None);
@@ -197,7 +228,7 @@ fn translate(expression: &str) -> Result<String, PatternError> {
             ('[', Some(_)) if chars.as_str().starts_with(':') && chars.as_str()[1..].contains(":]") => {
                 let name = chars.as_str()[1..].split(":]").next().unwrap_or_default();
                 if ast::ClassAsciiKind::from_name(name.trim_start_matches('^')).is_none() {
-                    return Err(PatternError(format!("unknown class [:{name}:]: `{expression}`")));
+                    return Err(PatternError::new(format!("unknown class [:{name}:]: `{expression}`")));
                 }
                 out.push('[');
                 out.extend(chars.by_ref().take(name.len() + 3));
@@ -233,7 +264,9 @@ fn translate(expression: &str) -> Result<String, PatternError> {
                 chars = rest.chars();
             }
             Some(c @ ('u' | 'U')) => {
-                return Err(PatternError(format!("invalid escape \\{c}, write \\x{{...}}: `{expression}`")));
+                return Err(PatternError::new(format!(
+                    "invalid escape \\{c}, write \\x{{...}}: `{expression}`"
+                )));
             }
             other => out.extend(['\\'].into_iter().chain(other)),
         }
@@ -318,7 +351,7 @@ mod tests {
     #[test]
     fn expressions_that_are_slow_to_compile_are_rejected() {
         let is_too_complex =
-            |text: &str| Pattern::new(text).is_err_and(|error| error.0.contains("too complex"));
+            |text: &str| Pattern::new(text).is_err_and(|error| error.reason.contains("too complex"));
         for class in [r"\p{Any}", r"\P{Any}", r"[\Wa]", "[[:^alpha:]a]", r"[!-\x{10ffff}]"] {
             let classes = class.repeat(3);
             assert!(Pattern::new(&classes).is_ok(), "{classes}");
