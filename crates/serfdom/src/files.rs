@@ -1,87 +1,139 @@
 //! Atomic replacement of files that are rewritten while a node runs.
 #![cfg_attr(not(unix), allow(unused_variables, unused_mut, reason = "modes and owners exist only on Unix"))]
 
+mod access;
+#[cfg(target_os = "linux")]
+mod attributes;
+mod temporary;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 #[cfg(unix)]
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
-use std::path::Path;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+pub(crate) use self::access::copy_access;
+pub use self::access::keep_owner;
+pub use self::temporary::TemporaryFile;
+
+/// The text between the name of a file and the process ID, in the name of its temporary file.
+const TEMPORARY_INFIX: &str = ".tmp.";
+/// Maximum length of a chain of symbolic links, as in Linux.
+const LINKS_MAX: usize = 40;
 
 /// Replaces the content of a file atomically: readers see either the old or the new content, even after a crash. A new
-/// file can be read by its owner only. An existing file keeps its mode and owner. A symbolic link stays a link.
+/// file can be read by its owner only. An existing file keeps its owner, group and mode, and on Linux also its ACL and
+/// security label. A symbolic link stays a link.
 ///
 /// If the file cannot be replaced, it is overwritten in place. This happens if the directory is not writable,
 /// the file has another owner, or it is a mount point. Only such a file may be written in part after an error.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    replace_revoking(path, content, 0)
+    let path = follow_links(path)?;
+    if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
+        return overwrite(&path, content);
+    }
+
+    remove_leftovers(&path);
+    match replace_atomically(&path, content) {
+        Err(error) if allows_overwrite(error.kind()) => overwrite(&path, content),
+        result => result,
+    }
 }
 
 /// Like [`replace`], but an existing file loses the permissions `revoked`.
 pub(crate) fn replace_revoking(path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
-    let path = match fs::canonicalize(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => path.into(),
-        target => target?,
-    };
-    let mut temporary = path.clone();
-    temporary.as_mut_os_string().push(format!(".tmp.{}", std::process::id()));
-    let written = write_new(&temporary, &path, content, revoked);
-    if let Err(error) = written.and_then(|()| fs::rename(&temporary, &path)) {
-        drop(fs::remove_file(temporary));
-        return if allows_overwrite(error.kind()) { overwrite(&path, content, revoked) } else { Err(error) };
+    // Only the owner can change the mode. Continue without it, because the next start needs the content.
+    let _ = access::revoke(path, revoked);
+    replace(path, content)
+}
+
+fn replace_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut name = path.to_owned();
+    name.as_mut_os_string().push(format!("{TEMPORARY_INFIX}{}", std::process::id()));
+    // A crash of a process with the same ID may have left this file, in a directory that cannot be listed.
+    let _ = fs::remove_file(&name);
+
+    let temporary = TemporaryFile::create(name, content)?;
+    if path.exists() {
+        temporary.copy_access_from(path)?;
     }
-    // Even if this fails, the file has its old or its new content after a power failure.
-    let _ = sync_directory(&path);
-    Ok(())
+    temporary.rename(path)
 }
 
-/// Removes the permissions in `revoked`. Other systems than Unix have no such permissions.
-fn revoke(mut permissions: fs::Permissions, revoked: u32) -> fs::Permissions {
-    #[cfg(unix)]
-    permissions.set_mode(permissions.mode() & !revoked);
-    permissions
+/// Removes the temporary files that processes have left because they were killed while they [replaced](replace) this
+/// file. Call it at the start of a program. Errors are ignored.
+pub fn remove_leftovers(path: &Path) {
+    let Ok(path) = follow_links(path) else { return };
+    let Some(name) = path.file_name() else { return };
+
+    let prefix = format!("{}{TEMPORARY_INFIX}", name.display());
+    let is_temporary = |name: &str| name.strip_prefix(&prefix).is_some_and(|id| id.parse::<u32>().is_ok());
+    TemporaryFile::remove_abandoned(directory_of(&path), is_temporary);
 }
 
-/// Whether the file may still be writable in place. That is the case if its directory or owner belongs to
-/// another user, no file can be created beside it, or it is a mount point, as in containers.
-fn allows_overwrite(kind: ErrorKind) -> bool {
-    use ErrorKind::{CrossesDevices, InvalidFilename, PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
-    matches!(kind, PermissionDenied | ReadOnlyFilesystem | ResourceBusy | CrossesDevices | InvalidFilename)
-}
-
-fn write_new(temporary: &Path, path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
-    // A crash of a process with the same ID may have left this file.
-    drop(fs::remove_file(temporary));
-    let mut file = create_private(temporary)?;
-    if let Ok(old) = fs::metadata(path) {
-        keep_owner(&file, &old)?;
-        file.set_permissions(revoke(old.permissions(), revoked))?;
+/// Returns the path that a write to `path` reaches: the end of its chain of symbolic links, which need not exist.
+pub fn follow_links(path: &Path) -> io::Result<PathBuf> {
+    // The system rejects loops, and links that another user has placed in a directory such as `/tmp`.
+    if let Err(error) = fs::metadata(path)
+        && error.kind() != ErrorKind::NotFound
+    {
+        return Err(error);
     }
-    file.write_all(content)?;
-    file.sync_all()
-}
 
-/// Keeps the owner of the old file, so that the same users can read the new one. Does nothing outside of Unix.
-pub fn keep_owner(file: &File, old: &fs::Metadata) -> io::Result<()> {
-    #[cfg(unix)]
-    if file.metadata().map(|new| (new.uid(), new.gid()))? != (old.uid(), old.gid()) {
-        fchown(file, Some(old.uid()), Some(old.gid()))?;
+    let mut path = path.to_owned();
+    for _ in 0..=LINKS_MAX {
+        match fs::read_link(&path) {
+            Ok(next) => path = directory_of(&path).join(next),
+            Err(_) => return Ok(path),
+        }
     }
-    Ok(())
+    Err(io::Error::other("too many levels of symbolic links"))
 }
 
-/// Overwrites the file in place, or creates one that only its owner can read. Truncates last, so that a full
-/// disk does not lose blocks that the file already has.
-fn overwrite(path: &Path, content: &[u8], revoked: u32) -> io::Result<()> {
+/// Whether a file may still be writable in place after its replacement has failed with this error. That is the case if
+/// its directory belongs to another user, no file with the same access can be created beside it, or it is a mount point.
+pub fn allows_overwrite(kind: ErrorKind) -> bool {
+    matches!(
+        kind,
+        ErrorKind::CrossesDevices
+            | ErrorKind::InvalidFilename
+            | ErrorKind::InvalidInput
+            | ErrorKind::PermissionDenied
+            | ErrorKind::ReadOnlyFilesystem
+            | ErrorKind::ResourceBusy
+            | ErrorKind::Unsupported
+    )
+}
+
+/// Overwrites a file in place, or creates one that only its owner can read. This is not atomic: readers may see a
+/// mixture of the old and the new content. The file may also be a device or a pipe.
+pub fn overwrite(path: &Path, content: &[u8]) -> io::Result<()> {
+    // Truncates last, so that a full disk does not lose blocks that the file already has.
     let mut file = with_mode(0o600).write(true).create(true).truncate(false).open(path)?;
-    let old = file.metadata()?.permissions();
-    let new = revoke(old.clone(), revoked);
-    if new != old {
-        // Only the owner can change the mode. Continue without it, because the next start needs the content.
-        let _ = file.set_permissions(new);
+    let (old, len) = (file.metadata()?, content.len() as u64);
+    if !old.is_file() {
+        return file.write_all(content);
     }
+
+    #[cfg(target_os = "linux")]
+    reserve(&file, len)?;
     file.write_all(content)?;
-    file.set_len(content.len() as u64)?;
-    file.sync_all()
+    if file.metadata()?.len() > len {
+        file.set_len(len)?;
+    }
+    sync(&file)
+}
+
+/// Reserves space, so that a full disk fails a write before its first byte. Not all file systems can do this.
+#[cfg(target_os = "linux")]
+fn reserve(file: &File, len: u64) -> io::Result<()> {
+    use rustix::fs::{FallocateFlags, fallocate};
+    use rustix::io::Errno;
+
+    match fallocate(file, FallocateFlags::KEEP_SIZE, 0, len) {
+        Err(error @ (Errno::NOSPC | Errno::DQUOT)) => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Creates a file to append to, which only its owner can access.
@@ -100,16 +152,28 @@ pub(crate) fn with_mode(mode: u32) -> OpenOptions {
 
 /// Waits until the name of a file is on the disk, so that it survives a power failure. Only Unix supports this.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    let directory = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
-    // A writable directory may not be readable, and some file systems cannot sync directories.
-    let Some(directory) = File::open(directory).ok().filter(|_| cfg!(unix)) else { return Ok(()) };
-    let is_unsupported = |kind| matches!(kind, ErrorKind::InvalidInput | ErrorKind::Unsupported);
-    directory.sync_all().or_else(|error| if is_unsupported(error.kind()) { Ok(()) } else { Err(error) })
+    // A writable directory may not be readable.
+    match File::open(directory_of(path)) {
+        Ok(directory) if cfg!(unix) => sync(&directory),
+        _ => Ok(()),
+    }
+}
+
+/// Waits until a file or directory is on the disk, if its file system supports that.
+fn sync(file: &File) -> io::Result<()> {
+    match file.sync_all() {
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
+        result => result,
+    }
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
 #[cfg(all(test, unix))]
 mod tests {
-    use std::os::unix::fs::{chown, symlink};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
     use super::*;
     use crate::testing::Directory;
@@ -187,6 +251,28 @@ mod tests {
         replace(&link, b"new").expect("written");
         assert!(fs::symlink_metadata(&link).expect("it exists").is_symlink());
         assert_eq!(fs::read(&target).expect("read"), b"new");
+    }
+
+    #[test]
+    fn dangling_link_gets_its_file() {
+        let directory = Directory::new();
+        let link = directory.path().join("tags");
+        symlink("real", &link).expect("linked");
+        replace(&link, b"new").expect("written");
+        assert!(link.is_symlink());
+        assert_eq!(fs::read(directory.path().join("real")).expect("read"), b"new");
+    }
+
+    #[test]
+    fn only_abandoned_temporary_files_are_removed() {
+        let directory = Directory::new();
+        let abandoned = directory.write("ring.tmp.1", "keys");
+        let others = ["ring", "ring.tmp.old", "other.tmp.1"].map(|name| directory.write(name, ""));
+        let in_use = TemporaryFile::create(directory.path().join("ring.tmp.2"), b"keys").expect("created");
+
+        remove_leftovers(&directory.path().join("ring"));
+        assert!(!abandoned.exists());
+        assert!(in_use.path().exists() && others.iter().all(|path| path.exists()));
     }
 
     #[test]

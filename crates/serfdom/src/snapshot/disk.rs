@@ -16,7 +16,8 @@ pub(crate) trait Disk {
     fn exists(&mut self, path: &Path) -> bool;
     /// Opens a file for reading from the start and appending at the end. Creates it if it is missing.
     fn open(&mut self, path: &Path) -> io::Result<Self::File>;
-    /// Creates a file to append to, with the permissions of `like` and, if possible, its owner. Fails if it exists.
+    /// Creates a file to append to, which the same users can access as `like`. Fails if it exists. The error is
+    /// [`io::ErrorKind::Unsupported`] if this process cannot create such a file, as when `like` has another owner.
     fn create(&mut self, path: &Path, like: &Self::File) -> io::Result<Self::File>;
     fn truncate(&mut self, file: &mut Self::File, len: u64) -> io::Result<()>;
     /// Waits until the content of a file is on the disk.
@@ -55,11 +56,13 @@ impl Disk for FileSystem {
 
     fn create(&mut self, path: &Path, like: &File) -> io::Result<File> {
         let file = files::create_private(path)?;
-        let like = like.metadata()?;
-        // Continue if the owner cannot be kept. A snapshot that is never rewritten would grow without limit.
-        let _ = files::keep_owner(&file, &like);
-        file.set_permissions(like.permissions())?;
-        Ok(file)
+        let Err(error) = files::copy_access(like, &file) else { return Ok(file) };
+
+        let _ = fs::remove_file(path);
+        if files::allows_overwrite(error.kind()) {
+            return Err(io::Error::new(io::ErrorKind::Unsupported, error));
+        }
+        Err(error)
     }
 
     fn truncate(&mut self, file: &mut File, len: u64) -> io::Result<()> {
