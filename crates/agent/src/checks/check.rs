@@ -1,16 +1,22 @@
 //! One check: its settings and its attempts.
 
+mod connect;
+mod http;
+mod response;
+mod tls;
+mod url;
+mod verifier;
+
+use std::ops::Not;
 use std::time::Duration;
 
-use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, HOST, USER_AGENT};
-use hyper::{Request, Uri};
-use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
 use serfdom_client::split_host_port;
 use tokio::net::TcpStream;
 
+use self::http::HttpCheck;
+use self::tls::Trust;
 use crate::catalog::validate_name;
 use crate::config::duration_text;
 use crate::shell;
@@ -25,6 +31,15 @@ const EVERY_MIN: Duration = Duration::from_millis(100);
 pub struct CheckSettings {
     pub(crate) name: String,
     http: String,
+    /// The name in the `Host` header and in the certificate, if it is not the host of `http`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    server_name: String,
+    /// A PEM file with the authorities to trust in place of the system's.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    tls_ca_file: String,
+    /// Whether to accept every certificate.
+    #[serde(skip_serializing_if = "Not::not")]
+    tls_skip_verify: bool,
     tcp: String,
     run: String,
     /// Time between the starts of two attempts.
@@ -41,26 +56,38 @@ pub struct CheckSettings {
 
 impl Default for CheckSettings {
     fn default() -> Self {
-        let (name, http, tcp, run) = Default::default();
         let five_seconds = Duration::from_secs(5).into();
-        Self { name, http, tcp, run, every: five_seconds, timeout: five_seconds, falls: 3, rises: 2 }
+        Self {
+            name: String::new(),
+            http: String::new(),
+            server_name: String::new(),
+            tls_ca_file: String::new(),
+            tls_skip_verify: false,
+            tcp: String::new(),
+            run: String::new(),
+            every: five_seconds,
+            timeout: five_seconds,
+            falls: 3,
+            rises: 2,
+        }
     }
 }
 
 /// A check with valid settings.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Deref)]
-pub(crate) struct Check(CheckSettings);
+pub(crate) struct Check {
+    #[deref]
+    settings: CheckSettings,
+    request: Option<HttpCheck>,
+}
 
 impl CheckSettings {
     /// Validates the settings. The error says what is wrong and what to do.
     pub(crate) fn validate(&self) -> Result<Check, String> {
-        let Self { name, http, tcp, run, every, timeout, falls, rises } = self;
+        let Self { name, http, tcp, run, every, timeout, falls, rises, .. } = self;
         validate_name(name)?;
         if [http, tcp, run].iter().filter(|text| !text.is_empty()).count() != 1 {
             Err("set exactly one of 'http', 'tcp' and 'run'".into())
-        } else if !http.is_empty() && http_request(http).is_none() {
-            let remedy = "write http://HOST:PORT/PATH, or use 'run' with curl for HTTPS and passwords";
-            Err(format!("'http' is not a plain HTTP URL; {remedy}"))
         } else if !tcp.is_empty() && !is_address(tcp) {
             Err(format!("'tcp' is {tcp:?}; write HOST:PORT"))
         } else if every.to_std() < EVERY_MIN {
@@ -68,7 +95,25 @@ impl CheckSettings {
         } else if timeout.to_std().is_zero() || *falls == 0 || *rises == 0 {
             Err("'timeout', 'falls' and 'rises' must be greater than 0".into())
         } else {
-            Ok(Check(self.clone()))
+            Ok(Check { settings: self.clone(), request: self.request()? })
+        }
+    }
+
+    /// The request of an HTTP check, or `None` for the other kinds.
+    fn request(&self) -> Result<Option<HttpCheck>, String> {
+        let trust = match (self.tls_ca_file.as_str(), self.tls_skip_verify) {
+            ("", false) => Trust::System,
+            ("", true) => Trust::Any,
+            (path, false) => Trust::File(path.into()),
+            (_, true) => return Err("set only one of 'tls_ca_file' and 'tls_skip_verify'".into()),
+        };
+
+        if !self.http.is_empty() {
+            HttpCheck::new(&self.http, &self.server_name, trust).map(Some)
+        } else if trust == Trust::System && self.server_name.is_empty() {
+            Ok(None)
+        } else {
+            Err("'server_name', 'tls_ca_file' and 'tls_skip_verify' need a URL; set 'http'".into())
         }
     }
 }
@@ -77,11 +122,16 @@ impl Check {
     /// Tests the service once. The error is the reason for the log.
     pub(super) async fn attempt(&self) -> Result<(), String> {
         let limit = self.timeout.to_std();
+        if let Some(request) = &self.request {
+            // Boxed, so that the other kinds of checks do not hold the memory of a TLS handshake.
+            return Box::pin(request.attempt(limit)).await;
+        }
+
         let result = tokio::time::timeout(limit, async {
-            match http_request(&self.http) {
-                Some((address, request)) => send(connect(&address).await?, request).await,
-                None if self.run.is_empty() => connect(&self.tcp).await.map(drop),
-                None => shell::run(&self.run, None, limit).await,
+            if self.run.is_empty() {
+                connect(&self.tcp).await.map(drop)
+            } else {
+                shell::run(&self.run, None, limit).await
             }
         });
         result.await.unwrap_or_else(|_| Err(format!("timed out after {limit:?}")))
@@ -92,29 +142,7 @@ fn is_address(text: &str) -> bool {
     split_host_port(text).is_ok_and(|(host, port)| !host.is_empty() && port != 0)
 }
 
-/// The `HOST:PORT` and the request for a URL, if it is a plain HTTP URL.
-fn http_request(url: &str) -> Option<(String, Request<String>)> {
-    let url: Uri = url.parse().ok()?;
-    let (host, path) = (url.authority()?.as_str(), url.path_and_query()?.to_string());
-    let address = if url.host() == Some(host) { format!("{host}:80") } else { host.to_owned() };
-    let is_valid = url.scheme_str() == Some("http") && !host.contains('@') && is_address(&address);
-    let request = Request::get(path).header(HOST, host).header(CONNECTION, "close");
-    is_valid.then_some((address, request.header(USER_AGENT, "serf-check").body(String::new()).ok()?))
-}
-
 async fn connect(address: &str) -> Result<TcpStream, String> {
     let connected = TcpStream::connect(address).await;
     connected.map_err(|error| format!("cannot connect to {address}: {}", os_error(&error)))
-}
-
-/// Sends a request. A status from 200 to 399 is a success. The body is not read.
-async fn send(stream: TcpStream, request: Request<String>) -> Result<(), String> {
-    let invalid = |error: hyper::Error| format!("no valid HTTP response: {error}");
-    let (mut client, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(invalid)?;
-    let status = tokio::select! {
-        biased;
-        response = client.send_request(request) => response.map_err(invalid)?.status(),
-        Err(error) = connection => return Err(invalid(error)),
-    };
-    if status.is_success() || status.is_redirection() { Ok(()) } else { Err(format!("HTTP status {status}")) }
 }

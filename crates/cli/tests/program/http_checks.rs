@@ -1,1 +1,247 @@
 //! HTTP and HTTPS checks against servers that differ in their habits.
+
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
+
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use serde_json::{Value, json};
+
+use crate::agents::{Agent, Program, WAIT_MAX, until};
+
+const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+
+/// Serves one connection after another.
+fn serve_on(
+    listener: TcpListener,
+    handle: impl Fn(TcpStream) -> io::Result<()> + Send + 'static,
+) -> SocketAddr {
+    let address = listener.local_addr().expect("it is bound");
+    thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(handle(stream))));
+    address
+}
+
+fn serve(handle: impl Fn(TcpStream) -> io::Result<()> + Send + 'static) -> SocketAddr {
+    serve_on(TcpListener::bind("127.0.0.1:0").expect("a free port"), handle)
+}
+
+fn read_request(stream: &mut impl Read) -> io::Result<String> {
+    let (mut request, mut byte) = (Vec::new(), [0]);
+    while !request.ends_with(b"\r\n\r\n") {
+        stream.read_exact(&mut byte)?;
+        request.extend(byte);
+    }
+    Ok(String::from_utf8_lossy(&request).into_owned())
+}
+
+fn respond(mut stream: impl Read + Write, response: &[u8]) -> io::Result<()> {
+    read_request(&mut stream)?;
+    stream.write_all(response)?;
+    stream.flush()
+}
+
+/// An agent with these checks, which are named by their positions. It has not started yet.
+fn agent_with(checks: impl IntoIterator<Item = Value>) -> Agent {
+    let mut checks: Vec<_> = checks.into_iter().collect();
+    for (n, check) in checks.iter_mut().enumerate() {
+        check["name"] = format!("c{n}").into();
+        check["every"] = "100ms".into();
+        check["timeout"] = "10m".into();
+    }
+
+    let agent = Agent::new(Program::Ours, "checked", &["-config-file=config.json"]);
+    agent.write("config.json", &json!({ "checks": checks }).to_string());
+    agent
+}
+
+/// The first result of a check, as the log has it.
+fn first_result(agent: &Agent, n: usize) -> String {
+    let start = format!("check 'c{n}' is ");
+    until(&start, || Some(agent.log().split_once(&start)?.1.split_once('\n')?.0.to_owned()))
+}
+
+#[test]
+fn responses_that_curl_accepts_pass() {
+    let many_headers = format!("HTTP/1.1 200 OK\r\n{}\r\n", "X-Header: value\r\n".repeat(2000));
+    let responses = [
+        "HTTP/1.0 200 OK\r\n\r\nbody",
+        "HTTP/1.1 200\n\n",
+        "HTTP/1.1  200 OK\r\n\r\n",
+        "HTTP/2 200\r\n\r\n",
+        "HTTP/1.1 200 OK\r\n",
+        "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 204 No Content\r\n\r\n",
+        "HTTP/1.1 200 OK\r\nX Name : value\r\nFolded: a\r\n b\r\n\r\n",
+        "HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nok",
+        "HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+        &many_headers,
+    ];
+    let check = |response: &str| {
+        let response = response.to_owned();
+        json!({"http": format!("http://{}", serve(move |stream| respond(stream, response.as_bytes())))})
+    };
+
+    let mut agent = agent_with(responses.map(check));
+    agent.start(&[]);
+    for (n, response) in responses.iter().enumerate() {
+        assert_eq!(first_result(&agent, n), "passing", "{response:.80?}");
+    }
+}
+
+#[test]
+fn endless_body_passes_and_endless_headers_fail() {
+    let endless = |start: &'static [u8]| {
+        let address = serve(move |mut stream| {
+            respond(&mut stream, start)?;
+            io::copy(&mut io::repeat(b'x'), &mut stream).map(drop)
+        });
+        json!({"http": format!("http://{address}")})
+    };
+
+    let mut agent = agent_with([endless(b"HTTP/1.1 200 OK\r\n\r\n"), endless(b"HTTP/1.1 200 OK\r\nX: ")]);
+    agent.start(&[]);
+    assert_eq!(first_result(&agent, 0), "passing");
+    assert!(first_result(&agent, 1).ends_with("the headers are larger than 1 MiB"));
+}
+
+#[test]
+fn server_can_write_its_whole_body_in_pieces() {
+    for (framing, piece, end) in [
+        ("Content-Length: 6", "ok", ""),
+        ("Transfer-Encoding: chunked", "2;x\r\nok\r\n", "0\r\nTrailer: x\r\n\r\n"),
+    ] {
+        let (report, reports) = mpsc::channel();
+        let address = serve(move |mut stream| {
+            respond(&mut stream, format!("HTTP/1.1 200 OK\r\n{framing}\r\n\r\n").as_bytes())?;
+
+            // The client must stay connected in each pause.
+            stream.set_read_timeout(Some(Duration::from_millis(50)))?;
+            let mut has_stayed = true;
+            for _ in 0..3 {
+                has_stayed &= stream.read(&mut [0]).is_err() && stream.write_all(piece.as_bytes()).is_ok();
+            }
+            let _ = stream.write_all(end.as_bytes());
+
+            // This server ignores `Connection: close`, so the client must find the end of the body.
+            stream.set_read_timeout(None)?;
+            let has_closed = matches!(stream.read(&mut [0]), Ok(0));
+            report.send((has_stayed, has_closed)).map_err(io::Error::other)
+        });
+
+        let mut agent = agent_with([json!({"http": format!("http://{address}")})]);
+        agent.start(&[]);
+        for _ in 0..2 {
+            assert_eq!(reports.recv_timeout(WAIT_MAX), Ok((true, true)), "{framing}");
+        }
+    }
+}
+
+#[test]
+fn request_has_accept_credentials_and_server_name() {
+    let (report, requests) = mpsc::channel();
+    let address = serve(move |mut stream| {
+        report.send(read_request(&mut stream)?).map_err(io::Error::other)?;
+        stream.write_all(OK)
+    });
+
+    let url = format!("http://admin:p%40ss@{address}?full#top");
+    let mut agent = agent_with([json!({"http": url, "server_name": "web.test"})]);
+    agent.start(&[]);
+    let wanted = format!(
+        "GET /?full HTTP/1.1\r\nHost: web.test:{}\r\nAuthorization: Basic YWRtaW46cEBzcw==\r\n\
+         User-Agent: serf-check\r\nAccept: */*\r\nConnection: close\r\n\r\n",
+        address.port()
+    );
+    assert_eq!(requests.recv_timeout(WAIT_MAX), Ok(wanted));
+}
+
+#[test]
+fn localhost_reaches_a_server_of_either_family() {
+    // The machine may lack IPv6.
+    let listeners = ["127.0.0.1:0", "[::1]:0"].into_iter().flat_map(TcpListener::bind);
+    let ports: Vec<_> = listeners.map(|it| serve_on(it, |stream| respond(stream, OK)).port()).collect();
+
+    let mut agent =
+        agent_with(ports.iter().map(|port| json!({"http": format!("http://app.localhost:{port}")})));
+    agent.start(&[]);
+    for n in 0..ports.len() {
+        assert_eq!(first_result(&agent, n), "passing");
+    }
+}
+
+/// Starts a server for `web.test` that closes without `close_notify`. Returns its URL and its certificate.
+fn serve_https(version: &'static rustls::SupportedProtocolVersion) -> (String, String) {
+    let certified = rcgen::generate_simple_self_signed(["web.test".to_owned()]).expect("a certificate");
+    let key = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
+    let builder = ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = builder.with_protocol_versions(&[version]).expect("a known version").with_no_client_auth();
+    let config =
+        Arc::new(builder.with_single_cert(vec![certified.cert.der().clone()], key).expect("a valid key"));
+
+    let address = serve(move |stream| {
+        let connection = ServerConnection::new(config.clone()).map_err(io::Error::other)?;
+        respond(StreamOwned::new(connection, stream), b"HTTP/1.0 200 OK\r\n")
+    });
+    (format!("https://{address}"), certified.cert.pem())
+}
+
+#[test]
+fn https_check_verifies_the_certificate_as_configured() {
+    for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
+        let ((url, certificate), (other_url, other)) = (serve_https(version), serve_https(version));
+        let cases = [
+            (json!({"http": url, "server_name": "web.test"}), "passing"),
+            (json!({"http": url}), "set 'server_name'"),
+            (json!({"http": other_url, "server_name": "web.test"}), "invalid peer certificate"),
+            (json!({"http": other_url, "server_name": "web.test", "tls_ca_file": "own.pem"}), "passing"),
+            (
+                json!({"http": other_url, "server_name": "x.test", "tls_ca_file": "own.pem"}),
+                "not valid for name",
+            ),
+            (
+                json!({"http": url, "server_name": "web.test", "tls_ca_file": "own.pem"}),
+                "invalid peer certificate",
+            ),
+            (json!({"http": other_url, "tls_skip_verify": true}), "passing"),
+        ];
+
+        let mut agent = agent_with(cases.iter().map(|case| case.0.clone()));
+        agent.write("system.pem", &certificate);
+        agent.write("own.pem", &format!("\u{feff}{}", other.replace('\n', "\r\n")));
+        agent.environment.push(("SSL_CERT_FILE", "system.pem".into()));
+        agent.start(&[]);
+        for (n, (check, wanted)) in cases.iter().enumerate() {
+            let result = first_result(&agent, n);
+            assert!(result.contains(wanted), "{version:?}, {check}: {result}");
+        }
+    }
+}
+
+#[test]
+fn missing_root_certificates_are_named() {
+    let mut agent = agent_with([json!({"http": serve_https(&rustls::version::TLS13).0})]);
+    agent.environment.extend([("SSL_CERT_FILE", "missing.pem".into()), ("SSL_CERT_DIR", String::new())]);
+    agent.start(&[]);
+    assert!(first_result(&agent, 0).starts_with("failing: this system has no root certificates"));
+}
+
+#[test]
+fn invalid_settings_of_an_http_check_stop_the_start() {
+    let url = "https://admin:secret@web.test";
+    for (check, message) in [
+        (json!({"http": format!("{url}:x")}), "its port is not a number"),
+        (json!({"http": url, "tls_ca_file": "missing.pem"}), "'tls_ca_file': open missing.pem"),
+        (json!({"http": url, "tls_ca_file": "config.json"}), "has no valid certificate"),
+        (json!({"http": url, "tls_ca_file": "x", "tls_skip_verify": true}), "only one of"),
+        (json!({"http": url, "server_name": "a\r\nX: y"}), "is invalid; set 'server_name'"),
+        (json!({"http": "http://web.test", "tls_skip_verify": true}), "need HTTPS"),
+        (json!({"run": "true", "tls_skip_verify": true}), "set 'http'"),
+    ] {
+        let mut agent = agent_with([check]);
+        agent.spawn(&[]);
+        assert_eq!(agent.exit_code(), Some(1));
+        assert!(agent.log().contains(message) && !agent.log().contains("secret"), "{message}");
+    }
+}

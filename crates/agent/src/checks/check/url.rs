@@ -1,0 +1,181 @@
+//! The URL of an HTTP check, read as curl reads it.
+
+use std::net::Ipv6Addr;
+
+use base64ct::{Base64, Encoding};
+use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
+
+/// A valid `http` or `https` URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Url {
+    pub(super) is_https: bool,
+    /// A name or an IP address, without brackets. An IPv6 address may end with `%ZONE`.
+    pub(super) host: String,
+    pub(super) port: u16,
+    /// The path and the query.
+    target: String,
+    /// `USER:PASSWORD` in base64.
+    credentials: Option<String>,
+}
+
+impl Url {
+    /// Parses a URL. The error never quotes it, because it may have a password.
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        if text.contains(|character: char| character == ' ' || character.is_ascii_control()) {
+            return Err("it has a space or a control character; write a space as %20");
+        }
+        let text = text.split('#').next().unwrap_or_default();
+
+        let (is_https, rest) = split_scheme(text)?;
+        let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let (credentials, address) = match authority.rsplit_once('@') {
+            Some((user, address)) => (Some(encode_credentials(user)), address),
+            None => (None, authority),
+        };
+
+        let (host, port) = split_address(address)?;
+        let port = match port.parse() {
+            _ if port.is_empty() => default_port(is_https),
+            Ok(port @ 1..) => port,
+            _ => return Err("its port is not a number from 1 to 65535; write http://HOST:PORT/PATH"),
+        };
+        Ok(Self { is_https, host, port, target: normalize(target), credentials })
+    }
+
+    /// The host without the zone of an IPv6 address, which means nothing to the server.
+    pub(super) fn server_name(&self) -> &str {
+        self.host.split('%').next().unwrap_or_default()
+    }
+
+    /// `HOST:PORT`, for messages.
+    pub(super) fn address(&self) -> String {
+        format!("{}:{}", bracketed(&self.host), self.port)
+    }
+
+    /// The request for this URL, to the virtual host `server_name`.
+    pub(super) fn request(&self, server_name: &str) -> String {
+        let mut host = bracketed(server_name);
+        if self.port != default_port(self.is_https) {
+            host += &format!(":{}", self.port);
+        }
+
+        let mut request = format!("GET {} HTTP/1.1\r\nHost: {host}\r\n", self.target);
+        if let Some(credentials) = &self.credentials {
+            request += &format!("Authorization: Basic {credentials}\r\n");
+        }
+        request + "User-Agent: serf-check\r\nAccept: */*\r\nConnection: close\r\n\r\n"
+    }
+}
+
+fn default_port(is_https: bool) -> u16 {
+    if is_https { 443 } else { 80 }
+}
+
+fn bracketed(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
+}
+
+/// Returns whether the scheme is `https`, and the text after it. The default is `http`.
+fn split_scheme(text: &str) -> Result<(bool, &str), &'static str> {
+    match text.split_once("://") {
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => Ok((false, rest)),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => Ok((true, rest)),
+        Some((scheme, _)) if !scheme.contains(['/', '?']) => {
+            Err("its scheme is unknown; write http:// or https://")
+        }
+        // A scheme that lacks a slash would count as the host.
+        _ if text.split('/').next().is_some_and(|first| first.ends_with(':')) => {
+            Err("its scheme is incomplete; write http:// or https://")
+        }
+        _ => Ok((false, text)),
+    }
+}
+
+/// Returns the host, and the port or an empty text.
+fn split_address(address: &str) -> Result<(String, &str), &'static str> {
+    const INVALID: &str = "its host is invalid; write an ASCII name, an IPv4 address or [IPV6]";
+
+    let Some(rest) = address.strip_prefix('[') else {
+        let (host, port) = address.split_once(':').unwrap_or((address, ""));
+        let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=".contains(&byte);
+        if host.is_empty() || !host.bytes().all(is_valid) {
+            return Err(INVALID);
+        }
+        return Ok((host.to_owned(), port));
+    };
+
+    let (host, rest) = rest.split_once(']').ok_or(INVALID)?;
+    let port = if rest.is_empty() { rest } else { rest.strip_prefix(':').ok_or(INVALID)? };
+    let ip = host.split('%').next().unwrap_or_default();
+    ip.parse::<Ipv6Addr>().map_err(|_| INVALID)?;
+
+    // A zone follows `%25`, or a bare `%`.
+    let host = if host.ends_with("%25") { host.to_owned() } else { host.replacen("%25", "%", 1) };
+    Ok((host, port))
+}
+
+fn encode_credentials(user: &str) -> String {
+    let mut bytes: Vec<u8> = percent_decode_str(user).collect();
+    if !user.contains(':') {
+        bytes.push(b':');
+    }
+    Base64::encode_string(&bytes)
+}
+
+/// Makes a path start with a slash, resolves its `.` and `..`, and escapes what is not ASCII.
+fn normalize(target: &str) -> String {
+    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+
+    let mut segments = Vec::new();
+    for segment in path.split('/').skip(1) {
+        match segment {
+            "." => {}
+            ".." => drop(segments.pop()),
+            name => segments.push(name),
+        }
+    }
+    if path.ends_with("/.") || path.ends_with("/..") {
+        segments.push("");
+    }
+
+    utf8_percent_encode(&format!("/{}{query}", segments.join("/")), CONTROLS).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn url_gives_the_address_and_the_request() {
+        for (text, address, start) in [
+            ("http://web", "web:80", "GET / HTTP/1.1\r\nHost: web\r\n"),
+            ("HTTPS://web:?a=b#c", "web:443", "GET /?a=b HTTP/1.1\r\nHost: web\r\n"),
+            ("web:81/a/./b/../ü/..", "web:81", "GET /a/ HTTP/1.1\r\nHost: web:81\r\n"),
+            ("web/ü?to=http://x/..", "web:80", "GET /%C3%BC?to=http://x/.. HTTP/1.1\r\n"),
+            ("http://[fe80::1%25lo]:81", "[fe80::1%lo]:81", "GET / HTTP/1.1\r\nHost: [fe80::1]:81\r\n"),
+            ("http://a@web", "web:80", "GET / HTTP/1.1\r\nHost: web\r\nAuthorization: Basic YTo=\r\n"),
+        ] {
+            let url = Url::parse(text).expect(text);
+            assert_eq!(url.address(), address);
+            assert!(url.request(url.server_name()).starts_with(start), "{url:?}");
+        }
+    }
+
+    #[test]
+    fn invalid_url_is_rejected_with_its_cause() {
+        for (text, cause) in [
+            ("ftp://web", "scheme"),
+            ("http:/web", "scheme"),
+            ("http://", "host"),
+            ("/healthz", "host"),
+            ("http://[web]", "host"),
+            ("http://[::1]80", "host"),
+            ("http://web:0", "port"),
+            ("http://web:65536", "port"),
+            ("http://web/a b", "space"),
+            ("http://web/\r\nX:y", "control character"),
+        ] {
+            assert!(Url::parse(text).expect_err(text).contains(cause), "{text}");
+        }
+    }
+}

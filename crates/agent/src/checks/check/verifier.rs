@@ -1,0 +1,166 @@
+//! Verifiers of server certificates, for checks that do not use the system's roots.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+/// The DER encoding of the object identifier of a common name.
+const COMMON_NAME: &[u8] = &[0x06, 0x03, 0x55, 0x04, 0x03];
+
+/// Accepts what an operator's authorities have issued. Like curl, it also accepts the two forms that `openssl req -x509`
+/// produces: an authority that is its own server, and a certificate that has its name only as common name.
+#[derive(Debug)]
+pub(super) struct OwnAuthorityVerifier {
+    standard: Arc<WebPkiServerVerifier>,
+    trusted: Vec<CertificateDer<'static>>,
+}
+
+impl OwnAuthorityVerifier {
+    /// Returns `None` if no certificate is valid.
+    pub(super) fn new(trusted: Vec<CertificateDer<'static>>) -> Option<Self> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.iter().cloned());
+
+        let builder =
+            WebPkiServerVerifier::builder_with_provider(roots.into(), ring::default_provider().into());
+        Some(Self { standard: builder.build().ok()?, trusted })
+    }
+}
+
+impl ServerCertVerifier for OwnAuthorityVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let mut result = self.standard.verify_server_cert(certificate, chain, name, ocsp, now).map(drop);
+
+        // These errors occur only after the dates have been verified, and before the name.
+        if result.as_ref().is_err_and(lacks_issuer) && self.trusted.iter().any(|it| it == certificate) {
+            result = verify_server_name(&ParsedCertificate::try_from(certificate)?, name);
+        }
+
+        // The name is the last step of a verification.
+        if result.as_ref().is_err_and(lacks_names) && has_common_name(certificate, &name.to_str()) {
+            result = Ok(());
+        }
+        result.map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.standard.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.standard.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.standard.supported_verify_schemes()
+    }
+}
+
+/// The cause of an error for which `rustls` has no variant.
+pub(super) fn webpki_error(error: &Error) -> Option<&webpki::Error> {
+    match error {
+        Error::InvalidCertificate(CertificateError::Other(other)) => other.0.downcast_ref(),
+        _ => None,
+    }
+}
+
+fn lacks_issuer(error: &Error) -> bool {
+    matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer))
+        || matches!(webpki_error(error), Some(webpki::Error::CaUsedAsEndEntity))
+}
+
+/// Whether the certificate has no alternative names at all.
+fn lacks_names(error: &Error) -> bool {
+    match error {
+        Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }) => {
+            presented.is_empty()
+        }
+        _ => false,
+    }
+}
+
+fn has_common_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
+    let Ok(certificate) = webpki::EndEntityCert::try_from(certificate) else { return false };
+
+    // A subject is a list of sets. Each has a sequence of an object identifier and a string.
+    let mut subject = certificate.subject();
+    while let Some((set, rest)) = split_der(subject) {
+        let string = split_der(set).and_then(|(attribute, _)| attribute.strip_prefix(COMMON_NAME));
+        if string.and_then(split_der).is_some_and(|(found, _)| found.eq_ignore_ascii_case(name.as_bytes())) {
+            return true;
+        }
+        subject = rest;
+    }
+    false
+}
+
+/// Returns the content of the first DER element, and the bytes after it. Parts of a subject have less than 256 bytes.
+fn split_der(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    match bytes {
+        [_, len @ ..=0x7f, rest @ ..] | [_, 0x81, len, rest @ ..] => rest.split_at_checked(usize::from(*len)),
+        _ => None,
+    }
+}
+
+/// Accepts every certificate. The signature of an unverified key proves nothing, so any type of key passes too.
+#[derive(Debug)]
+pub(super) struct NoVerifier;
+
+impl ServerCertVerifier for NoVerifier {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        let mut schemes = ring::default_provider().signature_verification_algorithms.supported_schemes();
+        schemes.extend([SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::ED448]);
+        schemes
+    }
+}
