@@ -1,26 +1,22 @@
-//! Renders templates with `minijinja`: the functions and filters that they can use, and their limits.
+//! Renders templates with `minijinja`: their syntax, and the variables and functions that describe the cluster.
 
 use std::iter::zip;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use minijinja::ErrorKind::{InvalidOperation, OutOfFuel, UndefinedError};
+use minijinja::ErrorKind::{InvalidOperation, UndefinedError};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Enumerator, Kwargs, Object, ValueKind};
 use minijinja::{AutoEscape, Environment, Error, Output, State, UndefinedBehavior, Value};
 use serde::{Deserialize, Serialize};
 
-use super::worker;
+use super::errors::describe;
+use super::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
+use super::{filters, worker};
 use crate::catalog::{Catalog, Entry, RoundTrips, Selector, has_control_character, parse_port};
 use crate::files;
-use crate::text::{logged_name, printable};
-
-/// The work that one rendering may do. An instruction costs 1, and so do 64 bytes of data. This allows for several
-/// lines about each of 10,000 members.
-const FUEL: u64 = 2_000_000;
-/// Maximum size of the result in bytes.
-const OUTPUT_MAX: usize = 16 << 20;
+use crate::text::logged_name;
 
 /// The input of the engine. Without a cluster, only the syntax is checked.
 pub(super) type Job = (Source, Option<(Arc<Catalog>, RoundTrips)>);
@@ -48,48 +44,42 @@ impl Source {
     }
 }
 
-/// Runs a job in this process. The error has the file and the line.
-pub(super) fn render((Source { path, text, .. }, cluster): Job) -> Result<Rendered, String> {
+/// Runs a job in this process, in at most this number of steps. The error has the file and the line.
+pub(super) fn render(
+    (Source { path, text, .. }, cluster): Job,
+    steps: Option<u64>,
+) -> Result<Rendered, String> {
     let describe = |error| describe(&path, &error);
-    let engine = environment().map_err(describe)?;
+    let engine = environment(steps).map_err(describe)?;
     let template = engine.template_from_named_str(&path, &text).map_err(describe)?;
-    let result = cluster.map(|(catalog, round_trips)| template.render(context(catalog, &round_trips)));
-    let result = result.transpose().map_err(describe)?.unwrap_or_default();
-    if result.len() > OUTPUT_MAX {
-        return Err(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20));
+
+    let mut output = LimitedOutput::default();
+    if let Some((catalog, round_trips)) = cluster {
+        let rendered = template.render_captured_to(context(catalog, &round_trips), &mut output);
+        if output.is_exceeded {
+            return Err(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20));
+        }
+        rendered.map_err(describe)?;
     }
+
+    let result = String::from_utf8(output.bytes).map_err(|error| format!("{path}: {error}"))?;
     let names = template.undeclared_variables(false);
     Ok((result, names.contains("rtt") || names.contains("nearest")))
 }
 
-fn describe(path: &str, error: &Error) -> String {
-    let problem = match (error.kind(), error.detail()) {
-        (OutOfFuel, _) => "the template takes too many steps or too much memory; shorten its loops".into(),
-        (InvalidOperation, Some(detail)) => detail.to_owned(),
-        (kind, Some(detail)) => format!("{kind}: {detail}"),
-        (kind, None) => kind.to_string(),
-    };
-    let remedy = "; if a member may lack a tag, select with KEY=\"*\" or add a default";
-    let remedy = if error.kind() == UndefinedError { remedy } else { "" };
-    format!("{path}:{}: {}{remedy}", error.line().unwrap_or(1), printable(&problem))
-}
-
-fn environment<'a>() -> Result<Environment<'a>, Error> {
+fn environment<'a>(steps: Option<u64>) -> Result<Environment<'a>, Error> {
     let (mut engine, mut syntax) = (Environment::new(), SyntaxConfig::builder());
     engine.set_syntax(syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build()?);
     engine.set_undefined_behavior(UndefinedBehavior::SemiStrict);
     // Errors then name the undefined expression.
     engine.set_debug(true);
-    engine.set_fuel(Some(FUEL));
-    // This depth of macros and recursive loops fits the stack of a thread.
-    engine.set_recursion_limit(100);
+    engine.set_fuel(steps);
+    engine.set_recursion_limit(RECURSION_MAX);
     // With escaping, the results of macros count as checked, so they may have several lines.
     engine.set_auto_escape_callback(|_| AutoEscape::Custom("line".into()));
     engine.set_formatter(print_on_one_line);
-    engine.add_filter("multiline", Value::from_safe_string);
-    let quote = |text: String| format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""));
-    engine.add_filter("quote", quote);
-    engine.add_filter("shell_quote", |text: String| format!("'{}'", text.replace('\'', r"'\''")));
+    engine.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
+    filters::register(&mut engine);
     Ok(engine)
 }
 
@@ -108,7 +98,8 @@ fn print_on_one_line(out: &mut Output<'_>, _: &mut State<'_, '_>, value: &Value)
 fn context(catalog: Arc<Catalog>, round_trips: &RoundTrips) -> Value {
     let times: Vec<_> = catalog.entries.iter().map(|it| catalog.round_trip(&it.name, round_trips)).collect();
     let Catalog { local, entries, .. } = Arc::unwrap_or_clone(catalog);
-    let all: Arc<[_]> = zip(entries, times).map(|(entry, rtt)| Arc::new(Member { entry, rtt })).collect();
+    let member = |(entry, rtt)| Arc::new(Member { entry, rtt, tags: OnceLock::new() });
+    let all: Arc<[_]> = zip(entries, times).map(member).collect();
     let node = all.iter().find(|member| member.entry.name == local).cloned();
     let rtt = |member: &Member| member.rtt.map_or(Value::UNDEFINED, |it| (it.as_secs_f64() * 1e3).into());
     let nearest = |mut members: Vec<Value>| {
@@ -146,6 +137,8 @@ fn select(all: Arc<[Arc<Member>]>, include: fn(&Entry) -> bool) -> Value {
 struct Member {
     entry: Entry,
     rtt: Option<Duration>,
+    /// The tags are converted once, because nested loops read them very often.
+    tags: OnceLock<Value>,
 }
 
 impl Object for Member {
@@ -158,7 +151,7 @@ impl Object for Member {
             "addr" => entry.ip.to_string().into(),
             "status" => entry.status.as_str().into(),
             "available" => entry.is_available().into(),
-            "tags" => Value::from_pairs(&entry.tags),
+            "tags" => self.tags.get_or_init(|| Value::from_pairs(&entry.tags)).clone(),
             "endpoint" => endpoint(parse_port(entry.tags.get("port")?)?).into(),
             key => endpoint(entry.port(key.strip_prefix("endpoint_")?)?).into(),
         })

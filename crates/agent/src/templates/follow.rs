@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::timeout;
 
-use super::target::{clear_pending, is_pending};
+use super::pending::{clear_pending, is_pending};
 use super::{Cluster, Outcome, Template, TemplateError, TemplateSettings};
 use crate::shell;
 
@@ -19,6 +19,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     for template in group {
+        template.remove_leftovers().await;
         outcomes.push(template.write(cluster).await);
     }
     let limit = group.iter().map(|it| it.settings.timeout.to_std()).max().unwrap_or_default();

@@ -1,7 +1,11 @@
 //! Templates: files that follow the members of the cluster. The agent and `serf render` each implement [`Cluster`].
 
 mod engine;
+mod errors;
+mod filters;
 mod follow;
+mod limits;
+mod pending;
 pub(crate) mod runner;
 mod target;
 #[cfg(test)]
@@ -10,7 +14,7 @@ mod worker;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
@@ -98,12 +102,16 @@ impl TemplateSettings {
         let parse = |selector: &str| selector.parse().map_err(|error| format!("'needs': {error}"));
         let needs = self.needs.iter().map(|(selector, &count)| Ok((parse(selector)?, count)));
         let source = Source::read(&self.from).map_err(TemplateError::Render);
-        Ok(Template { source, needs: needs.collect::<Result<_, String>>()?, settings: self })
+        let needs = needs.collect::<Result<_, String>>()?;
+        Ok(Template { source, needs, settings: self, leftovers_removed: Arc::new(Once::new()) })
     }
 
     /// Whether `to` is this file.
     pub(crate) fn writes(&self, path: &str) -> bool {
-        let resolve = |path: &str| Path::new(path).canonicalize().or_else(|_| std::path::absolute(path)).ok();
+        let resolve = |path: &str| {
+            let path = serfdom::files::follow_links(path.as_ref()).unwrap_or_else(|_| path.into());
+            path.canonicalize().or_else(|_| std::path::absolute(path)).ok()
+        };
         !self.to.is_empty() && resolve(&self.to) == resolve(path)
     }
 }
@@ -114,6 +122,7 @@ pub struct Template {
     pub(crate) settings: TemplateSettings,
     source: Result<Source, TemplateError>,
     needs: Vec<(Selector, usize)>,
+    leftovers_removed: Arc<Once>,
 }
 
 /// Why a file is not up to date, or not in use.
@@ -187,14 +196,25 @@ impl Template {
             }
         }
         let text = self.render(cluster).await?;
-        let written = self.with_target(move |to| Candidate::write(to, text.as_bytes())).await?;
-        let Some(candidate) = written else { return Ok(false) };
         let TemplateSettings { check, timeout, then, .. } = &self.settings;
-        if !check.is_empty() {
-            shell::run(check, Some(&candidate.path), timeout.to_std()).await.map_err(TemplateError::Check)?;
+        let has_check = !check.is_empty();
+        let written = self.with_target(move |to| Candidate::write(to, text.into_bytes(), has_check)).await?;
+        let Some(candidate) = written else { return Ok(false) };
+        if has_check {
+            shell::run(check, candidate.path(), timeout.to_std()).await.map_err(TemplateError::Check)?;
         }
         let has_command = !then.is_empty();
         self.with_target(move |_| candidate.commit(has_command)).await.map(|()| true)
+    }
+
+    /// Removes the new files that killed processes have left. Only the first call has an effect.
+    async fn remove_leftovers(&self) {
+        let once = self.leftovers_removed.clone();
+        let remove = move |to: &Path| {
+            once.call_once(|| target::remove_leftovers(to));
+            Ok(())
+        };
+        let _ = self.with_target(remove).await;
     }
 
     /// Works on the file on a blocking thread, so that a slow disk does not stop the node.

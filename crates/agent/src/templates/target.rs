@@ -1,96 +1,214 @@
 //! The file that a template writes. All functions block.
 
-use std::fs;
-use std::io::{self, ErrorKind, Write};
+use std::env;
+use std::fs::{self, Metadata};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use serfdom::files::{create_private, keep_owner};
+use serfdom::files::{TemporaryFile, allows_overwrite, follow_links, overwrite};
+use xxhash_rust::xxh3::xxh3_64;
 
-use crate::files::{self, FileError};
-use crate::platform::files::make_public;
+use super::pending::{clear_pending, is_pending, set_pending};
+use crate::files::{self, FileError, directory_of};
+use crate::platform::files::{is_stream, is_writable_hard_link, make_public};
 
-/// A new file beside its target. Dropping it removes the new file.
+/// Maximum length of a file name on most file systems, in bytes.
+const NAME_MAX: usize = 255;
+/// The part of a candidate's name that precedes its random number.
+const CANDIDATE_MARK: &str = ".serf-new-";
+/// Paths that stand for an open file of a process. Replacing that file would cut the process off.
+const DESCRIPTORS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
+
+/// The new content of a target. Dropping it removes its file.
 pub(super) struct Candidate {
-    pub(super) path: PathBuf,
     target: PathBuf,
+    form: Form,
+}
+
+enum Form {
+    /// A file beside the target that can take its place.
+    Replacement(TemporaryFile),
+    /// A file for the `check` command. The target is overwritten in place.
+    Copy(TemporaryFile),
+    /// The target is overwritten in place, and no command needs a file.
+    Bytes(Vec<u8>),
 }
 
 impl Candidate {
-    /// Writes a file with the owner and mode of the target. Returns `None` if the target has this content already.
-    pub(super) fn write(target: &Path, content: &[u8]) -> Result<Option<Self>, FileError> {
-        // A symbolic link stays a link.
-        let target = if target.is_symlink() { target.canonicalize() } else { std::path::absolute(target) }
-            .map_err(FileError::of("resolve", target))?;
-        let old = match fs::metadata(&target) {
-            Ok(old) if old.is_file() => Ok(Some(old)),
-            Ok(_) => Err(io::Error::other("not a regular file")),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        };
-        let old = old.map_err(FileError::of("open", &target))?;
-        let has_same_size = old.as_ref().is_some_and(|old| old.len() == content.len() as u64);
-        if has_same_size && files::read(&target)? == content {
+    /// Prepares the update of a target. Returns `None` if the target has this content already.
+    pub(super) fn write(target: &Path, content: Vec<u8>, has_check: bool) -> Result<Option<Self>, FileError> {
+        let target = resolve(target).map_err(FileError::of("resolve", target))?;
+        let old = metadata(&target).map_err(FileError::of("open", &target))?;
+        let has_same_size =
+            old.as_ref().is_some_and(|old| old.is_file() && old.len() == content.len() as u64);
+        // A target may be writable, but not readable.
+        if has_same_size && files::read(&target).is_ok_and(|old| old == content) {
             return Ok(None);
         }
-        let candidate = Self { path: beside(&target, &format!("new-{}", std::process::id())), target };
-        let Self { path, target } = &candidate;
-        // A crash of a process with the same ID may have left this file.
-        let _ = fs::remove_file(path);
-        let mut file = create_private(path).map_err(FileError::of("create", path))?;
-        if let Some(old) = &old {
-            keep_owner(&file, old).map_err(FileError::of("keep the owner and group of", target))?;
-        }
-        let written = file.write_all(content).and_then(|()| match old {
-            Some(old) => file.set_permissions(old.permissions()),
-            // The program that reads the file often runs as another user.
-            None => make_public(&file),
-        });
-        written.and_then(|()| file.sync_all()).map_err(FileError::of("write", path))?;
-        Ok(Some(candidate))
+
+        let name = candidate_name(&target, has_check).map_err(FileError::of("write", &target))?;
+        let path = target.with_file_name(&name);
+        let beside = match old {
+            None => Some(write_first(path, &content).map_err(FileError::of("create", &target))?),
+            Some(_) if is_special(&target) => None,
+            Some(_) => {
+                write_beside(&target, path.clone(), &content).map_err(FileError::of("write", &path))?
+            }
+        };
+
+        let form = match beside {
+            Some(form) => form,
+            None if has_check => Form::Copy(write_elsewhere(&name, &content)?),
+            None => Form::Bytes(content),
+        };
+        Ok(Some(Self { target, form }))
     }
 
-    /// Replaces the target atomically. A mount point, such as `/etc/hosts` in a container, is overwritten in place.
-    /// With `has_command`, the target is [pending](is_pending) afterwards.
+    /// The file with the new content. A candidate for a `check` command always has one.
+    pub(super) fn path(&self) -> Option<&Path> {
+        match &self.form {
+            Form::Replacement(file) | Form::Copy(file) => Some(file.path()),
+            Form::Bytes(_) => None,
+        }
+    }
+
+    /// Updates the target, atomically if possible. With `has_command`, the target is [pending](is_pending) afterwards.
     pub(super) fn commit(self, has_command: bool) -> Result<(), FileError> {
         let is_marked_here = has_command && !is_pending(&self.target);
         if is_marked_here {
-            let marker = pending_marker(&self.target);
-            create_private(&marker).map_err(FileError::of("create", &marker))?;
+            set_pending(&self.target);
         }
-        let replaced = fs::rename(&self.path, &self.target).or_else(|error| match error.kind() {
-            ErrorKind::ResourceBusy => serfdom::files::replace(&self.target, &fs::read(&self.path)?),
-            _ => Err(error),
-        });
-        if replaced.is_err() && is_marked_here {
+
+        let updated = self.update_target();
+        if updated.is_err() && is_marked_here {
             let _ = clear_pending(&self.target);
         }
-        replaced.map_err(FileError::of("replace", &self.target))
+        updated.map_err(FileError::of("write", &self.target))
+    }
+
+    fn update_target(&self) -> io::Result<()> {
+        let copy = |file: &TemporaryFile| overwrite(&self.target, &fs::read(file.path())?);
+        match &self.form {
+            Form::Replacement(file) => match file.rename(&self.target) {
+                // The target is a mount point, such as `/etc/hosts` in a container.
+                Err(error) if allows_overwrite(error.kind()) => copy(file),
+                renamed => renamed,
+            },
+            Form::Copy(file) => copy(file),
+            Form::Bytes(content) => overwrite(&self.target, content),
+        }
     }
 }
 
-impl Drop for Candidate {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
+/// Writes the candidate for a target that does not exist.
+fn write_first(path: PathBuf, content: &[u8]) -> io::Result<Form> {
+    let file = TemporaryFile::create(path, content)?;
+    // The program that reads the file often runs as another user.
+    make_public(file.as_file())?;
+    Ok(Form::Replacement(file))
+}
+
+/// Writes the candidate beside an existing target. Returns `None` if the directory does not allow that.
+fn write_beside(target: &Path, path: PathBuf, content: &[u8]) -> io::Result<Option<Form>> {
+    let file = match TemporaryFile::create(path, content) {
+        Err(error) if allows_overwrite(error.kind()) => return Ok(None),
+        created => created?,
+    };
+
+    match file.copy_access_from(target) {
+        // The other names of the target would keep the old content.
+        Ok(()) if is_writable_hard_link(target) => Ok(Some(Form::Copy(file))),
+        Ok(()) => Ok(Some(Form::Replacement(file))),
+        Err(error) if allows_overwrite(error.kind()) => Ok(Some(Form::Copy(file))),
+        Err(error) => Err(error),
     }
 }
 
-/// Whether the target has been replaced, but its `then` command has not succeeded yet. An empty file marks that.
-/// Without it, a restarted agent would find the target up to date, and never run the command.
-pub(super) fn is_pending(target: &Path) -> bool {
-    pending_marker(target).symlink_metadata().is_ok()
+/// Writes the candidate to the first spare directory that allows it. Only this user can read it there.
+fn write_elsewhere(name: &str, content: &[u8]) -> Result<TemporaryFile, FileError> {
+    let create = |directory: PathBuf| {
+        let path = directory.join(name);
+        TemporaryFile::create(path.clone(), content).map_err(FileError::of("create", &path))
+    };
+
+    match state_directory().map(create) {
+        Some(Ok(file)) => Ok(file),
+        _ => create(env::temp_dir()),
+    }
 }
 
-pub(super) fn clear_pending(target: &Path) -> Result<(), FileError> {
-    let marker = pending_marker(target);
-    let removed = if is_pending(target) { fs::remove_file(&marker) } else { Ok(()) };
-    removed.map_err(FileError::of("remove", &marker))
+/// Removes the candidates that killed processes have left.
+pub(super) fn remove_leftovers(target: &Path) {
+    let Ok(target) = resolve(target) else { return };
+    let name = short_name(&target);
+
+    let is_candidate = |found: &str| {
+        let for_check = || found.strip_prefix(CANDIDATE_MARK)?.strip_suffix(&name)?.strip_suffix('.');
+        let other = || found.strip_prefix('.')?.strip_prefix(&name)?.strip_prefix(CANDIDATE_MARK);
+        for_check().or_else(other).is_some_and(|number| number.parse::<u32>().is_ok())
+    };
+
+    TemporaryFile::remove_abandoned(directory_of(&target), is_candidate);
+    for directory in spare_directories() {
+        TemporaryFile::remove_abandoned(&directory, is_candidate);
+    }
 }
 
-fn pending_marker(target: &Path) -> PathBuf {
-    beside(target.canonicalize().as_deref().unwrap_or(target), "pending")
+/// The absolute path of the file that a write reaches. A symbolic link thus stays a link.
+pub(super) fn resolve(target: &Path) -> io::Result<PathBuf> {
+    let target = std::path::absolute(target)?;
+    if is_special(&target) { Ok(target) } else { follow_links(&target) }
 }
 
-/// A path in the directory of the target. The leading dot hides it from patterns such as `include conf.d/*`.
-fn beside(target: &Path, suffix: &str) -> PathBuf {
-    target.with_file_name(format!(".{}.serf-{suffix}", target.file_name().unwrap_or_default().display()))
+/// Whether the target is a pipe, a device or an open file of a process. No file belongs beside it.
+pub(super) fn is_special(target: &Path) -> bool {
+    let is_descriptor = DESCRIPTORS.iter().any(|prefix| target.starts_with(prefix));
+    is_descriptor || fs::metadata(target).is_ok_and(|found| is_stream(&found))
+}
+
+/// Returns `None` for a missing target.
+fn metadata(target: &Path) -> io::Result<Option<Metadata>> {
+    match fs::metadata(target) {
+        Ok(found) if found.is_file() || is_stream(&found) => Ok(Some(found)),
+        Ok(_) => Err(io::Error::other("not a regular file")),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The directories for files that cannot be created beside their target, in the order of preference.
+pub(super) fn spare_directories() -> impl Iterator<Item = PathBuf> {
+    state_directory().into_iter().chain([env::temp_dir()])
+}
+
+/// The directory that systemd provides for a service. Unlike its private `/tmp`, it survives a restart.
+fn state_directory() -> Option<PathBuf> {
+    env::split_paths(&env::var_os("STATE_DIRECTORY")?).find(|path| path.is_absolute())
+}
+
+/// A new name for a candidate. The leading dot hides it from most patterns such as `include conf.d/*.conf`. Go's patterns
+/// match it nevertheless, so it ends like the target only for a `check` command, which may need the extension.
+fn candidate_name(target: &Path, has_check: bool) -> io::Result<String> {
+    let number = getrandom::u32().map_err(|error| io::Error::other(error.to_string()))?;
+    let name = short_name(target);
+
+    if has_check {
+        Ok(format!("{CANDIDATE_MARK}{number}.{name}"))
+    } else {
+        Ok(format!(".{name}{CANDIDATE_MARK}{number}"))
+    }
+}
+
+/// The name of the target. If it leaves no room for the rest of a candidate's name, a hash replaces its beginning.
+fn short_name(target: &Path) -> String {
+    const ROOM: usize = NAME_MAX - CANDIDATE_MARK.len() - ".4294967295".len();
+    const KEPT: usize = 100;
+
+    let name = target.file_name().unwrap_or_default().to_string_lossy();
+    if name.len() <= ROOM {
+        return name.into_owned();
+    }
+
+    let end = &name[name.ceil_char_boundary(name.len() - KEPT)..];
+    format!("{:016x}{end}", xxh3_64(name.as_bytes()))
 }

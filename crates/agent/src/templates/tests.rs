@@ -96,6 +96,57 @@ async fn functions_fields_and_filters_render() {
 }
 
 #[tokio::test]
+async fn methods_of_python_and_filters_of_ansible_render() {
+    for (expression, wanted) in [
+        ("'a,b'.split(',')[1].upper()", "B"),
+        ("node.name.startswith(('a', 'x')) | ternary('yes', 'no')", "yes"),
+        ("node.tags.items() | map('first') | join(' ')", "note port role text"),
+        ("node.tags.get('dc', 'none')", "none"),
+        ("{'a': [1, none, true], 'b': 'ü\\n'} | to_json", r#"{"a": [1, null, true], "b": "\u00fc\n"}"#),
+        ("{'a': [1.5], 'b': {}} | to_nice_json(indent=1)", "{\n \"a\": [\n  1.5\n ],\n \"b\": {}\n}"),
+        ("{'a': [{'b': 'no', 'c': 'x'}]} | to_yaml", "a:\n- b: \"no\"\n  c: x\n"),
+        ("('{\"a\": [7]}' | from_json).a[0]", "7"),
+        (r"'web-12' | regex_replace('(?P<role>\w+)-(\d+)', '\\2.\\g<role>$1')", "12.web$1"),
+        (r"'a1b22' | regex_findall('\d+') | join(' ')", "1 22"),
+        ("['ab', 'ba'] | select('match', 'a') | join", "ab"),
+        ("['false', 'No', 'true', ''] | map('bool') | select | list | length", "1"),
+        ("[1, [2, [2, 3]]] | flatten | difference([1]) | union([0]) | join", "230"),
+        (
+            "{'a': {'b': 1}} | combine({'a': {'c': 2}}, recursive=true) | to_json",
+            r#"{"a": {"b": 1, "c": 2}}"#,
+        ),
+    ] {
+        let fixture = Fixture::new(&format!("{{{{ {expression} }}}}"), json!({}));
+        assert_eq!(fixture.group[0].render(&cluster()).await.as_deref(), Ok(wanted), "{expression}");
+    }
+}
+
+#[tokio::test]
+async fn each_suggested_filter_exists() {
+    let tests: String = filters::names()
+        .map(|name| format!("{{{{ '{name}' if '{name}' is not filter else '' }}}}"))
+        .collect();
+    assert_eq!(Fixture::new(&tests, json!({})).group[0].render(&cluster()).await.as_deref(), Ok(""));
+}
+
+#[tokio::test]
+async fn unknown_filter_or_method_gets_a_hint() {
+    for (text, message) in [
+        ("{{ 1 | to_jsno }}", "did you mean 'to_json'?"),
+        ("{{ 1 | ansible.builtin.to_json }}", "did you mean 'to_json'?"),
+        ("{{ 1 | password_hash }}", "lists the filters"),
+        ("{{ 1 is version }}", "lists the tests"),
+        ("{{ 'a'.zfill(3) }}", "lists the methods"),
+        ("{{ [].append(1) }}", "namespace(list=[])"),
+        ("{{ lookup('env', 'HOME') }}", "members, all_members"),
+        (r"{{ 'a' | regex_replace('(a)', '\1') }}", "two backslashes"),
+        ("{{ [node.tags.missing] | to_json }}", "undefined value"),
+    ] {
+        assert_file_is_kept(text, json!({}), cluster(), message).await;
+    }
+}
+
+#[tokio::test]
 async fn file_is_kept_if_the_cluster_has_lost_its_members() {
     assert_file_is_kept(NAMES, json!({"needs": {"role=web": 1}}), catalog(&["a 10.0.0.1 alive"]), "found 0")
         .await;
@@ -147,12 +198,16 @@ async fn file_is_kept_if_the_template_has_an_error() {
 #[tokio::test]
 async fn file_is_kept_if_the_template_is_endless_or_huge() {
     for (text, message) in [
-        ("{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}", "too many steps"),
+        (
+            "{% for a in range(99999) %}{% set s = 'x' * (a + 99999) %}{% endfor %}",
+            "the limit is 10000000 steps",
+        ),
+        ("{{ range(100001) }}", "the limit is 100000 numbers"),
         (
             "{% set n = namespace(s='x') %}{% for a in range(99) %}{% set n.s = n.s ~ n.s %}{% endfor %}",
             "too much",
         ),
-        ("{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}", "recursion"),
+        ("{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}", "the limit is 100 levels"),
         ("{{ ('x' * 17000000) | multiline }}", "larger than 16 MiB"),
     ] {
         assert_file_is_kept(text, json!({}), cluster(), message).await;
@@ -161,7 +216,19 @@ async fn file_is_kept_if_the_template_is_endless_or_huge() {
 
 #[tokio::test]
 async fn file_is_kept_if_a_tag_would_add_a_line() {
-    for value in ["note", "note | quote", "note | e", "[note] | join(',' | safe)", "note ~ ('' | safe)"] {
+    for value in [
+        "note",
+        "note | quote",
+        "note | e",
+        "[note] | join(',' | safe)",
+        "note ~ ('' | safe)",
+        "note.strip()",
+        "('{}' | safe).format(note)",
+        "note | to_json | from_json",
+        "note | b64encode | b64decode",
+        "('x' | safe) | regex_replace('x', note)",
+        "note | truncate",
+    ] {
         let text = format!("{{% set note = node.tags.note %}}{{{{ {value} }}}}");
         assert_file_is_kept(&text, json!({}), cluster(), "line break").await;
     }
@@ -274,4 +341,13 @@ async fn ten_thousand_members_are_within_the_limits() {
     let text = "{% for m in members(role='web') %}{{ m.hostname }} {{ m.endpoint }} {{ m.tags.role | quote }}\n{% endfor %}";
     let result = Fixture::new(&text.repeat(4), json!({})).group[0].render(&catalog(&lines)).await;
     assert_eq!(result.map(|text| text.lines().count()), Ok(40_000));
+}
+
+#[tokio::test]
+async fn nested_loop_over_a_thousand_members_is_within_the_limits() {
+    let lines: Vec<_> = (0..1000).map(|n| format!("m{n} 10.0.0.1 alive role=r{}", n % 250)).collect();
+    let text = "{% set all = members() %}{% for role in all | map(attribute='tags.role') | unique %}\
+        {% for m in all if m.tags.role == role %}{{ m.name }}\n{% endfor %}{% endfor %}";
+    let result = Fixture::new(text, json!({})).group[0].render(&catalog(&lines)).await;
+    assert_eq!(result.map(|text| text.lines().count()), Ok(1000));
 }

@@ -16,7 +16,7 @@ pub(crate) const COMMAND: Command = Command {
     usage: "[options] FILE",
     about: "Render the Jinja template in FILE from the members of the cluster. Without -to, print the result. With \
         -to, keep that file up to date until interrupted. The agent may also be one of HashiCorp's Serf.\n\
-        The file is replaced atomically, and only if it has changed, -needs is met and -check accepts it. It stays as \
+        The file is replaced atomically where possible, and only if it has changed, -needs is met and -check accepts it. It stays as \
         it is while the agent cannot be reached. SIGHUP makes the command read FILE again.",
     #[rustfmt::skip]
     flags: &[

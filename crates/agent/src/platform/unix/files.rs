@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use rustix::fs::{Access, access};
@@ -22,4 +22,19 @@ pub(crate) fn check_directory_access(path: &Path) -> io::Result<()> {
 /// Lets all users read the file.
 pub(crate) fn make_public(file: &File) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(0o644))
+}
+
+/// Whether the file is a pipe or a character device, such as a terminal.
+pub(crate) fn is_stream(file: &fs::Metadata) -> bool {
+    file.file_type().is_fifo() || file.file_type().is_char_device()
+}
+
+/// Whether the file has other names too, and this process can write to it.
+pub(crate) fn is_writable_hard_link(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.nlink() > 1) && access(path, Access::WRITE_OK).is_ok()
+}
+
+/// Whether the file belongs to the user of this process.
+pub(crate) fn is_own(file: &fs::Metadata) -> bool {
+    file.uid() == rustix::process::geteuid().as_raw()
 }
