@@ -82,7 +82,7 @@ def start_servers():
     servers = "".join(
         f"server {{ listen 127.0.0.1:{port} ssl; ssl_certificate {name}.pem; ssl_certificate_key {name}.key; {more} }}\n"
         for port, (name, more) in SERVERS.items())
-    write("nginx.conf", f"""daemon off; pid nginx.pid; error_log stderr info; events {{}}
+    write("nginx.conf", f"""daemon off; pid nginx.pid; error_log errors info; events {{}}
         http {{ access_log off; root www; server {{ listen 127.0.0.1:8000; }} {servers} }}""".replace("$DIR", str(Path.cwd())))
     start("nginx", "nginx -e stderr -p $PWD -c nginx.conf")
 
@@ -132,7 +132,7 @@ def test(serf):
         print(f"{url} {keys}: {result}")
         assert wanted in result
         assert curl_passes(url, keys or {"tls_ca_file": "ca.pem"}) == (result == "passing")
-    assert not re.search("prematurely|Broken pipe", Path("nginx.log").read_text())
+    assert not re.search(b"prematurely|Broken pipe", Path("errors").read_bytes())
 
 
 if __name__ == "__main__":

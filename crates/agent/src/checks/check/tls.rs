@@ -114,8 +114,14 @@ pub(super) fn describe(error: &io::Error) -> String {
         return os_error(error).to_string();
     };
 
-    // The names in a certificate are the server's text.
-    let text = printable(&error.to_string());
+    let text = match webpki_error(error) {
+        Some(webpki::Error::CaUsedAsEndEntity) => {
+            "the certificate is self-signed, or that of an authority".to_owned()
+        }
+        Some(cause) => format!("invalid peer certificate: {cause}"),
+        // The names in a certificate are the server's text.
+        None => printable(&error.to_string()),
+    };
     match remedy(error) {
         Some(remedy) => format!("{text}; {remedy}"),
         None => text,
