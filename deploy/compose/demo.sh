@@ -242,6 +242,8 @@ if [ -z "$program" ]; then
         *)
             static=$(uname -m)-unknown-linux-musl
             build+=(--target "$static")
+            # The C code of `ring` needs no compiler for musl. See release/build.
+            export TARGET_CC=cc TARGET_CFLAGS=-U_FORTIFY_SOURCE
             rustup target list --installed 2>/dev/null | grep -qx "$static" || quietly rustup target add "$static"
             program=$target/$static/release/serf
             ;;

@@ -88,6 +88,9 @@ fn configure(sources: &Sources, log: &Log) -> Result<Config, String> {
     if !settings.tags_file.is_empty() && !node.tags.is_empty() {
         log::info!(target: "agent", "Restored {} tag(s) from {}", node.tags.len(), settings.tags_file);
     }
+    for file in [&settings.keyring_file, &settings.tags_file] {
+        serfdom::files::remove_leftovers(file.as_ref());
+    }
     let (file, keys) = (&settings.keyring_file, &node.gossip.keys);
     if !file.is_empty() && keyring::is_missing(file.as_ref()) {
         let failed = format!("Failed to setup the Serf agent: Failed to write keyring file: open {file}");

@@ -47,6 +47,9 @@ pub(crate) fn start(
     let (sender, mut changes) = mpsc::channel::<(QueryKey, Vec<Key>)>(WAITING_MAX);
     let task_runtime = runtime.clone();
     runtime.spawn(Box::pin(async move {
+        let file = path.clone();
+        unblock(&*task_runtime, move || files::remove_leftovers(&file)).await;
+
         while let Some((key, keys)) = changes.recv().await {
             let file = path.clone();
             let result = match unblock(&*task_runtime, move || write_keyring(&file, &keys)).await {

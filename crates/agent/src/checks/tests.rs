@@ -58,7 +58,7 @@ async fn http_check_passes_with_status_200_to_399() {
             while !request.ends_with(b"\r\n\r\n") {
                 request.push(stream.read_u8().await.expect("a request"));
             }
-            assert!(request.starts_with(b"GET /?full HTTP/1.1\r\nhost: 127.0.0.1:"));
+            assert!(request.starts_with(b"GET /?full HTTP/1.1\r\nHost: 127.0.0.1:"));
             stream.write_all(response.as_bytes()).await.expect("written");
         };
         let result = tokio::join!(check.attempt(), serve).0;

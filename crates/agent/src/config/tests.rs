@@ -475,7 +475,7 @@ fn invalid_checks_templates_and_handlers_are_reported_with_their_place() {
     for (settings, wanted) in [
         (json!({"checks": [{"name": "a,b", "run": "x"}]}), "'checks[0]': Invalid check: 'name' is \"a,b\""),
         (json!({"checks": [{"name": "a"}]}), "exactly one of"),
-        (json!({"checks": [{"name": "a", "http": "https://x"}]}), "use 'run' with curl"),
+        (json!({"checks": [{"name": "a", "http": "ftp://x"}]}), "write http:// or https://"),
         (json!({"checks": [{"name": "a", "tcp": "80"}]}), "write HOST:PORT"),
         (json!({"checks": [{"name": "a", "run": "x", "every": "0s"}]}), "at least 100ms"),
         (json!({"checks": [check, {"interval": "1s"}]}), "'checks[1]': unknown field `interval`"),

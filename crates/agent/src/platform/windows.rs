@@ -117,7 +117,7 @@ pub(crate) mod process {
 
 /// New files inherit the access control list of their directory. The agent neither reads nor changes these lists.
 pub(crate) mod files {
-    use std::fs::File;
+    use std::fs::{File, Metadata};
     use std::io;
     use std::path::Path;
 
@@ -131,6 +131,19 @@ pub(crate) mod files {
 
     pub(crate) fn make_public(_: &File) -> io::Result<()> {
         Ok(())
+    }
+
+    pub(crate) fn is_stream(_: &Metadata) -> bool {
+        false
+    }
+
+    pub(crate) fn is_writable_hard_link(_: &Path) -> bool {
+        false
+    }
+
+    /// Each user has a directory for temporary files.
+    pub(crate) fn is_own(_: &Metadata) -> bool {
+        true
     }
 }
 

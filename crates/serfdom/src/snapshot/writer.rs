@@ -116,7 +116,10 @@ impl<D: Disk> Writer<D> {
         let temporary = &path.with_added_extension(EXTENSION);
         // A failed rewrite may have left this file.
         let _ = disk.remove(temporary);
-        let mut new = disk.create(temporary, file).map_err(at("create"))?;
+        let mut new = match disk.create(temporary, file) {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => return self.overwrite(content),
+            created => created.map_err(at("create"))?,
+        };
         let replaced = new.write_all(content).map_err(at("write")).and_then(|()| {
             disk.sync(&mut new).map_err(at("sync"))?;
             disk.try_lock(&new);
@@ -134,5 +137,15 @@ impl<D: Disk> Writer<D> {
         self.whole = Some(content.len() as u64);
         self.is_torn = false;
         self.disk.sync_name(&self.path).map_err(at("sync the directory of"))
+    }
+
+    /// Rewrites a file whose replacement would change who can read it. A crash during this step can lose its content.
+    fn overwrite(&mut self, content: &[u8]) -> Result<(), Failed> {
+        self.disk.truncate(&mut self.file, 0).map_err(at("truncate"))?;
+        self.whole = Some(0);
+        self.is_torn = false;
+
+        self.append(content).map_err(at("write"))?;
+        self.disk.sync(&mut self.file).map_err(at("sync"))
     }
 }
