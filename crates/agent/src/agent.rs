@@ -123,8 +123,9 @@ async fn run_agent(sources: &Sources, log: &Log) -> Result<u8, String> {
     tokio::spawn(dump_metrics_on_signal(dumps, telemetry.clone()));
 
     // The banner precedes a wait for checks, so that clients are queued meanwhile. Without that wait it follows all
-    // errors of the start. It must also follow the start of a DNS server whose port the system chooses.
-    let has_early_banner = !config.checks.is_empty() && config.dns_addr.is_none_or(|it| it.port() != 0);
+    // errors of the start.
+    config.dns_addr = dns.as_ref().map(dns::Listener::address);
+    let has_early_banner = !config.checks.is_empty();
     if has_early_banner {
         print_banner(&config, gossip.address, &rpc_listener)?;
     }
@@ -148,7 +149,9 @@ async fn run_agent(sources: &Sources, log: &Log) -> Result<u8, String> {
         log::warn!(target: "agent", "{warning}");
     }
     let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, &config));
-    config.dns_addr = dns.map(|listener| listener.start(&catalog, &telemetry));
+    if let Some(listener) = dns {
+        listener.start(&catalog, &telemetry);
+    }
     let handlers = Handlers::start(&serf, &telemetry, &catalog, events, config.event_handlers.clone());
     mdns::start(&serf, &config).map_err(|e| format!("Error starting mDNS listener: {e}"))?;
     if !has_early_banner {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
-use serfdom_client::split_host_port;
+use serfdom_client::{resolve_host_port, split_host_port};
 use tokio::net::TcpStream;
 
 use self::http::HttpCheck;
@@ -88,8 +88,10 @@ impl CheckSettings {
         validate_name(name)?;
         if [http, tcp, run].iter().filter(|text| !text.is_empty()).count() != 1 {
             Err("set exactly one of 'http', 'tcp' and 'run'".into())
-        } else if !tcp.is_empty() && !is_address(tcp) {
-            Err(format!("'tcp' is {tcp:?}; write HOST:PORT"))
+        } else if !tcp.is_empty()
+            && let Err(reason) = validate_address(tcp)
+        {
+            Err(format!("'tcp' is {tcp:?}: {reason}; write HOST:PORT"))
         } else if every.to_std() < EVERY_MIN {
             Err(format!("'every' is {every}; set at least {EVERY_MIN:?}"))
         } else if timeout.to_std().is_zero() || *falls == 0 || *rises == 0 {
@@ -138,11 +140,16 @@ impl Check {
     }
 }
 
-fn is_address(text: &str) -> bool {
-    split_host_port(text).is_ok_and(|(host, port)| !host.is_empty() && port != 0)
+fn validate_address(text: &str) -> Result<(), String> {
+    match split_host_port(text).map_err(|error| error.to_string())? {
+        (_, 0) => Err("the port is 0".into()),
+        _ => Ok(()),
+    }
 }
 
 async fn connect(address: &str) -> Result<TcpStream, String> {
-    let connected = TcpStream::connect(address).await;
+    let targets =
+        resolve_host_port(address).await.map_err(|error| format!("cannot connect to {address}: {error}"))?;
+    let connected = TcpStream::connect(&*targets).await;
     connected.map_err(|error| format!("cannot connect to {address}: {}", os_error(&error)))
 }

@@ -80,8 +80,13 @@ pub(crate) async fn listen(config: &Config) -> Result<Option<Listener>, String> 
 }
 
 impl Listener {
-    /// Starts the tasks that answer queries. Returns the address, with the actual port.
-    pub(crate) fn start(self, catalog: &Arc<LiveCatalog>, telemetry: &Telemetry) -> SocketAddr {
+    /// The bound address, with the actual port.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Starts the tasks that answer queries.
+    pub(crate) fn start(self, catalog: &Arc<LiveCatalog>, telemetry: &Telemetry) {
         let random = RandomState::new();
         let rng = Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8));
         let zone = Zone::new(catalog.get(), self.apex);
@@ -90,7 +95,6 @@ impl Listener {
         let server = Arc::new(Server { catalog: catalog.clone(), telemetry: telemetry.clone(), log, state });
         tokio::spawn(server.clone().serve_udp(self.udp, self.address.ip()));
         tokio::spawn(server.serve_tcp(self.tcp));
-        self.address
     }
 }
 

@@ -33,9 +33,12 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn read(path: &str) -> Result<Self, String> {
-        let bytes = files::read(path.as_ref()).map_err(|error| error.to_string())?;
-        let text = String::from_utf8(bytes).map_err(|_| format!("{path} is not UTF-8; save it as UTF-8"))?;
-        let text = text.trim_start_matches('\u{feff}').to_owned();
+        let file = files::read_text(path.as_ref()).map_err(|error| error.to_string())?;
+        // A guessed encoding would change the characters in the result.
+        if file.encoding == serfdom::text::Encoding::Windows1252 {
+            return Err(format!("{path} is not UTF-8; save it as UTF-8"));
+        }
+        let text = file.text;
         if text.trim().is_empty() {
             return Err(format!("{path} is empty"));
         }

@@ -83,3 +83,15 @@ fn advertised_port_without_host_keeps_the_bound_address() {
     let members = String::from_utf8_lossy(&agent.cli("members", &[]).stdout).into_owned();
     assert!(members.contains(&format!("{host}:17946")), "{members}");
 }
+
+#[test]
+fn check_of_a_port_without_host_connects_to_this_machine() {
+    let service = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = service.local_addr().expect("bound").port();
+    let mut agent = Agent::new(Program::Ours, "checked", &["-config-file=a.json"]);
+    agent.write("a.json", &format!(r#"{{"checks": [{{"name": "web", "tcp": ":{port} "}}]}}"#));
+    agent.start(&[]);
+    service.set_nonblocking(true).expect("a socket");
+    until("a connection", || service.accept().ok());
+    expect(check_file(r#"{"checks": [{"name": "web", "tcp": "tcp://a:1"}]}"#), 1, "a URL is not an address");
+}

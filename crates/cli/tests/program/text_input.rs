@@ -275,3 +275,12 @@ fn removed_gossip_keys_are_warnings() {
         expect(check_variable(&format!("SERF_GOSSIP_{}", key.to_uppercase()), value), 0, &warning);
     }
 }
+
+#[test]
+fn template_in_utf16_gives_the_same_result() {
+    let agent = Agent::started(Program::Ours, "rendering", &[]);
+    let path = agent.path("list.j2");
+    std::fs::write(&path, utf16("Zürich {{ members()[0].name }}\n")).expect("a file");
+    let out = agent.cli("render", &[&path.display().to_string()]);
+    assert_eq!(String::from_utf8_lossy(&out.stdout), "Zürich rendering\n");
+}

@@ -320,7 +320,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         |c, texts| assign(&mut c.gossip.allowed_networks, texts.iter().map(network).collect::<Result<_, _>>()?)),
         "networks that members may be in; if not set, all"),
     row("gossip.dead_node_reclaim_time", ZeroOrTime(ms(1), WEEK, |c| &mut c.gossip.dead_node_reclaim),
-        "after this time, a node at another address may take a dead node's name; `0s`: after `gossip_to_the_dead_time`"),
+        "after this time, a node at another address may take a dead node's name; `0s`: at once"),
     row("gossip.require_node_names", Switch(|c| &mut c.gossip.require_node_names),
         "send only to nodes with a known name; join addresses then need the form `NODE/HOST:PORT`"),
     row("gossip.gossip_verify_incoming", Switch(|c| &mut c.gossip.verify_incoming),

@@ -120,6 +120,9 @@ fn log_content(path: &Path, writer: &Writer<FileSystem>, snapshot: &Snapshot) {
     if let more @ 1.. = snapshot.skipped_lines - snapshot.skipped.len() as u64 {
         log::warn!(target: "serf", "skipped {more} more lines of snapshot {path}");
     }
+    if snapshot.skipped_lines > 0 {
+        log::warn!(target: "serf", "an editor may have changed snapshot {path}: its lines must end in LF, without spaces");
+    }
     if let torn @ 1.. = snapshot.torn {
         log::warn!(target: "serf", "ignored the incomplete last line of snapshot {path} ({torn} bytes)");
     }

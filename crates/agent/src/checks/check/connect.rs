@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::net::{TcpStream, lookup_host};
+use serfdom_client::resolve_host_port;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Time after which the next address is tried while an earlier one is still silent. curl has the same value.
@@ -34,7 +35,8 @@ pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
 
 /// `localhost` and the names below it have both loopback addresses (RFC 6761), unless the system has others for them.
 async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let lookup = async { lookup_host((host, port)).await.map(Vec::from_iter) };
+    let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+    let lookup = async { resolve_host_port(&address).await.map_err(io::Error::other) };
     let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
     if !last_label.eq_ignore_ascii_case("localhost") {
         return lookup.await;

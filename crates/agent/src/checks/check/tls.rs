@@ -97,10 +97,9 @@ fn system_roots() -> Result<Arc<RootCertStore>, String> {
 }
 
 fn read_authority(path: &Path) -> Result<OwnAuthorityVerifier, String> {
-    let content = files::read(path).map_err(|error| format!("'tls_ca_file': {error}"))?;
-    let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&content);
+    let file = files::read_text(path).map_err(|error| format!("'tls_ca_file': {error}"))?;
 
-    let certificates = CertificateDer::pem_slice_iter(content).collect::<Result<Vec<_>, _>>();
+    let certificates = CertificateDer::pem_slice_iter(file.text.as_bytes()).collect::<Result<Vec<_>, _>>();
     let certificates = certificates.map_err(|error| format!("'tls_ca_file': {}: {error}", path.display()))?;
 
     let remedy = "it must be a PEM file, with the line -----BEGIN CERTIFICATE-----";
