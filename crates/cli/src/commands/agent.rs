@@ -57,7 +57,8 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("encrypt-file", "PATH")
             .help("Read the key for -encrypt from this file, which must contain nothing else."),
         Flag::text("keyring-file", "PATH").sets("keyring_file")
-            .help("Read encryption keys from this file, and write changes to it. Cannot be combined with -encrypt."),
+            .help("Read encryption keys from this file, and write changes to it. -encrypt is then allowed only with \
+                'keyring_create'."),
         Flag::list("event-handler", "HANDLER").sets("event_handlers").help("Run this event handler; see above."),
         Flag::list("join", "ADDRESS").sets("start_join")
             .help("Join this member at startup. The agent exits if no given address answers."),
