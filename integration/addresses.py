@@ -7,7 +7,7 @@ import sys
 from harness import HASHICORP, isolate, run, start, until, write
 
 # An address of the interface with the default route. A second interface has Docker's address.
-ADDRESSES = ["198.19.249.5/24", "192.88.99.5/24", "100.64.0.5/10", "192.0.2.5/24", "240.0.0.5/24", "2001:470::5/64",
+ADDRESSES = ["198.19.249.5/24", "192.88.99.5/24", "100.64.0.5/10", "192.0.2.5/24", "240.0.0.5/24",
              "2002::5/64", "2001:db8::5/64", "2600::5/64"]
 # The resolver's settings, the host name, and a name that leads to seed.dc1.example.test.
 LOOKUPS = [

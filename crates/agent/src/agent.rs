@@ -236,7 +236,8 @@ async fn join_cluster(service: &Service, config: &Config, retry_join: watch::Rec
         };
         let text = format!("Join completed. Synced with {} initial agents", joined.contacted.len());
         stdout::write(&console::line(Info, "    ", &text));
-        tokio::spawn(retry_unreached(serf.clone(), joined.failed, settings.retry_interval.to_std()));
+        let interval = settings.retry_interval.to_std();
+        tokio::spawn(retry_unreached(serf.clone(), joined.failed, interval, settings.replay_on_join));
     }
     if !config.is_log_json {
         stdout::write("\n==> Log data will now stream in as it occurs:\n\n");

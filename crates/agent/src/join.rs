@@ -30,6 +30,11 @@ pub(crate) async fn join(serf: &Serf, addresses: &[String], replay: bool) -> Res
         .inspect_err(|error| log::warn!(target: "agent", "error joining: {}", on_one_line(error)))
 }
 
+/// Joins one address without a line in the log.
+async fn join_quietly(serf: &Serf, address: &str, replay: bool) -> Result<Joined, Error> {
+    if replay { serf.join_and_replay([address]).await } else { serf.join([address]).await }
+}
+
 /// Escapes the texts of other members, and adds a hint to failures at the default RPC port, where agents close gossip
 /// connections without an answer.
 fn with_hints(mut error: Error) -> Error {
@@ -54,8 +59,8 @@ pub(crate) fn on_one_line(error: &Error) -> String {
 }
 
 /// Calls the addresses that did not answer the first join, until all have answered or the node leaves.
-pub(crate) async fn retry_unreached(serf: Serf, failed: Vec<JoinFailure>, interval: Duration) {
-    let mut seeds = Seeds::new(&serf);
+pub(crate) async fn retry_unreached(serf: Serf, failed: Vec<JoinFailure>, interval: Duration, replay: bool) {
+    let mut seeds = Seeds::new(&serf, replay);
     seeds.note_failures(&failed);
     let mut unreached = failed_addresses(failed);
     while !unreached.is_empty() {
@@ -63,7 +68,7 @@ pub(crate) async fn retry_unreached(serf: Serf, failed: Vec<JoinFailure>, interv
         if serf.state() != NodeState::Alive {
             return;
         }
-        call_unreached(&serf, &mut unreached).await;
+        call_unreached(&serf, &mut unreached, replay).await;
     }
 }
 
@@ -81,7 +86,7 @@ fn failed_addresses(failures: Vec<JoinFailure>) -> Vec<String> {
 ///
 /// The addresses may belong to another part of a split cluster. After a restart of one part, neither has the other in
 /// its member list. A member that fails later needs no such calls: the node itself tries to reconnect to it.
-async fn call_unreached(serf: &Serf, unreached: &mut Vec<String>) {
+async fn call_unreached(serf: &Serf, unreached: &mut Vec<String>, replay: bool) {
     if unreached.is_empty() {
         return;
     }
@@ -93,7 +98,7 @@ async fn call_unreached(serf: &Serf, unreached: &mut Vec<String>) {
         return;
     }
     let at = (random() * unreached.len() as f64) as usize;
-    match serf.join([&unreached[at]]).await {
+    match join_quietly(serf, &unreached[at], replay).await {
         Ok(_) => {
             let address = unreached.swap_remove(at);
             log::info!(target: "agent", "joined {} in the background", printable(&address));
@@ -139,7 +144,7 @@ impl RetryJoin {
     async fn keep_joined(&mut self, addresses: &[String]) {
         // After a reload, the list may have new addresses.
         let mut unreached = addresses.to_vec();
-        let mut seeds = Seeds::new(&self.serf);
+        let mut seeds = Seeds::new(&self.serf, self.replay);
         let mut failures = 0;
         while !self.has_joined {
             log::info!(target: "agent", "Joining cluster...(replay: {})", self.replay);
@@ -171,7 +176,7 @@ impl RetryJoin {
         let (mut pause, mut isolation) = (self.interval, Isolation::default());
         while self.serf.state() == NodeState::Alive {
             if !isolation.needs_join(&self.others()) {
-                call_unreached(&self.serf, &mut unreached).await;
+                call_unreached(&self.serf, &mut unreached, self.replay).await;
                 pause = self.interval;
                 seeds.wait(pause).await;
                 continue;

@@ -258,3 +258,35 @@ fn node_that_joins_again_after_a_partition_receives_missed_events() {
     join_without_replay(&mut sim, 2, 0);
     assert_eq!(events_of(&mut sim, 2), ["missed"]);
 }
+
+#[test]
+fn node_without_state_runs_no_old_event_after_joining_an_empty_seed() {
+    for joins_first in [false, true] {
+        let mut sim = formed(1, 4);
+        fire(&mut sim, 3, "old");
+        sim.run(10 * SECOND);
+        sim.kill(0);
+        sim.start(1).unwrap();
+        if !joins_first {
+            sim.run(3 * SECOND);
+        }
+        sim.start(0).unwrap();
+        join_without_replay(&mut sim, 1, 0);
+        assert_eq!(events_of(&mut sim, 1), [""; 0], "joins first: {joins_first}");
+    }
+}
+
+#[test]
+fn restarted_node_receives_the_first_event_of_its_cluster() {
+    let mut sim = formed(1, 2);
+    let node = sim.add(with_snapshot(2)).unwrap();
+    join_without_replay(&mut sim, node, 0);
+    sim.run(10 * SECOND);
+    sim.kill(node);
+    sim.run(10 * SECOND);
+    fire(&mut sim, 0, "missed");
+    sim.run(60 * SECOND);
+    sim.start(node).unwrap();
+    join_without_replay(&mut sim, node, 0);
+    assert_eq!(events_of(&mut sim, node), ["missed"]);
+}

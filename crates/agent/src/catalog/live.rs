@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use log::Level;
 use serfdom::{Member, Serf};
-use tokio::time::{Instant, timeout_at};
 
+use super::settling::Settling;
 use super::{Catalog, Entry, LABEL_MAX, RoundTrips, has_control_character, is_invalid_port, stable_hash};
 use crate::config::Config;
 use crate::logging::log_limiter::LogLimiter;
@@ -15,19 +14,11 @@ use crate::rpc::service::member_record;
 use crate::telemetry::Telemetry;
 use crate::text::{logged_name, quote};
 
-/// Least time in which former peers find an agent that has restarted. They ping a failed member twice a second.
-const SETTLE_TIME_MIN: Duration = Duration::from_millis(1500);
-/// The same in probe intervals. A member that still counts as alive is probed within 1.2 intervals.
-const SETTLE_INTERVALS: f64 = 1.5;
-/// Clients wait for this time, so it must stay below their timeouts.
-const SETTLE_TIME_MAX: Duration = Duration::from_secs(8);
-
 /// Builds the catalog at the first request after a change. An agent that never requests it spends nothing on it.
 pub(crate) struct LiveCatalog {
     serf: Serf,
     telemetry: Telemetry,
-    /// Until then, the agent or the peer that it has joined may have restarted without its state.
-    settled_at: Instant,
+    settling: Arc<Settling>,
     serves_dns: bool,
     log: LogLimiter,
     state: Mutex<State>,
@@ -44,10 +35,9 @@ struct State {
 impl LiveCatalog {
     pub(crate) fn new(serf: &Serf, telemetry: &Telemetry, config: &Config) -> Self {
         let (serf, telemetry, log) = (serf.clone(), telemetry.clone(), LogLimiter::new("agent", Level::Warn));
-        let settle_time = config.node.gossip.probe_interval.mul_f64(SETTLE_INTERVALS);
-        let settled_at = Instant::now() + settle_time.clamp(SETTLE_TIME_MIN, SETTLE_TIME_MAX);
+        let settling = Settling::start(serf.clone(), config.node.gossip.probe_interval);
         let serves_dns = config.dns_addr.is_some();
-        Self { serf, telemetry, settled_at, serves_dns, log, state: Mutex::default() }
+        Self { serf, telemetry, settling, serves_dns, log, state: Mutex::default() }
     }
 
     /// The catalog for service discovery. While the node is cut off, its silent members count as alive.
@@ -93,29 +83,13 @@ impl LiveCatalog {
 
     /// Whether the member list is incomplete, or may be.
     pub(crate) fn awaits_join(&self) -> bool {
-        self.serf.stats().gauges.awaits_state || self.is_settling()
-    }
-
-    /// Whether only time can show that the member list is complete.
-    fn is_settling(&self) -> bool {
-        if Instant::now() >= self.settled_at {
-            return false;
-        }
-        let gauges = self.serf.stats().gauges;
-        !gauges.awaits_state && !gauges.rejoined
+        self.serf.stats().gauges.awaits_state || self.settling.end().is_some()
     }
 
     /// Waits for the short time after the start in which the member list only seems complete. A client then
     /// receives a late answer instead of a short list or an error.
     pub(crate) async fn settled(&self) {
-        if !self.is_settling() {
-            return;
-        }
-
-        let mut members = self.serf.watch_members();
-        while self.is_settling()
-            && matches!(timeout_at(self.settled_at, members.changed()).await, Ok(Some(_)))
-        {}
+        self.settling.wait().await;
     }
 
     pub(crate) fn round_trips(&self) -> RoundTrips {

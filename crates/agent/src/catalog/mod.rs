@@ -1,6 +1,7 @@
 //! The catalog: the members as DNS, templates, service discovery and conditions of event handlers see them.
 
 mod live;
+mod settling;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
-use serfdom_client::{resolve_host_port, split_host_port};
+use serfdom_client::split_host_port;
 use tokio::net::TcpStream;
 
 use self::http::HttpCheck;
@@ -126,7 +126,7 @@ impl Check {
         let limit = self.timeout.to_std();
         if let Some(request) = &self.request {
             // Boxed, so that the other kinds of checks do not hold the memory of a TLS handshake.
-            return Box::pin(request.attempt(limit)).await;
+            return Box::pin(request.attempt(limit, self.every.to_std())).await;
         }
 
         let result = tokio::time::timeout(limit, async {
@@ -148,8 +148,6 @@ fn validate_address(text: &str) -> Result<(), String> {
 }
 
 async fn connect(address: &str) -> Result<TcpStream, String> {
-    let targets =
-        resolve_host_port(address).await.map_err(|error| format!("cannot connect to {address}: {error}"))?;
-    let connected = TcpStream::connect(&*targets).await;
+    let connected = async { TcpStream::connect(&*connect::look_up(address).await?).await }.await;
     connected.map_err(|error| format!("cannot connect to {address}: {}", os_error(&error)))
 }

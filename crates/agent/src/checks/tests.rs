@@ -71,6 +71,8 @@ async fn silent_server_passes_tcp_check_and_fails_http_check() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
     assert_eq!(check(json!({"tcp": address})).attempt().await, Ok(()));
+    let short_form = address.to_string().replace("127.0.0.1", "127.1");
+    assert_eq!(check(json!({"tcp": short_form})).attempt().await, Ok(()));
     let http = check(json!({"http": format!("http://{address}"), "timeout": "50ms"}));
     assert_eq!(http.attempt().await, Err("timed out after 50ms".into()));
 }

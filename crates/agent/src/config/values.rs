@@ -132,11 +132,28 @@ fn note(key: &str, location: &Location, text: String) -> Diagnostic {
     Diagnostic { kind: Kind::Note, key: key.into(), location, text, remedy: String::new() }
 }
 
+/// Hides `USER:PASSWORD` in the URLs of a list of checks.
+fn without_passwords(mut checks: Value) -> Value {
+    let fields = checks.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut).flatten();
+    for (_, url) in fields.filter(|(key, _)| key.eq_ignore_ascii_case("http")) {
+        let Some((scheme, rest)) = url.as_str().and_then(|url| url.split_once("://")) else { continue };
+        let authority = rest.split(['/', '?']).next().unwrap_or_default();
+        if let Some(at) = authority.rfind('@') {
+            *url = format!("{scheme}://(not shown){}", &rest[at..]).into();
+        }
+    }
+    checks
+}
+
 /// One line for each setting, as in a file, without secrets.
 impl fmt::Display for Values {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (key, Entry { value, is_set, locations, .. }) in &self.entries {
-            let value = if SECRETS.contains(&key.as_str()) { "(not shown)" } else { &value.to_string() };
+            let value = match key.as_str() {
+                key if SECRETS.contains(&key) => "(not shown)".into(),
+                "checks" => without_passwords(value.clone()).to_string(),
+                _ => value.to_string(),
+            };
             let mut locations: Vec<_> = locations.iter().map(ToString::to_string).collect();
             locations.dedup();
             let note = if *is_set { "" } else { "; the default applies" };

@@ -54,7 +54,7 @@ pub(super) async fn stream_events(cx: Context, Query(subscription): Query<Subscr
         cx.logs.slow.log(format_args!("dropped {lost} events for slow client {}", cx.address));
     };
     let events = events.filter_map(move |event| ready(cluster_event(&event, &filters, &on_lost)));
-    Ok(event_stream(probed(numbered(events), socket), active))
+    Ok(event_stream(probed(events, socket), active))
 }
 
 /// Converts an event that passes one of the filters. The number of lost events includes those that would not pass.

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom::{Address, Error, JoinFailure, JoinFailures, Joined, Member, Peer, Serf, Status};
+use serfdom::{Address, Error, JoinFailure, JoinFailures, Joined, Member, Name, Peer, Serf, Status};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{on_one_line, random};
+use super::{join_quietly, on_one_line, random};
 
 /// Time between two rounds of pings.
 const ROUND: Duration = Duration::from_millis(500);
@@ -34,13 +34,14 @@ enum Seed {
 /// The resolved join addresses of an agent.
 pub(super) struct Seeds {
     serf: Serf,
+    replay: bool,
     seeds: BTreeMap<Address, Seed>,
     next_round: Instant,
 }
 
 impl Seeds {
-    pub(super) fn new(serf: &Serf) -> Self {
-        Self { serf: serf.clone(), seeds: BTreeMap::new(), next_round: Instant::now() }
+    pub(super) fn new(serf: &Serf, replay: bool) -> Self {
+        Self { serf: serf.clone(), replay, seeds: BTreeMap::new(), next_round: Instant::now() }
     }
 
     /// Records the result of a join of all addresses.
@@ -79,7 +80,11 @@ impl Seeds {
     }
 
     async fn join(&mut self, address: Address) {
-        if let Err(error) = self.serf.join([address.to_string()]).await {
+        let target = match former_name(&self.serf.members(), &address) {
+            Some(name) => format!("{name}/{address}"),
+            None => address.to_string(),
+        };
+        if let Err(error) = join_quietly(&self.serf, &target, self.replay).await {
             log::debug!(target: "agent", "error joining: {}", on_one_line(&error));
             self.seeds.insert(address, Seed::Ignored);
             return;
@@ -112,7 +117,7 @@ impl Seeds {
             }
 
             let alive = members.iter().filter(|member| member.status == Status::Alive).count();
-            let mut pings = self.ping_awaited(alive);
+            let mut pings = self.ping_awaited(&members, alive);
             // An ack that takes longer than a round counts too, so the round waits for all pings.
             while let Some(answer) = pings.next().await {
                 if let Some(address) = answer {
@@ -123,12 +128,17 @@ impl Seeds {
     }
 
     /// Pings the awaited seeds. The `alive` members share the work. Yields the address of each seed that answers.
-    fn ping_awaited(&self, alive: usize) -> FuturesUnordered<impl Future<Output = Option<Address>> + use<>> {
+    fn ping_awaited(
+        &self,
+        members: &[Member],
+        alive: usize,
+    ) -> FuturesUnordered<impl Future<Output = Option<Address>> + use<>> {
         let awaited = self.seeds.iter().filter(|(_, seed)| matches!(seed, Seed::Awaited(_)));
         let chosen = awaited.filter(|_| random() * alive as f64 <= PINGS_PER_ROUND);
         let ping = |address: &Address| {
             let (serf, address) = (self.serf.clone(), address.clone());
-            async move { serf.ping(Peer { addr: address.clone(), name: None }).await.is_ok().then_some(address) }
+            let peer = Peer { addr: address.clone(), name: former_name(members, &address) };
+            async move { serf.ping(peer).await.is_ok().then_some(address) }
         };
         chosen.map(|(address, _)| ping(address)).collect()
     }
@@ -150,9 +160,19 @@ impl Seed {
 
 /// The status of the member at an address. A live member may have taken it over from one that is gone.
 fn status_at(members: &[Member], address: &Address) -> Option<Status> {
-    let is_there =
-        |member: &&Member| member.addr.port == address.port && member.addr.host.ip() == address.host.ip();
-    members.iter().filter(is_there).map(|member| member.status).min()
+    members_at(members, address).map(|member| member.status).min()
+}
+
+/// The name of the member that has left this address. Calls name it, because another cluster may reuse the address.
+fn former_name(members: &[Member], address: &Address) -> Option<Name> {
+    let former = members_at(members, address).find(|member| member.status == Status::Left);
+    former.map(|member| member.name.clone())
+}
+
+fn members_at<'a>(members: &'a [Member], address: &'a Address) -> impl Iterator<Item = &'a Member> {
+    members
+        .iter()
+        .filter(|member| member.addr.port == address.port && member.addr.host.ip() == address.host.ip())
 }
 
 /// The address of a failed join, if no node has accepted the connection. A node that has rejected the join would

@@ -36,13 +36,8 @@ pub(crate) fn from_request(request: QueryRequest) -> Result<Query, String> {
     let timeout = Duration::from_nanos(u64::try_from(request.timeout).unwrap_or(1));
     let mut query = Query::new(name).with_payload(payload).with_timeout(timeout);
     (query.ack, query.relay_factor) = (request.request_ack, request.relay_factor);
-    let query = with_filters(query, request.filter_nodes.as_deref(), request.filter_tags)?;
-    match query.check_filters() {
-        // HashiCorp's agents would answer, and ours would not.
-        Err(error) if !error.is_malformed() => Err(format!("Failed to format filters: {error}")),
-        // Clients of HashiCorp's agent expect a query without replies for a malformed filter. The node logs it.
-        _ => Ok(query),
-    }
+    // A filter that this agent cannot evaluate is sent too: HashiCorp's agents may answer it. The node logs it.
+    with_filters(query, request.filter_nodes.as_deref(), request.filter_tags)
 }
 
 /// Checks that agents of this program can evaluate the filters of a query. The error is the text for the operator.

@@ -188,12 +188,10 @@ impl Template {
 
     /// Renders the template, checks the result and replaces the file. Does not run the `then` command.
     async fn write(&self, cluster: &impl Cluster) -> Outcome {
+        cluster.settled().await;
         // A missing file is created before the join, because its program may need it to start.
         if cluster.catalog().awaits_join && self.with_target(|to| Ok(to.exists())).await? {
-            cluster.settled().await;
-            if cluster.catalog().awaits_join {
-                return Err(TemplateError::AwaitsJoin);
-            }
+            return Err(TemplateError::AwaitsJoin);
         }
         let text = self.render(cluster).await?;
         let TemplateSettings { check, timeout, then, .. } = &self.settings;

@@ -80,7 +80,7 @@ async fn send(agent: &Client, query: &QueryRequest, early: bool, out: &mut Outpu
     let mut pending_responses: BTreeSet<_> = queried.into_iter().map(|member| member.name).collect();
     let mut pending_acks = if query.request_ack { pending_responses.clone() } else { BTreeSet::new() };
     let mut replies = agent.query(query.clone()).await.map_err(failed("Error sending query"))?;
-    // Every agent sends a malformed filter, and HashiCorp's also one that only ours reject.
+    // The agent sends every filter, because HashiCorp's agents may answer one that ours reject.
     let filters = check_query_filters(query);
     if let Err(error) = &filters {
         info::warn(&format!("members that run Serfdom ignore this query: {error}"));

@@ -21,9 +21,7 @@ fn event_route_fires_an_event() {
     let reply = post(&http, "/v1/event", &json!({"name": "deploy", "payload": "v1", "coalesce": false}));
     assert_eq!(reply.status, 204, "{reply:?}");
 
-    assert_eq!(stream.until("retry: "), "retry: 2000");
     assert_eq!(stream.event().1["payload"], "v1");
-    assert_eq!(stream.until("id: "), "id: 1");
 }
 
 #[test]

@@ -245,3 +245,15 @@ fn invalid_settings_of_an_http_check_stop_the_start() {
         assert!(agent.log().contains(message) && !agent.log().contains("secret"), "{message}");
     }
 }
+
+#[test]
+fn check_config_hides_the_password_of_a_check() {
+    let agent = Agent::new(Program::Ours, "a", &[]);
+    agent.write("config.json", r#"{"checks": [{"name": "web", "http": "http://me:secret@127.0.0.1/a@b"}]}"#);
+    let output = std::process::Command::new(agent.program.path())
+        .args(["agent", "-check-config", &format!("-config-file={}", agent.path("config.json").display())])
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("http://(not shown)@127.0.0.1/a@b") && !text.contains("secret"), "{text}");
+}

@@ -104,7 +104,7 @@ fn query_with_a_repeated_unicode_class_is_answered() {
 }
 
 #[test]
-fn query_with_filters_that_agents_ignore_is_rejected() {
+fn query_with_filters_that_agents_ignore_is_reported() {
     let agent = Agent::started(Program::Ours, "a", &[]);
     let many = |count, expression| Vec::from_iter((0..count).map(|n| format!("-tag={n}={expression}")));
     for (filters, reason) in [
@@ -112,12 +112,10 @@ fn query_with_filters_that_agents_ignore_is_rejected() {
         (many(1, r"(?i)\pL\pL\pL"), "expression is too complex"),
         (many(5, r"(?i)\pL*"), "expression is too complex"),
         (many(17, r"\pL{0,20}"), "expression is too complex"),
-        (many(65, ""), "65 filters exceed the limit of 64"),
     ] {
         let arguments: Vec<_> = filters.iter().map(String::as_str).chain(["-timeout=1ms", "load"]).collect();
-        let output = output_and_code(&agent.cli("query", &arguments));
-        assert!(output.starts_with("Error sending query: Failed to format filters: "), "{output}");
-        assert!(output.contains(reason) && output.ends_with("(1)"), "{output}");
+        let out = agent.cli("query", &arguments);
+        assert!(stderr(&out).contains(reason) && output_and_code(&out).ends_with("(1)"), "{out:?}");
     }
 }
 

@@ -60,7 +60,12 @@ impl Serf {
 
     /// Forgets a silent member that has returned, or that an operator has removed.
     pub(crate) fn end_silence_of(&mut self, name: &[u8]) {
-        if self.silent.members.remove(name).is_some() && self.silent.members.is_empty() {
+        if self.silent.members.remove(name).is_none() {
+            return;
+        }
+
+        self.table.version += 1;
+        if self.silent.members.is_empty() {
             self.release_silent();
         }
     }

@@ -16,6 +16,8 @@ const JOIN_TIME: Duration = Duration::from_millis(100);
 /// The first state may come from a peer that has just restarted, too. For this many probe intervals after it, the
 /// ping of an unknown peer still causes a fetch.
 const DOUBT_INTERVALS: u32 = 10;
+/// A periodic push/pull follows the first state within this many push/pull intervals, also in a large cluster.
+const CORRECTION_INTERVALS: u32 = 4;
 
 /// Whether this node has merged a state, and the attempts to fetch one.
 #[derive(Debug, Default)]
@@ -75,7 +77,9 @@ impl Serf {
     /// Whether a state with this many members shows that the first one had only a part of the cluster.
     pub(crate) fn reveals_cluster(&self, members: usize) -> bool {
         let first = &self.first_state;
-        first.is_merged() && !first.has_rejoined && members > first.members && self.doubts_first_state()
+        let time = self.config.gossip.push_pull_interval.saturating_mul(CORRECTION_INTERVALS);
+        let is_recent = first.merged_at.is_some_and(|at| self.now.since(at) <= time);
+        is_recent && !first.has_rejoined && members > first.members
     }
 
     fn doubts_first_state(&self) -> bool {

@@ -138,12 +138,17 @@ impl Serf {
 
     /// Decides again if the first state came from a peer that had just restarted, too, and had no clocks.
     fn correct_cutoff(&mut self, state: &PushPull<'_>) {
-        let is_from_empty_state = self.seen_events.start == 1 && self.seen_queries.start == 1;
-        if is_from_empty_state && self.former_peers.is_empty() {
-            self.seen_events.start = state.event_ltime.clamp(1, self.event_clock.time());
-            self.seen_queries.start = state.query_ltime.clamp(1, self.query_clock.time());
-            self.record_cutoff();
+        if !self.former_peers.is_empty() {
+            return;
         }
+
+        if self.seen_events.start == 1 {
+            self.seen_events.start = state.event_ltime.clamp(1, self.event_clock.time());
+        }
+        if self.seen_queries.start == 1 {
+            self.seen_queries.start = state.query_ltime.clamp(1, self.query_clock.time());
+        }
+        self.record_cutoff();
     }
 
     /// Decides from which Lamport times on user events and queries are accepted, unless that is final. The
@@ -166,6 +171,12 @@ impl Serf {
         }
         // A running join that asks for old events gets them even if another node began this exchange.
         let from_now = self.join_ignores_old != Some(false);
+        // A peer without any event may have just restarted. It cannot show that an earlier decision is wrong.
+        if self.cutoff == Cutoff::Provisional && from_now && state.event_ltime <= 1 {
+            return;
+        }
+        let has_missed_events = self.cutoff == Cutoff::Provisional && is_own_cluster;
+        let events = if has_missed_events { events.min(self.seen_events.start) } else { events };
         self.seen_events.start = if from_now { events } else { 0 };
         self.seen_queries.start = if from_now { queries } else { 0 };
         self.cutoff = if own_join { Cutoff::Final } else { Cutoff::Provisional };

@@ -394,8 +394,9 @@ impl Gossip {
     fn ended(&mut self, cx: &mut Cx<'_>, exchange: &Exchange, result: ExchangeResult) -> Continued {
         let (Role::Dialling(purpose, _) | Role::Requesting(purpose)) = exchange.role else { return None };
         let peer = &exchange.peer;
-        // A refusal is an answer of the member's host. An address without a name may be on this machine.
-        if peer.name.is_some() && matches!(result, Ok(()) | Err(ExchangeError::ConnectionRefused(_))) {
+        // A refusal is an answer of the member's host. This host also refuses connections while it is cut off.
+        let is_remote = peer.name.is_some() && !peer.addr.same_host(&self.config.advertise);
+        if is_remote && matches!(result, Ok(()) | Err(ExchangeError::ConnectionRefused(_))) {
             self.recovery.host_answered(cx.now);
         }
         if matches!(purpose, Purpose::Sync | Purpose::Identify(_) | Purpose::Join(_)) {

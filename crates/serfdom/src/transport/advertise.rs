@@ -57,11 +57,18 @@ pub(crate) fn choose(
 /// route, then IPv4 over IPv6, then the larger network.
 fn private_ip(interfaces: &[Interface]) -> Option<IpAddr> {
     let private = interfaces.iter().filter(|i| is_private(i.ip));
-    private.min_by_key(|i| (!i.default_route, i.ip.is_ipv6(), i.prefix)).map(|i| i.ip)
+    private
+        .min_by_key(|i| (is_provider_address(i.ip), !i.default_route, i.ip.is_ipv6(), i.prefix))
+        .map(|i| i.ip)
+}
+
+/// Whether an address is in the part of 2001::/16 that providers assign to public hosts. It is the last choice.
+fn is_provider_address(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V6(ip) if matches!(ip.segments(), [0x2001, 0x200..=0xffff, ..]))
 }
 
 /// Whether an address is in a special-purpose block of RFC 6890 that routers forward. The blocks are those of
-/// HashiCorp's Serf, so both choose the same address. It takes all of 2001::/16 for the RFC's 2001::/23.
+/// HashiCorp's Serf. It takes all of 2001::/16 for the RFC's 2001::/23.
 fn is_private(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => {
@@ -108,6 +115,12 @@ mod tests {
     fn interface(text: &str, default_route: bool) -> Interface {
         let (ip, prefix) = text.split_once('/').unwrap();
         Interface { ip: ip.parse().unwrap(), prefix: prefix.parse().unwrap(), default_route }
+    }
+
+    #[test]
+    fn private_address_is_preferred_to_a_public_one_on_the_default_route() {
+        let interfaces = [interface("2001:41d0::5/64", true), interface("10.0.0.5/24", false)];
+        assert_eq!(private_ip(&interfaces), Some(interfaces[1].ip));
     }
 
     #[test]

@@ -1,12 +1,12 @@
-//! Opens the connection of an HTTP check.
+//! Opens the connection of a check.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_client::resolve_host_port;
-use tokio::net::TcpStream;
+use serfdom_client::{AddressError, resolve_host_port};
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 /// Time after which the next address is tried while an earlier one is still silent. curl has the same value.
@@ -33,10 +33,18 @@ pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     }
 }
 
+/// The addresses for `HOST:PORT`. Like curl, a check accepts short forms of IPv4 such as `0` and `127.1`.
+pub(super) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
+    match resolve_host_port(address).await {
+        Err(AddressError::Ipv4(_)) => lookup_host(address).await.map(Vec::from_iter),
+        resolved => resolved.map_err(io::Error::other),
+    }
+}
+
 /// `localhost` and the names below it have both loopback addresses (RFC 6761), unless the system has others for them.
 async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    let lookup = async { resolve_host_port(&address).await.map_err(io::Error::other) };
+    let lookup = look_up(&address);
     let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
     if !last_label.eq_ignore_ascii_case("localhost") {
         return lookup.await;

@@ -23,6 +23,9 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 type Connection = BufReader<Box<dyn Stream>>;
 
+/// An endless body delays the next attempt for this time, if attempts are more frequent.
+const BODY_TIME_MIN: Duration = Duration::from_secs(2);
+
 /// The request of a check.
 #[derive(Clone, Debug, derive_more::PartialEq, derive_more::Eq)]
 pub(super) struct HttpCheck {
@@ -54,7 +57,7 @@ impl HttpCheck {
     }
 
     /// Sends the request. A status from 200 to 399 is a success. Returns as soon as the headers have arrived.
-    pub(super) async fn attempt(&self, limit: Duration) -> Result<(), String> {
+    pub(super) async fn attempt(&self, limit: Duration, every: Duration) -> Result<(), String> {
         let turn = self.turn.clone().lock_owned().await;
         let start = Instant::now();
         let exchanged = timeout(limit, self.exchange()).await;
@@ -62,7 +65,7 @@ impl HttpCheck {
         let status = head.status;
 
         // A server that cannot send all of its response logs an error, or even ends.
-        let time_left = limit.saturating_sub(start.elapsed());
+        let time_left = limit.min(every.max(BODY_TIME_MIN)).saturating_sub(start.elapsed());
         tokio::spawn(async move {
             let _ = timeout(time_left, finish(head, connection)).await;
             drop(turn);

@@ -42,9 +42,11 @@ impl Serf {
         self.seen_events.start = self.event_clock.time();
         self.seen_queries.start = self.query_clock.time();
         // A file without other members and without messages belongs to a node that is new, or that has left.
-        let others = snapshot.known.iter().map(|(name, _)| name).filter(|name| *name != self.name());
-        self.former_peers = others.take(FORMER_PEERS_MAX).cloned().collect();
-        if !self.former_peers.is_empty() || snapshot.event_clock > 0 || snapshot.query_clock > 0 {
+        if snapshot.has_zero_event_clock || snapshot.event_clock > 0 {
+            let others = snapshot.known.iter().map(|(name, _)| name).filter(|name| *name != self.name());
+            self.former_peers = others.take(FORMER_PEERS_MAX).cloned().collect();
+        }
+        if !self.former_peers.is_empty() || snapshot.event_clock > 0 {
             self.cutoff = Cutoff::Final;
         }
         self.recorder = Recorder::new(self.name().clone(), snapshot);
@@ -79,6 +81,7 @@ impl Serf {
     /// Records from which times on events and queries are accepted. A restarted node ignores the same old ones.
     pub(crate) fn record_cutoff(&mut self) {
         self.recorder.advance(Clock::Event, self.seen_events.start.saturating_sub(1));
+        self.recorder.ensure_event_clock();
         self.recorder.advance(Clock::Query, self.seen_queries.start.saturating_sub(1));
     }
 

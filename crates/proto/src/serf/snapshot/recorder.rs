@@ -48,6 +48,8 @@ pub(crate) struct Recorder {
     kept: BTreeSet<Name>,
     /// The clocks in the file once all lines are written, indexed by [`Clock`].
     clocks: [u64; 3],
+    /// Whether the file states that the event clock is 0.
+    has_zero_event_clock: bool,
     /// The recorded member clock when this node left. None if it has not left.
     left: Option<u64>,
     is_open: bool,
@@ -98,6 +100,7 @@ impl Recorder {
             rejoin_after_leave: snapshot.rejoin_after_leave,
             known: snapshot.known.into_iter().collect(),
             clocks: [snapshot.member_clock, snapshot.event_clock, snapshot.query_clock],
+            has_zero_event_clock: snapshot.has_zero_event_clock,
             is_open: true,
             size: snapshot.whole,
             rewrite_min: REWRITE_MIN,
@@ -150,6 +153,15 @@ impl Recorder {
         if is_recorded && ltime > self.clocks[clock as usize] {
             self.clocks[clock as usize] = ltime;
             self.write(&Record::Clock(clock, ltime));
+        }
+    }
+
+    /// Records the event clock even if it is 0. That shows that all events of the cluster are later than the join.
+    pub(crate) fn ensure_event_clock(&mut self) {
+        let is_missing = !self.has_zero_event_clock && self.clocks[Clock::Event as usize] == 0;
+        if is_missing && self.is_recording() {
+            self.has_zero_event_clock = true;
+            self.write(&Record::Clock(Clock::Event, 0));
         }
     }
 

@@ -23,6 +23,9 @@ pub struct Snapshot {
     pub member_clock: u64,
     /// The latest Lamport time of a user event, or 0.
     pub event_clock: u64,
+    /// Whether a line states that the event clock is 0. Without any such line, the node cannot tell old events from
+    /// those that it has missed.
+    pub(crate) has_zero_event_clock: bool,
     /// The latest Lamport time of a query, or 0.
     pub query_clock: u64,
     /// Whether records before a leave stay valid. Applies to this file, and to later leaves of the node.
@@ -130,7 +133,10 @@ impl Replay {
                 }
             }
             Record::Clock(Clock::Member, time) => self.snapshot.member_clock = time,
-            Record::Clock(Clock::Event, time) => self.snapshot.event_clock = time,
+            Record::Clock(Clock::Event, time) => {
+                self.snapshot.event_clock = time;
+                self.snapshot.has_zero_event_clock = time == 0;
+            }
             Record::Clock(Clock::Query, time) => self.snapshot.query_clock = time,
             Record::Leave if self.snapshot.rejoin_after_leave => self.snapshot.ignored_leaves += 1,
             Record::Leave => {
@@ -138,6 +144,7 @@ impl Replay {
                 self.known_bytes = 0;
                 self.snapshot.member_clock = 0;
                 self.snapshot.event_clock = 0;
+                self.snapshot.has_zero_event_clock = false;
                 self.snapshot.query_clock = 0;
             }
             Record::Nothing => {}

@@ -94,6 +94,8 @@ fn node_restored_from_snapshot_accepts_missed_events() {
         (&b"alive: foo 10.0.0.2:7946\nevent-clock: 5\n"[..], &["old"][..]),
         (b"alive: me 10.0.0.1:7946\nclock: 2\n", &[]),
         (b"alive: foo 10.0.0.2:7946\nevent-clock: 5\nleave\nclock: 7\n", &[]),
+        (b"alive: foo 10.0.0.2:7946\nevent-clock: 0\n", &["old"]),
+        (b"alive: foo 10.0.0.2:7946\n", &[]),
         (b"", &[]),
     ] {
         let mut replay = Replay::new(false);
