@@ -290,3 +290,18 @@ fn restarted_node_receives_the_first_event_of_its_cluster() {
     join_without_replay(&mut sim, node, 0);
     assert_eq!(events_of(&mut sim, node), ["missed"]);
 }
+
+#[test]
+fn first_event_reaches_all_nodes_of_a_cluster_that_has_just_formed() {
+    for seed in 0..40 {
+        let mut sim = Sim::new(seed);
+        (0..5).for_each(|at| _ = sim.add(Sim::lan(at)).unwrap());
+        for at in 1..5 {
+            join_without_replay(&mut sim, at, at - 1);
+            sim.run(Duration::from_millis(3));
+        }
+        sim.run(STEP * seed as u32);
+        fire(&mut sim, 4, "first");
+        assert_eq!(events_of(&mut sim, 0), ["first"], "seed {seed}");
+    }
+}

@@ -16,8 +16,6 @@ const JOIN_TIME: Duration = Duration::from_millis(100);
 /// The first state may come from a peer that has just restarted, too. For this many probe intervals after it, the
 /// ping of an unknown peer still causes a fetch.
 const DOUBT_INTERVALS: u32 = 10;
-/// A periodic push/pull follows the first state within this many push/pull intervals, also in a large cluster.
-const CORRECTION_INTERVALS: u32 = 4;
 
 /// Whether this node has merged a state, and the attempts to fetch one.
 #[derive(Debug, Default)]
@@ -25,8 +23,10 @@ pub(crate) struct FirstState {
     merged_at: Option<Instant>,
     /// Whether the first state listed this node.
     has_rejoined: bool,
-    /// The number of members after the last merge.
+    /// The number of members after the first merge.
     members: usize,
+    /// Whether a state was merged after the cluster had grown beyond them.
+    has_second_state: bool,
     /// An unknown peer that lists this node.
     caller: Option<Peer>,
     next_fetch: Option<Instant>,
@@ -58,10 +58,11 @@ impl Serf {
 
         let first = &mut self.first_state;
         first.fetches = 0;
-        first.members = self.table.len();
+        first.has_second_state |= first.is_merged() && self.table.len() > first.members;
         if first.merged_at.is_none() {
             first.merged_at = Some(self.now);
             first.has_rejoined = lists_me;
+            first.members = self.table.len();
             // Watchers of the member list need to learn that it is complete.
             self.table.version += 1;
         }
@@ -74,12 +75,14 @@ impl Serf {
         }
     }
 
-    /// Whether a state with this many members shows that the first one had only a part of the cluster.
-    pub(crate) fn reveals_cluster(&self, members: usize) -> bool {
+    /// Whether the first state may have been that of a restarted peer: it had no events, it did not list this node, and
+    /// further members have appeared soon after it.
+    pub(crate) fn has_outgrown_first_state(&self) -> bool {
         let first = &self.first_state;
-        let time = self.config.gossip.push_pull_interval.saturating_mul(CORRECTION_INTERVALS);
-        let is_recent = first.merged_at.is_some_and(|at| self.now.since(at) <= time);
-        is_recent && !first.has_rejoined && members > first.members
+        let has_no_events =
+            self.seen_events.start == 1 && self.replay_start <= 1 && self.former_peers.is_empty();
+        let has_grown = first.is_merged() && self.table.len() > first.members;
+        has_grown && has_no_events && !first.has_rejoined && self.doubts_first_state()
     }
 
     fn doubts_first_state(&self) -> bool {
@@ -104,7 +107,9 @@ impl Node {
         {
             serf.first_state.caller = None;
         }
-        let has_source = serf.first_state.caller.is_some() || (!is_merged && serf.has_alive_peers());
+        let needs_state =
+            !is_merged || (!serf.first_state.has_second_state && serf.has_outgrown_first_state());
+        let has_source = serf.first_state.caller.is_some() || (needs_state && serf.has_alive_peers());
         let is_enabled = serf.state == NodeState::Alive && !serf.config.gossip.probe_interval.is_zero();
         if !has_source || !is_enabled {
             serf.first_state.next_fetch = None;

@@ -54,6 +54,8 @@ pub(crate) struct Serf {
     pub(crate) seen_events: DuplicateCache,
     pub(crate) seen_queries: DuplicateCache,
     pub(crate) cutoff: Cutoff,
+    /// Events of full states before this time are ignored.
+    pub(crate) replay_start: u64,
     pub(crate) early: EarlyMessages,
     pub(crate) received_queries: ReceivedQueries,
     pub(crate) pending_queries: PendingQueries,
@@ -116,6 +118,7 @@ impl Serf {
             seen_events: DuplicateCache::new(config.event_buffer, hash_seed),
             seen_queries: DuplicateCache::new(config.query_buffer, hash_seed),
             cutoff: if config.replay_events { Cutoff::Final } else { Cutoff::Undecided },
+            replay_start: 0,
             early: EarlyMessages::default(),
             received_queries: ReceivedQueries::default(),
             pending_queries: PendingQueries::default(),

@@ -7,7 +7,7 @@
 //! recorded ones. Until then, a node that is about to join holds them all.
 
 use crate::prelude::*;
-use crate::serf::{Delivery, NodeState, Serf, Status, StoredEvent, TRUSTED_MAX, check_length, decode};
+use crate::serf::{Clock, Delivery, NodeState, Serf, Status, StoredEvent, TRUSTED_MAX, check_length, decode};
 use crate::swim::{Address, Instant};
 use crate::wire::serf::{Event, Join, Leave, PushPull, UserEvent, UserEvents};
 use crate::wire::{List, MessageKind, serf};
@@ -82,15 +82,12 @@ impl Serf {
             return;
         }
 
-        let mut members = 0;
         let mut lists_me = false;
         let mut lists_former_peer = false;
         for (node, _) in state.status_ltimes.iter() {
-            members += 1;
             lists_me |= self.is_me(node);
             lists_former_peer |= self.former_peers.iter().any(|name| name.as_bytes() == node);
         }
-        let reveals_cluster = lists_me && self.reveals_cluster(members);
         self.state_merged(lists_me);
 
         // A clock shows the time of the next message, which no message has used yet.
@@ -116,7 +113,7 @@ impl Serf {
         // `join` is also set on a reconnect to a failed member, but then this node was in the cluster before.
         let is_own_join = join && initiated && self.join_ignores_old.is_some();
         self.choose_cutoff(&state, is_own_join, lists_me || lists_former_peer);
-        if reveals_cluster {
+        if lists_me && self.has_outgrown_first_state() {
             self.correct_cutoff(&state);
         }
         // The slots of a ring buffer are not in the order of time after it has wrapped.
@@ -136,19 +133,11 @@ impl Serf {
         own == state
     }
 
-    /// Decides again if the first state came from a peer that had just restarted, too, and had no clocks.
+    /// Decides again if the first state came from a peer that had just restarted, too, and had no events. The decision
+    /// holds only for full states: an event that is still being gossiped is new.
     fn correct_cutoff(&mut self, state: &PushPull<'_>) {
-        if !self.former_peers.is_empty() {
-            return;
-        }
-
-        if self.seen_events.start == 1 {
-            self.seen_events.start = state.event_ltime.clamp(1, self.event_clock.time());
-        }
-        if self.seen_queries.start == 1 {
-            self.seen_queries.start = state.query_ltime.clamp(1, self.query_clock.time());
-        }
-        self.record_cutoff();
+        self.replay_start = state.event_ltime.min(self.event_clock.time());
+        self.recorder.advance(Clock::Event, self.replay_start.saturating_sub(1));
     }
 
     /// Decides from which Lamport times on user events and queries are accepted, unless that is final. The
@@ -178,6 +167,7 @@ impl Serf {
         let has_missed_events = self.cutoff == Cutoff::Provisional && is_own_cluster;
         let events = if has_missed_events { events.min(self.seen_events.start) } else { events };
         self.seen_events.start = if from_now { events } else { 0 };
+        self.replay_start = self.replay_start.min(if from_now { state.event_ltime } else { 0 });
         self.seen_queries.start = if from_now { queries } else { 0 };
         self.cutoff = if own_join { Cutoff::Final } else { Cutoff::Provisional };
         self.record_cutoff();
@@ -219,6 +209,9 @@ impl Serf {
     }
 
     fn replay(&mut self, slot_events: &UserEvents<'_>) {
+        if slot_events.ltime < self.replay_start {
+            return;
+        }
         for Event { name, payload } in slot_events.events.iter() {
             let event = UserEvent { ltime: slot_events.ltime, name, payload, coalesce: false };
             match check_length(&event) {
