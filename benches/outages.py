@@ -27,6 +27,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Self
 
 # A list must have each server whose agent has run for this many seconds.
 BACK_AFTER = 2.0
@@ -110,7 +111,7 @@ class Cluster:
             for number, join in enumerate(joins, 1)
         ]
 
-    def __enter__(self) -> "Cluster":
+    def __enter__(self) -> Self:
         for agent in self.agents:
             agent.start()
             wait(self.agrees)
