@@ -86,7 +86,7 @@ impl Seeds {
         };
         if let Err(error) = join_quietly(&self.serf, &target, self.replay).await {
             log::debug!(target: "agent", "error joining: {}", on_one_line(&error));
-            self.seeds.insert(address, Seed::Ignored);
+            self.seeds.entry(address).and_modify(|seed| *seed = seed.after_failed_join(Instant::now()));
             return;
         }
 
@@ -145,6 +145,14 @@ impl Seeds {
 }
 
 impl Seed {
+    /// A leaving seed can end between its ack and the join. So a failure only halves the time that is left.
+    fn after_failed_join(self, now: Instant) -> Self {
+        match self {
+            Self::Awaited(end) => Self::Awaited(now + end.saturating_duration_since(now) / 2),
+            seed => seed,
+        }
+    }
+
     /// The state for the current status of the member at the seed's address.
     fn next(self, status: Option<Status>, now: Instant) -> Self {
         match (self, status) {
@@ -193,6 +201,19 @@ fn deadline(time: Duration) -> Instant {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn seed_is_given_up_only_after_several_failed_joins() {
+        let start = Instant::now();
+        let mut seed = Seed::Awaited(start + PING_TIME);
+        let mut joins = 0;
+        while seed != Seed::Ignored {
+            let now = start + ROUND * joins;
+            seed = seed.after_failed_join(now).next(Some(Status::Left), now + ROUND);
+            joins += 1;
+        }
+        assert_eq!(joins, 10);
+    }
 
     #[test]
     fn seed_is_awaited_after_its_leave_but_not_after_a_forced_one() {
