@@ -305,3 +305,14 @@ fn first_event_reaches_all_nodes_of_a_cluster_that_has_just_formed() {
         assert_eq!(events_of(&mut sim, 0), ["first"], "seed {seed}");
     }
 }
+
+#[test]
+fn only_peer_finds_a_node_that_reboots_during_a_long_probe() {
+    for seed in 0..20 {
+        let mut sim = formed(seed, 2);
+        sim.power_off(0);
+        sim.run(SECOND + 10 * STEP * seed as u32);
+        sim.start(0).unwrap();
+        assert_agreement(&mut sim, &format!("seed {seed}"));
+    }
+}

@@ -7,9 +7,11 @@
 
 use crate::prelude::*;
 use crate::swim::{
-    Address, Cx, Encoding, Gossip, Instant, Name, Notification, Peer, Slot, State, TimeMap, Timer, accusation,
+    Address, CLAIM_MAX, Cx, Encoding, Gossip, Instant, Name, Notification, Peer, Slot, State, TimeMap, Timer,
+    accusation,
 };
 use crate::wire::Kind;
+use crate::wire::swim::Ping;
 
 /// Most stored claimants. The oldest one is dropped first; it returns later, when it pings a member.
 const CLAIMANTS_MAX: usize = 64;
@@ -59,7 +61,16 @@ impl Gossip {
         }
     }
 
-    /// Handles a ping for this node's name, unless a present member has sent it from its own host.
+    /// Handles the stream ping of a probe. After a reboot it can arrive long before the next datagram.
+    pub(crate) fn pinged_over_stream(&mut self, cx: &mut Cx<'_>, from: &Address, ping: &Ping<'_>) {
+        let source = cx.source(&ping.source);
+        if !ping.node.is_empty() && source.port != 0 && source.node.len() <= CLAIM_MAX {
+            let sender = Peer::new(Address::new(&source.addr, source.port), source.node.into());
+            self.pinged_by_non_member(cx, from, &sender);
+        }
+    }
+
+    /// Handles a ping for this node's name. It does nothing if the sender is a present member.
     pub(crate) fn pinged_by_non_member(&mut self, cx: &mut Cx<'_>, from: &Address, sender: &Peer) {
         let is_plausible = sender.addr.same_host(from) && self.config.allows(&from.host);
         if sender.name.is_none() || !is_plausible {

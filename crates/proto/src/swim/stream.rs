@@ -278,6 +278,10 @@ impl Gossip {
         match request {
             StreamMessage::Ping(ping) => {
                 if self.check_ping_target(cx, &ping, from) {
+                    // A peer that only verifies the name exchanges states next.
+                    if ping.seq != IDENTIFY_SEQ {
+                        self.pinged_over_stream(cx, from, &ping);
+                    }
                     let ack = encode(Kind::Ack, &Ack { seq: ping.seq, ..Ack::default() });
                     return self.reply(cx, exchange, &ack, Codecs::NONE);
                 }
