@@ -1,4 +1,5 @@
-//! What DNS clients and resolvers expect of the DNS server. `integration/resolvers.py` tests it with the real ones.
+//! What DNS clients and resolvers expect of the DNS server. `tests/integration/resolvers.py` tests it with
+//! the real ones.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 

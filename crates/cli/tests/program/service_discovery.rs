@@ -1,5 +1,5 @@
-//! Checks, drains, DNS, templates, conditions and rolling queries with running agents. `integration/run.py` tests
-//! them with real proxies and resolvers.
+//! Checks, drains, DNS, templates, conditions and rolling queries with running agents.
+//! `tests/integration/run.py` tests them with real proxies and resolvers.
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};

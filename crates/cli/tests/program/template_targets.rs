@@ -1,4 +1,4 @@
-//! Templates and the files that they write. `integration/files.py` has the cases that need root.
+//! Templates and the files that they write. `tests/integration/files.py` has the cases that need root.
 
 use std::fs;
 use std::os::unix::fs::symlink;

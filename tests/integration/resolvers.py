@@ -16,7 +16,7 @@ from run import block
 REQUIRED = ["apt-get", "dbus-daemon", "dig", "dnsmasq", "haproxy", "ip", "unbound"]
 # Installed, these would replace the resolver of the machine. They are only unpacked.
 PACKAGES = "bind9 bind9-libs libsystemd-shared systemd-resolved"
-UNPACKED = Path(__file__).resolve().parent.parent / "target/resolvers"
+UNPACKED = Path(__file__).resolve().parents[2] / "target/resolvers"
 # The network has addresses for documentation, which the agent treats as public. It has no route to any other.
 AGENT, SECOND, OWN, MEMBER, STRANGER = (f"203.0.113.{number}" for number in range(1, 6))
 AGENT_6, SECOND_6, MEMBER_6 = (f"2001:db8::{number}" for number in (1, 2, 4))

@@ -67,9 +67,9 @@ def isolate(test, usage, required, optional=()):
     if len(sys.argv) != 2 or not os.path.exists(sys.argv[1]):
         return f"usage: {sys.argv[0]} {usage}"
     if missing := [program for program in required if not shutil.which(program)]:
-        return f"not installed: {' '.join(missing)}; see integration/README.md"
+        return f"not installed: {' '.join(missing)}; see tests/integration/README.md"
     if missing := [program for program in optional if not shutil.which(program)]:
-        print(f"skipped: not installed: {' '.join(missing)}; see integration/README.md")
+        print(f"skipped: not installed: {' '.join(missing)}; see tests/integration/README.md")
         return UNAVAILABLE
     # The shell is process 1, and reaps daemons. Its end kills all processes of the test.
     unshare = "unshare --net --mount --pid --mount-proc --kill-child sh -c".split() + ['"$@"; exit', "sh"]

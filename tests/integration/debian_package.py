@@ -22,7 +22,7 @@ from pathlib import Path
 
 from harness import TIMEOUT, UNAVAILABLE
 
-BASE = Path(__file__).resolve().parent.parent / "target/debian-base"
+BASE = Path(__file__).resolve().parents[2] / "target/debian-base"
 # The name of the image and the network, and the prefix of the containers.
 NAME = f"serfdom-debian-{os.getpid()}"
 KEY = "pQGwGlFAbqpQrsPNnTbVz5FNR0cjxOIBH3V9VFOySEg="

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from harness import get, isolate, run, start, until, write
 
-GUIDES = Path(__file__).resolve().parent.parent / "docs/guides"
+GUIDES = Path(__file__).resolve().parents[2] / "docs/guides"
 REQUIRED = "ansible caddy curl dig dnsmasq haproxy hey ip memcached nginx nutcracker prometheus unbound".split()
 # The configuration files of the agents.
 WEB_SERVER = "web cache deploy"

@@ -59,7 +59,7 @@ def test(archive, cleanup):
 
 if __name__ == "__main__":
     if len(sys.argv) != 2:
-        sys.exit("usage: integration/image.py PATH/TO/serfdom-image-amd64.tar.gz")
+        sys.exit("usage: tests/integration/image.py PATH/TO/serfdom-image-amd64.tar.gz")
     if not all(map(shutil.which, ["docker", HASHICORP])):
         print("skipped: the test needs Docker and HashiCorp's agent")
         sys.exit(UNAVAILABLE)
