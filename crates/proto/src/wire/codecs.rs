@@ -70,6 +70,18 @@ pub(crate) use algorithms;
 ///
 /// On the wire it is the number `Codecs` in pings, acks and push/pull headers. The empty set is omitted.
 /// Unknown bits, which a newer release may set, are ignored.
+///
+/// ```
+/// use serfdom_proto::wire::codecs::Codecs;
+/// use serfdom_proto::wire::compress::Compression;
+///
+/// let local = Codecs::of(&[Compression::Lz4, Compression::Zstd], &[]);
+/// let peer = Codecs::of(&[Compression::Lz4], &[]);
+///
+/// let shared = local.and(peer);
+/// assert!(shared.compress(Compression::Lz4));
+/// assert!(!shared.compress(Compression::Zstd));
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Codecs(u8);
 

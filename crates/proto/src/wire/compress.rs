@@ -47,6 +47,20 @@ messages! {
 }
 
 /// Compresses and decompresses messages. Reuses the LZW tables.
+///
+/// ```
+/// use serfdom_proto::wire::compress::{Compression, Compressor};
+///
+/// let mut compressor = Compressor::default();
+/// let mut message = Vec::new();
+/// compressor.compress(Compression::Lzw, &[7; 1000], &mut message);
+///
+/// let body = &message[1..];
+/// let mut plain = Vec::new();
+/// compressor.decompress(body, 1000, &mut plain)?;
+/// assert_eq!(plain, [7; 1000]);
+/// # Ok::<(), serfdom_proto::wire::Malformed>(())
+/// ```
 #[derive(Debug, Default)]
 pub struct Compressor {
     lzw: Lzw,
@@ -54,8 +68,12 @@ pub struct Compressor {
 }
 
 impl Compressor {
-    /// Appends the compressed message for `plain`, including its type byte. It can be longer than `plain`. Falls back
-    /// to LZW, which every peer can read, if the algorithm is not compiled into this build. Panics above 4 GiB.
+    /// Appends the compressed message for `plain`, including its type byte. It can be longer than `plain`.
+    ///
+    /// Falls back to LZW, which every peer can read, if the algorithm is not compiled into this build.
+    ///
+    /// # Panics
+    /// If `plain` or the result exceeds 4 GiB.
     pub fn compress(&mut self, algorithm: Compression, plain: &[u8], out: &mut Vec<u8>) {
         let algorithm = if algorithm.is_built() { algorithm } else { Compression::Lzw };
         match algorithm {
@@ -77,9 +95,18 @@ impl Compressor {
     }
 
     /// Decompresses `body`, which follows the type byte of a compressed message, into `out`, which is cleared
-    /// first. Returns the length of the body. Bytes after it are ignored. After an error, `out` may hold anything.
+    /// first. Returns the length of the body. Bytes after it are ignored.
     ///
-    /// `limit` is the maximum decompressed size in bytes. `out` grows with the data and never holds much more.
+    /// `limit` is the maximum decompressed size in bytes. `out` grows with the data and never holds much
+    /// more.
+    ///
+    /// # Errors
+    /// After an error, `out` may hold anything.
+    /// - Those of the [`Reader`] if the envelope is invalid.
+    /// - [`Malformed::CompressionAlgorithm`] or [`Malformed::CompressionNotBuilt`] for an unsupported
+    ///   algorithm.
+    /// - [`Malformed::BadCompression`] if the compressed data is invalid.
+    /// - [`Malformed::InflatedTooLarge`] if the result exceeds `limit`.
     pub fn decompress(&mut self, body: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<usize, Malformed> {
         out.clear();
         let mut r = Reader::new(body);

@@ -24,7 +24,11 @@ messages! {
 
 impl<'a> Coordinate<'a> {
     /// Reads the payload of an ack. Returns no coordinate if it is empty, and the bytes after the coordinate.
-    /// HashiCorp's Serf sends none and ignores them on receipt. An error leaves the ack itself valid.
+    /// HashiCorp's Serf sends none and ignores them on receipt.
+    ///
+    /// # Errors
+    /// [`Malformed::PingVersion`] if the first byte is not 1, and those of the [`Reader`] if the coordinate
+    /// is invalid. The ack itself remains valid.
     pub fn split_payload(payload: &'a [u8]) -> Result<(Option<Self>, &'a [u8]), Malformed> {
         match payload.split_first() {
             None => Ok((None, &[])),

@@ -27,6 +27,16 @@ pub const OVERHEAD: usize = HEADER_BYTES + TAG_BYTES;
 /// A gossip key of 16, 24 or 32 bytes, which selects AES-128, AES-192 or AES-256.
 ///
 /// Clones share the key schedule, which is wiped when the last one is dropped. `Debug` does not print the key.
+///
+/// ```
+/// use serfdom_proto::wire::encrypt::{InvalidKeyLength, Key};
+///
+/// let key = Key::new(&[7; 32])?;
+/// assert_eq!(format!("{key:?}"), "Key(32 bytes)");
+///
+/// assert_eq!(Key::new(b"too short"), Err(InvalidKeyLength));
+/// # Ok::<(), InvalidKeyLength>(())
+/// ```
 #[derive(Clone, derive_more::Debug)]
 #[debug("Key({} bytes)", _0.bytes.len())]
 pub struct Key(Arc<Schedule>);
@@ -54,7 +64,10 @@ impl AsRef<[u8]> for Key {
 }
 
 impl Key {
-    /// Creates a key from its 16, 24 or 32 raw bytes.
+    /// Creates a key from its raw bytes.
+    ///
+    /// # Errors
+    /// [`InvalidKeyLength`] unless there are 16, 24 or 32 bytes.
     pub fn new(bytes: &[u8]) -> Result<Self, InvalidKeyLength> {
         let cipher = match bytes.len() {
             16 => Aes128Gcm::new_from_slice(bytes).map(Cipher::Aes128),
@@ -109,7 +122,14 @@ pub(crate) fn finish(key: &Key, nonce: &[u8; NONCE_BYTES], aad: &[u8], out: &mut
 }
 
 /// Decrypts an envelope in place with the first of `keys` that authenticates it. Returns the position of the
-/// plaintext. On failure the buffer is unchanged.
+/// plaintext. `aad` is the additional authenticated data that the sender used.
+///
+/// # Errors
+/// After an error, the buffer is unchanged. The checks have this order:
+/// - [`Malformed::EncryptedEmpty`] if `sealed` is empty.
+/// - [`Malformed::EncryptionVersion`] if its first byte is not 1.
+/// - [`Malformed::EncryptedTooShort`] if it has fewer than [`OVERHEAD`] bytes.
+/// - [`Malformed::NoMatchingKey`] if no key authenticates it.
 pub fn open(keys: &[Key], aad: &[u8], sealed: &mut [u8]) -> Result<Range<usize>, Malformed> {
     match sealed.first() {
         None => return Err(Malformed::EncryptedEmpty),

@@ -17,8 +17,11 @@ pub struct InvalidIpv4 {
 /// Parses a host. Returns `None` if it is a name to be resolved.
 ///
 /// C libraries accept `10.0.5`, `010.0.0.1` and `0x7f.1` as IPv4 addresses, usually not the intended ones.
-/// This function rejects numbers and dots, unless they are four decimal numbers up to 255 without leading zeros. Call
-/// it before passing a host to a resolver.
+/// This function rejects them. Call it before passing a host to a resolver.
+///
+/// # Errors
+/// [`InvalidIpv4`] if the host consists of numbers and dots, but not of four decimal numbers up to 255
+/// without leading zeros.
 pub fn parse(host: &str) -> Result<Option<IpAddr>, InvalidIpv4> {
     if let Ok(ip) = host.parse() {
         return Ok(Some(ip));

@@ -12,8 +12,11 @@ pub(crate) fn put_label(out: &mut Vec<u8>, label: &[u8]) {
     }
 }
 
-/// Splits `bytes` into the label and the rest. The label is empty if there is no header. Fails if the header is
-/// truncated, or has an empty label.
+/// Splits `bytes` into the label and the rest. The label is empty if there is no header.
+///
+/// # Errors
+/// [`Malformed::LabelTruncated`] if `bytes` ends inside the header, and [`Malformed::LabelEmpty`] if the
+/// header announces a length of 0.
 pub fn split_label(bytes: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
     const HAS_LABEL: u8 = Kind::HasLabel as u8;
     let [HAS_LABEL, rest @ ..] = bytes else { return Ok((&[], bytes)) };

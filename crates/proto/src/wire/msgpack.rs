@@ -19,12 +19,25 @@ const MAP: [u8; 3] = [0x80, 0xde, 0xdf];
 
 /// A cursor over MessagePack values. It borrows from the input and does not recurse.
 ///
-/// Every method reads exactly one value, or one array or map header. Nil is the zero value of every type, as in Go.
-/// Announced lengths and counts are checked against the available bytes and never used to reserve memory.
+/// Every method reads exactly one value, or one array or map header. Nil is the zero value of every type, as
+/// in Go. Announced lengths and counts are checked against the available bytes and never used to reserve
+/// memory.
+///
+/// ```
+/// use serfdom_proto::wire::msgpack::Reader;
+///
+/// let mut reader = Reader::new(b"\x92\xa3web\x50");
+/// assert_eq!(reader.array()?, Some(2));
+/// assert_eq!(reader.str()?, b"web");
+/// assert_eq!(reader.uint::<u16>()?, 80);
+/// # Ok::<(), serfdom_proto::wire::Malformed>(())
+/// ```
 ///
 /// # Errors
-/// All methods return [`Malformed::Truncated`] at the end of the input, [`Malformed::WrongType`] for a value
-/// of another type, and [`Malformed::Reserved`]. Reading cannot continue after an error.
+/// Reading cannot continue after an error. The methods share these errors:
+/// - [`Malformed::Truncated`] if the input ends inside the value.
+/// - [`Malformed::WrongType`] for a value of another type.
+/// - [`Malformed::Reserved`] for a value that begins with `0xc1`.
 #[derive(Debug, Clone, Copy)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
@@ -49,6 +62,10 @@ impl<'a> Reader<'a> {
     /// - a map, in any order. A repeated name calls `f` again, so the last value wins. Unknown fields are skipped.
     /// - an array with the fields in declaration order. Missing fields are not reported. Surplus elements are skipped.
     /// - nil, for which `f` is not called.
+    ///
+    /// # Errors
+    /// Those of `f`, [`Malformed::BadKey`] for a name that is not a string, and the [shared
+    /// errors](Reader#errors).
     pub fn record(
         &mut self,
         fields: &[&str],
@@ -73,7 +90,11 @@ impl<'a> Reader<'a> {
         self.skip_values(count - known)
     }
 
-    /// Reads an integer of any width and signedness as an unsigned type. Fails if it does not fit.
+    /// Reads an integer of any width and signedness as an unsigned type.
+    ///
+    /// # Errors
+    /// [`Malformed::OutOfRange`] or [`Malformed::NegativeForUnsigned`] if the value does not fit `T`, and the
+    /// [shared errors](Reader#errors).
     pub fn uint<T: TryFrom<i128>>(&mut self) -> Result<T, Malformed> {
         let head = self.take()?;
         let value = self.integer(head)?;
@@ -84,12 +105,18 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an integer of any width and signedness. A value above `i64::MAX` wraps around, as in both Go codecs.
+    ///
+    /// # Errors
+    /// The [shared errors](Reader#errors).
     pub fn i64(&mut self) -> Result<i64, Malformed> {
         let head = self.take()?;
         self.integer(head).map(|value| value as i64)
     }
 
     /// Reads a bool. Also accepts the one-byte integers 0 and 1, but no others.
+    ///
+    /// # Errors
+    /// The [shared errors](Reader#errors).
     pub fn bool(&mut self) -> Result<bool, Malformed> {
         match self.take()? {
             0xc0 | 0xc2 | 0x00 => Ok(false),
@@ -99,6 +126,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a floating-point number of either width, or any integer.
+    ///
+    /// # Errors
+    /// The [shared errors](Reader#errors).
     pub fn f64(&mut self) -> Result<f64, Malformed> {
         match self.take()? {
             0xca => Ok(f32::from_bits(self.be::<4>()? as u32).into()),
@@ -111,6 +141,9 @@ impl<'a> Reader<'a> {
     ///
     /// Rejects an array of integers, which [`bytes`](Self::bytes) accepts: the codec of Serf up to 0.10.1
     /// rejects it here too, and no implementation sends it.
+    ///
+    /// # Errors
+    /// The [shared errors](Reader#errors).
     pub fn str(&mut self) -> Result<&'a [u8], Malformed> {
         let head = self.take()?;
         match self.text_length(head)? {
@@ -121,6 +154,9 @@ impl<'a> Reader<'a> {
 
     /// Reads a byte string: any value that [`str`](Self::str) accepts, or an array of integers up to 255. Nil
     /// gives `None`. The result is borrowed, except for an array.
+    ///
+    /// # Errors
+    /// Those of [`uint`](Self::uint) for an element of an array, and the [shared errors](Reader#errors).
     pub fn bytes(&mut self) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
         let head = self.take()?;
         if let Some(length) = self.text_length(head)? {
@@ -132,16 +168,26 @@ impl<'a> Reader<'a> {
 
     /// Reads the header of an array and returns the number of values that follow. Nil gives `None`.
     /// The number is not validated. Do not reserve memory for it.
+    ///
+    /// # Errors
+    /// The [shared errors](Reader#errors).
     pub fn array(&mut self) -> Result<Option<usize>, Malformed> {
         self.header(ARRAY)
     }
 
     /// Like [`array`](Self::array), for a map. Returns the number of pairs.
+    ///
+    /// # Errors
+    /// The [shared errors](Reader#errors).
     pub fn map(&mut self) -> Result<Option<usize>, Malformed> {
         self.header(MAP)
     }
 
     /// Skips one value of any type, including nested values. Uses no memory for nesting.
+    ///
+    /// # Errors
+    /// [`Malformed::Truncated`] if the input ends inside the value, and [`Malformed::Reserved`] if it or a
+    /// nested value begins with `0xc1`.
     pub fn skip(&mut self) -> Result<(), Malformed> {
         self.skip_values(1)
     }
@@ -314,6 +360,18 @@ impl Scan {
 ///
 /// To write a struct, call [`map`](Self::map) with the number of fields. Then call [`key`](Self::key) and
 /// write the value for each field, in ascending byte order of the names, as Go does.
+///
+/// ```
+/// use serfdom_proto::wire::msgpack::{Dialect, Writer};
+///
+/// let mut bytes = Vec::new();
+/// let mut writer = Writer::new(&mut bytes, Dialect::Gossip);
+/// writer.map(1);
+/// writer.key("SeqNo");
+/// writer.uint(7);
+///
+/// assert_eq!(bytes, b"\x81\xa5SeqNo\x07");
+/// ```
 ///
 /// # Panics
 /// All methods that take a length or a count panic if it exceeds 32 bits, the limit of MessagePack.

@@ -1,6 +1,43 @@
 //! Datagrams: adds and removes the layers around gossip messages. Does not decode the messages themselves.
 //!
 //! Layers from outside to inside: label, encryption, checksum, compression, compound.
+//!
+//! ```
+//! use serfdom_proto::wire::checksum::Checksum;
+//! use serfdom_proto::wire::compress::{Compression, Compressor};
+//! use serfdom_proto::wire::encrypt::Key;
+//! use serfdom_proto::wire::packet::{Inbound, Outbound, Unpacker, open_packet, seal_packet};
+//! use serfdom_proto::wire::swim::{self, Kind, Ping};
+//!
+//! let keys = [Key::new(&[7; 32])?];
+//!
+//! // The sender writes a message and wraps it.
+//! let ping = Ping { seq: 1, node: b"web-1", ..Ping::default() };
+//! let mut message = Vec::new();
+//! swim::put(&mut message, Kind::Ping, |writer| ping.write(writer));
+//!
+//! let outbound = Outbound {
+//!     label: b"east",
+//!     key: Some(&keys[0]),
+//!     compress: Some(Compression::Lzw),
+//!     checksum: Some(Checksum::Crc32),
+//! };
+//! let nonce = [1; 12]; // A real sender never repeats a nonce.
+//! let mut datagram = Vec::new();
+//! seal_packet(&message, &outbound, &nonce, &mut Compressor::default(), &mut datagram);
+//!
+//! // The receiver removes the layers and visits each message.
+//! let inbound = Inbound { label: b"east", keys: &keys, verify_incoming: true };
+//! let opened = open_packet(&mut datagram, &inbound)?;
+//!
+//! let mut kinds = Vec::new();
+//! Unpacker::default().for_each_message(opened.payload, 64 * 1024, &mut |message| match message {
+//!     Ok((kind, _body)) => kinds.push(kind),
+//!     Err(error) => eprintln!("dropped a message: {error}"),
+//! });
+//! assert_eq!(kinds, [Kind::Ping]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 use crate::prelude::*;
 use crate::wire::label::{check_label, put_label};
@@ -37,7 +74,16 @@ pub struct Opened<'b> {
     pub encrypted: bool,
 }
 
-/// Removes label, encryption and checksum from a datagram, in place. After an error, the caller drops the datagram.
+/// Removes label, encryption and checksum from a datagram, in place.
+///
+/// # Errors
+/// After an error, the caller drops the datagram.
+/// - Those of [`split_label`](crate::wire::label::split_label), and [`Malformed::LabelMismatch`] for another
+///   label than [`Inbound::label`].
+/// - Those of [`encrypt::open`], if there are keys and [`Inbound::verify_incoming`] is set.
+/// - [`Malformed::ChecksumAlgorithm`] or [`Malformed::ChecksumNotBuilt`] for an unsupported checksum.
+/// - [`Malformed::Truncated`] if the datagram ends inside the checksum header.
+/// - [`Malformed::Checksum`] if the checksum does not match.
 pub fn open_packet<'b>(bytes: &'b mut [u8], cfg: &Inbound<'_>) -> Result<Opened<'b>, Malformed> {
     let label_header = check_label(bytes, cfg.label)?;
     let sealed = &mut bytes[label_header..];
@@ -189,6 +235,9 @@ pub struct Outbound<'k> {
 /// Wraps `payload`, a message or a compound message, in all layers. `out` is cleared first.
 ///
 /// `nonce` is used only with a key. It must never have been used with that key before.
+///
+/// # Panics
+/// If the label has more than 255 bytes, or if a payload to compress exceeds 4 GiB.
 pub fn seal_packet(
     payload: &[u8],
     cfg: &Outbound<'_>,

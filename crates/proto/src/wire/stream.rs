@@ -27,8 +27,8 @@ const USER_BYTES_MAX: usize = 20 << 20;
 pub struct StreamError {
     /// The cause.
     pub reason: Malformed,
-    /// Whether to send an [`ErrReply`] with the text of `what` before closing the connection. HashiCorp's memberlist
-    /// replies to every failure in the encryption and compression layers.
+    /// Whether to send an [`ErrReply`] with the text of `reason` before closing the connection. HashiCorp's
+    /// memberlist replies to every failure in the encryption and compression layers.
     pub reply: bool,
 }
 
@@ -71,6 +71,30 @@ impl<'a> PushPull<'a> {
 /// Reads the single message of one direction of a stream.
 ///
 /// Each byte is scanned once, however the input is split. An announced length is checked against the limits at once.
+///
+/// ```
+/// use serfdom_proto::wire::compress::Compressor;
+/// use serfdom_proto::wire::packet::Inbound;
+/// use serfdom_proto::wire::stream::{StreamMessage, StreamReader, StreamSeal, seal_stream};
+/// use serfdom_proto::wire::swim::{self, Kind, Ping};
+///
+/// let mut compressor = Compressor::default();
+///
+/// let ping = Ping { seq: 1, node: b"web-1", ..Ping::default() };
+/// let mut message = Vec::new();
+/// swim::put(&mut message, Kind::Ping, |writer| ping.write(writer));
+///
+/// let seal = StreamSeal { label: b"east", send_label_header: true, key: None, compress: None };
+/// let mut bytes = Vec::new();
+/// seal_stream(&message, &seal, &[0; 12], &mut compressor, &mut bytes);
+///
+/// // The message arrives in two pieces.
+/// let rules = Inbound { label: b"east", keys: &[], verify_incoming: true };
+/// let mut reader = StreamReader::new(true);
+/// assert_eq!(reader.push(&bytes[..10], &rules, &mut compressor)?, None);
+/// assert_eq!(reader.push(&bytes[10..], &rules, &mut compressor)?, Some(StreamMessage::Ping(ping)));
+/// # Ok::<(), serfdom_proto::wire::stream::StreamError>(())
+/// ```
 #[derive(Debug, Default)]
 pub struct StreamReader {
     /// The message as received, then decrypted in place, then decompressed.
@@ -112,8 +136,12 @@ impl StreamReader {
     /// Adds the next bytes of the stream. Returns `None` while the message is incomplete. If the stream ends
     /// in that state, close the connection without a reply.
     ///
-    /// Pass the same rules on every call. Bytes after the message are ignored. A decrypted or decompressed message that
-    /// ends too early gives [`Malformed::Truncated`]. Do not use the reader after an error or a message.
+    /// Pass the same rules on every call. Bytes after the message are ignored. Do not use the reader after an
+    /// error or a message.
+    ///
+    /// # Errors
+    /// A [`StreamError`] if a layer or the message is invalid, violates `rules`, or exceeds a size limit. A
+    /// decrypted or decompressed message that ends too early gives [`Malformed::Truncated`].
     pub fn push(
         &mut self,
         bytes: &[u8],
@@ -312,7 +340,10 @@ pub struct StreamSeal<'k> {
 
 /// Wraps `plain`, a message with its type byte, in all layers. `out` is cleared first.
 ///
-/// `nonce` is used only with a key. It must never have been used with that key before. Panics above 4 GiB; peers
+/// `nonce` is used only with a key. It must never have been used with that key before.
+///
+/// # Panics
+/// If a label to send has more than 255 bytes, or if a message to encrypt or compress exceeds 4 GiB. Peers
 /// reject far smaller messages.
 pub fn seal_stream(
     plain: &[u8],

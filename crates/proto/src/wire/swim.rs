@@ -3,6 +3,19 @@
 //!
 //! `read` and `write` handle the body only. The caller handles the type byte; [`put`] writes both. Names are
 //! byte strings and are never converted.
+//!
+//! ```
+//! use serfdom_proto::wire::msgpack::Reader;
+//! use serfdom_proto::wire::swim::{self, Accusation, Kind};
+//!
+//! let suspicion = Accusation { incarnation: 3, node: b"web-1", from: b"db-1" };
+//! let mut message = Vec::new();
+//! swim::put(&mut message, Kind::Suspect, |writer| suspicion.write(writer));
+//!
+//! assert_eq!(message[0], Kind::Suspect as u8);
+//! assert_eq!(Accusation::read(&mut Reader::new(&message[1..]))?, suspicion);
+//! # Ok::<(), serfdom_proto::wire::Malformed>(())
+//! ```
 
 use crate::prelude::*;
 use crate::wire::value::messages;
@@ -58,10 +71,12 @@ pub fn put(out: &mut Vec<u8>, kind: Kind, body: impl FnOnce(&mut Writer<'_>)) {
 ///
 /// Unknown fields are empty or 0, and omitted on the wire. Serf versions before 0.2 never send them.
 #[derive(Debug, Clone, PartialEq, Default)]
-#[expect(missing_docs, reason = "the type describes its fields")]
 pub struct Source<'a> {
+    /// IP address of the sender, 4 or 16 bytes. Empty if it is unknown.
     pub addr: Cow<'a, [u8]>,
+    /// Gossip port of the sender. 0 if it is unknown.
     pub port: u16,
+    /// Name of the sender. Empty if it is unknown.
     pub node: &'a [u8],
 }
 
@@ -72,6 +87,7 @@ messages! {
         pub seq: u32 = SeqNo,
         /// Name of the intended target. A receiver with another name does not reply. Empty matches every receiver.
         pub node: &'a [u8] = Node,
+        /// The node that sent the ping and receives the ack.
         pub source: Source<'a> =
             SourceAddr(addr) if is_set | SourcePort(port) if is_set | SourceNode(node) if is_set,
         /// Codecs of the sender. HashiCorp's memberlist ignores this key, like all unknown keys.
@@ -86,15 +102,18 @@ messages! {
         pub target: Cow<'a, [u8]> = Target,
         /// Gossip port of that node. 0 means the gossip port of the receiver of this request.
         pub port: u16 = Port,
+        /// Name of the node to probe. The receiver copies it into its [`Ping`].
         pub node: &'a [u8] = Node,
         /// Whether the requester wants a [`Nack`] if the probe fails.
         pub nack: bool = Nack,
+        /// The node that sent the request and receives the ack or nack.
         pub source: Source<'a> =
             SourceAddr(addr) if is_set | SourcePort(port) if is_set | SourceNode(node) if is_set,
     }
 
-    /// The reply to a ping (type 2), with its sequence number.
+    /// The reply to a ping (type 2).
     pub struct Ack<'a> {
+        /// Sequence number of the [`Ping`] or [`IndirectPing`].
         pub seq: u32 = SeqNo,
         /// Application data; Serf sends a network coordinate. Only the ack to a direct ping on a datagram carries it.
         pub payload: Option<Cow<'a, [u8]>> = Payload,
@@ -102,15 +121,17 @@ messages! {
         pub codecs: Codecs = Codecs if is_set,
     }
 
-    /// The reply to an indirect ping whose target did not respond (type 11), with its sequence number.
+    /// The reply to an indirect ping whose target did not respond (type 11).
     #[derive(Copy)]
     pub struct Nack {
+        /// Sequence number of the [`IndirectPing`].
         pub seq: u32 = SeqNo,
     }
 
-    /// The reply to a stream message that could not be decrypted or decompressed (type 13): a text for humans.
+    /// The reply to a stream message that could not be decrypted or decompressed (type 13).
     #[derive(Copy)]
     pub struct ErrReply<'a> {
+        /// A description of the error, for the log of the receiver.
         pub error: &'a [u8] = Error,
     }
 
@@ -119,8 +140,11 @@ messages! {
     /// A dead message that a node sends about itself means that it has left.
     #[derive(Copy)]
     pub struct Accusation<'a> {
+        /// The accused incarnation. The node refutes the accusation with a higher one.
         pub incarnation: u32 = Incarnation,
+        /// Name of the accused node.
         pub node: &'a [u8] = Node,
+        /// Name of the node that made the accusation. Nodes that forward it keep this name.
         pub from: &'a [u8] = From,
     }
 
@@ -128,9 +152,11 @@ messages! {
     pub struct Alive<'a> {
         /// Incarnation of the node. The node increments it to refute a suspicion.
         pub incarnation: u32 = Incarnation,
+        /// Name of the announced node, unique in the cluster.
         pub node: &'a [u8] = Node,
         /// IP address, 4 or 16 bytes. It is compared and forwarded unchanged.
         pub addr: Cow<'a, [u8]> = Addr,
+        /// Gossip port of the node, for UDP and TCP.
         pub port: u16 = Port,
         /// Application metadata, up to 512 bytes. Serf stores the tags here.
         pub meta: Option<Cow<'a, [u8]>> = Meta,
@@ -152,22 +178,28 @@ messages! {
         pub codecs: Codecs = Codecs if is_set,
     }
 
-    /// The state of one node in a push/pull. The fields are those of [`Alive`].
+    /// The state of one node in a push/pull, as the sender has it in its member list.
     pub struct NodeState<'a> {
+        /// Name of the node, unique in the cluster.
         pub name: &'a [u8] = Name,
+        /// IP address, 4 or 16 bytes.
         pub addr: Cow<'a, [u8]> = Addr,
         /// Gossip port. 0 means the gossip port of the receiver.
         pub port: u16 = Port,
+        /// Application metadata, as in [`Alive::meta`].
         pub meta: Option<Cow<'a, [u8]>> = Meta,
+        /// The incarnation of the node that `state` refers to.
         pub incarnation: u32 = Incarnation,
         /// 0 alive, 1 suspect, 2 dead, 3 left. HashiCorp's memberlist ignores entries with other values.
         pub state: i64 = State,
+        /// Six version numbers, as in [`Alive::vsn`].
         pub vsn: Option<Cow<'a, [u8]>> = Vsn,
     }
 
-    /// The header of a user message on a stream (type 8): the number of bytes that follow, signed and not validated.
+    /// The header of a user message on a stream (type 8).
     #[derive(Copy)]
     pub struct UserHeader {
+        /// Number of bytes that follow. Signed on the wire and not validated here.
         pub len: i64 = UserMsgLen,
     }
 }

@@ -1,4 +1,16 @@
-//! Encodes tags as node metadata, the `meta` field of alive messages. The caller enforces the limit of 512 bytes.
+//! Encodes tags as node metadata, the `meta` field of alive messages. The caller enforces the limit of 512
+//! bytes.
+//!
+//! ```
+//! use serfdom_proto::wire::tags;
+//!
+//! let meta = tags::encode_pairs(5, [("rack", "r7"), ("role", "web")].into_iter());
+//! assert_eq!(tags::find(&meta, b"role"), Some(b"web".as_slice()));
+//!
+//! let (decoded, error) = tags::decode(&meta);
+//! assert_eq!(decoded.len(), 2);
+//! assert_eq!(error, None);
+//! ```
 
 use crate::prelude::*;
 use crate::wire::{Dialect, Malformed, Reader, Writer};
@@ -51,6 +63,10 @@ pub fn find<'a>(meta: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
 }
 
 /// Passes each name and value to `f`, up to the first error.
+///
+/// # Errors
+/// Those of the [`Reader`] if the metadata begins with the magic byte `0xff`, but no complete map of strings
+/// follows. The tags that `f` has received remain valid.
 pub fn for_each<'a>(meta: &'a [u8], mut f: impl FnMut(&'a [u8], &'a [u8])) -> Result<(), Malformed> {
     let Some((&MAGIC, map)) = meta.split_first() else {
         f(ROLE, meta);

@@ -8,7 +8,10 @@ pub trait Value<'a>: Clone {
     /// Whether a [`List`](crate::wire::list::List) of this type is a map.
     const IS_PAIR: bool = false;
 
-    /// Reads the value or the pair. Errors are those of the [`Reader`].
+    /// Reads the value or the pair.
+    ///
+    /// # Errors
+    /// Those of the [`Reader`]: the input is truncated, or a value does not fit its type.
     fn read(r: &mut Reader<'a>) -> Result<Self, Malformed>;
 
     /// Writes the value or the pair.
@@ -107,7 +110,6 @@ macro_rules! messages {
     )+})+) => {$(
         $(#[$about])*
         #[derive(Debug, Clone, PartialEq, Default)]
-        #[allow(missing_docs, reason = "the names of most fields say everything")]
         $vis struct $name $(<$life>)? {
             $($(#[$doc])* $field_vis $field: $type,)+
         }
@@ -123,6 +125,10 @@ macro_rules! messages {
 
             impl<'a> $name $(<$life>)? {
                 /// Reads the message without its type byte. Missing fields are zero or empty.
+                ///
+                /// # Errors
+                /// Those of [`record`](crate::wire::msgpack::Reader::record): the input is truncated, or a
+                /// value does not fit its field.
                 $vis fn read(r: &mut Reader<'a>) -> Result<Self, Malformed> {
                     let mut message = Self::default();
                     r.record(&NAMES, |r, position| match FIELDS[position] {
