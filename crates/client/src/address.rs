@@ -9,6 +9,16 @@ use serfdom::text::clean;
 use serfdom_proto::wire::host::InvalidIpv4;
 
 /// The address of an agent's RPC listener.
+///
+/// ```
+/// use std::path::Path;
+///
+/// use serfdom_client::Address;
+///
+/// assert_eq!(Address::parse("127.0.0.1:7373")?, Address::Tcp("127.0.0.1:7373"));
+/// assert_eq!(Address::parse("unix:/run/serf.sock")?, Address::Unix(Path::new("/run/serf.sock")));
+/// # Ok::<(), serfdom_client::PathError>(())
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Address<'a> {
     /// `HOST:PORT`. Not validated until the client connects.
@@ -39,6 +49,9 @@ pub const UNIX_PATH_MAX: usize = if cfg!(target_os = "linux") { 107 } else { 103
 impl<'a> Address<'a> {
     /// Parses an address, and validates the path of a Unix socket. `unix:7373` is a host with a port; the file of that
     /// name is `unix:./7373`. Spaces and quotes around the address are ignored.
+    ///
+    /// # Errors
+    /// A [`PathError`] if the path after `unix:` is empty, too long, or an abstract socket name.
     pub fn parse(text: &'a str) -> Result<Self, PathError> {
         let text = clean(text);
         let Some(path) = text.strip_prefix("unix:") else { return Ok(Self::Tcp(text)) };
@@ -55,17 +68,26 @@ impl<'a> Address<'a> {
 /// Why a text is not an address, or its host cannot be resolved.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs)]
 pub enum AddressError {
-    /// The address, or this part of it, does not have the form `HOST:PORT`.
+    /// The address does not have the form `HOST:PORT`, or its port is out of range.
     #[error("address {address}: {problem}")]
-    Invalid { address: String, problem: &'static str },
+    Invalid {
+        /// The address, or only its port if the port is out of range.
+        address: String,
+        /// What is wrong, such as `missing port in address`.
+        problem: &'static str,
+    },
     /// The host looks like an IPv4 address but is invalid.
     #[error(transparent)]
     Ipv4(#[from] InvalidIpv4),
-    /// The host name or the service name cannot be resolved. `problem` is the text of the resolver.
+    /// The host name or the service name cannot be resolved.
     #[error("lookup {name}: {problem}")]
-    Lookup { name: String, problem: String },
+    Lookup {
+        /// The host name, or `tcp/NAME` for a service.
+        name: String,
+        /// The text of the resolver, such as `no such host`.
+        problem: String,
+    },
 }
 
 impl AddressError {
@@ -93,6 +115,14 @@ impl AddressError {
 const MISSING_PORT: &str = SyntaxError::AfterBracket.as_str();
 
 /// Splits `HOST:PORT` or `[HOST]:PORT`. The port may be the name of a service. An empty port is 0.
+///
+/// ```
+/// assert_eq!(serfdom_client::split_host_port("[::1]:7373"), Ok(("::1", 7373)));
+/// ```
+///
+/// # Errors
+/// - [`AddressError::Invalid`] if the address has another form, or the port is out of range.
+/// - [`AddressError::Lookup`] if `/etc/services` has no TCP service of that name.
 pub fn split_host_port(address: &str) -> Result<(&str, u16), AddressError> {
     let invalid = |problem| AddressError::Invalid { address: address.into(), problem };
     let HostPort { host, port, .. } = HostPort::parse(address).map_err(|error| invalid(error.as_str()))?;

@@ -27,10 +27,31 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Number of records buffered for a subscriber. If the buffer is full, new records are dropped and counted.
 const RECORDS_MAX: usize = 1024;
 
-/// A connection to an agent. Any number of requests can be pending at once. Dropping the future of a request does not
-/// cancel the request. Every request can fail with [`Error::Agent`], [`Error::Closed`] or [`Error::BadResponse`].
+/// A connection to an agent. Any number of requests can be pending at once. Dropping the future of a request
+/// does not cancel the request.
 ///
 /// A task on the current tokio runtime serves the connection, until the last clone of the client is dropped.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), serfdom_client::Error> {
+/// use serfdom_client::Client;
+/// use serfdom_client::message::MembersFilteredRequest;
+///
+/// let client = Client::connect("unix:/run/serf/rpc.sock", "secret token").await?;
+/// client.join(["10.0.0.5", "10.0.0.6:7946"], false).await?;
+///
+/// let filter = MembersFilteredRequest { status: "failed".into(), ..MembersFilteredRequest::default() };
+/// for member in client.members_filtered(filter).await? {
+///     client.force_leave(member.name, false).await?;
+/// }
+/// # Ok(()) }
+/// ```
+///
+/// # Errors
+/// All requests share these errors:
+/// - [`Error::Agent`] if the agent rejects the request, for example because the client has not authenticated.
+/// - [`Error::Closed`] if the connection closes before the response arrives.
+/// - [`Error::BadResponse`] if the response has an unexpected form.
 #[derive(Debug, Clone)]
 pub struct Client {
     outgoing: mpsc::Sender<(Request, PendingRequest)>,
@@ -85,7 +106,10 @@ struct StreamStatus {
     done: AtomicBool,
 }
 
-/// The records that an agent sends for one subscription.
+/// The records that an agent sends for one subscription. [`Client::stream`] has an example.
+///
+/// Up to 1024 records are buffered. If the buffer is full, new records are dropped, and [`lost`](Self::lost)
+/// counts them.
 #[derive(Debug)]
 pub struct Records<V> {
     queue: mpsc::Receiver<Vec<u8>>,
@@ -98,6 +122,9 @@ pub struct Records<V> {
 
 impl<V: Value> Records<V> {
     /// Returns the next record, or `None` after the last record of a closed connection. Cancel safe.
+    ///
+    /// # Errors
+    /// [`Error::BadResponse`] if the record has an unexpected form. Later records are not affected.
     pub async fn next(&mut self) -> Option<Result<V, Error>> {
         Some(decode(&self.queue.recv().await?))
     }
@@ -108,28 +135,43 @@ impl<V: Value> Records<V> {
     }
 
     /// Makes the agent stop sending records. If the stream is only dropped, the agent keeps sending.
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors) of all requests.
     pub async fn stop(self) -> Result<(), Error> {
         self.client.call(Request::Stop(StopRequest { stop: self.seq })).await
     }
 }
 
 /// The replies to a query. A query cannot be cancelled; dropping this value discards its replies.
+///
+/// [`Client::query`] has an example.
 #[derive(Debug)]
 pub struct QueryResponses(Records<QueryRecord>);
 
-/// A reply to a query. `from` is the name of the node.
+/// A reply of one node to a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs)]
 pub enum QueryReply {
-    /// The node has received the query.
-    Ack { from: Text },
+    /// The node has received the query. Nodes send acks only if [`QueryRequest::request_ack`] is set.
+    Ack {
+        /// Name of the acknowledging node.
+        from: Text,
+    },
     /// The node has responded to the query.
-    Response { from: Text, payload: Vec<u8> },
+    Response {
+        /// Name of the responding node.
+        from: Text,
+        /// Application data. Empty if the node sent none.
+        payload: Vec<u8>,
+    },
 }
 
 impl QueryResponses {
-    /// Returns the next reply, or `None` when the query has ended. If the connection closes before, the last item is
-    /// [`Error::Closed`]. Cancel safe.
+    /// Returns the next reply, or `None` when the query has ended. Cancel safe.
+    ///
+    /// # Errors
+    /// - [`Error::BadResponse`] if a record has an unexpected form. Later replies are not affected.
+    /// - [`Error::Closed`] if the connection closes before the query ends. This is the last item.
     pub async fn next(&mut self) -> Option<Result<QueryReply, Error>> {
         while let Some(record) = self.0.next().await {
             return Some(match record {
@@ -153,8 +195,17 @@ impl QueryResponses {
 }
 
 impl Client {
-    /// Connects to the agent at `address`, which is `HOST:PORT` or `unix:PATH`. Authenticates with `token` unless it
-    /// is empty. A wrong token or another protocol version causes [`Error::Agent`].
+    /// Connects to the agent at `address`, which is `HOST:PORT` or `unix:PATH`. Authenticates with `token`
+    /// unless it is empty.
+    ///
+    /// # Errors
+    /// - [`Error::Dial`] if the address is invalid, or the connection cannot be opened within [`TIMEOUT`].
+    /// - [`Error::Agent`] if the token is wrong, or the agent uses another protocol version.
+    /// - [`Error::TimedOut`] or [`Error::Closed`] if no valid response arrives. The listener may not be a
+    ///   Serf agent.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime that has I/O and timers enabled.
     pub async fn connect(address: &str, token: impl Into<Text>) -> Result<Self, Error> {
         let (reader, writer) = dial(address, TIMEOUT).await?;
         let (outgoing, queue) = mpsc::channel(16);
@@ -175,33 +226,55 @@ impl Client {
         Ok(client)
     }
 
-    /// Returns all members that the agent knows.
+    /// Returns all members in the list of the agent, including its own node and those that have failed or
+    /// left.
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors).
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         Ok(self.call::<MembersResponse>(Request::Members).await?.members)
     }
 
-    /// Returns the members that match a filter. HashiCorp's agents close the connection if an expression is invalid.
+    /// Returns the members that match a filter.
+    ///
+    /// # Errors
+    /// [`Error::Agent`] if a regular expression is invalid, and the [shared errors](Client#errors).
+    /// HashiCorp's agents close the connection instead of reporting an invalid expression.
     pub async fn members_filtered(&self, filter: MembersFilteredRequest) -> Result<Vec<Member>, Error> {
         Ok(self.call::<MembersResponse>(Request::MembersFiltered(filter)).await?.members)
     }
 
-    /// Makes the agent join a cluster through these addresses. Returns the number of nodes reached; none is an error.
+    /// Makes the agent join a cluster through these addresses. Returns the number of nodes reached. With
+    /// `replay`, the agent also delivers user events from before the join.
+    ///
+    /// # Errors
+    /// [`Error::Agent`] if none of the addresses is reached, and the [shared errors](Client#errors).
     pub async fn join(&self, peers: impl IntoIterator<Item: Into<Text>>, replay: bool) -> Result<i32, Error> {
         let existing = Some(peers.into_iter().map(Into::into).collect());
         Ok(self.call::<JoinResponse>(Request::Join(JoinRequest { existing, replay })).await?.num)
     }
 
     /// Moves a failed member to the state `left`. `prune` also removes it. An unknown name is not an error.
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors).
     pub async fn force_leave(&self, node: impl Into<Text>, prune: bool) -> Result<(), Error> {
         self.call(Request::ForceLeave(ForceLeaveRequest { node: node.into(), prune })).await
     }
 
     /// Makes the agent leave the cluster and exit. The agent responds before it exits.
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors).
     pub async fn leave(&self) -> Result<(), Error> {
         self.call(Request::Leave).await
     }
 
-    /// Fires a user event. The agent limits name and payload to 512 bytes by default.
+    /// Fires a user event. With `coalesce`, receivers may deliver only the latest event of this name.
+    ///
+    /// # Errors
+    /// [`Error::Agent`] if the event exceeds the size limit of the agent, 512 bytes by default, and the
+    /// [shared errors](Client#errors).
     pub async fn event(
         &self,
         name: impl Into<Text>,
@@ -211,70 +284,162 @@ impl Client {
         self.call(Request::Event(EventRequest { name: name.into(), payload, coalesce })).await
     }
 
-    /// Changes the tags of the agent's node, which have at most 512 bytes. A tag in both lists ends up set.
+    /// Changes the tags of the agent's node. A tag in both lists ends up set.
+    ///
+    /// # Errors
+    /// [`Error::Agent`] if the encoded tags would exceed 512 bytes, and the [shared errors](Client#errors).
     pub async fn tags(&self, set: Pairs<Text>, delete: Vec<Text>) -> Result<(), Error> {
         let delete_tags = Some(delete).filter(|names| !names.is_empty());
         self.call(Request::Tags(TagsRequest { tags: Some(set), delete_tags })).await
     }
 
-    /// Subscribes to events. `filter` is a list such as `member-join,user:NAME,query:NAME`; `*` or empty selects all.
+    /// Subscribes to events. `filter` is a list such as `member-join,user:NAME,query:NAME`; `*` or empty
+    /// selects all.
+    ///
+    /// ```no_run
+    /// # async fn example(client: serfdom_client::Client) -> Result<(), serfdom_client::Error> {
+    /// use serfdom_client::message::EventRecord;
+    ///
+    /// let mut events = client.stream("member-failed,user:deploy,query:load").await?;
+    /// while let Some(event) = events.next().await {
+    ///     match event? {
+    ///         EventRecord::Members(event) => println!("{} members failed", event.members.len()),
+    ///         EventRecord::User(event) => println!("deploy {:?}", event.payload),
+    ///         EventRecord::Query(query) => client.respond(query.id, "0.42").await?,
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Agent`] if the filter is invalid or the agent has too many streams, and the [shared
+    /// errors](Client#errors).
     pub async fn stream(&self, filter: impl Into<Text>) -> Result<Records<EventRecord>, Error> {
         self.subscribe(Request::Stream(StreamRequest { kind: filter.into() })).await
     }
 
-    /// Subscribes to the agent's log: recent lines first, then new ones. `level` is the lowest level to send.
+    /// Subscribes to the agent's log: recent lines first, then new ones. `level` is the lowest level to send:
+    /// `trace`, `debug`, `info`, `warn` or `err`.
+    ///
+    /// # Errors
+    /// [`Error::Agent`] if the level is unknown or this connection has a monitor already, and the [shared
+    /// errors](Client#errors).
     pub async fn monitor(&self, level: impl Into<Text>) -> Result<Records<LogRecord>, Error> {
         self.subscribe(Request::Monitor(MonitorRequest { log_level: level.into() })).await
     }
 
-    /// Sends a query to the cluster. It ends at its timeout, even if all nodes have responded earlier. The agent
-    /// rejects names that begin with `_serf_`, and by default queries of more than 1024 encoded bytes.
+    /// Sends a query to the cluster. It ends at its timeout, even if all nodes have responded earlier.
+    ///
+    /// ```no_run
+    /// # async fn example(client: serfdom_client::Client) -> Result<(), serfdom_client::Error> {
+    /// use serfdom_client::QueryReply;
+    /// use serfdom_client::message::QueryRequest;
+    ///
+    /// let query = QueryRequest {
+    ///     name: "load".into(),
+    ///     filter_tags: Some([("role", "^web$")].into_iter().collect()),
+    ///     ..QueryRequest::default()
+    /// };
+    ///
+    /// let mut replies = client.query(query).await?;
+    /// while let Some(reply) = replies.next().await {
+    ///     if let QueryReply::Response { from, payload } = reply? {
+    ///         println!("{from}: {}", String::from_utf8_lossy(&payload));
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors), and [`Error::Agent`] in these cases:
+    /// - The name begins with `_serf_`. Only `_serf_ping` without a payload is allowed.
+    /// - The encoded query exceeds the size limit of the agent, 1024 bytes by default.
+    /// - The agent has too many running queries.
     pub async fn query(&self, query: QueryRequest) -> Result<QueryResponses, Error> {
         self.subscribe(Request::Query(query)).await.map(QueryResponses)
     }
 
-    /// Responds to an [`EventRecord::Query`] of this connection. The agent rejects a late response, a second response
-    /// of its node, and by default one of more than 1024 encoded bytes.
+    /// Responds to an [`EventRecord::Query`] of this connection. `id` is its [`QueryEventRecord::id`].
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors), and [`Error::Agent`] in these cases:
+    /// - The query has timed out, or `id` is unknown.
+    /// - The agent's node has responded already.
+    /// - The encoded response exceeds the size limit of the agent, 1024 bytes by default.
     pub async fn respond(&self, id: u64, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
         let payload = Some(payload.into()).filter(|payload| !payload.is_empty());
         self.call(Request::Respond(RespondRequest { id, payload })).await
     }
 
-    /// Adds a key, in base64, to the keyring of every member. Members can then decrypt with it, but do not encrypt
-    /// with it yet. All four key commands can fail with [`Error::Keys`].
+    /// Adds a key, in base64, to the keyring of every member. Members can then decrypt with it, but do not
+    /// encrypt with it yet.
+    ///
+    /// A key is replaced in three steps. Each must succeed on all members before the next one begins:
+    ///
+    /// ```no_run
+    /// # use serfdom_client::{Client, Error};
+    /// # async fn example(client: Client, old_key: &str, new_key: &str) -> Result<(), Error> {
+    /// client.install_key(new_key).await?;
+    /// client.use_key(new_key).await?;
+    /// client.remove_key(old_key).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Keys`] if the key is invalid, or if a member reports an error or does not respond. Also the
+    /// [shared errors](Client#errors).
     pub async fn install_key(&self, key: impl Into<Text>) -> Result<KeyResponse, Error> {
         self.call(Request::InstallKey(KeyRequest { key: key.into() })).await
     }
 
     /// Makes an installed key the primary key: all members encrypt with it.
+    ///
+    /// # Errors
+    /// Those of [`install_key`](Self::install_key). A member that lacks the key reports an error.
     pub async fn use_key(&self, key: impl Into<Text>) -> Result<KeyResponse, Error> {
         self.call(Request::UseKey(KeyRequest { key: key.into() })).await
     }
 
-    /// Removes a key from the keyring of every member. Members reject the removal of their primary key.
+    /// Removes a key from the keyring of every member.
+    ///
+    /// # Errors
+    /// Those of [`install_key`](Self::install_key). A member whose primary key it is reports an error.
     pub async fn remove_key(&self, key: impl Into<Text>) -> Result<KeyResponse, Error> {
         self.call(Request::RemoveKey(KeyRequest { key: key.into() })).await
     }
 
     /// Returns all keys that members have, with the number of members for each.
+    ///
+    /// # Errors
+    /// [`Error::Keys`] if a member reports an error or does not respond, and the [shared
+    /// errors](Client#errors). A member without encryption reports an error.
     pub async fn list_keys(&self) -> Result<KeyResponse, Error> {
         self.call(Request::ListKeys).await
     }
 
     /// Returns the network coordinate of a member, or `None` if it is unknown. See [`Coordinate::distance_to`].
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors).
     pub async fn coordinate(&self, node: impl Into<Text>) -> Result<Option<Coordinate>, Error> {
         let request = Request::GetCoordinate(GetCoordinateRequest { node: node.into() });
         let GetCoordinateResponse { coord, ok } = self.call(request).await?;
         Ok(ok.then_some(coord))
     }
 
-    /// Returns statistics of the agent.
+    /// Returns statistics of the agent, in sections such as `agent`, `runtime`, `serf` and `tags`.
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors).
     pub async fn stats(&self) -> Result<StatsResponse, Error> {
         self.call(Request::Stats).await
     }
 
-    /// Makes the agent probe the node at a gossip address, or its members if the address is empty. HashiCorp's agent
-    /// reports `Unsupported command` and disconnects.
+    /// Makes the agent probe the node at a gossip address, or its members if the address is empty. Faults are
+    /// findings in the response, not errors.
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors). HashiCorp's agent reports `Unsupported command` and disconnects.
     pub async fn doctor(&self, address: impl Into<Text>) -> Result<DoctorResponse, Error> {
         self.call(Request::Doctor(DoctorRequest { address: address.into() })).await
     }

@@ -27,6 +27,44 @@ pub const WRONG_TOKENS_MAX: u32 = 3;
 ///
 /// Read from the socket again only when `next_step` returns `None`. The buffer then holds part of a single
 /// request: at most [`REQUEST_BYTES_MAX`] and one read.
+///
+/// ```
+/// use serfdom_client::message::MembersResponse;
+/// use serfdom_client::{Connection, Request, Step, reply, reply_with};
+/// use tokio::io::{AsyncReadExt, AsyncWriteExt};
+/// use tokio::net::TcpStream;
+///
+/// async fn serve(mut stream: TcpStream, token: &str) -> std::io::Result<()> {
+///     let mut connection = Connection::new(token);
+///     let mut chunk = [0; 4096];
+///
+///     loop {
+///         let count = stream.read(&mut chunk).await?;
+///         if count == 0 {
+///             if let Some(reason) = connection.end() {
+///                 eprintln!("{reason}");
+///             }
+///             return Ok(());
+///         }
+///
+///         connection.receive(&chunk[..count]);
+///         while let Some(step) = connection.next_step() {
+///             let response = match step {
+///                 Step::Request { seq, request: Request::Members } => {
+///                     reply_with(seq, "", &MembersResponse::default())
+///                 }
+///                 Step::Request { seq, .. } => reply(seq, "Unsupported command"),
+///                 Step::Reply { bytes, .. } => bytes,
+///                 Step::Close(reason) => {
+///                     eprintln!("{reason}");
+///                     return stream.shutdown().await;
+///                 }
+///             };
+///             stream.write_all(&response).await?;
+///         }
+///     }
+/// }
+/// ```
 #[derive(Debug)]
 pub struct Connection {
     token: Text,
@@ -57,12 +95,21 @@ enum Stage {
 
 /// What the server must do next.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(missing_docs)]
 pub enum Step {
     /// Execute the request, and respond to `seq` with [`reply`] or [`reply_with`](crate::reply_with).
-    Request { seq: u64, request: Request },
+    Request {
+        /// Sequence number that the client chose. The response and all records of a stream repeat it.
+        seq: u64,
+        /// The decoded request. Never `handshake` or `auth`.
+        request: Request,
+    },
     /// Send these bytes, and log the warning.
-    Reply { bytes: Vec<u8>, warning: Option<&'static str> },
+    Reply {
+        /// A complete encoded response.
+        bytes: Vec<u8>,
+        /// The text to log if the client sent a wrong token, or a command before it authenticated.
+        warning: Option<&'static str>,
+    },
     /// Log the reason and close the connection. This is the last step. Shut down the sending side first, and keep
     /// reading for a moment: closing a socket with unread bytes resets it, which can discard the last reply.
     Close(CloseReason),

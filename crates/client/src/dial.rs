@@ -17,7 +17,6 @@ use crate::{Address, AddressError, PathError, os_error, split_host_port};
 /// Why connecting to an address failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs)]
 pub enum DialError {
     /// The address is empty.
     #[error("dial tcp: missing address")]
@@ -27,16 +26,29 @@ pub enum DialError {
     Address(#[from] AddressError),
     /// The connection attempt failed, for example because no process listens on the port.
     #[error("dial tcp {address}: connect: {}", os_error(.source))]
-    Connect { address: String, source: io::Error },
+    Connect {
+        /// The IP address and port. Only `:PORT` if the given host was empty.
+        address: String,
+        /// The error of the operating system.
+        source: io::Error,
+    },
     /// The host did not respond in time.
     #[error("dial tcp {address}: i/o timeout")]
-    TimedOut { address: String },
+    TimedOut {
+        /// The IP address and port. Only `:PORT` if the given host was empty.
+        address: String,
+    },
     /// The path cannot be used for a Unix socket.
     #[error("dial unix: {0}")]
     Path(#[from] PathError),
     /// The socket does not exist, has no listener, or denies access.
     #[error("dial unix {}: connect: {}", .path.display(), os_error(.source))]
-    Unix { path: PathBuf, source: io::Error },
+    Unix {
+        /// The path of the socket, without `unix:`.
+        path: PathBuf,
+        /// The error of the operating system. Its kind is `Unsupported` on systems other than Unix.
+        source: io::Error,
+    },
 }
 
 /// The read and write halves of a connection.
@@ -86,6 +98,11 @@ async fn dial_unix(_: &Path) -> io::Result<Stream> {
 }
 
 /// The addresses to try for a connection to `HOST:PORT`, in the order of the resolver. An empty host is this machine.
+///
+/// # Errors
+/// - Those of [`split_host_port`].
+/// - [`AddressError::Ipv4`] if the host looks like an IPv4 address but is invalid.
+/// - [`AddressError::Lookup`] if the resolver rejects the host name.
 pub async fn resolve_host_port(address: &str) -> Result<Vec<SocketAddr>, AddressError> {
     let (host, port) = split_host_port(address)?;
     resolve(host, port).await

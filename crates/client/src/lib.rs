@@ -1,32 +1,25 @@
-//! The agent's RPC protocol: MessagePack over TCP or a Unix socket. A sequence number matches each response to its
-//! request. [`Client`] is the client side, on tokio. [`Connection`] is the server side, as a state machine without I/O.
+//! The agent's RPC protocol: MessagePack over TCP or a Unix socket. A sequence number matches each response
+//! to its request.
+//!
+//! - [`Client`] is the client side, on tokio.
+//! - [`Connection`] is the server side, as a state machine without I/O. It does not execute requests.
+//! - [`message`] has every message as a plain struct.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), serfdom_client::Error> {
-//! use serfdom_client::message::{EventRecord, QueryRequest};
-//! use serfdom_client::{Client, QueryReply};
+//! use serfdom_client::Client;
 //!
 //! let client = Client::connect("127.0.0.1:7373", "").await?;
+//!
 //! for member in client.members().await? {
 //!     println!("{} is {}", member.name, member.status);
 //! }
 //!
-//! let mut replies = client.query(QueryRequest { name: "load".into(), ..Default::default() }).await?;
-//! while let Some(reply) = replies.next().await {
-//!     if let QueryReply::Response { from, payload } = reply? {
-//!         println!("{from}: {}", String::from_utf8_lossy(&payload));
-//!     }
-//! }
-//!
-//! let mut events = client.stream("user:deploy,query:load").await?;
-//! while let Some(event) = events.next().await {
-//!     match event? {
-//!         EventRecord::Query(query) => client.respond(query.id, *b"0.42").await?,
-//!         event => println!("{event:?}"),
-//!     }
-//! }
+//! client.event("deploy", Some(b"v2".to_vec()), false).await?;
 //! # Ok(()) }
 //! ```
+//!
+//! [`Client::stream`] has an example that receives events, and [`Client::query`] one that sends a query.
 
 mod address;
 mod client;

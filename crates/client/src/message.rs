@@ -29,13 +29,13 @@ records! {
 
     /// `auth`: authenticates with the agent's `rpc_auth` token.
     AuthRequest {
-        auth_key: Text = "AuthKey", "The token.";
+        auth_key: Text = "AuthKey", "The token, which must equal that of the agent byte for byte.";
     }
 
     /// `event`: fires a user event.
     EventRequest {
         name: Text = "Name", "The name of the event.";
-        payload: Option<Vec<u8>> = "Payload", "Its payload.";
+        payload: Option<Vec<u8>> = "Payload", "Application data, or `None` for no payload.";
         coalesce: bool = "Coalesce", "Whether receivers may deliver only the latest event of this name.";
     }
 
@@ -157,25 +157,25 @@ records! {
 
     /// An event stream record: a user event.
     UserEventRecord {
-        event: Text = "Event", "`user`.";
+        event: Text = "Event", "The type of the record: always `user`.";
         ltime: u64 = "LTime", "Lamport time of the event.";
         name: Text = "Name", "Name of the event.";
-        payload: Option<Vec<u8>> = "Payload", "Payload of the event.";
+        payload: Option<Vec<u8>> = "Payload", "Application data; `None` if the event has none.";
         coalesce: bool = "Coalesce", "Whether receivers may coalesce the event.";
     }
 
     /// An event stream record: a query that the client may respond to.
     QueryEventRecord {
-        event: Text = "Event", "`query`.";
+        event: Text = "Event", "The type of the record: always `query`.";
         id: u64 = "ID", "Identifies the query in a `respond` request. Valid only on this connection.";
         ltime: u64 = "LTime", "Lamport time of the query.";
         name: Text = "Name", "Name of the query.";
-        payload: Option<Vec<u8>> = "Payload", "Payload of the query.";
+        payload: Option<Vec<u8>> = "Payload", "Application data; `None` if the query has none.";
     }
 
     /// `monitor`: subscribes to the agent's log.
     MonitorRequest {
-        log_level: Text = "LogLevel", "Lowest log level to send.";
+        log_level: Text = "LogLevel", "Lowest level to send: `trace`, `debug`, `info`, `warn` or `err`.";
     }
 
     /// A record of a `monitor` stream.
@@ -191,7 +191,7 @@ records! {
         relay_factor: u8 = "RelayFactor", "Number of other nodes that relay each response.";
         timeout: i64 = "Timeout", "Timeout in nanoseconds; 0 selects the agent's default.";
         name: Text = "Name", "Name of the query.";
-        payload: Option<Vec<u8>> = "Payload", "Payload of the query.";
+        payload: Option<Vec<u8>> = "Payload", "Application data; `None` if the query has none.";
     }
 
     /// A record of a `query` stream.

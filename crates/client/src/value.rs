@@ -11,7 +11,11 @@ use serfdom_proto::wire::msgpack::{Reader, Writer};
 /// Decoding accepts what HashiCorp's agents accept: fields in any order, unknown fields (skipped), missing
 /// fields (zero), and structs encoded as arrays. Encoding yields the same bytes as HashiCorp's agents.
 pub trait Value: Sized {
-    /// Reads one value. Fails if the input is truncated or has the wrong type; do not use the reader then.
+    /// Reads one value.
+    ///
+    /// # Errors
+    /// A [`Malformed`] if the input is truncated, or a value does not fit its type. Do not use the reader
+    /// after an error.
     fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
 
     /// Appends the value.
@@ -20,6 +24,14 @@ pub trait Value: Sized {
 
 /// A string of the protocol: usually UTF-8, but agents copy names, tags and log lines without validating them.
 /// `Display` replaces each invalid byte with U+FFFD, as Go does. [`as_bytes`](Self::as_bytes) has the exact bytes.
+///
+/// ```
+/// use serfdom_client::Text;
+///
+/// let name = Text::from(b"web-\xff");
+/// assert_eq!(name.to_string(), "web-\u{fffd}");
+/// assert_eq!(name.as_bytes(), b"web-\xff");
+/// ```
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, AsRef, derive_more::Debug)]
 #[as_ref([u8])]
 #[debug("{:?}", String::from_utf8_lossy(_0))]
@@ -62,6 +74,13 @@ impl fmt::Display for Text {
 
 /// A map with string keys. It keeps order and duplicates, so that a decoded message encodes to the same bytes. The
 /// order has no meaning: HashiCorp's agents send maps in random order.
+///
+/// ```
+/// use serfdom_client::{Pairs, Text};
+///
+/// let tags: Pairs<Text> = [("role", "web"), ("rack", "r7")].into_iter().collect();
+/// assert_eq!(tags.get("role"), Some(&Text::from("web")));
+/// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deref, IntoIterator)]
 #[into_iterator(ref)]
 pub struct Pairs<V>(Vec<(Text, V)>);
