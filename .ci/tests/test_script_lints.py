@@ -27,7 +27,7 @@ class ScriptLints(unittest.TestCase):
 
     def test_each_new_script_with_a_fault_is_reported(self):
         files = {
-            "integration/unused.py": UNUSED_IMPORT,
+            "tests/integration/unused.py": UNUSED_IMPORT,
             "tools/untyped.py": UNTYPED,
             "tools/python-script": "#!/usr/bin/env python3\n" + UNTYPED,
             "tools/unquoted.sh": "#!/bin/sh\n" + UNQUOTED,
@@ -39,7 +39,7 @@ class ScriptLints(unittest.TestCase):
             self.assertIn(name, output)
 
     def test_tests_need_no_types_and_exempt_files_are_not_checked(self):
-        files = {"integration/a.py": UNTYPED, "suites/conformance/b.py": UNTYPED, "old.py": UNUSED_IMPORT + UNTYPED}
+        files = {"tests/integration/a.py": UNTYPED, "tools/tests/b.py": UNTYPED, "old.py": UNUSED_IMPORT + UNTYPED}
         self.assertEqual(self.lint(files, exempt="# A comment.\nold.py\n"), (0, ""))
 
     def test_moved_exempt_file_needs_its_new_path(self):
