@@ -7,30 +7,71 @@
 #![forbid(unsafe_code)]
 
 mod agent;
-pub mod catalog;
+mod api;
 mod checks;
 pub mod config;
-mod dns;
+mod core;
 pub mod doctor;
-mod event_handlers;
-pub mod events;
-mod files;
-mod hints;
-mod http;
-mod join;
-pub mod json;
-pub mod logging;
-mod mdns;
-pub mod members;
-pub mod platform;
-mod rpc;
-mod shell;
-mod tag_store;
+mod model;
+mod support;
+mod tasks;
 mod telemetry;
 pub mod templates;
-pub mod text;
 
 pub use agent::run;
-pub use files::exposure_warning;
-pub use rpc::queries::check_query_filters;
-pub use rpc::session::WARNINGS_SECTION;
+pub use api::rpc::queries::check_query_filters;
+pub use api::rpc::session::WARNINGS_SECTION;
+pub use support::files::exposure_warning;
+
+pub mod catalog {
+    //! The members as DNS, templates and service discovery publish them.
+
+    pub use crate::model::catalog::{
+        AWAITS_JOIN, CATALOG_STATUS, Catalog, DRAINED_TAG, Entry, FAILING_TAG, InvalidSelector, RoundTrips,
+        Selector, identifier,
+    };
+}
+
+pub mod events {
+    //! Event filters, event handlers, and the JSON form of events.
+
+    pub use crate::model::events::{
+        EventDocument, EventFilter, EventHandler, EventHandlers, InvalidHandler, KINDS, Payload,
+    };
+}
+
+pub mod json {
+    //! JSON with the escapes of Go's `encoding/json`, so that files and output equal those of HashiCorp's Serf.
+
+    pub use crate::support::json::{to_string_line, to_string_pretty};
+}
+
+pub mod logging {
+    //! The levels of the agent's log, and its startup messages.
+
+    pub use crate::support::logging::parse_level;
+
+    pub mod console {
+        //! The messages that the agent prints besides its log.
+
+        pub use crate::support::logging::console::banner;
+    }
+}
+
+pub mod members {
+    //! Members as JSON, for the command line and the HTTP API.
+
+    pub use crate::model::members::{MemberDocument, Protocol, RoundTrip, address};
+}
+
+pub mod platform {
+    //! Signals on Unix and Windows.
+
+    pub use crate::support::platform::{Signal, SignalKind};
+}
+
+pub mod text {
+    //! Text that people read: quoting, escaping, errors of the operating system, and similar words.
+
+    pub use crate::support::text::{logged_name, nearest, os_error, printable, quote};
+}

@@ -16,12 +16,12 @@ use serfdom::runtime::Runtime;
 use serfdom::transport::{BindError, Sockets, Transport};
 use tokio::time::timeout;
 
-use crate::checks::Checks;
+use crate::agent::hints::start_error;
+use crate::api::rpc::listener::BoundListener;
 use crate::config::Config;
-use crate::hints::start_error;
-use crate::logging::{console, stdout};
-use crate::platform::{Signal, SignalKind};
-use crate::rpc::listener::BoundListener;
+use crate::support::logging::{console, stdout};
+use crate::support::platform::{Signal, SignalKind};
+use crate::tasks::checks::Checks;
 
 /// Longest wait for the first results of the checks. RPC clients wait 10 s for the agent, and systemd 90 s.
 const CHECKS_WAIT_MAX: Duration = Duration::from_secs(8);

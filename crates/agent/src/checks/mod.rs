@@ -1,102 +1,144 @@
-//! Health checks of local services. The names of the failing checks are the value of the tag `failing`.
+//! One check: its settings and its attempts.
 
-mod check;
+mod connect;
+mod http;
+mod response;
 #[cfg(test)]
 mod tests;
+mod tls;
+mod url;
+mod verifier;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Not;
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use serde::{Deserialize, Serialize};
+use serfdom::duration::GoDuration;
+use serfdom_client::split_host_port;
+use tokio::net::TcpStream;
 
-pub(crate) use self::check::Check;
-pub use self::check::CheckSettings;
-use crate::rpc::service::Service;
-use crate::telemetry::Telemetry;
+use self::http::HttpCheck;
+use self::tls::Trust;
+use crate::config::duration_text;
+use crate::model::catalog::validate_name;
+use crate::support::shell;
+use crate::support::text::os_error;
 
-/// Minimum time between two changes of the tag. Each change is gossiped to all members.
-const TAG_INTERVAL: Duration = Duration::from_secs(5);
+/// Minimum of `every`. Shorter intervals would keep the agent busy.
+const EVERY_MIN: Duration = Duration::from_millis(100);
 
-/// The state of each check, by name.
-type States = BTreeMap<String, State>;
-
-/// The running checks of an agent.
-pub(crate) struct Checks {
-    telemetry: Telemetry,
-    checks: Vec<Check>,
-    states: watch::Sender<States>,
-    runners: JoinSet<()>,
-    /// The task that updates the tag. It starts with the first check.
-    publisher: Option<JoinHandle<()>>,
+/// An item of `checks`, as written. An empty text means that a key is not set.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields, expecting = "an object with a name and one of http, tcp and run")]
+pub struct CheckSettings {
+    pub(crate) name: String,
+    http: String,
+    /// The name in the `Host` header and in the certificate, if it is not the host of `http`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    server_name: String,
+    /// A PEM file with the authorities to trust in place of the system's.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    tls_ca_file: String,
+    /// Whether to accept every certificate.
+    #[serde(skip_serializing_if = "Not::not")]
+    tls_skip_verify: bool,
+    tcp: String,
+    run: String,
+    /// Time between the starts of two attempts.
+    #[serde(with = "duration_text")]
+    pub(crate) every: GoDuration,
+    /// Time after which an attempt has failed.
+    #[serde(with = "duration_text")]
+    timeout: GoDuration,
+    /// Failed attempts in a row after which a passing check fails.
+    pub(crate) falls: u32,
+    /// Successful attempts in a row after which a failing check passes.
+    pub(crate) rises: u32,
 }
 
-impl Checks {
-    /// Starts the checks. Each fails until its first result, so that the node receives no traffic before its services
-    /// are ready. [`Self::update_tag`] must follow.
-    pub(crate) fn start(telemetry: Telemetry, checks: Vec<Check>) -> Self {
-        let failing = State { is_failing: true, ..State::default() };
-        let states = watch::Sender::new(checks.iter().map(|check| (check.name.clone(), failing)).collect());
-        let mut this = Self { telemetry, checks, states, runners: JoinSet::new(), publisher: None };
-        this.start_runners();
-        this
-    }
-
-    /// The current value of the tag.
-    pub(crate) fn failing(&self) -> String {
-        failing(&self.states.borrow())
-    }
-
-    /// The names of the checks that have no result yet.
-    pub(crate) fn pending(&self) -> Vec<String> {
-        let states = self.states.borrow();
-        states.iter().filter(|(_, state)| !state.has_result).map(|(name, _)| name.clone()).collect()
-    }
-
-    /// Starts to update the tag of the node, whose current value is `announced`.
-    pub(crate) fn update_tag(&mut self, service: &Arc<Service>, announced: String) {
-        if self.checks.is_empty() || self.publisher.is_some() {
-            return;
+impl Default for CheckSettings {
+    fn default() -> Self {
+        let five_seconds = Duration::from_secs(5).into();
+        Self {
+            name: String::new(),
+            http: String::new(),
+            server_name: String::new(),
+            tls_ca_file: String::new(),
+            tls_skip_verify: false,
+            tcp: String::new(),
+            run: String::new(),
+            every: five_seconds,
+            timeout: five_seconds,
+            falls: 3,
+            rises: 2,
         }
-        let service = service.clone();
-        let set_tag = async move |failing| service.tags.set_failing(&service.serf, failing).await;
-        self.publisher = Some(tokio::spawn(publish(self.states.subscribe(), announced, set_tag)));
+    }
+}
+
+/// A check with valid settings.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Deref)]
+pub(crate) struct Check {
+    #[deref]
+    settings: CheckSettings,
+    request: Option<HttpCheck>,
+}
+
+impl CheckSettings {
+    /// Validates the settings. The error says what is wrong and what to do.
+    pub(crate) fn validate(&self) -> Result<Check, String> {
+        let Self { name, http, tcp, run, every, timeout, falls, rises, .. } = self;
+        validate_name(name)?;
+        if [http, tcp, run].iter().filter(|text| !text.is_empty()).count() != 1 {
+            Err("set exactly one of 'http', 'tcp' and 'run'".into())
+        } else if !tcp.is_empty()
+            && let Err(reason) = validate_address(tcp)
+        {
+            Err(format!("'tcp' is {tcp:?}: {reason}; write HOST:PORT"))
+        } else if every.to_std() < EVERY_MIN {
+            Err(format!("'every' is {every}; set at least {EVERY_MIN:?}"))
+        } else if timeout.to_std().is_zero() || *falls == 0 || *rises == 0 {
+            Err("'timeout', 'falls' and 'rises' must be greater than 0".into())
+        } else {
+            Ok(Check { settings: self.clone(), request: self.request()? })
+        }
     }
 
-    /// Replaces the checks. A check with a known name keeps its state.
-    pub(crate) fn replace(&mut self, service: &Arc<Service>, checks: Vec<Check>) {
-        if checks == self.checks {
-            return;
+    /// The request of an HTTP check, or `None` for the other kinds.
+    fn request(&self) -> Result<Option<HttpCheck>, String> {
+        let trust = match (self.tls_ca_file.as_str(), self.tls_skip_verify) {
+            ("", false) => Trust::System,
+            ("", true) => Trust::Any,
+            (path, false) => Trust::File(path.into()),
+            (_, true) => return Err("set only one of 'tls_ca_file' and 'tls_skip_verify'".into()),
+        };
+
+        if !self.http.is_empty() {
+            HttpCheck::new(&self.http, &self.server_name, trust).map(Some)
+        } else if trust == Trust::System && self.server_name.is_empty() {
+            Ok(None)
+        } else {
+            Err("'server_name', 'tls_ca_file' and 'tls_skip_verify' need a URL; set 'http'".into())
         }
-        self.states.send_modify(|states| {
-            // Until its first result, a new check leaves the node as it is: in service or not.
-            let new = State { is_failing: !failing(states).is_empty(), ..State::default() };
-            let state = |check: &Check| (check.name.clone(), states.get(&check.name).copied().unwrap_or(new));
-            *states = checks.iter().map(state).collect();
+    }
+}
+
+impl Check {
+    /// Tests the service once. The error is the reason for the log.
+    pub(crate) async fn attempt(&self) -> Result<(), String> {
+        let limit = self.timeout.to_std();
+        if let Some(request) = &self.request {
+            // Boxed, so that the other kinds of checks do not hold the memory of a TLS handshake.
+            return Box::pin(request.attempt(limit, self.every.to_std())).await;
+        }
+
+        let result = tokio::time::timeout(limit, async {
+            if self.run.is_empty() {
+                connect(&self.tcp).await.map(drop)
+            } else {
+                shell::run(&self.run, None, limit).await
+            }
         });
-        self.telemetry.count(|agent| agent.checks.retain(|name, _| self.states.borrow().contains_key(name)));
-        self.checks = checks;
-        self.start_runners();
-        // These may be the first checks.
-        self.update_tag(service, String::new());
-    }
-
-    fn start_runners(&mut self) {
-        let start = |check| run(check, self.states.clone(), self.telemetry.clone());
-        self.runners = self.checks.iter().cloned().map(start).collect();
-    }
-
-    /// Waits until no check fails only for lack of a result.
-    pub(crate) fn first_results(&self) -> impl Future<Output = ()> + use<> {
-        first_results(self.states.subscribe())
-    }
-
-    /// Stops the checks, and kills their commands.
-    pub(crate) async fn finish(&mut self) {
-        self.publisher.iter().for_each(JoinHandle::abort);
-        self.runners.shutdown().await;
+        result.await.unwrap_or_else(|_| Err(format!("timed out after {limit:?}")))
     }
 }
 
@@ -107,72 +149,14 @@ pub(crate) fn all_failing(checks: &[Check]) -> String {
     names.join(",")
 }
 
-/// The current value of the tag.
-fn failing(states: &States) -> String {
-    let names = states.iter().filter(|(_, state)| state.is_failing).map(|(name, _)| name.as_str());
-    names.collect::<Vec<_>>().join(",")
-}
-
-#[derive(Clone, Copy, Default)]
-struct State {
-    is_failing: bool,
-    has_result: bool,
-    /// Number of results in a row that contradict `is_failing`.
-    streak: u32,
-}
-
-impl State {
-    /// Records the result of an attempt. Returns whether it is the first one or changes `is_failing`.
-    fn record(&mut self, check: &Check, has_failed: bool) -> bool {
-        self.streak = if has_failed == self.is_failing { 0 } else { self.streak + 1 };
-        let decides = !self.has_result || self.streak >= if has_failed { check.falls } else { check.rises };
-        if decides {
-            *self = Self { is_failing: has_failed, has_result: true, streak: 0 };
-        }
-        decides
+fn validate_address(text: &str) -> Result<(), String> {
+    match split_host_port(text).map_err(|error| error.to_string())? {
+        (_, 0) => Err("the port is 0".into()),
+        _ => Ok(()),
     }
 }
 
-async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry) {
-    let (name, mut ticks) = (&check.name, interval(check.every.to_std()));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        let result = check.attempt().await;
-        let has_failed = result.is_err();
-        let has_changed = states.send_if_modified(|states| {
-            let Some(state) = states.get_mut(name) else { return false };
-            let (has_changed, is_failing) = (state.record(&check, has_failed), state.is_failing);
-            telemetry.count(|it| it.checks.entry(name.clone()).or_default().record(has_failed, is_failing));
-            has_changed
-        });
-        match result {
-            Ok(()) if has_changed => log::info!(target: "agent", "check '{name}' is passing"),
-            Ok(()) => {}
-            Err(reason) if has_changed => log::warn!(target: "agent", "check '{name}' is failing: {reason}"),
-            Err(reason) => log::debug!(target: "agent", "an attempt of check '{name}' failed: {reason}"),
-        }
-    }
-}
-
-async fn first_results(mut states: watch::Receiver<States>) {
-    let is_decided = |state: &State| state.has_result || !state.is_failing;
-    let _ = states.wait_for(|states| states.values().all(is_decided)).await;
-}
-
-/// Calls `set_tag` when the value of the tag differs from `announced`, at most once in [`TAG_INTERVAL`].
-async fn publish(
-    mut states: watch::Receiver<States>,
-    mut announced: String,
-    set_tag: impl AsyncFn(String) -> Result<(), String>,
-) {
-    // The first results are announced together. Otherwise the first of them would delay the others.
-    first_results(states.clone()).await;
-    while let Ok(value) = states.wait_for(|it| failing(it) != announced).await.map(|it| failing(&it)) {
-        announced.clone_from(&value);
-        if let Err(error) = set_tag(value).await {
-            log::warn!(target: "agent", "the results of the checks have not reached other members yet: {error}");
-        }
-        sleep(TAG_INTERVAL).await;
-    }
+async fn connect(address: &str) -> Result<TcpStream, String> {
+    let connected = async { TcpStream::connect(&*connect::look_up(address).await?).await }.await;
+    connected.map_err(|error| format!("cannot connect to {address}: {}", os_error(&error)))
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::normalize::texts;
 use super::settings::all_keys;
 use super::{Kind, Loader, Location};
-use crate::files;
+use crate::support::files;
 
 /// Extensions that are made for settings.
 const FORMATS: [&str; 8] = ["json", "jsonc", "json5", "jsn", "yaml", "yml", "toml", "hcl"];

@@ -10,8 +10,8 @@ use serfdom::text::{self, json::describe, variable};
 use super::normalize::normalize;
 use super::settings::{SECRETS, Settings, all_keys, check};
 use super::{Kind, Loader, Location};
-use crate::files;
-use crate::text::{list, logged_name, nearest};
+use crate::support::files;
+use crate::support::text::{list, logged_name, nearest};
 
 impl Loader {
     /// Reads one variable. An empty one is not set. Most unknown ones are ignored, because commands, event
@@ -189,7 +189,7 @@ fn warning(key: &str, written: &str) -> Option<String> {
 mod tests {
     use super::*;
     use crate::config::{HostNames, Sources, load};
-    use crate::files::testing::Directory;
+    use crate::support::files::testing::Directory;
 
     fn sources(variables: &[(&str, &str)]) -> Sources {
         let environment = variables.iter().map(|(name, value)| (name.into(), value.into())).collect();

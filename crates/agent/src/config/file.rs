@@ -14,8 +14,8 @@ use super::directory::files_in;
 use super::normalize::normalize;
 use super::settings::{all_keys, check};
 use super::{Kind, Loader, Location};
-use crate::files::{self, FileError};
-use crate::text::{logged_name, nearest};
+use crate::support::files::{self, FileError};
+use crate::support::text::{logged_name, nearest};
 
 /// Keys whose value is an object with further keys.
 const OBJECTS: [&str; 2] = ["mdns", "gossip"];

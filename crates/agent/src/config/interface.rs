@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use crate::text::os_error;
+use crate::support::text::os_error;
 
 /// A network interface of this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::path::Path;
 use serfdom::Key;
 use serfdom::text::{clean, is_blank, json};
 
-use crate::files::{self, FileError};
+use crate::support::files::{self, FileError};
 
 /// The characters of base64, in the order of their values.
 const ALPHABET: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
@@ -70,7 +70,7 @@ pub fn load_keyring(path: &Path) -> Result<Vec<Key>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::testing::Directory;
+    use crate::support::files::testing::Directory;
 
     #[test]
     fn base64_is_decoded_as_in_go() {

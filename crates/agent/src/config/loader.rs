@@ -19,16 +19,16 @@ use super::keyring::{decode_base64, is_missing, load_keyring, mistake_in_key};
 use super::normalize::{self, normalize};
 use super::settings::{SECRETS, Settings};
 use super::{Config, Profile, RpcAddress, Sources, interface, tags, values::Values};
-use crate::catalog::is_hostname;
 use crate::checks::{Check, all_failing};
-use crate::events::EventHandlers;
-use crate::files::{self, FileError};
-use crate::logging::parse_level;
-use crate::logging::syslog::{self, Syslog, SyslogError};
-use crate::platform::{files::check_directory_access, socket};
-use crate::tag_store::{fit, with_failing};
+use crate::core::tags::{fit, with_failing};
+use crate::model::catalog::is_hostname;
+use crate::model::events::EventHandlers;
+use crate::support::files::{self, FileError};
+use crate::support::logging::parse_level;
+use crate::support::logging::syslog::{self, Syslog, SyslogError};
+use crate::support::platform::{files::check_directory_access, socket};
+use crate::support::text::{list, os_error};
 use crate::templates::Template;
-use crate::text::{list, os_error};
 
 /// Minimum of `retry_interval` and `broadcast_timeout`.
 const WAIT_MIN: Duration = Duration::from_secs(1);
@@ -301,7 +301,7 @@ impl Loader {
             return;
         };
         self.interface("mdns.interface", "mDNS network interface", &settings.mdns_interface);
-        if crate::mdns::service_name(cluster).is_none() {
+        if crate::tasks::mdns::service_name(cluster).is_none() {
             let remedy = "use a name of at most 57 bytes, without empty parts between dots";
             self.error("discover", format!("Invalid mDNS cluster name '{cluster}'"), remedy);
         }

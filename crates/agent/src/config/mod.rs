@@ -36,8 +36,8 @@ pub use self::profile::Profile;
 pub use self::settings::Settings;
 pub(crate) use self::settings::{RELOADED, duration_text};
 pub use crate::checks::CheckSettings;
-pub use crate::event_handlers::conditions::{HandlerObject, HandlerSettings};
-use crate::events::EventHandlers;
+use crate::model::events::EventHandlers;
+pub use crate::tasks::event_handlers::conditions::{HandlerObject, HandlerSettings};
 
 /// The configuration of an agent.
 #[derive(Clone, derive_more::Debug)]

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use serfdom::text::json::describe;
 
-use crate::files::{self, FileError};
-use crate::json;
+use crate::support::files::{self, FileError};
+use crate::support::json;
 
 type Tags = BTreeMap<String, String>;
 
@@ -54,7 +54,7 @@ pub(crate) fn save(path: &Path, tags: &Tags) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::testing::Directory;
+    use crate::support::files::testing::Directory;
 
     #[test]
     fn tags_need_a_key() {

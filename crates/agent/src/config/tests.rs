@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::settings::EMPTY;
 use super::{HostNames, Loaded, Loader, Location, Settings, Sources, load};
-use crate::files::testing::Directory;
+use crate::support::files::testing::Directory;
 
 fn flag(
     flag: &'static str,

@@ -1,8 +1,7 @@
 //! `serf doctor`: probes peers, and names the faults that keep nodes from forming a cluster. A running agent uses its
 //! current keys and members. [`examine_without_agent`] uses a configuration, for an agent that does not start.
 
-mod fault;
-pub(crate) mod history;
+pub(crate) mod fault;
 mod probe;
 
 use std::collections::BTreeMap;
@@ -22,10 +21,10 @@ use tokio::task::spawn_blocking;
 use self::fault::Fault;
 use self::probe::Prober;
 use self::probe::TcpFailure::{self, Closed, Connect, Silent, Unreadable};
+use crate::api::rpc::service::Service;
 use crate::config::address::resolve;
 use crate::config::{Config, HostNames};
-use crate::rpc::service::Service;
-use crate::text::logged_name;
+use crate::support::text::logged_name;
 
 /// Maximum number of live members, of failed members and of addresses in one run. All are probed at the same time.
 const PEERS_MAX: usize = 32;

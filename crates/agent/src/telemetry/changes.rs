@@ -8,7 +8,7 @@ use serfdom::proto::swim::Histogram;
 use self::Kind::{Counter, Gauge, Sample};
 use self::Source::{Bytes, Count, Durations, Level};
 use super::{INTERVAL, Reading, interval, prometheus::present, tasks};
-use crate::platform::process::resident_bytes;
+use crate::support::platform::process::resident_bytes;
 
 /// Maximum length of the name of an event, query or script in bytes. Longer names are cut.
 const NAME_MAX: usize = 128;

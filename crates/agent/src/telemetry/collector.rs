@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::{Reading, Telemetry, changes::statsd_lines};
-use crate::text::os_error;
+use crate::support::text::os_error;
 
 /// How long changes are collected before they are sent.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);

@@ -5,6 +5,7 @@
 
 mod changes;
 mod collector;
+pub(crate) mod history;
 mod prometheus;
 #[cfg(test)]
 mod tests;
@@ -18,7 +19,9 @@ use tokio::{runtime::Handle, sync::watch};
 
 use self::collector::Collector;
 pub(crate) use self::collector::Collectors;
-use crate::{config::Config, doctor::history::History, templates::Outcome};
+use self::history::History;
+use crate::config::Config;
+use crate::templates::Outcome;
 
 /// Maximum number of names of events for which there are separate metrics, and of names of queries and scripts.
 /// Peers choose these names, and collectors keep a file for each. Further names count as [`OTHER`].

@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::errors::describe;
 use super::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
 use super::{filters, worker};
-use crate::catalog::{Catalog, Entry, RoundTrips, Selector, has_control_character, parse_port};
-use crate::files;
-use crate::text::logged_name;
+use crate::model::catalog::{Catalog, Entry, RoundTrips, Selector, has_control_character, parse_port};
+use crate::support::files;
+use crate::support::text::logged_name;
 
 /// The input of the engine. Without a cluster, only the syntax is checked.
 pub(super) type Job = (Source, Option<(Arc<Catalog>, RoundTrips)>);

@@ -4,7 +4,7 @@ use minijinja::{Error, ErrorKind};
 
 use super::filters;
 use super::limits::{RECURSION_MAX, STEPS_MAX};
-use crate::text::{nearest, printable};
+use crate::support::text::{nearest, printable};
 
 /// Describes an error in one line that starts with the file and the line.
 pub(super) fn describe(path: &str, error: &Error) -> String {

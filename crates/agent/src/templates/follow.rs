@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::pending::{clear_pending, is_pending};
 use super::{Cluster, Outcome, Template, TemplateError, TemplateSettings};
-use crate::shell;
+use crate::support::shell;
 
 /// Pause before a failed update is repeated. It doubles up to [`REFRESH_INTERVAL`].
 const RETRY_MIN: Duration = Duration::from_secs(1);

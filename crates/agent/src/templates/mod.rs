@@ -6,7 +6,6 @@ mod filters;
 mod follow;
 mod limits;
 mod pending;
-pub(crate) mod runner;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -26,10 +25,10 @@ use self::engine::Source;
 pub use self::follow::{follow, update};
 use self::target::Candidate;
 pub use self::worker::enable_workers;
-use crate::catalog::{AWAITS_JOIN, Catalog, RoundTrips, Selector, validate_name};
 use crate::config::duration_text;
-use crate::files::FileError;
-use crate::shell;
+use crate::model::catalog::{AWAITS_JOIN, Catalog, RoundTrips, Selector, validate_name};
+use crate::support::files::FileError;
+use crate::support::shell;
 
 /// The source of the data for templates.
 pub trait Cluster {

@@ -10,8 +10,8 @@ use serfdom::files::create_private;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::target::{is_special, resolve, spare_directories};
-use crate::files::{FileError, directory_of};
-use crate::platform::files::is_own;
+use crate::support::files::{FileError, directory_of};
+use crate::support::platform::files::is_own;
 
 /// The pending targets for which no directory has accepted a marker.
 static UNMARKED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());

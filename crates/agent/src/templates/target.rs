@@ -9,8 +9,8 @@ use serfdom::files::{TemporaryFile, allows_overwrite, follow_links, overwrite};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::pending::{clear_pending, is_pending, set_pending};
-use crate::files::{self, FileError, directory_of};
-use crate::platform::files::{is_stream, is_writable_hard_link, make_public};
+use crate::support::files::{self, FileError, directory_of};
+use crate::support::platform::files::{is_stream, is_writable_hard_link, make_public};
 
 /// Maximum length of a file name on most file systems, in bytes.
 const NAME_MAX: usize = 255;

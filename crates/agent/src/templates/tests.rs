@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::catalog::tests::{catalog, member};
-use crate::files::testing::Directory;
+use crate::model::catalog::tests::{catalog, member};
+use crate::support::files::testing::Directory;
 
 const NAMES: &str = "{% for m in members(role='web') %}{{ m.name }}{% endfor %}";
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::engine::{Job, Rendered, render};
 use super::limits::{CPU_MAX, MEMORY_MAX, STEPS_MAX};
-use crate::platform::process::{limit_this_process, this_program};
-use crate::text::os_error;
+use crate::support::platform::process::{limit_this_process, this_program};
+use crate::support::text::os_error;
 
 /// The argument that makes the program a worker.
 const ARGUMENT: &str = "-template-worker";

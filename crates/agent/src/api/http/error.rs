@@ -1,0 +1,70 @@
+//! Errors as responses. The body is always `{"error": "…"}`.
+
+use axum::http::header::{
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
+};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, body::to_bytes, http::StatusCode};
+use serfdom::{Closed, Error, Failure};
+
+use crate::api::connection_limit::LimitReached;
+
+/// Maximum length of an error message, in bytes. Messages repeat parts of the request; longer ones are cut.
+const MESSAGE_MAX: usize = 4 << 10;
+
+/// A status and a message with the remedy. Like the errors of axum, it is text until [`error_document`] converts it.
+pub(super) type ApiError = (StatusCode, String);
+pub(super) type ApiResult<T = Response> = Result<T, ApiError>;
+
+pub(super) fn bad_request(message: impl ToString) -> ApiError {
+    (StatusCode::BAD_REQUEST, message.to_string())
+}
+
+/// The agent is overloaded or shuts down.
+pub(super) fn unavailable(message: impl ToString) -> ApiError {
+    (StatusCode::SERVICE_UNAVAILABLE, message.to_string())
+}
+
+pub(super) fn limit_error(reached: LimitReached) -> ApiError {
+    unavailable(format!("{reached}; try again later"))
+}
+
+pub(super) fn node_error(error: Error) -> ApiError {
+    match error {
+        Error::Closed(_) | Error::Failed(Failure::Shutdown) => unavailable(Closed),
+        Error::Failed(Failure::TooManyQueries) => unavailable(error),
+        _ => bad_request(error),
+    }
+}
+
+/// The body of an error.
+#[derive(serde::Serialize, utoipa::ToSchema)]
+#[schema(as = Error)]
+pub(super) struct ErrorDocument {
+    /// What is wrong, and the remedy.
+    error: String,
+}
+
+/// Converts the text of an error response to JSON.
+pub(super) async fn error_document(response: Response) -> Response {
+    let (mut parts, body) = response.into_parts();
+    let text = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let mut error = String::from_utf8_lossy(&text[..text.len().min(MESSAGE_MAX)]).into_owned();
+    // The extractor for parameters ends with these words if a parameter is repeated.
+    if let Some(start) = error.strip_suffix("unsupported value") {
+        error = format!("{start}give this parameter only once");
+    }
+    let headers = &mut parts.headers;
+    headers.remove(CONTENT_TYPE);
+    headers.remove(CONTENT_LENGTH);
+    if parts.status == StatusCode::METHOD_NOT_ALLOWED {
+        error = "method not allowed; the header Allow lists those of this path".into();
+    } else if parts.status == StatusCode::UNAUTHORIZED {
+        headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"serf\""));
+    } else if parts.status == StatusCode::REQUEST_TIMEOUT {
+        headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    } else if parts.status == StatusCode::SERVICE_UNAVAILABLE {
+        headers.insert(RETRY_AFTER, 1.into());
+    }
+    (parts, Json(ErrorDocument { error })).into_response()
+}

@@ -1,0 +1,227 @@
+//! The members, their network coordinates, and round-trip times computed from these.
+
+#![allow(deprecated, reason = "the attribute marks parameters in the OpenAPI document")]
+
+use axum::response::IntoResponse;
+use axum::{Json, http::StatusCode};
+use axum_extra::extract::Query;
+use serde::{Deserialize, Serialize};
+use serfdom::{Coordinate, Name};
+use serfdom_client::{Text, message::MembersFilteredRequest};
+use utoipa::{IntoParams, ToSchema};
+
+use super::Context;
+use super::deprecated::json_line;
+use super::error::{ApiResult, bad_request, unavailable};
+use crate::api::rpc::service::member_record;
+use crate::core::member_filter::MatchError;
+use crate::model::members::{MemberDocument, RoundTrip};
+use crate::support::text::quote;
+
+/// Which members to list. A member must match all conditions.
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Filter {
+    /// Regular expression that must match the whole name. Empty: all names match.
+    name: String,
+    /// Regular expression that must match the whole status: `alive`, `leaving`, `left` or `failed`. Empty: all
+    /// match.
+    status: String,
+    /// `KEY=REGEXP`: the expression must match the whole value of this tag. A missing tag has an empty value.
+    /// May be repeated.
+    tag: Vec<String>,
+}
+
+impl Filter {
+    /// The same filter as a request of the RPC protocol. `None` if all members match.
+    fn into_request(self) -> ApiResult<Option<MembersFilteredRequest>> {
+        let Self { name, status, tag } = self;
+        // The RPC protocol adds `^` and `$` as text, so `a|b` would match all values that begin with `a`.
+        let whole = |it: &str| Text::from(if it.contains('|') { format!("(?:{it})") } else { it.into() });
+        let hint = "expected KEY=REGEXP, as in tag=role=web";
+        let tags = tag.iter().map(|tag| match tag.split_once('=') {
+            Some((key, value)) if !key.is_empty() => Ok((Text::from(key), whole(value))),
+            _ => Err(bad_request(format!("invalid tag {}: {hint}", quote(tag.as_bytes())))),
+        });
+        let tags = Some(tags.collect::<Result<_, _>>()?);
+        let is_empty = name.is_empty() && status.is_empty() && tag.is_empty();
+        Ok((!is_empty).then(|| MembersFilteredRequest { name: whole(&name), status: whole(&status), tags }))
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct Members {
+    members: Vec<MemberDocument>,
+}
+
+/// List members
+///
+/// Returns the same document as `serf members -format=json`, except that an empty list is `[]`, not `null`.
+#[utoipa::path(get, path = "/v1/members", params(Filter),
+    responses((status = 200, description = "The members, sorted by name.", body = Members)))]
+pub(super) async fn members(cx: Context, Query(filter): Query<Filter>) -> ApiResult {
+    let members = cx.service.serf.members();
+    let match_error = |error| match error {
+        MatchError::Expression(_) | MatchError::TooMany(_) => bad_request(error),
+        MatchError::TooSlow => unavailable(error),
+    };
+    let selected = match filter.into_request()? {
+        Some(filter) => cx.service.member_filter.select(&filter, &members).await.map_err(match_error)?,
+        None => (0..members.len()).collect(),
+    };
+    let document = |position| MemberDocument::of(&member_record(&members[position]));
+    Ok(cx.expensive(|| Json(Members { members: selected.into_iter().map(document).collect() })).await)
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Selection {
+    /// Name of a member. Default: all members.
+    node: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Coordinates {
+    coordinates: Vec<NodeCoordinate>,
+}
+
+/// The position of a member in the space of round-trip times.
+#[derive(Serialize, ToSchema)]
+struct NodeCoordinate {
+    /// Name of the member.
+    node: String,
+    /// Position, in seconds along each axis.
+    vec: Vec<f64>,
+    /// Estimated error of the position: 0 is exact, 1.5 is the initial value.
+    error: f64,
+    /// Correction that is added to distances, in seconds.
+    adjustment: f64,
+    /// The node's own share of every distance, in seconds.
+    height: f64,
+    /// The same four values as an object.
+    coordinate: Position,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(deprecated)]
+struct Position {
+    vec: Vec<f64>,
+    error: f64,
+    adjustment: f64,
+    height: f64,
+}
+
+/// List network coordinates
+#[utoipa::path(get, path = "/v1/coordinates", params(Selection),
+    responses((status = 200, description = "The coordinates.", body = Coordinates)))]
+pub(super) async fn coordinates(cx: Context, Query(Selection { node }): Query<Selection>) -> ApiResult {
+    let found = match node.filter(|node| !node.is_empty()) {
+        None => cx.service.serf.coordinates(),
+        Some(node) => vec![(Name::from(&*node), coordinate(&cx, &node)?)],
+    };
+    let of_node = |(node, Coordinate { vec, error, adjustment, height }): (Name, Coordinate)| {
+        let coordinate = Position { vec: vec.to_vec(), error, adjustment, height };
+        NodeCoordinate { node: node.to_string(), vec: vec.to_vec(), error, adjustment, height, coordinate }
+    };
+    Ok(cx.expensive(|| Json(Coordinates { coordinates: found.into_iter().map(of_node).collect() })).await)
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Pair {
+    /// Name of a member. Required unless `to` is given.
+    node: Option<String>,
+    /// Name of another member. Default: the agent's own node.
+    other: Option<String>,
+    /// Use `node`. With `to`, the response has `from`, `to` and `seconds`.
+    #[deprecated]
+    to: Option<String>,
+    /// Use `other`. Only valid with `to`.
+    #[deprecated]
+    from: Option<String>,
+}
+
+/// The response to a request with `to`.
+#[derive(Serialize, ToSchema)]
+#[schema(deprecated)]
+struct RoundTripSeconds {
+    from: String,
+    to: String,
+    seconds: f64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+enum Estimate {
+    Milliseconds(RoundTrip),
+    Seconds(RoundTripSeconds),
+}
+
+/// Estimate the round-trip time between two members
+///
+/// Returns the same document as `serf rtt -format=json`. The estimate is the distance between their coordinates; no
+/// packet is sent.
+#[utoipa::path(get, path = "/v1/rtt", params(Pair),
+    responses((status = 200, description = "The estimate.", body = Estimate)))]
+pub(super) async fn rtt(cx: Context, Query(pair): Query<Pair>) -> ApiResult {
+    let local = || cx.service.serf.name().to_string();
+    let seconds = |a: &str, b: &str| -> ApiResult<f64> {
+        Ok(coordinate(&cx, a)?.distance_to(&coordinate(&cx, b)?).as_secs_f64())
+    };
+
+    match pair {
+        Pair { node: Some(node), other, to: None, from: None } => {
+            let other = other.unwrap_or_else(local);
+            let rtt_ms = seconds(&node, &other)? * 1000.0;
+            Ok(Json(Estimate::Milliseconds(RoundTrip { node, other, rtt_ms })).into_response())
+        }
+        Pair { node: None, other: None, to: Some(to), from } if !to.is_empty() => {
+            let from = from.filter(|from| !from.is_empty()).unwrap_or_else(local);
+            let seconds = seconds(&from, &to)?;
+            Ok(json_line(&Estimate::Seconds(RoundTripSeconds { from, to, seconds })))
+        }
+        Pair { node: None, to: None, .. } => {
+            Err(bad_request("Failed to deserialize query string: missing field `node`"))
+        }
+        _ => Err(bad_request("give 'node' and optionally 'other', or else 'to' and optionally 'from'")),
+    }
+}
+
+fn coordinate(cx: &Context, node: &str) -> ApiResult<Coordinate> {
+    let cause = "the member does not exist or has not been probed yet, or one of the two nodes has \
+                 coordinates disabled";
+    let unknown =
+        || (StatusCode::NOT_FOUND, format!("no coordinate for {}: {cause}", quote(node.as_bytes())));
+    cx.service.serf.cached_coordinate(node).ok_or_else(unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_become_a_member_filter() {
+        let of = |query: &str| {
+            let url = format!("/?{query}").parse().expect("a URL");
+            let Query(filter) = Query::<Filter>::try_from_uri(&url).expect("known parameters");
+            filter.into_request()
+        };
+        let expected = MembersFilteredRequest {
+            name: "web-.*".into(),
+            status: "(?:left|failed)".into(),
+            tags: Some([("role", "a=b"), ("dc", ""), ("role", "c")].into_iter().collect()),
+        };
+        assert_eq!(
+            of("name=web-.*&status=left|failed&tag=role=a%3Db&tag=dc=&tag=role=c"),
+            Ok(Some(expected))
+        );
+        assert_eq!(of("name=&status="), Ok(None), "nothing is to be matched");
+        for tag in ["role", "", "=x"] {
+            let message = format!("invalid tag \"{tag}\": expected KEY=REGEXP, as in tag=role=web");
+            assert_eq!(of(&format!("tag={tag}")), Err(bad_request(message)));
+        }
+    }
+}

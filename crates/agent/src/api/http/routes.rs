@@ -1,0 +1,168 @@
+//! The routes of the API, and what all requests have in common.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use axum::extract::{MatchedPath, Request};
+use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, HeaderValue};
+use axum::http::{Version, request::Parts};
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse, Response};
+use axum::{Router, body::Body, http::StatusCode, routing::get};
+use futures_util::StreamExt;
+use serfdom_client::WRONG_TOKENS_MAX;
+use tokio::time::{sleep, timeout};
+use utoipa::OpenApi;
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
+use utoipa::openapi::{Content, Deprecated, Ref, ResponseBuilder};
+use utoipa_axum::{router::OpenApiRouter, routes};
+
+use super::auth::AuthError;
+use super::error::{ApiResult, ErrorDocument, bad_request, error_document};
+use super::{Context, deprecated, events, members, queries, service_discovery, status};
+use crate::api::rpc::session::WRONG_TOKEN_DELAY;
+use crate::support::text::{printable, quote};
+use crate::telemetry::OTHER;
+
+/// Maximum length of a URL, in bytes. Enough for several long regular expressions.
+const URL_MAX: usize = 4 << 10;
+/// Maximum length of a URL in the log, in bytes.
+const LOGGED_MAX: usize = 256;
+/// Maximum size of a body, in bytes. The largest user event has 9 KiB, and less than twice as much in JSON.
+const BODY_MAX: usize = 64 << 10;
+/// A larger body is read and discarded up to this many bytes. Otherwise its client could miss the error response.
+const DISCARDED_MAX: usize = 1 << 20;
+/// Maximum time from the header of a request to the end of its body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The parts of the OpenAPI document that do not come from handlers.
+#[derive(OpenApi)]
+#[openapi(components(schemas(ErrorDocument)), security(("token" = []), ()), info(
+    title = "Serf agent",
+    version = "1",
+    description = "Members, events, queries and metrics of one agent. If `rpc_auth` is set, all paths except \
+                   `/healthz` and `/v1/openapi.json` require it as a bearer token."
+))]
+struct Description;
+
+/// The parameters of a route that has none.
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoParameters {}
+
+/// Creates the routes with their OpenAPI document.
+pub(super) fn router() -> Router {
+    let (router, mut document) = OpenApiRouter::with_openapi(Description::openapi())
+        .routes(routes!(members::members))
+        .routes(routes!(events::stream_events, events::fire_event))
+        .routes(routes!(queries::send_query))
+        .routes(routes!(members::coordinates))
+        .routes(routes!(members::rtt))
+        .routes(routes!(status::info))
+        .routes(routes!(service_discovery::prometheus_targets))
+        .routes(routes!(service_discovery::traefik_services))
+        .routes(routes!(service_discovery::render))
+        .routes(routes!(status::scrape_metrics))
+        .routes(routes!(deprecated::deprecated_event))
+        .routes(routes!(deprecated::deprecated_query))
+        .routes(routes!(deprecated::deprecated_stats))
+        .route_layer(from_fn(authorize))
+        .routes(routes!(status::health))
+        .split_for_parts();
+    let token = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
+    document.components.get_or_insert_default().add_security_scheme("token", token);
+    let error = Content::new(Some(Ref::from_schema_name("Error")));
+    let error = ResponseBuilder::new().description("An error.").content("application/json", error).build();
+    for (path, item) in &mut document.paths.paths {
+        for operation in [&mut item.get, &mut item.post].into_iter().flatten() {
+            operation.responses.responses.insert("default".to_owned(), error.clone().into());
+            operation.deprecated = deprecated::PATHS.contains(&path.as_str()).then_some(Deprecated::True);
+        }
+    }
+    let document = document.to_json().expect("the document has string keys");
+    let document = ([(CONTENT_TYPE, "application/json")], document);
+    router.route("/", get(status::page)).route("/v1/openapi.json", get(document)).layer(from_fn(complete))
+}
+
+/// Runs the handler of a request. Converts errors to JSON, sets the common headers, and counts and logs the request.
+async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, next: Next) -> Response {
+    let (start, method, url) = (Instant::now(), request.method().clone(), request.uri().to_string());
+    let mut response = if url.len() > URL_MAX {
+        (StatusCode::URI_TOO_LONG, format!("the URL is longer than {URL_MAX} bytes")).into_response()
+    } else if route.is_none() {
+        let path = quote(request.uri().path().as_bytes());
+        let message = format!("unknown path {path}; see /v1/openapi.json for all paths");
+        (StatusCode::NOT_FOUND, message).into_response()
+    } else {
+        next.run(request).await
+    };
+    let status = response.status().as_u16();
+    if status >= 400 {
+        response = error_document(response).await;
+    }
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // Names and payloads come from other nodes. A browser must not interpret them as HTML.
+    response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    let (path, took) = (route.as_ref().map_or(OTHER, MatchedPath::as_str), start.elapsed());
+    cx.service.telemetry.record_http_request(path, method.as_str(), status, took);
+    log::debug!(target: "agent.http", "{} {method} {} {status} in {took:?}", cx.address, logged(&url));
+    response
+}
+
+/// Formats a URL for the log: escaped, and cut after [`LOGGED_MAX`] bytes.
+fn logged(url: &str) -> String {
+    printable(&url[..url.floor_char_boundary(LOGGED_MAX)])
+}
+
+/// Checks the authorization of a request, and reads its body.
+async fn authorize(cx: Context, request: Request, next: Next) -> ApiResult {
+    let (mut parts, body) = request.into_parts();
+    complete_host(&mut parts);
+    if let Err(error) = cx.auth.check(&parts.headers, parts.method.is_safe()) {
+        cx.logs.auth.log(format_args!("denied {}: {error} from={}", logged(parts.uri.path()), cx.address));
+        let status = match error {
+            AuthError::MissingToken | AuthError::WrongToken => StatusCode::UNAUTHORIZED,
+            AuthError::HostNotAllowed if parts.headers.get_all(HOST).iter().count() != 1 => {
+                StatusCode::BAD_REQUEST
+            }
+            _ => StatusCode::FORBIDDEN,
+        };
+        if error == AuthError::WrongToken {
+            sleep(WRONG_TOKEN_DELAY).await;
+            if cx.wrong_tokens.fetch_add(1, Relaxed) + 1 >= WRONG_TOKENS_MAX {
+                return Ok((status, [(CONNECTION, "close")], error.to_string()).into_response());
+            }
+        }
+        return Err((status, error.to_string()));
+    }
+    cx.slot.authenticate();
+    let late = |_| (StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
+    let body = timeout(BODY_TIMEOUT, read_body(body)).await.map_err(late)??;
+    // The request is complete. From here on the connection counts as active.
+    let _active = cx.slot.begin();
+    Ok(next.run(Request::from_parts(parts, body.into())).await)
+}
+
+/// Sets `Host` to the host that the request is for (RFC 9112, sections 3.2.2 and 3.3). An absolute URL overrides the
+/// header, and HTTP/1.0 needs none. A browser sends neither form to a server.
+fn complete_host(request: &mut Parts) {
+    if let Some(Ok(host)) = request.uri.authority().map(|host| host.as_str().parse()) {
+        request.headers.insert(HOST, host);
+    } else if request.version == Version::HTTP_10 {
+        request.headers.entry(HOST).or_insert(const { HeaderValue::from_static("localhost") });
+    }
+}
+
+async fn read_body(body: Body) -> ApiResult<Vec<u8>> {
+    let (mut pieces, mut all, mut size) = (body.into_data_stream(), Vec::new(), 0);
+    while size <= DISCARDED_MAX {
+        let Some(piece) = pieces.next().await else { break };
+        let piece = piece.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
+        size += piece.len();
+        if size <= BODY_MAX {
+            all.extend_from_slice(&piece);
+        }
+    }
+    let too_large = || (StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than {BODY_MAX} bytes"));
+    (size <= BODY_MAX).then_some(all).ok_or_else(too_large)
+}

@@ -1,0 +1,117 @@
+//! The attempts of an HTTP or HTTPS check.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, copy_buf, sink};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::connect::connect;
+use super::response::{Head, read_head};
+use super::tls::{self, Trust};
+use super::url::Url;
+use crate::support::text::os_error;
+
+/// How long the server may take to close the connection after the end of its response.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+type Connection = BufReader<Box<dyn Stream>>;
+
+/// An endless body delays the next attempt for this time, if attempts are more frequent.
+const BODY_TIME_MIN: Duration = Duration::from_secs(2);
+
+/// The request of a check.
+#[derive(Clone, Debug, derive_more::PartialEq, derive_more::Eq)]
+pub(super) struct HttpCheck {
+    url: Url,
+    /// The name in the `Host` header and in the certificate.
+    server_name: String,
+    trust: Trust,
+    /// Locked while a connection is open, so that a check has at most one.
+    #[eq(skip)]
+    turn: Arc<Mutex<()>>,
+}
+
+impl HttpCheck {
+    /// An empty `server_name` stands for the host of the URL. The error says what is wrong and what to do.
+    pub(super) fn new(url: &str, server_name: &str, trust: Trust) -> Result<Self, String> {
+        let url = Url::parse(url).map_err(|problem| format!("'http' is not a valid URL: {problem}"))?;
+        if !url.is_https && trust != Trust::System {
+            return Err("'tls_ca_file' and 'tls_skip_verify' need HTTPS; start 'http' with https://".into());
+        }
+
+        let is_named = !server_name.is_empty();
+        let server_name = if is_named { server_name } else { url.server_name() }.to_owned();
+        if is_named || url.is_https {
+            tls::parse_name(&server_name)?;
+        }
+
+        trust.validate()?;
+        Ok(Self { url, server_name, trust, turn: Arc::default() })
+    }
+
+    /// Sends the request. A status from 200 to 399 is a success. Returns as soon as the headers have arrived.
+    pub(super) async fn attempt(&self, limit: Duration, every: Duration) -> Result<(), String> {
+        let turn = self.turn.clone().lock_owned().await;
+        let start = Instant::now();
+        let exchanged = timeout(limit, self.exchange()).await;
+        let (head, connection) = exchanged.map_err(|_| format!("timed out after {limit:?}"))??;
+        let status = head.status;
+
+        // A server that cannot send all of its response logs an error, or even ends.
+        let time_left = limit.min(every.max(BODY_TIME_MIN)).saturating_sub(start.elapsed());
+        tokio::spawn(async move {
+            let _ = timeout(time_left, finish(head, connection)).await;
+            drop(turn);
+        });
+
+        match StatusCode::from_u16(status) {
+            Ok(status) if status.is_success() || status.is_redirection() => Ok(()),
+            Ok(status) => Err(format!("HTTP status {status}")),
+            Err(_) => Err(format!("HTTP status {status}")),
+        }
+    }
+
+    async fn exchange(&self) -> Result<(Head, Connection), String> {
+        let mut connection = BufReader::new(self.open().await?);
+
+        // A server may respond and close before it has read the request, so only the response counts.
+        let _ = connection.write_all(self.url.request(&self.server_name).as_bytes()).await;
+        let _ = connection.flush().await;
+
+        match read_head(&mut connection).await {
+            Ok(head) => Ok((head, connection)),
+            Err(error) => Err(format!("no valid HTTP response: {}", tls::describe(&error))),
+        }
+    }
+
+    async fn open(&self) -> Result<Box<dyn Stream>, String> {
+        let connector = if self.url.is_https { Some(tls::connector(&self.trust).await?) } else { None };
+
+        let address = self.url.address();
+        let connected = connect(&self.url.host, self.url.port).await;
+        let stream =
+            connected.map_err(|error| format!("cannot connect to {address}: {}", os_error(&error)))?;
+        let Some(connector) = connector else { return Ok(Box::new(stream)) };
+
+        // The request would otherwise wait for the acknowledgment of the handshake.
+        let _ = stream.set_nodelay(true);
+        match connector.connect(tls::parse_name(&self.server_name)?, stream).await {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) => Err(format!("TLS with {address} failed: {}", tls::describe(&error))),
+        }
+    }
+}
+
+/// Reads the rest of a response, and closes the connection. Unread data would make the system reset it.
+async fn finish(head: Head, mut connection: Connection) {
+    let _ = head.skip_body(&mut connection).await;
+    let _ = connection.shutdown().await;
+    let _ = timeout(CLOSE_TIMEOUT, copy_buf(&mut connection, &mut sink())).await;
+}

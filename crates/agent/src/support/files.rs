@@ -1,0 +1,140 @@
+//! Reading of files with a size limit, and temporary directories for tests.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use serfdom::text::{Decoded, decode};
+
+use crate::support::platform::files::is_public;
+use crate::support::text::os_error;
+
+/// Maximum size of a file, in bytes. It is far above any configuration, and ends the reading of an endless device.
+const SIZE_MAX: u64 = 16 << 20;
+
+/// A file cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{step} {}: {}", .path.display(), os_error(.source))]
+pub(crate) struct FileError {
+    /// The step that failed, such as `open`.
+    pub(crate) step: &'static str,
+    pub(crate) path: PathBuf,
+    pub(crate) source: io::Error,
+}
+
+impl FileError {
+    /// Returns a function that adds the step and the file to an error of the system.
+    pub(crate) fn of(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self { step, path: path.to_owned(), source }
+    }
+}
+
+/// Reads a file. Fails if it has more than [`SIZE_MAX`] bytes.
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
+    let file = File::open(path).map_err(FileError::of("open", path))?;
+    let mut content = Vec::new();
+    file.take(SIZE_MAX + 1).read_to_end(&mut content).map_err(FileError::of("read", path))?;
+    if content.len() as u64 > SIZE_MAX {
+        let error = io::Error::other(format!("the file is larger than {SIZE_MAX} bytes"));
+        return Err(FileError::of("read", path)(error));
+    }
+    Ok(content)
+}
+
+/// Reads a text file in any of the usual encodings, with the same limit.
+pub(crate) fn read_text(path: &Path) -> Result<Decoded, FileError> {
+    read(path).map(|content| decode(&content))
+}
+
+/// The directory that contains a file.
+pub(crate) fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
+}
+
+/// Returns a warning if all users of this machine can read the file. Meant for files with secrets.
+pub fn exposure_warning(path: &Path) -> Option<String> {
+    let remedy = "let only the agent's user or group read it (`chmod o=`)";
+    is_public(path).then(|| format!("all users of this machine can read {}; {remedy}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+    use crate::support::files::testing::Directory;
+
+    #[test]
+    fn file_is_exposed_only_if_its_directories_allow_it() {
+        let directory = Directory::new();
+        let path = directory.write("inner/file", "x");
+        let inner = path.parent().expect("it has one");
+        let set = |path: &Path, mode| {
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("it is ours");
+        };
+        for (of_directory, of_file, want) in
+            [(0o755, 0o644, true), (0o711, 0o604, true), (0o755, 0o640, false), (0o750, 0o644, false)]
+        {
+            set(&path, of_file);
+            set(inner, of_directory);
+            assert_eq!(exposure_warning(&path).is_some(), want, "{of_directory:o} {of_file:o}");
+        }
+        assert_eq!(exposure_warning(&directory.path().join("missing")), None);
+    }
+
+    #[test]
+    fn endless_file_is_rejected_at_the_size_limit() {
+        let directory = Directory::new();
+        let path = directory.write("large", "");
+        File::create(&path).and_then(|file| file.set_len(SIZE_MAX)).expect("a sparse file");
+        assert_eq!(read(&path).expect("it is just not too large").len() as u64, SIZE_MAX);
+        let error = read(Path::new("/dev/zero")).expect_err("it has no end");
+        assert_eq!(error.to_string(), "read /dev/zero: the file is larger than 16777216 bytes");
+    }
+}
+
+/// A directory for one test. Dropping it removes the directory.
+#[cfg(test)]
+pub(crate) mod testing {
+    use std::path::{Path, PathBuf};
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    pub(crate) struct Directory(PathBuf);
+
+    impl Directory {
+        pub(crate) fn new() -> Self {
+            static COUNT: AtomicUsize = AtomicUsize::new(0);
+            let name =
+                format!("serf-agent-test-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
+            let path = std::env::temp_dir().join(name);
+            std::fs::create_dir_all(&path).expect("a directory for the test");
+            Self(path)
+        }
+
+        /// Creates a directory that only its owner can enter, whatever the modes of the files in it.
+        pub(crate) fn private() -> Self {
+            let directory = Self::new();
+            let mode = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+            std::fs::set_permissions(directory.path(), mode).expect("it is ours");
+            directory
+        }
+
+        pub(crate) fn path(&self) -> &Path {
+            &self.0
+        }
+
+        pub(crate) fn write(&self, name: &str, content: &str) -> PathBuf {
+            let path = self.0.join(name);
+            std::fs::create_dir_all(path.parent().expect("it is inside")).expect("a directory");
+            std::fs::write(&path, content).expect("a file for the test");
+            path
+        }
+    }
+
+    impl Drop for Directory {
+        fn drop(&mut self) {
+            drop(std::fs::remove_dir_all(&self.0));
+        }
+    }
+}

@@ -1,0 +1,326 @@
+//! The agent's log. It prints lines on the console, keeps the latest ones, and sends new ones to watchers.
+//!
+//! The rest of the program logs through the [`log`] crate. The target of a record is the subsystem that the
+//! line names: `agent`, `agent.ipc`, `serf`, `memberlist`.
+
+pub(crate) mod console;
+pub(crate) mod log_limiter;
+mod queue;
+pub(crate) mod stdout;
+pub(crate) mod syslog;
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use chrono::Local;
+use log::Level;
+use tokio::sync::broadcast::{self, error::RecvError};
+
+/// Number of recent lines that the log keeps, of all levels.
+const RECENT_MAX: usize = 512;
+/// Number of lines that may wait for a slow watcher, including those for other watchers. Older ones are dropped.
+const WATCHER_QUEUE_MAX: usize = 1024;
+/// Number of lines that are held back during the start. Only long attempts to join at trace level reach it.
+/// At the release, all of them must fit into the queue of [`stdout`].
+const HELD_MAX: usize = 4 * 1024;
+/// Maximum length of a text in bytes. Longer ones are cut: the log keeps many lines, and clients choose parts of them.
+const LINE_MAX: usize = 32 << 10;
+
+/// Parses a log level. Case does not matter. The error is the text for the operator.
+pub fn parse_level(text: &str) -> Result<Level, String> {
+    let text = text.to_uppercase();
+    let invalid = || format!("Invalid log level: {text}. Valid log levels are: [TRACE DEBUG INFO WARN ERR]");
+    Level::iter().find(|level| level_name(*level) == text).ok_or_else(invalid)
+}
+
+fn level_name(level: Level) -> &'static str {
+    if level == Level::Error { "ERR" } else { level.as_str() }
+}
+
+/// A line of the log, without indentation and final line break.
+#[derive(Clone, Debug)]
+pub(crate) struct Line {
+    level: Level,
+    /// `2026/11/20 23:18:11 [INFO] serf: text`. The text itself may have line breaks.
+    pub(crate) text: Arc<str>,
+}
+
+/// The agent's log. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Log(Arc<Mutex<State>>);
+
+pub(crate) struct State {
+    /// The lowest level that the console and syslog get.
+    pub(crate) level: Level,
+    /// Gets the lines of the console, without waiting for the release.
+    pub(crate) syslog: Option<syslog::Syslog>,
+    print: fn(&str),
+    /// Text that is held back from the console. `None` after the release.
+    held: Option<VecDeque<String>>,
+    recent: VecDeque<Line>,
+    watchers: broadcast::Sender<Line>,
+    /// The lowest level that a watcher gets. Lines below it do not fill the queues of the watchers.
+    watched: Option<Level>,
+}
+
+impl Log {
+    /// Creates a log that prints lines of level `Info` and above. It holds them back until [`Self::release`].
+    pub(crate) fn new(print: fn(&str)) -> Self {
+        let (held, recent) = (Some(VecDeque::new()), VecDeque::with_capacity(RECENT_MAX));
+        let watchers = broadcast::Sender::new(WATCHER_QUEUE_MAX);
+        let state = State { level: Level::Info, syslog: None, print, held, recent, watchers, watched: None };
+        Self(Arc::new(state.into()))
+    }
+
+    /// Prints the lines that were held back. From now on, new lines are printed at once.
+    pub(crate) fn release(&self) {
+        let mut state = self.state();
+        state.held.take().into_iter().flatten().for_each(|text| (state.print)(&text));
+    }
+
+    /// Ends the connection to the log daemon, after a short wait for the lines that it has not received yet.
+    pub(crate) fn close_syslog(&self) {
+        let syslog = self.state().syslog.take();
+        if let Some(syslog) = syslog {
+            syslog.flush();
+        }
+    }
+
+    /// Watches the log from this level up. The watcher gets the recent lines first, then each new one.
+    pub(crate) fn watch(&self, level: Level) -> Watch {
+        let mut state = self.state();
+        let others = state.watched.filter(|_| state.watchers.receiver_count() > 0);
+        state.watched = others.max(Some(level));
+        let backlog = state.recent.iter().filter(|line| line.level <= level).cloned().collect();
+        Watch { level, backlog, lines: state.watchers.subscribe(), dropped: 0 }
+    }
+
+    /// Locks the log. After a panic elsewhere, a line is incomplete at worst, so poisoning is ignored.
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self, level: Level, subsystem: &str, message: &str) {
+        let message = message[..message.floor_char_boundary(LINE_MAX)].trim_end_matches('\n');
+        let now = Local::now();
+        let (time, name) = (now.naive_local().format("%Y/%m/%d %H:%M:%S"), level_name(level));
+        let line = Line { level, text: format!("{time} [{name}] {subsystem}: {message}").into() };
+        let state = &mut *self.state();
+        if level <= state.level {
+            if let Some(syslog) = &state.syslog {
+                syslog.send(level, now.naive_local(), &format!("{subsystem}: {message}"));
+            }
+            let text = match console::IS_JSON.load(Relaxed) {
+                true => console::json_line(now.to_utc(), level, subsystem, message, ""),
+                false => format!("    {}\n", line.text),
+            };
+            match &mut state.held {
+                Some(held) => push_bounded(held, text, HELD_MAX),
+                None => (state.print)(&text),
+            }
+        }
+        push_bounded(&mut state.recent, line.clone(), RECENT_MAX);
+        if Some(level) <= state.watched {
+            // An error means that all watchers are gone.
+            let _ = state.watchers.send(line);
+        }
+    }
+}
+
+/// Adds an item to a queue. A full queue drops its oldest item.
+fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
+    if queue.len() == max {
+        queue.pop_front();
+    }
+    queue.push_back(item);
+}
+
+impl log::Log for Log {
+    fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
+        let is_ours = ["serf", "memberlist", "agent"].iter().any(|ours| metadata.target().starts_with(ours));
+        // Other libraries log every socket operation, so only their warnings and errors are logged.
+        is_ours || metadata.level() <= Level::Warn
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        // A record without an explicit target has the path of its module.
+        let subsystem = match record.target().split("::").next().unwrap_or_default() {
+            "serfdom_agent" => "agent",
+            "serfdom" => "serf",
+            other => other,
+        };
+        if self.enabled(record.metadata()) {
+            self.write(record.level(), subsystem, &record.args().to_string());
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+/// A subscription to the log. Dropping it ends the subscription.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    level: Level,
+    backlog: VecDeque<Line>,
+    lines: broadcast::Receiver<Line>,
+    dropped: u64,
+}
+
+impl Watch {
+    /// Returns the next line, and waits for it if necessary.
+    pub(crate) async fn next(&mut self) -> Line {
+        if let Some(line) = self.backlog.pop_front() {
+            return line;
+        }
+        loop {
+            match self.lines.recv().await {
+                Ok(line) if line.level <= self.level => return line,
+                Ok(_) => {}
+                Err(RecvError::Lagged(dropped)) => self.dropped += dropped,
+                Err(RecvError::Closed) => std::future::pending().await,
+            }
+        }
+    }
+
+    /// Returns the number of lines dropped so far because too many were waiting.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped + self.lines.len().saturating_sub(WATCHER_QUEUE_MAX) as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use log::Log as _;
+
+    use super::*;
+
+    thread_local!(static OUTPUT: RefCell<String> = const { RefCell::new(String::new()) });
+
+    /// The output of the logs of this test.
+    fn output() -> String {
+        OUTPUT.with_borrow(String::clone)
+    }
+
+    fn test_log() -> Log {
+        Log::new(|text| OUTPUT.with_borrow_mut(|output| output.push_str(text)))
+    }
+
+    /// Returns the lines without their time.
+    fn without_time(text: &str) -> Vec<&str> {
+        text.lines().map(|line| line.split_once(" [").map_or(line, |(_, rest)| rest)).collect()
+    }
+
+    async fn waiting(watch: &mut Watch) -> Vec<String> {
+        let mut texts = Vec::new();
+        while !watch.backlog.is_empty() || !watch.lines.is_empty() {
+            let line = watch.next().await;
+            texts.push(line.text.split_once("agent: ").expect("a subsystem").1.to_owned());
+        }
+        texts
+    }
+
+    #[test]
+    fn line_has_time_level_and_subsystem() {
+        let log = test_log();
+        log.release();
+        log.write(Level::Error, "agent.ipc", "two\nlines\n");
+        let text = output();
+        assert_eq!(&text[23..], " [ERR] agent.ipc: two\nlines\n");
+        assert!(text.starts_with("    2"));
+    }
+
+    #[test]
+    fn long_line_is_cut() {
+        let log = test_log();
+        log.write(Level::Info, "agent", &"é".repeat(LINE_MAX));
+        let kept = log.state().recent[0].text.len();
+        assert!((LINE_MAX..LINE_MAX + 100).contains(&kept), "{kept}");
+    }
+
+    #[test]
+    fn console_lines_are_held_until_release() {
+        let log = test_log();
+        log.write(Level::Info, "agent", "one");
+        log.write(Level::Debug, "agent", "hidden");
+        log.state().level = Level::Debug;
+        log.write(Level::Debug, "agent", "two");
+        assert_eq!(output(), "");
+        log.release();
+        log.write(Level::Trace, "agent", "hidden");
+        log.write(Level::Warn, "agent", "three");
+        let text = output();
+        assert_eq!(without_time(&text), ["INFO] agent: one", "DEBUG] agent: two", "WARN] agent: three"]);
+    }
+
+    #[tokio::test]
+    async fn watcher_gets_recent_lines_then_new_ones() {
+        let log = test_log();
+        for i in 0..RECENT_MAX + 10 {
+            log.write(Level::Trace, "agent", &i.to_string());
+        }
+        log.write(Level::Info, "agent", "old");
+        let mut all = log.watch(Level::Trace);
+        let mut some = log.watch(Level::Info);
+        log.write(Level::Debug, "agent", "new");
+        log.write(Level::Error, "agent", "newest");
+        let seen = waiting(&mut all).await;
+        assert_eq!((seen.len(), seen[0].as_str()), (RECENT_MAX + 2, "11"));
+        assert_eq!(seen[RECENT_MAX - 1..], ["old", "new", "newest"]);
+        assert_eq!(waiting(&mut some).await, ["old", "newest"]);
+    }
+
+    #[tokio::test]
+    async fn full_watcher_queue_drops_and_counts_its_oldest_lines() {
+        let log = test_log();
+        let mut slow = log.watch(Level::Info);
+        for i in 0..WATCHER_QUEUE_MAX + 7 {
+            log.write(Level::Info, "agent", &i.to_string());
+        }
+        assert_eq!(slow.dropped(), 7);
+        let left = waiting(&mut slow).await;
+        assert_eq!((left.len(), &*left[0], &*left[WATCHER_QUEUE_MAX - 1]), (WATCHER_QUEUE_MAX, "7", "1030"));
+    }
+
+    #[test]
+    fn log_target_is_mapped_to_its_subsystem() {
+        let log = test_log();
+        log.state().level = Level::Trace;
+        log.release();
+        for (level, target) in [
+            (Level::Info, "agent"),
+            (Level::Info, "agent.ipc"),
+            (Level::Trace, "memberlist"),
+            (Level::Debug, "serfdom_agent::config"),
+            (Level::Info, "serfdom::driver"),
+            (Level::Info, "mio::poll"),
+            (Level::Warn, "mio::poll"),
+        ] {
+            let args = format_args!("text");
+            log.log(&log::Record::builder().level(level).target(target).args(args).build());
+        }
+        let text = output();
+        let expected = [
+            "INFO] agent: text",
+            "INFO] agent.ipc: text",
+            "TRACE] memberlist: text",
+            "DEBUG] agent: text",
+            "INFO] serf: text",
+            "WARN] mio: text",
+        ];
+        assert_eq!(without_time(&text), expected);
+    }
+
+    #[test]
+    fn level_is_parsed_in_any_case() {
+        for (text, level) in [("err", Level::Error), ("Warn", Level::Warn), ("TRACE", Level::Trace)] {
+            assert_eq!(parse_level(text), Ok(level));
+        }
+        assert_eq!(
+            parse_level("chatty").expect_err("no level"),
+            "Invalid log level: CHATTY. Valid log levels are: [TRACE DEBUG INFO WARN ERR]"
+        );
+    }
+}

@@ -1,0 +1,8 @@
+//! General helpers that know nothing of an agent: text, files, the shell, the log, and the operating system.
+
+pub(crate) mod files;
+pub(crate) mod json;
+pub(crate) mod logging;
+pub(crate) mod platform;
+pub(crate) mod shell;
+pub(crate) mod text;

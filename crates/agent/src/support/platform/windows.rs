@@ -1,0 +1,212 @@
+//! Windows. The items of the same names in `unix/` have the documentation. Comments here describe what differs.
+
+use std::io;
+use std::task::{Context, Poll};
+
+use futures_util::stream::{self, BoxStream, StreamExt};
+use tokio::signal::windows::{self as console, CtrlBreak, CtrlC, CtrlClose, CtrlShutdown};
+
+use super::SignalKind;
+
+type Events = BoxStream<'static, ()>;
+
+pub(super) fn signals(kind: SignalKind) -> io::Result<Events> {
+    Ok(match kind {
+        SignalKind::Interrupt => events(console::ctrl_c()?, CtrlC::poll_recv),
+        SignalKind::Terminate => {
+            let close = events(console::ctrl_close()?, CtrlClose::poll_recv);
+            stream::select(close, events(console::ctrl_shutdown()?, CtrlShutdown::poll_recv)).boxed()
+        }
+        SignalKind::Hangup => stream::pending().boxed(),
+        SignalKind::DumpMetrics => events(console::ctrl_break()?, CtrlBreak::poll_recv),
+    })
+}
+
+fn events<T: Send + 'static>(mut from: T, poll: fn(&mut T, &mut Context<'_>) -> Poll<Option<()>>) -> Events {
+    stream::poll_fn(move |context| poll(&mut from, context)).boxed()
+}
+
+pub(crate) mod process {
+    use std::ffi::OsString;
+    use std::os::windows::io::OwnedHandle;
+    use std::process::ExitStatus;
+    use std::time::{Duration, Instant};
+    use std::{io, thread};
+
+    use tokio::process::{Child, Command};
+    use win32job::utils::{get_current_process, get_process_memory_info};
+    use win32job::{ExtendedLimitInfo, Job};
+
+    pub(crate) const SHELL: &str = "cmd";
+    /// The flag of `CreateProcess` that keeps Ctrl-C from the new process.
+    const CREATE_NEW_PROCESS_GROUP: u32 = 0x200;
+
+    pub(crate) type OwnedPipe = OwnedHandle;
+
+    pub(crate) fn shell(script: &str) -> Command {
+        let mut command = Command::new(SHELL);
+        // `cmd` does not understand escaped quotes. With /S it removes the outer quotes and keeps all others.
+        command.raw_arg(format!("/D /S /C \"{script}\""));
+        command
+    }
+
+    pub(crate) fn environment_text(bytes: Vec<u8>) -> OsString {
+        String::from_utf8_lossy(&bytes).into_owned().into()
+    }
+
+    /// `cmd` expands `%NAME%` before it parses a line, so an event named `a & del x` would run a command.
+    pub(crate) fn shell_safe(name: &[u8]) -> Vec<u8> {
+        let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:/+".contains(&byte);
+        name.iter().map(|&byte| if is_safe(byte) { byte } else { b'_' }).collect()
+    }
+
+    /// A job object. A process that the shell starts before [`ProcessTree::of`] returns is not part of it.
+    pub(crate) struct ProcessTree(Option<Job>);
+
+    impl ProcessTree {
+        pub(crate) fn prepare(command: &mut Command) {
+            command.creation_flags(CREATE_NEW_PROCESS_GROUP);
+        }
+
+        pub(crate) fn of(leader: &Child) -> Self {
+            // The assignment fails if the leader has already exited.
+            let assign = |job: Job| job.assign_process(leader.raw_handle()? as isize).ok().map(|()| job);
+            Self(Job::create().ok().and_then(assign))
+        }
+
+        /// Windows has no request to end that a script could handle.
+        pub(crate) fn terminate(&mut self) {
+            self.kill();
+        }
+
+        pub(crate) fn kill(&mut self) {
+            if let Some(job) = self.0.take() {
+                let _ = job.set_extended_limit_info(ExtendedLimitInfo::new().limit_kill_on_job_close());
+            }
+        }
+    }
+
+    pub(crate) fn signal_description(_: ExitStatus) -> Option<String> {
+        None
+    }
+
+    pub(crate) fn this_program() -> io::Result<std::process::Command> {
+        std::env::current_exe().map(std::process::Command::new)
+    }
+
+    /// A thread checks the limits every 10 ms. It counts elapsed time in place of CPU time.
+    pub(crate) fn limit_this_process(seconds: u64, bytes: u64) {
+        let start = Instant::now();
+        thread::spawn(move || {
+            while start.elapsed().as_secs() < seconds && resident_bytes() < bytes {
+                thread::sleep(Duration::from_millis(10));
+            }
+            std::process::exit(1);
+        });
+    }
+
+    /// Not measured.
+    pub(crate) fn cpu_time() -> Duration {
+        Duration::ZERO
+    }
+
+    pub(crate) fn resident_bytes() -> u64 {
+        get_process_memory_info(get_current_process()).map_or(0, |memory| memory.working_set_size as u64)
+    }
+}
+
+/// New files inherit the access control list of their directory. The agent neither reads nor changes these lists.
+pub(crate) mod files {
+    use std::fs::{File, Metadata};
+    use std::io;
+    use std::path::Path;
+
+    pub(crate) fn is_public(_: &Path) -> bool {
+        false
+    }
+
+    pub(crate) fn check_directory_access(path: &Path) -> io::Result<()> {
+        path.metadata().map(drop)
+    }
+
+    pub(crate) fn make_public(_: &File) -> io::Result<()> {
+        Ok(())
+    }
+
+    pub(crate) fn is_stream(_: &Metadata) -> bool {
+        false
+    }
+
+    pub(crate) fn is_writable_hard_link(_: &Path) -> bool {
+        false
+    }
+
+    /// Each user has a directory for temporary files.
+    pub(crate) fn is_own(_: &Metadata) -> bool {
+        true
+    }
+}
+
+/// Tokio has no Unix sockets on Windows, so no value of these types can exist.
+pub(crate) mod socket {
+    use std::io;
+    use std::path::Path;
+
+    use crate::api::rpc::listener::ClientStream;
+
+    const UNSUPPORTED: &str = "sockets in the file system are not supported on Windows";
+
+    #[derive(Debug)]
+    pub(crate) enum UnixListener {}
+    #[derive(Debug)]
+    pub(crate) enum SocketFile {}
+
+    pub(crate) fn check_path(_: &Path) -> io::Result<()> {
+        Err(io::Error::other(UNSUPPORTED))
+    }
+
+    pub(crate) fn bind(_: &Path) -> Result<(UnixListener, SocketFile), String> {
+        Err(UNSUPPORTED.into())
+    }
+
+    pub(crate) async fn accept(listener: &UnixListener) -> io::Result<ClientStream> {
+        match *listener {}
+    }
+}
+
+/// Windows has no limit of open sockets for a process.
+pub(crate) mod open_files {
+    pub(crate) fn raise_limit() {}
+
+    pub(crate) fn limit() -> usize {
+        usize::MAX
+    }
+
+    pub(crate) fn check_limit(_: usize) {}
+}
+
+/// Windows has no zombie processes.
+pub(crate) mod reaper {
+    pub(crate) struct Reservation;
+
+    impl Reservation {
+        pub(crate) fn of(_: Option<u32>) -> Self {
+            Self
+        }
+    }
+
+    pub(crate) fn start() -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Service wrappers on Windows need no notifications.
+pub(crate) mod systemd {
+    pub(crate) fn has_manager() -> bool {
+        false
+    }
+    pub(crate) async fn ready(_: &serfdom::Serf) {}
+    pub(crate) async fn reloading() {}
+    pub(crate) async fn reloaded() {}
+    pub(crate) async fn send(_: &str) {}
+}

@@ -1,0 +1,101 @@
+//! Runs commands of the operator with the shell: event handlers, checks, and the commands of templates.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::io;
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::io::AsyncReadExt;
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::time::{sleep, timeout};
+
+use crate::support::platform::process::{OwnedPipe, ProcessTree, SHELL, shell, signal_description};
+use crate::support::platform::reaper::Reservation;
+use crate::support::text::{os_error, printable};
+
+/// Maximum number of bytes of output in an error message.
+const REPORTED_MAX: usize = 1024;
+
+/// Starts a script. Keep the reservation until the exit status has been read.
+pub(crate) fn spawn(
+    script: &str,
+    setup: impl FnOnce(&mut Command),
+) -> io::Result<(Child, Output, Reservation)> {
+    let (pipe, printed) = io::pipe()?;
+    let pipe = ChildStdout::from_std(OwnedPipe::from(pipe).into())?;
+    let mut command = shell(script);
+    // The output of a script can reach the log and other members.
+    setup(command.env_remove("SERF_ENCRYPT_KEY").stdout(printed.try_clone()?).stderr(printed));
+    // `command` holds the agent's copies of the write end. Drop them, or the output never ends.
+    let child = command.spawn()?;
+    let reservation = Reservation::of(child.id());
+    Ok((child, Output { pipe, tail: VecDeque::new(), total: 0 }, reservation))
+}
+
+/// Runs a script until its shell exits. `file` is the value of `SERF_FILE`. Processes that the script leaves in
+/// the background continue. At the time limit, or if the future is dropped, all its processes are killed.
+/// The error is one line for the operator: how the script ended, and the end of its output.
+pub(crate) async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(), String> {
+    let file = file.map(|file| ("SERF_FILE", file));
+    let started = spawn(script, |command| ProcessTree::prepare(command.envs(file).stdin(Stdio::null())));
+    let (leader, mut output, _reservation) =
+        started.map_err(|error| format!("cannot start {SHELL}: {}", os_error(&error)))?;
+    let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
+    let status = tokio::select! {
+        status = group.leader.wait() => status.map_err(|error| os_error(&error).to_string())?,
+        () = sleep(limit) => return Err(format!("timed out after {limit:?}")),
+        never = output.read(REPORTED_MAX).then(|()| pending()) => never,
+    };
+    if status.success() {
+        // A daemon that the script has started would receive SIGPIPE from a closed pipe.
+        tokio::spawn(async move { output.read(0).await });
+        return Ok(());
+    }
+    // A background process may keep the output open.
+    let _ = timeout(Duration::from_millis(100), output.read(REPORTED_MAX)).await;
+    let text = String::from_utf8_lossy(output.tail.make_contiguous());
+    let text = printable(&text.split_whitespace().collect::<Vec<_>>().join(" "));
+    Err(exit_description(status) + if text.is_empty() { "" } else { ": " } + &text)
+}
+
+/// The processes of a script. Dropping this kills them, unless the leader's exit status has been read.
+struct KillOnDrop {
+    tree: ProcessTree,
+    leader: Child,
+}
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        if self.leader.id().is_some() {
+            self.tree.kill();
+        }
+    }
+}
+
+/// Standard output and standard error of a script, in their order.
+pub(crate) struct Output {
+    pipe: ChildStdout,
+    pub(crate) tail: VecDeque<u8>,
+    /// The size of the whole output.
+    pub(crate) total: u64,
+}
+
+impl Output {
+    /// Reads until all processes have closed the output. Keeps the last `kept` bytes in `tail`.
+    pub(crate) async fn read(&mut self, kept: usize) {
+        let mut buffer = vec![0; 4096];
+        while let Ok(len @ 1..) = self.pipe.read(&mut buffer).await {
+            self.total += len as u64;
+            self.tail.extend(&buffer[..len]);
+            self.tail.drain(..self.tail.len().saturating_sub(kept));
+        }
+    }
+}
+
+/// Describes how a failed script ended, in the words of Go's `os` package.
+pub(crate) fn exit_description(status: ExitStatus) -> String {
+    signal_description(status).unwrap_or_else(|| format!("exit status {}", status.code().unwrap_or_default()))
+}

@@ -1,0 +1,169 @@
+//! Health checks of local services. The names of the failing checks are the value of the tag `failing`.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use crate::api::rpc::service::Service;
+use crate::checks::Check;
+use crate::telemetry::Telemetry;
+
+/// Minimum time between two changes of the tag. Each change is gossiped to all members.
+const TAG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The state of each check, by name.
+type States = BTreeMap<String, State>;
+
+/// The running checks of an agent.
+pub(crate) struct Checks {
+    telemetry: Telemetry,
+    checks: Vec<Check>,
+    states: watch::Sender<States>,
+    runners: JoinSet<()>,
+    /// The task that updates the tag. It starts with the first check.
+    publisher: Option<JoinHandle<()>>,
+}
+
+impl Checks {
+    /// Starts the checks. Each fails until its first result, so that the node receives no traffic before its services
+    /// are ready. [`Self::update_tag`] must follow.
+    pub(crate) fn start(telemetry: Telemetry, checks: Vec<Check>) -> Self {
+        let failing = State { is_failing: true, ..State::default() };
+        let states = watch::Sender::new(checks.iter().map(|check| (check.name.clone(), failing)).collect());
+        let mut this = Self { telemetry, checks, states, runners: JoinSet::new(), publisher: None };
+        this.start_runners();
+        this
+    }
+
+    /// The current value of the tag.
+    pub(crate) fn failing(&self) -> String {
+        failing(&self.states.borrow())
+    }
+
+    /// The names of the checks that have no result yet.
+    pub(crate) fn pending(&self) -> Vec<String> {
+        let states = self.states.borrow();
+        states.iter().filter(|(_, state)| !state.has_result).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Starts to update the tag of the node, whose current value is `announced`.
+    pub(crate) fn update_tag(&mut self, service: &Arc<Service>, announced: String) {
+        if self.checks.is_empty() || self.publisher.is_some() {
+            return;
+        }
+        let service = service.clone();
+        let set_tag = async move |failing| service.tags.set_failing(&service.serf, failing).await;
+        self.publisher = Some(tokio::spawn(publish(self.states.subscribe(), announced, set_tag)));
+    }
+
+    /// Replaces the checks. A check with a known name keeps its state.
+    pub(crate) fn replace(&mut self, service: &Arc<Service>, checks: Vec<Check>) {
+        if checks == self.checks {
+            return;
+        }
+        self.states.send_modify(|states| {
+            // Until its first result, a new check leaves the node as it is: in service or not.
+            let new = State { is_failing: !failing(states).is_empty(), ..State::default() };
+            let state = |check: &Check| (check.name.clone(), states.get(&check.name).copied().unwrap_or(new));
+            *states = checks.iter().map(state).collect();
+        });
+        self.telemetry.count(|agent| agent.checks.retain(|name, _| self.states.borrow().contains_key(name)));
+        self.checks = checks;
+        self.start_runners();
+        // These may be the first checks.
+        self.update_tag(service, String::new());
+    }
+
+    fn start_runners(&mut self) {
+        let start = |check| run(check, self.states.clone(), self.telemetry.clone());
+        self.runners = self.checks.iter().cloned().map(start).collect();
+    }
+
+    /// Waits until no check fails only for lack of a result.
+    pub(crate) fn first_results(&self) -> impl Future<Output = ()> + use<> {
+        first_results(self.states.subscribe())
+    }
+
+    /// Stops the checks, and kills their commands.
+    pub(crate) async fn finish(&mut self) {
+        self.publisher.iter().for_each(JoinHandle::abort);
+        self.runners.shutdown().await;
+    }
+}
+
+/// The current value of the tag.
+fn failing(states: &States) -> String {
+    let names = states.iter().filter(|(_, state)| state.is_failing).map(|(name, _)| name.as_str());
+    names.collect::<Vec<_>>().join(",")
+}
+
+#[derive(Clone, Copy, Default)]
+struct State {
+    is_failing: bool,
+    has_result: bool,
+    /// Number of results in a row that contradict `is_failing`.
+    streak: u32,
+}
+
+impl State {
+    /// Records the result of an attempt. Returns whether it is the first one or changes `is_failing`.
+    fn record(&mut self, check: &Check, has_failed: bool) -> bool {
+        self.streak = if has_failed == self.is_failing { 0 } else { self.streak + 1 };
+        let decides = !self.has_result || self.streak >= if has_failed { check.falls } else { check.rises };
+        if decides {
+            *self = Self { is_failing: has_failed, has_result: true, streak: 0 };
+        }
+        decides
+    }
+}
+
+async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry) {
+    let (name, mut ticks) = (&check.name, interval(check.every.to_std()));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let result = check.attempt().await;
+        let has_failed = result.is_err();
+        let has_changed = states.send_if_modified(|states| {
+            let Some(state) = states.get_mut(name) else { return false };
+            let (has_changed, is_failing) = (state.record(&check, has_failed), state.is_failing);
+            telemetry.count(|it| it.checks.entry(name.clone()).or_default().record(has_failed, is_failing));
+            has_changed
+        });
+        match result {
+            Ok(()) if has_changed => log::info!(target: "agent", "check '{name}' is passing"),
+            Ok(()) => {}
+            Err(reason) if has_changed => log::warn!(target: "agent", "check '{name}' is failing: {reason}"),
+            Err(reason) => log::debug!(target: "agent", "an attempt of check '{name}' failed: {reason}"),
+        }
+    }
+}
+
+async fn first_results(mut states: watch::Receiver<States>) {
+    let is_decided = |state: &State| state.has_result || !state.is_failing;
+    let _ = states.wait_for(|states| states.values().all(is_decided)).await;
+}
+
+/// Calls `set_tag` when the value of the tag differs from `announced`, at most once in [`TAG_INTERVAL`].
+async fn publish(
+    mut states: watch::Receiver<States>,
+    mut announced: String,
+    set_tag: impl AsyncFn(String) -> Result<(), String>,
+) {
+    // The first results are announced together. Otherwise the first of them would delay the others.
+    first_results(states.clone()).await;
+    while let Ok(value) = states.wait_for(|it| failing(it) != announced).await.map(|it| failing(&it)) {
+        announced.clone_from(&value);
+        if let Err(error) = set_tag(value).await {
+            log::warn!(target: "agent", "the results of the checks have not reached other members yet: {error}");
+        }
+        sleep(TAG_INTERVAL).await;
+    }
+}

@@ -1,0 +1,278 @@
+//! One run of a script: starts it, writes its input, reads its output, and ends it after the timeout.
+
+use std::ffi::OsString;
+use std::future::pending;
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{OptionFuture, join3};
+use tokio::io::AsyncWriteExt;
+use tokio::process::ChildStdin;
+use tokio::time::sleep;
+
+use crate::support::platform::process::ProcessTree;
+use crate::support::shell::{self, Output, exit_description};
+use crate::support::text::{os_error, printable};
+
+/// Maximum number of bytes of output to keep, as in HashiCorp's agent.
+const KEPT_MAX: usize = 8192;
+/// A run that takes longer is logged as a warning.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+/// Time between SIGTERM and SIGKILL.
+const TERMINATION_GRACE: Duration = Duration::from_secs(2);
+
+/// A script, and what it receives for one event of the type `kind`.
+pub(super) struct ScriptRun {
+    pub(super) script: Arc<str>,
+    pub(super) kind: &'static str,
+    pub(super) environment: Vec<(OsString, OsString)>,
+    pub(super) stdin: Vec<u8>,
+    pub(super) timeout: Option<Duration>,
+}
+
+impl ScriptRun {
+    /// Runs the script, and drops `input_guard` as soon as it has received its input. Returns the response to a
+    /// query: the kept output, if the script succeeded in time and printed anything. The timeout does not apply after
+    /// `shutdown`, because scripts outlive the agent.
+    pub(super) async fn execute(&self, input_guard: impl Send, shutdown: impl Future) -> Option<Vec<u8>> {
+        let (script, ended) = (&self.script, self.run_to_end(input_guard, shutdown).await);
+        let report = |error| log::error!(target: "agent", "Error invoking script '{script}': {error}");
+        let (status, output, timed_out) = ended.map_err(|error| report(os_error(&error).to_string())).ok()?;
+        let (total, output) = (output.total, Vec::from(output.tail));
+        log::debug!(target: "agent", "Event '{}' script output: {}", self.kind, escape_for_log(&output));
+        if total > KEPT_MAX as u64 {
+            log::warn!(target: "agent", "Script '{script}' generated {total} bytes of output, truncated to {KEPT_MAX}");
+        }
+        if !status.success() {
+            report(exit_description(status));
+        }
+        // With these codes the shell reports a command that is not executable or not found. Its message names it.
+        if matches!(status.code(), Some(126 | 127))
+            && let Some(line) = String::from_utf8_lossy(&output).lines().last()
+        {
+            log::error!(target: "agent", "script '{script}' cannot run a command: {}", printable(line));
+        }
+        (status.success() && !timed_out && total > 0).then_some(output)
+    }
+
+    /// Waits until the shell has exited and all processes have closed the output. Also returns whether it timed out.
+    async fn run_to_end(
+        &self,
+        input_guard: impl Send,
+        shutdown: impl Future,
+    ) -> io::Result<(ExitStatus, Output, bool)> {
+        let (mut child, mut output, _reservation) = shell::spawn(&self.script, |command| {
+            command.envs(self.environment.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
+            // Without a timeout it stays in the agent's process group, as scripts may expect: Ctrl-C interrupts both.
+            if self.timeout.is_some() {
+                ProcessTree::prepare(command);
+            }
+        })?;
+        let limit = self.timeout.map(|timeout| (timeout, ProcessTree::of(&child)));
+        let (input, mut timed_out) = (self.write_input(child.stdin.take(), input_guard), false);
+        let end = async {
+            // With a timeout, the exit status is read last. Until then no other process can get the id of the process
+            // group, which may still have to be killed.
+            let early = OptionFuture::from(self.timeout.is_none().then(|| child.wait()));
+            let _ = tokio::join!(early, output.read(KEPT_MAX));
+            child.wait().await
+        };
+        let warn_if_slow = async {
+            sleep(SLOW_AFTER).await;
+            log::warn!(target: "agent", "Script '{}' slow, execution exceeding {SLOW_AFTER:?}", self.script);
+        };
+        let terminate = async {
+            let Some((timeout, mut tree)) = limit else { return pending().await };
+            let Err(_) = tokio::time::timeout(timeout, shutdown).await else { return pending().await };
+            timed_out = true;
+            log::error!(target: "agent", "script '{}' timed out, terminating it", self.script);
+            tree.terminate();
+            sleep(TERMINATION_GRACE).await;
+            tree.kill();
+            // Only processes that have left the process group can still hold the output open.
+            sleep(Duration::from_secs(1)).await;
+        };
+        let status = tokio::select! {
+            status = end => status,
+            () = terminate => child.wait().await,
+            (.., never) = join3(input, warn_if_slow, pending()) => never,
+        };
+        Ok((status?, output, timed_out))
+    }
+
+    async fn write_input(&self, stdin: Option<ChildStdin>, _input_guard: impl Send) {
+        if let Some(mut stdin) = stdin
+            && let Err(error) = stdin.write_all(&self.stdin).await
+            // Member events have a line for each member, and many scripts do not read all of them.
+            && !self.kind.starts_with("member-")
+        {
+            log::error!(target: "agent", "Error writing payload: {}", os_error(&error));
+        }
+    }
+}
+
+/// Formats output for the log. Keeps newlines and tabs, and escapes other control characters.
+fn escape_for_log(output: &[u8]) -> String {
+    let escape_line = |line: &str| line.split('\t').map(printable).collect::<Vec<_>>().join("\t");
+    String::from_utf8_lossy(output).split('\n').map(escape_line).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run(script: &str) -> ScriptRun {
+        ScriptRun {
+            script: script.into(),
+            kind: "query",
+            environment: Vec::new(),
+            stdin: Vec::new(),
+            timeout: None,
+        }
+    }
+
+    fn block_on<T>(future: impl Future<Output = T>) -> T {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(future)
+    }
+
+    struct RunResult {
+        status: ExitStatus,
+        output: Vec<u8>,
+        total: u64,
+        timed_out: bool,
+    }
+
+    fn run_to_end(run: &ScriptRun) -> io::Result<RunResult> {
+        block_on(async {
+            let (status, output, timed_out) = run.run_to_end((), pending::<()>()).await?;
+            Ok(RunResult { status, output: output.tail.into(), total: output.total, timed_out })
+        })
+    }
+
+    fn response(run: ScriptRun) -> Option<String> {
+        let response = block_on(run.execute((), pending::<()>()));
+        response.map(|response| String::from_utf8_lossy(&response).into_owned())
+    }
+
+    #[test]
+    fn output_of_successful_script_is_the_response() {
+        let long = "x".repeat(20_000);
+        for (script, stdin, want) in [
+            (r"printf 'the answer\n'", "", Some("the answer\n")),
+            ("echo out; echo err >&2; echo out", "", Some("out\nerr\nout\n")),
+            ("echo failing; exit 3", "", None),
+            ("echo killed; kill -9 $$", "", None),
+            ("cat", "line1\nline2\n", Some("line1\nline2\n")),
+            ("cat >/dev/null", "x\n", None),
+            ("exec <&- >&- 2>&-", "not read", None),
+            ("/nonexistent/script", "", None),
+            ("syntax error (", "", None),
+            ("cat; cat", &long, Some(&long[..KEPT_MAX])),
+            ("printf 'first '; (printf later) & exit 0", "", Some("first later")),
+        ] {
+            let run = ScriptRun { stdin: stdin.into(), ..run(script) };
+            assert_eq!(response(run).as_deref(), want, "{script}");
+        }
+    }
+
+    #[test]
+    fn script_inherits_the_environment_of_the_agent() {
+        let environment = vec![("SERF_EVENT".into(), "user".into()), ("A".into(), "1=2 3".into())];
+        let run = ScriptRun { environment, ..run(r#"printf %s "$SERF_EVENT|$A|${PATH:+inherited}""#) };
+        assert_eq!(response(run).as_deref(), Some("user|1=2 3|inherited"));
+    }
+
+    #[test]
+    fn nul_byte_in_environment_or_script_is_an_error() {
+        let odd = ScriptRun { environment: vec![("SERF_USER_EVENT".into(), "a\0b".into())], ..run("echo x") };
+        assert_eq!(run_to_end(&odd).err().map(|error| error.kind()), Some(io::ErrorKind::InvalidInput));
+        assert!(run_to_end(&run("echo \0")).is_err());
+    }
+
+    #[test]
+    fn run_ends_when_all_processes_have_closed_the_output() {
+        let done = run_to_end(&run("(sleep 0.2; echo background) & echo shell")).expect("it ran");
+        assert_eq!(done.output, b"shell\nbackground\n");
+        // The run does not wait for a process whose output goes elsewhere.
+        let done = run_to_end(&run("sleep 1000 >/dev/null 2>&1 & echo $!")).expect("it ran");
+        let pid = String::from_utf8(done.output).expect("a number");
+        let killed = std::process::Command::new("kill").arg(pid.trim()).status().expect("kill is there");
+        assert!(killed.success(), "it still runs");
+    }
+
+    #[test]
+    fn endless_output_is_read_and_only_its_end_is_kept() {
+        let done = run_to_end(&run("head -c 5000000 /dev/zero; printf END")).expect("it ran");
+        assert_eq!(done.total, 5_000_003);
+        let output = done.output;
+        assert!(output.len() == KEPT_MAX && output.ends_with(b"\0END"));
+    }
+
+    /// Whether a process has this variable in its environment. Always false without `/proc`.
+    fn exists(variable: &str) -> bool {
+        let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+        let mut environments = processes.filter_map(|p| std::fs::read(p.path().join("environ")).ok());
+        environments.any(|e| e.split(|&byte| byte == 0).any(|v| v == variable.as_bytes()))
+    }
+
+    #[test]
+    fn script_is_ended_after_timeout_with_all_its_processes() {
+        for (n, script) in [
+            "echo x; sleep 1000",
+            "sleep 1000 & sleep 1000 & exit 0",
+            "trap '' TERM; while :; do sleep 0.01; done",
+            "yes",
+            "exec >&- 2>&-; sleep 1000",
+            "trap 'exit 0' TERM; echo x; while :; do sleep 0.01; done",
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let marker = format!("{}-{n}", std::process::id());
+            let environment = vec![("SERF_TEST_RUN".into(), marker.clone().into())];
+            let run = ScriptRun { timeout: Some(Duration::from_millis(100)), environment, ..run(script) };
+            assert!(run_to_end(&run).expect("it ran").timed_out, "{script}");
+            let end = std::time::Instant::now() + Duration::from_secs(60);
+            while exists(&format!("SERF_TEST_RUN={marker}")) {
+                assert!(std::time::Instant::now() < end, "something is left of: {script}");
+                std::thread::sleep(Duration::from_millis(10)); // between polls
+            }
+            assert_eq!(response(run), None, "{script}");
+        }
+    }
+
+    #[test]
+    fn process_outside_the_group_does_not_extend_the_timeout() {
+        // `setsid` starts a process in a session of its own, which keeps the output open.
+        let script = "setsid sleep 100 & echo $!; sleep 1000";
+        if std::process::Command::new("setsid").arg("true").status().is_err() {
+            return;
+        }
+        let marker = format!("escaped-{}", std::process::id());
+        let environment = vec![("SERF_TEST_RUN".into(), marker.into())];
+        let done =
+            run_to_end(&ScriptRun { timeout: Some(Duration::from_secs(1)), environment, ..run(script) });
+        let done = done.expect("it ran");
+        assert!(done.timed_out);
+        let output = String::from_utf8(done.output).expect("a number or nothing");
+        if let Some(pid) = output.lines().next() {
+            let _ = std::process::Command::new("kill").arg(pid).status();
+        }
+    }
+
+    #[test]
+    fn exit_status_is_described_as_in_go() {
+        for (script, want) in [
+            ("exit 3", "exit status 3"),
+            ("kill -9 $$", "signal: killed"),
+            ("kill -TERM $$", "signal: terminated"),
+            ("/nonexistent", "exit status 127"),
+        ] {
+            assert_eq!(exit_description(run_to_end(&run(script)).expect("it ran").status), want);
+        }
+        assert_eq!(escape_for_log(b"a\x1b[31m\nb\tc\xff\n"), "a\\x1b[31m\nb\tc\u{fffd}\n");
+    }
+}

@@ -1,0 +1,220 @@
+//! Discovery of cluster members through multicast DNS (RFC 6762). An agent answers questions for the name of its
+//! cluster, sends such questions at intervals, and joins the members that it finds.
+//!
+//! Any host in the network can send questions and answers, so the number of both is limited. A node with an
+//! encryption key does not join nodes that have none.
+
+mod service;
+mod socket;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, select_all};
+use ipnet::IpNet;
+use serfdom::{NodeState, Serf, Status};
+use socket2::Domain;
+use tokio::net::UdpSocket;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+pub(crate) use self::service::service_name;
+use self::{service::Service, socket::QuerySocket};
+use crate::config::{Config, interface};
+use crate::support::logging::log_limiter::LogLimiter;
+use crate::support::platform::concerns_one_datagram;
+use crate::support::text::os_error;
+use crate::tasks::join::{join, on_one_line};
+
+/// Maximum number of members taken from all answers to one question. One is enough, and joining many takes time.
+const FOUND_MAX: usize = 64;
+/// Maximum number of answers read per question. It allows several from each member of a large cluster.
+const ANSWERS_READ_MAX: usize = 1024;
+/// Maximum number of follow-up questions, for members whose address is missing in an answer.
+const FOLLOW_UPS_MAX: usize = 16;
+/// Maximum number of answers that a socket sends per second. 100 of HashiCorp's agents that start at once need fewer.
+const ANSWERS_PER_SECOND: u32 = 128;
+/// Maximum size of a message, in bytes. Members send small ones, and the limit bounds the work for a hostile one.
+const DATAGRAM_MAX: usize = 1500;
+/// Pause after a socket has failed.
+const SOCKET_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two questions, as in HashiCorp's Serf. The first ones follow faster here, because they may be lost.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// How long to wait for answers to a question.
+const LISTEN_TIME: Duration = Duration::from_secs(1);
+/// After this time without a new member, the members found so far are joined together.
+const QUIET_TIME: Duration = Duration::from_millis(100);
+
+/// Starts discovery, if the configuration names a cluster to discover. The error is the text for the operator.
+pub(crate) fn start(serf: &Serf, Config { settings, .. }: &Config) -> Result<(), String> {
+    let cluster = &settings.discover;
+    if cluster.is_empty() {
+        return Ok(());
+    }
+    let name = [&settings.mdns_interface, &settings.interface].into_iter().find(|name| !name.is_empty());
+    let interface = name.map(|name| interface::find(name)).transpose()?;
+    let address = serf.advertise_addr().socket_addr().ok_or("no IP address to advertise")?;
+    let host = gethostname::gethostname();
+    let service = Service::new(cluster, &serf.name().to_string(), &host.to_string_lossy(), address);
+    let too_long = || format!("cluster name '{cluster}' does not fit into a DNS name: use at most 57 bytes");
+    let service = Arc::new(service.ok_or_else(too_long)?);
+    let place = name.map(|name| format!(" on interface {name}")).unwrap_or_default();
+    log::info!(target: "agent", "Starting mDNS listener{place}");
+    let listeners = [Domain::IPV4, Domain::IPV6].map(|domain| socket::listen(domain, interface.as_ref()));
+    if let [Err(v4), Err(v6)] = &listeners {
+        let (v4, v6) = (os_error(v4), os_error(v6));
+        let hint = "set a multicast interface with -mdns-iface or 'mdns.interface', or remove -discover and 'discover'";
+        return Err(format!(
+            "No multicast listeners could be started (IPv4: {v4}; IPv6: {v6})\n    ({hint})"
+        ));
+    }
+    for socket in listeners.into_iter().flatten() {
+        tokio::spawn(respond(socket::allowed_senders(&socket), socket, service.clone()));
+    }
+    let domains = [(Domain::IPV4, settings.mdns_disable_ipv4), (Domain::IPV6, settings.mdns_disable_ipv6)];
+    let sockets = move || {
+        let enabled = domains.into_iter().filter(|(_, is_disabled)| !is_disabled);
+        any_ok(enabled.map(|(domain, _)| socket::for_query(domain, interface.as_ref())))
+    };
+    tokio::spawn(Search { serf: serf.clone(), service, replay: settings.replay_on_join }.run(sockets));
+    Ok(())
+}
+
+/// Answers questions from these networks, directly to their senders.
+async fn respond(senders: Vec<IpNet>, socket: UdpSocket, service: Arc<Service>) {
+    let refused = LogLimiter::new("agent.mdns", log::Level::Debug);
+    let (mut buffer, mut limit) = (vec![0; DATAGRAM_MAX], RateLimit::default());
+    loop {
+        match socket.recv_from(&mut buffer).await {
+            Ok((_, from)) if !senders.iter().any(|network| network.contains(&from.ip())) => {
+                refused
+                    .log(format_args!("message refused: the sender is not in a local network from={from}"));
+            }
+            Ok((n, from)) => match service.answer(&buffer[..n]) {
+                // A failure does no harm: nodes that get no answer ask again.
+                Ok(Some(answer)) if limit.allows(Instant::now()) => drop(socket.send_to(&answer, from).await),
+                Ok(_) => {}
+                Err(error) => refused.log(format_args!("message refused: {error} from={from}")),
+            },
+            Err(error) if concerns_one_datagram(&error) => {}
+            Err(error) => {
+                log::debug!(target: "agent.mdns", "failed to receive queries: {}", os_error(&error));
+                sleep(SOCKET_RETRY_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Limits the answers per second, so that questions with a forged sender cannot make this node amplify a flood.
+#[derive(Default)]
+struct RateLimit {
+    until: Option<Instant>,
+    sent: u32,
+}
+
+impl RateLimit {
+    fn allows(&mut self, now: Instant) -> bool {
+        if self.until.is_none_or(|until| until <= now) {
+            *self = Self { until: Some(now + Duration::from_secs(1)), sent: 0 };
+        }
+        self.sent += 1;
+        self.sent <= ANSWERS_PER_SECOND
+    }
+}
+
+/// Returns the successful results, or an error if all have failed.
+fn any_ok<T>(results: impl IntoIterator<Item = io::Result<T>>) -> io::Result<Vec<T>> {
+    let mut error = None;
+    let good: Vec<T> = results.into_iter().filter_map(|r| r.map_err(|e| error = Some(e)).ok()).collect();
+    error.filter(|_| good.is_empty()).map_or(Ok(good), Err)
+}
+
+async fn send(sockets: &[QuerySocket], question: &[u8]) -> io::Result<()> {
+    any_ok(join_all(sockets.iter().map(|(socket, group)| socket.send_to(question, group))).await).map(drop)
+}
+
+/// Receives the next datagram from any of the sockets.
+async fn receive<'a>(sockets: &[QuerySocket], buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
+    loop {
+        let (ready, at, _) = select_all(sockets.iter().map(|(socket, _)| Box::pin(socket.readable()))).await;
+        match ready.and_then(|()| sockets[at].0.try_recv(buffer)) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock || concerns_one_datagram(&error) => {}
+            result => return result.map(|n| &buffer[..n]),
+        }
+    }
+}
+
+/// The search for other members of the cluster.
+struct Search {
+    serf: Serf,
+    service: Arc<Service>,
+    replay: bool,
+}
+
+impl Search {
+    /// Sends questions, each from new sockets, until this node leaves the cluster.
+    async fn run(self, open: impl Fn() -> io::Result<Vec<QuerySocket>>) {
+        let mut pause = LISTEN_TIME;
+        while self.serf.state() == NodeState::Alive {
+            let next = Instant::now() + pause;
+            if let Err(error) = self.search(&open).await {
+                log::error!(target: "agent.mdns", "Failed to poll for new hosts: {}", os_error(&error));
+            }
+            sleep_until(next).await;
+            pause = POLL_INTERVAL.min(pause * 2);
+        }
+    }
+
+    /// Sends one question, and joins the members found.
+    async fn search(&self, open: &impl Fn() -> io::Result<Vec<QuerySocket>>) -> io::Result<()> {
+        let sockets = open()?;
+        send(&sockets, &self.service.query()).await?;
+        let (mut buffer, end) = (vec![0; DATAGRAM_MAX], Instant::now() + LISTEN_TIME);
+        // The addresses before the position `joined` have been joined. The others are joined at `join_at`.
+        let (mut addresses, mut joined, mut join_at) = (Vec::new(), 0, end);
+        let mut follow_ups = 0;
+        for _ in (0..ANSWERS_READ_MAX).take_while(|_| Instant::now() < end) {
+            let Ok(answer) = timeout_at(join_at, receive(&sockets, &mut buffer)).await else {
+                self.join(&addresses[joined..]).await;
+                (joined, join_at) = (addresses.len(), end);
+                continue;
+            };
+            // Any host can send answers without a pause. The node runs between two of them.
+            tokio::task::yield_now().await;
+            let found = self.service.members(answer?).unwrap_or_default();
+            for address in found.addresses {
+                if addresses.len() < FOUND_MAX && !addresses.contains(&address) {
+                    addresses.push(address);
+                    join_at = end.min(Instant::now() + QUIET_TIME);
+                }
+            }
+            for question in found.follow_ups.iter().take(FOLLOW_UPS_MAX - follow_ups) {
+                follow_ups += 1;
+                // An error does no harm: another answer may have the address, and the next search asks again.
+                let _ = send(&sockets, question).await;
+            }
+        }
+        self.join(&addresses[joined..]).await;
+        Ok(())
+    }
+
+    /// Joins the nodes that are not members yet. A node that does not answer is tried again when it is found again.
+    async fn join(&self, found: &[SocketAddr]) {
+        let members = self.serf.members();
+        let present =
+            members.iter().filter(|member| matches!(member.status, Status::Alive | Status::Leaving));
+        let is_new =
+            |it: &&SocketAddr| !present.clone().any(|member| member.addr.socket_addr() == Some(**it));
+        let new: Vec<String> = found.iter().filter(is_new).map(SocketAddr::to_string).collect();
+        if new.is_empty() {
+            return;
+        }
+        match join(&self.serf, &new, self.replay).await {
+            Ok(joined) => log::info!(target: "agent.mdns", "Joined {} hosts", joined.contacted.len()),
+            Err(error) => log::error!(target: "agent.mdns", "Failed to join: {}", on_one_line(&error)),
+        }
+    }
+}
