@@ -26,18 +26,19 @@ pub use support::files::exposure_warning;
 pub mod catalog {
     //! The members as DNS, templates and service discovery publish them.
 
-    pub use crate::model::catalog::{
-        AWAITS_JOIN, CATALOG_STATUS, Catalog, DRAINED_TAG, Entry, FAILING_TAG, InvalidSelector, RoundTrips,
-        Selector, identifier,
-    };
+    pub use crate::api::rpc::session::CATALOG_STATUS;
+    pub use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
+    pub use crate::model::health::{DRAINED_TAG, FAILING_TAG};
+    pub use crate::model::names::identifier;
+    pub use crate::model::selector::{InvalidSelector, Selector};
+    pub use crate::model::view::{Catalog, Entry};
 }
 
 pub mod events {
     //! Event filters, event handlers, and the JSON form of events.
 
-    pub use crate::model::events::{
-        EventDocument, EventFilter, EventHandler, EventHandlers, InvalidHandler, KINDS, Payload,
-    };
+    pub use crate::model::events::{EventDocument, EventFilter, KINDS, Payload};
+    pub use crate::model::handlers::{EventHandler, EventHandlers, InvalidHandler};
 }
 
 pub mod json {

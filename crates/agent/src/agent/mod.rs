@@ -22,7 +22,8 @@ use crate::api::http::{self, Http};
 use crate::api::rpc::listener::BoundListener;
 use crate::api::rpc::service::{self, Service, serve};
 use crate::checks::{Check, all_failing};
-use crate::config::{self, Config, HostNames, Kind, Loaded, RELOADED, Settings, Sources, keyring};
+use crate::config::reload::{self, SignalSettings};
+use crate::config::{self, Config, HostNames, Kind, Loaded, Sources, keyring};
 use crate::core::catalog::LiveCatalog;
 use crate::core::tags::TagStore;
 use crate::doctor::Doctor;
@@ -275,7 +276,7 @@ impl Agent<'_> {
     /// Handles signals until the agent has to end. `left` receives a message when a client has made the node leave.
     async fn wait_for_shutdown(&mut self, sources: &Sources, mut left: mpsc::Receiver<()>) -> Shutdown {
         // The settings of the last valid reload.
-        let mut settings = self.config.settings.clone();
+        let mut settings = SignalSettings::of(self.config);
         // The running reload, and whether SIGHUP has arrived again since its start.
         let (mut reload, mut reload_again) = (None, false);
         loop {
@@ -298,7 +299,7 @@ impl Agent<'_> {
                 Some(signal) = self.signals.recv() => {
                     console::print(Info, format!("Caught signal: {signal}"));
                     match signal {
-                        SignalKind::Interrupt if !settings.skip_leave_on_interrupt => return Shutdown::Graceful,
+                        SignalKind::Interrupt if settings.leave_on_interrupt => return Shutdown::Graceful,
                         SignalKind::Terminate if settings.leave_on_terminate => return Shutdown::Graceful,
                         SignalKind::Hangup => systemd::reloading().await,
                         _ => return Shutdown::Immediate(FAILURE),
@@ -317,46 +318,34 @@ impl Agent<'_> {
     /// Applies the settings that can change while the agent runs. An invalid configuration changes nothing.
     /// Three kinds of errors are skipped: an invalid log level, tags that are too long (the checks then stay
     /// too), and errors about settings that the agent keeps as they are, such as a keyring file that was deleted.
-    fn apply(&mut self, loaded: Loaded, current: &mut Settings) {
+    fn apply(&mut self, loaded: Loaded, current: &mut SignalSettings) {
         print_warnings(&loaded);
-        let restart_for = self.config.need_restart(&loaded.config);
-        let (kept, errors): (Vec<_>, Vec<_>) = loaded.errors().partition(|error| {
-            let key = error.key.split('[').next().unwrap_or_default();
-            let is_changed = restart_for.iter().any(|changed| changed.starts_with(key));
-            error.kind >= Kind::Value && !is_changed && !RELOADED.contains(&key)
-        });
-        let mut invalid_level = None;
-        for error in errors {
-            match (error.kind, error.key.as_str()) {
-                (Kind::Value, "log_level") => invalid_level = invalid_level.or(Some(error)),
-                (Kind::Start, "tags") => {}
-                _ => {
-                    console::print(Error, error.startup_message());
-                    return console::print(Error, "Failed to reload configs");
-                }
+        let plan = match reload::plan(self.config, loaded) {
+            Ok(plan) => plan,
+            Err(error) => {
+                console::print(Error, error.startup_message());
+                return console::print(Error, "Failed to reload configs");
             }
-        }
-        for error in kept {
+        };
+        for error in plan.next_start_errors {
             console::print(Warn, format!("Warning: the next start of the agent will fail: {error}"));
         }
         let note = "\n    (the log level is unchanged; all other changes are applied)";
-        match invalid_level {
-            Some(error) => console::print(Error, error.startup_message() + note),
-            None => self.service.log.state().level = loaded.config.log_level,
+        match plan.log_level {
+            Err(error) => console::print(Error, error.startup_message() + note),
+            Ok(level) => self.service.log.state().level = level,
         }
-        if !restart_for.is_empty() {
-            let keys = restart_for.join(", ");
+        if !plan.restart_for.is_empty() {
+            let keys = plan.restart_for.join(", ");
             console::print(Warn, format!("Restart the agent to apply changes to: {keys}"));
         }
-        let Config { settings, node, event_handlers, checks, templates, .. } = loaded.config;
-        self.service.handlers.replace(event_handlers);
-        if current.retry_join != settings.retry_join {
-            self.retry_join.send_replace(settings.retry_join.clone());
+        self.service.handlers.replace(plan.event_handlers);
+        if *self.retry_join.borrow() != plan.retry_join {
+            self.retry_join.send_replace(plan.retry_join);
         }
-        let has_tags_file = !self.config.settings.tags_file.is_empty() || !settings.tags_file.is_empty();
-        self.replace_tags_and_checks((!has_tags_file).then_some(node.serf.tags), checks);
-        self.templates.replace(self.service, &self.checks, templates);
-        *current = settings;
+        self.replace_tags_and_checks(plan.tags, plan.checks);
+        self.templates.replace(self.service, &self.checks, plan.templates);
+        *current = plan.signals;
     }
 
     /// Applies both or neither, because the tags and the names of the checks share one size limit.

@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 
 use self::http::HttpCheck;
 use self::tls::Trust;
-use crate::config::duration_text;
-use crate::model::catalog::validate_name;
+use crate::model::names::validate_name;
+use crate::support::duration_text;
 use crate::support::shell;
 use crate::support::text::os_error;
 
@@ -87,7 +87,7 @@ impl CheckSettings {
     /// Validates the settings. The error says what is wrong and what to do.
     pub(crate) fn validate(&self) -> Result<Check, String> {
         let Self { name, http, tcp, run, every, timeout, falls, rises, .. } = self;
-        validate_name(name)?;
+        validate_name(name).map_err(|error| error.to_string())?;
         if [http, tcp, run].iter().filter(|text| !text.is_empty()).count() != 1 {
             Err("set exactly one of 'http', 'tcp' and 'run'".into())
         } else if !tcp.is_empty()

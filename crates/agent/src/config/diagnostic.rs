@@ -92,6 +92,8 @@ impl Diagnostic {
     }
 }
 
+impl std::error::Error for Diagnostic {}
+
 /// `RPC` for `rpc_addr`.
 pub(super) fn listener_name(key: &str) -> String {
     key.trim_end_matches("_addr").to_uppercase()

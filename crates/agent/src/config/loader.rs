@@ -20,9 +20,10 @@ use super::normalize::{self, normalize};
 use super::settings::{SECRETS, Settings};
 use super::{Config, Profile, RpcAddress, Sources, interface, tags, values::Values};
 use crate::checks::{Check, all_failing};
-use crate::core::tags::{fit, with_failing};
-use crate::model::catalog::is_hostname;
-use crate::model::events::EventHandlers;
+use crate::model::handlers::EventHandlers;
+use crate::model::health::with_failing;
+use crate::model::names::{is_hostname, mdns_service_name};
+use crate::model::tags::fit;
 use crate::support::files::{self, FileError};
 use crate::support::logging::parse_level;
 use crate::support::logging::syslog::{self, Syslog, SyslogError};
@@ -301,7 +302,7 @@ impl Loader {
             return;
         };
         self.interface("mdns.interface", "mDNS network interface", &settings.mdns_interface);
-        if crate::tasks::mdns::service_name(cluster).is_none() {
+        if mdns_service_name(cluster).is_none() {
             let remedy = "use a name of at most 57 bytes, without empty parts between dots";
             self.error("discover", format!("Invalid mDNS cluster name '{cluster}'"), remedy);
         }

@@ -14,6 +14,7 @@ mod normalize;
 mod profile;
 #[cfg(test)]
 mod reference_tests;
+pub(crate) mod reload;
 mod settings;
 pub mod tags;
 #[cfg(test)]
@@ -33,11 +34,11 @@ pub use self::address::HostNames;
 pub use self::diagnostic::{Diagnostic, Kind, Location};
 use self::loader::Loader;
 pub use self::profile::Profile;
+use self::settings::RELOADED;
 pub use self::settings::Settings;
-pub(crate) use self::settings::{RELOADED, duration_text};
 pub use crate::checks::CheckSettings;
-use crate::model::events::EventHandlers;
-pub use crate::tasks::event_handlers::conditions::{HandlerObject, HandlerSettings};
+use crate::model::handlers::EventHandlers;
+pub use crate::model::handlers::{HandlerObject, HandlerSettings};
 
 /// The configuration of an agent.
 #[derive(Clone, derive_more::Debug)]
@@ -143,6 +144,18 @@ impl Loaded {
     /// The first error, which prevents the agent from starting.
     pub fn error(&self) -> Option<&Diagnostic> {
         self.errors().next()
+    }
+
+    /// Returns the configuration if it is valid.
+    ///
+    /// # Errors
+    ///
+    /// The first error of the configuration.
+    pub fn into_config(self) -> Result<Config, Diagnostic> {
+        match self.diagnostics.into_iter().find(Diagnostic::is_error) {
+            Some(error) => Err(error),
+            None => Ok(self.config),
+        }
     }
 
     /// The message for the first error, with the number of all others.

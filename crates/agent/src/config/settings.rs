@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Number, Value, json};
 use serfdom::duration::GoDuration;
 
 use super::{CheckSettings, HandlerSettings};
+use crate::support::duration_text;
 use crate::templates::TemplateSettings;
 
 /// The settings that the agent evaluates. The library evaluates all others: see [`serfdom::Settings::keys`].
@@ -159,20 +160,4 @@ pub(super) fn check(key: &str, value: &Value) -> Result<bool, String> {
 /// A number without its fraction, as in HashiCorp's Serf.
 fn whole_number<'de, D: Deserializer<'de>>(input: D) -> Result<i64, D::Error> {
     Ok(Number::deserialize(input)?.as_f64().unwrap_or_default() as i64)
-}
-
-/// Durations as texts, such as `1m30s`. An empty text is zero.
-pub(crate) mod duration_text {
-    use super::*;
-
-    pub(crate) fn serialize<S: Serializer>(time: &GoDuration, output: S) -> Result<S::Ok, S::Error> {
-        output.collect_str(time)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<GoDuration, D::Error> {
-        match String::deserialize(input)?.as_str() {
-            "" => Ok(GoDuration::default()),
-            text => text.parse().map_err(D::Error::custom),
-        }
-    }
 }

@@ -7,11 +7,11 @@ use log::Level;
 use serfdom::{Member, Serf};
 
 use super::settling::Settling;
-use crate::api::rpc::service::member_record;
 use crate::config::Config;
-use crate::model::catalog::{
-    Catalog, Entry, LABEL_MAX, RoundTrips, has_control_character, is_invalid_port, stable_hash,
-};
+use crate::model::catalog::{Catalog, RoundTrips};
+use crate::model::names::{LABEL_MAX, stable_hash};
+use crate::model::node::Node;
+use crate::model::tags::{has_control_character, is_invalid_port};
 use crate::support::logging::log_limiter::LogLimiter;
 use crate::support::text::{logged_name, quote};
 use crate::telemetry::Telemetry;
@@ -48,7 +48,7 @@ impl LiveCatalog {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((source, catalog)) = &state.cached
             && Arc::ptr_eq(source, &members)
-            && (!catalog.awaits_join || self.awaits_join())
+            && (!catalog.awaits_join() || self.awaits_join())
         {
             return catalog.clone();
         }
@@ -80,7 +80,7 @@ impl LiveCatalog {
     }
 
     fn build(&self, members: &[Member]) -> Catalog {
-        Catalog::new(self.serf.name().to_string(), members.iter().map(member_record), self.awaits_join())
+        Catalog::new(self.serf.name().to_string(), members, self.awaits_join())
     }
 
     /// Whether the member list is incomplete, or may be.
@@ -103,7 +103,7 @@ impl LiveCatalog {
     /// Logs the warnings that are not `known`. Returns the hashes of all current warnings.
     fn report_warnings(&self, catalog: &Catalog, known: &BTreeSet<u64>) -> BTreeSet<u64> {
         let mut current = BTreeSet::new();
-        for entry in catalog.entries.iter().filter(|entry| entry.status == "alive") {
+        for entry in catalog.nodes().iter().filter(|node| node.is_alive()) {
             for warning in self.warnings(entry) {
                 let hash = stable_hash(&[entry.name.as_bytes(), warning.as_bytes()]);
                 if current.insert(hash) && !known.contains(&hash) {
@@ -116,7 +116,7 @@ impl LiveCatalog {
     }
 
     /// Describes the name and the tags of a member that cannot be used as they are.
-    fn warnings(&self, entry: &Entry) -> impl Iterator<Item = String> {
+    fn warnings(&self, entry: &Node) -> impl Iterator<Item = String> {
         let name = (entry.hostname != entry.name)
             .then(|| format!("the name is not a valid and unique host name; using {}", entry.hostname));
         let tags = entry.tags.iter().filter_map(|(key, value)| {

@@ -5,17 +5,14 @@ mod drain_file;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, TagsTooLong};
+use serfdom::proto::serf::TagsTooLong;
 use serfdom::{NodeState, Serf, Tags};
-use serfdom_proto::wire::tags::encode_pairs;
 
 use self::drain_file::DrainFile;
 use crate::checks::all_failing;
 use crate::config::{Config, tags};
-use crate::model::catalog::{DRAINED_TAG, FAILING_TAG};
-
-/// The value of [`DRAINED_TAG`] that takes a node out of service.
-const DRAINED: &str = "true";
+use crate::model::health::{DRAINED, DRAINED_TAG, with_failing};
+use crate::model::tags::fit;
 
 /// The current tags. All changes go through this store. A change is checked before any part of it is applied.
 pub(crate) struct TagStore {
@@ -215,16 +212,4 @@ fn check_size(tags: &Tags, checks: &str) -> Result<(), String> {
         return Err(format!("{TagsTooLong}, with the room for the names of failing checks"));
     }
     Ok(())
-}
-
-/// Adds the tag for failing checks, unless `failing` is empty.
-pub(crate) fn with_failing(tags: &Tags, failing: &str) -> Tags {
-    let mut tags = tags.clone();
-    tags.extend((!failing.is_empty()).then(|| (FAILING_TAG.to_owned(), failing.to_owned())));
-    tags
-}
-
-/// Whether the tags are within the size limit of the protocol.
-pub(crate) fn fit(tags: &Tags) -> bool {
-    encode_pairs(PROTOCOL_VERSION_MAX, tags.iter()).len() <= META_MAX
 }

@@ -1,18 +1,13 @@
 //! Event filters, for event handlers and event streams, and the JSON form of events.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use base64ct::{Base64, Encoding};
 use serde::Serialize;
 use serfdom::Event;
-use serfdom_client::message::{EventRecord, MemberEventRecord, QueryEventRecord, UserEventRecord};
+use serfdom_client::message::EventRecord;
 use utoipa::ToSchema;
 
-use crate::api::rpc::service::member_record;
-use crate::model::members::MemberDocument;
-use crate::support::text::nearest;
-use crate::tasks::event_handlers::conditions::Conditions;
+use super::members::MemberDocument;
+use crate::support::text::lossy;
 
 /// The event types, as written in filters. `*` selects all events.
 pub const KINDS: [&str; 8] =
@@ -28,98 +23,44 @@ pub struct EventFilter {
 }
 
 impl EventFilter {
-    /// Parses filters that are separated by commas. An empty text selects all events. The error is an invalid filter.
+    /// Parses filters that are separated by commas. An empty text selects all events.
+    ///
+    /// # Errors
+    ///
+    /// The first filter that has an unknown event type.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, &str> {
-        if text.is_empty() { "*" } else { text }.split(',').map(Self::parse).collect()
+        let text = if text.is_empty() { "*" } else { text };
+        text.split(',').map(Self::parse).collect()
     }
 
     fn parse(text: &str) -> Result<Self, &str> {
-        let named = text.split_once(':').filter(|(kind, _)| matches!(*kind, "user" | "query"));
-        let (kind, name) = named.unwrap_or((text, ""));
-        Ok(Self { kind: KINDS.into_iter().find(|known| *known == kind).ok_or(text)?, name: name.to_owned() })
+        let (written, name) = match text.split_once(':') {
+            Some((kind @ ("user" | "query"), name)) => (kind, name),
+            _ => (text, ""),
+        };
+
+        let kind = KINDS.into_iter().find(|known| *known == written).ok_or(text)?;
+        Ok(Self { kind, name: name.to_owned() })
     }
 
     /// Whether an event of this type and name passes the filter. Only user events and queries have names.
     pub(crate) fn admits(&self, kind: &str, name: &str) -> bool {
-        self.kind == "*" || self.kind == kind && (self.name.is_empty() || self.name == name)
+        let admits_name = self.name.is_empty() || self.name == name;
+        self.kind == "*" || (self.kind == kind && admits_name)
     }
 
     /// Returns the type of an event if it passes one of the filters.
     pub(crate) fn admitted_kind(filters: &[Self], event: &Event) -> Option<&'static str> {
         let (kind, name) = match event {
-            Event::Member(e) => (e.kind.as_str(), String::new()),
-            Event::User(e) => ("user", e.name.to_string()),
-            Event::Query(e) => ("query", e.name.to_string()),
+            Event::Member(event) => (event.kind.as_str(), String::new()),
+            Event::User(event) => ("user", event.name.to_string()),
+            Event::Query(query) => ("query", query.name.to_string()),
             _ => return None,
         };
-        filters.iter().any(|filter| filter.admits(kind, &name)).then_some(kind)
+
+        let is_admitted = filters.iter().any(|filter| filter.admits(kind, &name));
+        is_admitted.then_some(kind)
     }
-}
-
-/// A command to run for events.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EventHandler {
-    /// The events that run the command.
-    pub filter: EventFilter,
-    /// The command, for the shell. Handlers with the same command run one after another, even with different filters.
-    pub script: Arc<str>,
-    pub(crate) conditions: Conditions,
-}
-
-/// The error for a handler whose filter has an unknown event type.
-#[derive(Debug, thiserror::Error)]
-#[error("Event '{filter}' invoking '{script}'")]
-pub struct InvalidHandler {
-    filter: String,
-    script: String,
-}
-
-impl InvalidHandler {
-    /// Returns a hint for correcting the handler.
-    pub(crate) fn hint(&self) -> String {
-        let (kinds, written) = (&KINDS[1..], self.filter.split(':').next().unwrap_or_default().trim());
-        let Some(kind) = nearest(written, kinds.iter().copied()) else {
-            let note = "a command that contains '=' needs a filter first, as in '*=COMMAND'";
-            return format!("events are '*' and {}; {note}", kinds.join(", "));
-        };
-        if written == kind {
-            format!("an event filter has no spaces, and only 'user' and 'query' take ':NAME'; write '{kind}'")
-        } else {
-            format!("did you mean '{kind}'?")
-        }
-    }
-}
-
-impl EventHandler {
-    /// Parses `[FILTER[,FILTER...]=]SCRIPT` into one handler per filter.
-    pub fn parse_list(text: &str) -> Result<Vec<Self>, InvalidHandler> {
-        // Text before the first equals sign is always a filter, even if it was meant as part of the script.
-        let (filters, script) = text.split_once('=').unwrap_or(("", text));
-        Self::for_filters(filters, script, &Conditions::default())
-    }
-
-    pub(crate) fn for_filters(
-        filters: &str,
-        script: &str,
-        conditions: &Conditions,
-    ) -> Result<Vec<Self>, InvalidHandler> {
-        let invalid = |filter: &str| InvalidHandler { filter: filter.into(), script: script.into() };
-        let handler = |filter| Self { filter, script: script.into(), conditions: conditions.clone() };
-        Ok(EventFilter::parse_list(filters).map_err(invalid)?.into_iter().map(handler).collect())
-    }
-}
-
-/// The event handlers of an agent, and how they run.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EventHandlers {
-    /// The handlers, in the order in which they run for an event.
-    pub list: Vec<EventHandler>,
-    /// How long other handlers wait for a running one before they run in parallel with it. Zero: they do not wait.
-    pub patience: Duration,
-    /// How long a handler may run before it is killed, with all processes that it started. `None`: no limit.
-    pub timeout: Option<Duration>,
-    /// Whether handlers receive events on standard input as JSON instead of text.
-    pub json: bool,
 }
 
 /// An event in JSON, for event handlers, the HTTP API and `serf monitor`.
@@ -168,53 +109,53 @@ pub enum EventDocument {
 impl EventDocument {
     /// Converts an event of the node. Returns `None` for an event that clients do not receive.
     pub(crate) fn of(event: &Event) -> Option<Self> {
-        let mut document = Self::from(&event_record(event)?);
-        if let (Self::Query { source, .. }, Event::Query(query)) = (&mut document, event) {
-            *source = Some(query.source.to_string());
+        match event {
+            Event::Member(event) => Some(Self::Members {
+                event: event.kind.as_str().to_owned(),
+                members: event.members.iter().map(MemberDocument::of_member).collect(),
+            }),
+            Event::User(event) => Some(Self::User {
+                event: "user".to_owned(),
+                name: lossy(event.name.as_bytes()),
+                ltime: event.ltime,
+                coalesce: event.coalesce,
+                payload: Payload::of(&event.payload),
+            }),
+            Event::Query(query) => Some(Self::Query {
+                event: "query".to_owned(),
+                name: lossy(query.name.as_bytes()),
+                ltime: query.ltime,
+                source: Some(query.source.to_string()),
+                payload: Payload::of(&query.payload),
+            }),
+            _ => None,
         }
-        Some(document)
     }
 }
 
 impl From<&EventRecord> for EventDocument {
     fn from(record: &EventRecord) -> Self {
-        let of = |payload: &Option<Vec<u8>>| Payload::of(payload.as_deref().unwrap_or_default());
         match record {
-            EventRecord::Members(e) => Self::Members {
-                event: e.event.to_string(),
-                members: e.members.iter().map(MemberDocument::of).collect(),
+            EventRecord::Members(record) => Self::Members {
+                event: record.event.to_string(),
+                members: record.members.iter().map(MemberDocument::of).collect(),
             },
-            EventRecord::User(e) => {
-                let (event, name) = (e.event.to_string(), e.name.to_string());
-                Self::User { event, name, ltime: e.ltime, coalesce: e.coalesce, payload: of(&e.payload) }
-            }
-            EventRecord::Query(e) => {
-                let (event, name) = (e.event.to_string(), e.name.to_string());
-                Self::Query { event, name, ltime: e.ltime, source: None, payload: of(&e.payload) }
-            }
+            EventRecord::User(record) => Self::User {
+                event: record.event.to_string(),
+                name: record.name.to_string(),
+                ltime: record.ltime,
+                coalesce: record.coalesce,
+                payload: Payload::of(record.payload.as_deref().unwrap_or_default()),
+            },
+            EventRecord::Query(record) => Self::Query {
+                event: record.event.to_string(),
+                name: record.name.to_string(),
+                ltime: record.ltime,
+                source: None,
+                payload: Payload::of(record.payload.as_deref().unwrap_or_default()),
+            },
         }
     }
-}
-
-/// Converts an event of the node to the record that RPC clients receive. A query has the ID 0. Returns `None` for
-/// an event that clients do not receive.
-pub(crate) fn event_record(event: &Event) -> Option<EventRecord> {
-    let payload = |payload: &[u8]| Some(payload.to_vec()).filter(|payload| !payload.is_empty());
-    Some(match event {
-        Event::Member(e) => EventRecord::Members(MemberEventRecord {
-            event: e.kind.as_str().into(),
-            members: e.members.iter().map(member_record).collect(),
-        }),
-        Event::User(e) => {
-            let (event, name, payload) = ("user".into(), e.name.as_bytes().into(), payload(&e.payload));
-            EventRecord::User(UserEventRecord { event, ltime: e.ltime, name, payload, coalesce: e.coalesce })
-        }
-        Event::Query(e) => {
-            let (event, name, payload) = ("query".into(), e.name.as_bytes().into(), payload(&e.payload));
-            EventRecord::Query(QueryEventRecord { event, id: 0, ltime: e.ltime, name, payload })
-        }
-        _ => return None,
-    })
 }
 
 /// A payload in JSON, as text and as base64. Text is easier to use in a shell, but cannot carry all bytes: it
@@ -256,23 +197,6 @@ mod tests {
         ] {
             let filter = EventFilter::parse(filter).expect("valid");
             assert_eq!(filter.admits(kind, name), admits, "{filter:?} {kind} {name}");
-        }
-    }
-
-    #[test]
-    fn invalid_handler_error_has_a_hint() {
-        for (text, message, hint) in [
-            ("FOO=bar ./x", "Event 'FOO' invoking 'bar ./x'", "as in '*=COMMAND'"),
-            ("member-join,=x", "Event '' invoking 'x'", "events are '*' and member-join, "),
-            ("member-joined=x", "Event 'member-joined' invoking 'x'", "did you mean 'member-join'?"),
-            ("user, query=x", "Event ' query' invoking 'x'", "write 'query'"),
-            ("member-join:x=y=z", "Event 'member-join:x' invoking 'y=z'", "only 'user' and 'query' take"),
-            ("member-jion=x", "Event 'member-jion' invoking 'x'", "did you mean 'member-join'?"),
-            ("Query:load=x", "Event 'Query:load' invoking 'x'", "did you mean 'query'?"),
-        ] {
-            let error = EventHandler::parse_list(text).expect_err(text);
-            assert_eq!(error.to_string(), message);
-            assert!(error.hint().contains(hint), "{text}: {}", error.hint());
         }
     }
 }

@@ -4,8 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde::Serialize;
+use serfdom::proto::swim::Host;
 use serfdom_client::message::Member;
 use utoipa::ToSchema;
+
+use super::tags;
+use crate::support::text::lossy;
 
 /// A member. Invalid UTF-8 in names and tags is replaced by U+FFFD.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -53,6 +57,23 @@ impl MemberDocument {
             },
         }
     }
+
+    /// Converts a member of the local node.
+    pub(crate) fn of_member(member: &serfdom::Member) -> Self {
+        let versions = member.versions;
+        Self {
+            name: lossy(member.name.as_bytes()),
+            addr: host_and_port(&member.addr.host, member.addr.port),
+            port: member.addr.port,
+            tags: tags::of(member),
+            status: member.status.to_string(),
+            protocol: Protocol {
+                max: versions.delegate_max,
+                min: versions.delegate_min,
+                version: versions.delegate_cur,
+            },
+        }
+    }
 }
 
 /// The estimated round-trip time between two members, in JSON.
@@ -69,14 +90,20 @@ pub struct RoundTrip {
 /// Formats address and port as `IP:PORT`. Bytes that are not an IP address are shown as `?HEX:PORT`.
 #[must_use]
 pub fn address(member: &Member) -> String {
-    let port = member.port;
-    match (member.ip(), member.addr.as_deref().unwrap_or_default()) {
-        (Some(ip), _) => SocketAddr::new(ip, port).to_string(),
-        (None, []) => format!(":{port}"),
-        (None, bytes) => {
-            format!("?{}:{port}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
-        }
+    let host = Host::from_bytes(member.addr.as_deref().unwrap_or_default());
+    host_and_port(&host, member.port)
+}
+
+fn host_and_port(host: &Host, port: u16) -> String {
+    if let Some(ip) = host.ip() {
+        return SocketAddr::new(ip, port).to_string();
     }
+    if host.as_bytes().is_empty() {
+        return format!(":{port}");
+    }
+
+    let hex: String = host.as_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("?{hex}:{port}")
 }
 
 #[cfg(test)]

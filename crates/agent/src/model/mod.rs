@@ -1,5 +1,14 @@
-//! Plain data about the cluster, without tasks or locks.
+//! Plain data about the cluster, without tasks, locks or I/O.
 
 pub(crate) mod catalog;
 pub(crate) mod events;
+pub(crate) mod handlers;
+pub(crate) mod health;
 pub(crate) mod members;
+pub(crate) mod names;
+pub(crate) mod node;
+pub(crate) mod selector;
+pub(crate) mod tags;
+#[cfg(test)]
+pub(crate) mod testing;
+pub(crate) mod view;

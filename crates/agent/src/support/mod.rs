@@ -1,5 +1,6 @@
 //! General helpers that know nothing of an agent: text, files, the shell, the log, and the operating system.
 
+pub(crate) mod duration_text;
 pub(crate) mod files;
 pub(crate) mod json;
 pub(crate) mod logging;

@@ -26,6 +26,16 @@ pub fn quote(bytes: &[u8]) -> String {
     out + "\""
 }
 
+/// Converts bytes to text. As in Go and in RPC clients, each byte of invalid UTF-8 becomes U+FFFD.
+pub(crate) fn lossy(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    text
+}
+
 /// Escapes the characters that a terminal would interpret.
 pub fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());

@@ -13,7 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::rpc::service::Service;
 use crate::core::catalog::LiveCatalog;
-use crate::model::catalog::{Catalog, RoundTrips};
+use crate::model::catalog::RoundTrips;
+use crate::model::view::Catalog;
 use crate::tasks::checks::Checks;
 use crate::templates::{Cluster, Outcome, Template, TemplateError, TemplateSettings, follow};
 
@@ -25,7 +26,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Cluster for LiveCatalog {
     fn catalog(&self) -> Arc<Catalog> {
-        self.get()
+        Arc::new(Catalog::of(&self.get()))
+    }
+
+    fn awaits_join(&self) -> bool {
+        self.get().awaits_join()
     }
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {

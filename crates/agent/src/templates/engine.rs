@@ -14,7 +14,10 @@ use serde::{Deserialize, Serialize};
 use super::errors::describe;
 use super::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
 use super::{filters, worker};
-use crate::model::catalog::{Catalog, Entry, RoundTrips, Selector, has_control_character, parse_port};
+use crate::model::catalog::{RoundTrips, round_trip};
+use crate::model::selector::Selector;
+use crate::model::tags::{has_control_character, parse_port};
+use crate::model::view::{Catalog, Entry};
 use crate::support::files;
 use crate::support::text::logged_name;
 
@@ -99,7 +102,8 @@ fn print_on_one_line(out: &mut Output<'_>, _: &mut State<'_, '_>, value: &Value)
 
 /// The variables and functions that describe the cluster.
 fn context(catalog: Arc<Catalog>, round_trips: &RoundTrips) -> Value {
-    let times: Vec<_> = catalog.entries.iter().map(|it| catalog.round_trip(&it.name, round_trips)).collect();
+    let times: Vec<_> =
+        catalog.entries.iter().map(|it| round_trip(&catalog.local, &it.name, round_trips)).collect();
     let Catalog { local, entries, .. } = Arc::unwrap_or_clone(catalog);
     let member = |(entry, rtt)| Arc::new(Member { entry, rtt, tags: OnceLock::new() });
     let all: Arc<[_]> = zip(entries, times).map(member).collect();

@@ -25,8 +25,11 @@ use self::engine::Source;
 pub use self::follow::{follow, update};
 use self::target::Candidate;
 pub use self::worker::enable_workers;
-use crate::config::duration_text;
-use crate::model::catalog::{AWAITS_JOIN, Catalog, RoundTrips, Selector, validate_name};
+use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
+use crate::model::names::validate_name;
+use crate::model::selector::Selector;
+use crate::model::view::Catalog;
+use crate::support::duration_text;
 use crate::support::files::FileError;
 use crate::support::shell;
 
@@ -35,7 +38,16 @@ pub trait Cluster {
     /// The current members.
     fn catalog(&self) -> Arc<Catalog>;
 
-    /// The current round-trip times, or why they cannot be read. It is only called for templates that use them.
+    /// Whether the members may be incomplete. By default it reads [`Self::catalog`].
+    fn awaits_join(&self) -> bool {
+        self.catalog().awaits_join
+    }
+
+    /// The current round-trip times. It is only called for templates that use them.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the times cannot be read, for the operator.
     fn round_trips(&self) -> impl Future<Output = Result<RoundTrips, String>> + Send;
 
     /// Waits if the members will be complete in a moment. By default it returns at once.
@@ -80,14 +92,18 @@ impl Default for TemplateSettings {
 }
 
 impl TemplateSettings {
-    /// Validates the settings and reads the template. The error says which setting is wrong and what to do. An error
-    /// in the template itself is kept in the result: see [`Template::source_error`].
+    /// Validates the settings and reads the template. An error in the template itself is kept in the result: see
+    /// [`Template::source_error`].
+    ///
+    /// # Errors
+    ///
+    /// A setting is invalid. The text says which one, and what to do.
     pub fn load(self) -> Result<Template, String> {
         if self.from.is_empty() {
             return Err("'from' is missing; set the path of the template".into());
         }
         if !self.name.is_empty() {
-            validate_name(&self.name)?;
+            validate_name(&self.name).map_err(|error| error.to_string())?;
         }
         if self.to.is_empty() && !(self.check.is_empty() && self.then.is_empty()) {
             return Err("'check' and 'then' need a file; set 'to'".into());
@@ -156,7 +172,11 @@ impl Template {
         self.source.as_ref().err()
     }
 
-    /// Renders the template without writing a file. Fails if too few members are available, or if the template has an
+    /// Renders the template without writing a file.
+    ///
+    /// # Errors
+    ///
+    /// [`TemplateError::Needs`] if too few members are available. [`TemplateError::Render`] if the template has an
     /// error or exceeds its limits.
     pub async fn render(&self, cluster: &impl Cluster) -> Result<String, TemplateError> {
         // Read before the first `await`, so that it is the catalog that the caller has just examined.
@@ -189,7 +209,7 @@ impl Template {
     async fn write(&self, cluster: &impl Cluster) -> Outcome {
         cluster.settled().await;
         // A missing file is created before the join, because its program may need it to start.
-        if cluster.catalog().awaits_join && self.with_target(|to| Ok(to.exists())).await? {
+        if cluster.awaits_join() && self.with_target(|to| Ok(to.exists())).await? {
             return Err(TemplateError::AwaitsJoin);
         }
         let text = self.render(cluster).await?;

@@ -9,10 +9,19 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::model::catalog::tests::{catalog, member};
+use crate::model::testing;
 use crate::support::files::testing::Directory;
 
 const NAMES: &str = "{% for m in members(role='web') %}{{ m.name }}{% endfor %}";
+
+fn catalog(lines: &[impl AsRef<str>]) -> Arc<Catalog> {
+    Arc::new(Catalog::of(&testing::catalog(lines)))
+}
+
+/// The catalog of an agent that has found no other member yet.
+fn incomplete_catalog(local: &str) -> Arc<Catalog> {
+    Arc::new(Catalog { awaits_join: true, ..Catalog::of(&testing::catalog(&[local])) })
+}
 
 impl Cluster for Arc<Catalog> {
     fn catalog(&self) -> Self {
@@ -167,7 +176,7 @@ async fn file_is_kept_if_one_of_several_minimums_is_not_met() {
 
 #[tokio::test]
 async fn file_is_kept_before_a_restarted_agent_has_joined() {
-    let alone = Arc::new(Catalog::new("a".into(), [member("a 10.0.0.1 alive role=web")], true));
+    let alone = incomplete_catalog("a 10.0.0.1 alive role=web");
     assert_file_is_kept(NAMES, json!({}), alone.clone(), "no other member").await;
     let fixture = Fixture::new(NAMES, json!({}));
     fs::remove_file(fixture.path("out")).expect("removed");
@@ -296,7 +305,7 @@ impl Cluster for RestartingAgent {
     }
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {
-        self.0.send_replace(Arc::new(Catalog::new("a".into(), [member("a 10.0.0.1 alive")], true)));
+        self.0.send_replace(incomplete_catalog("a 10.0.0.1 alive"));
         Ok(RoundTrips::new())
     }
 }

@@ -205,7 +205,7 @@ impl Server {
         let mut server = to.to_canonical();
         // Not all systems report the address that a datagram was sent to.
         if server.is_unspecified()
-            && let Some(local) = zone.catalog.local_entry()
+            && let Some(local) = zone.catalog.local_node()
         {
             server = local.ip;
         }

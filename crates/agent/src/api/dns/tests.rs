@@ -9,7 +9,7 @@ use domain::rdata::AllRecordData;
 
 use super::*;
 use crate::model::catalog::Catalog;
-use crate::model::catalog::tests::{catalog, member};
+use crate::model::testing::{catalog, member};
 
 const UDP: Transport = Transport::Udp(usize::MAX);
 const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 53));
@@ -145,7 +145,7 @@ fn negative_answer_without_room_for_the_soa_record_is_truncated() {
 
 #[test]
 fn agent_answers_only_for_itself_before_its_join() {
-    let zone = zone_of(Arc::new(Catalog::new("a".into(), [member("a 10.0.0.1 alive role=web")], true)));
+    let zone = zone_of(Arc::new(Catalog::new("a".into(), &[member("a 10.0.0.1 alive role=web")], true)));
     let answers = ["web.role.serf A", "b.node.serf A", "a.node.serf A", "node.serf A"];
     assert_eq!(answers.map(|it| summary(&zone, it)), ["SERVFAIL", "SERVFAIL", "NOERROR 10.0.0.1", "NOERROR"]);
 }

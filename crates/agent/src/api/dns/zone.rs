@@ -8,7 +8,8 @@ use std::time::Duration;
 use domain::base::Name;
 use domain::base::iana::OptRcode;
 
-use crate::model::catalog::{Catalog, Entry, RoundTrips};
+use crate::model::catalog::{Catalog, RoundTrips, round_trip};
+use crate::model::node::Node;
 
 /// The label of the name server below the domain.
 const NAME_SERVER: &str = "ns";
@@ -74,7 +75,7 @@ impl Zone {
             by_ip: HashMap::new(),
             ipv4_hosts: 0,
         };
-        for (position, entry) in catalog.entries.iter().enumerate().filter(|(_, it)| it.status == "alive") {
+        for (position, entry) in catalog.nodes().iter().enumerate().filter(|(_, node)| node.is_alive()) {
             let (host, hostname) = (zone.hosts.len(), entry.hostname.to_ascii_lowercase());
             let Ok(name) = format!("{hostname}.node.{}", zone.apex).parse() else { continue };
             let only_port = entry.port("").filter(|_| !entry.tags.keys().any(|key| key.starts_with("port_")));
@@ -102,8 +103,8 @@ impl Zone {
         zone
     }
 
-    pub(super) fn entry(&self, host: usize) -> &Entry {
-        &self.catalog.entries[self.hosts[host].entry]
+    pub(super) fn entry(&self, host: usize) -> &Node {
+        &self.catalog.nodes()[self.hosts[host].entry]
     }
 
     /// The port of a service. A member that is not available has no services.
@@ -130,7 +131,7 @@ impl Zone {
     /// All members, the nearest first. Members without an estimate are last.
     pub(super) fn by_distance(&self, round_trips: &RoundTrips) -> Vec<usize> {
         let mut hosts: Vec<_> = (0..self.hosts.len()).collect();
-        let round_trip = |host| self.catalog.round_trip(&self.entry(host).name, round_trips);
+        let round_trip = |host| round_trip(self.catalog.local_name(), &self.entry(host).name, round_trips);
         hosts.sort_by_cached_key(|&host| round_trip(host).unwrap_or(Duration::MAX));
         hosts
     }
@@ -155,7 +156,7 @@ impl Zone {
         };
 
         // NXDOMAIN would make a proxy drop its servers while its agent restarts.
-        found.ok_or(if self.catalog.awaits_join { OptRcode::SERVFAIL } else { OptRcode::NXDOMAIN })
+        found.ok_or(if self.catalog.awaits_join() { OptRcode::SERVFAIL } else { OptRcode::NXDOMAIN })
     }
 
     /// Finds the labels between the service and the domain. If they do not exist, no longer name does (RFC 8020).
@@ -172,7 +173,7 @@ impl Zone {
                 Some(host) => members(vec![host], false),
                 None => Some(Lookup::Parent),
             },
-            _ if self.catalog.awaits_join => None,
+            _ if self.catalog.awaits_join() => None,
             pairs if pairs.len() % 2 == 0 => members(self.with_tags(pairs), false),
             ["nearest", pairs @ ..] => members(self.with_tags(pairs), true),
             [key, pairs @ ..] if self.by_tag.contains_key(*key) && !self.with_tags(pairs).is_empty() => {

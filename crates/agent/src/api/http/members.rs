@@ -13,7 +13,6 @@ use utoipa::{IntoParams, ToSchema};
 use super::Context;
 use super::deprecated::json_line;
 use super::error::{ApiResult, bad_request, unavailable};
-use crate::api::rpc::service::member_record;
 use crate::core::member_filter::MatchError;
 use crate::model::members::{MemberDocument, RoundTrip};
 use crate::support::text::quote;
@@ -70,7 +69,7 @@ pub(super) async fn members(cx: Context, Query(filter): Query<Filter>) -> ApiRes
         Some(filter) => cx.service.member_filter.select(&filter, &members).await.map_err(match_error)?,
         None => (0..members.len()).collect(),
     };
-    let document = |position| MemberDocument::of(&member_record(&members[position]));
+    let document = |position| MemberDocument::of_member(&members[position]);
     Ok(cx.expensive(|| Json(Members { members: selected.into_iter().map(document).collect() })).await)
 }
 

@@ -12,7 +12,11 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::error::{ApiResult, bad_request, unavailable};
 use super::{Context, routes::NoParameters};
-use crate::model::catalog::{AWAITS_JOIN, Catalog, Entry, Selector, identifier, is_hostname, parse_port};
+use crate::model::catalog::{AWAITS_JOIN, Catalog};
+use crate::model::names::{identifier, is_hostname};
+use crate::model::node::Node;
+use crate::model::selector::Selector;
+use crate::model::tags::parse_port;
 use crate::support::text::quote;
 use crate::templates::TemplateError;
 
@@ -44,19 +48,22 @@ struct TargetGroup {
     responses((status = 200, description = "One group for each member.", body = [TargetGroup])))]
 pub(super) async fn prometheus_targets(cx: Context, Query(query): Query<PrometheusQuery>) -> ApiResult {
     let (endpoint_of, catalog) = (endpoints(&query.r#where, &query.port)?, complete_catalog(&cx).await?);
-    let group = |entry: &Entry| {
+    let group = |entry: &Node| {
         let targets = vec![endpoint_of(entry)?.to_string()];
         let own = [
             ("name".into(), entry.name.clone()),
             ("address".into(), entry.ip.to_string()),
-            ("status".into(), entry.status.clone()),
+            ("status".into(), entry.status.to_string()),
             ("available".into(), entry.is_available().to_string()),
         ];
         let tags = entry.tags.iter().map(|(key, value)| (format!("tag_{}", identifier(key)), value.clone()));
         let labels = tags.chain(own).map(|(name, value)| (format!("__meta_serf_{name}"), value)).collect();
         Some(TargetGroup { targets, labels })
     };
-    let listed = catalog.entries.iter().filter(|it| it.is_available() || query.all && it.status != "left");
+    let listed = catalog
+        .nodes()
+        .iter()
+        .filter(|it| it.is_available() || query.all && it.status != serfdom::Status::Left);
     Ok(cx.expensive(|| Json(listed.filter_map(group).collect::<Vec<_>>())).await)
 }
 
@@ -83,7 +90,7 @@ pub(super) async fn traefik_services(cx: Context, Query(query): Query<TraefikQue
     let (by, catalog) = (query.by.as_deref().unwrap_or("role"), complete_catalog(&cx).await?);
     let document = || {
         let mut services = BTreeMap::<_, Vec<_>>::new();
-        for entry in &catalog.entries {
+        for entry in catalog.nodes() {
             let Some(name) = entry.tags.get(by).filter(|name| is_hostname(name)) else { continue };
             let Some(endpoint) = endpoint_of(entry) else { continue };
             // A service without available members stays, so that Traefik responds with 503 instead of 404.
@@ -103,12 +110,12 @@ pub(super) async fn traefik_services(cx: Context, Query(query): Query<TraefikQue
 }
 
 /// Returns a function that gives the address of a member, if the member is selected and has the port.
-fn endpoints(selector: &str, port: &str) -> ApiResult<impl Fn(&Entry) -> Option<SocketAddr>> {
+fn endpoints(selector: &str, port: &str) -> ApiResult<impl Fn(&Node) -> Option<SocketAddr>> {
     let selector: Selector = if selector.is_empty() { "*" } else { selector }.parse().map_err(bad_request)?;
     if port.parse::<i128>().is_ok() && parse_port(port).is_none() {
         return Err(bad_request(format!("invalid port {port}: give a name, or 1 to 65535")));
     }
-    Ok(move |entry: &Entry| {
+    Ok(move |entry: &Node| {
         let port = parse_port(port).or_else(|| entry.port(port))?;
         selector.matches(&entry.tags).then(|| SocketAddr::new(entry.ip, port))
     })
@@ -150,6 +157,6 @@ pub(super) async fn render(
 /// The catalog. While it is incomplete, the error makes clients keep the members that they have.
 async fn complete_catalog(cx: &Context) -> ApiResult<Arc<Catalog>> {
     cx.service.catalog.settled().await;
-    let catalog = Some(cx.service.catalog.get()).filter(|catalog| !catalog.awaits_join);
+    let catalog = Some(cx.service.catalog.get()).filter(|catalog| !catalog.awaits_join());
     catalog.ok_or_else(|| unavailable(format!("{AWAITS_JOIN}; try again later")))
 }

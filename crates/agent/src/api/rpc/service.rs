@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use serfdom::{Name, Serf};
+use serfdom::{Event, Name, Serf};
 use serfdom_client::message::*;
 use serfdom_client::{Pairs, Request, Text, reply, reply_with};
 use tokio::sync::{mpsc, watch};
@@ -199,6 +199,27 @@ pub(crate) fn member_record(m: &serfdom::Member) -> Member {
         delegate_max: m.versions.delegate_max,
         delegate_cur: m.versions.delegate_cur,
     }
+}
+
+/// Converts an event of the node to the record that RPC clients receive. A query has the ID 0. Returns `None` for
+/// an event that clients do not receive.
+pub(crate) fn event_record(event: &Event) -> Option<EventRecord> {
+    let payload = |payload: &[u8]| Some(payload.to_vec()).filter(|payload| !payload.is_empty());
+    Some(match event {
+        Event::Member(e) => EventRecord::Members(MemberEventRecord {
+            event: e.kind.as_str().into(),
+            members: e.members.iter().map(member_record).collect(),
+        }),
+        Event::User(e) => {
+            let (event, name, payload) = ("user".into(), e.name.as_bytes().into(), payload(&e.payload));
+            EventRecord::User(UserEventRecord { event, ltime: e.ltime, name, payload, coalesce: e.coalesce })
+        }
+        Event::Query(e) => {
+            let (event, name, payload) = ("query".into(), e.name.as_bytes().into(), payload(&e.payload));
+            EventRecord::Query(QueryEventRecord { event, id: 0, ltime: e.ltime, name, payload })
+        }
+        _ => return None,
+    })
 }
 
 /// Returns the statistics of the agent, as sections of names and values.

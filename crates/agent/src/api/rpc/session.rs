@@ -24,12 +24,17 @@ use crate::api::connection_limit::{Admission, Resource, Slot};
 use crate::api::rpc::keys;
 use crate::api::rpc::listener::{ClientStream, ReadHalf, WriteHalf};
 use crate::api::rpc::queries::{self, ReceivedQueries};
+use crate::api::rpc::service::event_record;
 use crate::api::rpc::service::{
     ClientErrorLogs, Service, dispatch, error_text, member_record, set_tags, stats,
 };
-use crate::model::catalog::{AWAITS_JOIN, CATALOG_STATUS};
-use crate::model::events::{EventFilter, event_record};
+use crate::model::catalog::AWAITS_JOIN;
+use crate::model::events::EventFilter;
 use crate::support::logging::parse_level;
+
+/// As the status in the RPC command `members-filtered`, it selects the members of the catalog. The error is
+/// [`AWAITS_JOIN`] while they are incomplete. Other agents take it for an expression, which matches no member.
+pub const CATALOG_STATUS: &str = "serfdom:catalog";
 
 /// The section of a `stats` response that has the warnings about the previous request of the same connection.
 ///

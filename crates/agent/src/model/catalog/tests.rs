@@ -1,55 +1,50 @@
-//! Availability, ports, host names and selectors. Other tests use the functions that create catalogs.
+//! Availability, ports, host names and selectors.
 
-use std::sync::Arc;
+use std::collections::HashSet;
 
-use super::*;
+use serfdom::Member;
 
-/// Creates a member from `NAME IP STATUS KEY=VALUE...`.
-pub(crate) fn member(line: &str) -> Member {
-    let words: Vec<_> = line.split(' ').collect();
-    let addr = match words[1].parse().expect("an address") {
-        IpAddr::V4(ip) => ip.octets().to_vec(),
-        IpAddr::V6(ip) => ip.octets().to_vec(),
-    };
-    let tags = words[3..].iter().map(|tag| tag.split_once('=').expect("a tag")).collect();
-    Member { name: words[0].into(), addr: Some(addr), status: words[2].into(), tags, ..Member::default() }
+use super::Catalog;
+use crate::model::names::{derive_hostname, is_hostname, stable_hash};
+use crate::model::node::Node;
+use crate::model::selector::Selector;
+use crate::model::testing::{catalog, member};
+use crate::model::view;
+
+fn node(status_and_tags: &str) -> Node {
+    catalog(&[format!("a 10.0.0.1 {status_and_tags}")]).nodes()[0].clone()
 }
 
-/// Creates a catalog whose local node is `a`.
-pub(crate) fn catalog(lines: &[impl AsRef<str>]) -> Arc<Catalog> {
-    Arc::new(Catalog::new("a".into(), lines.iter().map(|line| member(line.as_ref())), false))
-}
-
-fn entry(status_and_tags: &str) -> Entry {
-    catalog(&[format!("a 10.0.0.1 {status_and_tags}")]).entries[0].clone()
+fn entry(status_and_tags: &str) -> view::Entry {
+    view::Catalog::of(&catalog(&[format!("a 10.0.0.1 {status_and_tags}")])).entries.remove(0)
 }
 
 #[test]
 fn only_live_passing_undrained_members_are_available() {
     for state in ["alive", "alive failing=", "alive drained=false"] {
+        assert!(node(state).is_available(), "{state}");
         assert!(entry(state).is_available(), "{state}");
     }
     for state in ["leaving", "left", "failed", "alive failing=web", "alive drained=true"] {
+        assert!(!node(state).is_available(), "{state}");
         assert!(!entry(state).is_available(), "{state}");
     }
 }
 
 #[test]
 fn named_port_takes_precedence_even_if_it_is_invalid() {
-    let entry = entry("alive port=80 port_HTTPS=443 port_admin=x");
-    assert_eq!(
-        ["", "http", "https", "admin"].map(|it| entry.port(it)),
-        [Some(80), Some(80), Some(443), None]
-    );
+    let node = node("alive port=80 port_HTTPS=443 port_admin=x");
+    let ports = ["", "http", "https", "admin"].map(|service| node.port(service));
+    assert_eq!(ports, [Some(80), Some(80), Some(443), None]);
 }
 
 #[test]
 fn wildcard_does_not_match_invalid_ports_or_control_characters() {
     let selector: Selector = "role=*, port=*".parse().expect("valid");
-    assert!(selector.matches(&entry("alive role=web port=65535").tags));
-    assert!(!selector.matches(&entry("alive role=web\r port=80").tags));
+    assert!(selector.matches(&node("alive role=web port=65535").tags));
+    assert!(!selector.matches(&node("alive role=web\r port=80").tags));
     for port in ["", "0", "65536", "+80", "-1", "80;", "80\n"] {
-        assert!(!selector.matches(&entry(&format!("alive role=web port={port}")).tags), "{port}");
+        assert!(!selector.matches(&node(&format!("alive role=web port={port}")).tags), "{port}");
     }
     for text in ["", "role", "=web", "role=web,", "role=web,role=db"] {
         text.parse::<Selector>().expect_err(text);
@@ -59,31 +54,35 @@ fn wildcard_does_not_match_invalid_ports_or_control_characters() {
 #[test]
 fn every_name_gets_a_valid_and_unique_hostname() {
     let long = "x".repeat(64);
-    let names =
-        ["", "a b", "a\nb", "-a", "a..b", "ü", "Web", "WEB", "web", &long].map(|it| it.as_bytes().to_vec());
+    let names = ["", "a b", "a\nb", "-a", "a..b", "ü", "Web", "WEB", "web", &long];
     let not_utf8 = (0x80..0xc0).map(|byte| vec![b'm', byte]);
-    let named = |name: Vec<u8>| Member { name: name.into(), ..member("_ 10.0.0.1 alive") };
-    let members: Vec<_> = names.into_iter().chain(not_utf8).map(named).collect();
-    let all = Catalog::new("a".into(), members.clone(), false).entries;
-    let hostnames: HashSet<_> = all.iter().map(|it| it.hostname.to_lowercase()).collect();
-    assert!(hostnames.len() == members.len() && hostnames.iter().all(|it| is_hostname(it)), "{hostnames:?}");
+    let all_names = names.iter().map(|name| name.as_bytes().to_vec()).chain(not_utf8);
+    let named = |name: Vec<u8>| Member { name: name[..].into(), ..member("_ 10.0.0.1 alive") };
+    let members: Vec<_> = all_names.map(named).collect();
+
+    let catalog = Catalog::new("a".into(), &members, false);
+    let hostnames: HashSet<_> = catalog.nodes().iter().map(|node| node.hostname.to_lowercase()).collect();
+    assert_eq!(hostnames.len(), members.len());
+    assert!(hostnames.iter().all(|hostname| is_hostname(hostname)), "{hostnames:?}");
+
     // A derived name does not depend on other members, so deriving it takes one step.
-    let alone =
-        |member: &Member| Catalog::new("a".into(), [member.clone()], false).entries.remove(0).hostname;
-    assert_eq!(members[10..].iter().map(alone).collect::<HashSet<_>>().len(), 64);
+    let alone = |member: &[Member]| Catalog::new("a".into(), member, false).nodes()[0].hostname.clone();
+    let derived: HashSet<_> = members[names.len()..].chunks(1).map(alone).collect();
+    assert_eq!(derived.len(), 64);
 }
 
 #[test]
 fn live_member_keeps_its_hostname_against_one_that_has_left() {
-    assert_eq!(catalog(&["Web 10.0.0.1 left", "web 10.0.0.2 alive"]).entries[1].hostname, "web");
+    assert_eq!(catalog(&["Web 10.0.0.1 left", "web 10.0.0.2 alive"]).nodes()[1].hostname, "web");
+    assert_eq!(catalog(&["Web 10.0.0.1 alive", "web 10.0.0.2 left"]).nodes()[0].hostname, "Web");
 }
 
 #[test]
 fn name_that_derives_to_itself_gets_a_unique_hostname() {
     let name = "EEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEE-1e5d11fa";
     assert_eq!(derive_hostname(name.as_bytes()), name);
-    let catalog = catalog(&[name.to_owned(), name.to_lowercase()].map(|it| it + " 10.0.0.1 alive"));
-    assert_eq!(catalog.entries[0].hostname, format!("{name}-1"));
+    let catalog = catalog(&[name.to_owned(), name.to_lowercase()].map(|name| name + " 10.0.0.1 alive"));
+    assert_eq!(catalog.nodes()[0].hostname, format!("{name}-1"));
 }
 
 /// Agents of different versions must choose the same member. The value is the test vector of XXH64.

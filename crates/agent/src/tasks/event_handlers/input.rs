@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use serfdom::{Event, Member};
 use serfdom_proto::wire::tags::{self, Tags};
 
-use crate::model::catalog::identifier;
 use crate::model::events::EventDocument;
+use crate::model::names::identifier;
 use crate::support::platform::process::{environment_text, shell_safe};
 
 /// An event that handlers can receive.

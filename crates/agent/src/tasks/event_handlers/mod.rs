@@ -1,8 +1,8 @@
 //! Event handlers: the scripts that an agent runs for events, in the order of the configuration. A script receives the
 //! event on its standard input. Its output is logged, and answers a query. Reading events never waits for a script.
 
-pub(crate) mod conditions;
 mod input;
+mod majority;
 mod process;
 mod scheduler;
 
@@ -19,12 +19,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::conditions::confirm_majority;
 use self::input::{HandlerEvent, LocalNode};
+use self::majority::confirm_majority;
 use self::process::ScriptRun;
 use self::scheduler::Scheduler;
 use crate::core::catalog::LiveCatalog;
-use crate::model::events::{EventFilter, EventHandler, EventHandlers};
+use crate::model::events::EventFilter;
+use crate::model::handlers::{EventHandler, EventHandlers};
 use crate::support::logging::log_limiter::LogLimiter;
 use crate::support::text::logged_name;
 use crate::telemetry::Telemetry;
@@ -183,11 +184,16 @@ impl Runner {
         let handlers = self.active.borrow().clone();
         let admitted = handlers.list.iter().filter(|handler| handler.filter.admits(input.kind, &name));
         for EventHandler { script, conditions, .. } in admitted {
-            let Some(event) = conditions.select(&event, &self.catalog) else {
+            let selected = if conditions.are_selective() {
+                conditions.select(&event, &self.catalog.listed())
+            } else {
+                Some(event.clone())
+            };
+            let Some(event) = selected else {
                 log::debug!(target: "agent", "skipped script '{script}': 'where' or 'one_of' does not match");
                 continue;
             };
-            let job = Job { event, handlers: handlers.clone(), majority: conditions.majority };
+            let job = Job { event, handlers: handlers.clone(), majority: conditions.majority() };
             if let dropped @ 1.. = self.scheduler.enqueue(script, !input.members.is_empty(), size, job) {
                 self.telemetry.count(|agent| agent.dropped_handler_events += dropped);
                 self.drops.log(format_args!("script '{script}' is too slow: dropped its oldest event"));

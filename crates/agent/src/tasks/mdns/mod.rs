@@ -21,7 +21,6 @@ use socket2::Domain;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-pub(crate) use self::service::service_name;
 use self::{service::Service, socket::QuerySocket};
 use crate::config::{Config, interface};
 use crate::support::logging::log_limiter::LogLimiter;

@@ -7,10 +7,8 @@ use simple_dns::rdata::{PTR, RData, SRV, TXT};
 use simple_dns::{CLASS, Label, Name, OPCODE, Packet, PacketFlag, QTYPE, Question, RCODE, TYPE};
 use simple_dns::{ResourceRecord, SimpleDnsError};
 
-/// Maximum length of a DNS name, encoded, in bytes.
-const NAME_MAX: usize = 255;
-/// Maximum length of a label in a DNS name, in bytes.
-const LABEL_MAX: usize = 63;
+use crate::model::names::{LABEL_MAX, mdns_service_name};
+
 /// Maximum length of a node or host name, in bytes. With the name of the service, it must fit into a DNS name.
 const INSTANCE_MAX: usize = 128;
 /// Maximum number of questions and records in a message. Discovery needs far fewer.
@@ -38,11 +36,10 @@ pub(super) struct Found {
 }
 
 /// The name that all members of the cluster share. `None` if it does not fit into a DNS name.
-pub(crate) fn service_name(cluster: &str) -> Option<Name<'static>> {
-    let dotted = format!("_serf_{cluster}._tcp.local");
+pub(super) fn service_name(cluster: &str) -> Option<Name<'static>> {
+    let dotted = mdns_service_name(cluster)?;
     let labels: Vec<_> = dotted.split('.').map(|label| Label::new_unchecked(label.as_bytes())).collect();
-    let fits = labels.iter().all(|label| (1..=LABEL_MAX).contains(&label.len()));
-    (fits && dotted.len() + 2 <= NAME_MAX).then(|| Name::new_with_labels(&labels).into_owned())
+    Some(Name::new_with_labels(&labels).into_owned())
 }
 
 /// The labels of a node or host name, or `default` if it has none. The name only distinguishes members, so it is cut.

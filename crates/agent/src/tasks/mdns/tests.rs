@@ -10,6 +10,7 @@ use simple_dns::rdata::{A, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, Question, ResourceRecord, TYPE};
 
 use super::service::Found;
+use super::service::service_name;
 use super::*;
 
 /// Answers of HashiCorp's agent 0.9.4 with the name `web.1` on the host `vm`, at 127.0.0.1:7999. Each entry

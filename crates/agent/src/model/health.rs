@@ -1,0 +1,41 @@
+//! Whether a member is in service. Members announce it in two tags, which HashiCorp's agents pass on.
+
+use serfdom::Tags;
+
+/// The tag with the names of a member's failing checks, separated by commas. It is absent while all checks pass.
+pub const FAILING_TAG: &str = "failing";
+/// The tag that is `true` while a member is drained.
+pub const DRAINED_TAG: &str = "drained";
+/// The value of [`DRAINED_TAG`] that takes a member out of service.
+pub(crate) const DRAINED: &str = "true";
+
+/// What a member announces about its services. Its status in the cluster is a separate matter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Health {
+    /// At least one check fails.
+    pub(crate) is_failing: bool,
+    /// An operator has taken the member out of service.
+    pub(crate) is_drained: bool,
+}
+
+impl Health {
+    pub(crate) fn of(tags: &Tags) -> Self {
+        Self {
+            is_failing: tags.get(FAILING_TAG).is_some_and(|names| !names.is_empty()),
+            is_drained: tags.get(DRAINED_TAG).is_some_and(|value| value == DRAINED),
+        }
+    }
+
+    pub(crate) fn is_in_service(self) -> bool {
+        !self.is_failing && !self.is_drained
+    }
+}
+
+/// Adds the tag with the names of the failing checks, unless `failing` is empty.
+pub(crate) fn with_failing(tags: &Tags, failing: &str) -> Tags {
+    let mut tags = tags.clone();
+    if !failing.is_empty() {
+        tags.insert(FAILING_TAG.to_owned(), failing.to_owned());
+    }
+    tags
+}

@@ -1,0 +1,72 @@
+//! Selection of members by their tags.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::tags::{has_control_character, is_invalid_port};
+
+/// The tags that a member must have.
+///
+/// The value `*` matches any value without control characters, but in a port tag only a valid port. As text, a
+/// selector is `KEY=VALUE,KEY=VALUE`. An empty one is `*`, and matches all members.
+///
+/// ```
+/// use serfdom_agent::catalog::Selector;
+///
+/// let selector: Selector = "role=web,port=*".parse()?;
+/// let tags = |port: &str| [("role".into(), "web".into()), ("port".into(), port.into())].into();
+/// assert!(selector.matches(&tags("8080")));
+/// assert!(!selector.matches(&tags("eighty")));
+/// # Ok::<(), serfdom_agent::catalog::InvalidSelector>(())
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Selector(pub BTreeMap<String, String>);
+
+/// A text is not a selector.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid selector {0:?}: write KEY=VALUE with each key once, as in role=web,port=*")]
+pub struct InvalidSelector(String);
+
+impl Selector {
+    /// Whether a member with these tags is selected.
+    pub fn matches(&self, tags: &BTreeMap<String, String>) -> bool {
+        self.0.iter().all(|(key, wanted)| match tags.get(key) {
+            None => false,
+            Some(value) if wanted == "*" => !is_invalid_port(key, value) && !has_control_character(value),
+            Some(value) => value == wanted,
+        })
+    }
+}
+
+impl FromStr for Selector {
+    type Err = InvalidSelector;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSelector> {
+        if text == "*" {
+            return Ok(Self::default());
+        }
+
+        let mut tags = BTreeMap::new();
+        for pair in text.split(',') {
+            let (key, value) = pair.trim().split_once('=').unwrap_or_default();
+            if key.is_empty() || tags.contains_key(key) {
+                return Err(InvalidSelector(text.to_owned()));
+            }
+            tags.insert(key.to_owned(), value.to_owned());
+        }
+        Ok(Self(tags))
+    }
+}
+
+impl fmt::Display for Selector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_empty() {
+            return f.write_str("*");
+        }
+        let pairs: Vec<_> = self.0.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        f.write_str(&pairs.join(","))
+    }
+}
