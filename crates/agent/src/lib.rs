@@ -1,32 +1,52 @@
 //! The Serf agent as a library: the implementation of `serf agent`.
 //!
-//! [`run()`] reads the configuration from [`config::Sources`], runs the agent and returns its exit code.
-//! [`config::load`] only reads and checks the configuration.
-//! [`logging`] is the agent's log, and [`logging::console`] prints the startup messages.
-//! [`catalog`], [`templates`] and [`doctor`] also serve `serf inventory`, `serf render` and `serf doctor`.
+//! | Item | Use |
+//! |---|---|
+//! | [`config::load`] | reads and checks a configuration from files, variables and flags |
+//! | [`Agent::start`] | starts an agent on the current runtime, and returns its handle |
+//! | [`run()`] | runs an agent as the whole process: with logger, signals and exit code |
+//! | [`catalog`], [`templates`], [`doctor`] | also serve `serf inventory`, `serf render` and `serf doctor` |
+//!
+//! A program that needs only a node, without RPC, HTTP, DNS and scripts, uses the crate [`serfdom`].
 #![forbid(unsafe_code)]
 
-mod agent;
-mod api;
-mod checks;
-pub mod config;
-mod core;
-pub mod doctor;
-mod model;
+// The layers, from the lowest. A module imports only from those before it: `.ci/layers` checks that.
 mod support;
-mod tasks;
+
+mod model;
 mod telemetry;
+
+mod checks;
 pub mod templates;
 
-pub use agent::run;
+pub mod config;
+
+pub mod doctor;
+
+mod core;
+
+mod api;
+mod tasks;
+
+mod agent;
+
+mod process;
+
+pub use agent::error::{LeaveError, ReloadError, StartError};
+pub use agent::{Agent, Reloaded, StopReason};
+pub use api::listen_error::ListenError;
+pub use api::rpc::WARNINGS_SECTION;
 pub use api::rpc::queries::check_query_filters;
-pub use api::rpc::session::WARNINGS_SECTION;
+pub use process::run;
 pub use support::files::exposure_warning;
+pub use tasks::mdns::DiscoveryError;
+
+pub use self::core::tags::TagsError;
 
 pub mod catalog {
     //! The members as DNS, templates and service discovery publish them.
 
-    pub use crate::api::rpc::session::CATALOG_STATUS;
+    pub use crate::api::rpc::CATALOG_STATUS;
     pub use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
     pub use crate::model::health::{DRAINED_TAG, FAILING_TAG};
     pub use crate::model::names::identifier;
@@ -55,7 +75,7 @@ pub mod logging {
     pub mod console {
         //! The messages that the agent prints besides its log.
 
-        pub use crate::support::logging::console::banner;
+        pub use crate::process::banner::banner;
     }
 }
 

@@ -1,5 +1,5 @@
-//! Limits on the connections of clients, and on the event streams and queries that connections hold. The RPC
-//! service and the HTTP API have one [`ConnectionLimit`] each.
+//! Limits on the connections of clients, and on the event streams and queries that connections hold. Each server
+//! has one [`ConnectionLimit`].
 //!
 //! New connections are always admitted. At a limit, another connection is closed:
 //!
@@ -19,27 +19,25 @@ use crate::support::platform::open_files;
 /// Connections that have not authenticated have one slot in this many, so they cannot displace the others. Each
 /// client needs such a slot until it has sent its token.
 const UNAUTHENTICATED_SHARE: usize = 8;
-/// What an idle connection holds.
-const IDLE: [usize; 3] = [0; 3];
 
 /// The limit for all connections of one listener. Clones share the limit.
 #[derive(Clone, Debug)]
-pub(crate) struct ConnectionLimit {
+pub(super) struct ConnectionLimit {
     table: Arc<Mutex<Table>>,
     max: Limits,
 }
 
 /// The limits for all clients together.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
-    pub(crate) connections: usize,
-    pub(crate) streams: usize,
-    pub(crate) queries: usize,
+pub(super) struct Limits {
+    pub(super) connections: usize,
+    pub(super) streams: usize,
+    pub(super) queries: usize,
 }
 
 /// What a request holds while it is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Resource {
+pub(super) enum Resource {
     EventStream,
     Query,
     Nothing,
@@ -47,8 +45,11 @@ pub(crate) enum Resource {
 
 /// Why a connection is closed, or a resource refused: the limit, and what it applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0} {1}")]
-pub(crate) struct LimitReached(usize, &'static str);
+#[error("{limit} {subject}")]
+pub(super) struct LimitReached {
+    limit: usize,
+    subject: &'static str,
+}
 
 #[derive(Debug, Default)]
 struct Table {
@@ -61,56 +62,84 @@ struct Table {
 #[derive(Debug)]
 struct Connection {
     is_authenticated: bool,
-    /// Number of requests in progress, by [`Resource`]. Without any, the connection is idle.
-    held: [usize; 3],
+    held: Held,
     /// Clock value at which the connection last became idle or active.
     since: u64,
     close: oneshot::Sender<LimitReached>,
 }
 
+/// The numbers of requests in progress, by [`Resource`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Held {
+    streams: usize,
+    queries: usize,
+    others: usize,
+}
+
+impl Held {
+    fn is_active(self) -> bool {
+        self != Self::default()
+    }
+
+    fn get(mut self, resource: Resource) -> usize {
+        *self.get_mut(resource)
+    }
+
+    fn get_mut(&mut self, resource: Resource) -> &mut usize {
+        match resource {
+            Resource::EventStream => &mut self.streams,
+            Resource::Query => &mut self.queries,
+            Resource::Nothing => &mut self.others,
+        }
+    }
+}
+
 /// The slot of a connection. Dropping it frees the slot.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(super) struct Slot {
     limit: ConnectionLimit,
     number: u64,
 }
 
 /// A request in progress. Until this is dropped, the connection is active and holds the resource.
 #[derive(Debug)]
-pub(crate) struct ActiveRequest {
+pub(super) struct ActiveRequest {
     slot: Arc<Slot>,
     resource: Resource,
 }
 
 /// The result of [`ConnectionLimit::admit`].
 #[derive(Debug)]
-pub(crate) struct Admission {
-    pub(crate) slot: Arc<Slot>,
+pub(super) struct Admission {
+    pub(super) slot: Arc<Slot>,
     /// Completes when the connection must be closed.
-    pub(crate) closed: oneshot::Receiver<LimitReached>,
+    pub(super) closed: oneshot::Receiver<LimitReached>,
 }
 
 impl ConnectionLimit {
     /// Creates the limit of a listener. It has at most a quarter of the open files that the system allows, so that
     /// gossip can always open connections.
-    pub(crate) fn new(mut max: Limits) -> Self {
+    pub(super) fn new(mut max: Limits) -> Self {
         max.connections = max.connections.min(open_files::limit() / 4);
         Self { table: Arc::default(), max }
     }
 
     /// Admits a connection, and closes another one at the limit. `is_authenticated` is true if the listener
     /// requires no token.
-    pub(crate) fn admit(&self, is_authenticated: bool) -> Admission {
+    pub(super) fn admit(&self, is_authenticated: bool) -> Admission {
         let max = self.max.connections;
         let mut table = self.table();
         if table.connections.len() >= max
             && let Some(number) = table.replaceable(max)
         {
-            table.close(number, LimitReached(max, "clients are connected"));
+            table.close(number, LimitReached { limit: max, subject: "clients are connected" });
         }
+
         let number = table.tick();
         let (close, closed) = oneshot::channel();
-        table.connections.insert(number, Connection { is_authenticated, held: IDLE, since: number, close });
+        table
+            .connections
+            .insert(number, Connection { is_authenticated, held: Held::default(), since: number, close });
         Admission { slot: Arc::new(Slot { limit: self.clone(), number }), closed }
     }
 
@@ -135,11 +164,15 @@ impl Table {
 
     /// Returns the connection that is closed for a new one. `max` is the limit of connections.
     fn replaceable(&self, max: usize) -> Option<u64> {
-        let mut unauthenticated = self.connections.iter().filter(|(_, it)| !it.is_authenticated);
+        let mut unauthenticated =
+            self.connections.iter().filter(|(_, connection)| !connection.is_authenticated);
         let replaced = if unauthenticated.clone().count() > max / UNAUTHENTICATED_SHARE {
             unauthenticated.next()
         } else {
-            self.connections.iter().min_by_key(|(_, it)| (it.held != IDLE, it.since))
+            // Idle connections come first, and then the one whose state is oldest.
+            self.connections
+                .iter()
+                .min_by_key(|(_, connection)| (connection.held.is_active(), connection.since))
         };
         replaced.map(|(number, _)| *number)
     }
@@ -147,31 +180,44 @@ impl Table {
 
 impl Slot {
     /// Marks the connection as authenticated: its client has sent the token.
-    pub(crate) fn authenticate(&self) {
-        self.limit.table().connections.entry(self.number).and_modify(|it| it.is_authenticated = true);
+    pub(super) fn authenticate(&self) {
+        if let Some(connection) = self.limit.table().connections.get_mut(&self.number) {
+            connection.is_authenticated = true;
+        }
     }
 
     /// Starts a request that holds no resource.
-    pub(crate) fn begin(self: &Arc<Self>) -> ActiveRequest {
+    pub(super) fn begin(self: &Arc<Self>) -> ActiveRequest {
         self.start(Resource::Nothing)
     }
 
     /// Starts a request that holds a resource. At the limit, closes the connection that holds the most.
     /// Fails if that is this connection.
-    pub(crate) fn hold(self: &Arc<Self>, resource: Resource) -> Result<ActiveRequest, LimitReached> {
+    pub(super) fn hold(self: &Arc<Self>, resource: Resource) -> Result<ActiveRequest, LimitReached> {
         let reached = match resource {
-            Resource::EventStream => LimitReached(self.limit.max.streams, "event streams are open"),
-            Resource::Query => LimitReached(self.limit.max.queries, "queries are under way"),
+            Resource::EventStream => {
+                LimitReached { limit: self.limit.max.streams, subject: "event streams are open" }
+            }
+            Resource::Query => {
+                LimitReached { limit: self.limit.max.queries, subject: "queries are under way" }
+            }
             Resource::Nothing => return Ok(self.begin()),
         };
-        let held = |connection: &Connection| connection.held[resource as usize];
+
+        let held = |connection: &Connection| connection.held.get(resource);
         let mut table = self.limit.table();
-        if table.connections.values().map(held).sum::<usize>() >= reached.0 {
-            let most = table.connections.iter().max_by_key(|(_, it)| (held(it), Reverse(it.since)));
-            let most = most.map(|(number, _)| *number).filter(|number| *number != self.number);
-            table.close(most.ok_or(reached)?, reached);
+        if table.connections.values().map(held).sum::<usize>() >= reached.limit {
+            // Of several that hold the most, the one that has been active longest is closed.
+            let connections = table.connections.iter();
+            let most =
+                connections.max_by_key(|(_, connection)| (held(connection), Reverse(connection.since)));
+            match most {
+                Some((&number, _)) if number != self.number => table.close(number, reached),
+                _ => return Err(reached),
+            }
         }
         drop(table);
+
         Ok(self.start(resource))
     }
 
@@ -185,9 +231,11 @@ impl Slot {
         let mut table = self.limit.table();
         let now = table.tick();
         let Some(Connection { held, since, .. }) = table.connections.get_mut(&self.number) else { return };
-        let was_idle = *held == IDLE;
-        held[resource as usize] = held[resource as usize].saturating_add_signed(change);
-        if was_idle || *held == IDLE {
+
+        let was_active = held.is_active();
+        let count = held.get_mut(resource);
+        *count = count.saturating_add_signed(change);
+        if !was_active || !held.is_active() {
             *since = now;
         }
     }
@@ -206,15 +254,15 @@ impl Drop for ActiveRequest {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+pub(super) mod tests {
     use super::*;
 
-    pub(crate) fn limit(connections: usize, streams: usize) -> ConnectionLimit {
+    pub(in crate::api) fn limit(connections: usize, streams: usize) -> ConnectionLimit {
         ConnectionLimit::new(Limits { connections, streams, queries: 1 })
     }
 
     fn connections(max: usize) -> LimitReached {
-        LimitReached(max, "clients are connected")
+        LimitReached { limit: max, subject: "clients are connected" }
     }
 
     /// Returns the connections that have been closed since the last call, with the reasons.
@@ -275,11 +323,11 @@ pub(crate) mod tests {
             [0, 1, 1, 2].into_iter().map(|n| stream(&all[n]).expect("there is room")).collect();
         assert_eq!(
             stream(&all[1]).err(),
-            Some(LimitReached(4, "event streams are open")),
+            Some(LimitReached { limit: 4, subject: "event streams are open" }),
             "it holds the most itself"
         );
         let _third = stream(&all[3]).expect("another one gives way");
-        assert_eq!(closed(&mut all), [(1, LimitReached(4, "event streams are open"))]);
+        assert_eq!(closed(&mut all), [(1, LimitReached { limit: 4, subject: "event streams are open" })]);
         let _fourth = stream(&all[3]).expect("there is room for one more");
         // Closed connections hold nothing, whenever their requests are dropped.
         drop(held);

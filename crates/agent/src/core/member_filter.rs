@@ -9,8 +9,6 @@ use std::time::{Duration, Instant};
 
 use serfdom::Member;
 use serfdom::proto::serf::Pattern;
-use serfdom_client::Text;
-use serfdom_client::message::MembersFilteredRequest;
 use serfdom_proto::wire::tags;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::yield_now;
@@ -38,58 +36,102 @@ pub(crate) enum MatchError {
     TooSlow,
 }
 
-/// Matches the filters of all clients.
-#[derive(Debug, Default)]
-pub(crate) struct MemberFilter {
-    /// The expressions compiled last. A filter holds the lock during its turn.
-    compiled: Mutex<Compiled>,
+/// The regular expressions that a member must match. Each is anchored by `^` and `$` as text, as in HashiCorp's agent.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Filter {
+    conditions: Vec<Condition>,
 }
 
-/// The patterns are shared, because a clone of a pattern allocates its memory for matching again.
-type Compiled = VecDeque<(Text, Arc<Pattern>)>;
+#[derive(Debug, PartialEq, Eq)]
+struct Condition {
+    property: Property,
+    expression: Vec<u8>,
+}
 
-impl MemberFilter {
-    /// Returns the positions of the members that meet every condition of the request.
-    pub(crate) async fn select(
-        &self,
-        request: &MembersFilteredRequest,
-        members: &[Member],
-    ) -> Result<Vec<usize>, MatchError> {
-        self.select_within(MATCH_TIME, request, members).await
+/// What a condition applies to.
+#[derive(Debug, PartialEq, Eq)]
+enum Property {
+    Name,
+    Status,
+    /// The value of this tag. A missing tag has an empty value.
+    Tag(Vec<u8>),
+}
+
+impl Filter {
+    /// An empty expression matches every name, or every status.
+    pub(crate) fn new(name: &[u8], status: &[u8]) -> Self {
+        let mut conditions = Vec::new();
+        if !name.is_empty() {
+            conditions.push(Condition { property: Property::Name, expression: name.into() });
+        }
+        if !status.is_empty() {
+            conditions.push(Condition { property: Property::Status, expression: status.into() });
+        }
+        Self { conditions }
+    }
+
+    /// An empty expression matches only a tag that is missing or empty.
+    pub(crate) fn require_tag(&mut self, key: &[u8], expression: &[u8]) {
+        self.conditions
+            .push(Condition { property: Property::Tag(key.into()), expression: expression.into() });
+    }
+}
+
+/// Matches the filters of all clients.
+#[derive(Debug, Default)]
+pub(super) struct FilterMatcher {
+    /// The expressions compiled last. A filter holds the lock during its turn.
+    compiled: Mutex<VecDeque<Compiled>>,
+}
+
+#[derive(Debug)]
+struct Compiled {
+    expression: Vec<u8>,
+    /// Shared, because a clone of a pattern allocates its memory for matching again.
+    pattern: Arc<Pattern>,
+}
+
+impl FilterMatcher {
+    /// Returns the positions of the members that meet every condition of the filter.
+    pub(super) async fn select(&self, filter: &Filter, members: &[Member]) -> Result<Vec<usize>, MatchError> {
+        self.select_within(MATCH_TIME, filter, members).await
     }
 
     async fn select_within(
         &self,
         limit: Duration,
-        request: &MembersFilteredRequest,
+        filter: &Filter,
         members: &[Member],
     ) -> Result<Vec<usize>, MatchError> {
-        let tags = request.tags.iter().flatten();
-        let name_and_status = [(Property::Name, &request.name), (Property::Status, &request.status)];
-        let conditions = name_and_status.into_iter().filter(|(_, expression)| !expression.is_empty());
-        let conditions: Vec<_> = conditions.chain(tags.map(|(key, it)| (Property::Tag(key), it))).collect();
-        let expressions = conditions.iter().filter(|(_, it)| !is_plain(it.as_bytes())).count();
+        let conditions = &filter.conditions;
+        if conditions.is_empty() {
+            return Ok((0..members.len()).collect());
+        }
+        let expressions = conditions.iter().filter(|condition| !is_plain(&condition.expression)).count();
         if expressions > EXPRESSIONS_MAX {
             return Err(MatchError::TooMany(expressions));
         }
+
         let mut turn = Turn::begin(self, limit).await;
-        let mut compiled = Vec::new();
-        for (property, expression) in conditions {
-            compiled.push((property, turn.compile(expression)?));
+        let mut tests = Vec::new();
+        for condition in conditions {
+            tests.push(turn.compile(&condition.expression)?);
             turn = turn.pause_if_over().await?;
         }
+
         let mut selected = Vec::new();
         'members: for (position, member) in members.iter().enumerate() {
-            for (property, condition) in &compiled {
-                let text = match property {
+            for (condition, test) in conditions.iter().zip(&tests) {
+                let text = match &condition.property {
                     Property::Name => member.name.as_bytes(),
                     Property::Status => member.status.as_str().as_bytes(),
                     Property::Tag(key) => {
                         turn.unchecked += member.meta.len();
-                        tags::find(&member.meta, key.as_bytes()).unwrap_or_default()
+                        tags::find(&member.meta, key).unwrap_or_default()
                     }
                 };
-                let is_met = condition.is_met(text);
+                let is_met = test.matches(text);
+
                 turn.unchecked += 1 + text.len();
                 if turn.unchecked >= BYTES_PER_CHECK {
                     turn = turn.pause_if_over().await?;
@@ -104,29 +146,16 @@ impl MemberFilter {
     }
 }
 
-/// What a condition applies to.
-enum Property<'a> {
-    Name,
-    Status,
-    /// The value of this tag. A missing tag has an empty value.
-    Tag(&'a Text),
-}
-
-/// What a whole text must match. The two most usual forms are much faster than the regex engine.
-enum Condition<'a> {
+/// What a whole text must match. Most expressions are words, which need no compilation.
+enum Test<'a> {
     Word(&'a [u8]),
-    /// `WORD.*`. Only texts that are not visible ASCII need the pattern, because `.` does not match every byte.
-    Prefix(&'a [u8], Arc<Pattern>),
     Pattern(Arc<Pattern>),
 }
 
-impl Condition<'_> {
-    fn is_met(&self, text: &[u8]) -> bool {
+impl Test<'_> {
+    fn matches(&self, text: &[u8]) -> bool {
         match self {
             Self::Word(word) => *word == text,
-            Self::Prefix(word, pattern) => {
-                text.starts_with(word) && (text.iter().all(u8::is_ascii_graphic) || pattern.matches(text))
-            }
             Self::Pattern(pattern) => pattern.matches(text),
         }
     }
@@ -139,8 +168,8 @@ fn is_plain(expression: &[u8]) -> bool {
 
 /// The time in which a filter runs, and no other one.
 struct Turn<'a> {
-    filter: &'a MemberFilter,
-    compiled: MutexGuard<'a, Compiled>,
+    matcher: &'a FilterMatcher,
+    compiled: MutexGuard<'a, VecDeque<Compiled>>,
     begin: Instant,
     /// Number of bytes that were matched since the clock was read.
     unchecked: usize,
@@ -149,9 +178,9 @@ struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    async fn begin(filter: &'a MemberFilter, rest: Duration) -> Self {
-        let compiled = filter.compiled.lock().await;
-        Self { filter, compiled, begin: Instant::now(), unchecked: 0, rest }
+    async fn begin(matcher: &'a FilterMatcher, rest: Duration) -> Self {
+        let compiled = matcher.compiled.lock().await;
+        Self { matcher, compiled, begin: Instant::now(), unchecked: 0, rest }
     }
 
     /// After [`TURN`], lets the node and other filters run.
@@ -161,33 +190,32 @@ impl<'a> Turn<'a> {
         if used < TURN {
             return Ok(self);
         }
-        let Self { filter, compiled, rest, .. } = self;
+
+        let Self { matcher, compiled, rest, .. } = self;
         let rest = rest.checked_sub(used).ok_or(MatchError::TooSlow)?;
         // The lock is still held, so the sockets are read before the next filter runs.
         yield_now().await;
         drop(compiled);
-        Ok(Self::begin(filter, rest).await)
+        Ok(Self::begin(matcher, rest).await)
     }
 
-    fn compile<'e>(&mut self, expression: &'e Text) -> Result<Condition<'e>, MatchError> {
-        Ok(match expression.as_bytes() {
-            word if is_plain(word) => Condition::Word(word),
-            [word @ .., b'.', b'*'] if is_plain(word) => Condition::Prefix(word, self.pattern(expression)?),
-            _ => Condition::Pattern(self.pattern(expression)?),
-        })
-    }
-
-    fn pattern(&mut self, expression: &Text) -> Result<Arc<Pattern>, MatchError> {
-        if let Some((_, pattern)) = self.compiled.iter().find(|(kept, _)| kept == expression) {
-            return Ok(pattern.clone());
+    fn compile<'e>(&mut self, expression: &'e [u8]) -> Result<Test<'e>, MatchError> {
+        if is_plain(expression) {
+            return Ok(Test::Word(expression));
         }
-        let text =
-            str::from_utf8(expression.as_bytes()).map_err(|_| "error parsing regexp: invalid UTF-8".into());
-        let pattern = text.and_then(|text| Pattern::anchored(text).map_err(|error| error.to_string()));
-        let pattern = Arc::new(pattern.map_err(MatchError::Expression)?);
+        if let Some(kept) = self.compiled.iter().find(|kept| kept.expression == expression) {
+            return Ok(Test::Pattern(kept.pattern.clone()));
+        }
+
+        let Ok(text) = str::from_utf8(expression) else {
+            return Err(MatchError::Expression("error parsing regexp: invalid UTF-8".into()));
+        };
+        let pattern = Pattern::anchored(text).map_err(|error| MatchError::Expression(error.to_string()))?;
+        let pattern = Arc::new(pattern);
+
         self.compiled.truncate(EXPRESSIONS_KEPT - 1);
-        self.compiled.push_front((expression.clone(), pattern.clone()));
-        Ok(pattern)
+        self.compiled.push_front(Compiled { expression: expression.into(), pattern: pattern.clone() });
+        Ok(Test::Pattern(pattern))
     }
 }
 
@@ -208,23 +236,26 @@ mod tests {
         }
     }
 
-    fn request(name: &str, status: &str, tags: &[(&str, &str)]) -> MembersFilteredRequest {
-        let tags = tags.iter().map(|&(key, value)| (Text::from(key), Text::from(value))).collect();
-        MembersFilteredRequest { name: name.into(), status: status.into(), tags: Some(tags) }
+    fn request(name: &str, status: &str, tags: &[(&str, &str)]) -> Filter {
+        let mut filter = Filter::new(name.as_bytes(), status.as_bytes());
+        for (key, expression) in tags {
+            filter.require_tag(key.as_bytes(), expression.as_bytes());
+        }
+        filter
     }
 
-    async fn names(request: &MembersFilteredRequest) -> Result<Vec<String>, MatchError> {
+    async fn names(request: &Filter) -> Result<Vec<String>, MatchError> {
         let members = [
             member(b"web-1", &[("role", "web")]),
             member(b"web-12", &[("role", "web:x")]),
             member(b"db", &[]),
         ];
-        let selected = MemberFilter::default().select(request, &members).await?;
+        let selected = FilterMatcher::default().select(request, &members).await?;
         Ok(selected.into_iter().map(|position| members[position].name.to_string()).collect())
     }
 
     /// Returns a filter and members that take longer than many turns to match.
-    fn slow() -> (MembersFilteredRequest, Vec<Member>) {
+    fn slow() -> (Filter, Vec<Member>) {
         (request("(.?){300}", "", &[]), vec![member(&[b'a'; 1000], &[]); 100])
     }
 
@@ -251,17 +282,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn prefix_selects_the_same_members_as_the_regex_engine() {
-        let names: [&[u8]; 9] =
-            [b"", b"we", b"web", b"web-1", b"xweb", b"web 1", b"web\n", b"web\xff", "web\u{e9}".as_bytes()];
-        let (filter, members) = (MemberFilter::default(), names.map(|name| member(name, &[])));
-        for word in ["", "web", "web-", "web "] {
-            let select = async |name: String| filter.select(&request(&name, "", &[]), &members).await;
-            assert_eq!(select(format!("{word}.*")).await, select(format!("(?:{word}).*")).await, "{word}");
-        }
-    }
-
-    #[tokio::test]
     async fn invalid_and_large_filters_are_rejected() {
         let invalid = names(&request("(", "", &[])).await.expect_err("it is no expression").to_string();
         assert!(invalid.starts_with("Failed to compile regex: error parsing regexp: "), "{invalid}");
@@ -275,13 +295,13 @@ mod tests {
     #[tokio::test]
     async fn slow_filter_ends_at_its_time_limit() {
         let (request, members) = slow();
-        let found = MemberFilter::default().select_within(Duration::ZERO, &request, &members).await;
+        let found = FilterMatcher::default().select_within(Duration::ZERO, &request, &members).await;
         assert_eq!(found, Err(MatchError::TooSlow));
     }
 
     #[tokio::test]
     async fn slow_filter_delays_neither_tasks_nor_other_filters() {
-        let filter = MemberFilter::default();
+        let filter = FilterMatcher::default();
         let (request_slow, members) = slow();
         let quick = async {
             yield_now().await;
@@ -296,13 +316,14 @@ mod tests {
 
     #[tokio::test]
     async fn latest_expressions_are_kept() {
-        let filter = MemberFilter::default();
+        let filter = FilterMatcher::default();
         for n in 0..=EXPRESSIONS_KEPT {
             let found = filter.select(&request(&format!("{n}.*"), "a.*", &[]), &[]).await;
             assert_eq!(found, Ok(vec![]));
         }
         let kept = filter.compiled.lock().await;
         assert_eq!(kept.len(), EXPRESSIONS_KEPT);
-        assert!(kept.iter().any(|(text, _)| *text == "8.*") && !kept.iter().any(|(text, _)| *text == "0.*"));
+        let is_kept = |expression: &[u8]| kept.iter().any(|compiled| compiled.expression == expression);
+        assert!(is_kept(b"8.*") && !is_kept(b"0.*"));
     }
 }

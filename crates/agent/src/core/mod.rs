@@ -1,6 +1,262 @@
-//! The state of a running agent.
+//! The core of a running agent: everything that clients can read or change.
+//!
+//! The servers in [`crate::api`] decode a request, call one method of [`Core`], and encode its result. The core knows
+//! none of their formats. The `Display` of its errors is the text for clients, in the words of HashiCorp's agent.
 
 pub(crate) mod catalog;
+pub(crate) mod info;
+pub(crate) mod join;
+pub(crate) mod keys;
 pub(crate) mod member_filter;
+pub(crate) mod queries;
+pub(crate) mod rendering;
 mod settling;
 pub(crate) mod tags;
+
+use std::sync::Arc;
+
+use log::Level;
+use serfdom::{Coordinate, Events, Member, Name, NodeState, QueryResponses, Serf, Tags};
+use serfdom_client::message::DoctorResponse;
+use tokio::sync::{Mutex, Notify, watch};
+
+use self::catalog::LiveCatalog;
+use self::info::{Scripts, Section};
+use self::join::JoinError;
+use self::keys::{KeyCommand, KeyError, KeyOutcome};
+use self::member_filter::{Filter, FilterMatcher, MatchError};
+use self::queries::ClientQuery;
+use self::rendering::{NamedTemplates, RenderError};
+use self::tags::{Changed, TagStore, TagsError};
+use crate::config::Config;
+use crate::doctor::{self, Doctor};
+use crate::model::handlers::EventHandlers;
+use crate::support::logging::{Log, Watch};
+use crate::support::text::{logged_name, logged_payload};
+use crate::telemetry::Telemetry;
+use crate::templates::Template;
+
+/// The state of a running agent.
+pub(crate) struct Core {
+    serf: Serf,
+    telemetry: Telemetry,
+    log: Option<Log>,
+    tags: TagStore,
+    catalog: Arc<LiveCatalog>,
+    matcher: FilterMatcher,
+    templates: NamedTemplates,
+    /// The handlers of the last reload, for [`Self::info`].
+    event_handlers: watch::Sender<EventHandlers>,
+    /// The lock allows one run at a time, which limits the number of sockets.
+    doctor: Mutex<Doctor>,
+    stop_request: Notify,
+}
+
+/// What exists before the core.
+pub(crate) struct Parts {
+    pub(crate) serf: Serf,
+    pub(crate) telemetry: Telemetry,
+    /// `None` if the program that runs the agent has a logger of its own.
+    pub(crate) log: Option<Log>,
+    pub(crate) tags: TagStore,
+    /// The addresses of `retry_join`, as of the last reload.
+    pub(crate) retry_join: watch::Receiver<Vec<String>>,
+}
+
+/// A client cannot watch the log.
+#[derive(Debug, thiserror::Error)]
+#[error("this agent is part of another program, which writes the log itself")]
+pub(crate) struct NoLog;
+
+/// What happens to a member that is forced to leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Removal {
+    /// It stays in the member list, with the status `left`.
+    Keep,
+    /// It is removed from the member list.
+    Prune,
+}
+
+impl Core {
+    pub(crate) fn new(config: &Config, parts: Parts) -> Self {
+        let Parts { serf, telemetry, log, tags, retry_join } = parts;
+        let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
+        Self {
+            serf,
+            telemetry,
+            log,
+            tags,
+            catalog,
+            matcher: FilterMatcher::default(),
+            templates: NamedTemplates::new(&config.templates),
+            event_handlers: watch::Sender::new(config.event_handlers.clone()),
+            doctor: Mutex::new(Doctor::new(config, retry_join)),
+            stop_request: Notify::new(),
+        }
+    }
+
+    // The local node
+
+    pub(crate) fn name(&self) -> &Name {
+        self.serf.name()
+    }
+
+    pub(crate) fn state(&self) -> NodeState {
+        self.serf.state()
+    }
+
+    pub(crate) fn telemetry(&self) -> &Telemetry {
+        &self.telemetry
+    }
+
+    /// The state and the statistics of the agent, as `serf info` shows them.
+    pub(crate) fn info(&self, scripts: Scripts) -> Vec<Section> {
+        info::sections(&self.serf, &self.event_handlers.borrow(), scripts)
+    }
+
+    /// Watches the log from this level up, beginning with its recent lines.
+    pub(crate) fn watch_log(&self, level: Level) -> Result<Watch, NoLog> {
+        let log = self.log.as_ref().ok_or(NoLog)?;
+        Ok(log.watch(level))
+    }
+
+    /// Examines one address, or the members if it is empty. Also reports recent faults of the local node.
+    pub(crate) async fn diagnose(&self, address: &str) -> DoctorResponse {
+        let doctor = self.doctor.lock().await;
+        // Boxed, because each caller would otherwise reserve the memory for all probes.
+        Box::pin(doctor::examine(&doctor, &self.serf, &self.telemetry, address)).await
+    }
+
+    // Members
+
+    /// All members, sorted by name. The list is shared until it changes.
+    pub(crate) fn members(&self) -> Arc<[Member]> {
+        self.serf.members()
+    }
+
+    /// Returns the positions of the members that pass the filter.
+    pub(crate) async fn select_members(
+        &self,
+        filter: &Filter,
+        members: &[Member],
+    ) -> Result<Vec<usize>, MatchError> {
+        self.matcher.select(filter, members).await
+    }
+
+    /// The members for service discovery.
+    pub(crate) fn catalog(&self) -> &Arc<LiveCatalog> {
+        &self.catalog
+    }
+
+    pub(crate) fn coordinates(&self) -> Vec<(Name, Coordinate)> {
+        self.serf.coordinates()
+    }
+
+    /// `None` if the member does not exist, has not been probed yet, or has no coordinates.
+    pub(crate) fn coordinate(&self, member: &[u8]) -> Option<Coordinate> {
+        self.serf.cached_coordinate(member)
+    }
+
+    /// Joins the members at these addresses. Returns the number of nodes that have answered.
+    pub(crate) async fn join(&self, addresses: &[String], replay: bool) -> Result<usize, JoinError> {
+        join::join_for_client(&self.serf, addresses, replay).await
+    }
+
+    pub(crate) async fn force_leave(&self, member: Name, removal: Removal) -> Result<(), serfdom::Error> {
+        let shown = logged_name(member.as_bytes());
+        let result = match removal {
+            Removal::Keep => {
+                log::info!(target: "agent", "Force leaving node: {shown}");
+                self.serf.force_leave(member).await
+            }
+            Removal::Prune => {
+                log::info!(target: "agent", "Force leaving node (prune): {shown}");
+                self.serf.force_leave_and_prune(member).await
+            }
+        };
+        result.inspect_err(|error| log::warn!(target: "agent", "failed to remove node: {error}"))
+    }
+
+    /// Makes the local node leave its cluster. The agent runs on until [`Self::request_stop`].
+    pub(crate) async fn leave(&self) -> Result<(), serfdom::Error> {
+        log::info!(target: "agent", "requesting graceful leave from Serf");
+        self.serf.leave().await
+    }
+
+    pub(crate) fn request_stop(&self) {
+        self.stop_request.notify_one();
+    }
+
+    /// Completes once for each call of [`Self::request_stop`].
+    pub(crate) async fn stop_requested(&self) {
+        self.stop_request.notified().await;
+    }
+
+    // Tags
+
+    /// Deletes and then sets tags; see [`TagStore::change`].
+    pub(crate) async fn change_tags(&self, delete: &[String], set: Tags) -> Result<Changed, TagsError> {
+        self.tags.change(&self.serf, delete, set).await
+    }
+
+    /// Announces the names of the failing checks.
+    pub(crate) async fn set_failing_checks(&self, names: String) -> Result<(), TagsError> {
+        self.tags.set_failing(&self.serf, names).await
+    }
+
+    // Events, queries and keys
+
+    pub(crate) fn subscribe(&self) -> Events {
+        self.serf.subscribe()
+    }
+
+    pub(crate) async fn user_event(
+        &self,
+        name: Name,
+        payload: Vec<u8>,
+        coalesce: bool,
+    ) -> Result<(), serfdom::Error> {
+        let shown = logged_name(name.as_bytes());
+        let data = logged_payload(&payload);
+        log::debug!(target: "agent", "Requesting user event send: {shown}. Coalesced: {coalesce}. Payload: {data}");
+
+        let sent = self.serf.user_event(name, payload, coalesce).await;
+        sent.inspect_err(|error| log::warn!(target: "agent", "failed to send user event: {error}"))
+    }
+
+    pub(crate) async fn query(&self, query: ClientQuery) -> Result<QueryResponses, serfdom::Error> {
+        query.send(&self.serf).await
+    }
+
+    /// Changes or lists the keys of all members.
+    pub(crate) async fn manage_keys(&self, command: KeyCommand) -> Result<KeyOutcome, KeyError> {
+        command.execute(&self.serf).await
+    }
+
+    // Templates
+
+    /// Renders the template that has this name, from a complete catalog.
+    pub(crate) async fn render(&self, name: &str) -> Result<String, RenderError> {
+        self.templates.render(name, &self.catalog).await
+    }
+
+    // Reloads
+
+    pub(crate) fn set_event_handlers(&self, handlers: EventHandlers) {
+        self.event_handlers.send_replace(handlers);
+    }
+
+    pub(crate) fn set_templates(&self, templates: &[Template]) {
+        self.templates.replace(templates);
+    }
+
+    /// Takes the configured tags and the names of all checks; see [`TagStore::reload`].
+    pub(crate) fn reload_tags(&self, configured: Option<Tags>, checks: String) -> Result<(), TagsError> {
+        self.tags.reload(configured, checks)
+    }
+
+    /// Saves and announces the result of [`Self::reload_tags`].
+    pub(crate) async fn publish_tags(&self) -> Result<(), TagsError> {
+        self.tags.publish(&self.serf).await
+    }
+}

@@ -16,7 +16,7 @@ macro_rules! faults {
     ($($name:ident $({ $($field:ident: $type:ty),* })?: $code:literal, $problem:literal, $remedy:literal;)*) => {
         /// A fault of a peer, of the path to it, or of the local node. `ago` is in seconds.
         #[derive(Debug, PartialEq, Eq)]
-        pub(crate) enum Fault { $($name $({ $($field: $type),* })?,)* }
+        pub(super) enum Fault { $($name $({ $($field: $type),* })?,)* }
 
         impl Fault {
             /// Describes the fault. The problem is a sentence about `node`, whose name may be empty.

@@ -1,14 +1,14 @@
 //! `serf doctor`: probes peers, and names the faults that keep nodes from forming a cluster. A running agent uses its
 //! current keys and members. [`examine_without_agent`] uses a configuration, for an agent that does not start.
 
-pub(crate) mod fault;
+mod fault;
 mod probe;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind::ConnectionRefused;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use serfdom::transport::advertise::interfaces;
@@ -21,10 +21,11 @@ use tokio::task::spawn_blocking;
 use self::fault::Fault;
 use self::probe::Prober;
 use self::probe::TcpFailure::{self, Closed, Connect, Silent, Unreadable};
-use crate::api::rpc::service::Service;
 use crate::config::address::resolve;
 use crate::config::{Config, HostNames};
 use crate::support::text::logged_name;
+use crate::telemetry::Telemetry;
+use crate::telemetry::history::Incident;
 
 /// Maximum number of live members, of failed members and of addresses in one run. All are probed at the same time.
 const PEERS_MAX: usize = 32;
@@ -81,9 +82,12 @@ pub async fn examine_without_agent(config: &Config, address: &str) -> DoctorResp
 }
 
 /// Examines one address, or the members if it is empty. Also reports recent faults of the local node.
-pub(crate) async fn examine(service: &Service, address: &str) -> DoctorResponse {
-    // The lock allows one run at a time, which limits the number of sockets.
-    let (configured, serf) = (service.doctor.lock().await, &service.serf);
+pub(crate) async fn examine(
+    configured: &Doctor,
+    serf: &Serf,
+    telemetry: &Telemetry,
+    address: &str,
+) -> DoctorResponse {
     let members = serf.members();
     let [live, failed] = [Status::Alive, Status::Failed].map(|status| {
         let members = members.iter().filter(|member| member.status == status);
@@ -95,7 +99,7 @@ pub(crate) async fn examine(service: &Service, address: &str) -> DoctorResponse 
     doctor.set_members(live);
     let mut report = doctor.examine(address).await;
     let stats = serf.stats();
-    let mut faults = service.telemetry.fault_history(&stats).faults(Instant::now());
+    let mut faults: Vec<Fault> = telemetry.incidents(&stats).into_iter().map(fault_of).collect();
     if stats.gauges.cut_off {
         faults.push(Fault::CutOff { members: serf.silent_members().len() });
     }
@@ -110,6 +114,14 @@ pub(crate) async fn examine(service: &Service, address: &str) -> DoctorResponse 
     let Node { name, address } = &doctor.local;
     report.findings.splice(0..0, faults.iter().map(|fault| fault.finding(name, address)));
     report
+}
+
+fn fault_of(incident: Incident) -> Fault {
+    match incident {
+        Incident::ClockJumped { ago, seconds } => Fault::ClockJumped { ago, seconds },
+        Incident::Stalled { ago } => Fault::Stalled { ago },
+        Incident::NameClaimed { ago } => Fault::NameClaimed { ago },
+    }
 }
 
 /// Chooses at most [`PEERS_MAX`] nodes at random, so that repeated runs cover a large cluster.

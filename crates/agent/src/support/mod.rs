@@ -2,6 +2,7 @@
 
 pub(crate) mod duration_text;
 pub(crate) mod files;
+pub(crate) mod hints;
 pub(crate) mod json;
 pub(crate) mod logging;
 pub(crate) mod platform;

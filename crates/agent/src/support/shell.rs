@@ -24,11 +24,15 @@ pub(crate) fn spawn(
     script: &str,
     setup: impl FnOnce(&mut Command),
 ) -> io::Result<(Child, Output, Reservation)> {
-    let (pipe, printed) = io::pipe()?;
-    let pipe = ChildStdout::from_std(OwnedPipe::from(pipe).into())?;
+    let (read_end, write_end) = io::pipe()?;
+    let pipe = ChildStdout::from_std(OwnedPipe::from(read_end).into())?;
+
     let mut command = shell(script);
     // The output of a script can reach the log and other members.
-    setup(command.env_remove("SERF_ENCRYPT_KEY").stdout(printed.try_clone()?).stderr(printed));
+    command.env_remove("SERF_ENCRYPT_KEY");
+    command.stdout(write_end.try_clone()?).stderr(write_end);
+    setup(&mut command);
+
     // `command` holds the agent's copies of the write end. Drop them, or the output never ends.
     let child = command.spawn()?;
     let reservation = Reservation::of(child.id());
@@ -39,13 +43,18 @@ pub(crate) fn spawn(
 /// the background continue. At the time limit, or if the future is dropped, all its processes are killed.
 /// The error is one line for the operator: how the script ended, and the end of its output.
 pub(crate) async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(), String> {
-    let file = file.map(|file| ("SERF_FILE", file));
-    let started = spawn(script, |command| ProcessTree::prepare(command.envs(file).stdin(Stdio::null())));
+    let setup = |command: &mut Command| {
+        if let Some(file) = file {
+            command.env("SERF_FILE", file);
+        }
+        ProcessTree::prepare(command.stdin(Stdio::null()));
+    };
     let (leader, mut output, _reservation) =
-        started.map_err(|error| format!("cannot start {SHELL}: {}", os_error(&error)))?;
+        spawn(script, setup).map_err(|error| format!("cannot start {SHELL}: {}", os_error(&error)))?;
     let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
+
     let status = tokio::select! {
-        status = group.leader.wait() => status.map_err(|error| os_error(&error).to_string())?,
+        status = group.leader.wait() => status.map_err(|error| os_error(&error))?,
         () = sleep(limit) => return Err(format!("timed out after {limit:?}")),
         never = output.read(REPORTED_MAX).then(|()| pending()) => never,
     };
@@ -54,11 +63,18 @@ pub(crate) async fn run(script: &str, file: Option<&Path>, limit: Duration) -> R
         tokio::spawn(async move { output.read(0).await });
         return Ok(());
     }
+
     // A background process may keep the output open.
     let _ = timeout(Duration::from_millis(100), output.read(REPORTED_MAX)).await;
     let text = String::from_utf8_lossy(output.tail.make_contiguous());
-    let text = printable(&text.split_whitespace().collect::<Vec<_>>().join(" "));
-    Err(exit_description(status) + if text.is_empty() { "" } else { ": " } + &text)
+    let words: Vec<&str> = text.split_whitespace().collect();
+
+    let description = exit_description(status);
+    if words.is_empty() {
+        Err(description)
+    } else {
+        Err(format!("{description}: {}", printable(&words.join(" "))))
+    }
 }
 
 /// The processes of a script. Dropping this kills them, unless the leader's exit status has been read.
@@ -98,4 +114,50 @@ impl Output {
 /// Describes how a failed script ended, in the words of Go's `os` package.
 pub(crate) fn exit_description(status: ExitStatus) -> String {
     signal_description(status).unwrap_or_else(|| format!("exit status {}", status.code().unwrap_or_default()))
+}
+
+/// Returns the program that a command line runs, without assignments and arguments, which may be secret.
+/// Returns `sh` for a command line that is more complex.
+pub(crate) fn program(script: &str) -> &str {
+    let word = script.split_ascii_whitespace().find(|word| !is_assignment(word)).unwrap_or_default();
+    let name = word.split([';', '&', '|', '<', '>']).next().unwrap_or_default();
+    if is_plain_word(name) { name } else { "sh" }
+}
+
+fn is_assignment(word: &str) -> bool {
+    let Some((name, value)) = word.split_once('=') else { return false };
+    is_plain_word(name) && value.chars().all(|character| is_plain(character) || ":,@%=".contains(character))
+}
+
+fn is_plain_word(word: &str) -> bool {
+    !word.is_empty() && word.chars().all(is_plain)
+}
+
+/// Whether the character has no special meaning for the shell.
+fn is_plain(character: char) -> bool {
+    character.is_alphanumeric() || "_./+-".contains(character)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::program;
+
+    #[test]
+    fn program_of_command_line_shows_no_argument() {
+        for (script, shown) in [
+            ("/opt/deploy.sh --token=secret", "/opt/deploy.sh"),
+            ("TOKEN=secret URL=http://x:secret@y/ curl -s", "curl"),
+            ("true; echo secret", "true"),
+            ("cat>secret", "cat"),
+            ("TOKEN='a secret' ./run", "sh"),
+            ("TOKEN=secret;./run", "sh"),
+            ("TOKEN=secret", "sh"),
+            ("\"/opt/my secret\" x", "sh"),
+            ("run$SECRET", "sh"),
+            ("(secret)", "sh"),
+            ("", "sh"),
+        ] {
+            assert_eq!(program(script), shown, "{script}");
+        }
+    }
 }

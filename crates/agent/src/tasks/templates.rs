@@ -1,22 +1,19 @@
-//! Runs the templates of an agent.
+//! Keeps the files of an agent's templates up to date.
 
-use std::collections::BTreeMap;
-use std::pin::pin;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, select};
+use futures_util::future::join_all;
 use log::Level;
+use serfdom::{NodeState, Serf};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::api::rpc::service::Service;
 use crate::core::catalog::LiveCatalog;
-use crate::model::catalog::RoundTrips;
-use crate::model::view::Catalog;
-use crate::tasks::checks::Checks;
-use crate::templates::{Cluster, Outcome, Template, TemplateError, TemplateSettings, follow};
+use crate::telemetry::Telemetry;
+use crate::templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 
 const TARGET: &str = "agent.template";
 /// Minimum time between two notifications of a change. Each of them rebuilds the member list.
@@ -24,89 +21,174 @@ const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long an agent that stops waits for updates that have begun. The systemd unit allows 30 s for the whole stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
-impl Cluster for LiveCatalog {
-    fn catalog(&self) -> Arc<Catalog> {
-        Arc::new(Catalog::of(&self.get()))
-    }
+/// One lock for each file, by its path.
+type Locks = BTreeMap<String, Arc<Mutex<()>>>;
 
-    fn awaits_join(&self) -> bool {
-        self.get().awaits_join()
-    }
-
-    async fn round_trips(&self) -> Result<RoundTrips, String> {
-        Ok(self.round_trips())
-    }
-
-    async fn settled(&self) {
-        self.settled().await;
-    }
-}
-
-/// Writes the files of [`Service::templates`].
-#[derive(Default)]
+/// The tasks that write the files.
 pub(crate) struct TemplateRunner {
+    shared: Arc<Shared>,
     /// The task of the current templates, and earlier ones that complete an update.
     tasks: JoinSet<()>,
-    /// One lock for each file. After a reload, a template waits only for the last update of its own file.
-    locks: BTreeMap<String, Arc<Mutex<()>>>,
+    /// After a reload, a template waits only for the last update of its own file.
+    locks: Locks,
 }
 
-/// Templates with the same command, which runs once for all of them, and the locks of their files.
-type Group = (Vec<Template>, BTreeMap<String, Arc<Mutex<()>>>);
+struct Shared {
+    serf: Serf,
+    telemetry: Telemetry,
+    catalog: Arc<LiveCatalog>,
+    /// The files of the current templates. Each replacement is a change, even with the same files.
+    files: watch::Sender<BTreeSet<String>>,
+}
+
+/// Templates with the same command, which runs once for all of them.
+#[derive(Default)]
+struct Group {
+    templates: Vec<Template>,
+    locks: Locks,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct GroupKey {
+    command: String,
+    /// The file of a template that shares no command.
+    only_file: Option<String>,
+}
+
+impl GroupKey {
+    fn of(settings: &TemplateSettings) -> Self {
+        let is_alone = settings.then.is_empty() || settings.then.contains("SERF_FILE");
+        let only_file = if is_alone { Some(settings.to.clone()) } else { None };
+        Self { command: settings.then.clone(), only_file }
+    }
+}
 
 impl TemplateRunner {
-    /// Replaces the templates. Updates that have begun are completed.
-    pub(crate) fn replace(&mut self, service: &Arc<Service>, checks: &Checks, templates: Vec<Template>) {
-        let is_kept = |file: &String| templates.iter().any(|template| template.settings.to == *file);
-        service.telemetry.count(|agent| agent.templates.retain(|file, _| is_kept(file)));
-        while self.tasks.try_join_next().is_some() {}
-        self.locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        let mut groups = BTreeMap::<_, Group>::new();
-        for template in templates.iter().filter(|template| !template.settings.to.is_empty()) {
-            let TemplateSettings { to, then, .. } = &template.settings;
-            let is_alone = then.is_empty() || then.contains("SERF_FILE");
-            let (group, locks) = groups.entry((then, is_alone.then_some(to))).or_default();
-            group.push(template.clone());
-            locks.insert(to.clone(), self.locks.entry(to.clone()).or_default().clone());
-        }
-        let groups: Vec<_> = groups.into_values().collect();
-        service.templates.send_replace(templates);
-        if !groups.is_empty() {
-            let (service, checked) = (service.clone(), checks.first_results());
-            let mut replaced = service.templates.subscribe();
-            self.tasks.spawn(async move { run(&service, &groups, checked, replaced.changed()).await });
-        }
+    pub(crate) fn new(serf: &Serf, telemetry: &Telemetry, catalog: &Arc<LiveCatalog>) -> Self {
+        let shared = Shared {
+            serf: serf.clone(),
+            telemetry: telemetry.clone(),
+            catalog: catalog.clone(),
+            files: watch::Sender::default(),
+        };
+        Self { shared: Arc::new(shared), tasks: JoinSet::new(), locks: Locks::new() }
     }
 
-    /// Waits for updates that have begun. Call it after all templates have been removed.
+    /// Replaces the templates. Updates that have begun are completed. New ones wait for `checked`, the first results of
+    /// the checks.
+    pub(crate) fn replace(
+        &mut self,
+        mut templates: Vec<Template>,
+        checked: impl Future<Output = ()> + Send + 'static,
+    ) {
+        templates.retain(|template| !template.settings.to.is_empty());
+        self.set_files(templates.iter().map(|template| template.settings.to.clone()).collect());
+        if templates.is_empty() {
+            return;
+        }
+
+        let groups = self.group(templates);
+        let shared = self.shared.clone();
+        let replaced = shared.files.subscribe();
+        self.tasks.spawn(async move {
+            let (changed, changes) = watch::channel(());
+            let followers = groups.iter().map(|group| shared.follow(group, changes.clone()));
+            tokio::join!(shared.notify(checked, changed, replaced), join_all(followers));
+        });
+    }
+
+    /// Removes all templates. Updates that have begun are completed.
+    pub(crate) fn stop(&mut self) {
+        self.set_files(BTreeSet::new());
+    }
+
+    /// Waits for updates that have begun. Call it after [`Self::stop`].
     pub(crate) async fn finish(mut self) {
         let all_ended = async { while self.tasks.join_next().await.is_some() {} };
         if timeout(SHUTDOWN_TIMEOUT, all_ended).await.is_err() {
             log::warn!(target: TARGET, "shutting down: killed an unfinished update; the next start repeats it");
         }
     }
+
+    /// Ends the current task, and forgets the tasks, locks and metrics that are no longer needed.
+    fn set_files(&mut self, files: BTreeSet<String>) {
+        self.shared.telemetry.count(|agent| agent.templates.retain(|file, _| files.contains(file)));
+        while self.tasks.try_join_next().is_some() {}
+        self.locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        self.shared.files.send_replace(files);
+    }
+
+    fn group(&mut self, templates: Vec<Template>) -> Vec<Group> {
+        let mut groups = BTreeMap::<GroupKey, Group>::new();
+        for template in templates {
+            let file = &template.settings.to;
+            let lock = self.locks.entry(file.clone()).or_default();
+
+            let group = groups.entry(GroupKey::of(&template.settings)).or_default();
+            group.locks.insert(file.clone(), lock.clone());
+            group.templates.push(template);
+        }
+        groups.into_values().collect()
+    }
 }
 
-/// Follows the cluster from the first results of the checks until the templates are replaced.
-async fn run(service: &Service, groups: &[Group], checked: impl Future, replaced: impl Future) {
-    let ((changed, changes), serf) = (watch::channel(()), &service.serf);
-    let notify = async move {
-        // Until its checks have results the local node counts as failing, and would be removed from its own files.
-        checked.await;
-        let mut members = serf.watch_members();
-        changed.send_replace(());
-        // A node that leaves must not remove itself from its own files.
-        while members.changed().await.is_some() && serf.state() == serfdom::NodeState::Alive {
+impl Shared {
+    /// Reports each change of the members to `changed`, until the templates are replaced or the node leaves.
+    async fn notify(
+        &self,
+        checked: impl Future<Output = ()>,
+        changed: watch::Sender<()>,
+        mut replaced: watch::Receiver<BTreeSet<String>>,
+    ) {
+        let notify = async {
+            // Until its checks have results the local node counts as failing, and would be removed from its own files.
+            checked.await;
+            let mut members = self.serf.watch_members();
             changed.send_replace(());
-            sleep(CHANGE_INTERVAL).await;
+
+            // A node that leaves must not remove itself from its own files.
+            while members.changed().await.is_some() && self.serf.state() == NodeState::Alive {
+                changed.send_replace(());
+                sleep(CHANGE_INTERVAL).await;
+            }
+        };
+
+        tokio::select! {
+            biased;
+            () = notify => {}
+            _ = replaced.changed() => {}
         }
-    };
-    let notify_until_replaced = async { drop(select(pin!(notify), pin!(replaced)).await) };
-    let report = |template: &Template, outcome: &Outcome, is_news: bool| {
+    }
+
+    /// Updates the files of a group until the sender of `changes` is dropped.
+    async fn follow(&self, group: &Group, mut changes: watch::Receiver<()>) {
+        // The first notification follows the checks.
+        let _ = changes.changed().await;
+
+        // All groups take their locks in the same order, so they cannot deadlock.
+        let mut held = Vec::new();
+        for lock in group.locks.values() {
+            held.push(lock.lock().await);
+        }
+
+        let report =
+            |template: &Template, outcome: &Outcome, is_news| self.report(template, outcome, is_news);
+        follow(&group.templates, &*self.catalog, changes, report).await;
+    }
+
+    fn report(&self, template: &Template, outcome: &Outcome, is_news: bool) {
+        let file = &template.settings.to;
         // A reload may have removed the template and its metrics during the update.
-        if service.templates.borrow().iter().any(|current| current.settings.to == template.settings.to) {
-            service.telemetry.record_template(&template.settings.to, outcome);
+        if self.files.borrow().contains(file) {
+            self.telemetry.count(|agent| {
+                let attempts = agent.templates.entry(file.clone()).or_default();
+                attempts.record(outcome.is_err(), outcome.is_err());
+                if *outcome == Ok(true) {
+                    attempts.record_update();
+                }
+            });
         }
+
         let level = match outcome {
             _ if !is_news => Level::Debug,
             Ok(_) => Level::Info,
@@ -114,16 +196,5 @@ async fn run(service: &Service, groups: &[Group], checked: impl Future, replaced
             Err(_) => Level::Error,
         };
         log::log!(target: TARGET, level, "{}", template.describe(outcome));
-    };
-    let followers = groups.iter().map(|(group, locks)| async {
-        let (mut changes, mut held) = (changes.clone(), Vec::new());
-        // The first notification follows the checks.
-        let _ = changes.changed().await;
-        // All groups take their locks in the same order, so they cannot deadlock.
-        for lock in locks.values() {
-            held.push(lock.lock().await);
-        }
-        follow(group, &*service.catalog, changes, report).await;
-    });
-    tokio::join!(notify_until_replaced, join_all(followers));
+    }
 }

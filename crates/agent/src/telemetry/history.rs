@@ -3,53 +3,96 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::doctor::fault::Fault;
-
 /// How long a fault is reported.
 const RETENTION: Duration = Duration::from_secs(300);
 /// A smaller step of the system clock is not reported, in seconds.
 const JUMP_MIN: f64 = 2.0;
+/// If reading both clocks takes longer, the process was interrupted in between.
+const READING_MAX: Duration = Duration::from_millis(100);
+
+/// A fault of the local node. `ago` is in seconds.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Incident {
+    ClockJumped { ago: u64, seconds: i64 },
+    Stalled { ago: u64 },
+    NameClaimed { ago: u64 },
+}
 
 #[derive(Clone, Default)]
-pub(crate) struct History {
-    /// The last reading of the monotonic clock, and of the system clock in seconds since 1970.
-    clocks: Option<(Instant, f64)>,
-    /// When the system clock last jumped, and by how many seconds.
-    jump: Option<(Instant, i64)>,
-    /// When the number of stalls last changed, and its value.
-    stalls: Option<(Instant, u64)>,
-    conflicts: Option<(Instant, u64)>,
+pub(super) struct History {
+    clocks: Option<Clocks>,
+    jump: Option<Jump>,
+    stalls: Counter,
+    conflicts: Counter,
+}
+
+/// Both clocks at one moment.
+#[derive(Clone, Copy)]
+struct Clocks {
+    monotonic: Instant,
+    /// Seconds since 1970.
+    system: f64,
+}
+
+#[derive(Clone, Copy)]
+struct Jump {
+    at: Instant,
+    seconds: i64,
+}
+
+/// A counter of the node, and the time of its last change.
+#[derive(Clone, Copy, Default)]
+struct Counter {
+    value: u64,
+    changed: Option<Instant>,
+}
+
+impl Counter {
+    fn record(&mut self, now: Instant, value: u64) {
+        if value != self.value {
+            *self = Self { value, changed: Some(now) };
+        }
+    }
 }
 
 impl History {
-    pub(crate) fn record(&mut self, stats: &serfdom::Stats) {
-        let (now, system) = (Instant::now(), SystemTime::now());
-        // If reading the clocks took longer, the process was interrupted in between.
-        if now.elapsed() < Duration::from_millis(100) {
-            self.compare_clocks(now, system.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64());
+    pub(super) fn record(&mut self, stats: &serfdom::Stats) {
+        let now = Instant::now();
+        let system = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        if now.elapsed() < READING_MAX {
+            self.compare_clocks(Clocks { monotonic: now, system: system.as_secs_f64() });
         }
-        let (stalls, conflicts) = (stats.driver.stalls, stats.gossip.conflicts);
-        for (last, count) in [(&mut self.stalls, stalls), (&mut self.conflicts, conflicts)] {
-            if count != last.map_or(0, |(_, count)| count) {
-                *last = Some((now, count));
-            }
-        }
+
+        self.stalls.record(now, stats.driver.stalls);
+        self.conflicts.record(now, stats.gossip.conflicts);
     }
 
-    fn compare_clocks(&mut self, now: Instant, system: f64) {
-        let Some((before, system_before)) = self.clocks.replace((now, system)) else { return };
-        let jump = system - system_before - (now - before).as_secs_f64();
+    fn compare_clocks(&mut self, now: Clocks) {
+        let Some(before) = self.clocks.replace(now) else { return };
+
+        let elapsed = (now.monotonic - before.monotonic).as_secs_f64();
+        let jump = now.system - before.system - elapsed;
         if jump.abs() >= JUMP_MIN {
-            self.jump = Some((now, jump.round() as i64));
+            self.jump = Some(Jump { at: now.monotonic, seconds: jump.round() as i64 });
         }
     }
 
-    pub(crate) fn faults(&self, now: Instant) -> Vec<Fault> {
-        let ago = |at: Instant| (now - at < RETENTION).then(|| (now - at).as_secs());
-        let jump = self.jump.and_then(|(at, seconds)| Some(Fault::ClockJumped { ago: ago(at)?, seconds }));
-        let stall = self.stalls.and_then(|(at, _)| Some(Fault::Stalled { ago: ago(at)? }));
-        let conflict = self.conflicts.and_then(|(at, _)| Some(Fault::NameClaimed { ago: ago(at)? }));
-        [jump, stall, conflict].into_iter().flatten().collect()
+    pub(super) fn incidents(&self, now: Instant) -> Vec<Incident> {
+        let recent = |at: Instant| if now - at < RETENTION { Some((now - at).as_secs()) } else { None };
+
+        let mut incidents = Vec::new();
+        if let Some(Jump { at, seconds }) = self.jump
+            && let Some(ago) = recent(at)
+        {
+            incidents.push(Incident::ClockJumped { ago, seconds });
+        }
+        if let Some(ago) = self.stalls.changed.and_then(recent) {
+            incidents.push(Incident::Stalled { ago });
+        }
+        if let Some(ago) = self.conflicts.changed.and_then(recent) {
+            incidents.push(Incident::NameClaimed { ago });
+        }
+        incidents
     }
 }
 
@@ -59,13 +102,16 @@ mod tests {
 
     #[test]
     fn clock_jump_is_reported_until_the_retention_ends() {
-        let (mut history, start) = (History::default(), Instant::now());
+        let mut history = History::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        history.compare_clocks(at(0), 1000.0);
-        history.compare_clocks(at(500), 1501.0);
-        assert_eq!(history.faults(at(500)), []);
-        history.compare_clocks(at(501), 1442.0);
-        assert_eq!(history.faults(at(503)), [Fault::ClockJumped { ago: 2, seconds: -60 }]);
-        assert_eq!(history.faults(at(501) + RETENTION), []);
+
+        history.compare_clocks(Clocks { monotonic: at(0), system: 1000.0 });
+        history.compare_clocks(Clocks { monotonic: at(500), system: 1501.0 });
+        assert_eq!(history.incidents(at(500)), []);
+
+        history.compare_clocks(Clocks { monotonic: at(501), system: 1442.0 });
+        assert_eq!(history.incidents(at(503)), [Incident::ClockJumped { ago: 2, seconds: -60 }]);
+        assert_eq!(history.incidents(at(501) + RETENTION), []);
     }
 }

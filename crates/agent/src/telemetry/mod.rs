@@ -11,7 +11,7 @@ mod prometheus;
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use serfdom::proto::swim::Histogram;
 use serfdom::{MetricsObserver, MetricsSnapshot, Name, Stats};
@@ -19,9 +19,7 @@ use tokio::{runtime::Handle, sync::watch};
 
 use self::collector::Collector;
 pub(crate) use self::collector::Collectors;
-use self::history::History;
-use crate::config::Config;
-use crate::templates::Outcome;
+use self::history::{History, Incident};
 
 /// Maximum number of names of events for which there are separate metrics, and of names of queries and scripts.
 /// Peers choose these names, and collectors keep a file for each. Further names count as [`OTHER`].
@@ -34,7 +32,7 @@ const INTERVALS: u64 = 6;
 /// HTTP methods with a label of their own.
 const METHODS: [&str; 7] = ["DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT"];
 
-/// All metrics of the process. Clones share them. The node waits while they are borrowed, so readers copy them.
+/// All metrics of an agent. Clones share them. The node waits while they are borrowed, so readers copy them.
 #[derive(Clone)]
 pub(crate) struct Telemetry(watch::Sender<State>);
 
@@ -114,21 +112,25 @@ impl Attempts {
         self.failures += u64::from(has_failed);
         self.is_failing = is_failing;
     }
+
+    /// Records that a template has changed its file.
+    pub(crate) fn record_update(&mut self) {
+        self.updates += 1;
+    }
 }
 
-/// Starts to record metrics, and a task for each configured collector.
-pub(crate) fn start(config: &Config) -> (Telemetry, Collectors) {
-    let (statsd, statsite) = (&config.settings.statsd_addr, &config.settings.statsite_addr);
+/// Starts to record metrics, and a task for each collector whose address is not empty.
+pub(crate) fn start(statsd: &str, statsite: &str) -> (Telemetry, Collectors) {
     let is_collected = !statsd.is_empty() || !statsite.is_empty();
     let host = is_collected.then(|| changes::sanitize(&gethostname::gethostname().to_string_lossy()));
     let now = Reading { started: since_1970().as_secs(), ..Reading::default() };
     let telemetry = Telemetry(watch::Sender::new(State { now, host, ..State::default() }));
     let end = watch::Sender::new(());
     if !statsd.is_empty() {
-        tokio::spawn(Collector::Statsd(statsd.clone(), None).run(telemetry.clone(), end.subscribe()));
+        tokio::spawn(Collector::Statsd(statsd.to_owned(), None).run(telemetry.clone(), end.subscribe()));
     }
     if !statsite.is_empty() {
-        tokio::spawn(Collector::Statsite(statsite.clone(), None).run(telemetry.clone(), end.subscribe()));
+        tokio::spawn(Collector::Statsite(statsite.to_owned(), None).run(telemetry.clone(), end.subscribe()));
     }
     (telemetry, Collectors(end))
 }
@@ -141,9 +143,9 @@ impl Telemetry {
     }
 
     /// The recent faults of the node, up to these statistics.
-    pub(crate) fn fault_history(&self, stats: &Stats) -> History {
+    pub(crate) fn incidents(&self, stats: &Stats) -> Vec<Incident> {
         self.0.send_modify(|state| state.faults.record(stats));
-        self.0.borrow().faults.clone()
+        self.0.borrow().faults.incidents(Instant::now())
     }
 
     pub(crate) fn count(&self, count: impl FnOnce(&mut AgentStats)) {
@@ -152,14 +154,6 @@ impl Telemetry {
 
     pub(crate) fn record_script_run(&self, script: &str, took: Duration) {
         self.record(|reading| entry(&mut reading.scripts, script).record(took));
-    }
-
-    pub(crate) fn record_template(&self, file: &str, outcome: &Outcome) {
-        self.count(|agent| {
-            let attempts = agent.templates.entry(file.to_owned()).or_default();
-            attempts.record(outcome.is_err(), outcome.is_err());
-            attempts.updates += u64::from(*outcome == Ok(true));
-        });
     }
 
     /// Records the response to an HTTP request. `path` is the path of the route, or [`OTHER`].

@@ -8,7 +8,7 @@ use serfdom::proto::{serf::Gauges, swim::Histogram};
 
 use super::{Attempts, Reading, tasks};
 use crate::support::platform::{open_files, process};
-use crate::tasks::event_handlers::program;
+use crate::support::shell::program;
 
 pub(super) fn page(reading: &Reading) -> String {
     let mut page = Page::default();

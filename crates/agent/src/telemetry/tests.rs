@@ -6,7 +6,6 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::{TcpListener, UdpSocket};
 
 use super::*;
-use crate::config::{self, Config, HostNames, Sources};
 
 /// A time at the start of an interval.
 const START: Duration = Duration::from_secs(1_800_000_000);
@@ -220,21 +219,13 @@ fn dump_shows_the_past_intervals_of_a_minute_in_the_format_of_hashicorps_agent()
     assert_eq!(joins(40), [first, second, line("00:30", 5, "00:30")]);
 }
 
-/// The configuration of an agent that sends its metrics to these sockets.
-fn config(statsd: &UdpSocket, statsite: &TcpListener) -> Config {
-    let (statsd, statsite) = (statsd.local_addr().expect("bound"), statsite.local_addr().expect("bound"));
-    let flags = vec![
-        ("", "statsd_addr", statsd.to_string().into()),
-        ("", "statsite_addr", statsite.to_string().into()),
-    ];
-    config::load(&Sources { flags, ..Sources::default() }, HostNames::Skip).config
-}
-
 #[tokio::test]
 async fn collectors_receive_changes_until_the_agent_has_ended() {
     let statsd = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let statsite = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (telemetry, collectors) = start(&config(&statsd, &statsite));
+    let statsd_address = statsd.local_addr().expect("bound").to_string();
+    let statsite_address = statsite.local_addr().expect("bound").to_string();
+    let (telemetry, collectors) = start(&statsd_address, &statsite_address);
     telemetry.count(|agent| agent.rpc_connections += 3);
     let mut datagram = vec![0; 2000];
     let n = statsd.recv(&mut datagram).await.expect("a datagram");

@@ -51,7 +51,8 @@ pub(super) async fn deprecated_query(cx: Context, _: Query<NoParameters>, reques
         return Ok(json_line(&query.result(&cx).await?));
     }
 
-    let (mut acks, mut responses) = (0_u64, 0_u64);
+    let mut acks = 0_u64;
+    let mut responses = 0_u64;
     let events = steps(query.replies).map(move |step| {
         match step {
             Step::Ack { .. } => acks += 1,
@@ -82,7 +83,7 @@ pub(super) fn json_line(document: &impl Serialize) -> Response {
 
 async fn read_body(cx: &Context, mut request: Request) -> ApiResult<Value> {
     // The media type only keeps web pages out, and these do not have the token.
-    if matches!(cx.auth, Auth::Token(_)) {
+    if matches!(cx.api.auth, Auth::Token(_)) {
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     }
 

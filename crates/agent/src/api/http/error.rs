@@ -1,13 +1,13 @@
 //! Errors as responses. The body is always `{"error": "…"}`.
 
+use std::fmt::Display;
+
 use axum::http::header::{
     CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use axum::response::{IntoResponse, Response};
 use axum::{Json, body::to_bytes, http::StatusCode};
 use serfdom::{Closed, Error, Failure};
-
-use crate::api::connection_limit::LimitReached;
 
 /// Maximum length of an error message, in bytes. Messages repeat parts of the request; longer ones are cut.
 const MESSAGE_MAX: usize = 4 << 10;
@@ -25,8 +25,9 @@ pub(super) fn unavailable(message: impl ToString) -> ApiError {
     (StatusCode::SERVICE_UNAVAILABLE, message.to_string())
 }
 
-pub(super) fn limit_error(reached: LimitReached) -> ApiError {
-    unavailable(format!("{reached}; try again later"))
+/// The cause will pass by itself.
+pub(super) fn try_later(cause: impl Display) -> ApiError {
+    unavailable(format!("{cause}; try again later"))
 }
 
 pub(super) fn node_error(error: Error) -> ApiError {
@@ -54,6 +55,7 @@ pub(super) async fn error_document(response: Response) -> Response {
     if let Some(start) = error.strip_suffix("unsupported value") {
         error = format!("{start}give this parameter only once");
     }
+
     let headers = &mut parts.headers;
     headers.remove(CONTENT_TYPE);
     headers.remove(CONTENT_LENGTH);
@@ -66,5 +68,6 @@ pub(super) async fn error_document(response: Response) -> Response {
     } else if parts.status == StatusCode::SERVICE_UNAVAILABLE {
         headers.insert(RETRY_AFTER, 1.into());
     }
+
     (parts, Json(ErrorDocument { error })).into_response()
 }

@@ -12,14 +12,12 @@ use base64ct::{Base64, Encoding};
 use futures_util::{Stream, StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use serfdom::Event;
-use serfdom_client::{Text, message::EventRequest};
+use serfdom::{Event, Name};
 
-use super::error::{ApiResult, bad_request, limit_error, node_error};
+use super::error::{ApiResult, bad_request, node_error, try_later};
 use super::socket::Socket;
 use super::{Context, routes::NoParameters};
 use crate::api::connection_limit::{ActiveRequest, Resource};
-use crate::api::rpc::service;
 use crate::model::events::{EventDocument, EventFilter, KINDS};
 use crate::support::text::quote;
 
@@ -46,13 +44,14 @@ pub(super) async fn stream_events(cx: Context, Query(subscription): Query<Subscr
         let hint = format!("expected {}, user:NAME or query:NAME, separated by commas", KINDS.join(", "));
         bad_request(format!("invalid type {}: {hint}", quote(filter.as_bytes())))
     })?;
-    let active = cx.slot.hold(Resource::EventStream).map_err(limit_error)?;
+    let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
+
     // Subscribe before the response is sent: the client then misses no event that follows the response.
-    let events = cx.service.serf.subscribe();
+    let events = cx.core().subscribe();
     let socket = cx.socket.clone();
     let on_lost = move |lost| {
-        cx.service.telemetry.count(|agent| agent.dropped_http_events += lost);
-        cx.logs.slow.log(format_args!("dropped {lost} events for slow client {}", cx.address));
+        cx.core().telemetry().count(|agent| agent.dropped_http_events += lost);
+        cx.api.logs.slow.log(format_args!("dropped {lost} events for slow client {}", cx.address));
     };
     let events = events.filter_map(move |event| ready(cluster_event(&event, &filters, &on_lost)));
     Ok(event_stream(probed(events, socket), active))
@@ -64,7 +63,10 @@ fn cluster_event(event: &Event, filters: &[EventFilter], on_lost: impl Fn(u64)) 
         on_lost(lost);
         return Some(server_sent("lost", json!({ "lost": lost })));
     }
-    Some(server_sent(EventFilter::admitted_kind(filters, event)?, EventDocument::of(event)?))
+
+    let kind = EventFilter::admitted_kind(filters, event)?;
+    let document = EventDocument::of(event)?;
+    Some(server_sent(kind, document))
 }
 
 pub(super) fn server_sent(kind: &str, document: impl Serialize) -> sse::Event {
@@ -136,8 +138,10 @@ fn coalesce_default() -> bool {
     responses((status = 204, description = "The agent sends the event to the members.")))]
 pub(super) async fn fire_event(cx: Context, _: Query<NoParameters>, event: Json<UserEvent>) -> ApiResult {
     let Json(UserEvent { name, payload, payload_base64, coalesce }) = event;
-    let (payload, name) = (Some(decode_payload(payload, payload_base64)?), non_empty(name)?);
-    service::user_event(&cx.service, EventRequest { name, payload, coalesce }).await.map_err(node_error)?;
+    let payload = decode_payload(payload, payload_base64)?;
+    let name = non_empty(&name)?;
+
+    cx.core().user_event(name, payload, coalesce).await.map_err(node_error)?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -152,7 +156,7 @@ pub(super) fn decode_payload(text: Option<String>, base64: Option<String>) -> Ap
 }
 
 /// Rejects an empty name. Serf allows it, but it is nearly always the result of an unset variable in a script.
-pub(super) fn non_empty(name: String) -> ApiResult<Text> {
+pub(super) fn non_empty(name: &str) -> ApiResult<Name> {
     if name.is_empty() { Err(bad_request("'name' is empty")) } else { Ok(name.into()) }
 }
 

@@ -7,13 +7,12 @@ use axum::{Json, http::StatusCode};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
 use serfdom::{Coordinate, Name};
-use serfdom_client::{Text, message::MembersFilteredRequest};
 use utoipa::{IntoParams, ToSchema};
 
 use super::Context;
 use super::deprecated::json_line;
 use super::error::{ApiResult, bad_request, unavailable};
-use crate::core::member_filter::MatchError;
+use crate::core::member_filter::{self, MatchError};
 use crate::model::members::{MemberDocument, RoundTrip};
 use crate::support::text::quote;
 
@@ -33,20 +32,26 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    /// The same filter as a request of the RPC protocol. `None` if all members match.
-    fn into_request(self) -> ApiResult<Option<MembersFilteredRequest>> {
-        let Self { name, status, tag } = self;
-        // The RPC protocol adds `^` and `$` as text, so `a|b` would match all values that begin with `a`.
-        let whole = |it: &str| Text::from(if it.contains('|') { format!("(?:{it})") } else { it.into() });
-        let hint = "expected KEY=REGEXP, as in tag=role=web";
-        let tags = tag.iter().map(|tag| match tag.split_once('=') {
-            Some((key, value)) if !key.is_empty() => Ok((Text::from(key), whole(value))),
-            _ => Err(bad_request(format!("invalid tag {}: {hint}", quote(tag.as_bytes())))),
-        });
-        let tags = Some(tags.collect::<Result<_, _>>()?);
-        let is_empty = name.is_empty() && status.is_empty() && tag.is_empty();
-        Ok((!is_empty).then(|| MembersFilteredRequest { name: whole(&name), status: whole(&status), tags }))
+    fn parse(&self) -> ApiResult<member_filter::Filter> {
+        let mut filter = member_filter::Filter::new(&whole(&self.name), &whole(&self.status));
+        for tag in &self.tag {
+            match tag.split_once('=') {
+                Some((key, expression)) if !key.is_empty() => {
+                    filter.require_tag(key.as_bytes(), &whole(expression))
+                }
+                _ => {
+                    let hint = "expected KEY=REGEXP, as in tag=role=web";
+                    return Err(bad_request(format!("invalid tag {}: {hint}", quote(tag.as_bytes()))));
+                }
+            }
+        }
+        Ok(filter)
     }
+}
+
+/// A filter adds `^` and `$` as text, so without a group `a|b` would match all values that begin with `a`.
+fn whole(expression: &str) -> Vec<u8> {
+    if expression.contains('|') { format!("(?:{expression})").into() } else { expression.into() }
 }
 
 #[derive(Serialize, ToSchema)]
@@ -60,15 +65,13 @@ struct Members {
 #[utoipa::path(get, path = "/v1/members", params(Filter),
     responses((status = 200, description = "The members, sorted by name.", body = Members)))]
 pub(super) async fn members(cx: Context, Query(filter): Query<Filter>) -> ApiResult {
-    let members = cx.service.serf.members();
-    let match_error = |error| match error {
+    let filter = filter.parse()?;
+    let members = cx.core().members();
+    let selected = cx.core().select_members(&filter, &members).await.map_err(|error| match error {
         MatchError::Expression(_) | MatchError::TooMany(_) => bad_request(error),
         MatchError::TooSlow => unavailable(error),
-    };
-    let selected = match filter.into_request()? {
-        Some(filter) => cx.service.member_filter.select(&filter, &members).await.map_err(match_error)?,
-        None => (0..members.len()).collect(),
-    };
+    })?;
+
     let document = |position| MemberDocument::of_member(&members[position]);
     Ok(cx.expensive(|| Json(Members { members: selected.into_iter().map(document).collect() })).await)
 }
@@ -117,9 +120,10 @@ struct Position {
     responses((status = 200, description = "The coordinates.", body = Coordinates)))]
 pub(super) async fn coordinates(cx: Context, Query(Selection { node }): Query<Selection>) -> ApiResult {
     let found = match node.filter(|node| !node.is_empty()) {
-        None => cx.service.serf.coordinates(),
+        None => cx.core().coordinates(),
         Some(node) => vec![(Name::from(&*node), coordinate(&cx, &node)?)],
     };
+
     let of_node = |(node, Coordinate { vec, error, adjustment, height }): (Name, Coordinate)| {
         let coordinate = Position { vec: vec.to_vec(), error, adjustment, height };
         NodeCoordinate { node: node.to_string(), vec: vec.to_vec(), error, adjustment, height, coordinate }
@@ -166,7 +170,7 @@ enum Estimate {
 #[utoipa::path(get, path = "/v1/rtt", params(Pair),
     responses((status = 200, description = "The estimate.", body = Estimate)))]
 pub(super) async fn rtt(cx: Context, Query(pair): Query<Pair>) -> ApiResult {
-    let local = || cx.service.serf.name().to_string();
+    let local = || cx.core().name().to_string();
     let seconds = |a: &str, b: &str| -> ApiResult<f64> {
         Ok(coordinate(&cx, a)?.distance_to(&coordinate(&cx, b)?).as_secs_f64())
     };
@@ -194,7 +198,7 @@ fn coordinate(cx: &Context, node: &str) -> ApiResult<Coordinate> {
                  coordinates disabled";
     let unknown =
         || (StatusCode::NOT_FOUND, format!("no coordinate for {}: {cause}", quote(node.as_bytes())));
-    cx.service.serf.cached_coordinate(node).ok_or_else(unknown)
+    cx.core().coordinate(node.as_bytes()).ok_or_else(unknown)
 }
 
 #[cfg(test)]
@@ -206,18 +210,14 @@ mod tests {
         let of = |query: &str| {
             let url = format!("/?{query}").parse().expect("a URL");
             let Query(filter) = Query::<Filter>::try_from_uri(&url).expect("known parameters");
-            filter.into_request()
+            filter.parse()
         };
-        let expected = MembersFilteredRequest {
-            name: "web-.*".into(),
-            status: "(?:left|failed)".into(),
-            tags: Some([("role", "a=b"), ("dc", ""), ("role", "c")].into_iter().collect()),
-        };
-        assert_eq!(
-            of("name=web-.*&status=left|failed&tag=role=a%3Db&tag=dc=&tag=role=c"),
-            Ok(Some(expected))
-        );
-        assert_eq!(of("name=&status="), Ok(None), "nothing is to be matched");
+        let mut expected = member_filter::Filter::new(b"web-.*", b"(?:left|failed)");
+        expected.require_tag(b"role", b"a=b");
+        expected.require_tag(b"dc", b"");
+        expected.require_tag(b"role", b"c");
+        assert_eq!(of("name=web-.*&status=left|failed&tag=role=a%3Db&tag=dc=&tag=role=c"), Ok(expected));
+        assert_eq!(of("name=&status="), Ok(member_filter::Filter::new(b"", b"")), "nothing is to be matched");
         for tag in ["role", "", "=x"] {
             let message = format!("invalid tag \"{tag}\": expected KEY=REGEXP, as in tag=role=web");
             assert_eq!(of(&format!("tag={tag}")), Err(bad_request(message)));

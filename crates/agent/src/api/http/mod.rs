@@ -1,5 +1,4 @@
-//! The HTTP API, which `docs/http-api.md` describes. Each connection has its own task, so a slow client, a hostile
-//! client or a panic affects only that connection.
+//! The HTTP API, which `docs/http-api.md` describes.
 
 #![allow(unused_qualifications, reason = "the code that `utoipa::path` generates has them")]
 
@@ -17,8 +16,8 @@ mod status;
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
@@ -26,23 +25,23 @@ use axum::{Extension, Router};
 use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, watch};
-use tokio::time::{sleep, timeout};
+use tokio::net::TcpListener;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
 use tokio_io_timeout::TimeoutWriter;
 use tower_service::Service as _;
 
 use self::auth::Auth;
 use self::socket::Socket;
-use crate::api::connection_limit::{Admission, ConnectionLimit, Limits, Slot};
-use crate::api::rpc::service::{ACCEPT_PAUSE, ClientErrorLogs, Service};
-use crate::config::Config;
+use super::ClientErrorLogs;
+use super::connection_limit::{ConnectionLimit, Limits, Slot};
+use super::listen_error::ListenError;
+use super::server::{Accepted, Protocol, Server};
+use crate::core::Core;
 use crate::support::logging::log_limiter::LogLimiter;
-use crate::support::text::os_error;
 
-/// Limits for all clients together: enough for scrapers and tools, and well below the usual limit of open files. A
-/// stream may buffer [`serfdom::Config::event_queue`] events for a slow client, and a query buffers its responses.
-pub(crate) const LIMITS: Limits = Limits { connections: 256, streams: 64, queries: 32 };
+/// Maximum number of connections: enough for scrapers and tools, and well below the usual limit of open files.
+pub(crate) const CONNECTIONS_MAX: usize = 256;
 /// Maximum size of a request header, in bytes. Also the size of a connection's read buffer.
 const HEADER_MAX: usize = 16 << 10;
 /// Maximum time from the start of a connection, or from its last response, to the end of the next request header.
@@ -52,26 +51,135 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// At shutdown, responses in progress have this long to complete.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The listener of a server that has not started yet.
+pub(crate) struct BoundListener {
+    listener: TcpListener,
+    address: SocketAddr,
+}
+
+impl BoundListener {
+    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, ListenError> {
+        let remedy = "set another address with -http-addr or 'http_addr', or remove the setting to disable the HTTP API";
+        let error = |source| ListenError {
+            server: "HTTP",
+            address: format!("tcp {address}"),
+            source,
+            remedy: remedy.into(),
+        };
+
+        let listener = TcpListener::bind(address).await.map_err(error)?;
+        let address = listener.local_addr().map_err(error)?;
+        Ok(Self { listener, address })
+    }
+
+    /// The bound address, with the actual port.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+/// The running server. Dropping it closes the listener and all connections.
+pub(crate) struct HttpServer {
+    api: Arc<Api>,
+    server: Server,
+}
+
+impl HttpServer {
+    /// Starts to accept clients. They must send `token`, unless it is empty.
+    pub(crate) fn start(core: Arc<Core>, bound: BoundListener, token: &str) -> Self {
+        let BoundListener { listener, address } = bound;
+        let auth = Auth::new(token.as_bytes(), address.ip());
+        if matches!(auth, Auth::ReadOnly) {
+            let risk = "clients without a token can read members, tags, events and statistics";
+            log::warn!(target: "agent.http", "{risk} at {address}: set rpc_auth, or listen on loopback");
+        }
+
+        let log = || LogLimiter::new(Api::LOG_TARGET, log::Level::Warn);
+        let api = Arc::new(Api {
+            core,
+            auth,
+            router: routes::router(),
+            half_closed_queries: ConnectionLimit::new(Limits {
+                connections: Api::LIMITS.queries,
+                ..Api::LIMITS
+            }),
+            expensive_response: Mutex::default(),
+            shutdown: std::sync::Mutex::new(Some(GracefulShutdown::new())),
+            logs: ClientErrorLogs { auth: log(), protocol: log(), slow: log() },
+        });
+        Self { api: api.clone(), server: Server::start(api, listener) }
+    }
+
+    /// Closes the listener, and waits for responses in progress. Call it after the node has stopped.
+    pub(crate) async fn finish(self) {
+        let Some(connections) = self.api.shutdown().take() else { return };
+        let finished = async { tokio::join!(self.server.drain(), connections.shutdown()) };
+        let _ = timeout(SHUTDOWN_TIMEOUT, finished).await;
+    }
+}
+
 /// What all connections share.
 struct Api {
-    service: Arc<Service>,
+    core: Arc<Core>,
     auth: Auth,
     router: Router,
-    limit: ConnectionLimit,
     /// The connections whose client has stopped sending while its query runs. Most of these clients have disconnected,
     /// so they do not count against the queries of the others.
     half_closed_queries: ConnectionLimit,
-    /// Held by [`Api::expensive`].
+    /// Held by [`Client::expensive`].
     expensive_response: Mutex<()>,
-    /// Held while a template is rendered, so that clients cannot multiply the memory that it takes.
-    rendering: Arc<Mutex<()>>,
+    /// Closes each connection after its current response. `None` once that has begun.
+    shutdown: std::sync::Mutex<Option<GracefulShutdown>>,
     logs: ClientErrorLogs,
 }
 
-/// A connected client. It dereferences to the API that serves it.
-#[derive(derive_more::Deref)]
+impl Api {
+    fn shutdown(&self) -> std::sync::MutexGuard<'_, Option<GracefulShutdown>> {
+        self.shutdown.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Protocol for Api {
+    type Listener = TcpListener;
+    /// A stream may buffer [`serfdom::Config::event_queue`] events for a slow client, and a query its responses.
+    const LIMITS: Limits = Limits { connections: CONNECTIONS_MAX, streams: 64, queries: 32 };
+    const LOG_TARGET: &'static str = "agent.http";
+
+    fn requires_token(&self) -> bool {
+        matches!(self.auth, Auth::Token(_))
+    }
+
+    fn serve(
+        self: Arc<Self>,
+        accepted: Accepted<TcpListener>,
+        slot: Arc<Slot>,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        self.core.telemetry().count(|agent| agent.http_connections += 1);
+        let watcher = self.shutdown().as_ref().map(GracefulShutdown::watcher);
+        let client = Arc::new(Client {
+            api: self,
+            address: accepted.from,
+            socket: Socket::new(accepted.stream),
+            slot,
+            wrong_tokens: AtomicU32::new(0),
+        });
+
+        async move {
+            let Some(watcher) = watcher else { return };
+            tokio::select! {
+                () = client.serve(watcher) => {}
+                () = client.socket.reset() => {}
+            }
+        }
+    }
+
+    fn count_dropped(&self) {
+        self.core.telemetry().count(|agent| agent.dropped_http_connections += 1);
+    }
+}
+
+/// A connected client.
 struct Client {
-    #[deref]
     api: Arc<Api>,
     address: SocketAddr,
     socket: Socket,
@@ -82,125 +190,55 @@ struct Client {
 /// The extractor for the client of a request.
 type Context = Extension<Arc<Client>>;
 
-/// The running API. Dropping it closes the listener.
-pub(crate) struct Http(watch::Sender<()>);
-
-/// Binds the listener. Returns `None` if the API is disabled. An error is a message for the operator.
-pub(crate) async fn listen(config: &Config) -> Result<Option<TcpListener>, String> {
-    let Some(address) = config.http_addr else { return Ok(None) };
-    let hint =
-        "set another address with -http-addr or 'http_addr', or remove the setting to disable the HTTP API";
-    TcpListener::bind(address).await.map(Some).map_err(|error| {
-        let error = os_error(&error);
-        format!("Error starting HTTP listener: listen tcp {address}: bind: {error}\n    ({hint})")
-    })
-}
-
-impl Http {
-    /// Starts a task that serves the API.
-    pub(crate) fn start(service: Arc<Service>, listener: TcpListener) -> Self {
-        let (end, mut ended) = watch::channel(());
-        tokio::spawn(async move {
-            let connections = GracefulShutdown::new();
-            tokio::select! {
-                () = serve(service, listener, &connections) => {}
-                _ = ended.changed() => connections.shutdown().await,
-            }
-        });
-        Self(end)
-    }
-
-    /// Closes the listener, and waits for responses in progress. Call it after the node has stopped.
-    pub(crate) async fn finish(self) {
-        self.0.send_replace(());
-        let _ = timeout(SHUTDOWN_TIMEOUT, self.0.closed()).await;
-    }
-}
-
-async fn serve(service: Arc<Service>, listener: TcpListener, connections: &GracefulShutdown) {
-    let Ok(address) = listener.local_addr() else { return };
-    let log = || LogLimiter::new("agent.http", log::Level::Warn);
-    let api = Arc::new(Api {
-        auth: Auth::new(&service.token, address.ip()),
-        service,
-        router: routes::router(),
-        limit: ConnectionLimit::new(LIMITS),
-        half_closed_queries: ConnectionLimit::new(Limits { connections: LIMITS.queries, ..LIMITS }),
-        expensive_response: Mutex::default(),
-        rendering: Arc::default(),
-        logs: ClientErrorLogs { limit: log(), auth: log(), protocol: log(), slow: log() },
-    });
-    if matches!(api.auth, Auth::ReadOnly) {
-        let risk = "clients without a token can read members, tags, events and statistics";
-        log::warn!(target: "agent.http", "{risk} at {address}: set rpc_auth, or listen on loopback");
-    }
-    loop {
-        match listener.accept().await {
-            Ok((stream, from)) => api.accept(stream, from, connections.watcher()),
-            Err(error) => {
-                api.logs.limit.log(format_args!("Failed to accept client: {error}"));
-                sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
-}
-
-impl Api {
-    /// Starts the task of a connection.
-    fn accept(self: &Arc<Self>, stream: TcpStream, address: SocketAddr, watcher: Watcher) {
-        self.service.telemetry.count(|agent| agent.http_connections += 1);
-        let Admission { slot, closed } = self.limit.admit(self.service.token.is_empty());
-        let socket = Socket::new(stream);
-        let client = Arc::new(Client { api: self.clone(), address, socket, slot, wrong_tokens: 0.into() });
-        tokio::spawn(async move {
-            tokio::select! {
-                () = client.serve(watcher) => {}
-                () = client.socket.reset() => {}
-                Ok(reached) = closed => {
-                    client.service.telemetry.count(|agent| agent.dropped_http_connections += 1);
-                    client.logs.limit.log(format_args!("{reached}: closing client {address}"));
-                }
-            }
-        });
+impl Client {
+    fn core(&self) -> &Core {
+        &self.api.core
     }
 
     /// Builds a response that takes long in a large cluster. The node runs between two such responses.
     async fn expensive<T: IntoResponse>(&self, build: impl FnOnce() -> T) -> Response {
-        let _guard = self.expensive_response.lock().await;
+        let _guard = self.api.expensive_response.lock().await;
         let response = build().into_response();
         tokio::task::yield_now().await;
         response
     }
-}
 
-impl Client {
     /// Responds to requests until the connection ends.
     async fn serve(self: &Arc<Self>, watcher: Watcher) {
         let mut stream = TimeoutWriter::new(self.socket.clone());
         stream.set_timeout(Some(WRITE_TIMEOUT));
+
         let has_sent_request = AtomicBool::new(false);
         let respond = service_fn(|mut request: Request<Incoming>| {
             has_sent_request.store(true, Relaxed);
             request.extensions_mut().insert(self.clone());
-            self.router.clone().call(request)
+            self.api.router.clone().call(request)
         });
+
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_MAX);
         http.half_close(true);
         let connection = http.serve_connection(TokioIo::new(Box::pin(stream)), respond);
-        let Err(error) = watcher.watch(connection).await else { return };
-        // A timeout after a response is the normal end of an idle connection.
-        if error.is_timeout() && has_sent_request.load(Relaxed) {
-            return;
+
+        match watcher.watch(connection).await {
+            Ok(()) => {}
+            // A timeout after a response is the normal end of an idle connection.
+            Err(error) if error.is_timeout() && has_sent_request.load(Relaxed) => {}
+            Err(error) => self.report(&error),
         }
+    }
+
+    /// Logs the error that has ended the connection. Counts it if the client is at fault.
+    fn report(&self, error: &hyper::Error) {
         let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
         let is_stalled = cause.is_some_and(|cause| cause.kind() == io::ErrorKind::TimedOut);
-        if error.is_parse() || error.is_timeout() || is_stalled {
-            self.service.telemetry.count(|agent| agent.invalid_http_connections += 1);
-            let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
-            self.logs.protocol.log(format_args!("{error}{cause} from={}", self.address));
-        } else {
+        if !error.is_parse() && !error.is_timeout() && !is_stalled {
             log::debug!(target: "agent.http", "connection of {} ended: {error}", self.address);
+            return;
         }
+
+        self.core().telemetry().count(|agent| agent.invalid_http_connections += 1);
+        let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        self.api.logs.protocol.log(format_args!("{error}{cause} from={}", self.address));
     }
 }

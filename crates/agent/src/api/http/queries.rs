@@ -1,6 +1,7 @@
 //! `/v1/queries`: sends a query, and responds with a document or an event stream.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::Json;
 use axum::http::header::{ACCEPT, HeaderMap};
@@ -10,14 +11,13 @@ use futures_util::{Stream, StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serfdom::{QueryOutcome, QueryReply, QueryResponses, proto::serf::Pattern};
-use serfdom_client::{Text, message};
 use utoipa::ToSchema;
 
-use super::error::{ApiResult, bad_request, limit_error, node_error, unavailable};
+use super::error::{ApiResult, bad_request, node_error, try_later, unavailable};
 use super::events::{decode_payload, event_stream, non_empty, probed, server_sent};
 use super::{Context, routes::NoParameters};
 use crate::api::connection_limit::{ActiveRequest, Admission, Resource};
-use crate::api::rpc::queries;
+use crate::core::queries::ClientQuery;
 use crate::model::events::Payload;
 
 /// Maximum `timeout` of a query, in seconds. HTTP clients and proxies rarely wait longer for a response.
@@ -108,9 +108,9 @@ pub(super) struct RunningQuery {
 impl RunningQuery {
     pub(super) async fn send(cx: &Context, request: QueryRequest) -> ApiResult<Self> {
         let name = request.name.clone();
-        let query = queries::from_request(rpc_request(request)?).map_err(bad_request)?;
-        let active = cx.slot.hold(Resource::Query).map_err(limit_error)?;
-        let replies = queries::send(&cx.service.serf, query).await.map_err(node_error)?;
+        let query = ClientQuery::new(request.into_query()?).map_err(bad_request)?;
+        let active = cx.slot.hold(Resource::Query).map_err(try_later)?;
+        let replies = cx.core().query(query).await.map_err(node_error)?;
         Ok(Self { name, replies, active })
     }
 
@@ -121,7 +121,7 @@ impl RunningQuery {
             cx.socket.input_ended().await;
             drop(active);
 
-            let Admission { slot: _slot, closed } = cx.half_closed_queries.admit(true);
+            let Admission { slot: _slot, closed } = cx.api.half_closed_queries.admit(true);
             let _ = closed.await;
         };
 
@@ -134,26 +134,34 @@ impl RunningQuery {
     }
 }
 
-/// Validates a request, and converts it to that of the RPC protocol.
-fn rpc_request(request: QueryRequest) -> ApiResult<message::QueryRequest> {
-    if !(0.0..=QUERY_SECONDS_MAX).contains(&request.timeout) {
-        return Err(bad_request(format!("'timeout' must be between 0 and {QUERY_SECONDS_MAX} seconds")));
+impl QueryRequest {
+    fn into_query(self) -> ApiResult<serfdom::Query> {
+        if !(0.0..=QUERY_SECONDS_MAX).contains(&self.timeout) {
+            return Err(bad_request(format!("'timeout' must be between 0 and {QUERY_SECONDS_MAX} seconds")));
+        }
+        for expression in self.filter_tags.values() {
+            Pattern::new(expression).map_err(bad_request)?;
+        }
+        let name = non_empty(&self.name)?;
+        let payload = decode_payload(self.payload, self.payload_base64)?;
+
+        let mut query = serfdom::Query::new(name)
+            .with_payload(payload)
+            .with_timeout(Duration::from_nanos((self.timeout * 1e9) as u64))
+            .with_relays(self.relay_factor)
+            .to_nodes(self.filter_nodes.iter().map(String::as_bytes));
+        query.tags = self.filter_tags;
+        query.ack = self.request_ack;
+        Ok(query)
     }
-    request.filter_tags.values().try_for_each(|it| Pattern::new(it).map(drop)).map_err(bad_request)?;
-    Ok(message::QueryRequest {
-        filter_nodes: Some(request.filter_nodes.into_iter().map(Text::from).collect()),
-        filter_tags: Some(request.filter_tags.into_iter().collect()),
-        request_ack: request.request_ack,
-        relay_factor: request.relay_factor,
-        timeout: (request.timeout * 1e9) as i64,
-        name: non_empty(request.name)?,
-        payload: Some(decode_payload(request.payload, request.payload_base64)?),
-    })
 }
 
 /// Waits for the end of a query, or until the responses exceed [`RESPONSES_SIZE_MAX`].
 async fn collect(name: String, mut replies: QueryResponses) -> QueryResult {
-    let (mut acks, mut responses, mut size) = (Vec::new(), Vec::new(), 0);
+    let mut acks = Vec::new();
+    let mut responses = Vec::new();
+    let mut size = 0;
+
     let end = loop {
         match replies.next().await {
             Some(QueryReply::Response { from, payload }) => {
@@ -167,6 +175,7 @@ async fn collect(name: String, mut replies: QueryResponses) -> QueryResult {
             break "overflow";
         }
     };
+
     QueryResult { name, ltime: replies.ltime(), present: replies.present(), acks, responses, end }
 }
 
@@ -233,26 +242,24 @@ mod tests {
     use super::*;
     use crate::api::connection_limit::tests::limit;
 
-    fn query_of(body: &str) -> ApiResult<message::QueryRequest> {
-        rpc_request(serde_json::from_str(body).expect("known keys"))
+    fn query_of(body: &str) -> ApiResult<serfdom::Query> {
+        serde_json::from_str::<QueryRequest>(body).expect("known keys").into_query()
     }
 
     #[test]
     fn query_body_supports_all_options_of_the_command_line() {
         let body = r#"{"name": "load", "payload_base64": "AP8=", "filter_nodes": ["a", "b"],
             "filter_tags": {"role": "^web"}, "timeout": 1.5, "request_ack": true, "relay_factor": 3}"#;
-        let expected = message::QueryRequest {
-            filter_nodes: Some(vec!["a".into(), "b".into()]),
-            filter_tags: Some([("role", "^web")].into_iter().collect()),
-            request_ack: true,
-            relay_factor: 3,
-            timeout: 1_500_000_000,
-            name: "load".into(),
-            payload: Some(vec![0, 0xff]),
-        };
+        let expected = serfdom::Query::new("load")
+            .with_payload([0, 0xff])
+            .to_nodes(["a", "b"])
+            .to_tag("role", "^web")
+            .with_timeout(Duration::from_millis(1500))
+            .with_acks()
+            .with_relays(3);
         assert_eq!(query_of(body), Ok(expected));
         let bare = query_of(r#"{"name": "load"}"#).expect("that is enough");
-        assert_eq!((bare.timeout, bare.payload, bare.request_ack), (0, Some(Vec::new()), false));
+        assert_eq!((bare.timeout, bare.payload, bare.ack), (Some(Duration::ZERO), Vec::new(), false));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 use super::auth::AuthError;
 use super::error::{ApiResult, ErrorDocument, bad_request, error_document};
 use super::{Context, deprecated, events, members, queries, service_discovery, status};
-use crate::api::rpc::session::WRONG_TOKEN_DELAY;
+use crate::api::WRONG_TOKEN_DELAY;
 use crate::support::text::{printable, quote};
 use crate::telemetry::OTHER;
 
@@ -69,16 +69,21 @@ pub(super) fn router() -> Router {
         .route_layer(from_fn(authorize))
         .routes(routes!(status::health))
         .split_for_parts();
+
     let token = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
     document.components.get_or_insert_default().add_security_scheme("token", token);
+
     let error = Content::new(Some(Ref::from_schema_name("Error")));
     let error = ResponseBuilder::new().description("An error.").content("application/json", error).build();
     for (path, item) in &mut document.paths.paths {
         for operation in [&mut item.get, &mut item.post].into_iter().flatten() {
             operation.responses.responses.insert("default".to_owned(), error.clone().into());
-            operation.deprecated = deprecated::PATHS.contains(&path.as_str()).then_some(Deprecated::True);
+            if deprecated::PATHS.contains(&path.as_str()) {
+                operation.deprecated = Some(Deprecated::True);
+            }
         }
     }
+
     let document = document.to_json().expect("the document has string keys");
     let document = ([(CONTENT_TYPE, "application/json")], document);
     router.route("/", get(status::page)).route("/v1/openapi.json", get(document)).layer(from_fn(complete))
@@ -86,7 +91,10 @@ pub(super) fn router() -> Router {
 
 /// Runs the handler of a request. Converts errors to JSON, sets the common headers, and counts and logs the request.
 async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, next: Next) -> Response {
-    let (start, method, url) = (Instant::now(), request.method().clone(), request.uri().to_string());
+    let start = Instant::now();
+    let method = request.method().clone();
+    let url = request.uri().to_string();
+
     let mut response = if url.len() > URL_MAX {
         (StatusCode::URI_TOO_LONG, format!("the URL is longer than {URL_MAX} bytes")).into_response()
     } else if route.is_none() {
@@ -96,6 +104,7 @@ async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, nex
     } else {
         next.run(request).await
     };
+
     let status = response.status().as_u16();
     if status >= 400 {
         response = error_document(response).await;
@@ -103,8 +112,10 @@ async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, nex
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     // Names and payloads come from other nodes. A browser must not interpret them as HTML.
     response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
-    let (path, took) = (route.as_ref().map_or(OTHER, MatchedPath::as_str), start.elapsed());
-    cx.service.telemetry.record_http_request(path, method.as_str(), status, took);
+
+    let path = route.as_ref().map_or(OTHER, MatchedPath::as_str);
+    let took = start.elapsed();
+    cx.core().telemetry().record_http_request(path, method.as_str(), status, took);
     log::debug!(target: "agent.http", "{} {method} {} {status} in {took:?}", cx.address, logged(&url));
     response
 }
@@ -118,8 +129,12 @@ fn logged(url: &str) -> String {
 async fn authorize(cx: Context, request: Request, next: Next) -> ApiResult {
     let (mut parts, body) = request.into_parts();
     complete_host(&mut parts);
-    if let Err(error) = cx.auth.check(&parts.headers, parts.method.is_safe()) {
-        cx.logs.auth.log(format_args!("denied {}: {error} from={}", logged(parts.uri.path()), cx.address));
+    if let Err(error) = cx.api.auth.check(&parts.headers, parts.method.is_safe()) {
+        cx.api.logs.auth.log(format_args!(
+            "denied {}: {error} from={}",
+            logged(parts.uri.path()),
+            cx.address
+        ));
         let status = match error {
             AuthError::MissingToken | AuthError::WrongToken => StatusCode::UNAUTHORIZED,
             AuthError::HostNotAllowed if parts.headers.get_all(HOST).iter().count() != 1 => {
@@ -136,8 +151,11 @@ async fn authorize(cx: Context, request: Request, next: Next) -> ApiResult {
         return Err((status, error.to_string()));
     }
     cx.slot.authenticate();
+
     let late = |_| (StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
-    let body = timeout(BODY_TIMEOUT, read_body(body)).await.map_err(late)??;
+    let read = timeout(BODY_TIMEOUT, read_body(body)).await.map_err(late)?;
+    let body = read?;
+
     // The request is complete. From here on the connection counts as active.
     let _active = cx.slot.begin();
     Ok(next.run(Request::from_parts(parts, body.into())).await)
@@ -154,7 +172,9 @@ fn complete_host(request: &mut Parts) {
 }
 
 async fn read_body(body: Body) -> ApiResult<Vec<u8>> {
-    let (mut pieces, mut all, mut size) = (body.into_data_stream(), Vec::new(), 0);
+    let mut pieces = body.into_data_stream();
+    let mut all = Vec::new();
+    let mut size = 0;
     while size <= DISCARDED_MAX {
         let Some(piece) = pieces.next().await else { break };
         let piece = piece.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
@@ -163,6 +183,9 @@ async fn read_body(body: Body) -> ApiResult<Vec<u8>> {
             all.extend_from_slice(&piece);
         }
     }
-    let too_large = || (StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than {BODY_MAX} bytes"));
-    (size <= BODY_MAX).then_some(all).ok_or_else(too_large)
+
+    if size > BODY_MAX {
+        return Err((StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than {BODY_MAX} bytes")));
+    }
+    Ok(all)
 }

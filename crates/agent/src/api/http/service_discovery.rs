@@ -8,16 +8,17 @@ use axum::{Json, extract::Path, http::StatusCode};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use serfdom::Status;
 use utoipa::{IntoParams, ToSchema};
 
-use super::error::{ApiResult, bad_request, unavailable};
+use super::error::{ApiResult, bad_request, try_later, unavailable};
 use super::{Context, routes::NoParameters};
-use crate::model::catalog::{AWAITS_JOIN, Catalog};
+use crate::core::rendering::RenderError;
+use crate::model::catalog::Catalog;
 use crate::model::names::{identifier, is_hostname};
 use crate::model::node::Node;
 use crate::model::selector::Selector;
 use crate::model::tags::parse_port;
-use crate::support::text::quote;
 use crate::templates::TemplateError;
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -47,24 +48,32 @@ struct TargetGroup {
 #[utoipa::path(get, path = "/v1/sd/prometheus", params(PrometheusQuery),
     responses((status = 200, description = "One group for each member.", body = [TargetGroup])))]
 pub(super) async fn prometheus_targets(cx: Context, Query(query): Query<PrometheusQuery>) -> ApiResult {
-    let (endpoint_of, catalog) = (endpoints(&query.r#where, &query.port)?, complete_catalog(&cx).await?);
-    let group = |entry: &Node| {
-        let targets = vec![endpoint_of(entry)?.to_string()];
-        let own = [
-            ("name".into(), entry.name.clone()),
-            ("address".into(), entry.ip.to_string()),
-            ("status".into(), entry.status.to_string()),
-            ("available".into(), entry.is_available().to_string()),
-        ];
-        let tags = entry.tags.iter().map(|(key, value)| (format!("tag_{}", identifier(key)), value.clone()));
-        let labels = tags.chain(own).map(|(name, value)| (format!("__meta_serf_{name}"), value)).collect();
-        Some(TargetGroup { targets, labels })
+    let endpoints = Endpoints::parse(&query.r#where, &query.port)?;
+    let catalog = complete_catalog(&cx).await?;
+
+    let document = || {
+        let mut groups = Vec::new();
+        for node in catalog.nodes() {
+            let is_listed = node.is_available() || (query.all && node.status != Status::Left);
+            if is_listed && let Some(endpoint) = endpoints.of(node) {
+                groups.push(TargetGroup { targets: vec![endpoint.to_string()], labels: labels(node) });
+            }
+        }
+        Json(groups)
     };
-    let listed = catalog
-        .nodes()
-        .iter()
-        .filter(|it| it.is_available() || query.all && it.status != serfdom::Status::Left);
-    Ok(cx.expensive(|| Json(listed.filter_map(group).collect::<Vec<_>>())).await)
+    Ok(cx.expensive(document).await)
+}
+
+fn labels(node: &Node) -> BTreeMap<String, String> {
+    let mut labels = BTreeMap::new();
+    for (key, value) in &node.tags {
+        labels.insert(format!("__meta_serf_tag_{}", identifier(key)), value.clone());
+    }
+    labels.insert("__meta_serf_name".into(), node.name.clone());
+    labels.insert("__meta_serf_address".into(), node.ip.to_string());
+    labels.insert("__meta_serf_status".into(), node.status.to_string());
+    labels.insert("__meta_serf_available".into(), node.is_available().to_string());
+    labels
 }
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -86,16 +95,20 @@ pub(super) struct TraefikQuery {
 #[utoipa::path(get, path = "/v1/sd/traefik", params(TraefikQuery),
     responses((status = 200, description = "One service for each value of the tag.", body = Object)))]
 pub(super) async fn traefik_services(cx: Context, Query(query): Query<TraefikQuery>) -> ApiResult {
-    let endpoint_of = endpoints(&query.r#where, query.port.as_deref().unwrap_or("http"))?;
-    let (by, catalog) = (query.by.as_deref().unwrap_or("role"), complete_catalog(&cx).await?);
+    let endpoints = Endpoints::parse(&query.r#where, query.port.as_deref().unwrap_or("http"))?;
+    let by = query.by.as_deref().unwrap_or("role");
+    let catalog = complete_catalog(&cx).await?;
+
     let document = || {
         let mut services = BTreeMap::<_, Vec<_>>::new();
-        for entry in catalog.nodes() {
-            let Some(name) = entry.tags.get(by).filter(|name| is_hostname(name)) else { continue };
-            let Some(endpoint) = endpoint_of(entry) else { continue };
+        for node in catalog.nodes() {
+            let Some(name) = node.tags.get(by).filter(|name| is_hostname(name)) else { continue };
+            let Some(endpoint) = endpoints.of(node) else { continue };
             // A service without available members stays, so that Traefik responds with 503 instead of 404.
-            let server = entry.is_available().then(|| json!({"url": format!("http://{endpoint}")}));
-            services.entry(name).or_default().extend(server);
+            let servers = services.entry(name).or_default();
+            if node.is_available() {
+                servers.push(json!({"url": format!("http://{endpoint}")}));
+            }
         }
 
         // Traefik rejects an empty object at any other level, and then keeps its previous servers.
@@ -109,16 +122,33 @@ pub(super) async fn traefik_services(cx: Context, Query(query): Query<TraefikQue
     Ok(cx.expensive(document).await)
 }
 
-/// Returns a function that gives the address of a member, if the member is selected and has the port.
-fn endpoints(selector: &str, port: &str) -> ApiResult<impl Fn(&Node) -> Option<SocketAddr>> {
-    let selector: Selector = if selector.is_empty() { "*" } else { selector }.parse().map_err(bad_request)?;
-    if port.parse::<i128>().is_ok() && parse_port(port).is_none() {
-        return Err(bad_request(format!("invalid port {port}: give a name, or 1 to 65535")));
+/// The members that a client selects, and their port.
+struct Endpoints<'a> {
+    selector: Selector,
+    /// A number, or the name of a service.
+    port: &'a str,
+}
+
+impl<'a> Endpoints<'a> {
+    fn parse(selector: &str, port: &'a str) -> ApiResult<Self> {
+        let selector =
+            if selector.is_empty() { Selector::default() } else { selector.parse().map_err(bad_request)? };
+
+        let is_number = port.parse::<i128>().is_ok();
+        if is_number && parse_port(port).is_none() {
+            return Err(bad_request(format!("invalid port {port}: give a name, or 1 to 65535")));
+        }
+        Ok(Self { selector, port })
     }
-    Ok(move |entry: &Node| {
-        let port = parse_port(port).or_else(|| entry.port(port))?;
-        selector.matches(&entry.tags).then(|| SocketAddr::new(entry.ip, port))
-    })
+
+    /// The address of a member, if the member is selected and has the port.
+    fn of(&self, node: &Node) -> Option<SocketAddr> {
+        if !self.selector.matches(&node.tags) {
+            return None;
+        }
+        let port = parse_port(self.port).or_else(|| node.port(self.port))?;
+        Some(SocketAddr::new(node.ip, port))
+    }
 }
 
 /// Render a template
@@ -132,31 +162,17 @@ pub(super) async fn render(
     Path(name): Path<String>,
     _: Query<NoParameters>,
 ) -> ApiResult<String> {
-    let template = cx.service.templates.borrow().iter().find(|it| it.settings.name == name).cloned();
-    let Some(template) = template.filter(|_| !name.is_empty()) else {
-        let message =
-            format!("no template has the name {}; set 'name' in 'templates'", quote(name.as_bytes()));
-        return Err((StatusCode::NOT_FOUND, message));
-    };
-    complete_catalog(&cx).await?;
-    // A rendering cannot be cancelled. The task keeps the lock even if the client disconnects.
-    let (guard, api) = (cx.rendering.clone().lock_owned().await, cx.api.clone());
-    let task = tokio::spawn(async move {
-        let _guard = guard;
-        template.render(&*api.service.catalog).await.map_err(|error| match error {
-            TemplateError::Needs(..) => unavailable(error),
-            _ => {
-                api.logs.protocol.log(format_args!("cannot render template '{name}': {error}"));
-                (StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
-            }
-        })
-    });
-    task.await.map_err(unavailable)?
+    cx.core().render(&name).await.map_err(|error| match error {
+        RenderError::UnknownName(_) => (StatusCode::NOT_FOUND, error.to_string()),
+        RenderError::Incomplete(_) => try_later(error),
+        RenderError::Template(TemplateError::Needs(..)) | RenderError::Interrupted(_) => unavailable(error),
+        RenderError::Template(_) => {
+            cx.api.logs.protocol.log(format_args!("cannot render template '{name}': {error}"));
+            (StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+        }
+    })
 }
 
-/// The catalog. While it is incomplete, the error makes clients keep the members that they have.
 async fn complete_catalog(cx: &Context) -> ApiResult<Arc<Catalog>> {
-    cx.service.catalog.settled().await;
-    let catalog = Some(cx.service.catalog.get()).filter(|catalog| !catalog.awaits_join());
-    catalog.ok_or_else(|| unavailable(format!("{AWAITS_JOIN}; try again later")))
+    cx.core().catalog().complete().await.map_err(try_later)
 }

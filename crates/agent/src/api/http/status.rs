@@ -11,8 +11,8 @@ use serfdom::NodeState;
 
 use super::error::{ApiResult, unavailable};
 use super::{Context, routes::NoParameters};
-use crate::api::rpc::service::stats;
-use crate::tasks::event_handlers::program;
+use crate::core::info::Scripts;
+use crate::support::text::lossy;
 
 /// The names and values of each section.
 pub(super) type Info = BTreeMap<String, BTreeMap<String, String>>;
@@ -28,11 +28,10 @@ pub(super) async fn info(cx: Context, _: Query<NoParameters>) -> Response {
 
 pub(super) fn info_document(cx: &Context) -> Info {
     let mut info = Info::new();
-    for (name, section) in stats(&cx.service).iter() {
-        // Arguments of event handlers may contain secrets, and without a token every client can read this.
-        let shown = |value: String| if *name == "event_handlers" { program(&value).into() } else { value };
-        let section = section.iter().map(|(key, value)| (key.to_string(), shown(value.to_string())));
-        info.insert(name.to_string(), section.collect());
+    // Without a token, every client can read this.
+    for section in cx.core().info(Scripts::WithoutArguments) {
+        let values = section.values.iter().map(|(key, value)| (lossy(key), lossy(value)));
+        info.insert(section.name.to_owned(), values.collect());
     }
     info
 }
@@ -42,7 +41,7 @@ pub(super) fn info_document(cx: &Context) -> Info {
     responses((status = 200, description = "The metrics.", body = String, content_type = "text/plain")))]
 pub(super) async fn scrape_metrics(cx: Context) -> Response {
     let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    cx.expensive(|| (headers, cx.service.telemetry.page())).await
+    cx.expensive(|| (headers, cx.core().telemetry().page())).await
 }
 
 #[derive(serde::Serialize, utoipa::ToSchema)]
@@ -57,7 +56,7 @@ pub(super) struct Health {
 #[utoipa::path(get, path = "/healthz", security(()),
     responses((status = 200, description = "The node is a member of its cluster.", body = Health)))]
 pub(super) async fn health(cx: Context) -> ApiResult<Json<Health>> {
-    health_in(cx.service.serf.state()).map(Json)
+    health_in(cx.core().state()).map(Json)
 }
 
 fn health_in(state: NodeState) -> ApiResult<Health> {
@@ -74,13 +73,15 @@ pub(super) async fn page(cx: Context) -> ApiResult<impl IntoResponse> {
     let mut nonce = [0; 18];
     getrandom::fill(&mut nonce).map_err(|_| unavailable("the system has no random numbers"))?;
     let nonce = Base64::encode_string(&nonce);
+
     // Names, tags and payloads come from peers. Even after a mistake in the page, the browser runs none of them.
     let policy = format!(
         "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; connect-src 'self'; img-src data:; \
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
     );
     let page = include_str!("page.html").replace("{{nonce}}", &nonce);
-    Ok(([(CONTENT_SECURITY_POLICY, policy)], Html(page.replace("{{access}}", &cx.auth.to_string()))))
+    let page = page.replace("{{access}}", &cx.api.auth.to_string());
+    Ok(([(CONTENT_SECURITY_POLICY, policy)], Html(page)))
 }
 
 #[cfg(test)]

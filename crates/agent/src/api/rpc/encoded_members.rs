@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Buf;
-use serfdom::{Member, Serf};
+use serfdom::Member;
 use serfdom_client::reply;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 use serfdom_proto::wire::tags;
@@ -21,11 +21,10 @@ const RECORD_SIZE: usize = 160;
 
 /// The current member list. It is encoded at the first request after a change.
 #[derive(Debug, Default)]
-pub(crate) struct MemberListCache(Mutex<Option<Arc<EncodedMembers>>>);
+pub(super) struct MemberListCache(Mutex<Option<Arc<EncodedMembers>>>);
 
 impl MemberListCache {
-    pub(crate) fn get(&self, serf: &Serf) -> Arc<EncodedMembers> {
-        let members = serf.members();
+    pub(super) fn get(&self, members: Arc<[Member]>) -> Arc<EncodedMembers> {
         let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         list.take_if(|list| !Arc::ptr_eq(&list.members, &members));
         list.get_or_insert_with(|| Arc::new(EncodedMembers::new(members))).clone()
@@ -34,8 +33,8 @@ impl MemberListCache {
 
 /// Members, and their records in a response.
 #[derive(Debug)]
-pub(crate) struct EncodedMembers {
-    pub(crate) members: Arc<[Member]>,
+pub(super) struct EncodedMembers {
+    members: Arc<[Member]>,
     /// The records of the first members, one after another.
     records: Vec<u8>,
     /// Where each of these records ends.
@@ -45,18 +44,34 @@ pub(crate) struct EncodedMembers {
 impl EncodedMembers {
     fn new(members: Arc<[Member]>) -> Self {
         let mut records = Vec::with_capacity(capacity(members.len(), KEPT_MAX));
-        let (mut ends, mut pairs) = (Vec::new(), Vec::new());
-        while let Some(member) = members.get(ends.len()).filter(|_| records.len() < KEPT_MAX) {
+        let mut ends = Vec::new();
+        let mut pairs = Vec::new();
+        for member in members.iter() {
+            if records.len() >= KEPT_MAX {
+                break;
+            }
             encode(member, &mut pairs, &mut records);
             ends.push(records.len());
         }
+
         records.shrink_to_fit();
         Self { members, records, ends }
     }
 
+    pub(super) fn members(&self) -> &[Member] {
+        &self.members
+    }
+
+    /// The record of the member at this position, if it is kept.
+    fn kept_record(&self, position: usize) -> Option<&[u8]> {
+        let end = *self.ends.get(position)?;
+        let begin = if position == 0 { 0 } else { self.ends[position - 1] };
+        Some(&self.records[begin..end])
+    }
+
     /// Writes a [`MembersResponse`](serfdom_client::message::MembersResponse) with the members at the `selected`
     /// positions, or with all members.
-    pub(crate) async fn write(
+    pub(super) async fn write(
         &self,
         seq: u64,
         selected: Option<Vec<usize>>,
@@ -67,20 +82,22 @@ impl EncodedMembers {
         writer.map(1);
         writer.key("Members");
         writer.array(selected.as_ref().map_or(self.members.len(), Vec::len));
+
+        // The whole list begins with all kept records, which need no copy.
         let mut rest = 0..0;
         if selected.is_none() {
             out.write_all_buf(&mut Buf::chain(&chunk[..], &self.records[..])).await?;
             chunk.clear();
             rest = self.ends.len()..self.members.len();
         }
-        let (selected, mut pairs) = (selected.unwrap_or_default(), Vec::new());
+
+        let selected = selected.unwrap_or_default();
+        let mut pairs = Vec::new();
         chunk.reserve_exact(capacity(selected.len() + rest.len(), CHUNK_SIZE));
         for position in selected.into_iter().chain(rest) {
-            if let Some(&end) = self.ends.get(position) {
-                let begin = position.checked_sub(1).map_or(0, |previous| self.ends[previous]);
-                chunk.extend_from_slice(&self.records[begin..end]);
-            } else {
-                encode(&self.members[position], &mut pairs, &mut chunk);
+            match self.kept_record(position) {
+                Some(record) => chunk.extend_from_slice(record),
+                None => encode(&self.members[position], &mut pairs, &mut chunk),
             }
             if chunk.len() >= CHUNK_SIZE {
                 out.write_all(&chunk).await?;
@@ -98,7 +115,7 @@ fn capacity(records: usize, limit: usize) -> usize {
     (records * RECORD_SIZE).min(limit + RECORD_SIZE)
 }
 
-/// Appends the encoding of [`member_record`](crate::api::rpc::service::member_record). Building that record would take
+/// Appends the encoding of [`member_record`](super::records::member_record). Building that record would take
 /// an allocation for each name and tag. `pairs` is an empty buffer for sorting the tags.
 fn encode<'m>(member: &'m Member, pairs: &mut Vec<(&'m [u8], &'m [u8])>, out: &mut Vec<u8>) {
     let Member { name, addr, meta, status, versions } = member;
@@ -107,6 +124,7 @@ fn encode<'m>(member: &'m Member, pairs: &mut Vec<(&'m [u8], &'m [u8])>, out: &m
         writer.key(key);
         writer.uint(value.into());
     };
+
     writer.map(11);
     writer.key("Addr");
     match addr.host.ip() {
@@ -124,6 +142,7 @@ fn encode<'m>(member: &'m Member, pairs: &mut Vec<(&'m [u8], &'m [u8])>, out: &m
     number(writer, "ProtocolMin", versions.protocol_min.into());
     writer.key("Status");
     writer.str(status.as_str().as_bytes());
+
     writer.key("Tags");
     let _ = tags::for_each(meta, |key, value| pairs.push((key, value)));
     // As in `tags::decode`, the last value of a repeated name wins.
@@ -144,7 +163,7 @@ mod tests {
     use serfdom_client::reply_with;
 
     use super::*;
-    use crate::api::rpc::service::member_record;
+    use crate::api::rpc::records::member_record;
 
     /// Returns members with all forms of addresses and tags.
     fn list(count: usize) -> EncodedMembers {

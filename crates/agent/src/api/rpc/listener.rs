@@ -1,29 +1,44 @@
 //! Listeners for RPC clients: a TCP port or a Unix socket. The agent reserves the address early, so that nothing else
 //! has started if the address is taken. It opens the port together with the banner.
 
+#[cfg(all(test, unix))]
+mod tests;
+
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket};
 
-use crate::agent::hints::for_bind;
+use crate::api::listen_error::ListenError;
+use crate::api::server::{Accepted, Listener};
 use crate::config::RpcAddress;
+use crate::support::hints::for_bind;
+use crate::support::platform::SocketError;
 use crate::support::platform::socket::{self, SocketFile, UnixListener};
-use crate::support::text::os_error;
 
 /// Maximum number of connections that wait to be accepted.
-pub(crate) const BACKLOG: u32 = 1024;
+const BACKLOG: u16 = 1024;
 /// Interval of TCP keepalive probes to a silent client. Without them, a client whose machine is gone would
 /// keep its connection slot.
 const KEEPALIVE: Duration = Duration::from_secs(15);
+/// The flag and the key that set the address.
+const SETTING: &str = "-rpc-addr or 'rpc_addr'";
 
-/// Formats the error for a TCP address. The errors of this module are texts for the operator.
-fn tcp_error(address: SocketAddr, error: &io::Error) -> String {
-    let remedy = for_bind(error, "-rpc-addr or 'rpc_addr'");
-    format!("Error starting RPC listener: listen tcp {address}: bind: {}\n    ({remedy})", os_error(error))
+fn tcp_error(address: SocketAddr, source: io::Error) -> ListenError {
+    let remedy = for_bind(&source, SETTING);
+    ListenError { server: "RPC", address: format!("tcp {address}"), source, remedy }
+}
+
+fn unix_error(path: &Path, error: SocketError) -> ListenError {
+    let remedy = match error.remedy {
+        Some(remedy) => format!("{remedy}, or set another path with {SETTING}"),
+        None => format!("set another path with {SETTING}"),
+    };
+    ListenError { server: "RPC", address: format!("unix {}", path.display()), source: error.source, remedy }
 }
 
 /// A bound address at which no client is accepted yet.
@@ -37,10 +52,13 @@ pub(crate) enum BoundListener {
 
 impl BoundListener {
     /// Binds the address. Replaces a Unix socket that has no listener any more.
-    pub(crate) fn bind(address: &RpcAddress) -> Result<Self, String> {
+    pub(crate) fn bind(address: &RpcAddress) -> Result<Self, ListenError> {
         match address {
-            RpcAddress::Tcp(address) => Self::bind_tcp(*address).map_err(|error| tcp_error(*address, &error)),
-            RpcAddress::Unix(path) => socket::bind(path).map(|(listener, file)| Self::Unix(listener, file)),
+            RpcAddress::Tcp(address) => Self::bind_tcp(*address).map_err(|error| tcp_error(*address, error)),
+            RpcAddress::Unix(path) => match socket::bind(path, BACKLOG) {
+                Ok((listener, file)) => Ok(Self::Unix(listener, file)),
+                Err(error) => Err(unix_error(path, error)),
+            },
         }
     }
 
@@ -49,18 +67,23 @@ impl BoundListener {
         // On Windows, this option would let another program take the port from the agent.
         socket.set_reuseaddr(cfg!(unix))?;
         socket.bind(address)?;
-        socket.local_addr().map(|address| Self::Tcp(socket, address))
+
+        let bound = socket.local_addr()?;
+        Ok(Self::Tcp(socket, bound))
     }
 
-    /// The actual port. `None` for a Unix socket.
-    pub(crate) fn port(&self) -> Option<u16> {
-        if let Self::Tcp(_, address) = self { Some(address.port()) } else { None }
+    /// The address with the actual port. `None` for a Unix socket.
+    pub(crate) fn tcp_address(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Tcp(_, address) => Some(*address),
+            Self::Unix(..) => None,
+        }
     }
 
-    /// Opens the port. Clients wait in its queue until [`Self::open`].
-    pub(crate) fn listen(&self) -> Result<(), String> {
+    /// Opens the port. Clients wait in its queue until the server starts.
+    pub(crate) fn listen(&self) -> Result<(), ListenError> {
         let Self::Tcp(socket, address) = self else { return Ok(()) };
-        SockRef::from(socket).listen(BACKLOG.cast_signed()).map_err(|error| tcp_error(*address, &error))
+        SockRef::from(socket).listen(BACKLOG.into()).map_err(|error| tcp_error(*address, error))
     }
 
     /// Returns a function with which another thread can open the port. It returns false if the port is taken.
@@ -69,51 +92,61 @@ impl BoundListener {
             Self::Tcp(socket, _) => SockRef::from(socket).try_clone().ok(),
             Self::Unix(..) => None,
         };
-        move || socket.is_none_or(|socket| socket.listen(BACKLOG.cast_signed()).is_ok())
+        move || socket.is_none_or(|socket| socket.listen(BACKLOG.into()).is_ok())
     }
 
     /// Starts to accept clients. The file of a Unix socket exists until the [`SocketFile`] is dropped.
-    pub(crate) fn open(self) -> Result<(Listener, Option<SocketFile>), String> {
+    pub(super) fn open(self) -> Result<(RpcListener, Option<SocketFile>), ListenError> {
         match self {
             Self::Tcp(socket, address) => {
-                let listener = socket.listen(BACKLOG).map_err(|error| tcp_error(address, &error))?;
-                Ok((Listener::Tcp(listener), None))
+                let listener = socket.listen(BACKLOG.into()).map_err(|error| tcp_error(address, error))?;
+                Ok((RpcListener::Tcp(listener), None))
             }
-            Self::Unix(listener, file) => Ok((Listener::Unix(listener), Some(file))),
+            Self::Unix(listener, file) => Ok((RpcListener::Unix(listener), Some(file))),
         }
     }
 }
 
 /// A listener that accepts clients.
 #[derive(Debug)]
-pub(crate) enum Listener {
+pub(super) enum RpcListener {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
 
-pub(crate) type ReadHalf = Box<dyn AsyncRead + Send + Sync + Unpin>;
-pub(crate) type WriteHalf = Box<dyn AsyncWrite + Send + Sync + Unpin>;
+pub(super) type ReadHalf = Box<dyn AsyncRead + Send + Sync + Unpin>;
+pub(super) type WriteHalf = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 
-pub(crate) struct ClientStream {
-    pub(crate) reader: ReadHalf,
-    pub(crate) writer: WriteHalf,
-    /// The address of the client, or its user and process.
-    pub(crate) from: String,
+pub(super) struct Halves {
+    pub(super) reader: ReadHalf,
+    pub(super) writer: WriteHalf,
 }
 
-impl Listener {
-    pub(crate) async fn accept(&self) -> io::Result<ClientStream> {
-        Ok(match self {
+impl Listener for RpcListener {
+    type Stream = Halves;
+    /// The address of the client, or its user and process.
+    type Address = String;
+
+    async fn accept(&self) -> io::Result<Accepted<Self>> {
+        match self {
             Self::Tcp(listener) => {
                 let (stream, from) = listener.accept().await?;
                 // Responses are written whole, so waiting for more data would only delay them.
                 let _ = stream.set_nodelay(true);
                 let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
                 let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
+
                 let (reader, writer) = stream.into_split();
-                ClientStream { reader: Box::new(reader), writer: Box::new(writer), from: from.to_string() }
+                let stream = Halves { reader: Box::new(reader), writer: Box::new(writer) };
+                Ok(Accepted { stream, from: from.to_string() })
             }
-            Self::Unix(listener) => socket::accept(listener).await?,
-        })
+            Self::Unix(listener) => {
+                let (stream, from) = socket::accept(listener).await?;
+
+                let (reader, writer) = stream.into_split();
+                let stream = Halves { reader: Box::new(reader), writer: Box::new(writer) };
+                Ok(Accepted { stream, from })
+            }
+        }
     }
 }

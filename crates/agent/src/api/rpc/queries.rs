@@ -5,50 +5,46 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use serfdom::{Query, QueryEvent, QueryOutcome, QueryReply, QueryResponses, Serf};
+use serfdom::{Query, QueryEvent, QueryOutcome, QueryReply, QueryResponses};
 use serfdom_client::message::{QueryRecord, QueryRequest};
-use serfdom_client::{Pairs, Text, record};
+use serfdom_client::{Text, record};
 
-use crate::api::rpc::service::{error_text, utf8_pairs};
-use crate::api::rpc::session::Client;
-use crate::support::text::{logged_name, logged_payload};
+use super::client::Client;
+use super::records::{payload_record, utf8_pairs};
 
 /// Maximum number of received queries that a client may still answer. At the limit the oldest one is dropped.
 const RECEIVED_MAX: usize = 1024;
-/// The only internal query that clients may send. Nodes acknowledge it, and report no event.
-pub(crate) const PING: &[u8] = b"_serf_ping";
 
-/// Sends a query and logs it.
-pub(crate) async fn send(serf: &Serf, query: Query) -> Result<QueryResponses, serfdom::Error> {
-    let (name, payload) = (logged_name(query.name.as_bytes()), logged_payload(&query.payload));
-    log::debug!(target: "agent", "Requesting query send: {name}. Payload: {payload}");
-    let sent = serf.query(query).await;
-    sent.inspect_err(|error| log::warn!(target: "agent", "failed to start user query: {error}"))
-}
+/// The name or the expression of a tag filter is not UTF-8.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("Failed to format filters: invalid UTF-8")]
+pub(super) struct InvalidFilter;
 
-/// Converts a client's request. The query ends when all nodes have answered, or at its timeout.
-pub(crate) fn from_request(request: QueryRequest) -> Result<Query, String> {
-    let (name, payload) = (request.name.as_bytes(), request.payload.unwrap_or_default());
-    if name.starts_with(b"_serf_") && !(name == PING && payload.is_empty()) {
-        return Err("Queries cannot contain the '_serf_' prefix".into());
-    }
+/// Converts a client's request.
+pub(super) fn from_request(request: QueryRequest) -> Result<Query, InvalidFilter> {
     // With a negative timeout the query expires at once. Zero would select the default timeout.
     let timeout = Duration::from_nanos(u64::try_from(request.timeout).unwrap_or(1));
-    let mut query = Query::new(name).with_payload(payload).with_timeout(timeout);
-    (query.ack, query.relay_factor) = (request.request_ack, request.relay_factor);
-    // A filter that this agent cannot evaluate is sent too: HashiCorp's agents may answer it. The node logs it.
-    with_filters(query, request.filter_nodes.as_deref(), request.filter_tags)
+
+    let mut query = with_filters(Query::new(request.name.as_bytes()), &request)?.with_timeout(timeout);
+    query.payload = request.payload.unwrap_or_default();
+    query.ack = request.request_ack;
+    query.relay_factor = request.relay_factor;
+    Ok(query)
 }
 
-/// Checks that agents of this program can evaluate the filters of a query. The error is the text for the operator.
+/// Checks that agents of this program can evaluate the filters of a query.
+///
+/// # Errors
+///
+/// A filter is not UTF-8, is not a valid expression, or exceeds a limit. The error is the text for the operator.
 pub fn check_query_filters(request: &QueryRequest) -> Result<(), String> {
-    let query = with_filters(Query::default(), request.filter_nodes.as_deref(), request.filter_tags.clone())?;
+    let query = with_filters(Query::default(), request).map_err(|error| error.to_string())?;
     query.check_filters().map_err(|error| error.to_string())
 }
 
-fn with_filters(query: Query, nodes: Option<&[Text]>, tags: Option<Pairs<Text>>) -> Result<Query, String> {
-    let mut query = query.to_nodes(nodes.into_iter().flatten().map(Text::as_bytes));
-    query.tags = utf8_pairs(tags).ok_or("Failed to format filters: invalid UTF-8")?;
+fn with_filters(query: Query, request: &QueryRequest) -> Result<Query, InvalidFilter> {
+    let mut query = query.to_nodes(request.filter_nodes.iter().flatten().map(Text::as_bytes));
+    query.tags = utf8_pairs(request.filter_tags.as_ref()).ok_or(InvalidFilter)?;
     Ok(query)
 }
 
@@ -56,60 +52,74 @@ fn with_filters(query: Query, nodes: Option<&[Text]>, tags: Option<Pairs<Text>>)
 /// there is no `done` record, because the connection ends too.
 pub(super) async fn stream_replies(seq: u64, mut replies: QueryResponses, client: &Client) -> io::Result<()> {
     while let Some(reply) = replies.next().await {
-        let (kind, from, payload) = match reply {
-            QueryReply::Ack { from } => ("ack", from, Vec::new()),
-            QueryReply::Response { from, payload } => ("response", from, payload),
+        let reply = match reply {
+            QueryReply::Ack { from } => {
+                QueryRecord { kind: "ack".into(), from: from.as_bytes().into(), payload: None }
+            }
+            QueryReply::Response { from, payload } => QueryRecord {
+                kind: "response".into(),
+                from: from.as_bytes().into(),
+                payload: payload_record(&payload),
+            },
             _ => continue,
         };
-        let payload = Some(payload).filter(|payload| !payload.is_empty());
-        let reply = QueryRecord { kind: kind.into(), from: from.as_bytes().into(), payload };
         client.write(&record(seq, &reply)).await?;
     }
+
     if replies.end() == Some(QueryOutcome::Closed) {
         return Ok(());
     }
-    client.write(&record(seq, &QueryRecord { kind: "done".into(), ..QueryRecord::default() })).await
+    let done = QueryRecord { kind: "done".into(), ..QueryRecord::default() };
+    client.write(&record(seq, &done)).await
 }
 
 /// The queries that a client has received on any of its streams and may still answer, by ID.
 #[derive(Debug, Default)]
-pub(crate) struct ReceivedQueries(Mutex<BTreeMap<u64, QueryEvent>>);
+pub(super) struct ReceivedQueries(Mutex<BTreeMap<u64, QueryEvent>>);
+
+/// Why the response of a client is not sent.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RespondError {
+    #[error("No pending queries matching ID")]
+    UnknownId,
+    /// HashiCorp's agent uses this text for every query, and clients may compare it.
+    #[error("failed to respond to key query: {0}")]
+    Node(#[from] serfdom::Error),
+}
 
 impl ReceivedQueries {
     /// Adds a query and returns its ID, from 1. Removes expired queries, and the oldest at the limit.
-    pub(crate) fn add(&self, query: &QueryEvent) -> u64 {
-        let (mut queries, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+    pub(super) fn add(&self, query: &QueryEvent) -> u64 {
+        let mut queries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Only this method removes queries, and it adds one afterwards. So the last ID is always in the table.
         let id = queries.last_key_value().map_or(1, |(last, _)| last + 1);
+
+        let now = Instant::now();
         queries.retain(|_, query| now <= query.deadline);
         if queries.len() >= RECEIVED_MAX {
             queries.pop_first();
         }
+
         queries.insert(id, query.clone());
         id
     }
 
-    /// Responds to a query. Returns the error text for the client, which is empty on success.
-    pub(crate) async fn respond(&self, id: u64, payload: Option<Vec<u8>>) -> String {
+    pub(super) async fn respond(&self, id: u64, payload: Vec<u8>) -> Result<(), RespondError> {
         let query = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
-        let Some(query) = query.filter(|query| Instant::now() <= query.deadline) else {
-            return "No pending queries matching ID".into();
-        };
-        // HashiCorp's agent uses this text for every query, and clients may compare it.
-        let sent = query.respond(payload.unwrap_or_default()).await;
-        error_text(sent.map_err(|error| format!("failed to respond to key query: {error}")))
+        let query = query.filter(|query| Instant::now() <= query.deadline).ok_or(RespondError::UnknownId)?;
+        query.respond(payload).await?;
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serfdom::Event;
+    use serfdom::{Event, Serf};
 
     use super::*;
 
     #[tokio::test]
     async fn received_query_can_be_answered_until_it_expires_or_is_displaced() {
-        const UNKNOWN: &str = "No pending queries matching ID";
         let bind = "127.0.0.1:0".parse().expect("an address");
         let config = serfdom::Config { bind, ..serfdom::Config::local("me") };
         let (serf, mut events) = Serf::start(config).await.expect("it starts");
@@ -122,33 +132,17 @@ mod tests {
         let mut expired = query.clone();
         expired.deadline = Instant::now() - Duration::from_millis(1);
         let received = ReceivedQueries::default();
+        let is_unknown =
+            async |id| matches!(received.respond(id, Vec::new()).await, Err(RespondError::UnknownId));
         assert_eq!((received.add(&query), received.add(&expired)), (1, 2));
-        assert_eq!(received.respond(2, None).await, UNKNOWN);
-        assert_eq!(received.respond(1, None).await, "");
+        assert!(is_unknown(2).await);
+        received.respond(1, Vec::new()).await.expect("it is sent");
         for id in 3..RECEIVED_MAX as u64 + 2 {
             assert_eq!(received.add(&query), id);
         }
-        assert_ne!(received.respond(1, None).await, UNKNOWN, "the expired query has made room");
+        assert!(!is_unknown(1).await, "the expired query has made room");
         received.add(&query);
-        assert_eq!(received.respond(1, None).await, UNKNOWN, "the oldest has made room");
-    }
-
-    #[test]
-    fn ping_without_payload_is_the_only_internal_query_clients_may_send() {
-        let convert = |name: &str, payload: &[u8]| {
-            from_request(QueryRequest {
-                name: name.into(),
-                payload: Some(payload.to_vec()),
-                ..QueryRequest::default()
-            })
-        };
-        assert_eq!(convert("_serf_ping", b"").unwrap().name, "_serf_ping");
-        assert_eq!(convert("serf_ping", b"x").unwrap().payload, b"x");
-        for (name, payload) in
-            [("_serf_ping", &b"x"[..]), ("_serf_", b""), ("_serf_ping2", b""), ("_serf_conflict", b"")]
-        {
-            assert_eq!(convert(name, payload).unwrap_err(), "Queries cannot contain the '_serf_' prefix");
-        }
+        assert!(is_unknown(1).await, "the oldest has made room");
     }
 
     #[test]
@@ -175,6 +169,6 @@ mod tests {
         }
         let odd =
             QueryRequest { filter_tags: Some([("role", &b"\xff"[..])].into_iter().collect()), ..request };
-        assert_eq!(from_request(odd).unwrap_err(), "Failed to format filters: invalid UTF-8");
+        assert_eq!(from_request(odd), Err(InvalidFilter));
     }
 }

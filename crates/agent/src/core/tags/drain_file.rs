@@ -10,8 +10,6 @@ use crate::support::files::FileError;
 const SUFFIX: &str = ".drained";
 const CONTENT: &str = "The node starts drained while this file exists. `serf drain off` removes it.\n";
 
-#[derive(derive_more::Display)]
-#[display("{}", _0.display())]
 pub(super) struct DrainFile(PathBuf);
 
 impl DrainFile {
@@ -21,12 +19,16 @@ impl DrainFile {
         Self(path)
     }
 
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+
     pub(super) fn exists(&self) -> bool {
         self.0.is_file()
     }
 
-    /// Creates or removes the file. The error is the text for the operator.
-    pub(super) async fn store(&self, is_drained: bool) -> Result<(), String> {
+    /// Creates or removes the file.
+    pub(super) async fn store(&self, is_drained: bool) -> Result<(), FileError> {
         let path = self.0.clone();
         let store = move || match (is_drained, path.is_file()) {
             (true, false) => {
@@ -35,8 +37,11 @@ impl DrainFile {
             (false, true) => fs::remove_file(&path).map_err(FileError::of("remove", &path)),
             _ => Ok(()),
         };
+
         // On a blocking thread, so that a slow disk does not stop the node.
-        let stored = spawn_blocking(store).await.map_err(|error| error.to_string())?;
-        stored.map_err(|error| error.to_string())
+        match spawn_blocking(store).await {
+            Ok(stored) => stored,
+            Err(interrupted) => Err(FileError::of("write", &self.0)(interrupted.into())),
+        }
     }
 }

@@ -3,18 +3,18 @@
 //! The rest of the program logs through the [`log`] crate. The target of a record is the subsystem that the
 //! line names: `agent`, `agent.ipc`, `serf`, `memberlist`.
 
-pub(crate) mod console;
+pub(crate) mod format;
 pub(crate) mod log_limiter;
 mod queue;
 pub(crate) mod stdout;
 pub(crate) mod syslog;
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use chrono::Local;
 use log::Level;
+use serde_json::Map;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 /// Number of recent lines that the log keeps, of all levels.
@@ -27,7 +27,11 @@ const HELD_MAX: usize = 4 * 1024;
 /// Maximum length of a text in bytes. Longer ones are cut: the log keeps many lines, and clients choose parts of them.
 const LINE_MAX: usize = 32 << 10;
 
-/// Parses a log level. Case does not matter. The error is the text for the operator.
+/// Parses a log level: `trace`, `debug`, `info`, `warn` or `err`, in any case.
+///
+/// # Errors
+///
+/// The text is not a level. The error is the message for the operator.
 pub fn parse_level(text: &str) -> Result<Level, String> {
     let text = text.to_uppercase();
     let invalid = || format!("Invalid log level: {text}. Valid log levels are: [TRACE DEBUG INFO WARN ERR]");
@@ -50,11 +54,11 @@ pub(crate) struct Line {
 #[derive(Clone)]
 pub(crate) struct Log(Arc<Mutex<State>>);
 
-pub(crate) struct State {
+struct State {
     /// The lowest level that the console and syslog get.
-    pub(crate) level: Level,
+    level: Level,
     /// Gets the lines of the console, without waiting for the release.
-    pub(crate) syslog: Option<syslog::Syslog>,
+    syslog: Option<syslog::Syslog>,
     print: fn(&str),
     /// Text that is held back from the console. `None` after the release.
     held: Option<VecDeque<String>>,
@@ -67,16 +71,33 @@ pub(crate) struct State {
 impl Log {
     /// Creates a log that prints lines of level `Info` and above. It holds them back until [`Self::release`].
     pub(crate) fn new(print: fn(&str)) -> Self {
-        let (held, recent) = (Some(VecDeque::new()), VecDeque::with_capacity(RECENT_MAX));
-        let watchers = broadcast::Sender::new(WATCHER_QUEUE_MAX);
-        let state = State { level: Level::Info, syslog: None, print, held, recent, watchers, watched: None };
-        Self(Arc::new(state.into()))
+        let state = State {
+            level: Level::Info,
+            syslog: None,
+            print,
+            held: Some(VecDeque::new()),
+            recent: VecDeque::with_capacity(RECENT_MAX),
+            watchers: broadcast::Sender::new(WATCHER_QUEUE_MAX),
+            watched: None,
+        };
+        Self(Arc::new(Mutex::new(state)))
+    }
+
+    /// Sets the lowest level that the console and syslog get.
+    pub(crate) fn set_level(&self, level: Level) {
+        self.state().level = level;
+    }
+
+    pub(crate) fn set_syslog(&self, syslog: syslog::Syslog) {
+        self.state().syslog = Some(syslog);
     }
 
     /// Prints the lines that were held back. From now on, new lines are printed at once.
     pub(crate) fn release(&self) {
         let mut state = self.state();
-        state.held.take().into_iter().flatten().for_each(|text| (state.print)(&text));
+        for text in state.held.take().unwrap_or_default() {
+            (state.print)(&text);
+        }
     }
 
     /// Ends the connection to the log daemon, after a short wait for the lines that it has not received yet.
@@ -90,36 +111,43 @@ impl Log {
     /// Watches the log from this level up. The watcher gets the recent lines first, then each new one.
     pub(crate) fn watch(&self, level: Level) -> Watch {
         let mut state = self.state();
-        let others = state.watched.filter(|_| state.watchers.receiver_count() > 0);
-        state.watched = others.max(Some(level));
+        if state.watchers.receiver_count() == 0 {
+            state.watched = None;
+        }
+        state.watched = state.watched.max(Some(level));
+
         let backlog = state.recent.iter().filter(|line| line.level <= level).cloned().collect();
         Watch { level, backlog, lines: state.watchers.subscribe(), dropped: 0 }
     }
 
     /// Locks the log. After a panic elsewhere, a line is incomplete at worst, so poisoning is ignored.
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write(&self, level: Level, subsystem: &str, message: &str) {
         let message = message[..message.floor_char_boundary(LINE_MAX)].trim_end_matches('\n');
         let now = Local::now();
-        let (time, name) = (now.naive_local().format("%Y/%m/%d %H:%M:%S"), level_name(level));
+        let time = now.naive_local().format("%Y/%m/%d %H:%M:%S");
+        let name = level_name(level);
         let line = Line { level, text: format!("{time} [{name}] {subsystem}: {message}").into() };
+
         let state = &mut *self.state();
         if level <= state.level {
             if let Some(syslog) = &state.syslog {
                 syslog.send(level, now.naive_local(), &format!("{subsystem}: {message}"));
             }
-            let text = match console::IS_JSON.load(Relaxed) {
-                true => console::json_line(now.to_utc(), level, subsystem, message, ""),
-                false => format!("    {}\n", line.text),
+            let text = if format::is_json() {
+                format::json_line(now.to_utc(), level, subsystem, message, Map::new())
+            } else {
+                format!("    {}\n", line.text)
             };
             match &mut state.held {
                 Some(held) => push_bounded(held, text, HELD_MAX),
                 None => (state.print)(&text),
             }
         }
+
         push_bounded(&mut state.recent, line.clone(), RECENT_MAX);
         if Some(level) <= state.watched {
             // An error means that all watchers are gone.
@@ -245,7 +273,7 @@ mod tests {
         let log = test_log();
         log.write(Level::Info, "agent", "one");
         log.write(Level::Debug, "agent", "hidden");
-        log.state().level = Level::Debug;
+        log.set_level(Level::Debug);
         log.write(Level::Debug, "agent", "two");
         assert_eq!(output(), "");
         log.release();
@@ -287,7 +315,7 @@ mod tests {
     #[test]
     fn log_target_is_mapped_to_its_subsystem() {
         let log = test_log();
-        log.state().level = Level::Trace;
+        log.set_level(Level::Trace);
         log.release();
         for (level, target) in [
             (Level::Info, "agent"),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use log::Level;
 
-use crate::support::logging::console;
-use crate::support::logging::queue::Queue;
+use super::format::console_line;
+use super::queue::Queue;
 
 static STDOUT: LazyLock<Queue> = LazyLock::new(|| {
     Queue::to("stdout", |text| {
@@ -20,7 +20,7 @@ static STDOUT: LazyLock<Queue> = LazyLock::new(|| {
 
 /// Writes text without blocking. The console and the log both use this, so their output keeps its order.
 pub(crate) fn write(text: &str) {
-    let note = |n| console::line(Level::Warn, "==> ", &format!("dropped {n} lines: the reader is too slow"));
+    let note = |n| console_line(Level::Warn, "==> ", &format!("dropped {n} lines: the reader is too slow"));
     STDOUT.write(text.to_owned(), note);
 }
 

@@ -11,6 +11,14 @@ use futures_util::stream::{self, BoxStream, SelectAll, StreamExt};
 
 pub(crate) use self::system::{files, open_files, process, reaper, socket, systemd};
 
+/// Why a Unix socket cannot be bound.
+#[derive(Debug)]
+pub(crate) struct SocketError {
+    pub(crate) source: io::Error,
+    /// What the operator can do, besides choosing another path.
+    pub(crate) remedy: Option<&'static str>,
+}
+
 /// What a signal asks of the program. It is displayed with Go's name for the signal.
 #[derive(Clone, Copy, Debug, derive_more::Display)]
 #[display(rename_all = "lowercase")]

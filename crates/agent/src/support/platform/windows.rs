@@ -152,7 +152,9 @@ pub(crate) mod socket {
     use std::io;
     use std::path::Path;
 
-    use crate::api::rpc::listener::ClientStream;
+    use tokio::net::TcpStream;
+
+    use crate::support::platform::SocketError;
 
     const UNSUPPORTED: &str = "sockets in the file system are not supported on Windows";
 
@@ -165,11 +167,11 @@ pub(crate) mod socket {
         Err(io::Error::other(UNSUPPORTED))
     }
 
-    pub(crate) fn bind(_: &Path) -> Result<(UnixListener, SocketFile), String> {
-        Err(UNSUPPORTED.into())
+    pub(crate) fn bind(_: &Path, _: u16) -> Result<(UnixListener, SocketFile), SocketError> {
+        Err(SocketError { source: io::Error::other(UNSUPPORTED), remedy: None })
     }
 
-    pub(crate) async fn accept(listener: &UnixListener) -> io::Result<ClientStream> {
+    pub(crate) async fn accept(listener: &UnixListener) -> io::Result<(TcpStream, String)> {
         match *listener {}
     }
 }

@@ -13,7 +13,7 @@ fn first_result_decides_and_later_ones_need_a_streak() {
     let settings: CheckSettings =
         serde_json::from_value(json!({"name": "web", "run": "true"})).expect("valid");
     let check = settings.validate().expect("valid");
-    let mut state = State { is_failing: true, ..State::default() };
+    let mut state = State::without_result(true);
     let record = |result| {
         state.record(&check, result == '-');
         if state.is_failing { '-' } else { '+' }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serfdom::{Query, QueryReply, Serf, Status};
 
-use crate::api::rpc::queries::PING;
+use crate::core::queries::PING;
 use crate::model::catalog::{AWAITS_JOIN, Catalog};
 
 /// Why a handler does not run.

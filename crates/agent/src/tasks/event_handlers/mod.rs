@@ -6,7 +6,6 @@ mod majority;
 mod process;
 mod scheduler;
 
-use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +23,6 @@ use self::majority::confirm_majority;
 use self::process::ScriptRun;
 use self::scheduler::Scheduler;
 use crate::core::catalog::LiveCatalog;
-use crate::model::events::EventFilter;
 use crate::model::handlers::{EventHandler, EventHandlers};
 use crate::support::logging::log_limiter::LogLimiter;
 use crate::support::text::logged_name;
@@ -52,25 +50,26 @@ impl Handlers {
         events: Events,
         handlers: EventHandlers,
     ) -> Self {
-        let (sender, active) = watch::channel(Arc::new(handlers));
-        let (serf, telemetry, catalog) = (serf.clone(), telemetry.clone(), catalog.clone());
-        let local = LocalNode { name: serf.name().as_bytes().to_vec(), ..LocalNode::default() };
-        let (scheduler, drops) = (Scheduler::new(), LogLimiter::new("agent", log::Level::Warn));
+        let active = watch::Sender::new(Arc::new(handlers));
         let runs = watch::Sender::new(());
-        let runner = Runner { serf, telemetry, catalog, active, runs: runs.clone(), scheduler, drops, local };
+        let runner = Runner {
+            serf: serf.clone(),
+            telemetry: telemetry.clone(),
+            catalog: catalog.clone(),
+            active: active.subscribe(),
+            runs: runs.clone(),
+            scheduler: Scheduler::new(),
+            drops: LogLimiter::new("agent", log::Level::Warn),
+            local: LocalNode { name: serf.name().as_bytes().to_vec(), ..LocalNode::default() },
+        };
+
         tokio::spawn(runner.run(events));
-        Self { active: sender, runs }
+        Self { active, runs }
     }
 
     /// Replaces the handlers from the next event on. Runs that are already queued do not change.
     pub(crate) fn replace(&self, handlers: EventHandlers) {
         self.active.send_replace(Arc::new(handlers));
-    }
-
-    /// The handlers as `serf info` shows them, by `KIND:NAME`. Of several for the same event, only the last is shown.
-    pub(crate) fn entries(&self) -> BTreeMap<String, String> {
-        let event = |filter: &EventFilter| format!("{}:{}", filter.kind, filter.name);
-        self.active.borrow().list.iter().map(|it| (event(&it.filter), it.script.to_string())).collect()
     }
 
     /// Waits until the last events are processed and running scripts have received their input, but not
@@ -85,6 +84,7 @@ impl Handlers {
         if self.runs.is_closed() {
             return;
         }
+
         let count = self.runs.receiver_count();
         log::info!(target: "agent", "shutting down: waiting for {count} running event handlers");
         if timeout(COMPLETION_TIMEOUT, self.runs.closed()).await.is_err() {
@@ -92,20 +92,6 @@ impl Handlers {
             log::warn!(target: "agent", "shutting down: {count} event handlers still run after {COMPLETION_TIMEOUT:?}");
         }
     }
-}
-
-/// Returns the program that a command line runs, without assignments and arguments, which may be secret.
-/// Returns `sh` for a command line that is more complex.
-pub(crate) fn program(script: &str) -> &str {
-    let is_plain = |c: char| c.is_alphanumeric() || "_./+-".contains(c);
-    let is_assignment = |word: &&str| {
-        let (name, value) = word.split_once('=').unwrap_or_default();
-        let is_plain_value = value.chars().all(|c| is_plain(c) || ":,@%=".contains(c));
-        !name.is_empty() && name.chars().all(is_plain) && is_plain_value
-    };
-    let word = script.split_ascii_whitespace().find(|word| !is_assignment(word)).unwrap_or_default();
-    let name = word.split([';', '&', '|', '<', '>']).next().unwrap_or_default();
-    if !name.is_empty() && name.chars().all(is_plain) { name } else { "sh" }
 }
 
 /// An event for a script, and the handler settings at that time.
@@ -133,7 +119,9 @@ struct Runner {
 impl Runner {
     /// Runs until the node has shut down.
     async fn run(mut self, mut events: Events) {
-        let (mut running, mut patience_end) = (JoinSet::new(), None);
+        let mut running = JoinSet::new();
+        let mut patience_end = None;
+
         loop {
             while let Some((script, job)) = self.scheduler.next() {
                 patience_end = Instant::now().checked_add(job.handlers.patience);
@@ -144,14 +132,16 @@ impl Runner {
                 let run = AssertUnwindSafe(self.start(script.clone(), job)).catch_unwind();
                 running.spawn(run.map(|_| script));
             }
-            let patience = patience_end.filter(|_| self.scheduler.blocking.is_some()).map(sleep_until);
+
+            let patience =
+                if self.scheduler.blocking.is_some() { patience_end.map(sleep_until) } else { None };
             tokio::select! {
                 event = events.recv() => match event {
                     Some(Event::Lagged(count)) => {
                         log::warn!(target: "agent", "event handlers are too slow: dropped {count} events");
                     }
                     Some(event) => {
-                        if self.active.borrow().list.iter().any(|it| it.conditions.need_all_members()) {
+                        if self.needs_all_members() {
                             self.catalog.settled().await;
                         }
                         self.enqueue(Arc::new(event));
@@ -160,16 +150,22 @@ impl Runner {
                 },
                 Some(Ok(script)) = running.join_next() => self.scheduler.finish(&script),
                 Some(()) = OptionFuture::from(patience) => {
-                    let it = self.scheduler.blocking.take().unwrap_or_default();
-                    log::warn!(target: "agent", "script '{it}' is still running: other scripts no longer wait for it");
+                    let script = self.scheduler.blocking.take().unwrap_or_default();
+                    log::warn!(target: "agent", "script '{script}' is still running: other scripts no longer wait for it");
                 }
             }
         }
-        if let waiting @ 1.. = self.scheduler.waiting() {
+
+        let waiting = self.scheduler.waiting();
+        if waiting > 0 {
             log::warn!(target: "agent", "shutting down: dropped {waiting} queued event handler runs");
         }
         // The runs still read the output of their scripts, which would otherwise receive SIGPIPE.
         running.detach_all();
+    }
+
+    fn needs_all_members(&self) -> bool {
+        self.active.borrow().list.iter().any(|handler| handler.conditions.need_all_members())
     }
 
     /// Logs an event, and queues all handlers whose filter matches it.
@@ -180,7 +176,9 @@ impl Runner {
             "query" => log::info!(target: "agent", "Received event: query: {}", logged_name(input.name)),
             kind => log::info!(target: "agent", "Received event: {kind}"),
         }
-        let (name, size) = (String::from_utf8_lossy(input.name), input.size());
+
+        let name = String::from_utf8_lossy(input.name);
+        let size = input.size();
         let handlers = self.active.borrow().clone();
         let admitted = handlers.list.iter().filter(|handler| handler.filter.admits(input.kind, &name));
         for EventHandler { script, conditions, .. } in admitted {
@@ -193,8 +191,10 @@ impl Runner {
                 log::debug!(target: "agent", "skipped script '{script}': 'where' or 'one_of' does not match");
                 continue;
             };
+
             let job = Job { event, handlers: handlers.clone(), majority: conditions.majority() };
-            if let dropped @ 1.. = self.scheduler.enqueue(script, !input.members.is_empty(), size, job) {
+            let dropped = self.scheduler.enqueue(script, !input.members.is_empty(), size, job);
+            if dropped > 0 {
                 self.telemetry.count(|agent| agent.dropped_handler_events += dropped);
                 self.drops.log(format_args!("script '{script}' is too slow: dropped its oldest event"));
             }
@@ -207,53 +207,38 @@ impl Runner {
         if let Some(local) = self.serf.local_member() {
             self.local.tags = tags::decode(&local.meta).0;
         }
+
         // All queued events have an input.
         let input = HandlerEvent::of(&job.event).unwrap_or_default();
         let environment = self.local.environment(&input, json);
         let stdin = if json { self.local.json(&job.event) } else { input.text() };
         let run = ScriptRun { script, kind: input.kind, environment, stdin, timeout };
-        let (input_guard, serf, telemetry) = (self.active.clone(), self.serf.clone(), self.telemetry.clone());
+
+        let serf = self.serf.clone();
+        let telemetry = self.telemetry.clone();
         let majority = job.majority.map(|min| confirm_majority(serf.clone(), self.catalog.listed(), min));
+        let input_guard = self.active.clone();
         let run_guard = self.runs.subscribe();
+
         async move {
             let _run_guard = run_guard;
             if let Some(Err(reason)) = OptionFuture::from(majority).await {
                 telemetry.count(|agent| agent.handler_runs_without_majority += 1);
-                return log::warn!(target: "agent", "skipped script '{}', which needs a majority: {reason}", run.script);
+                log::warn!(target: "agent", "skipped script '{}', which needs a majority: {reason}", run.script);
+                return;
             }
+
             let start = Instant::now();
             let response = run.execute(input_guard, serf.closed()).await;
             telemetry.record_script_run(&run.script, start.elapsed());
-            if let (Event::Query(query), Some(response)) = (&*job.event, response)
+
+            if let Event::Query(query) = &*job.event
+                && let Some(response) = response
                 && let Err(error) = query.respond(response).await
             {
                 let name = logged_name(query.name.as_bytes());
                 log::warn!(target: "agent", "Failed to respond to query 'query: {name}': {error}");
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::program;
-
-    #[test]
-    fn program_of_command_line_shows_no_argument() {
-        for (script, shown) in [
-            ("/opt/deploy.sh --token=secret", "/opt/deploy.sh"),
-            ("TOKEN=secret URL=http://x:secret@y/ curl -s", "curl"),
-            ("true; echo secret", "true"),
-            ("cat>secret", "cat"),
-            ("TOKEN='a secret' ./run", "sh"),
-            ("TOKEN=secret;./run", "sh"),
-            ("TOKEN=secret", "sh"),
-            ("\"/opt/my secret\" x", "sh"),
-            ("run$SECRET", "sh"),
-            ("(secret)", "sh"),
-            ("", "sh"),
-        ] {
-            assert_eq!(program(script), shown, "{script}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Joins a cluster: once, or in the background for as long as the agent runs.
+//! Joins a cluster in the background, for as long as the agent runs.
 
 mod seeds;
 
@@ -7,56 +7,19 @@ use std::future::pending;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use serfdom::{Error, ExchangeError, JoinFailure, JoinFailures, Joined, NodeState, Serf, Status};
+use serfdom::{Error, JoinFailure, Joined, NodeState, Serf, Status};
 use tokio::sync::watch;
 
 use self::seeds::Seeds;
 use crate::config::Config;
 use crate::config::duration::GoDuration;
+use crate::core::join::{join, join_quietly, on_one_line};
 use crate::support::text::printable;
 
 /// The longest pause between two attempts to rejoin the cluster, unless `retry_interval` is longer.
 const REJOIN_INTERVAL_MAX: Duration = Duration::from_secs(5 * 60);
 /// Number of calls to unreached addresses by the whole cluster per `retry_interval`. By default one every 10 seconds.
 const UNREACHED_ATTEMPTS: f64 = 3.0;
-
-/// Joins the members at these addresses. Fails if no address answers, or the node has left.
-pub(crate) async fn join(serf: &Serf, addresses: &[String], replay: bool) -> Result<Joined, Error> {
-    log::info!(target: "agent", "joining: [{}] replay: {replay}", printable(&addresses.join(" ")));
-    let result = if replay { serf.join_and_replay(addresses).await } else { serf.join(addresses).await };
-    result
-        .map_err(with_hints)
-        .inspect(|joined| log::info!(target: "agent", "joined: {} nodes", joined.contacted.len()))
-        .inspect_err(|error| log::warn!(target: "agent", "error joining: {}", on_one_line(error)))
-}
-
-/// Joins one address without a line in the log.
-async fn join_quietly(serf: &Serf, address: &str, replay: bool) -> Result<Joined, Error> {
-    if replay { serf.join_and_replay([address]).await } else { serf.join([address]).await }
-}
-
-/// Escapes the texts of other members, and adds a hint to failures at the default RPC port, where agents close gossip
-/// connections without an answer.
-fn with_hints(mut error: Error) -> Error {
-    let Error::NotJoined(JoinFailures(failures)) = &mut error else { return error };
-    for failure in failures {
-        let JoinFailure::Contact { address, reason } = failure else { continue };
-        let mut text = printable(&reason.to_string());
-        if address.port == 7373 && !text.starts_with("dial ") {
-            text += " (7373 is the RPC port; join a member at its gossip port, 7946)";
-        }
-        *reason = ExchangeError::Io(text);
-    }
-    error
-}
-
-/// Formats an error on one line, for the log: `2 errors occurred: failed to join ...; failed to join ...`.
-pub(crate) fn on_one_line(error: &Error) -> String {
-    let Error::NotJoined(JoinFailures(failures)) = error else { return printable(&error.to_string()) };
-    let reasons: Vec<String> = failures.iter().map(JoinFailure::to_string).collect();
-    let errors = if reasons.len() == 1 { "error" } else { "errors" };
-    printable(&format!("{} {errors} occurred: {}", reasons.len(), reasons.join("; ")))
-}
 
 /// Calls the addresses that did not answer the first join, until all have answered or the node leaves.
 pub(crate) async fn retry_unreached(serf: Serf, failed: Vec<JoinFailure>, interval: Duration, replay: bool) {
@@ -90,13 +53,16 @@ async fn call_unreached(serf: &Serf, unreached: &mut Vec<String>, replay: bool) 
     if unreached.is_empty() {
         return;
     }
+
     let members = serf.members();
     let known: HashSet<String> = members.iter().map(|member| member.addr.to_string()).collect();
     unreached.retain(|address| !known.contains(address));
+
     let alive = members.iter().filter(|member| member.status == Status::Alive).count();
     if unreached.is_empty() || random() * alive as f64 > UNREACHED_ATTEMPTS {
         return;
     }
+
     let at = (random() * unreached.len() as f64) as usize;
     match join_quietly(serf, &unreached[at], replay).await {
         Ok(_) => {
@@ -123,10 +89,14 @@ pub(crate) struct RetryJoin {
 }
 
 impl RetryJoin {
-    pub(crate) fn new(serf: &Serf, Config { settings, .. }: &Config) -> Self {
-        let (replay, attempts_max) = (settings.replay_on_join, settings.retry_max_attempts);
-        let interval = settings.retry_interval.to_std();
-        Self { serf: serf.clone(), replay, interval, attempts_max, has_joined: false }
+    pub(crate) fn new(serf: &Serf, config: &Config) -> Self {
+        Self {
+            serf: serf.clone(),
+            replay: config.settings.replay_on_join,
+            interval: config.settings.retry_interval.to_std(),
+            attempts_max: config.settings.retry_max_attempts,
+            has_joined: false,
+        }
     }
 
     /// Returns when the first join is given up; the agent must end then. A new address list takes effect at once.
@@ -141,39 +111,58 @@ impl RetryJoin {
         }
     }
 
+    /// Returns only if it gives up.
     async fn keep_joined(&mut self, addresses: &[String]) {
         // After a reload, the list may have new addresses.
         let mut unreached = addresses.to_vec();
         let mut seeds = Seeds::new(&self.serf, self.replay);
+
+        if !self.has_joined {
+            let Some(joined) = self.join_first(addresses, &mut seeds).await else { return };
+            self.has_joined = true;
+            unreached = failed_addresses(joined.failed);
+            seeds.wait(self.interval).await;
+        }
+        self.rejoin_when_alone(addresses, unreached, &mut seeds).await;
+
+        // The cause of the node's end also ends the agent, with its own exit code.
+        pending().await
+    }
+
+    /// Repeats the join until an address answers. Returns `None` after `retry_max_attempts`.
+    async fn join_first(&self, addresses: &[String], seeds: &mut Seeds) -> Option<Joined> {
         let mut failures = 0;
-        while !self.has_joined {
+        loop {
             log::info!(target: "agent", "Joining cluster...(replay: {})", self.replay);
             let result = join(&self.serf, addresses, self.replay).await;
             seeds.note(&result);
-            match result {
+            let error = match result {
                 Ok(joined) => {
                     log_joined(&joined);
-                    (unreached, self.has_joined) = (failed_addresses(joined.failed), true);
+                    return Some(joined);
                 }
-                Err(error @ Error::NotJoined(_)) => {
-                    failures += 1;
-                    let is_last = self.attempts_max > 0 && failures > self.attempts_max;
-                    // A node that has live peers continues: a wrong address list in a reload must not end it.
-                    if is_last && !is_any_alive(&self.others()) {
-                        return log::error!(target: "agent", "maximum retry join attempts made, exiting");
-                    }
-                    log_failed(&error, self.interval);
-                }
+                Err(error @ Error::NotJoined(_)) => error,
                 // The node is leaving.
                 Err(_) => pending().await,
+            };
+
+            failures += 1;
+            let is_last = self.attempts_max > 0 && failures > self.attempts_max;
+            // A node that has live peers continues: a wrong address list in a reload must not end it.
+            if is_last && !is_any_alive(&self.others()) {
+                log::error!(target: "agent", "maximum retry join attempts made, exiting");
+                return None;
             }
-            if self.has_joined {
-                seeds.wait(self.interval).await;
-            } else {
-                seeds.wait_for_answer(self.interval).await;
-            }
+            log_failed(&error, self.interval);
+            seeds.wait_for_answer(self.interval).await;
         }
-        let (mut pause, mut isolation) = (self.interval, Isolation::default());
+    }
+
+    /// Joins again whenever no other member is alive. Returns when the node leaves or shuts down.
+    async fn rejoin_when_alone(&self, addresses: &[String], mut unreached: Vec<String>, seeds: &mut Seeds) {
+        let mut pause = self.interval;
+        let mut isolation = Isolation::default();
+
         while self.serf.state() == NodeState::Alive {
             if !isolation.needs_join(&self.others()) {
                 call_unreached(&self.serf, &mut unreached, self.replay).await;
@@ -181,6 +170,7 @@ impl RetryJoin {
                 seeds.wait(pause).await;
                 continue;
             }
+
             let wait = with_jitter(pause);
             log::info!(target: "agent", "no other member is alive, joining again");
             let result = join(&self.serf, addresses, self.replay).await;
@@ -192,18 +182,19 @@ impl RetryJoin {
                     log::info!(target: "agent", "only this node itself answered, retrying in {wait}");
                 }
                 Err(error @ Error::NotJoined(_)) => log_failed(&error, wait),
-                Err(_) => break,
+                Err(_) => return,
             }
+
             seeds.wait(wait).await;
             pause = (pause * 2).min(REJOIN_INTERVAL_MAX.max(self.interval));
         }
-        // The cause of the node's end also ends the agent, with its own exit code.
-        pending().await
     }
 
     /// The states of the other members.
     fn others(&self) -> Vec<Status> {
-        self.serf.members().iter().filter(|it| it.name != *self.serf.name()).map(|it| it.status).collect()
+        let members = self.serf.members();
+        let others = members.iter().filter(|member| member.name != *self.serf.name());
+        others.map(|member| member.status).collect()
     }
 }
 
@@ -251,8 +242,6 @@ fn with_jitter(pause: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use serfdom::Address;
-
     use super::*;
 
     #[test]
@@ -282,33 +271,5 @@ mod tests {
             let pause = with_jitter(Duration::from_secs(10));
             assert!((5_000..=10_000).contains(&pause.as_millis()), "{pause:?}");
         }
-    }
-
-    #[test]
-    fn join_failure_is_escaped_and_names_the_gossip_port() {
-        let error_text = |port, reason: &str| {
-            let address = Address::new(&[127, 0, 0, 1], port);
-            let failure = JoinFailure::Contact { address, reason: ExchangeError::Io(reason.into()) };
-            with_hints(Error::NotJoined(JoinFailures(vec![failure]))).to_string()
-        };
-        assert!(error_text(7373, "EOF").contains("EOF (7373 is the RPC port; join "));
-        assert!(
-            !error_text(7373, "dial tcp 127.0.0.1:7373: connect: connection refused").contains("RPC port")
-        );
-        assert!(!error_text(7946, "EOF").contains("RPC port"));
-        assert!(error_text(7946, "remote error: \u{1b}[2J\nx").contains(r"remote error: \x1b[2J\nx"));
-    }
-
-    #[test]
-    fn join_errors_are_formatted_on_one_line() {
-        let failure = |port, reason: &str| JoinFailure::Contact {
-            address: Address::new(&[127, 0, 0, 1], port),
-            reason: ExchangeError::Io(reason.into()),
-        };
-        let error = Error::NotJoined(JoinFailures(vec![failure(1, "refused"), failure(2, "a\nb")]));
-        assert_eq!(
-            on_one_line(&error),
-            "2 errors occurred: failed to join 127.0.0.1:1: refused; failed to join 127.0.0.1:2: a\\nb"
-        );
     }
 }

@@ -19,14 +19,16 @@ use ipnet::IpNet;
 use serfdom::{NodeState, Serf, Status};
 use socket2::Domain;
 use tokio::net::UdpSocket;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use self::{service::Service, socket::QuerySocket};
+use self::service::Service;
+use self::socket::QuerySocket;
 use crate::config::{Config, interface};
+use crate::core::join::{join, on_one_line};
 use crate::support::logging::log_limiter::LogLimiter;
 use crate::support::platform::concerns_one_datagram;
 use crate::support::text::os_error;
-use crate::tasks::join::{join, on_one_line};
 
 /// Maximum number of members taken from all answers to one question. One is enough, and joining many takes time.
 const FOUND_MAX: usize = 64;
@@ -47,45 +49,98 @@ const LISTEN_TIME: Duration = Duration::from_secs(1);
 /// After this time without a new member, the members found so far are joined together.
 const QUIET_TIME: Duration = Duration::from_millis(100);
 
-/// Starts discovery, if the configuration names a cluster to discover. The error is the text for the operator.
-pub(crate) fn start(serf: &Serf, Config { settings, .. }: &Config) -> Result<(), String> {
-    let cluster = &settings.discover;
-    if cluster.is_empty() {
-        return Ok(());
+/// Why discovery by multicast DNS cannot start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DiscoveryError {
+    /// The network interface cannot be used, for this reason.
+    #[error("{0}")]
+    Interface(String),
+    /// The node advertises an address that is not an IP address.
+    #[error("no IP address to advertise")]
+    NoAddress,
+    /// This value of `discover` is too long.
+    #[error("cluster name '{0}' does not fit into a DNS name: use at most 57 bytes")]
+    ClusterName(String),
+    /// No socket can receive multicast.
+    #[error(
+        "No multicast listeners could be started (IPv4: {}; IPv6: {})\n    (set a multicast interface with \
+         -mdns-iface or 'mdns.interface', or remove -discover and 'discover')",
+        os_error(ipv4),
+        os_error(ipv6)
+    )]
+    #[non_exhaustive]
+    NoListener {
+        /// The error of the socket for IPv4.
+        ipv4: io::Error,
+        /// The error of the socket for IPv6.
+        ipv6: io::Error,
+    },
+}
+
+/// The tasks that answer and send questions. Dropping this stops them.
+pub(crate) struct Discovery(JoinSet<()>);
+
+impl Discovery {
+    /// Starts no task unless the configuration names a cluster to discover.
+    pub(crate) fn start(serf: &Serf, config: &Config) -> Result<Self, DiscoveryError> {
+        let settings = &config.settings;
+        let mut tasks = JoinSet::new();
+        if settings.discover.is_empty() {
+            return Ok(Self(tasks));
+        }
+
+        let name = [&settings.mdns_interface, &settings.interface].into_iter().find(|name| !name.is_empty());
+        let interface =
+            name.map(|name| interface::find(name)).transpose().map_err(DiscoveryError::Interface)?;
+        let service = Arc::new(local_service(serf, &settings.discover)?);
+        match name {
+            Some(name) => log::info!(target: "agent", "Starting mDNS listener on interface {name}"),
+            None => log::info!(target: "agent", "Starting mDNS listener"),
+        }
+
+        let listeners =
+            match [Domain::IPV4, Domain::IPV6].map(|domain| socket::listen(domain, interface.as_ref())) {
+                [Err(ipv4), Err(ipv6)] => return Err(DiscoveryError::NoListener { ipv4, ipv6 }),
+                listeners => listeners,
+            };
+        for socket in listeners.into_iter().flatten() {
+            tasks.spawn(respond(socket::allowed_senders(&socket), socket, service.clone()));
+        }
+
+        let mut domains = Vec::new();
+        if !settings.mdns_disable_ipv4 {
+            domains.push(Domain::IPV4);
+        }
+        if !settings.mdns_disable_ipv6 {
+            domains.push(Domain::IPV6);
+        }
+        let open =
+            move || any_ok(domains.iter().map(|&domain| socket::for_query(domain, interface.as_ref())));
+        let search = Search { serf: serf.clone(), service, replay: settings.replay_on_join };
+        tasks.spawn(search.run(open));
+        Ok(Self(tasks))
     }
-    let name = [&settings.mdns_interface, &settings.interface].into_iter().find(|name| !name.is_empty());
-    let interface = name.map(|name| interface::find(name)).transpose()?;
-    let address = serf.advertise_addr().socket_addr().ok_or("no IP address to advertise")?;
+
+    pub(crate) async fn close(mut self) {
+        self.0.shutdown().await;
+    }
+}
+
+/// The announcement of this node.
+fn local_service(serf: &Serf, cluster: &str) -> Result<Service, DiscoveryError> {
+    let address = serf.advertise_addr().socket_addr().ok_or(DiscoveryError::NoAddress)?;
     let host = gethostname::gethostname();
     let service = Service::new(cluster, &serf.name().to_string(), &host.to_string_lossy(), address);
-    let too_long = || format!("cluster name '{cluster}' does not fit into a DNS name: use at most 57 bytes");
-    let service = Arc::new(service.ok_or_else(too_long)?);
-    let place = name.map(|name| format!(" on interface {name}")).unwrap_or_default();
-    log::info!(target: "agent", "Starting mDNS listener{place}");
-    let listeners = [Domain::IPV4, Domain::IPV6].map(|domain| socket::listen(domain, interface.as_ref()));
-    if let [Err(v4), Err(v6)] = &listeners {
-        let (v4, v6) = (os_error(v4), os_error(v6));
-        let hint = "set a multicast interface with -mdns-iface or 'mdns.interface', or remove -discover and 'discover'";
-        return Err(format!(
-            "No multicast listeners could be started (IPv4: {v4}; IPv6: {v6})\n    ({hint})"
-        ));
-    }
-    for socket in listeners.into_iter().flatten() {
-        tokio::spawn(respond(socket::allowed_senders(&socket), socket, service.clone()));
-    }
-    let domains = [(Domain::IPV4, settings.mdns_disable_ipv4), (Domain::IPV6, settings.mdns_disable_ipv6)];
-    let sockets = move || {
-        let enabled = domains.into_iter().filter(|(_, is_disabled)| !is_disabled);
-        any_ok(enabled.map(|(domain, _)| socket::for_query(domain, interface.as_ref())))
-    };
-    tokio::spawn(Search { serf: serf.clone(), service, replay: settings.replay_on_join }.run(sockets));
-    Ok(())
+    service.ok_or_else(|| DiscoveryError::ClusterName(cluster.to_owned()))
 }
 
 /// Answers questions from these networks, directly to their senders.
 async fn respond(senders: Vec<IpNet>, socket: UdpSocket, service: Arc<Service>) {
     let refused = LogLimiter::new("agent.mdns", log::Level::Debug);
-    let (mut buffer, mut limit) = (vec![0; DATAGRAM_MAX], RateLimit::default());
+    let mut buffer = vec![0; DATAGRAM_MAX];
+    let mut limit = RateLimit::default();
+
     loop {
         match socket.recv_from(&mut buffer).await {
             Ok((_, from)) if !senders.iter().any(|network| network.contains(&from.ip())) => {
@@ -126,13 +181,25 @@ impl RateLimit {
 
 /// Returns the successful results, or an error if all have failed.
 fn any_ok<T>(results: impl IntoIterator<Item = io::Result<T>>) -> io::Result<Vec<T>> {
-    let mut error = None;
-    let good: Vec<T> = results.into_iter().filter_map(|r| r.map_err(|e| error = Some(e)).ok()).collect();
-    error.filter(|_| good.is_empty()).map_or(Ok(good), Err)
+    let mut good = Vec::new();
+    let mut last_error = None;
+    for result in results {
+        match result {
+            Ok(value) => good.push(value),
+            Err(error) => last_error = Some(error),
+        }
+    }
+
+    match last_error {
+        Some(error) if good.is_empty() => Err(error),
+        _ => Ok(good),
+    }
 }
 
 async fn send(sockets: &[QuerySocket], question: &[u8]) -> io::Result<()> {
-    any_ok(join_all(sockets.iter().map(|(socket, group)| socket.send_to(question, group))).await).map(drop)
+    let sends = sockets.iter().map(|(socket, group)| socket.send_to(question, group));
+    any_ok(join_all(sends).await)?;
+    Ok(())
 }
 
 /// Receives the next datagram from any of the sockets.
@@ -171,18 +238,28 @@ impl Search {
     async fn search(&self, open: &impl Fn() -> io::Result<Vec<QuerySocket>>) -> io::Result<()> {
         let sockets = open()?;
         send(&sockets, &self.service.query()).await?;
-        let (mut buffer, end) = (vec![0; DATAGRAM_MAX], Instant::now() + LISTEN_TIME);
+
+        let end = Instant::now() + LISTEN_TIME;
+        let mut buffer = vec![0; DATAGRAM_MAX];
+        let mut addresses = Vec::new();
         // The addresses before the position `joined` have been joined. The others are joined at `join_at`.
-        let (mut addresses, mut joined, mut join_at) = (Vec::new(), 0, end);
+        let mut joined = 0;
+        let mut join_at = end;
         let mut follow_ups = 0;
-        for _ in (0..ANSWERS_READ_MAX).take_while(|_| Instant::now() < end) {
+
+        for _ in 0..ANSWERS_READ_MAX {
+            if Instant::now() >= end {
+                break;
+            }
             let Ok(answer) = timeout_at(join_at, receive(&sockets, &mut buffer)).await else {
                 self.join(&addresses[joined..]).await;
-                (joined, join_at) = (addresses.len(), end);
+                joined = addresses.len();
+                join_at = end;
                 continue;
             };
             // Any host can send answers without a pause. The node runs between two of them.
             tokio::task::yield_now().await;
+
             let found = self.service.members(answer?).unwrap_or_default();
             for address in found.addresses {
                 if addresses.len() < FOUND_MAX && !addresses.contains(&address) {
@@ -196,6 +273,7 @@ impl Search {
                 let _ = send(&sockets, question).await;
             }
         }
+
         self.join(&addresses[joined..]).await;
         Ok(())
     }
@@ -205,12 +283,14 @@ impl Search {
         let members = self.serf.members();
         let present =
             members.iter().filter(|member| matches!(member.status, Status::Alive | Status::Leaving));
-        let is_new =
-            |it: &&SocketAddr| !present.clone().any(|member| member.addr.socket_addr() == Some(**it));
+        let is_new = |address: &&SocketAddr| {
+            !present.clone().any(|member| member.addr.socket_addr() == Some(**address))
+        };
         let new: Vec<String> = found.iter().filter(is_new).map(SocketAddr::to_string).collect();
         if new.is_empty() {
             return;
         }
+
         match join(&self.serf, &new, self.replay).await {
             Ok(joined) => log::info!(target: "agent.mdns", "Joined {} hosts", joined.contacted.len()),
             Err(error) => log::error!(target: "agent.mdns", "Failed to join: {}", on_one_line(&error)),

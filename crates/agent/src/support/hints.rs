@@ -1,44 +1,12 @@
-//! Hints for errors that stop the agent from starting. Operators and scripts rely on the error messages, so a
-//! hint is a line of its own. It names the flags and keys to change.
+//! Hints about addresses that cannot be bound or reached. Each names the flags and keys to change.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use serfdom::StartError;
-use serfdom::transport::{BindError, advertise::Interface};
+use serfdom::transport::advertise::Interface;
 
 /// The default address of Docker's bridge, the same on every machine.
 const DOCKER_BRIDGE: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 1);
-
-/// The message for a node that cannot start, in the words of HashiCorp's agent, with a hint.
-pub(crate) fn start_error(error: impl Into<StartError>) -> String {
-    let error = error.into();
-    let transport = "Could not set up network transport: failed to obtain an address";
-    let advertise = "failed to get final advertise address";
-    let text = match &error {
-        StartError::Bind(cause) => format!("Failed to create memberlist: {transport}: {cause}"),
-        StartError::Advertise(cause) => format!("Failed to create memberlist: {advertise}: {cause}"),
-        error => error.to_string(),
-    };
-    let message = format!("Failed to start the Serf agent: Error creating Serf: {text}");
-    let hint = match error {
-        StartError::Bind(BindError::Tcp { source, .. } | BindError::Udp { source, .. }) => {
-            &for_bind(&source, "-bind or 'bind'")
-        }
-        StartError::Snapshot(error) => match error.error.kind() {
-            ErrorKind::NotFound => "create its directory, or set another file with -snapshot",
-            ErrorKind::PermissionDenied => {
-                "the agent's user needs permission to read and write it, and to create files in its directory"
-            }
-            _ => "set another file with -snapshot",
-        },
-        StartError::Advertise(_) => {
-            "set an address that other members can reach with -advertise or 'advertise'"
-        }
-        _ => return message,
-    };
-    format!("{message}\n    ({hint})")
-}
 
 /// Returns a warning if the node listens on IPv6 but advertises an IPv4 address, although this machine has a
 /// global IPv6 address. Also warns if the chosen address is that of Docker's bridge.
@@ -49,9 +17,14 @@ pub(crate) fn advertise_warning(bind: IpAddr, advertised: IpAddr, local: &[Inter
              another address with -advertise or 'advertise'"
         ));
     }
-    let is_global = |ip| matches!(ip, IpAddr::V6(ip) if !ip.is_loopback() && !ip.is_unicast_link_local());
-    let global = local.iter().find(|interface| is_global(interface.ip))?.ip;
-    (bind == Ipv6Addr::UNSPECIFIED && advertised.is_ipv4()).then_some(format!(
+
+    if bind != Ipv6Addr::UNSPECIFIED || !advertised.is_ipv4() {
+        return None;
+    }
+    let is_global =
+        |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if !ip.is_loopback() && !ip.is_unicast_link_local());
+    let global = local.iter().map(|interface| interface.ip).find(is_global)?;
+    Some(format!(
         "members that only have IPv6 cannot reach the advertised address {advertised}: set an IPv6 address \
          with -advertise or 'advertise', such as {global}"
     ))

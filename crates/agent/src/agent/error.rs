@@ -1,0 +1,121 @@
+//! The errors of an [`Agent`](super::Agent). Operators and scripts rely on their first line, which has the words of
+//! HashiCorp's agent. A remedy is a line of its own.
+
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serfdom::transport::BindError;
+
+use crate::api::listen_error::ListenError;
+use crate::config::Diagnostic;
+use crate::core::tags::TagsError;
+use crate::support::hints::for_bind;
+use crate::support::text::os_error;
+use crate::tasks::mdns::DiscoveryError;
+
+/// Why an agent has not started. The text is the message for the operator, with a remedy on a second line.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The missing keyring file cannot be created.
+    #[error(
+        "Failed to setup the Serf agent: Failed to write keyring file: open {}: {}",
+        path.display(),
+        os_error(source)
+    )]
+    #[non_exhaustive]
+    Keyring {
+        /// The value of `keyring_file`.
+        path: PathBuf,
+        /// The error of the system.
+        source: io::Error,
+    },
+    /// The node was drained in its last run, but the tags leave no room for the tag `drained`.
+    #[error(
+        "Failed to restore the drain: {source}\n    (shorten the tags, or delete {} to start in service)",
+        path.display()
+    )]
+    #[non_exhaustive]
+    Drain {
+        /// The file that stores the drain.
+        path: PathBuf,
+        /// The limit that the tags exceed.
+        source: TagsError,
+    },
+    /// The node cannot start, for example because its gossip port is taken.
+    #[error("{}", node_message(.0))]
+    Node(#[from] serfdom::StartError),
+    /// A server cannot listen at its address.
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    /// Discovery by multicast DNS cannot start.
+    #[error("Error starting mDNS listener: {0}")]
+    Discovery(#[from] DiscoveryError),
+    /// No address of `start_join` has answered.
+    #[error(transparent)]
+    Join(serfdom::Error),
+}
+
+/// Why a reload has not applied all settings that can change.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReloadError {
+    /// The configuration has this error. Nothing has changed.
+    #[error(transparent)]
+    Invalid(Diagnostic),
+    /// The tags were not updated. If they are too long, the checks stay too. All other settings are applied.
+    #[error("Failed to update tags: {0}")]
+    Tags(#[from] TagsError),
+}
+
+/// Why other members may report a node as failed, although it has tried to leave.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeaveError {
+    /// The leave has not ended within this time.
+    #[error("graceful leave timed out after {0:?}")]
+    TimedOut(Duration),
+    /// The node has rejected the leave, or has shut down.
+    #[error(transparent)]
+    Node(#[from] serfdom::Error),
+}
+
+fn node_message(error: &serfdom::StartError) -> String {
+    let text = match error {
+        serfdom::StartError::Bind(cause) => {
+            let step = "Could not set up network transport: failed to obtain an address";
+            format!("Failed to create memberlist: {step}: {cause}")
+        }
+        serfdom::StartError::Advertise(cause) => {
+            format!("Failed to create memberlist: failed to get final advertise address: {cause}")
+        }
+        error => error.to_string(),
+    };
+
+    let message = format!("Failed to start the Serf agent: Error creating Serf: {text}");
+    match node_remedy(error) {
+        Some(remedy) => format!("{message}\n    ({remedy})"),
+        None => message,
+    }
+}
+
+fn node_remedy(error: &serfdom::StartError) -> Option<String> {
+    let remedy = match error {
+        serfdom::StartError::Bind(BindError::Tcp { source, .. } | BindError::Udp { source, .. }) => {
+            return Some(for_bind(source, "-bind or 'bind'"));
+        }
+        serfdom::StartError::Snapshot(error) => match error.error.kind() {
+            ErrorKind::NotFound => "create its directory, or set another file with -snapshot",
+            ErrorKind::PermissionDenied => {
+                "the agent's user needs permission to read and write it, and to create files in its directory"
+            }
+            _ => "set another file with -snapshot",
+        },
+        serfdom::StartError::Advertise(_) => {
+            "set an address that other members can reach with -advertise or 'advertise'"
+        }
+        _ => return None,
+    };
+    Some(remedy.to_owned())
+}

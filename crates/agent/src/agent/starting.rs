@@ -1,0 +1,213 @@
+//! The three steps of a start: bind all addresses, wait for the first results of the checks, and run the node.
+//!
+//! After a restart, peers still have the tags of the last run. A node that announced its checks as failing would take
+//! a healthy service out of service discovery, so it waits for their results. Its gossip ports are bound meanwhile:
+//! peers declare a member with closed ports failed at once, and a silent one only after a suspicion.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serfdom::Serf;
+use serfdom::proto::swim::suspicion;
+use serfdom::transport::advertise;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::error::StartError;
+use super::transport::BoundTransport;
+use super::{Agent, Node, Servers, Tasks};
+use crate::api::dns::{self, DnsServer};
+use crate::api::http::{self, HttpServer};
+use crate::api::rpc::listener::BoundListener;
+use crate::api::rpc::{self, RpcServer};
+use crate::config::{Config, RpcAddress, keyring};
+use crate::core::tags::{RestoreError, TagStore};
+use crate::core::{Core, Parts};
+use crate::support::hints::advertise_warning;
+use crate::support::logging::Log;
+use crate::support::platform::open_files;
+use crate::tasks::checks::Checks;
+use crate::tasks::event_handlers::Handlers;
+use crate::tasks::mdns::Discovery;
+use crate::tasks::templates::TemplateRunner;
+use crate::telemetry::{self, Collectors, Telemetry};
+
+/// Longest wait for the first results of the checks. RPC clients wait 10 s for the agent, and systemd 90 s.
+const CHECKS_WAIT_MAX: Duration = Duration::from_secs(8);
+
+/// An agent whose addresses are bound and whose checks run. No member has been contacted yet.
+pub(crate) struct Starting {
+    addresses: Addresses,
+    gossip: BoundTransport,
+    http: Option<http::BoundListener>,
+    dns: Option<dns::BoundSockets>,
+    log: Option<Log>,
+    tags: TagStore,
+    telemetry: Telemetry,
+    collectors: Collectors,
+    checks: Checks,
+}
+
+/// What the banner of an agent shows.
+pub(crate) struct Addresses {
+    /// The configuration, with the actual ports of the servers.
+    pub(crate) config: Config,
+    pub(crate) gossip: SocketAddr,
+    /// The port is not open yet.
+    pub(crate) rpc: BoundListener,
+}
+
+impl Starting {
+    /// `log` is the log that clients can watch.
+    pub(crate) async fn bind(mut config: Config, log: Option<Log>) -> Result<Self, StartError> {
+        prepare_files(&config)?;
+        let tags = TagStore::restore(&config)
+            .map_err(|RestoreError { path, source }| StartError::Drain { path, source })?;
+
+        // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
+        let gossip = BoundTransport::of(&config.node)?;
+        let rpc = BoundListener::bind(&config.rpc_addr)?;
+        if let Some(address) = rpc.tcp_address() {
+            config.rpc_addr = RpcAddress::Tcp(address);
+        }
+        let mut http = None;
+        if let Some(address) = &mut config.http_addr {
+            let listener = http.insert(http::BoundListener::bind(*address).await?);
+            *address = listener.address();
+        }
+        let mut dns = None;
+        if let Some(address) = &mut config.dns_addr {
+            let sockets = dns.insert(dns::BoundSockets::bind(*address, &config.settings.dns_domain).await?);
+            *address = sockets.address();
+        }
+
+        let (telemetry, collectors) =
+            telemetry::start(&config.settings.statsd_addr, &config.settings.statsite_addr);
+        let checks = Checks::start(telemetry.clone(), config.checks.clone());
+        let addresses = Addresses { config, gossip: gossip.address(), rpc };
+        Ok(Self { addresses, gossip, http, dns, log, tags, telemetry, collectors, checks })
+    }
+
+    pub(crate) fn addresses(&self) -> &Addresses {
+        &self.addresses
+    }
+
+    pub(crate) fn telemetry(&self) -> &Telemetry {
+        &self.telemetry
+    }
+
+    /// Waits for the first results of the checks, but not until peers would declare the node failed.
+    pub(crate) async fn wait_for_checks(&self) {
+        let gossip = &self.addresses.config.node.serf.gossip;
+        // A suspicion begins at least one probe interval after the last ack. That leaves the node time to refute it.
+        let limit = suspicion::shortest(gossip.suspicion_mult, 1, gossip.probe_interval).min(CHECKS_WAIT_MAX);
+
+        if timeout(limit, self.checks.first_results()).await.is_err() {
+            let names = self.checks.pending().join(",");
+            log::warn!(target: "agent", "no result after {limit:?}, starting as failing: checks={names}");
+        }
+    }
+
+    /// Starts the node and all other parts. `before_clients` runs when only the RPC port can still fail, and before
+    /// any client is served.
+    pub(crate) async fn run(
+        self,
+        before_clients: impl FnOnce(&Addresses) -> Result<(), StartError>,
+    ) -> Result<Agent, StartError> {
+        let Self { addresses, gossip, http, dns, log, tags, telemetry, collectors, mut checks } = self;
+        let config = &addresses.config;
+        check_open_files(config);
+
+        let failing = checks.failing();
+        let mut node_config = config.node.clone();
+        node_config.metrics = Some(telemetry.observer());
+        node_config.transport = Arc::new(gossip);
+        node_config.serf.tags = tags.at_start(failing.clone());
+        let (serf, events) = Serf::start(node_config).await?;
+        let node = Node { serf: serf.clone(), runtime: Handle::current() };
+        warn_of_advertised_address(config, &serf);
+
+        let retry_join = watch::Sender::new(config.settings.retry_join.clone());
+        let parts = Parts {
+            serf: serf.clone(),
+            telemetry: telemetry.clone(),
+            log,
+            tags,
+            retry_join: retry_join.subscribe(),
+        };
+        let core = Arc::new(Core::new(config, parts));
+
+        let handlers =
+            Handlers::start(&serf, &telemetry, core.catalog(), events, config.event_handlers.clone());
+        let discovery = Discovery::start(&serf, config)?;
+        before_clients(&addresses)?;
+
+        let Addresses { config, rpc, .. } = addresses;
+        let token = &config.settings.rpc_auth;
+        let servers = Servers {
+            rpc: RpcServer::start(core.clone(), rpc, token)?,
+            http: http.map(|listener| HttpServer::start(core.clone(), listener, token)),
+            dns: dns.map(|sockets| DnsServer::start(core.clone(), sockets)),
+        };
+
+        checks.update_tag(&core, failing);
+        let mut templates = TemplateRunner::new(&serf, &telemetry, core.catalog());
+        templates.replace(config.templates.clone(), checks.first_results());
+
+        let tasks =
+            Tasks { checks, templates, handlers, collectors, discovery, joins: JoinSet::new(), retry_join };
+        Ok(Agent { config, node, core, servers, tasks, has_ended_in_order: false })
+    }
+}
+
+/// Removes what killed agents have left beside the files, and creates a missing keyring file.
+fn prepare_files(config: &Config) -> Result<(), StartError> {
+    let tags_file = &config.settings.tags_file;
+    let tags = &config.node.serf.tags;
+    if !tags_file.is_empty() && !tags.is_empty() {
+        log::info!(target: "agent", "Restored {} tag(s) from {tags_file}", tags.len());
+    }
+    serfdom::files::remove_leftovers(tags_file.as_ref());
+
+    let file = &config.settings.keyring_file;
+    let path = Path::new(file);
+    serfdom::files::remove_leftovers(path);
+    if file.is_empty() {
+        return Ok(());
+    }
+
+    let keys = &config.node.serf.gossip.keys;
+    if keyring::is_missing(path) {
+        serfdom::write_keyring(path, keys)
+            .map_err(|source| StartError::Keyring { path: path.to_owned(), source })?;
+        log::info!(target: "agent", "Created keyring with the configured key in {file}");
+    } else {
+        log::info!(target: "agent", "Restored keyring with {} keys from {file}", keys.len());
+    }
+    Ok(())
+}
+
+fn check_open_files(config: &Config) {
+    let mut connections = config.node.serf.gossip.limits.max_streams + rpc::CONNECTIONS_MAX;
+    if config.http_addr.is_some() {
+        connections += http::CONNECTIONS_MAX;
+    }
+    if config.dns_addr.is_some() {
+        connections += dns::CONNECTIONS_MAX;
+    }
+    open_files::check_limit(connections);
+}
+
+fn warn_of_advertised_address(config: &Config, serf: &Serf) {
+    if config.node.advertise.is_none()
+        && let Some(advertised) = serf.advertise_addr().socket_addr()
+        && let Ok(interfaces) = advertise::interfaces()
+        && let Some(warning) = advertise_warning(config.node.bind.ip(), advertised.ip(), &interfaces)
+    {
+        log::warn!(target: "agent", "{warning}");
+    }
+}

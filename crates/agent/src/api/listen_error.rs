@@ -1,0 +1,19 @@
+//! The error of a server that cannot bind its address.
+
+use std::io;
+
+use crate::support::text::os_error;
+
+/// The agent cannot listen at `rpc_addr`, `http_addr` or `dns_addr`. The text has the remedy on a second line.
+#[derive(Debug, thiserror::Error)]
+#[error("Error starting {server} listener: listen {address}: bind: {}\n    ({remedy})", os_error(.source))]
+#[non_exhaustive]
+pub struct ListenError {
+    /// `RPC`, `HTTP` or `DNS`.
+    pub server: &'static str,
+    /// The error of the system.
+    pub source: io::Error,
+    /// The address with its network, such as `tcp 127.0.0.1:7373`.
+    pub(super) address: String,
+    pub(super) remedy: String,
+}

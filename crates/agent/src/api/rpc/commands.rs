@@ -1,0 +1,163 @@
+//! The commands that have one response. Each function converts a request, calls the core, and encodes the response.
+
+use std::fmt::Display;
+
+use serfdom::{KeyReport, Name};
+use serfdom_client::message::{
+    Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest, GetCoordinateResponse,
+    JoinRequest, JoinResponse, KeyRequest, KeyResponse, MembersFilteredRequest, MembersResponse,
+    StatsResponse, TagsRequest,
+};
+use serfdom_client::{Pairs, Text, reply, reply_with};
+
+use super::records::{member_record, utf8_pairs};
+use crate::core::info::Scripts;
+use crate::core::keys::{EncodedKey, KeyCommand, KeyOutcome};
+use crate::core::member_filter::Filter;
+use crate::core::tags::Changed;
+use crate::core::{Core, Removal};
+
+/// The section of a `stats` response that has the warnings about the previous request of the same connection.
+///
+/// It is present, maybe empty, only directly after a change of the keys or of the tag `drained`. The responses to those
+/// requests have no field for warnings, and `serf info` must keep its sections.
+pub const WARNINGS_SECTION: &str = "warnings";
+
+/// As the status in the RPC command `members-filtered`, it selects the members of the catalog. The error is
+/// [`AWAITS_JOIN`](crate::catalog::AWAITS_JOIN) while they are incomplete. Other agents take it for an expression,
+/// which matches no member.
+pub const CATALOG_STATUS: &str = "serfdom:catalog";
+
+/// The response to a command that can have warnings.
+pub(super) struct Warned {
+    pub(super) response: Vec<u8>,
+    /// The content of [`WARNINGS_SECTION`] for the next request.
+    pub(super) warnings: Option<Vec<String>>,
+}
+
+/// Encodes a response without a body.
+pub(super) fn outcome(seq: u64, result: Result<(), impl Display>) -> Vec<u8> {
+    match result {
+        Ok(()) => reply(seq, ""),
+        Err(error) => reply(seq, error.to_string()),
+    }
+}
+
+pub(super) async fn join(core: &Core, seq: u64, request: JoinRequest) -> Vec<u8> {
+    let addresses: Vec<String> = request.existing.iter().flatten().map(Text::to_string).collect();
+    match core.join(&addresses, request.replay).await {
+        Ok(contacted) => reply_with(seq, "", &JoinResponse { num: contacted.try_into().unwrap_or(i32::MAX) }),
+        Err(error) => reply_with(seq, error.to_string(), &JoinResponse::default()),
+    }
+}
+
+pub(super) async fn leave(core: &Core, seq: u64) -> Vec<u8> {
+    log::info!(target: "agent.ipc", "Graceful leave triggered");
+    let left = core.leave().await;
+    if let Err(error) = &left {
+        log::error!(target: "agent.ipc", "leave failed: {error}");
+    }
+    outcome(seq, left)
+}
+
+pub(super) async fn force_leave(core: &Core, seq: u64, request: ForceLeaveRequest) -> Vec<u8> {
+    let removal = if request.prune { Removal::Prune } else { Removal::Keep };
+    outcome(seq, core.force_leave(Name::from(request.node.as_bytes()), removal).await)
+}
+
+pub(super) async fn user_event(core: &Core, seq: u64, request: EventRequest) -> Vec<u8> {
+    let name = Name::from(request.name.as_bytes());
+    outcome(seq, core.user_event(name, request.payload.unwrap_or_default(), request.coalesce).await)
+}
+
+pub(super) async fn doctor(core: &Core, seq: u64, request: DoctorRequest) -> Vec<u8> {
+    reply_with(seq, "", &core.diagnose(&request.address.to_string()).await)
+}
+
+pub(super) fn coordinate(core: &Core, seq: u64, request: &GetCoordinateRequest) -> Vec<u8> {
+    let Some(found) = core.coordinate(request.node.as_bytes()) else {
+        // An unknown node is not an error.
+        return reply_with(seq, "", &GetCoordinateResponse::default());
+    };
+
+    let serfdom::Coordinate { vec, error, adjustment, height } = found;
+    let coord = Coordinate { vec: Some(vec.to_vec()), error, adjustment, height };
+    reply_with(seq, "", &GetCoordinateResponse { coord, ok: true })
+}
+
+/// Responds with the members that service discovery publishes, if they are complete.
+pub(super) async fn catalog(core: &Core, seq: u64) -> Vec<u8> {
+    match core.catalog().complete_members().await {
+        Ok(members) => {
+            let members = members.iter().map(member_record).collect();
+            reply_with(seq, "", &MembersResponse { members })
+        }
+        Err(error) => reply_with(seq, error.to_string(), &MembersResponse::default()),
+    }
+}
+
+pub(super) fn member_filter(request: &MembersFilteredRequest) -> Filter {
+    let mut filter = Filter::new(request.name.as_bytes(), request.status.as_bytes());
+    for (key, expression) in request.tags.iter().flatten() {
+        filter.require_tag(key.as_bytes(), expression.as_bytes());
+    }
+    filter
+}
+
+/// Responds with the statistics of the agent, and with [`WARNINGS_SECTION`] if there is a list of warnings.
+pub(super) fn stats(core: &Core, seq: u64, warnings: Option<Vec<String>>) -> Vec<u8> {
+    let mut sections: Vec<(&str, Pairs<Text>)> = Vec::new();
+    for section in core.info(Scripts::Whole) {
+        sections.push((section.name, section.values.into_iter().collect()));
+    }
+    if let Some(warnings) = warnings {
+        let numbered = warnings.into_iter().enumerate().map(|(n, text)| (n.to_string(), text));
+        sections.push((WARNINGS_SECTION, numbered.collect()));
+    }
+
+    let response: StatsResponse = sections.into_iter().collect();
+    reply_with(seq, "", &response)
+}
+
+pub(super) async fn tags(core: &Core, seq: u64, request: TagsRequest) -> Warned {
+    let Some(set) = utf8_pairs(request.tags.as_ref()) else {
+        return Warned { response: reply(seq, "Failed to encode tags: invalid UTF-8"), warnings: None };
+    };
+    let delete: Vec<String> = request.delete_tags.iter().flatten().map(Text::to_string).collect();
+
+    match core.change_tags(&delete, set).await {
+        Ok(Changed::OtherTags) => Warned { response: reply(seq, ""), warnings: None },
+        Ok(Changed::Drain { warning }) => {
+            Warned { response: reply(seq, ""), warnings: Some(Vec::from_iter(warning)) }
+        }
+        Err(error) => Warned { response: reply(seq, error.to_string()), warnings: None },
+    }
+}
+
+pub(super) fn encoded_key(request: &KeyRequest) -> EncodedKey {
+    EncodedKey::new(request.key.to_string())
+}
+
+/// The response has the report about the members even after an error.
+pub(super) async fn keys(core: &Core, seq: u64, command: KeyCommand) -> Warned {
+    let is_change = command.is_change();
+    let (error, KeyOutcome { report, warnings }) = match core.manage_keys(command).await {
+        Ok(outcome) => (outcome.report.check().err().map(|error| error.to_string()), outcome),
+        Err(error) => {
+            (Some(error.to_string()), KeyOutcome { report: KeyReport::new(0), warnings: Vec::new() })
+        }
+    };
+
+    let messages = report.messages.iter().map(|(node, text)| (node.as_bytes(), text.as_str()));
+    let keys = report.keys.iter().map(|(key, &nodes)| (key.as_str(), nodes as i64));
+    let body = KeyResponse {
+        keys: if is_change { None } else { Some(keys.collect()) },
+        messages: Some(messages.collect()),
+        num_err: report.num_err as i64,
+        num_nodes: report.num_nodes as i64,
+        num_resp: report.num_resp as i64,
+    };
+
+    let response = reply_with(seq, error.unwrap_or_default(), &body);
+    Warned { response, warnings: is_change.then_some(warnings) }
+}

@@ -1,0 +1,263 @@
+//! The streams of one client: events, the log, and the replies to its queries. Each has a task of its own.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use serfdom::{Event, Events};
+use serfdom_client::message::{EventRecord, LogRecord, QueryRequest};
+use serfdom_client::{Text, Value, record};
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::client::Client;
+use super::queries::{self, InvalidFilter, ReceivedQueries};
+use super::records::event_record;
+use crate::api::connection_limit::{LimitReached, Resource, Slot};
+use crate::core::NoLog;
+use crate::core::queries::{ClientQuery, InternalQuery};
+use crate::model::events::EventFilter;
+use crate::support::logging::{Watch, parse_level};
+
+/// Maximum number of event streams per client: one for each kind of event, and a few more. At the limit a new stream
+/// is rejected, because the same client owns all others.
+const STREAMS_MAX: usize = 64;
+/// Maximum number of pending queries per client. Each is a task, and tools need far fewer. At the limit a new query is
+/// rejected.
+const QUERIES_MAX: usize = 256;
+/// Maximum size of the filters of an event stream as text, in bytes. Each event is compared with all of them.
+const FILTERS_SIZE_MAX: usize = 4096;
+/// While a client reads nothing, dropped messages are reported at this interval.
+const DROP_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why a stream is not opened.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StreamError {
+    #[error("Invalid event filter")]
+    InvalidEventFilter,
+    #[error("Stream with given sequence exists")]
+    SequenceInUse,
+    #[error("too many streams: the limit is {STREAMS_MAX}")]
+    ClientStreamLimit,
+    #[error("too many streams: {0}")]
+    ServerStreamLimit(LimitReached),
+    #[error("Unknown log level: {0}")]
+    UnknownLogLevel(String),
+    #[error("Monitor already exists")]
+    MonitorExists,
+    #[error(transparent)]
+    NoLog(#[from] NoLog),
+    #[error("too many queries: the limit is {QUERIES_MAX}")]
+    ClientQueryLimit,
+    #[error("too many queries: {0}")]
+    ServerQueryLimit(LimitReached),
+    #[error(transparent)]
+    InvalidQueryFilter(#[from] InvalidFilter),
+    #[error(transparent)]
+    InternalQuery(#[from] InternalQuery),
+    #[error(transparent)]
+    Node(#[from] serfdom::Error),
+}
+
+/// A stream that misses nothing from now on, but sends nothing before [`Streams::start`].
+pub(super) struct Opened(BoxFuture<'static, ()>);
+
+/// Ends a stream when it is dropped. The task is not aborted, because that could cut a record.
+type StopHandle = oneshot::Sender<()>;
+
+struct Monitor {
+    /// The sequence number of the request that opened the stream.
+    seq: u64,
+    handle: StopHandle,
+}
+
+/// The open streams. Their tasks are aborted when this is dropped.
+pub(super) struct Streams {
+    client: Arc<Client>,
+    slot: Arc<Slot>,
+    tasks: JoinSet<()>,
+    /// Event streams, by the sequence number of the request that opened them.
+    event_streams: BTreeMap<u64, StopHandle>,
+    monitor: Option<Monitor>,
+    query_permits: Arc<Semaphore>,
+    received_queries: Arc<ReceivedQueries>,
+}
+
+impl Streams {
+    pub(super) fn new(client: Arc<Client>, slot: Arc<Slot>) -> Self {
+        Self {
+            client,
+            slot,
+            tasks: JoinSet::new(),
+            event_streams: BTreeMap::new(),
+            monitor: None,
+            query_permits: Arc::new(Semaphore::new(QUERIES_MAX)),
+            received_queries: Arc::default(),
+        }
+    }
+
+    pub(super) fn received_queries(&self) -> &ReceivedQueries {
+        &self.received_queries
+    }
+
+    pub(super) fn open_events(&mut self, seq: u64, filters: &str) -> Result<Opened, StreamError> {
+        if filters.len() > FILTERS_SIZE_MAX {
+            return Err(StreamError::InvalidEventFilter);
+        }
+        let filters = EventFilter::parse_list(filters).map_err(|_| StreamError::InvalidEventFilter)?;
+
+        self.event_streams.retain(|_, handle| !handle.is_closed());
+        if self.event_streams.contains_key(&seq) {
+            return Err(StreamError::SequenceInUse);
+        }
+        if self.event_streams.len() >= STREAMS_MAX {
+            return Err(StreamError::ClientStreamLimit);
+        }
+        let held = self.slot.hold(Resource::EventStream).map_err(StreamError::ServerStreamLimit)?;
+
+        let (handle, stream) = Stream::new(&self.client, seq);
+        self.event_streams.insert(seq, handle);
+        let events = self.client.core().subscribe();
+        let received_queries = self.received_queries.clone();
+        Ok(Opened(Box::pin(async move {
+            let _held = held;
+            stream.send_events(events, &filters, &received_queries).await;
+        })))
+    }
+
+    /// The stream begins with the latest lines.
+    pub(super) fn open_log(&mut self, seq: u64, level: &str) -> Result<Opened, StreamError> {
+        let level = parse_level(level).map_err(|_| StreamError::UnknownLogLevel(level.to_uppercase()))?;
+        if self.monitor.as_ref().is_some_and(|monitor| !monitor.handle.is_closed()) {
+            return Err(StreamError::MonitorExists);
+        }
+        let lines = self.client.core().watch_log(level)?;
+
+        let (handle, stream) = Stream::new(&self.client, seq);
+        self.monitor = Some(Monitor { seq, handle });
+        let active = self.slot.begin();
+        Ok(Opened(Box::pin(async move {
+            let _active = active;
+            stream.send_log(lines).await;
+        })))
+    }
+
+    /// Sends a query. The stream has the replies until the query ends, or until the client disconnects.
+    pub(super) async fn open_query(&self, seq: u64, request: QueryRequest) -> Result<Opened, StreamError> {
+        let permit = self.query_permits.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| StreamError::ClientQueryLimit)?;
+        let held = self.slot.hold(Resource::Query).map_err(StreamError::ServerQueryLimit)?;
+
+        // Clients rely on the `done` record at the timeout, not before.
+        let query = queries::from_request(request)?.until_timeout();
+        let replies = self.client.core().query(ClientQuery::new(query)?).await?;
+
+        let client = self.client.clone();
+        Ok(Opened(Box::pin(async move {
+            let _held = (permit, held);
+            if let Err(error) = queries::stream_replies(seq, replies, &client).await {
+                let from = &client.from;
+                log::error!(target: "agent.ipc", "Failed to stream response to ipc.client: {from}: {error}");
+            }
+        })))
+    }
+
+    pub(super) fn start(&mut self, opened: Opened) {
+        // Removes the tasks that have ended.
+        while self.tasks.try_join_next().is_some() {}
+        self.tasks.spawn(opened.0);
+    }
+
+    /// Ends the event stream or log stream that the request with this number has opened.
+    pub(super) fn stop(&mut self, seq: u64) {
+        self.event_streams.remove(&seq);
+        self.monitor.take_if(|monitor| monitor.seq == seq);
+    }
+
+    /// Ends all streams, even within a record.
+    pub(super) fn abort(&mut self) {
+        self.tasks.abort_all();
+    }
+}
+
+/// The sending side of an event stream or log stream.
+struct Stream {
+    client: Arc<Client>,
+    /// The sequence number of the request that opened the stream.
+    seq: u64,
+    stopped: oneshot::Receiver<()>,
+    /// Number of dropped messages that were counted and logged.
+    reported: u64,
+}
+
+impl Stream {
+    fn new(client: &Arc<Client>, seq: u64) -> (StopHandle, Self) {
+        let (handle, stopped) = oneshot::channel();
+        (handle, Self { client: client.clone(), seq, stopped, reported: 0 })
+    }
+
+    async fn send_events(mut self, mut events: Events, filters: &[EventFilter], received: &ReceivedQueries) {
+        while let Some(event) = self.next(events.recv()).await.flatten() {
+            if EventFilter::admitted_kind(filters, &event).is_none() {
+                continue;
+            }
+            let Some(mut record) = event_record(&event) else { continue };
+            if let (EventRecord::Query(record), Event::Query(query)) = (&mut record, &event) {
+                record.id = received.add(query);
+            }
+
+            if let Err(error) = self.send(&record, "event", || events.dropped()).await {
+                let from = &self.client.from;
+                log::error!(target: "agent.ipc", "Failed to stream event to ipc.client: {from}: {error}");
+                return;
+            }
+        }
+    }
+
+    async fn send_log(mut self, mut lines: Watch) {
+        while let Some(line) = self.next(lines.next()).await {
+            let record = LogRecord { log: Text::from(&*line.text) };
+            if self.send(&record, "logs", || lines.dropped()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Waits for a message of the stream. Returns `None` after the client has stopped the stream.
+    async fn next<T>(&mut self, message: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            _ = &mut self.stopped => None,
+            message = message => Some(message),
+        }
+    }
+
+    /// Sends a message. Counts and logs messages that were dropped because the client reads too slowly. `dropped`
+    /// returns their number since the start of the stream.
+    async fn send(&mut self, body: &impl Value, kind: &str, dropped: impl Fn() -> u64) -> io::Result<()> {
+        let client = &self.client;
+        let record = record(self.seq, body);
+        let mut written = pin!(client.write(&record));
+
+        loop {
+            let count = dropped() - self.reported;
+            if count > 0 {
+                self.reported += count;
+                client.core().telemetry().count(|agent| agent.dropped_rpc_messages += count);
+                let from = &client.from;
+                client
+                    .shared
+                    .errors
+                    .slow
+                    .log(format_args!("Dropping {kind} to ipc.client: {from} ({count} dropped)"));
+            }
+            if let Ok(result) = timeout(DROP_REPORT_INTERVAL, &mut written).await {
+                return result;
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The templates that clients can request by name.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, watch};
+use tokio::task::JoinError;
+
+use super::catalog::{Incomplete, LiveCatalog};
+use crate::support::text::quote;
+use crate::templates::{Template, TemplateError};
+
+/// Why a client receives no text.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RenderError {
+    #[error("no template has the name {}; set 'name' in 'templates'", quote(.0.as_bytes()))]
+    UnknownName(String),
+    #[error(transparent)]
+    Incomplete(#[from] Incomplete),
+    #[error(transparent)]
+    Template(#[from] TemplateError),
+    #[error(transparent)]
+    Interrupted(#[from] JoinError),
+}
+
+pub(super) struct NamedTemplates {
+    by_name: watch::Sender<BTreeMap<String, Template>>,
+    /// Held while a template is rendered, so that clients cannot multiply the memory that it takes.
+    rendering: Arc<Mutex<()>>,
+}
+
+impl NamedTemplates {
+    pub(super) fn new(templates: &[Template]) -> Self {
+        Self { by_name: watch::Sender::new(by_name(templates)), rendering: Arc::default() }
+    }
+
+    pub(super) fn replace(&self, templates: &[Template]) {
+        self.by_name.send_replace(by_name(templates));
+    }
+
+    pub(super) async fn render(&self, name: &str, catalog: &Arc<LiveCatalog>) -> Result<String, RenderError> {
+        let template = self.by_name.borrow().get(name).cloned();
+        let template = template.ok_or_else(|| RenderError::UnknownName(name.to_owned()))?;
+        catalog.complete().await?;
+
+        // A rendering cannot be cancelled. The task keeps the lock even if the client disconnects.
+        let guard = self.rendering.clone().lock_owned().await;
+        let catalog = catalog.clone();
+        let task = tokio::spawn(async move {
+            let _guard = guard;
+            template.render(&*catalog).await
+        });
+
+        let rendered = task.await?;
+        Ok(rendered?)
+    }
+}
+
+fn by_name(templates: &[Template]) -> BTreeMap<String, Template> {
+    let named = templates.iter().filter(|template| !template.settings.name.is_empty());
+    named.map(|template| (template.settings.name.clone(), template.clone())).collect()
+}

@@ -1,0 +1,187 @@
+//! The tags, the drain and the failing checks of the local node, as one value without I/O.
+
+use serfdom::Tags;
+use serfdom::proto::serf::TagsTooLong;
+
+use crate::model::health::{DRAINED, DRAINED_TAG, with_failing};
+use crate::model::tags::fit;
+
+/// Why a change of the tags has failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TagsError {
+    /// The tags exceed the 512 bytes of the protocol. Nothing has changed.
+    #[error("{TagsTooLong}")]
+    TooLong,
+    /// The tags would exceed that limit if all checks failed. Nothing has changed.
+    #[error("{TagsTooLong}, with the room for the names of failing checks")]
+    NoRoomForChecks,
+    /// The node is leaving, or has stopped. Nothing has changed.
+    #[error("the agent is shutting down")]
+    ShuttingDown,
+    /// The tags file cannot be written, for this reason. Nothing has changed.
+    #[error("{0}")]
+    NotSaved(String),
+    /// The agent has the new tags, but other members may not have received them yet.
+    #[error(transparent)]
+    NotAnnounced(serfdom::Error),
+}
+
+#[derive(Debug)]
+pub(super) struct LocalTags {
+    /// The tags of the operator. Only these are saved.
+    tags: Tags,
+    /// The names of the failing checks.
+    failing: String,
+    /// The names of all checks. The tags leave room for them.
+    checks: String,
+    /// The value of the tag `drained` in the configuration.
+    configured_drain: Option<String>,
+    /// Whether the drain file must exist, if that has changed since it was stored.
+    unstored_drain: Option<bool>,
+}
+
+impl LocalTags {
+    pub(super) fn from_file(tags: Tags, checks: String) -> Self {
+        Self { tags, failing: String::new(), checks, configured_drain: None, unstored_drain: None }
+    }
+
+    pub(super) fn from_configuration(tags: Tags, checks: String) -> Self {
+        let configured_drain = tags.get(DRAINED_TAG).cloned();
+        Self { configured_drain, ..Self::from_file(tags, checks) }
+    }
+
+    /// The tags that other members see.
+    pub(super) fn announced(&self) -> Tags {
+        with_failing(&self.tags, &self.failing)
+    }
+
+    pub(super) fn is_drain_configured(&self) -> bool {
+        self.configured_drain.as_deref() == Some(DRAINED)
+    }
+
+    pub(super) fn set_failing(&mut self, failing: String) {
+        self.failing = failing;
+    }
+
+    /// Adds the drain of the last run.
+    pub(super) fn restore_drain(&mut self) -> Result<(), TagsError> {
+        let drain = Tags::from([(DRAINED_TAG.into(), DRAINED.into())]);
+        self.tags = self.with_change(&[], drain)?;
+        Ok(())
+    }
+
+    /// The tags after a change, if they are not too long. [`Self::commit`] applies them.
+    pub(super) fn with_change(&self, delete: &[String], set: Tags) -> Result<Tags, TagsError> {
+        let mut tags = self.tags.clone();
+        tags.retain(|key, _| !delete.contains(key));
+        tags.extend(set);
+
+        check_size(&tags, &self.checks)?;
+        check_size(&tags, &self.failing)?;
+        Ok(tags)
+    }
+
+    pub(super) fn commit(&mut self, tags: Tags) {
+        self.tags = tags;
+    }
+
+    pub(super) fn mark_drain_unstored(&mut self, is_drained: bool) {
+        self.unstored_drain = Some(is_drained);
+    }
+
+    pub(super) fn take_unstored_drain(&mut self) -> Option<bool> {
+        self.unstored_drain.take()
+    }
+
+    /// Takes the names of all checks, and the configured tags unless a file stores them. The result of `serf drain`
+    /// stays, unless the configured value of its tag has changed. An error changes nothing.
+    pub(super) fn reload(&mut self, configured: Option<Tags>, checks: String) -> Result<(), TagsError> {
+        let Some(mut tags) = configured else {
+            check_size(&self.tags, &checks)?;
+            self.checks = checks;
+            return Ok(());
+        };
+
+        let configured_drain = tags.get(DRAINED_TAG).cloned();
+        let keeps_drain = configured_drain == self.configured_drain;
+        if keeps_drain {
+            match self.tags.get(DRAINED_TAG) {
+                Some(value) => tags.insert(DRAINED_TAG.into(), value.clone()),
+                None => tags.remove(DRAINED_TAG),
+            };
+        }
+        check_size(&tags, &checks)?;
+
+        if tags != self.tags {
+            log::info!(target: "agent", "applying the tags of the configuration");
+        }
+        if !keeps_drain {
+            self.unstored_drain = Some(false);
+        }
+        self.tags = tags;
+        self.checks = checks;
+        self.configured_drain = configured_drain;
+        Ok(())
+    }
+}
+
+/// Checks that the tags leave room for the names of these checks.
+fn check_size(tags: &Tags, checks: &str) -> Result<(), TagsError> {
+    if !fit(tags) {
+        return Err(TagsError::TooLong);
+    }
+    if !fit(&with_failing(tags, checks)) {
+        return Err(TagsError::NoRoomForChecks);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tags(pairs: &[(&str, &str)]) -> Tags {
+        pairs.iter().map(|&(key, value)| (key.into(), value.into())).collect()
+    }
+
+    #[test]
+    fn announced_tags_name_the_failing_checks() {
+        let mut local = LocalTags::from_configuration(tags(&[("role", "web")]), "disk,web".into());
+        assert_eq!(local.announced(), tags(&[("role", "web")]));
+
+        local.set_failing("web".into());
+        assert_eq!(local.announced(), tags(&[("role", "web"), ("failing", "web")]));
+    }
+
+    #[test]
+    fn change_must_leave_room_for_all_checks() {
+        let local = LocalTags::from_configuration(Tags::new(), "c".repeat(100));
+        let change = |length| local.with_change(&[], tags(&[("long", &"x".repeat(length))]));
+
+        assert!(change(300).is_ok());
+        assert!(matches!(change(450), Err(TagsError::NoRoomForChecks)));
+        assert!(matches!(change(600), Err(TagsError::TooLong)));
+    }
+
+    #[test]
+    fn drain_of_an_operator_survives_a_reload() {
+        let mut local = LocalTags::from_configuration(tags(&[("role", "web")]), String::new());
+        local.restore_drain().expect("there is room");
+
+        local.reload(Some(tags(&[("role", "db")])), String::new()).expect("there is room");
+        assert_eq!(local.announced(), tags(&[("role", "db"), ("drained", "true")]));
+        assert_eq!(local.take_unstored_drain(), None);
+    }
+
+    #[test]
+    fn configured_drain_is_applied_after_a_rejected_reload() {
+        let mut local = LocalTags::from_configuration(Tags::new(), String::new());
+        let too_long = tags(&[("drained", "true"), ("long", &"x".repeat(600))]);
+        local.reload(Some(too_long), String::new()).expect_err("it is too long");
+        assert_eq!(local.announced(), Tags::new());
+
+        local.reload(Some(tags(&[("drained", "true")])), String::new()).expect("there is room");
+        assert_eq!(local.announced(), tags(&[("drained", "true")]));
+    }
+}

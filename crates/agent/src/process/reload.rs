@@ -1,0 +1,117 @@
+//! Reloads at SIGHUP. The files are read on another thread, so a pipe or file system that hangs delays only the reload.
+
+use std::future::pending;
+use std::mem;
+
+use log::Level::{Error, Info, Warn};
+use tokio::task::{JoinError, JoinHandle, spawn_blocking};
+
+use super::console;
+use crate::agent::Agent;
+use crate::agent::error::ReloadError;
+use crate::config::reload::SignalSettings;
+use crate::config::{self, Config, HostNames, Loaded, Sources};
+use crate::core::tags::TagsError;
+use crate::support::logging::Log;
+use crate::support::platform::systemd;
+
+pub(super) struct Reloader {
+    sources: Sources,
+    reading: Option<JoinHandle<Loaded>>,
+    /// Whether SIGHUP has arrived again since `reading` began.
+    is_requested_again: bool,
+    /// The settings of the last valid configuration.
+    signal_settings: SignalSettings,
+}
+
+impl Reloader {
+    pub(super) fn new(sources: &Sources, config: &Config) -> Self {
+        Self {
+            // The start has printed the warnings about the command line.
+            sources: Sources { warnings: Vec::new(), ..sources.clone() },
+            reading: None,
+            is_requested_again: false,
+            signal_settings: SignalSettings::of(config),
+        }
+    }
+
+    pub(super) fn signal_settings(&self) -> SignalSettings {
+        self.signal_settings
+    }
+
+    /// Starts to read the configuration, now or after the reading in progress.
+    pub(super) async fn request(&mut self) {
+        systemd::reloading().await;
+        if self.reading.is_some() {
+            console::print(Warn, "The configuration is still being read. It is read again afterwards");
+            self.is_requested_again = true;
+        } else {
+            self.start_reading();
+        }
+    }
+
+    /// Waits for the end of a reading. The future may be dropped at any time. [`Self::apply`] must follow.
+    pub(super) async fn loaded(&mut self) -> Result<Loaded, JoinError> {
+        let Some(reading) = &mut self.reading else { return pending().await };
+        let loaded = reading.await;
+        self.reading = None;
+        loaded
+    }
+
+    pub(super) async fn apply(&mut self, loaded: Result<Loaded, JoinError>, agent: &mut Agent, log: &Log) {
+        match loaded {
+            Ok(loaded) => self.apply_loaded(loaded, agent, log),
+            Err(error) => console::print(Error, format!("Failed to reload configs: {error}")),
+        }
+
+        if mem::take(&mut self.is_requested_again) {
+            self.start_reading();
+        } else {
+            systemd::reloaded().await;
+        }
+    }
+
+    fn start_reading(&mut self) {
+        console::print(Info, "Reloading configuration...");
+        let sources = self.sources.clone();
+        self.reading = Some(spawn_blocking(move || config::load(&sources, HostNames::Skip)));
+    }
+
+    fn apply_loaded(&mut self, loaded: Loaded, agent: &mut Agent, log: &Log) {
+        console::print_warnings(&loaded);
+        let plan = match agent.plan_reload(loaded) {
+            Ok(plan) => plan,
+            Err(error) => {
+                console::print(Error, error.startup_message());
+                console::print(Error, "Failed to reload configs");
+                return;
+            }
+        };
+
+        for error in &plan.next_start_errors {
+            console::print(Warn, format!("Warning: the next start of the agent will fail: {error}"));
+        }
+        match &plan.log_level {
+            Ok(level) => log.set_level(*level),
+            Err(error) => {
+                let note = "the log level is unchanged; all other changes are applied";
+                console::print(Error, format!("{}\n    ({note})", error.startup_message()));
+            }
+        }
+        if !plan.restart_for.is_empty() {
+            let keys = plan.restart_for.join(", ");
+            console::print(Warn, format!("Restart the agent to apply changes to: {keys}"));
+        }
+        self.signal_settings = plan.signals;
+
+        match agent.apply(plan) {
+            // In the background: the tags may take a while to spread, and must not delay signals.
+            Ok(publication) => drop(tokio::spawn(async { publication.await.unwrap_or_else(report) })),
+            Err(error) => report(error),
+        }
+    }
+}
+
+fn report(error: TagsError) {
+    console::print(Error, ReloadError::Tags(error).to_string());
+}

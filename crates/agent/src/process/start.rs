@@ -1,0 +1,131 @@
+//! The start of the process: configuration, log, signals and banner.
+
+use std::io::{self, Write};
+use std::pin::pin;
+
+use log::Level::Info;
+use tokio::task::spawn_blocking;
+
+use super::banner::banner;
+use super::console;
+use crate::agent::Agent;
+use crate::agent::error::StartError;
+use crate::agent::starting::{Addresses, Starting};
+use crate::config::{self, Config, HostNames, Kind, Sources};
+use crate::support::logging::syslog::{self, Syslog, SyslogError};
+use crate::support::logging::{Log, format, stdout};
+use crate::support::platform::{Signal, SignalKind, reaper};
+use crate::telemetry::Telemetry;
+
+/// Why the process ends before its agent runs. The text is the message for the operator.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProcessError {
+    #[error("Error: a logger is already installed")]
+    LoggerInstalled,
+    #[error("Error: cannot start: {0}")]
+    Runtime(io::Error),
+    #[error("Error: cannot listen for signals: {0}")]
+    Signals(io::Error),
+    #[error("{0}")]
+    Configuration(String),
+    #[error(transparent)]
+    Syslog(#[from] SyslogError),
+    #[error(transparent)]
+    Agent(#[from] StartError),
+}
+
+/// Loads the configuration, and applies it to the log.
+pub(super) fn configure(sources: &Sources, log: &Log) -> Result<Config, ProcessError> {
+    let loaded = config::load(sources, HostNames::Resolve);
+    let config = &loaded.config;
+    format::set_json(config.is_log_json);
+    console::print_warnings(&loaded);
+
+    let error = loaded.error_message().map(ProcessError::Configuration);
+    // HashiCorp's agent reports the other errors after `Starting Serf agent...`.
+    let is_early =
+        loaded.error().is_some_and(|first| matches!(first.kind, Kind::Read | Kind::Decode | Kind::Value));
+    if is_early && let Some(error) = error {
+        return Err(error);
+    }
+
+    log.set_level(config.log_level);
+    if config.is_log_json {
+        // JSON output has no banner that log lines could interrupt.
+        log.release();
+    }
+    if config.settings.enable_syslog {
+        log.set_syslog(Syslog::connect(&config.settings.syslog_facility, &syslog::SOCKETS)?);
+    }
+    console::print(Info, "Starting Serf agent...");
+    log::info!(target: "agent", "Serf agent starting");
+
+    match error {
+        Some(error) => Err(error),
+        None => Ok(loaded.config),
+    }
+}
+
+/// Starts the agent, and prints its banner. Also returns the signals that have arrived or will arrive.
+pub(super) async fn start(config: Config, log: &Log) -> Result<(Agent, Signal), ProcessError> {
+    let has_checks = !config.checks.is_empty();
+    let starting = Starting::bind(config, Some(log.clone())).await?;
+
+    // Until here a signal ends the process at once, even during a name lookup. Only process 1 does not receive it.
+    let mut signals = Signal::listen_for_agent().map_err(ProcessError::Signals)?;
+    let dumps = Signal::listen(SignalKind::DumpMetrics).map_err(ProcessError::Signals)?;
+    reaper::start().map_err(ProcessError::Signals)?;
+    tokio::spawn(dump_metrics(dumps, starting.telemetry().clone()));
+
+    // The banner precedes a wait for checks, so that clients are queued meanwhile. Without that wait it follows all
+    // errors of the start.
+    let agent = if has_checks {
+        print_banner(starting.addresses())?;
+        wait_for_checks(&starting, &mut signals).await;
+        starting.run(|_| Ok(())).await?
+    } else {
+        starting.run(print_banner).await?
+    };
+    Ok((agent, signals))
+}
+
+/// Opens the RPC port and prints the banner, with nothing in between. Scripts wait for one, and then rely on the other.
+///
+/// It blocks the thread until the banner is written, so that no task responds to a client before.
+fn print_banner(addresses: &Addresses) -> Result<(), StartError> {
+    let Addresses { config, gossip, rpc } = addresses;
+    let rpc_port = rpc.tcp_address().map(|address| address.port());
+
+    console::print(Info, "Starting Serf agent RPC...");
+    stdout::write_after(rpc.listen_later(), &banner(config, *gossip, rpc_port));
+    stdout::flush();
+
+    // The port also opens if the output is blocked.
+    rpc.listen()?;
+    Ok(())
+}
+
+/// A signal that ends the agent ends the wait. Signals stay in `signals` for the running agent.
+async fn wait_for_checks(starting: &Starting, signals: &mut Signal) {
+    let mut results = pin!(starting.wait_for_checks());
+    let mut caught = None;
+    while matches!(caught, None | Some(SignalKind::Hangup)) {
+        tokio::select! {
+            () = &mut results => break,
+            Some(signal) = signals.recv() => caught = Some(signal),
+        }
+    }
+
+    if let Some(signal) = caught {
+        signals.put_back(signal);
+    }
+}
+
+/// Prints the metrics of the last minute to standard error at each signal.
+async fn dump_metrics(mut signal: Signal, telemetry: Telemetry) {
+    while signal.recv().await.is_some() {
+        let text = telemetry.dump();
+        // The reader may be slow.
+        let _ = spawn_blocking(move || io::stderr().write_all(text.as_bytes())).await;
+    }
+}
