@@ -56,6 +56,9 @@ fn stdout(agent: &Agent, command: &str, arguments: &[&str]) -> String {
 /// Restarts the load balancer, and changes the tags of a server. The file must go from all servers to all others.
 fn assert_restart_publishes_no_short_list(lb: &mut Agent, [a, b, c]: &[Agent; 3]) {
     wait_names(lb, "a;b;c;");
+    // An agent that is killed before the end of its command runs the command again at its next start.
+    let runs = lb.read("history").lines().count();
+    until("the update has ended", || (lb.log().matches("updated names").count() >= runs).then_some(()));
     lb.kill();
     lb.write("history", "");
     lb.start(&[]);
