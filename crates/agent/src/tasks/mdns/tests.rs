@@ -215,6 +215,16 @@ fn unusual_node_and_host_names_are_shortened() {
 }
 
 #[test]
+fn node_name_is_shortened_to_fit_before_a_long_cluster_name() {
+    let cluster = "cluster.".repeat(20) + "x";
+    let address = "127.0.0.1:1".parse().expect("an address");
+    let long = Service::new(&cluster, &"node.".repeat(30), "h", address).expect("a name");
+    let other = Service::new(&cluster, "n", "h", "127.0.0.1:2".parse().expect("an address")).expect("a name");
+
+    assert_eq!(members(&other, &answer(&long, &other.query())).addresses, [address]);
+}
+
+#[test]
 fn backslash_in_a_cluster_name_is_no_escape() {
     assert_eq!(service_name("a\\.b").expect("it fits").get_labels().len(), 4);
 }
