@@ -2,29 +2,84 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use simple_dns::header_buffer as header;
-use simple_dns::rdata::{PTR, RData, SRV, TXT};
-use simple_dns::{CLASS, Label, Name, OPCODE, Packet, PacketFlag, QTYPE, Question, RCODE, TYPE};
-use simple_dns::{ResourceRecord, SimpleDnsError};
+use domain::base::iana::{Class, Opcode, Rcode};
+use domain::base::message_builder::{AnswerBuilder, PushError, TreeCompressor};
+use domain::base::name::NameBuilder;
+use domain::base::rdata::ParseAnyRecordData;
+use domain::base::wire::ParseError;
+use domain::base::{Header, HeaderSection, MessageBuilder, ParsedName, RecordHeader, Rtype, ToName, Ttl};
+use domain::dep::octseq::Parser;
+use domain::rdata::{A, Aaaa, AllRecordData, Ptr, Srv, Txt};
 
 use crate::model::names::{LABEL_MAX, mdns_service_name};
 
-/// Maximum length of a node or host name, in bytes. With the name of the service, it must fit into a DNS name.
+/// Maximum length of a node or host name, in bytes. With the name of the service, it must fit into a DNS
+/// name.
 const INSTANCE_MAX: usize = 128;
 /// Maximum number of questions and records in a message. Discovery needs far fewer.
-const ENTRIES_MAX: u32 = 128;
+const ENTRIES_MAX: usize = 128;
 /// Maximum number of members taken from one answer.
 const FOUND_MAX: usize = 32;
-/// How long caches may keep a record, in seconds.
-const TTL: u32 = 120;
+/// How long caches may keep a record.
+const TTL: Ttl = Ttl::from_secs(120);
+/// The priority in the SRV record. It is the same for all members.
+const PRIORITY: u16 = 10;
+/// The weight in the SRV record. It is the same for all members.
+const WEIGHT: u16 = 1;
+/// The name that lists all services of a network (RFC 6763, section 9).
+const ALL_SERVICES: &str = "_services._dns-sd._udp.local";
+/// The bit of a class that is a flag. In a question it accepts a unicast response, and in a record it flushes
+/// caches (RFC 6762, sections 18.12 and 18.13).
+const CLASS_FLAG: u16 = 0x8000;
+/// The classes that a record can have. 2 is CSNET.
+const CLASSES: [Class; 5] = [Class::IN, Class::from_int(2), Class::CH, Class::HS, Class::NONE];
+
+/// A DNS name. Comparisons ignore the case of ASCII letters.
+type Name = domain::base::Name<Vec<u8>>;
+/// Unlike the other compressors of `domain`, this one keeps the case of each name.
+type Answer = AnswerBuilder<TreeCompressor<Vec<u8>>>;
+
+/// Why a message is rejected. One invalid question or record rejects the whole message.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MessageError {
+    #[error("it is not a standard query or a successful response")]
+    Header,
+    #[error("it has more than {ENTRIES_MAX} questions and records")]
+    TooManyEntries,
+    #[error("it has the unknown class {0}")]
+    UnknownClass(u16),
+    #[error("it asks for the unknown type {0}")]
+    UnknownType(u16),
+    #[error("it is malformed: {0}")]
+    Malformed(#[from] ParseError),
+}
 
 /// The announcement of this node as a member of its cluster.
 pub(super) struct Service {
+    /// [`ALL_SERVICES`].
+    all_services: Name,
     /// The name that all members of the cluster share.
-    name: Name<'static>,
+    name: Name,
+    /// The name of this node, below `name`.
+    instance: Name,
+    host: Name,
     address: SocketAddr,
-    /// The records for each name and type. The first entry that matches a question counts.
-    answers: [(Name<'static>, TYPE, Vec<ResourceRecord<'static>>); 7],
+    text: Txt<Vec<u8>>,
+}
+
+/// One of the records that announce this node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OwnRecord {
+    /// PTR, from the list of all services to the cluster.
+    ServicePointer,
+    /// PTR, from the cluster to the instance.
+    InstancePointer,
+    /// SRV, with the host and the port of the instance.
+    Server,
+    /// A or AAAA, for the host.
+    Address,
+    /// TXT, for the instance.
+    Text,
 }
 
 /// The members in a response.
@@ -35,131 +90,337 @@ pub(super) struct Found {
     pub(super) follow_ups: Vec<Vec<u8>>,
 }
 
-/// The name that all members of the cluster share. `None` if it does not fit into a DNS name.
-pub(super) fn service_name(cluster: &str) -> Option<Name<'static>> {
-    let dotted = mdns_service_name(cluster)?;
-    let labels: Vec<_> = dotted.split('.').map(|label| Label::new_unchecked(label.as_bytes())).collect();
-    Some(Name::new_with_labels(&labels).into_owned())
-}
-
-/// The labels of a node or host name, or `default` if it has none. The name only distinguishes members, so it is cut.
-fn labels(dotted: &str, default: &'static str) -> Vec<Label<'static>> {
-    let labels = dotted[..dotted.floor_char_boundary(INSTANCE_MAX)].split('.').filter(|it| !it.is_empty());
-    let cut = |it: &str| Label::new_unchecked(it.as_bytes()[..it.floor_char_boundary(LABEL_MAX)].to_vec());
-    let labels: Vec<_> = labels.map(cut).collect();
-    if labels.is_empty() { vec![cut(default)] } else { labels }
-}
-
 impl Service {
     /// Returns `None` if the cluster's name does not fit into a DNS name.
     pub(super) fn new(cluster: &str, node: &str, host: &str, address: SocketAddr) -> Option<Self> {
+        let all_services = literal_name(ALL_SERVICES)?;
         let name = service_name(cluster)?;
-        let all_services = Name::new_unchecked("_services._dns-sd._udp.local");
-        let instance = Name::new_with_labels(&[&labels(node, "serf"), name.get_labels()].concat());
-        let host = Name::new_with_labels(&labels(host, "localhost"));
-        let record = |name: &Name<'static>, data| ResourceRecord::new(name.clone(), CLASS::IN, TTL, data);
-        // Priority and weight are the same for all members.
-        let server = SRV { priority: 10, weight: 1, port: address.port(), target: host.clone() };
-        let server = record(&instance, RData::SRV(server));
-        let (ip_type, ip) = match address.ip().to_canonical() {
-            IpAddr::V4(ip) => (TYPE::A, record(&host, RData::A(ip.into()))),
-            IpAddr::V6(ip) => (TYPE::AAAA, record(&host, RData::AAAA(ip.into()))),
-        };
-        let text = TXT::new().with_string(&format!("Serf '{cluster}' cluster")).ok()?.into_owned();
-        let text = record(&instance, RData::TXT(text));
-        let to_service = record(&all_services, RData::PTR(PTR(name.clone())));
-        let to_instance = record(&name, RData::PTR(PTR(instance.clone())));
-        let answers = [
-            (all_services, TYPE::PTR, vec![to_service]),
-            (name.clone(), TYPE::PTR, vec![to_instance, server.clone(), ip.clone(), text.clone()]),
-            // HashiCorp's Serf asks for a PTR record here if an answer was incomplete.
-            (instance.clone(), TYPE::PTR, vec![server.clone(), ip.clone(), text.clone()]),
-            (instance.clone(), TYPE::SRV, vec![server, ip.clone()]),
-            (instance.clone(), TYPE::TXT, vec![text]),
-            (instance, ip_type, vec![ip.clone()]),
-            (host, ip_type, vec![ip]),
-        ];
-        Some(Self { name, address, answers })
+        let instance = shortened_name(node, "serf", &name)?;
+        let host = shortened_name(host, "localhost", &Name::root())?;
+        let text = Txt::build_from_slice(format!("Serf '{cluster}' cluster").as_bytes()).ok()?;
+
+        Some(Self { all_services, name, instance, host, address, text })
     }
 
     /// Returns the answer to a query, or `None` if the query is not about this node. No record is repeated.
-    pub(super) fn answer(&self, query: &[u8]) -> Result<Option<Vec<u8>>, SimpleDnsError> {
-        let query = parse(query)?;
-        // As in HashiCorp's Serf, the answer has the ID of the query only if the sender accepts a unicast response.
-        let is_unicast = query.questions.iter().any(|question| question.unicast_response);
-        let mut answer = Packet::new_reply(if is_unicast { query.id() } else { 0 });
-        answer.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
-        for Question { qname, qtype, .. } in &query.questions {
-            let is_asked = |kind: &TYPE| [QTYPE::ANY, QTYPE::TYPE(*kind)].contains(qtype);
-            let found = self.answers.iter().find(|(name, kind, _)| name == qname && is_asked(kind));
-            for record in found.into_iter().flat_map(|(.., records)| records) {
-                if !answer.answers.contains(record) {
-                    answer.answers.push(record.clone());
+    pub(super) fn answer(&self, query: &[u8]) -> Result<Option<Vec<u8>>, MessageError> {
+        let query = Message::parse(query)?;
+        if query.header.qr() {
+            return Ok(None);
+        }
+
+        let mut records = Vec::new();
+        for question in &query.questions {
+            for &record in self.records_for(question) {
+                if !records.contains(&record) {
+                    records.push(record);
                 }
             }
         }
-        let is_due = !query.has_flags(PacketFlag::RESPONSE) && !answer.answers.is_empty();
-        is_due.then(|| answer.build_bytes_vec_compressed()).transpose()
+        if records.is_empty() {
+            return Ok(None);
+        }
+
+        // As in HashiCorp's Serf, the answer has the ID of the query only if the sender accepts a unicast
+        // response.
+        let accepts_unicast = query.questions.iter().any(|question| question.accepts_unicast);
+        let id = if accepts_unicast { query.header.id() } else { 0 };
+        Ok(Some(self.encode_answer(id, &records)))
     }
 
     /// Returns the query for other members.
     pub(super) fn query(&self) -> Vec<u8> {
-        query_for(&self.name, TYPE::PTR.into())
+        encode_query(&self.name, Rtype::PTR)
     }
 
     /// Returns the members of this cluster in a response, without this node.
-    pub(super) fn members(&self, response: &[u8]) -> Result<Found, SimpleDnsError> {
-        let response = parse(response)?;
-        let is_response = response.has_flags(PacketFlag::RESPONSE);
-        let records = || response.answers.iter().chain(&response.additional_records).filter(|_| is_response);
-        let ip_of = |host: &Name<'_>| {
-            records().filter(|record| record.name == *host).find_map(|record| match &record.rdata {
-                RData::A(a) => Some(IpAddr::V4(a.address.into())),
-                RData::AAAA(aaaa) => Some(IpAddr::V6(aaaa.address.into()).to_canonical()),
-                _ => None,
-            })
-        };
-        let (mut found, mut instances) = (Found::default(), Vec::new());
-        for record in records() {
-            let instance = match &record.rdata {
-                RData::PTR(PTR(instance)) if record.name == self.name => instance,
-                RData::SRV(_) => &record.name,
-                _ => continue,
-            };
-            let is_new = instance.is_subdomain_of(&self.name) && !instances.contains(&instance);
-            if !is_new || instances.len() == FOUND_MAX {
-                continue;
-            }
-            instances.push(instance);
-            let address = records().filter(|it| it.name == *instance).find_map(|it| match &it.rdata {
-                RData::SRV(srv) if srv.port != 0 => Some(SocketAddr::new(ip_of(&srv.target)?, srv.port)),
-                _ => None,
-            });
-            match address {
+    pub(super) fn members(&self, response: &[u8]) -> Result<Found, MessageError> {
+        let response = Message::parse(response)?;
+        let mut found = Found::default();
+        if !response.header.qr() {
+            return Ok(found);
+        }
+
+        for instance in response.instances_of(&self.name) {
+            match response.address_of(instance) {
                 Some(address) if address == self.address => {}
                 Some(address) => found.addresses.push(address),
-                None => found.follow_ups.push(query_for(instance, QTYPE::ANY)),
+                None => found.follow_ups.push(encode_query(instance, Rtype::ANY)),
             }
         }
         Ok(found)
     }
-}
 
-fn query_for(name: &Name<'_>, kind: QTYPE) -> Vec<u8> {
-    let mut query = Packet::new_query(0);
-    query.questions.push(Question::new(name.clone(), kind, CLASS::IN.into(), false));
-    query.build_bytes_vec_compressed().expect("a vector has room for a query")
-}
+    /// The records that answer a question. For the type ANY, the first case with its name counts.
+    fn records_for(&self, question: &Question) -> &'static [OwnRecord] {
+        use OwnRecord::{Address, InstancePointer, Server, ServicePointer, Text};
 
-/// Parses a standard query or a successful response. Limits its entries before it takes memory for them.
-fn parse(bytes: &[u8]) -> Result<Packet<'_>, SimpleDnsError> {
-    let sections = [header::questions, header::answers, header::name_servers, header::additional_records];
-    let entries = sections.iter().map(|count| count(bytes).map(u32::from)).sum::<Result<u32, _>>()?;
-    let is_standard =
-        (header::opcode(bytes)?, header::rcode(bytes)?) == (OPCODE::StandardQuery, RCODE::NoError);
-    if is_standard && entries <= ENTRIES_MAX {
-        Packet::parse(bytes)
-    } else {
-        Err(SimpleDnsError::InvalidHeaderData)
+        let ip_type = if self.address.ip().to_canonical().is_ipv4() { Rtype::A } else { Rtype::AAAA };
+
+        if question.asks_for(&self.all_services, Rtype::PTR) {
+            &[ServicePointer]
+        } else if question.asks_for(&self.name, Rtype::PTR) {
+            &[InstancePointer, Server, Address, Text]
+        } else if question.asks_for(&self.instance, Rtype::PTR) {
+            // HashiCorp's Serf asks for a PTR record here if an answer was incomplete.
+            &[Server, Address, Text]
+        } else if question.asks_for(&self.instance, Rtype::SRV) {
+            &[Server, Address]
+        } else if question.asks_for(&self.instance, Rtype::TXT) {
+            &[Text]
+        } else if question.asks_for(&self.instance, ip_type) || question.asks_for(&self.host, ip_type) {
+            &[Address]
+        } else {
+            &[]
+        }
     }
+
+    fn encode_answer(&self, id: u16, records: &[OwnRecord]) -> Vec<u8> {
+        let Ok(message) = MessageBuilder::from_target(TreeCompressor::new(Vec::new()));
+        let mut answer = message.answer();
+
+        let header = answer.header_mut();
+        header.set_id(id);
+        header.set_qr(true);
+        header.set_aa(true);
+
+        for &record in records {
+            self.push_record(&mut answer, record).expect("a vector has room for an answer");
+        }
+        answer.finish().into_target()
+    }
+
+    fn push_record(&self, answer: &mut Answer, record: OwnRecord) -> Result<(), PushError> {
+        match record {
+            OwnRecord::ServicePointer => answer.push((&self.all_services, TTL, Ptr::new(&self.name))),
+            OwnRecord::InstancePointer => answer.push((&self.name, TTL, Ptr::new(&self.instance))),
+            OwnRecord::Server => {
+                let server = Srv::new(PRIORITY, WEIGHT, self.address.port(), &self.host);
+                answer.push((&self.instance, TTL, server))
+            }
+            OwnRecord::Address => match self.address.ip().to_canonical() {
+                IpAddr::V4(ip) => answer.push((&self.host, TTL, A::new(ip))),
+                IpAddr::V6(ip) => answer.push((&self.host, TTL, Aaaa::new(ip))),
+            },
+            OwnRecord::Text => answer.push((&self.instance, TTL, &self.text)),
+        }
+    }
+}
+
+fn encode_query(name: &Name, rtype: Rtype) -> Vec<u8> {
+    let mut query = MessageBuilder::new_vec().question();
+    query.push((name, rtype)).expect("a vector has room for a query");
+    query.finish()
+}
+
+/// The name that all members of the cluster share. `None` if it does not fit into a DNS name.
+pub(super) fn service_name(cluster: &str) -> Option<Name> {
+    literal_name(&mdns_service_name(cluster)?)
+}
+
+/// Splits a name at each dot. A backslash is no escape, and a label may have any bytes.
+fn literal_name(dotted: &str) -> Option<Name> {
+    let mut name = NameBuilder::new_vec();
+    for label in dotted.split('.') {
+        name.append_label(label.as_bytes()).ok()?;
+    }
+    name.into_name().ok()
+}
+
+/// Puts the labels of a node or host name before `parent`, or `default` if it has none. The name only
+/// distinguishes members, so it is cut. Returns `None` if `parent` leaves no room for a label.
+fn shortened_name(dotted: &str, default: &str, parent: &Name) -> Option<Name> {
+    let mut labels: Vec<_> = cut(dotted, INSTANCE_MAX).split('.').filter(|label| !label.is_empty()).collect();
+    if labels.is_empty() {
+        labels.push(default);
+    }
+
+    let mut name = NameBuilder::new_vec();
+    for label in labels {
+        // One byte precedes each label, for its length.
+        let room = domain::base::Name::MAX_LEN.saturating_sub(name.len() + 1 + parent.len());
+        let label = cut(label, room.min(LABEL_MAX));
+        if label.is_empty() {
+            break;
+        }
+        name.append_label(label.as_bytes()).ok()?;
+    }
+
+    if name.is_empty() {
+        return None;
+    }
+    name.append_origin(parent).ok()
+}
+
+/// The whole characters in the first `max` bytes.
+fn cut(text: &str, max: usize) -> &str {
+    &text[..text.floor_char_boundary(max)]
+}
+
+/// A standard query or a successful response that has been received.
+struct Message {
+    header: Header,
+    questions: Vec<Question>,
+    /// The answers and the additional records.
+    records: Vec<Record>,
+}
+
+struct Question {
+    name: Name,
+    rtype: Rtype,
+    accepts_unicast: bool,
+}
+
+struct Record {
+    owner: Name,
+    data: RecordData,
+}
+
+/// What discovery needs of the data of a record.
+enum RecordData {
+    Pointer(Name),
+    Server { host: Name, port: u16 },
+    Address(IpAddr),
+    Other,
+}
+
+impl Message {
+    /// Parses all sections. Limits their entries before it takes memory for them.
+    fn parse(bytes: &[u8]) -> Result<Self, MessageError> {
+        let mut parser = Parser::from_ref(&bytes);
+        let section = HeaderSection::parse(&mut parser)?;
+
+        let header = *section.header();
+        if header.opcode() != Opcode::QUERY || header.rcode() != Rcode::NOERROR || header.z() {
+            return Err(MessageError::Header);
+        }
+
+        let counts = section.counts();
+        let sizes = [counts.qdcount(), counts.ancount(), counts.nscount(), counts.arcount()];
+        let entries: usize = sizes.into_iter().map(usize::from).sum();
+        if entries > ENTRIES_MAX {
+            return Err(MessageError::TooManyEntries);
+        }
+
+        let mut message = Self { header, questions: Vec::new(), records: Vec::new() };
+        for _ in 0..counts.qdcount() {
+            message.questions.push(Question::parse(&mut parser)?);
+        }
+        for _ in 0..counts.ancount() {
+            message.records.push(Record::parse(&mut parser)?);
+        }
+        // The authority section is only validated.
+        for _ in 0..counts.nscount() {
+            Record::parse(&mut parser)?;
+        }
+        for _ in 0..counts.arcount() {
+            message.records.push(Record::parse(&mut parser)?);
+        }
+        Ok(message)
+    }
+
+    /// The first [`FOUND_MAX`] distinct names below a service that its PTR records or SRV records have.
+    fn instances_of(&self, service: &Name) -> Vec<&Name> {
+        let mut instances = Vec::new();
+        for record in &self.records {
+            let instance = match &record.data {
+                RecordData::Pointer(instance) if record.owner == *service => instance,
+                RecordData::Server { .. } => &record.owner,
+                _ => continue,
+            };
+
+            let is_below_service = instance.ends_with(service) && instance != service;
+            if is_below_service && !instances.contains(&instance) {
+                instances.push(instance);
+            }
+            if instances.len() == FOUND_MAX {
+                break;
+            }
+        }
+        instances
+    }
+
+    /// The address from the first SRV record of an instance that has a port, and a host with an address.
+    fn address_of(&self, instance: &Name) -> Option<SocketAddr> {
+        for record in &self.records {
+            if record.owner == *instance
+                && let RecordData::Server { host, port } = &record.data
+                && *port != 0
+                && let Some(ip) = self.ip_of(host)
+            {
+                return Some(SocketAddr::new(ip, *port));
+            }
+        }
+        None
+    }
+
+    fn ip_of(&self, host: &Name) -> Option<IpAddr> {
+        self.records.iter().find_map(|record| match record.data {
+            RecordData::Address(ip) if record.owner == *host => Some(ip),
+            _ => None,
+        })
+    }
+}
+
+impl Question {
+    fn parse(parser: &mut Parser<'_, &[u8]>) -> Result<Self, MessageError> {
+        let question = domain::base::Question::<ParsedName<&[u8]>>::parse(parser)?;
+
+        let rtype = question.qtype();
+        if rtype.to_mnemonic().is_none() {
+            return Err(MessageError::UnknownType(rtype.to_int()));
+        }
+
+        let class = without_flag(question.qclass());
+        if class != Class::ANY && !CLASSES.contains(&class) {
+            return Err(MessageError::UnknownClass(class.to_int()));
+        }
+
+        let accepts_unicast = question.qclass().to_int() & CLASS_FLAG != 0;
+        Ok(Self { name: question.qname().to_name(), rtype, accepts_unicast })
+    }
+
+    fn asks_for(&self, name: &Name, rtype: Rtype) -> bool {
+        self.name == *name && (self.rtype == rtype || self.rtype == Rtype::ANY)
+    }
+}
+
+impl Record {
+    fn parse(parser: &mut Parser<'_, &[u8]>) -> Result<Self, MessageError> {
+        let header = RecordHeader::<ParsedName<&[u8]>>::parse(parser)?;
+        let data_parser = parser.parse_parser(header.rdlen().into()).map_err(ParseError::from)?;
+        let data = RecordData::parse(header.rtype(), data_parser)?;
+
+        // An OPT record has a size in place of its class.
+        let class = without_flag(header.class());
+        if header.rtype() != Rtype::OPT && !CLASSES.contains(&class) {
+            return Err(MessageError::UnknownClass(class.to_int()));
+        }
+
+        Ok(Self { owner: header.owner().to_name(), data })
+    }
+}
+
+impl RecordData {
+    /// Validates the data of every type. Empty data and bytes after the last field are no errors.
+    fn parse(rtype: Rtype, mut parser: Parser<'_, &[u8]>) -> Result<Self, ParseError> {
+        if parser.remaining() == 0 {
+            return Ok(Self::Other);
+        }
+
+        let data = AllRecordData::<&[u8], ParsedName<&[u8]>>::parse_any_rdata(rtype, &mut parser)?;
+        Ok(match data {
+            AllRecordData::Ptr(pointer) => Self::Pointer(pointer.ptrdname().to_name()),
+            AllRecordData::Srv(server) => {
+                Self::Server { host: server.target().to_name(), port: server.port() }
+            }
+            AllRecordData::A(address) => Self::Address(address.addr().into()),
+            AllRecordData::Aaaa(address) => Self::Address(address.addr().to_canonical()),
+            _ => Self::Other,
+        })
+    }
+}
+
+fn without_flag(class: Class) -> Class {
+    Class::from_int(class.to_int() & !CLASS_FLAG)
 }

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use domain::base::iana::Class;
+use domain::base::{Header, HeaderCounts, Message, MessageBuilder, Name, Rtype};
+use domain::rdata::{A, AllRecordData, Srv};
 use serfdom::{Config as Settings, Event, Events};
-
-use simple_dns::rdata::{A, RData, SRV};
-use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, Question, ResourceRecord, TYPE};
 
 use super::service::Found;
 use super::service::service_name;
@@ -15,10 +15,10 @@ use super::*;
 
 /// Answers of HashiCorp's agent 0.9.4 with the name `web.1` on the host `vm`, at 127.0.0.1:7999. Each entry
 /// has the question, its type, whether the sender accepts a unicast response, and the answer in hexadecimal.
-const CAPTURED: &[(&str, QTYPE, bool, &str)] = &[
+const CAPTURED: &[(&str, Rtype, bool, &str)] = &[
     (
         "_serf_prod._tcp.local",
-        QTYPE::TYPE(TYPE::PTR),
+        Rtype::PTR,
         false,
         "0000840000000004000000000a5f736572665f70726f64045f746370056c6f63616c00000c00010000007800080377656201\
          31c00cc02d0021000100000078000a000a00011f3f02766d00c047000100010000007800047f000001c02d00100001000000\
@@ -26,7 +26,7 @@ const CAPTURED: &[(&str, QTYPE, bool, &str)] = &[
     ),
     (
         "_serf_prod._tcp.local",
-        QTYPE::ANY,
+        Rtype::ANY,
         true,
         "0007840000000004000000000a5f736572665f70726f64045f746370056c6f63616c00000c00010000007800080377656201\
          31c00cc02d0021000100000078000a000a00011f3f02766d00c047000100010000007800047f000001c02d00100001000000\
@@ -34,14 +34,14 @@ const CAPTURED: &[(&str, QTYPE, bool, &str)] = &[
     ),
     (
         "_services._dns-sd._udp.local",
-        QTYPE::TYPE(TYPE::PTR),
+        Rtype::PTR,
         false,
         "000084000000000100000000095f7365727669636573075f646e732d7364045f756470056c6f63616c00000c000100000078\
          00120a5f736572665f70726f64045f746370c023",
     ),
     (
         "web.1._serf_prod._tcp.local",
-        QTYPE::ANY,
+        Rtype::ANY,
         false,
         "0000840000000003000000000377656201310a5f736572665f70726f64045f746370056c6f63616c00002100010000007800\
          0a000a00011f3f02766d00c039000100010000007800047f000001c00c001000010000007800141353657266202770726f64\
@@ -49,21 +49,21 @@ const CAPTURED: &[(&str, QTYPE, bool, &str)] = &[
     ),
     (
         "web.1._serf_prod._tcp.local",
-        QTYPE::TYPE(TYPE::SRV),
+        Rtype::SRV,
         false,
         "0000840000000002000000000377656201310a5f736572665f70726f64045f746370056c6f63616c00002100010000007800\
          0a000a00011f3f02766d00c039000100010000007800047f000001",
     ),
     (
         "web.1._serf_prod._tcp.local",
-        QTYPE::TYPE(TYPE::TXT),
+        Rtype::TXT,
         false,
         "0000840000000001000000000377656201310a5f736572665f70726f64045f746370056c6f63616c00001000010000007800\
          141353657266202770726f642720636c7573746572",
     ),
-    ("vm", QTYPE::TYPE(TYPE::A), false, "00008400000000010000000002766d00000100010000007800047f000001"),
-    ("vm", QTYPE::TYPE(TYPE::AAAA), false, ""),
-    ("_serf_x._tcp.local", QTYPE::TYPE(TYPE::PTR), false, ""),
+    ("vm", Rtype::A, false, "00008400000000010000000002766d00000100010000007800047f000001"),
+    ("vm", Rtype::AAAA, false, ""),
+    ("_serf_x._tcp.local", Rtype::PTR, false, ""),
 ];
 
 fn unhex(text: &str) -> Vec<u8> {
@@ -71,14 +71,34 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(byte).collect()
 }
 
-fn query(dotted: &'static str, kind: QTYPE, unicast: bool) -> Packet<'static> {
-    let mut query = Packet::new_query(7);
-    query.questions.push(Question::new(Name::new_unchecked(dotted), kind, CLASS::IN.into(), unicast));
-    query
+fn dns_name(dotted: &str) -> Name<Vec<u8>> {
+    dotted.parse().expect("a name")
 }
 
-fn bytes(packet: &Packet<'_>) -> Vec<u8> {
-    packet.build_bytes_vec().expect("it fits")
+/// A query with the ID 7.
+fn query(questions: &[(&str, Rtype)], unicast: bool) -> Vec<u8> {
+    let class = if unicast { Class::from_int(0x8001) } else { Class::IN };
+    let mut query = MessageBuilder::new_vec().question();
+    query.header_mut().set_id(7);
+    for &(dotted, kind) in questions {
+        query.push((dns_name(dotted), kind, class)).expect("it fits");
+    }
+    query.finish()
+}
+
+/// The answer section as text, which does not show the compression of names.
+fn answer_records(message: &[u8]) -> Vec<String> {
+    let message = Message::from_slice(message).expect("a header");
+    let records = message.answer().expect("a section").limit_to::<AllRecordData<_, _>>();
+    records.map(|record| record.expect("a valid record").to_string()).collect()
+}
+
+/// The first captured answer, with one additional record in hexadecimal.
+fn captured_with(record: &str) -> Vec<u8> {
+    let mut message = unhex(CAPTURED[0].3);
+    message.extend(unhex(&record.replace(' ', "")));
+    HeaderCounts::for_message_slice_mut(&mut message).set_arcount(1);
+    message
 }
 
 fn web() -> Service {
@@ -103,30 +123,46 @@ fn members(service: &Service, response: &[u8]) -> Found {
 #[test]
 fn answers_equal_those_of_hashicorp_serf() {
     for (dotted, kind, unicast, captured) in CAPTURED {
-        let ours = answer(&web(), &bytes(&query(dotted, *kind, *unicast)));
+        let ours = answer(&web(), &query(&[(dotted, *kind)], *unicast));
         let captured = unhex(captured);
         if captured.is_empty() {
             assert!(ours.is_empty(), "{dotted} {kind:?}");
             continue;
         }
         // Only the compression of names differs.
-        let (ours, captured) =
-            (Packet::parse(&ours).expect("whole"), Packet::parse(&captured).expect("whole"));
-        assert_eq!(ours.answers, captured.answers, "{dotted} {kind:?}");
-        assert_eq!(ours.id(), captured.id(), "{dotted} {kind:?}");
-        assert!(ours.has_flags(PacketFlag::RESPONSE | PacketFlag::AUTHORITATIVE_ANSWER));
+        assert_eq!(answer_records(&ours), answer_records(&captured), "{dotted} {kind:?}");
+        assert_eq!(ours[..12], captured[..12], "the header for {dotted} {kind:?}");
     }
 }
 
 #[test]
+fn names_are_compressed_except_for_the_target_of_the_srv_record() {
+    // HashiCorp's Serf refers to that target for the owner of the address.
+    let wanted = CAPTURED[0].3.replace("c047", "02766d00");
+    assert_eq!(answer(&web(), &web().query()), unhex(&wanted));
+}
+
+#[test]
+fn compression_keeps_the_case_of_names() {
+    let address = "127.0.0.1:1".parse().expect("an address");
+    let service = Service::new("prod", "Web", "vm.LOCAL", address).expect("a name");
+    let records = answer_records(&answer(&service, &service.query()));
+    assert_eq!(records[2], "vm.LOCAL. 120 IN A 127.0.0.1");
+}
+
+#[test]
 fn repeated_questions_in_any_case_get_each_record_once() {
-    let mut message = query("_SERF_Prod._TCP.local", TYPE::PTR.into(), false);
-    let alone = answer(&web(), &bytes(&message));
-    message.questions.extend(vec![message.questions[0].clone(); 50]);
-    message.questions.extend(query("web.1._serf_prod._tcp.local", QTYPE::ANY, false).questions);
-    assert_eq!(answer(&web(), &bytes(&message)), alone);
-    message.set_flags(PacketFlag::RESPONSE);
-    assert!(answer(&web(), &bytes(&message)).is_empty(), "it is no query");
+    let question = ("_SERF_Prod._TCP.local", Rtype::PTR);
+    let alone = answer(&web(), &query(&[question], false));
+    assert_eq!(answer_records(&alone).len(), 4);
+
+    let mut questions = vec![question; 51];
+    questions.push(("web.1._serf_prod._tcp.local", Rtype::ANY));
+    let mut message = query(&questions, false);
+    assert_eq!(answer(&web(), &message), alone);
+
+    Header::for_message_slice_mut(&mut message).set_qr(true);
+    assert!(answer(&web(), &message).is_empty(), "it is no query");
 }
 
 #[test]
@@ -143,10 +179,9 @@ fn member_address_is_read_from_an_answer() {
 
 #[test]
 fn missing_address_causes_a_follow_up_query() {
-    let captured = unhex(CAPTURED[0].3);
-    let mut captured = Packet::parse(&captured).expect("whole");
-    captured.answers.truncate(1);
-    let found = members(&db(), &bytes(&captured));
+    let mut captured = unhex(CAPTURED[0].3);
+    HeaderCounts::for_message_slice_mut(&mut captured).set_ancount(1);
+    let found = members(&db(), &captured);
     assert_eq!((found.addresses.len(), found.follow_ups.len()), (0, 1));
     assert_eq!(members(&db(), &answer(&web(), &found.follow_ups[0])).addresses.len(), 1);
 }
@@ -154,20 +189,15 @@ fn missing_address_causes_a_follow_up_query() {
 #[test]
 fn members_per_answer_are_limited() {
     let response = |n: u16| {
-        let mut response = Packet::new_reply(0);
+        let mut response = MessageBuilder::new_vec().answer();
+        response.header_mut().set_qr(true);
         for port in 1..=n {
-            let instance = Name::new(&format!("n{port}._serf_prod._tcp.local")).expect("a name").into_owned();
-            let target = Name::new_unchecked("h");
-            let srv = RData::SRV(SRV { priority: 0, weight: 0, port, target: target.clone() });
-            response.answers.push(ResourceRecord::new(instance, CLASS::IN, 0, srv));
-            response.answers.push(ResourceRecord::new(
-                target,
-                CLASS::IN,
-                0,
-                RData::A(A { address: port.into() }),
-            ));
+            let instance = dns_name(&format!("n{port}._serf_prod._tcp.local"));
+            let target = dns_name("h");
+            response.push((instance, 0, Srv::new(0, 0, port, &target))).expect("it fits");
+            response.push((target, 0, A::new(u32::from(port).into()))).expect("it fits");
         }
-        bytes(&response)
+        response.finish()
     };
     assert_eq!(members(&web(), &response(60)).addresses.len(), 32);
     assert!(web().members(&response(65)).is_err(), "too many entries");
@@ -191,8 +221,34 @@ fn truncated_messages_are_rejected_and_corrupt_ones_do_not_panic() {
 }
 
 #[test]
+fn one_invalid_record_rejects_the_whole_message() {
+    for (record, problem) in [
+        ("00 0001 0001 00000000 0003 7f0000", "a short address"),
+        ("00 0010 0001 00000000 0002 0561", "a short text"),
+        ("00 000f 0001 00000000 0004 0001c0ff", "a pointer beyond an MX record"),
+        ("00 0001 0007 00000000 0004 7f000001", "an unknown class"),
+    ] {
+        assert!(db().members(&captured_with(record)).is_err(), "{problem}");
+    }
+}
+
+#[test]
+fn unusual_records_do_not_reject_the_message() {
+    for (record, oddity) in [
+        ("00 0021 0001 00000000 0000", "no data"),
+        ("00 0001 0001 00000000 0005 7f00000100", "a byte after the address"),
+        ("00 0001 8001 00000000 0004 7f000001", "the flag that flushes caches"),
+        ("00 ff00 0001 00000000 0001 ff", "an unknown type"),
+        ("00 0029 05a0 00001194 0000", "an OPT record"),
+        ("c02d 002f 8001 00000078 0009 c02d 0005 0000800040", "an NSEC record with a compressed name"),
+    ] {
+        assert_eq!(members(&db(), &captured_with(record)).addresses.len(), 1, "{oddity}");
+    }
+}
+
+#[test]
 fn pointer_loops_in_names_are_rejected() {
-    let bytes = bytes(&query("a", TYPE::A.into(), false));
+    let bytes = query(&[("a", Rtype::A)], false);
     let (header, question) = bytes.split_at(12);
     for name in [&[0xc0, 12][..], &[1, b'a', 0xc0, 12], &[0xc0, 200]] {
         let message = [header, name, &question[3..]].concat();
@@ -226,7 +282,8 @@ fn node_name_is_shortened_to_fit_before_a_long_cluster_name() {
 
 #[test]
 fn backslash_in_a_cluster_name_is_no_escape() {
-    assert_eq!(service_name("a\\.b").expect("it fits").get_labels().len(), 4);
+    let name = service_name("a\\.b").expect("it fits");
+    assert_eq!(name.iter().filter(|label| !label.is_root()).count(), 4);
 }
 
 #[test]
