@@ -15,6 +15,10 @@ const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
 const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0xfb);
 /// The usual value for mDNS. It shows receivers that no router has forwarded the packet.
 const TTL: u32 = 255;
+/// All addresses of both families.
+const ALL_NETWORKS: [&str; 2] = ["0.0.0.0/0", "::/0"];
+/// The link-local addresses of both families.
+const LINK_LOCAL_NETWORKS: [&str; 2] = ["169.254.0.0/16", "fe80::/10"];
 
 /// Opens a socket that receives all questions. It shares its port with other programs.
 pub(super) fn listen(domain: Domain, interface: Option<&Interface>) -> io::Result<UdpSocket> {
@@ -23,37 +27,65 @@ pub(super) fn listen(domain: Domain, interface: Option<&Interface>) -> io::Resul
     // Systems other than Linux also require this option for a shared port.
     #[cfg(all(unix, not(target_os = "linux")))]
     socket.set_reuse_port(true)?;
+
     if domain == Domain::IPV4 {
-        // Bound to the group, the socket takes no packets that are meant for other programs. Windows does not allow it.
-        let ip = if cfg!(windows) { Ipv4Addr::UNSPECIFIED } else { GROUP_V4 };
-        socket.bind(&SocketAddr::from((ip, PORT)).into())?;
-        socket.join_multicast_v4(&GROUP_V4, &address_v4(interface)?)?;
+        join_group_v4(&socket, interface)?;
     } else {
-        // The group address exists once per link, so binding to it requires a known interface.
-        let index = index_v6(interface)?;
-        let (ip, scope) =
-            if index == 0 || cfg!(windows) { (Ipv6Addr::UNSPECIFIED, 0) } else { (GROUP_V6, index) };
-        socket.bind(&SocketAddrV6::new(ip, PORT, 0, scope).into())?;
-        socket.join_multicast_v6(&GROUP_V6, index)?;
+        join_group_v6(&socket, interface)?;
     }
     UdpSocket::from_std(socket.into())
 }
 
-/// The networks from which a socket of [`listen`] takes questions. Routers do not forward packets to the group, but a
-/// socket with a wildcard address also receives unicast from other networks (RFC 6762, section 5.5).
+fn join_group_v4(socket: &Socket, interface: Option<&Interface>) -> io::Result<()> {
+    // Bound to the group, the socket takes no packets that are meant for other programs. Windows does not
+    // allow it.
+    let ip = if cfg!(windows) { Ipv4Addr::UNSPECIFIED } else { GROUP_V4 };
+    socket.bind(&SocketAddr::from((ip, PORT)).into())?;
+
+    socket.join_multicast_v4(&GROUP_V4, &address_v4(interface)?)
+}
+
+fn join_group_v6(socket: &Socket, interface: Option<&Interface>) -> io::Result<()> {
+    let index = index_v6(interface)?;
+
+    // The group address exists once per link, so binding to it requires a known interface.
+    let address = if index == 0 || cfg!(windows) {
+        SocketAddrV6::new(Ipv6Addr::UNSPECIFIED, PORT, 0, 0)
+    } else {
+        SocketAddrV6::new(GROUP_V6, PORT, 0, index)
+    };
+    socket.bind(&address.into())?;
+
+    socket.join_multicast_v6(&GROUP_V6, index)
+}
+
+/// The networks from which a socket of [`listen`] takes questions. Routers do not forward packets to the
+/// group, but a socket with a wildcard address also receives unicast from other networks (RFC 6762, section
+/// 5.5).
 pub(super) fn allowed_senders(socket: &UdpSocket) -> Vec<IpNet> {
-    if socket.local_addr().is_ok_and(|address| address.ip().is_multicast()) {
-        return ["0.0.0.0/0", "::/0"].into_iter().flat_map(str::parse).collect();
+    let is_bound_to_group = socket.local_addr().is_ok_and(|address| address.ip().is_multicast());
+    if is_bound_to_group {
+        return ALL_NETWORKS.into_iter().flat_map(str::parse).collect();
     }
-    let subnets = interfaces().into_iter().flatten().flat_map(|it| IpNet::new(it.ip, it.prefix));
-    subnets.chain(["169.254.0.0/16", "fe80::/10"].into_iter().flat_map(str::parse)).collect()
+
+    let mut networks = Vec::new();
+    for interface in interfaces().unwrap_or_default() {
+        if let Ok(subnet) = IpNet::new(interface.ip, interface.prefix) {
+            networks.push(subnet);
+        }
+    }
+
+    networks.extend(LINK_LOCAL_NETWORKS.into_iter().flat_map(str::parse::<IpNet>));
+    networks
 }
 
 /// A socket that sends questions and receives the answers, with the group to send to.
 pub(super) type QuerySocket = (UdpSocket, SocketAddr);
 
+/// Opens a socket on a free port, for one question and its answers.
 pub(super) fn for_query(domain: Domain, interface: Option<&Interface>) -> io::Result<QuerySocket> {
     let socket = open(domain)?;
+
     let group = if domain == Domain::IPV4 {
         socket.set_multicast_if_v4(&address_v4(interface)?)?;
         socket.set_multicast_ttl_v4(TTL)?;
@@ -66,6 +98,7 @@ pub(super) fn for_query(domain: Domain, interface: Option<&Interface>) -> io::Re
         socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)).into())?;
         SocketAddrV6::new(GROUP_V6, PORT, 0, index).into()
     };
+
     Ok((UdpSocket::from_std(socket.into())?, group))
 }
 
@@ -78,14 +111,25 @@ fn open(domain: Domain) -> io::Result<Socket> {
     Ok(socket)
 }
 
+/// The address that selects an interface for IPv4.
 fn address_v4(interface: Option<&Interface>) -> io::Result<Ipv4Addr> {
     let Some(Interface { name, addresses, .. }) = interface else { return Ok(Ipv4Addr::UNSPECIFIED) };
-    let address = addresses.iter().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None });
-    address.ok_or_else(|| io::Error::other(format!("interface '{name}' has no IPv4 address")))
+
+    for address in addresses {
+        if let IpAddr::V4(ip) = address {
+            return Ok(*ip);
+        }
+    }
+    Err(io::Error::other(format!("interface '{name}' has no IPv4 address")))
 }
 
+/// The index that selects an interface for IPv6.
 fn index_v6(interface: Option<&Interface>) -> io::Result<u32> {
     let Some(Interface { name, addresses, index }) = interface else { return Ok(0) };
-    let index = index.filter(|_| addresses.iter().any(IpAddr::is_ipv6));
-    index.ok_or_else(|| io::Error::other(format!("interface '{name}' has no IPv6 address")))
+
+    let has_ipv6 = addresses.iter().any(IpAddr::is_ipv6);
+    match index {
+        Some(index) if has_ipv6 => Ok(*index),
+        _ => Err(io::Error::other(format!("interface '{name}' has no IPv6 address"))),
+    }
 }
