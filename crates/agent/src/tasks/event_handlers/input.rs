@@ -1,7 +1,6 @@
 //! The input of an event handler: environment variables, and the event on standard input as text or JSON.
 
 use std::ffi::OsString;
-use std::slice;
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -11,6 +10,7 @@ use serfdom_proto::wire::tags::{self, Tags};
 use crate::model::events::EventDocument;
 use crate::model::names::identifier;
 use crate::support::platform::process::{environment_text, shell_safe};
+use crate::support::text;
 
 /// An event that handlers can receive.
 #[derive(Default)]
@@ -28,26 +28,50 @@ pub(super) struct HandlerEvent<'a> {
 impl<'a> HandlerEvent<'a> {
     /// Returns `None` for an event that handlers do not receive.
     pub(super) fn of(event: &'a Event) -> Option<Self> {
-        let (kind, members, name, ltime, payload): (_, &[_], _, _, &[_]) = match event {
-            Event::Member(e) => (e.kind.as_str(), &e.members, &[][..], 0, &[]),
-            Event::User(e) => ("user", &[], e.name.as_bytes(), e.ltime, &e.payload),
-            Event::Query(e) => ("query", &[], e.name.as_bytes(), e.ltime, &e.payload),
-            _ => return None,
-        };
-        Some(Self { kind, members, name, ltime, payload })
+        match event {
+            Event::Member(change) => Some(Self {
+                kind: change.kind.as_str(),
+                members: &change.members,
+                name: &[],
+                ltime: 0,
+                payload: &[],
+            }),
+            Event::User(user) => Some(Self {
+                kind: "user",
+                members: &[],
+                name: user.name.as_bytes(),
+                ltime: user.ltime,
+                payload: &user.payload,
+            }),
+            Event::Query(query) => Some(Self {
+                kind: "query",
+                members: &[],
+                name: query.name.as_bytes(),
+                ltime: query.ltime,
+                payload: &query.payload,
+            }),
+            _ => None,
+        }
     }
 
     /// The memory that the event uses while it is queued, in bytes.
     pub(super) fn size(&self) -> usize {
-        let member = |m: &Member| size_of::<Member>() + m.name.as_bytes().len() + m.meta.len();
-        let members: usize = self.members.iter().map(member).sum();
-        size_of::<Event>() + members + self.name.len() + self.payload.len()
+        let mut size = size_of::<Event>() + self.name.len() + self.payload.len();
+        for member in self.members {
+            size += size_of::<Member>() + member.name.as_bytes().len() + member.meta.len();
+        }
+        size
     }
 
-    /// The text for standard input: a line for each member, or the payload. It is empty or ends with a newline.
+    /// The text for standard input: a line for each member, or the payload. It is empty or ends with a
+    /// newline.
     pub(super) fn text(&self) -> Vec<u8> {
-        let mut text: Vec<u8> = self.members.iter().flat_map(member_line).collect();
+        let mut text = Vec::new();
+        for member in self.members {
+            append_member_line(&mut text, member);
+        }
         text.extend(self.payload);
+
         if !text.is_empty() && !text.ends_with(b"\n") {
             text.push(b'\n');
         }
@@ -65,13 +89,13 @@ pub(super) struct LocalNode {
 impl LocalNode {
     /// The variables to add to the agent's environment. If a name occurs twice, the last value counts.
     pub(super) fn environment(&self, event: &HandlerEvent<'_>, json: bool) -> Vec<(OsString, OsString)> {
-        // The environment cannot contain zero bytes: with one, no script would start.
-        let text = |bytes: &[u8]| environment_text(bytes.iter().copied().filter(|byte| *byte != 0).collect());
         let mut variables = Vec::new();
-        let mut set = |name: &str, value: &[u8]| variables.push((name.into(), text(value)));
+        let mut set = |name: &str, value: &[u8]| variables.push((name.into(), variable_value(value)));
+
         set("SERF_EVENT", event.kind.as_bytes());
         set("SERF_SELF_NAME", &self.name);
         set("SERF_SELF_ROLE", role(&self.tags));
+
         if event.kind == "user" {
             set("SERF_USER_EVENT", &shell_safe(event.name));
             set("SERF_USER_LTIME", event.ltime.to_string().as_bytes());
@@ -79,11 +103,13 @@ impl LocalNode {
             set("SERF_QUERY_NAME", &shell_safe(event.name));
             set("SERF_QUERY_LTIME", event.ltime.to_string().as_bytes());
         }
+
         if json {
             set("SERF_EVENT_JSON", b"1");
         }
+
         for (name, value) in &self.tags {
-            set(&format!("SERF_TAG_{}", variable(name)), value);
+            set(&format!("SERF_TAG_{}", variable_name(name)), value);
         }
         variables
     }
@@ -97,31 +123,48 @@ impl LocalNode {
             #[serde(rename = "self")]
             node: Value,
         }
+
         let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let tags: Value = self.tags.iter().map(|(name, value)| (lossy(name), lossy(value))).collect();
         let node = json!({ "name": lossy(&self.name), "tags": tags });
-        let line = serde_json::to_string(&Input { event: EventDocument::of(event), node });
-        (line.expect("maps with string keys always serialize") + "\n").into_bytes()
+        let input = Input { event: EventDocument::of(event), node };
+
+        let mut line = serde_json::to_vec(&input).expect("maps with string keys always serialize");
+        line.push(b'\n');
+        line
     }
 }
 
-/// Formats `NAME⇥IP⇥ROLE⇥TAGS`. Only tabs and newlines in values are escaped, as `\t` and `\n`.
-fn member_line(member: &Member) -> Vec<u8> {
-    let tags = tags::decode(&member.meta).0;
-    let pairs: Vec<_> = tags.iter().map(|(name, value)| [name, &b"="[..], value].concat()).collect();
-    let (ip, pairs) = (member.addr.host.to_string(), pairs.join(&b','));
-    let mut line = [member.name.as_bytes(), ip.as_bytes(), role(&tags), &pairs].map(escaped).join(&b'\t');
-    line.push(b'\n');
-    line
+/// Appends `NAME⇥IP⇥ROLE⇥TAGS` and a newline. The tags are `NAME=VALUE`, with commas between them.
+fn append_member_line(text: &mut Vec<u8>, member: &Member) {
+    let (tags, _) = tags::decode(&member.meta);
+    let ip = member.addr.host.to_string();
+
+    for column in [member.name.as_bytes(), ip.as_bytes(), role(&tags)] {
+        append_escaped(text, column);
+        text.push(b'\t');
+    }
+
+    for (index, (name, value)) in tags.iter().enumerate() {
+        if index > 0 {
+            text.push(b',');
+        }
+        append_escaped(text, name);
+        text.push(b'=');
+        append_escaped(text, value);
+    }
+    text.push(b'\n');
 }
 
-fn escaped(text: &[u8]) -> Vec<u8> {
-    let pieces = text.iter().flat_map(|byte| match byte {
-        b'\t' => &br"\t"[..],
-        b'\n' => br"\n",
-        _ => slice::from_ref(byte),
-    });
-    pieces.copied().collect()
+/// Only tabs and newlines are escaped, as `\t` and `\n`.
+fn append_escaped(text: &mut Vec<u8>, value: &[u8]) {
+    for &byte in value {
+        match byte {
+            b'\t' => text.extend(br"\t"),
+            b'\n' => text.extend(br"\n"),
+            _ => text.push(byte),
+        }
+    }
 }
 
 fn role(tags: &Tags) -> &[u8] {
@@ -129,11 +172,25 @@ fn role(tags: &Tags) -> &[u8] {
 }
 
 /// Converts the name of a tag to upper case, with `_` for all characters but A to Z, digits and `_`.
-fn variable(name: &[u8]) -> String {
+fn variable_name(name: &[u8]) -> String {
     // Each character and each invalid byte becomes one character, even if its upper case has several letters.
-    let upper = |c: char| if c.to_uppercase().len() == 1 { c.to_uppercase().to_string() } else { "_".into() };
-    let chunks = name.utf8_chunks().flat_map(|it| it.valid().chars().chain(it.invalid().iter().map(|_| '_')));
-    identifier(&chunks.map(upper).collect::<String>())
+    let mut upper = String::new();
+    for character in text::lossy(name).chars() {
+        let capitals = character.to_uppercase();
+        if capitals.len() == 1 {
+            upper.extend(capitals);
+        } else {
+            upper.push('_');
+        }
+    }
+
+    identifier(&upper)
+}
+
+/// Removes zero bytes. The environment cannot contain them: with one, no script would start.
+fn variable_value(value: &[u8]) -> OsString {
+    let bytes = value.iter().copied().filter(|byte| *byte != 0).collect();
+    environment_text(bytes)
 }
 
 #[cfg(test)]
@@ -316,7 +373,7 @@ mod tests {
             (b"", ""),
             (b"a=b c", "A_B_C"),
         ] {
-            assert_eq!(variable(name), want);
+            assert_eq!(variable_name(name), want);
         }
     }
 

@@ -1,19 +1,20 @@
 //! One run of a script: starts it, writes its input, reads its output, and ends it after the timeout.
 
+use std::convert::Infallible;
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::future::pending;
 use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{OptionFuture, join3};
 use tokio::io::AsyncWriteExt;
-use tokio::process::ChildStdin;
-use tokio::time::sleep;
+use tokio::process::{ChildStdin, Command};
+use tokio::time::{sleep, timeout};
 
 use crate::support::platform::process::ProcessTree;
-use crate::support::shell::{self, Output, exit_description};
+use crate::support::shell::{self, exit_description};
 use crate::support::text::{os_error, printable};
 
 /// Maximum number of bytes of output to keep, as in HashiCorp's agent.
@@ -22,6 +23,9 @@ const KEPT_MAX: usize = 8192;
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// Time between SIGTERM and SIGKILL.
 const TERMINATION_GRACE: Duration = Duration::from_secs(2);
+/// How long the output is read after SIGKILL. Only processes that have left the process group can still hold
+/// it open.
+const OUTPUT_GRACE: Duration = Duration::from_secs(1);
 
 /// A script, and what it receives for one event of the type `kind`.
 pub(super) struct ScriptRun {
@@ -32,91 +36,163 @@ pub(super) struct ScriptRun {
     pub(super) timeout: Option<Duration>,
 }
 
+/// How a run has ended.
+struct Outcome {
+    status: ExitStatus,
+    /// The last [`KEPT_MAX`] bytes of the output.
+    output: Vec<u8>,
+    /// The size of the whole output, in bytes.
+    total: u64,
+    timed_out: bool,
+}
+
+/// The timeout of a run, and the processes that it ends.
+struct TimeLimit {
+    timeout: Duration,
+    processes: ProcessTree,
+}
+
 impl ScriptRun {
-    /// Runs the script, and drops `input_guard` as soon as it has received its input. Returns the response to a
-    /// query: the kept output, if the script succeeded in time and printed anything. The timeout does not apply after
-    /// `shutdown`, because scripts outlive the agent.
+    /// Runs the script, and drops `input_guard` as soon as it has received its input. Returns the response to
+    /// a query: the kept output, if the script succeeded in time and printed anything. The timeout does not
+    /// apply after `shutdown`, because scripts outlive the agent.
     pub(super) async fn execute(&self, input_guard: impl Send, shutdown: impl Future) -> Option<Vec<u8>> {
-        let (script, ended) = (&self.script, self.run_to_end(input_guard, shutdown).await);
-        let report = |error| log::error!(target: "agent", "Error invoking script '{script}': {error}");
-        let (status, output, timed_out) = ended.map_err(|error| report(os_error(&error).to_string())).ok()?;
-        let (total, output) = (output.total, Vec::from(output.tail));
-        log::debug!(target: "agent", "Event '{}' script output: {}", self.kind, escape_for_log(&output));
-        if total > KEPT_MAX as u64 {
-            log::warn!(target: "agent", "Script '{script}' generated {total} bytes of output, truncated to {KEPT_MAX}");
+        let outcome = match self.run_to_end(input_guard, shutdown).await {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                self.log_failure(os_error(&error));
+                return None;
+            }
+        };
+        self.log_outcome(&outcome);
+
+        let is_response = outcome.status.success() && !outcome.timed_out && outcome.total > 0;
+        if is_response { Some(outcome.output) } else { None }
+    }
+
+    fn log_outcome(&self, outcome: &Outcome) {
+        let script = &self.script;
+        let Outcome { status, output, total, .. } = outcome;
+
+        log::debug!(target: "agent", "Event '{}' script output: {}", self.kind, escape_for_log(output));
+        if *total > KEPT_MAX as u64 {
+            log::warn!(
+                target: "agent",
+                "Script '{script}' generated {total} bytes of output, truncated to {KEPT_MAX}"
+            );
         }
+
         if !status.success() {
-            report(exit_description(status));
+            self.log_failure(exit_description(*status));
         }
-        // With these codes the shell reports a command that is not executable or not found. Its message names it.
+
+        // With these codes the shell reports a command that is not executable or not found. Its message names
+        // it.
         if matches!(status.code(), Some(126 | 127))
-            && let Some(line) = String::from_utf8_lossy(&output).lines().last()
+            && let Some(line) = String::from_utf8_lossy(output).lines().last()
         {
             log::error!(target: "agent", "script '{script}' cannot run a command: {}", printable(line));
         }
-        (status.success() && !timed_out && total > 0).then_some(output)
     }
 
-    /// Waits until the shell has exited and all processes have closed the output. Also returns whether it timed out.
-    async fn run_to_end(
-        &self,
-        input_guard: impl Send,
-        shutdown: impl Future,
-    ) -> io::Result<(ExitStatus, Output, bool)> {
-        let (mut child, mut output, _reservation) = shell::spawn(&self.script, |command| {
-            command.envs(self.environment.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
-            // Without a timeout it stays in the agent's process group, as scripts may expect: Ctrl-C interrupts both.
-            if self.timeout.is_some() {
-                ProcessTree::prepare(command);
-            }
-        })?;
-        let limit = self.timeout.map(|timeout| (timeout, ProcessTree::of(&child)));
-        let (input, mut timed_out) = (self.write_input(child.stdin.take(), input_guard), false);
+    fn log_failure(&self, error: impl Display) {
+        log::error!(target: "agent", "Error invoking script '{}': {error}", self.script);
+    }
+
+    /// Waits until the shell has exited and all processes have closed the output.
+    async fn run_to_end(&self, input_guard: impl Send, shutdown: impl Future) -> io::Result<Outcome> {
+        let (mut child, mut output, _reservation) =
+            shell::spawn(&self.script, |command| self.prepare(command))?;
+        let time_limit =
+            self.timeout.map(|timeout| TimeLimit { timeout, processes: ProcessTree::of(&child) });
+        let stdin = child.stdin.take();
+        let mut timed_out = false;
+
         let end = async {
-            // With a timeout, the exit status is read last. Until then no other process can get the id of the process
-            // group, which may still have to be killed.
-            let early = OptionFuture::from(self.timeout.is_none().then(|| child.wait()));
-            let _ = tokio::join!(early, output.read(KEPT_MAX));
+            if self.timeout.is_some() {
+                // The exit status is read last. Until then no other process can get the id of the process
+                // group, which may still have to be killed.
+                let _ = output.read(KEPT_MAX).await;
+            } else {
+                let _ = tokio::join!(child.wait(), output.read(KEPT_MAX));
+            }
             child.wait().await
         };
-        let warn_if_slow = async {
-            sleep(SLOW_AFTER).await;
-            log::warn!(target: "agent", "Script '{}' slow, execution exceeding {SLOW_AFTER:?}", self.script);
-        };
-        let terminate = async {
-            let Some((timeout, mut tree)) = limit else { return pending().await };
-            let Err(_) = tokio::time::timeout(timeout, shutdown).await else { return pending().await };
+
+        let termination = async {
+            let Some(limit) = time_limit else { return pending().await };
+
+            let is_shut_down = timeout(limit.timeout, shutdown).await.is_ok();
+            if is_shut_down {
+                return pending().await;
+            }
+
             timed_out = true;
-            log::error!(target: "agent", "script '{}' timed out, terminating it", self.script);
-            tree.terminate();
-            sleep(TERMINATION_GRACE).await;
-            tree.kill();
-            // Only processes that have left the process group can still hold the output open.
-            sleep(Duration::from_secs(1)).await;
+            self.terminate(limit.processes).await;
         };
+
+        // The run does not wait for these two, and does not end with them.
+        let input_and_warning = async {
+            tokio::join!(biased; self.write_input(stdin, input_guard), self.warn_if_slow());
+            pending::<Infallible>().await
+        };
+
         let status = tokio::select! {
-            status = end => status,
-            () = terminate => child.wait().await,
-            (.., never) = join3(input, warn_if_slow, pending()) => never,
+            status = end => status?,
+            () = termination => child.wait().await?,
+            never = input_and_warning => match never {},
         };
-        Ok((status?, output, timed_out))
+        Ok(Outcome { status, output: output.tail.into(), total: output.total, timed_out })
+    }
+
+    fn prepare(&self, command: &mut Command) {
+        for (name, value) in &self.environment {
+            command.env(name, value);
+        }
+        command.stdin(Stdio::piped());
+
+        // Without a timeout it stays in the agent's process group, as scripts may expect: Ctrl-C interrupts
+        // both.
+        if self.timeout.is_some() {
+            ProcessTree::prepare(command);
+        }
     }
 
     async fn write_input(&self, stdin: Option<ChildStdin>, _input_guard: impl Send) {
-        if let Some(mut stdin) = stdin
-            && let Err(error) = stdin.write_all(&self.stdin).await
-            // Member events have a line for each member, and many scripts do not read all of them.
-            && !self.kind.starts_with("member-")
-        {
+        let Some(mut stdin) = stdin else { return };
+        let Err(error) = stdin.write_all(&self.stdin).await else { return };
+
+        // Member events have a line for each member, and many scripts do not read all of them.
+        if !self.kind.starts_with("member-") {
             log::error!(target: "agent", "Error writing payload: {}", os_error(&error));
         }
+    }
+
+    async fn warn_if_slow(&self) {
+        sleep(SLOW_AFTER).await;
+        log::warn!(target: "agent", "Script '{}' slow, execution exceeding {SLOW_AFTER:?}", self.script);
+    }
+
+    async fn terminate(&self, mut processes: ProcessTree) {
+        log::error!(target: "agent", "script '{}' timed out, terminating it", self.script);
+        processes.terminate();
+        sleep(TERMINATION_GRACE).await;
+
+        processes.kill();
+        sleep(OUTPUT_GRACE).await;
     }
 }
 
 /// Formats output for the log. Keeps newlines and tabs, and escapes other control characters.
 fn escape_for_log(output: &[u8]) -> String {
-    let escape_line = |line: &str| line.split('\t').map(printable).collect::<Vec<_>>().join("\t");
-    String::from_utf8_lossy(output).split('\n').map(escape_line).collect::<Vec<_>>().join("\n")
+    let text = String::from_utf8_lossy(output);
+
+    let mut lines = Vec::new();
+    for line in text.split('\n') {
+        let columns: Vec<_> = line.split('\t').map(printable).collect();
+        lines.push(columns.join("\t"));
+    }
+    lines.join("\n")
 }
 
 #[cfg(test)]
@@ -138,18 +214,8 @@ mod tests {
         runtime.block_on(future)
     }
 
-    struct RunResult {
-        status: ExitStatus,
-        output: Vec<u8>,
-        total: u64,
-        timed_out: bool,
-    }
-
-    fn run_to_end(run: &ScriptRun) -> io::Result<RunResult> {
-        block_on(async {
-            let (status, output, timed_out) = run.run_to_end((), pending::<()>()).await?;
-            Ok(RunResult { status, output: output.tail.into(), total: output.total, timed_out })
-        })
+    fn run_to_end(run: &ScriptRun) -> io::Result<Outcome> {
+        block_on(run.run_to_end((), pending::<()>()))
     }
 
     fn response(run: ScriptRun) -> Option<String> {

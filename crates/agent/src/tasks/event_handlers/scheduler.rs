@@ -1,7 +1,7 @@
-//! Decides which run of a script is next. Runs start in the order in which they were queued, one at a time. If a run
-//! takes too long, other scripts stop waiting for it. Further runs of the same script still wait.
+//! Decides which run of a script is next. Runs start in the order in which they were queued, one at a time.
+//! If a run takes too long, other scripts stop waiting for it. Further runs of the same script still wait.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// Maximum size of a queue in bytes: about 5,000 user events of the usual size, or the joins of 20,000
@@ -17,11 +17,22 @@ pub(super) struct Scheduler<J> {
     number: u64,
 }
 
+/// The waiting runs of one script.
 struct Queue<J> {
-    /// The runs with their sizes, in the order in which they are dropped: by `of_members`, then by number.
-    runs: BTreeMap<(bool, u64), (usize, J)>,
+    /// The runs for member events, the oldest first.
+    member_runs: VecDeque<Run<J>>,
+    /// The runs for user events and queries, the oldest first.
+    other_runs: VecDeque<Run<J>>,
+    /// The size of all waiting runs.
     bytes: usize,
     is_running: bool,
+}
+
+struct Run<J> {
+    /// The position in the order of all runs of all scripts.
+    number: u64,
+    bytes: usize,
+    job: J,
 }
 
 impl<J> Scheduler<J> {
@@ -32,32 +43,30 @@ impl<J> Scheduler<J> {
     /// Queues a run that uses this number of bytes while it waits. `of_members`: it is for a member event.
     /// Returns the number of runs that were dropped from a full queue.
     pub(super) fn enqueue(&mut self, script: &Arc<str>, of_members: bool, bytes: usize, job: J) -> u64 {
-        let empty = Queue { runs: BTreeMap::new(), bytes: 0, is_running: false };
-        let queue = self.queues.entry(script.clone()).or_insert(empty);
-        queue.runs.insert((of_members, self.number), (bytes, job));
-        queue.bytes += bytes;
+        let run = Run { number: self.number, bytes, job };
         self.number += 1;
-        let mut dropped = 0;
-        // A single run may exceed the limit, or it could never start.
-        while queue.bytes > QUEUE_SIZE_MAX && queue.runs.len() > 1 {
-            queue.bytes -= queue.runs.pop_first().map_or(0, |(_, (bytes, _))| bytes);
-            dropped += 1;
+
+        let queue = self.queues.entry(script.clone()).or_insert_with(Queue::new);
+        queue.bytes += bytes;
+        if of_members {
+            queue.member_runs.push_back(run);
+        } else {
+            queue.other_runs.push_back(run);
         }
-        dropped
+
+        queue.drop_excess()
     }
 
     /// Removes the next run and marks it as started. Returns `None` while the others wait for a run.
     pub(super) fn next(&mut self) -> Option<(Arc<str>, J)> {
-        let ready = self.queues.iter_mut().filter(|(_, queue)| self.blocking.is_none() && !queue.is_running);
-        let heads = ready.filter_map(|(script, queue)| {
-            let first =
-                |of_members| Some(*queue.runs.range((of_members, 0)..(of_members, u64::MAX)).next()?.0);
-            let oldest = first(false).into_iter().chain(first(true)).min_by_key(|(_, number)| *number)?;
-            Some((oldest, script, queue))
-        });
-        let (key, script, queue) = heads.min_by_key(|((_, number), ..)| *number)?;
-        let (bytes, job) = queue.runs.remove(&key)?;
-        queue.bytes -= bytes;
+        if self.blocking.is_some() {
+            return None;
+        }
+
+        let ready = self.queues.iter_mut().filter(|(_, queue)| !queue.is_running && !queue.is_empty());
+        let (script, queue) = ready.min_by_key(|(_, queue)| queue.oldest_number())?;
+        let job = queue.take_oldest()?;
+
         queue.is_running = true;
         self.blocking = Some(script.clone());
         Some((script.clone(), job))
@@ -65,14 +74,62 @@ impl<J> Scheduler<J> {
 
     /// Marks the run of a script as ended.
     pub(super) fn finish(&mut self, script: &Arc<str>) {
-        self.queues.entry(script.clone()).and_modify(|queue| queue.is_running = false);
-        self.queues.retain(|_, queue| queue.is_running || !queue.runs.is_empty());
-        self.blocking.take_if(|blocking| blocking == script);
+        if let Some(queue) = self.queues.get_mut(script) {
+            queue.is_running = false;
+        }
+        self.queues.retain(|_, queue| queue.is_running || !queue.is_empty());
+
+        if self.blocking.as_ref() == Some(script) {
+            self.blocking = None;
+        }
     }
 
     /// The number of queued runs.
     pub(super) fn waiting(&self) -> usize {
-        self.queues.values().map(|queue| queue.runs.len()).sum()
+        self.queues.values().map(Queue::len).sum()
+    }
+}
+
+impl<J> Queue<J> {
+    fn new() -> Self {
+        Self { member_runs: VecDeque::new(), other_runs: VecDeque::new(), bytes: 0, is_running: false }
+    }
+
+    fn len(&self) -> usize {
+        self.member_runs.len() + self.other_runs.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    fn oldest_number(&self) -> Option<u64> {
+        let first_runs = [self.member_runs.front(), self.other_runs.front()];
+        first_runs.into_iter().flatten().map(|run| run.number).min()
+    }
+
+    fn take_oldest(&mut self) -> Option<J> {
+        let oldest = self.oldest_number()?;
+        let is_member_run = self.member_runs.front().is_some_and(|run| run.number == oldest);
+        let runs = if is_member_run { &mut self.member_runs } else { &mut self.other_runs };
+
+        let run = runs.pop_front()?;
+        self.bytes -= run.bytes;
+        Some(run.job)
+    }
+
+    /// Drops runs until the others fit into [`QUEUE_SIZE_MAX`]. Returns the number of dropped runs.
+    fn drop_excess(&mut self) -> u64 {
+        let mut dropped = 0;
+
+        // A single run may exceed the limit, or it could never start.
+        while self.bytes > QUEUE_SIZE_MAX && self.len() > 1 {
+            let runs = if self.other_runs.is_empty() { &mut self.member_runs } else { &mut self.other_runs };
+            let Some(run) = runs.pop_front() else { break };
+            self.bytes -= run.bytes;
+            dropped += 1;
+        }
+        dropped
     }
 }
 
