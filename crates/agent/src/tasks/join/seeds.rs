@@ -1,7 +1,9 @@
-//! Finds a seed as soon as it runs again. A seed is a node at a join address. It often has no join address itself.
+//! Finds a seed as soon as it runs again. A seed is a node at a join address. It often has no join address
+//! itself.
 //!
-//! The node calls its failed members. This module covers the two other cases: a seed that was down when this agent
-//! started, and a seed that has left to restart. It pings them for a while, which costs less than a join.
+//! The node dials its failed members. This module covers the two other cases: a seed that was down when this
+//! agent started, and a seed that has left to restart. It pings them for a while, which costs less than a
+//! join.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,18 +48,25 @@ impl Seeds {
 
     /// Records the result of a join of all addresses.
     pub(super) fn note(&mut self, result: &Result<Joined, Error>) {
-        let (contacted, failed) = match result {
-            Ok(joined) => (&joined.contacted[..], &joined.failed),
-            Err(Error::NotJoined(JoinFailures(failures))) => (&[][..], failures),
-            Err(_) => return,
-        };
-        // A host name may resolve to other addresses each time.
-        let unreached: Vec<_> = failed.iter().filter_map(unreached_address).collect();
-        self.seeds.retain(|address, _| unreached.contains(&address));
-        self.seeds.extend(contacted.iter().take(SEEDS_MAX).map(|address| (address.clone(), Seed::Present)));
-        self.note_failures(failed);
+        match result {
+            Ok(joined) => self.replace_seeds(&joined.contacted, &joined.failed),
+            Err(Error::NotJoined(JoinFailures(failures))) => self.replace_seeds(&[], failures),
+            Err(_) => {}
+        }
     }
 
+    fn replace_seeds(&mut self, contacted: &[Address], failures: &[JoinFailure]) {
+        // A host name may resolve to other addresses each time.
+        let unreached: Vec<_> = failures.iter().filter_map(unreached_address).collect();
+        self.seeds.retain(|address, _| unreached.contains(&address));
+
+        for address in contacted.iter().take(SEEDS_MAX) {
+            self.seeds.insert(address.clone(), Seed::Present);
+        }
+        self.note_failures(failures);
+    }
+
+    /// Starts to await the unreached addresses that are not seeds yet.
     pub(super) fn note_failures(&mut self, failures: &[JoinFailure]) {
         for address in failures.iter().filter_map(unreached_address).take(SEEDS_MAX) {
             self.seeds.entry(address.clone()).or_insert_with(|| Seed::Awaited(Instant::now() + PING_TIME));
@@ -84,9 +93,12 @@ impl Seeds {
             Some(name) => format!("{name}/{address}"),
             None => address.to_string(),
         };
+
         if let Err(error) = join_quietly(&self.serf, &target, self.replay).await {
             log::debug!(target: "agent", "error joining: {}", on_one_line(&error));
-            self.seeds.entry(address).and_modify(|seed| *seed = seed.after_failed_join(Instant::now()));
+            if let Some(seed) = self.seeds.get_mut(&address) {
+                *seed = seed.after_failed_join(Instant::now());
+            }
             return;
         }
 
@@ -106,18 +118,19 @@ impl Seeds {
             let now = Instant::now();
             // Also limits how often a large member list is built.
             self.next_round = now + ROUND;
+
             for (address, seed) in &mut self.seeds {
                 *seed = seed.next(status_at(&members, address), now);
             }
-            if !self.seeds.values().any(|seed| matches!(seed, Seed::Awaited(_))) {
+
+            if !self.seeds.values().any(Seed::is_awaited) {
                 if changes.changed().await.is_none() {
                     return std::future::pending().await;
                 }
                 continue;
             }
 
-            let alive = members.iter().filter(|member| member.status == Status::Alive).count();
-            let mut pings = self.ping_awaited(&members, alive);
+            let mut pings = self.ping_awaited(&members);
             // An ack that takes longer than a round counts too, so the round waits for all pings.
             while let Some(answer) = pings.next().await {
                 if let Some(address) = answer {
@@ -127,24 +140,37 @@ impl Seeds {
         }
     }
 
-    /// Pings the awaited seeds. The `alive` members share the work. Yields the address of each seed that answers.
+    /// Pings the awaited seeds. The live members share the work. Yields the address of each seed that
+    /// answers.
     fn ping_awaited(
         &self,
         members: &[Member],
-        alive: usize,
     ) -> FuturesUnordered<impl Future<Output = Option<Address>> + use<>> {
-        let awaited = self.seeds.iter().filter(|(_, seed)| matches!(seed, Seed::Awaited(_)));
-        let chosen = awaited.filter(|_| random() * alive as f64 <= PINGS_PER_ROUND);
-        let ping = |address: &Address| {
-            let (serf, address) = (self.serf.clone(), address.clone());
-            let peer = Peer { addr: address.clone(), name: former_name(members, &address) };
-            async move { serf.ping(peer).await.is_ok().then_some(address) }
-        };
-        chosen.map(|(address, _)| ping(address)).collect()
+        let alive = members.iter().filter(|member| member.status == Status::Alive).count();
+
+        let pings = FuturesUnordered::new();
+        for (address, seed) in &self.seeds {
+            if seed.is_awaited() && random() * alive as f64 <= PINGS_PER_ROUND {
+                let peer = Peer { addr: address.clone(), name: former_name(members, address) };
+                pings.push(ping(self.serf.clone(), peer));
+            }
+        }
+        pings
     }
 }
 
+/// Returns the address of the peer if it answers.
+async fn ping(serf: Serf, peer: Peer) -> Option<Address> {
+    let address = peer.addr.clone();
+    serf.ping(peer).await.ok()?;
+    Some(address)
+}
+
 impl Seed {
+    fn is_awaited(&self) -> bool {
+        matches!(self, Self::Awaited(_))
+    }
+
     /// A leaving seed can end between its ack and the join. So a failure only halves the time that is left.
     fn after_failed_join(self, now: Instant) -> Self {
         match self {
@@ -157,7 +183,8 @@ impl Seed {
     fn next(self, status: Option<Status>, now: Instant) -> Self {
         match (self, status) {
             (_, Some(Status::Alive | Status::Leaving)) => Self::Present,
-            // The node calls a failed member itself. If that member then counts as left, an operator has removed it.
+            // The node dials a failed member itself. If that member then counts as left, an operator has
+            // removed it.
             (_, Some(Status::Failed)) => Self::Ignored,
             (Self::Present, Some(Status::Left)) => Self::Awaited(now + PING_TIME),
             (Self::Awaited(end), _) if end <= now => Self::Ignored,
@@ -171,7 +198,8 @@ fn status_at(members: &[Member], address: &Address) -> Option<Status> {
     members_at(members, address).map(|member| member.status).min()
 }
 
-/// The name of the member that has left this address. Calls name it, because another cluster may reuse the address.
+/// The name of the member that has left this address. Pings and joins name it, because another cluster may
+/// reuse the address.
 fn former_name(members: &[Member], address: &Address) -> Option<Name> {
     let former = members_at(members, address).find(|member| member.status == Status::Left);
     former.map(|member| member.name.clone())
@@ -183,8 +211,8 @@ fn members_at<'a>(members: &'a [Member], address: &'a Address) -> impl Iterator<
         .filter(|member| member.addr.port == address.port && member.addr.host.ip() == address.host.ip())
 }
 
-/// The address of a failed join, if no node has accepted the connection. A node that has rejected the join would
-/// log each ping.
+/// The address of a failed join, if no node has accepted the connection. A node that has rejected the join
+/// would log each ping.
 fn unreached_address(failure: &JoinFailure) -> Option<&Address> {
     match failure {
         JoinFailure::Contact { address, reason } if reason.to_string().starts_with("dial ") => Some(address),
@@ -219,8 +247,9 @@ mod tests {
     fn seed_is_awaited_after_its_leave_but_not_after_a_forced_one() {
         use Status::{Alive, Failed, Leaving, Left};
         let now = Instant::now();
-        let after =
-            |statuses: &[Status]| statuses.iter().fold(Seed::Present, |seed, it| seed.next(Some(*it), now));
+        let after = |statuses: &[Status]| {
+            statuses.iter().fold(Seed::Present, |seed, status| seed.next(Some(*status), now))
+        };
         assert_eq!(after(&[Alive, Leaving, Left, Left]), Seed::Awaited(now + PING_TIME));
         assert_eq!(after(&[Alive, Failed, Left]), Seed::Ignored);
         assert_eq!(after(&[Failed, Alive, Left]), Seed::Awaited(now + PING_TIME));
