@@ -46,8 +46,11 @@ impl Edns {
 
     /// Reads the fixed fields, if the bytes begin with an OPT record. Its options may be cut off or invalid.
     fn parse(bytes: &[u8]) -> Option<Self> {
+        // The record begins with the root as its name, and the type 41.
         let [0, 0, 41, size_high, size_low, _code, version, flags, _, _, _, ..] = *bytes else { return None };
+
         let udp_size = u16::from_be_bytes([size_high, size_low]);
-        Some(Self { udp_size, version, dnssec_ok: flags & 0x80 != 0 })
+        let dnssec_ok = flags & 0x80 != 0;
+        Some(Self { udp_size, version, dnssec_ok })
     }
 }

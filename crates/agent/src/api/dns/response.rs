@@ -4,16 +4,16 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use domain::base::iana::{Class, Opcode, OptRcode};
-use domain::base::message_builder::{AnswerBuilder, PushError, RecordSectionBuilder};
+use domain::base::message_builder::{AdditionalBuilder, AnswerBuilder, PushError, RecordSectionBuilder};
 use domain::base::rdata::ComposeRecordData;
 use domain::base::record::ComposeRecord;
 use domain::base::wire::Composer;
-use domain::base::{Header, Message, MessageBuilder, Name, Rtype, ToName, Ttl};
+use domain::base::{Header, Message, MessageBuilder, Name, ParsedName, Question, Rtype, ToName, Ttl};
 use domain::rdata::{A, Aaaa, Ns, Ptr, Soa, Srv, Txt};
 use serfdom_proto::swim::Rng;
 
 use super::edns::{Edns, Malformed};
-use super::zone::{Host, Lookup, Zone};
+use super::zone::{Family, Host, Lookup, Order, Zone};
 
 /// Size of a UDP response that every client accepts, in bytes (RFC 1035, section 4.2.1).
 const UDP_MIN: usize = 512;
@@ -25,8 +25,14 @@ const TTL: Ttl = Ttl::ZERO;
 const HEADER_SIZE: usize = 12;
 /// Size of the type, class, TTL and length of a record, in bytes.
 const FIELDS_SIZE: usize = 10;
+/// Size of the priority, weight and port of an SRV record, in bytes. The target follows them.
+const SRV_FIELDS_SIZE: usize = 6;
+/// Size of an OPT record without options, in bytes. It has the fields, and the root as its name.
+const OPT_SIZE: usize = 1 + FIELDS_SIZE;
 /// Size of a compressed name in bytes.
 const POINTER_SIZE: usize = 2;
+/// The bits that mark the first byte of a compressed name.
+const POINTER_MARK: u8 = 0xc0;
 /// The first position that a compressed name cannot refer to.
 const POINTER_LIMIT: usize = 1 << 14;
 /// The name of the question, compressed.
@@ -60,100 +66,161 @@ pub(super) fn respond<'a>(
     if query.header().qr() {
         return Err("it is a response");
     }
+
     let Ok(message) = MessageBuilder::from_target(Vec::with_capacity(2 * UDP_MIN));
     let mut message = message.question();
-    // A compressed question would make the response longer than the query. `is_compressed` misses a name that
-    // begins with a pointer.
-    let question = query.sole_question().ok().filter(|it| !it.qname().is_compressed());
-    let question = question.filter(|it| query.as_slice()[HEADER_SIZE] < 0xc0 && message.push(it).is_ok());
-    let (edns, is_malformed) = match Edns::of(&query) {
-        Ok(edns) => (edns, false),
-        Err(Malformed(edns)) => (edns, true),
-    };
-    let udp_size = edns.map_or(0, |edns| edns.udp_size.into()).max(UDP_MIN);
-    let limit = if let Transport::Udp(max) = transport { udp_size.min(max) } else { u16::MAX.into() };
-    // The limit of the builder is exclusive. An OPT record has the fields, and the root as its name.
-    message.set_push_limit((limit + 1).saturating_sub(if edns.is_some() { 1 + FIELDS_SIZE } else { 0 }));
+    let mut question = uncompressed_question(&query);
+    if let Some(valid) = &question
+        && message.push(valid).is_err()
+    {
+        question = None;
+    }
+
+    let parsed_edns = Edns::of(&query);
+    let is_malformed = parsed_edns.is_err();
+    let edns = parsed_edns.unwrap_or_else(|Malformed(edns)| edns);
+    message.set_push_limit(push_limit(transport, edns));
+
     let answer = message.answer();
     let mut response = Response { zone, transport, server, answer, targets: Vec::new(), has_ns: false };
-    let code = match question {
-        _ if query.header().opcode() != Opcode::QUERY => OptRcode::NOTIMP,
-        _ if is_malformed => OptRcode::FORMERR,
-        _ if edns.is_some_and(|edns| edns.version > 0) => OptRcode::BADVERS,
-        None => OptRcode::FORMERR,
-        Some(it) if ![Class::IN, Class::ANY].contains(&it.qclass()) => OptRcode::REFUSED,
-        Some(it) if [Rtype::AXFR, Rtype::IXFR].contains(&it.qtype()) => OptRcode::REFUSED,
-        Some(it) => response.push_answers(&it.qname().to_canonical_name(), it.qtype(), rng, by_distance),
+    let code = if query.header().opcode() != Opcode::QUERY {
+        OptRcode::NOTIMP
+    } else if is_malformed {
+        OptRcode::FORMERR
+    } else if edns.is_some_and(|edns| edns.version > 0) {
+        OptRcode::BADVERS
+    } else if let Some(question) = &question {
+        response.answer_question(question, rng, by_distance)
+    } else {
+        OptRcode::FORMERR
     };
+
     Ok(response.finish(query.header(), code, edns))
+}
+
+/// The only question of a query. A compressed one is invalid: it would make the response longer than the
+/// query.
+fn uncompressed_question<'a>(query: &'a Message<&'a [u8]>) -> Option<Question<ParsedName<&'a [u8]>>> {
+    let question = query.sole_question().ok()?;
+
+    // `is_compressed` misses a name that begins with a pointer.
+    let begins_with_pointer = query.as_slice()[HEADER_SIZE] >= POINTER_MARK;
+    if begins_with_pointer || question.qname().is_compressed() {
+        return None;
+    }
+    Some(question)
+}
+
+/// The size that a response must stay below, without its OPT record.
+fn push_limit(transport: Transport, edns: Option<Edns>) -> usize {
+    let accepted = match edns {
+        Some(edns) => usize::from(edns.udp_size).max(UDP_MIN),
+        None => UDP_MIN,
+    };
+    let size_max = match transport {
+        Transport::Udp(allowed) => accepted.min(allowed),
+        Transport::Tcp => usize::from(u16::MAX),
+    };
+
+    // The limit of the builder is exclusive.
+    let limit = size_max + 1;
+    if edns.is_some() { limit.saturating_sub(OPT_SIZE) } else { limit }
 }
 
 /// Yields members in random order. It costs time only for the members that are taken.
 fn shuffled(mut hosts: Vec<usize>, rng: &mut Rng) -> impl Iterator<Item = usize> {
-    std::iter::from_fn(move || (!hosts.is_empty()).then(|| hosts.swap_remove(rng.below(hosts.len()))))
+    std::iter::from_fn(move || {
+        if hosts.is_empty() {
+            return None;
+        }
+        let position = rng.below(hosts.len());
+        Some(hosts.swap_remove(position))
+    })
 }
 
 /// Yields members in the order that they have in `all`.
 fn in_order(hosts: &[usize], all: &[usize]) -> impl Iterator<Item = usize> {
     let mut is_selected = vec![false; all.len()];
-    hosts.iter().for_each(|&host| is_selected[host] = true);
+    for &host in hosts {
+        is_selected[host] = true;
+    }
+
     all.iter().copied().filter(move |&host| is_selected[host])
 }
 
+/// A response whose answer section is being written.
 struct Response<'a> {
     zone: &'a Zone,
     answer: AnswerBuilder<Vec<u8>>,
     transport: Transport,
     /// The address of the name server. The client reaches it, which is not true of every advertised address.
     server: IpAddr,
-    /// Whether the answer has the NS record. The address of the name server then goes into the additional section.
+    /// Whether the answer has the NS record. The address of the name server then goes into the additional
+    /// section.
     has_ns: bool,
-    /// The targets of SRV records, with their positions. Their addresses go into the additional section.
-    targets: Vec<(&'a Host, usize)>,
+    /// The targets of SRV records. Their addresses go into the additional section.
+    targets: Vec<Target<'a>>,
 }
 
-impl Response<'_> {
-    /// Adds the records for a name in lower case. Returns the response code.
-    fn push_answers<'a>(
+/// The member that an SRV record refers to.
+struct Target<'a> {
+    host: &'a Host,
+    port: u16,
+    /// The position of the member's name in the message.
+    position: usize,
+}
+
+impl<'z> Response<'z> {
+    /// Adds the records that a question asks for. Returns the response code.
+    fn answer_question<'a>(
         &mut self,
-        name: &Name<Vec<u8>>,
-        rtype: Rtype,
+        question: &Question<ParsedName<&[u8]>>,
         rng: &mut Rng,
         by_distance: impl FnOnce() -> &'a [usize],
     ) -> OptRcode {
-        let (zone, labels) = (self.zone, name.iter().filter(|label| !label.is_root()));
-        let labels: Vec<_> = labels.map(|it| str::from_utf8(it.as_slice()).unwrap_or("\u{fffd}")).collect();
-        let written = match zone.lookup(&labels) {
+        let rtype = question.qtype();
+        let is_internet = [Class::IN, Class::ANY].contains(&question.qclass());
+        let is_transfer = [Rtype::AXFR, Rtype::IXFR].contains(&rtype);
+        if !is_internet || is_transfer {
+            return OptRcode::REFUSED;
+        }
+
+        let name = question.qname().to_canonical_name();
+        let labels = text_labels(&name);
+        let found = match self.zone.lookup(&labels) {
+            Ok(found) => found,
             Err(code) => return code,
-            Ok(Lookup::Apex) => self.push_apex(rtype),
-            Ok(Lookup::NameServer) => match (rtype, self.server) {
-                (Rtype::A, IpAddr::V4(_)) | (Rtype::AAAA, IpAddr::V6(_)) | (Rtype::ANY, _) => {
-                    push_address(&mut self.answer, QUESTION, self.server)
-                }
-                _ => Ok(()),
-            },
-            Ok(Lookup::Parent) => Ok(()),
-            Ok(Lookup::Reverse(_)) if ![Rtype::PTR, Rtype::ANY].contains(&rtype) => return OptRcode::REFUSED,
-            Ok(Lookup::Reverse(hosts)) => {
-                let mut names = hosts.iter().map(|&host| &zone.hosts[host].name);
-                names.try_for_each(|name| self.answer.push(Record(QUESTION, Ptr::new(name))))
-            }
-            Ok(Lookup::Members { mut hosts, service, nearest }) => {
-                if [Rtype::A, Rtype::AAAA].contains(&rtype) {
-                    zone.retain_family(&mut hosts, rtype == Rtype::A);
-                }
-                let mut hosts: Hosts<'_> =
-                    if nearest { &mut in_order(&hosts, by_distance()) } else { &mut shuffled(hosts, rng) };
+        };
+
+        let written = match found {
+            Lookup::Apex => self.push_apex(rtype),
+            Lookup::NameServer => self.push_name_server(rtype),
+            Lookup::Parent => Ok(()),
+            Lookup::Reverse(hosts) if [Rtype::PTR, Rtype::ANY].contains(&rtype) => self.push_names(&hosts),
+            Lookup::Reverse(_) => return OptRcode::REFUSED,
+            Lookup::Members { mut hosts, service, order } => {
                 match rtype {
-                    Rtype::SRV => self.push_services(hosts, service, nearest),
-                    Rtype::A | Rtype::AAAA | Rtype::ANY => self.push_addresses(hosts),
-                    Rtype::TXT => (&mut hosts).try_for_each(|host| self.push_tags(host)),
+                    Rtype::A => self.zone.retain_family(&mut hosts, Family::Ipv4),
+                    Rtype::AAAA => self.zone.retain_family(&mut hosts, Family::Ipv6),
+                    _ => {}
+                }
+
+                let ordered: Hosts<'_> = match order {
+                    Order::NearestFirst => &mut in_order(&hosts, by_distance()),
+                    Order::Random => &mut shuffled(hosts, rng),
+                };
+                match rtype {
+                    Rtype::SRV => self.push_services(ordered, service, order),
+                    Rtype::A | Rtype::AAAA | Rtype::ANY => self.push_addresses(ordered),
+                    Rtype::TXT => self.push_tags(ordered),
                     _ => Ok(()),
                 }
             }
         };
+
         // Over TCP the client cannot get more, so the records that fit are the answer.
-        self.answer.header_mut().set_tc(written.is_err() && self.transport != Transport::Tcp);
+        let is_truncated = written.is_err() && self.transport != Transport::Tcp;
+        self.answer.header_mut().set_tc(is_truncated);
         OptRcode::NOERROR
     }
 
@@ -161,58 +228,113 @@ impl Response<'_> {
         if [Rtype::SOA, Rtype::ANY].contains(&rtype) {
             self.answer.push(soa(self.zone))?;
         }
+
         if [Rtype::NS, Rtype::ANY].contains(&rtype) {
-            self.answer.push(Record(QUESTION, Ns::new(&self.zone.name_server)))?;
+            self.answer.push(Record { owner: QUESTION, data: Ns::new(&self.zone.name_server) })?;
             self.has_ns = true;
         }
         Ok(())
     }
 
+    fn push_name_server(&mut self, rtype: Rtype) -> Pushed {
+        let own_type = if self.server.is_ipv4() { Rtype::A } else { Rtype::AAAA };
+        if [own_type, Rtype::ANY].contains(&rtype) {
+            push_address(&mut self.answer, QUESTION, self.server)?;
+        }
+        Ok(())
+    }
+
+    /// Adds one PTR record for each member.
+    fn push_names(&mut self, hosts: &[usize]) -> Pushed {
+        for &host in hosts {
+            let name = &self.zone.hosts[host].name;
+            self.answer.push(Record { owner: QUESTION, data: Ptr::new(name) })?;
+        }
+        Ok(())
+    }
+
+    /// Adds the address of each member. An address that members share appears once.
     fn push_addresses(&mut self, hosts: Hosts<'_>) -> Pushed {
         let mut shared = HashSet::new();
-        let hosts = hosts.map(|host| &self.zone.hosts[host]);
-        let mut distinct = hosts.filter(|host| !host.shares_ip || shared.insert(host.ip));
-        distinct.try_for_each(|host| push_address(&mut self.answer, QUESTION, host.ip))
+        for host in hosts {
+            let host = &self.zone.hosts[host];
+            let is_repeated = host.shares_ip && !shared.insert(host.ip);
+            if !is_repeated {
+                push_address(&mut self.answer, QUESTION, host.ip)?;
+            }
+        }
+        Ok(())
     }
 
-    /// Adds one SRV record for each member that has the port. With `ranked`, earlier members have priority.
-    fn push_services(&mut self, hosts: Hosts<'_>, service: &str, ranked: bool) -> Pushed {
-        let zone = self.zone;
-        let mut services = hosts.filter_map(|host| Some((&zone.hosts[host], zone.port(host, service)?)));
-        let mut chosen = Vec::new();
-        let (mut end, limit) = (self.answer.as_slice().len(), self.answer.push_limit().unwrap_or_default());
-        let (mut addresses, mut with_addresses) = (0, 0);
-        let is_complete = services.all(|(host, port)| {
-            // Priority, weight and port come before the target.
-            let target = end + POINTER_SIZE + FIELDS_SIZE + 6;
-            end = target + host.name.len();
-            addresses += if target < POINTER_LIMIT { POINTER_SIZE } else { host.name.len() };
-            addresses += FIELDS_SIZE + if host.ip.is_ipv4() { 4 } else { 16 };
-            with_addresses += usize::from(end + addresses < limit);
-            chosen.push((host, port, target));
-            end < limit
-        });
-        if !is_complete {
-            // The client gets only some of the members. With their addresses, it needs no further queries.
-            chosen.truncate(with_addresses.max(1));
+    /// Adds one SRV record for each member that has the port. In the order by distance, earlier members have
+    /// priority.
+    fn push_services(&mut self, hosts: Hosts<'_>, service: &str, order: Order) -> Pushed {
+        let selection = self.select_targets(hosts, service);
+        self.targets = selection.targets;
+
+        for (index, target) in self.targets.iter().enumerate() {
+            // A message has room for fewer than 65,535 records.
+            let priority = match order {
+                Order::NearestFirst => index as u16 + 1,
+                Order::Random => 1,
+            };
+            let data = Srv::new(priority, 1, target.port, &target.host.name);
+            if let Err(error) = self.answer.push(Record { owner: QUESTION, data }) {
+                self.targets.truncate(index);
+                return Err(error);
+            }
         }
-        for (rank, (host, port, target)) in (1..).zip(chosen) {
-            let priority = if ranked { rank } else { 1 };
-            self.answer.push(Record(QUESTION, Srv::new(priority, 1, port, &host.name)))?;
-            self.targets.push((host, target));
-        }
-        if is_complete { Ok(()) } else { Err(PushError::LimitExceeded) }
+
+        if selection.is_complete { Ok(()) } else { Err(PushError::LimitExceeded) }
     }
 
-    /// Adds the TXT record of a member: `node=HOSTNAME`, and `KEY=VALUE` for each tag that fits into a string.
-    fn push_tags(&mut self, host: usize) -> Pushed {
-        let (entry, mut strings) = (self.zone.entry(host), Vec::with_capacity(UDP_MIN));
-        let tags = entry.tags.iter().map(|(key, value)| (key.as_str(), value));
-        for (key, value) in [("node", &entry.hostname)].into_iter().chain(tags) {
-            let Ok(len) = u8::try_from(key.len() + 1 + value.len()) else { continue };
-            [&[len], key.as_bytes(), b"=", value.as_bytes()].iter().for_each(|part| strings.extend(*part));
+    /// Chooses the members for SRV records, by the sizes that their records will have.
+    fn select_targets(&self, hosts: Hosts<'_>, service: &str) -> Selection<'z> {
+        let limit = self.answer.push_limit().unwrap_or_default();
+        let mut answer_end = self.answer.as_slice().len();
+        let mut addresses_size = 0;
+        // The number of members that fit together with their addresses.
+        let mut with_addresses = 0;
+        let mut targets = Vec::new();
+
+        for host in hosts {
+            let Some(port) = self.zone.port(host, service) else { continue };
+            let position = answer_end + POINTER_SIZE + FIELDS_SIZE + SRV_FIELDS_SIZE;
+            let target = Target { host: &self.zone.hosts[host], port, position };
+
+            answer_end = position + target.host.name.len();
+            addresses_size += target.address_size();
+            if answer_end + addresses_size < limit {
+                with_addresses += 1;
+            }
+            targets.push(target);
+
+            if answer_end >= limit {
+                // The client gets only some of the members. With their addresses, it needs no further
+                // queries.
+                targets.truncate(with_addresses.max(1));
+                return Selection { targets, is_complete: false };
+            }
         }
-        Txt::from_octets(strings).map_or(Ok(()), |text| self.answer.push(Record(QUESTION, text)))
+        Selection { targets, is_complete: true }
+    }
+
+    /// Adds one TXT record for each member: `node=HOSTNAME`, and `KEY=VALUE` for each tag that fits into a
+    /// string.
+    fn push_tags(&mut self, hosts: Hosts<'_>) -> Pushed {
+        for host in hosts {
+            let node = self.zone.node(host);
+            let mut strings = Vec::with_capacity(UDP_MIN);
+            append_pair(&mut strings, "node", &node.hostname);
+            for (key, value) in &node.tags {
+                append_pair(&mut strings, key, value);
+            }
+
+            if let Ok(data) = Txt::from_octets(strings) {
+                self.answer.push(Record { owner: QUESTION, data })?;
+            }
+        }
+        Ok(())
     }
 
     /// Completes the header. Adds the authority section and the additional section, as far as they fit.
@@ -226,62 +348,119 @@ impl Response<'_> {
         header.set_cd(query.cd());
         header.set_rcode(code.rcode());
         header.set_aa(is_authoritative);
+
         let is_negative = is_authoritative && !header.tc() && self.answer.counts().ancount() == 0;
         let mut authority = self.answer.authority();
         // A negative answer needs this record: resolvers take the TTL from it (RFC 2308, sections 3 and 5).
         if is_negative && authority.push(soa(self.zone)).is_err() {
             authority.header_mut().set_tc(true);
         }
+
+        // Missing additional records are not a truncation (RFC 2181, section 9).
         let mut additional = authority.additional();
         if self.has_ns {
             let _ = push_address(&mut additional, self.zone.name_server.as_slice(), self.server);
         }
-        // Missing additional records are not a truncation (RFC 2181, section 9).
-        let _ = self.targets.iter().try_for_each(|&(host, position)| {
-            let owner = if position < POINTER_LIMIT { &pointer(position) } else { host.name.as_slice() };
-            push_address(&mut additional, owner, host.ip)
-        });
+        for target in &self.targets {
+            if target.push_address(&mut additional).is_err() {
+                break;
+            }
+        }
+
         if let Some(edns) = edns {
-            // The limit has left room for this record.
-            additional.clear_push_limit();
-            let _ = additional.opt(|opt| {
-                opt.set_udp_payload_size(ANNOUNCED_SIZE);
-                opt.set_dnssec_ok(edns.dnssec_ok);
-                opt.set_rcode(code);
-                Ok(())
-            });
+            push_opt(&mut additional, code, edns);
         }
         additional.finish()
     }
 }
 
-/// A record with its owner in wire format, which is usually a [`pointer()`]. The positions of all names are known
-/// here. The compressors of `domain` search for them, which takes most of the time of a long response.
-struct Record<'a, D>(&'a [u8], D);
+/// The members that get an SRV record.
+struct Selection<'a> {
+    targets: Vec<Target<'a>>,
+    /// Whether all members with the port fit.
+    is_complete: bool,
+}
+
+impl Target<'_> {
+    /// The size of the record that [`Self::push_address`] adds, in bytes.
+    fn address_size(&self) -> usize {
+        let owner_size = if self.position < POINTER_LIMIT { POINTER_SIZE } else { self.host.name.len() };
+        let ip_size = if self.host.ip.is_ipv4() { 4 } else { 16 };
+        owner_size + FIELDS_SIZE + ip_size
+    }
+
+    fn push_address(&self, additional: &mut AdditionalBuilder<Vec<u8>>) -> Pushed {
+        let owner =
+            if self.position < POINTER_LIMIT { &pointer(self.position) } else { self.host.name.as_slice() };
+        push_address(additional, owner, self.host.ip)
+    }
+}
+
+/// The labels of a name as text, without the root label. A label that is not UTF-8 becomes U+FFFD.
+fn text_labels(name: &Name<Vec<u8>>) -> Vec<&str> {
+    let labels = name.iter().filter(|label| !label.is_root());
+    labels.map(|label| str::from_utf8(label.as_slice()).unwrap_or("\u{fffd}")).collect()
+}
+
+/// Appends `KEY=VALUE` to the data of a TXT record, if it fits into a string.
+fn append_pair(strings: &mut Vec<u8>, key: &str, value: &str) {
+    let Ok(len) = u8::try_from(key.len() + 1 + value.len()) else { return };
+
+    strings.push(len);
+    strings.extend_from_slice(key.as_bytes());
+    strings.push(b'=');
+    strings.extend_from_slice(value.as_bytes());
+}
+
+fn push_opt(additional: &mut AdditionalBuilder<Vec<u8>>, code: OptRcode, edns: Edns) {
+    // The limit has left room for this record.
+    additional.clear_push_limit();
+
+    let _ = additional.opt(|opt| {
+        opt.set_udp_payload_size(ANNOUNCED_SIZE);
+        opt.set_dnssec_ok(edns.dnssec_ok);
+        opt.set_rcode(code);
+        Ok(())
+    });
+}
+
+/// A record with its owner in wire format, which is usually a [`pointer()`]. The positions of all names are
+/// known here. The compressors of `domain` search for them, which takes most of the time of a long response.
+struct Record<'a, D> {
+    owner: &'a [u8],
+    data: D,
+}
 
 impl<D: ComposeRecordData> ComposeRecord for Record<'_, D> {
     fn compose_record<T: Composer + ?Sized>(&self, target: &mut T) -> Result<(), T::AppendError> {
-        target.append_slice(self.0)?;
-        self.1.rtype().compose(target)?;
+        target.append_slice(self.owner)?;
+        self.data.rtype().compose(target)?;
         Class::IN.compose(target)?;
         TTL.compose(target)?;
-        self.1.compose_len_rdata(target)
+        self.data.compose_len_rdata(target)
     }
 }
 
 /// Refers to the name at this position of the message (RFC 1035, section 4.1.4).
 const fn pointer(position: usize) -> [u8; POINTER_SIZE] {
-    (0xc000 | position as u16).to_be_bytes()
+    let [high, low] = (position as u16).to_be_bytes();
+    [POINTER_MARK | high, low]
 }
 
 fn push_address(to: &mut impl RecordSectionBuilder<Vec<u8>>, owner: &[u8], ip: IpAddr) -> Pushed {
     match ip {
-        IpAddr::V4(ip) => to.push(Record(owner, A::new(ip))),
-        IpAddr::V6(ip) => to.push(Record(owner, Aaaa::new(ip))),
+        IpAddr::V4(ip) => to.push(Record { owner, data: A::new(ip) }),
+        IpAddr::V6(ip) => to.push(Record { owner, data: Aaaa::new(ip) }),
     }
 }
 
 /// The zone has no secondary servers, so only the last field, the TTL of negative answers, has an effect.
 fn soa(zone: &Zone) -> impl ComposeRecord {
-    (&zone.apex, TTL, Soa::new(&zone.apex, &zone.apex, 1.into(), Ttl::HOUR, Ttl::MINUTE, Ttl::DAY, TTL))
+    const SERIAL: u32 = 1;
+    const REFRESH: Ttl = Ttl::HOUR;
+    const RETRY: Ttl = Ttl::MINUTE;
+    const EXPIRE: Ttl = Ttl::DAY;
+
+    let data = Soa::new(&zone.apex, &zone.apex, SERIAL.into(), REFRESH, RETRY, EXPIRE, TTL);
+    (&zone.apex, TTL, data)
 }

@@ -1,13 +1,15 @@
-//! Limits UDP responses. The source address of a query can be forged, to flood another host with the responses.
+//! Limits UDP responses. The source address of a query can be forged, to flood another host with the
+//! responses.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
-use std::net::IpAddr::{self, V4, V6};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// Maximum size of a UDP response to a loopback address, in bytes. It is the most that a datagram holds.
 const LOOPBACK_MAX: usize = 65_507;
-/// Maximum size of a UDP response to a trusted address, in bytes. It is the size that HAProxy's manual suggests.
+/// Maximum size of a UDP response to a trusted address, in bytes. It is the size that HAProxy's manual
+/// suggests.
 const TRUSTED_MAX: usize = 8192;
 /// Bytes by which the responses to one trusted address may exceed its queries in one [`WINDOW`].
 const BUDGET: usize = 128 << 10;
@@ -15,8 +17,8 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// Number of budgets. Addresses share them by a hash, so forged addresses cannot grow the table.
 const BUCKETS: usize = 1024;
 
-/// The budgets of all clients. Private addresses, those of members and those of this machine are trusted, and have
-/// one. A client without a budget gets a truncated response, and repeats its query over TCP.
+/// The budgets of all clients. Private addresses, those of members and those of this machine are trusted, and
+/// have one. A client without a budget gets a truncated response, and repeats its query over TCP.
 pub(super) struct ResponseLimit {
     hasher: RandomState,
     window_start: Instant,
@@ -62,19 +64,24 @@ impl ResponseLimit {
 
     /// The spent part of a client's budget.
     fn spent_by(&mut self, client: IpAddr) -> &mut usize {
-        &mut self.spent[self.hasher.hash_one(client) as usize % BUCKETS]
+        let bucket = self.hasher.hash_one(client) as usize % BUCKETS;
+        &mut self.spent[bucket]
     }
 
     fn is_own(&mut self, client: IpAddr) -> bool {
-        let read = || if_addrs::get_if_addrs().into_iter().flatten().map(|it| it.ip()).collect();
-        self.own_addresses.get_or_insert_with(read).contains(&client)
+        self.own_addresses.get_or_insert_with(read_own_addresses).contains(&client)
     }
+}
+
+fn read_own_addresses() -> HashSet<IpAddr> {
+    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+    interfaces.iter().map(|interface| interface.ip()).collect()
 }
 
 fn is_private(ip: IpAddr) -> bool {
     match ip {
         // Overlay networks use 100.64.0.0/10 (RFC 6598).
-        V4(ip) => ip.is_private() || ip.is_link_local() || matches!(ip.octets(), [100, 64..128, ..]),
-        V6(ip) => ip.is_unique_local() || ip.is_unicast_link_local(),
+        IpAddr::V4(ip) => ip.is_private() || ip.is_link_local() || matches!(ip.octets(), [100, 64..128, ..]),
+        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_unicast_link_local(),
     }
 }

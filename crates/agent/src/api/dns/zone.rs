@@ -33,17 +33,19 @@ pub(super) struct Zone {
     ipv4_hosts: usize,
 }
 
-/// A live member. If it is drained or fails a check, it has its name and address, but no tag or service selects it.
+/// A live member. If it is drained or fails a check, it has its name and address, but no tag or service
+/// selects it.
 pub(super) struct Host {
-    /// The position in the catalog.
-    entry: usize,
+    /// The position of its node in the catalog.
+    node: usize,
     /// `HOSTNAME.node.DOMAIN`.
     pub(super) name: Name<Vec<u8>>,
     pub(super) ip: IpAddr,
     /// Whether another member has the same address.
     pub(super) shares_ip: bool,
     is_available: bool,
-    /// The port for all services, if the member has no named ports. It saves a search of the tags for each record.
+    /// The port for all services, if the member has no named ports. It saves a search of the tags for each
+    /// record.
     only_port: Option<u16>,
 }
 
@@ -58,16 +60,38 @@ pub(super) enum Lookup<'a> {
     Parent,
     /// The members with the address of a reverse name.
     Reverse(Vec<usize>),
-    /// At least one member. `service` is empty unless the name begins with `_SERVICE._tcp` or `_SERVICE._udp`.
-    Members { hosts: Vec<usize>, service: &'a str, nearest: bool },
+    /// At least one member. `service` is empty unless the name begins with `_SERVICE._tcp` or
+    /// `_SERVICE._udp`.
+    Members { hosts: Vec<usize>, service: &'a str, order: Order },
+}
+
+/// The order of the members in an answer.
+#[derive(Clone, Copy)]
+pub(super) enum Order {
+    Random,
+    NearestFirst,
+}
+
+/// The version of an IP address.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Family {
+    Ipv4,
+    Ipv6,
+}
+
+impl Family {
+    fn of(ip: IpAddr) -> Self {
+        if ip.is_ipv4() { Self::Ipv4 } else { Self::Ipv6 }
+    }
 }
 
 impl Zone {
     pub(super) fn new(catalog: Arc<Catalog>, apex: Name<Vec<u8>>) -> Self {
+        let name_server = format!("{NAME_SERVER}.{apex}").parse().unwrap_or_else(|_| apex.clone());
         let mut zone = Self {
             catalog: catalog.clone(),
-            name_server: format!("{NAME_SERVER}.{apex}").parse().unwrap_or_else(|_| apex.clone()),
             apex,
+            name_server,
             hosts: Vec::new(),
             available: Vec::new(),
             by_tag: HashMap::new(),
@@ -75,42 +99,78 @@ impl Zone {
             by_ip: HashMap::new(),
             ipv4_hosts: 0,
         };
-        for (position, entry) in catalog.nodes().iter().enumerate().filter(|(_, node)| node.is_alive()) {
-            let (host, hostname) = (zone.hosts.len(), entry.hostname.to_ascii_lowercase());
-            let Ok(name) = format!("{hostname}.node.{}", zone.apex).parse() else { continue };
-            let only_port = entry.port("").filter(|_| !entry.tags.keys().any(|key| key.starts_with("port_")));
-            let (ip, is_available) = (entry.ip, entry.is_available());
-            zone.hosts.push(Host { entry: position, name, ip, shares_ip: false, is_available, only_port });
-            zone.ipv4_hosts += usize::from(entry.ip.is_ipv4());
-            zone.by_ip.entry(entry.ip).or_default().push(host);
-            for (dot, _) in hostname.match_indices('.') {
-                zone.by_name.entry(hostname[dot + 1..].to_owned()).or_default();
-            }
-            zone.by_name.insert(hostname, Some(host));
-            if !is_available {
-                continue;
-            }
 
-            zone.available.push(host);
-            for (key, value) in &entry.tags {
-                let values = zone.by_tag.entry(key.to_ascii_lowercase()).or_default();
-                let hosts = values.entry(value.to_ascii_lowercase()).or_default();
-                // Two tags of one member may differ only in case.
-                hosts.extend((hosts.last() != Some(&host)).then_some(host));
+        for (position, node) in catalog.nodes().iter().enumerate() {
+            if node.is_alive() {
+                zone.add_host(position, node);
             }
         }
-        zone.hosts.iter_mut().for_each(|host| host.shares_ip = zone.by_ip[&host.ip].len() > 1);
+
+        for host in &mut zone.hosts {
+            host.shares_ip = zone.by_ip[&host.ip].len() > 1;
+        }
         zone
     }
 
-    pub(super) fn entry(&self, host: usize) -> &Node {
-        &self.catalog.nodes()[self.hosts[host].entry]
+    /// Adds the node at this position of the catalog, unless its name does not fit into a DNS name.
+    fn add_host(&mut self, position: usize, node: &Node) {
+        let hostname = node.hostname.to_ascii_lowercase();
+        let Ok(name) = format!("{hostname}.node.{}", self.apex).parse() else { return };
+
+        let has_named_ports = node.tags.keys().any(|key| key.starts_with("port_"));
+        let only_port = if has_named_ports { None } else { node.port("") };
+        let is_available = node.is_available();
+        let host = self.hosts.len();
+        self.hosts.push(Host {
+            node: position,
+            name,
+            ip: node.ip,
+            shares_ip: false,
+            is_available,
+            only_port,
+        });
+
+        self.by_ip.entry(node.ip).or_default().push(host);
+        if node.ip.is_ipv4() {
+            self.ipv4_hosts += 1;
+        }
+
+        for (dot, _) in hostname.match_indices('.') {
+            let parent = &hostname[dot + 1..];
+            self.by_name.entry(parent.to_owned()).or_insert(None);
+        }
+        self.by_name.insert(hostname, Some(host));
+
+        if is_available {
+            self.available.push(host);
+            self.index_tags(host, node);
+        }
+    }
+
+    fn index_tags(&mut self, host: usize, node: &Node) {
+        for (key, value) in &node.tags {
+            let values = self.by_tag.entry(key.to_ascii_lowercase()).or_default();
+            let hosts = values.entry(value.to_ascii_lowercase()).or_default();
+
+            // Two tags of one member may differ only in case.
+            if hosts.last() != Some(&host) {
+                hosts.push(host);
+            }
+        }
+    }
+
+    /// The member's node in the catalog.
+    pub(super) fn node(&self, host: usize) -> &Node {
+        &self.catalog.nodes()[self.hosts[host].node]
     }
 
     /// The port of a service. A member that is not available has no services.
     pub(super) fn port(&self, host: usize, service: &str) -> Option<u16> {
         let Host { is_available, only_port, .. } = self.hosts[host];
-        if is_available { only_port.or_else(|| self.entry(host).port(service)) } else { None }
+        if !is_available {
+            return None;
+        }
+        only_port.or_else(|| self.node(host).port(service))
     }
 
     /// Whether a live member has this address.
@@ -118,32 +178,34 @@ impl Zone {
         self.by_ip.contains_key(&ip)
     }
 
-    /// Keeps the members with an IPv4 address, or those with an IPv6 address.
-    pub(super) fn retain_family(&self, hosts: &mut Vec<usize>, ipv4: bool) {
+    /// Keeps the members whose address has this family.
+    pub(super) fn retain_family(&self, hosts: &mut Vec<usize>, family: Family) {
+        let in_family = match family {
+            Family::Ipv4 => self.ipv4_hosts,
+            Family::Ipv6 => self.hosts.len() - self.ipv4_hosts,
+        };
+
         // Most clusters have one family, and need no look at each member.
-        match if ipv4 { self.ipv4_hosts } else { self.hosts.len() - self.ipv4_hosts } {
-            0 => hosts.clear(),
-            count if count == self.hosts.len() => {}
-            _ => hosts.retain(|&host| self.hosts[host].ip.is_ipv4() == ipv4),
+        if in_family == 0 {
+            hosts.clear();
+        } else if in_family < self.hosts.len() {
+            hosts.retain(|&host| Family::of(self.hosts[host].ip) == family);
         }
     }
 
     /// All members, the nearest first. Members without an estimate are last.
     pub(super) fn by_distance(&self, round_trips: &RoundTrips) -> Vec<usize> {
         let mut hosts: Vec<_> = (0..self.hosts.len()).collect();
-        let round_trip = |host| round_trip(self.catalog.local_name(), &self.entry(host).name, round_trips);
-        hosts.sort_by_cached_key(|&host| round_trip(host).unwrap_or(Duration::MAX));
+        hosts.sort_by_cached_key(|&host| {
+            let estimate = round_trip(self.catalog.local_name(), &self.node(host).name, round_trips);
+            estimate.unwrap_or(Duration::MAX)
+        });
         hosts
     }
 
     /// Finds a name by its labels in lower case, without the root label. The error is the response code.
     pub(super) fn lookup<'a>(&self, labels: &[&'a str]) -> Result<Lookup<'a>, OptRcode> {
-        let (below, domain) = labels.split_at(labels.len().saturating_sub(self.apex.label_count() - 1));
-        let apex = self.apex.iter().filter(|label| !label.is_root()).map(|label| label.as_slice());
-        if !apex.eq(domain.iter().map(|label| label.as_bytes())) {
-            let hosts = reverse_address(labels).and_then(|ip| self.by_ip.get(&ip));
-            return hosts.cloned().map(Lookup::Reverse).ok_or(OptRcode::REFUSED);
-        }
+        let Some(below) = self.strip_domain(labels) else { return self.lookup_reverse(labels) };
 
         let found = match below {
             [] => return Ok(Lookup::Apex),
@@ -155,27 +217,52 @@ impl Zone {
             labels => self.find(labels, None),
         };
 
-        // NXDOMAIN would make a proxy drop its servers while its agent restarts.
-        found.ok_or(if self.catalog.awaits_join() { OptRcode::SERVFAIL } else { OptRcode::NXDOMAIN })
+        match found {
+            Some(found) => Ok(found),
+            // NXDOMAIN would make a proxy drop its servers while its agent restarts.
+            None if self.catalog.awaits_join() => Err(OptRcode::SERVFAIL),
+            None => Err(OptRcode::NXDOMAIN),
+        }
     }
 
-    /// Finds the labels between the service and the domain. If they do not exist, no longer name does (RFC 8020).
+    /// The labels before the domain. `None` if the name is outside the domain.
+    fn strip_domain<'l, 'a>(&self, labels: &'l [&'a str]) -> Option<&'l [&'a str]> {
+        // The count includes the root label.
+        let domain_start = labels.len().saturating_sub(self.apex.label_count() - 1);
+        let (below, domain) = labels.split_at(domain_start);
+
+        let apex = self.apex.iter().filter(|label| !label.is_root()).map(|label| label.as_slice());
+        let domain = domain.iter().map(|label| label.as_bytes());
+        if apex.eq(domain) { Some(below) } else { None }
+    }
+
+    /// Finds a name outside the domain. Only the reverse names of members exist there.
+    fn lookup_reverse<'a>(&self, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
+        let ip = reverse_address(labels).ok_or(OptRcode::REFUSED)?;
+        let hosts = self.by_ip.get(&ip).ok_or(OptRcode::REFUSED)?;
+        Ok(Lookup::Reverse(hosts.clone()))
+    }
+
+    /// Finds the labels between the service and the domain. If they do not exist, no longer name does
+    /// (RFC 8020).
     fn find<'a>(&self, labels: &[&str], service: Option<&'a str>) -> Option<Lookup<'a>> {
-        let members = |hosts: Vec<usize>, nearest| {
-            let service = service.unwrap_or_default();
-            (!hosts.is_empty()).then_some(Lookup::Members { hosts, service, nearest })
+        let members = |hosts: Vec<usize>, order| {
+            if hosts.is_empty() {
+                return None;
+            }
+            Some(Lookup::Members { hosts, service: service.unwrap_or_default(), order })
         };
 
         match labels {
             ["node"] => Some(Lookup::Parent),
             [name @ .., "node"] => match *self.by_name.get(&name.join("."))? {
                 Some(host) if service.is_some() && !self.hosts[host].is_available => None,
-                Some(host) => members(vec![host], false),
+                Some(host) => members(vec![host], Order::Random),
                 None => Some(Lookup::Parent),
             },
             _ if self.catalog.awaits_join() => None,
-            pairs if pairs.len() % 2 == 0 => members(self.with_tags(pairs), false),
-            ["nearest", pairs @ ..] => members(self.with_tags(pairs), true),
+            pairs if pairs.len() % 2 == 0 => members(self.with_tags(pairs), Order::Random),
+            ["nearest", pairs @ ..] => members(self.with_tags(pairs), Order::NearestFirst),
             [key, pairs @ ..] if self.by_tag.contains_key(*key) && !self.with_tags(pairs).is_empty() => {
                 Some(Lookup::Parent)
             }
@@ -185,18 +272,32 @@ impl Zone {
 
     /// The available members that have all of these tags, each given as value and key.
     fn with_tags(&self, pairs: &[&str]) -> Vec<usize> {
-        let with_tag = |pair: &[&str]| Some(self.by_tag.get(pair[1])?.get(pair[0])?.as_slice());
-        let mut lists = pairs.chunks_exact(2).map(|pair| with_tag(pair).unwrap_or_default());
-        let mut hosts = lists.next().map_or_else(|| self.available.clone(), <[_]>::to_vec);
+        let mut lists = pairs.chunks_exact(2).map(|pair| self.with_tag(pair[1], pair[0]));
+        let Some(first) = lists.next() else { return self.available.clone() };
+
+        let mut hosts = first.to_vec();
         for list in lists {
-            let mut others = list.iter().peekable();
-            hosts.retain(|host| {
-                while others.next_if(|other| *other < host).is_some() {}
-                others.peek() == Some(&host)
-            });
+            intersect(&mut hosts, list);
         }
         hosts
     }
+
+    /// The available members that have a tag, sorted.
+    fn with_tag(&self, key: &str, value: &str) -> &[usize] {
+        let hosts = self.by_tag.get(key).and_then(|values| values.get(value));
+        hosts.map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Keeps the members that are also in `others`. Both lists are sorted, so one pass is enough.
+fn intersect(hosts: &mut Vec<usize>, others: &[usize]) {
+    let mut position = 0;
+    hosts.retain(|host| {
+        while position < others.len() && others[position] < *host {
+            position += 1;
+        }
+        others.get(position) == Some(host)
+    });
 }
 
 /// The address of a name below `in-addr.arpa` or `ip6.arpa`.
@@ -205,7 +306,8 @@ fn reverse_address(labels: &[&str]) -> Option<IpAddr> {
         [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse().ok().map(IpAddr::V4),
         [digits @ .., "ip6", "arpa"] if digits.len() == 32 => {
             let digits: String = digits.iter().rev().copied().collect();
-            u128::from_str_radix(&digits, 16).ok().map(|bits| IpAddr::V6(bits.into()))
+            let bits = u128::from_str_radix(&digits, 16).ok()?;
+            Some(IpAddr::V6(bits.into()))
         }
         _ => None,
     }

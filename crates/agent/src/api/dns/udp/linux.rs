@@ -1,4 +1,5 @@
-//! Linux reports and accepts the local address of a datagram in the control messages `IP_PKTINFO` and `IPV6_PKTINFO`.
+//! Linux reports and accepts the local address of a datagram in the control messages `IP_PKTINFO` and
+//! `IPV6_PKTINFO`.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

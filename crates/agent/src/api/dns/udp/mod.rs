@@ -1,5 +1,5 @@
-//! The UDP socket. A client accepts a response only from the address that it has asked (RFC 2181, section 4.1). For
-//! a socket on all addresses, the system would choose the source by the route to the client.
+//! The UDP socket. A client accepts a response only from the address that it has asked (RFC 2181, section
+//! 4.1). For a socket on all addresses, the system would choose the source by the route to the client.
 
 #[cfg_attr(target_os = "linux", path = "linux.rs")]
 #[cfg_attr(not(target_os = "linux"), path = "other.rs")]
