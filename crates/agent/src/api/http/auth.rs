@@ -14,9 +14,10 @@ pub(super) enum Auth {
     /// A client that presents this token (`rpc_auth`) may do everything.
     #[display("token")]
     Token(Vec<u8>),
-    /// On loopback without a token, local programs may do everything, but web pages in a local browser must not. `Host`
-    /// must be an IP address or `localhost`, which prevents DNS rebinding. [`axum::Json`] requires that a body is
-    /// declared as JSON: a browser sends that for a foreign page only after a preflight request, which fails.
+    /// On loopback without a token, local programs may do everything, but web pages in a local browser must
+    /// not. `Host` must be an IP address or `localhost`, which prevents DNS rebinding. [`axum::Json`]
+    /// requires that a body is declared as JSON: a browser sends that for a foreign page only after a
+    /// preflight request, which fails.
     #[display("full")]
     Local,
     /// On other addresses without a token, every client may read.
@@ -35,8 +36,8 @@ pub(super) enum AuthError {
     #[error("cross-site request not allowed (headers Origin and Sec-Fetch-Site); {USE_TOKEN}")]
     CrossSite,
     #[error(
-        "without a token, a non-loopback listener is read-only; set rpc_auth in the agent's configuration and send it \
-         as a bearer token"
+        "without a token, a non-loopback listener is read-only; set rpc_auth in the agent's configuration \
+         and send it as a bearer token"
     )]
     ReadOnly,
 }
@@ -53,35 +54,62 @@ impl Auth {
     /// Checks a request. `is_read_only` is false for requests that fire an event or send a query.
     pub(super) fn check(&self, headers: &HeaderMap, is_read_only: bool) -> Result<(), AuthError> {
         match self {
-            Self::Token(token) => {
-                let value = single_value(headers, &AUTHORIZATION).ok_or(AuthError::MissingToken)?;
-                let (scheme, sent) = value.split_at_checked("Bearer ".len()).unwrap_or_default();
-                let is_valid =
-                    scheme.eq_ignore_ascii_case(b"Bearer ") && sent.trim_ascii().ct_eq(token).into();
-                is_valid.then_some(()).ok_or(AuthError::WrongToken)
-            }
+            Self::Token(token) => verify_token(headers, token),
             // The page could not read the response, but would use up streams.
             _ if is_cross_site_request(headers) => Err(AuthError::CrossSite),
-            Self::Local if host(headers).as_ref().and_then(ip).is_none() => Err(AuthError::HostNotAllowed),
+            Self::Local if !is_host_allowed(headers) => Err(AuthError::HostNotAllowed),
             Self::ReadOnly if !is_read_only => Err(AuthError::ReadOnly),
             Self::Local | Self::ReadOnly => Ok(()),
         }
     }
 }
 
+fn verify_token(headers: &HeaderMap, token: &[u8]) -> Result<(), AuthError> {
+    const SCHEME: &[u8] = b"Bearer ";
+
+    let value = single_value(headers, &AUTHORIZATION).ok_or(AuthError::MissingToken)?;
+    let (scheme, sent) = value.split_at_checked(SCHEME.len()).ok_or(AuthError::WrongToken)?;
+    if !scheme.eq_ignore_ascii_case(SCHEME) {
+        return Err(AuthError::WrongToken);
+    }
+
+    let is_equal = bool::from(sent.trim_ascii().ct_eq(token));
+    if is_equal { Ok(()) } else { Err(AuthError::WrongToken) }
+}
+
+/// Whether `Host` is an IP address or `localhost`.
+fn is_host_allowed(headers: &HeaderMap) -> bool {
+    let Some(host) = host(headers) else { return false };
+    ip(&host).is_some()
+}
+
 /// The value of a header that occurs exactly once.
 fn single_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a [u8]> {
     let mut values = headers.get_all(name).iter();
-    values.next().filter(|_| values.next().is_none()).map(|value| value.as_bytes())
+    let first = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
+    Some(first.as_bytes())
 }
 
-/// Whether a browser sent the request for a page of another site. Pages from loopback do not count as foreign.
+/// Whether a browser sent the request for a page of another site. Pages from loopback do not count as
+/// foreign.
 fn is_cross_site_request(headers: &HeaderMap) -> bool {
-    let is_loopback = |origin: &Authority| ip(origin).is_some_and(|ip| ip.to_canonical().is_loopback());
-    let is_own = |origin: &Authority| is_loopback(origin) || host(headers).as_ref() == Some(origin);
-    let mut origins = headers.get_all(ORIGIN).iter().map(|origin| Uri::try_from(origin.as_bytes()));
-    headers.get_all("sec-fetch-site").iter().any(|site| site == "cross-site")
-        || !origins.all(|origin| origin.is_ok_and(|origin| origin.authority().is_some_and(is_own)))
+    if headers.get_all("sec-fetch-site").iter().any(|site| site == "cross-site") {
+        return true;
+    }
+
+    headers.get_all(ORIGIN).iter().any(|origin| !is_own_origin(origin.as_bytes(), headers))
+}
+
+/// Whether an origin is on loopback, or is the host of the request.
+fn is_own_origin(origin: &[u8], headers: &HeaderMap) -> bool {
+    let Ok(origin) = Uri::try_from(origin) else { return false };
+    let Some(authority) = origin.authority() else { return false };
+
+    let is_loopback = ip(authority).is_some_and(|ip| ip.to_canonical().is_loopback());
+    is_loopback || host(headers).as_ref() == Some(authority)
 }
 
 fn host(headers: &HeaderMap) -> Option<Authority> {

@@ -1,7 +1,8 @@
 //! The socket of a connection, shared by hyper and the handlers.
 //!
-//! A client may close its sending side after a request and still wait for the response (RFC 9112, section 9.6). The
-//! end of its input therefore does not show that it has disconnected. Only the reset after a further write does.
+//! A client may close its sending side after a request and still wait for the response (RFC 9112, section
+//! 9.6). The end of its input therefore does not show that it has disconnected. Only the reset after a
+//! further write does.
 
 use std::future::pending;
 use std::io::{self, IoSlice};
@@ -24,8 +25,8 @@ impl Socket {
         Self(Arc::new(stream))
     }
 
-    /// Completes when the client has closed its sending side, or both sides. Never completes if a further request
-    /// arrives first.
+    /// Completes when the client has closed its sending side, or both sides. Never completes if a further
+    /// request arrives first.
     pub(super) async fn input_ended(&self) {
         if let Ok(1..) = self.0.peek(&mut [0]).await {
             pending().await
