@@ -11,7 +11,8 @@ use tokio::time::timeout;
 
 /// Time after which the next address is tried while an earlier one is still silent. curl has the same value.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(200);
-/// Time limit for the lookup of a name below `localhost`. It suffices for `/etc/hosts`, but not for a silent DNS server.
+/// Time limit for the lookup of a name below `localhost`. It suffices for `/etc/hosts`, but not for a silent
+/// DNS server.
 const LOCAL_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Connects to the first address of a host that answers. The error is the first one that has occurred.
@@ -21,14 +22,17 @@ pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut first_error = None;
 
     loop {
-        attempts.extend(addresses.next().map(TcpStream::connect));
-        match timeout(NEXT_ADDRESS_DELAY, attempts.next()).await {
-            Ok(Some(Ok(stream))) => return Ok(stream),
-            Ok(Some(Err(error))) => first_error = first_error.or(Some(error)),
-            Ok(None) => {
+        if let Some(address) = addresses.next() {
+            attempts.push(TcpStream::connect(address));
+        }
+
+        let Ok(ended) = timeout(NEXT_ADDRESS_DELAY, attempts.next()).await else { continue };
+        match ended {
+            Some(Ok(stream)) => return Ok(stream),
+            Some(Err(error)) => first_error = first_error.or(Some(error)),
+            None => {
                 return Err(first_error.unwrap_or_else(|| io::Error::other("the host has no address")));
             }
-            Err(_) => {}
         }
     }
 }
@@ -41,10 +45,12 @@ pub(super) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
-/// `localhost` and the names below it have both loopback addresses (RFC 6761), unless the system has others for them.
+/// `localhost` and the names below it have both loopback addresses (RFC 6761), unless the system has others
+/// for them.
 async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
     let lookup = look_up(&address);
+
     let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
     if !last_label.eq_ignore_ascii_case("localhost") {
         return lookup.await;

@@ -16,15 +16,14 @@ use crate::support::text::os_error;
 
 /// How long the server may take to close the connection after the end of its response.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
+/// An endless body delays the next attempt for this time, if attempts are more frequent.
+const BODY_TIME_MIN: Duration = Duration::from_secs(2);
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 type Connection = BufReader<Box<dyn Stream>>;
-
-/// An endless body delays the next attempt for this time, if attempts are more frequent.
-const BODY_TIME_MIN: Duration = Duration::from_secs(2);
 
 /// The request of a check.
 #[derive(Clone, Debug, derive_more::PartialEq, derive_more::Eq)]
@@ -42,13 +41,13 @@ impl HttpCheck {
     /// An empty `server_name` stands for the host of the URL. The error says what is wrong and what to do.
     pub(super) fn new(url: &str, server_name: &str, trust: Trust) -> Result<Self, String> {
         let url = Url::parse(url).map_err(|problem| format!("'http' is not a valid URL: {problem}"))?;
-        if !url.is_https && trust != Trust::System {
+        if !url.is_https() && trust != Trust::System {
             return Err("'tls_ca_file' and 'tls_skip_verify' need HTTPS; start 'http' with https://".into());
         }
 
         let is_named = !server_name.is_empty();
         let server_name = if is_named { server_name } else { url.server_name() }.to_owned();
-        if is_named || url.is_https {
+        if is_named || url.is_https() {
             tls::parse_name(&server_name)?;
         }
 
@@ -60,12 +59,15 @@ impl HttpCheck {
     pub(super) async fn attempt(&self, limit: Duration, every: Duration) -> Result<(), String> {
         let turn = self.turn.clone().lock_owned().await;
         let start = Instant::now();
-        let exchanged = timeout(limit, self.exchange()).await;
-        let (head, connection) = exchanged.map_err(|_| format!("timed out after {limit:?}"))??;
+        let Ok(exchanged) = timeout(limit, self.exchange()).await else {
+            return Err(format!("timed out after {limit:?}"));
+        };
+        let (head, connection) = exchanged?;
         let status = head.status;
 
         // A server that cannot send all of its response logs an error, or even ends.
-        let time_left = limit.min(every.max(BODY_TIME_MIN)).saturating_sub(start.elapsed());
+        let body_limit = limit.min(every.max(BODY_TIME_MIN));
+        let time_left = body_limit.saturating_sub(start.elapsed());
         tokio::spawn(async move {
             let _ = timeout(time_left, finish(head, connection)).await;
             drop(turn);
@@ -92,7 +94,7 @@ impl HttpCheck {
     }
 
     async fn open(&self) -> Result<Box<dyn Stream>, String> {
-        let connector = if self.url.is_https { Some(tls::connector(&self.trust).await?) } else { None };
+        let connector = if self.url.is_https() { Some(tls::connector(&self.trust).await?) } else { None };
 
         let address = self.url.address();
         let connected = connect(&self.url.host, self.url.port).await;
@@ -102,7 +104,9 @@ impl HttpCheck {
 
         // The request would otherwise wait for the acknowledgment of the handshake.
         let _ = stream.set_nodelay(true);
-        match connector.connect(tls::parse_name(&self.server_name)?, stream).await {
+
+        let server_name = tls::parse_name(&self.server_name)?;
+        match connector.connect(server_name, stream).await {
             Ok(stream) => Ok(Box::new(stream)),
             Err(error) => Err(format!("TLS with {address} failed: {}", tls::describe(&error))),
         }

@@ -9,6 +9,7 @@ mod tls;
 mod url;
 mod verifier;
 
+use std::io;
 use std::ops::Not;
 use std::time::Duration;
 
@@ -88,19 +89,24 @@ impl CheckSettings {
     pub(crate) fn validate(&self) -> Result<Check, String> {
         let Self { name, http, tcp, run, every, timeout, falls, rises, .. } = self;
         validate_name(name).map_err(|error| error.to_string())?;
-        if [http, tcp, run].iter().filter(|text| !text.is_empty()).count() != 1 {
-            Err("set exactly one of 'http', 'tcp' and 'run'".into())
-        } else if !tcp.is_empty()
-            && let Err(reason) = validate_address(tcp)
-        {
-            Err(format!("'tcp' is {tcp:?}: {reason}; write HOST:PORT"))
-        } else if every.to_std() < EVERY_MIN {
-            Err(format!("'every' is {every}; set at least {EVERY_MIN:?}"))
-        } else if timeout.to_std().is_zero() || *falls == 0 || *rises == 0 {
-            Err("'timeout', 'falls' and 'rises' must be greater than 0".into())
-        } else {
-            Ok(Check { settings: self.clone(), request: self.request()? })
+
+        let kinds = [http, tcp, run].iter().filter(|text| !text.is_empty()).count();
+        if kinds != 1 {
+            return Err("set exactly one of 'http', 'tcp' and 'run'".into());
         }
+        if !tcp.is_empty() {
+            validate_address(tcp).map_err(|reason| format!("'tcp' is {tcp:?}: {reason}; write HOST:PORT"))?;
+        }
+
+        if every.to_std() < EVERY_MIN {
+            return Err(format!("'every' is {every}; set at least {EVERY_MIN:?}"));
+        }
+        if timeout.to_std().is_zero() || *falls == 0 || *rises == 0 {
+            return Err("'timeout', 'falls' and 'rises' must be greater than 0".into());
+        }
+
+        let request = self.request()?;
+        Ok(Check { settings: self.clone(), request })
     }
 
     /// The request of an HTTP check, or `None` for the other kinds.
@@ -131,14 +137,17 @@ impl Check {
             return Box::pin(request.attempt(limit, self.every.to_std())).await;
         }
 
-        let result = tokio::time::timeout(limit, async {
+        let attempt = async {
             if self.run.is_empty() {
-                connect(&self.tcp).await.map(drop)
+                attempt_tcp(&self.tcp).await
             } else {
                 shell::run(&self.run, None, limit).await
             }
-        });
-        result.await.unwrap_or_else(|_| Err(format!("timed out after {limit:?}")))
+        };
+        match tokio::time::timeout(limit, attempt).await {
+            Ok(result) => result,
+            Err(_) => Err(format!("timed out after {limit:?}")),
+        }
     }
 }
 
@@ -150,13 +159,18 @@ pub(crate) fn all_failing(checks: &[Check]) -> String {
 }
 
 fn validate_address(text: &str) -> Result<(), String> {
-    match split_host_port(text).map_err(|error| error.to_string())? {
-        (_, 0) => Err("the port is 0".into()),
-        _ => Ok(()),
+    let (_, port) = split_host_port(text).map_err(|error| error.to_string())?;
+    if port == 0 {
+        return Err("the port is 0".into());
     }
+    Ok(())
 }
 
-async fn connect(address: &str) -> Result<TcpStream, String> {
-    let connected = async { TcpStream::connect(&*connect::look_up(address).await?).await }.await;
-    connected.map_err(|error| format!("cannot connect to {address}: {}", os_error(&error)))
+/// Opens a connection, and closes it.
+async fn attempt_tcp(address: &str) -> Result<(), String> {
+    let describe = |error: io::Error| format!("cannot connect to {address}: {}", os_error(&error));
+
+    let addresses = connect::look_up(address).await.map_err(describe)?;
+    TcpStream::connect(addresses.as_slice()).await.map_err(describe)?;
+    Ok(())
 }

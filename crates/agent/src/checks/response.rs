@@ -1,5 +1,5 @@
-//! Reads the response to an HTTP check. Only its status decides, so this accepts more than a strict client such as
-//! `hyper`: the health endpoints of scripts and small devices often break the rules.
+//! Reads the response to an HTTP check. Only its status decides, so this accepts more than a strict client
+//! such as `hyper`: the health endpoints of scripts and small devices often break the rules.
 
 use std::io::{self, ErrorKind};
 
@@ -52,14 +52,16 @@ async fn read_one_head(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<H
         }
     };
 
-    let (mut length, mut is_chunked) = (None, false);
+    let mut length = None;
+    let mut is_chunked = false;
     while let Some(line) = read_line(stream).await?
         && !line.is_empty()
     {
         let line = line.to_ascii_lowercase();
-        match line.split_once(':').map(|(name, value)| (name.trim(), value.trim())) {
-            Some(("content-length", value)) => length = value.parse().ok(),
-            Some(("transfer-encoding", value)) => is_chunked = value.ends_with("chunked"),
+        let Some((name, value)) = line.split_once(':') else { continue };
+        match name.trim() {
+            "content-length" => length = value.trim().parse().ok(),
+            "transfer-encoding" => is_chunked = value.trim().ends_with("chunked"),
             _ => {}
         }
     }
@@ -87,12 +89,20 @@ fn parse_status(line: &str) -> io::Result<u16> {
 /// Reads a line without its end. Returns `None` at the end of the stream.
 async fn read_line(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Option<String>> {
     let mut line = Vec::new();
-    match stream.read_until(b'\n', &mut line).await {
-        // Many servers close a TLS connection without `close_notify`.
-        Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(error),
-        _ if line.is_empty() => Ok(None),
-        _ => Ok(Some(String::from_utf8_lossy(&line).trim_end_matches(['\r', '\n']).to_owned())),
+    let result = stream.read_until(b'\n', &mut line).await;
+
+    // Many servers close a TLS connection without `close_notify`.
+    if let Err(error) = result
+        && error.kind() != ErrorKind::UnexpectedEof
+    {
+        return Err(error);
     }
+    if line.is_empty() {
+        return Ok(None);
+    }
+
+    let line = String::from_utf8_lossy(&line);
+    Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()))
 }
 
 impl Head {

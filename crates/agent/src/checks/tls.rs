@@ -17,7 +17,8 @@ use super::verifier::{NoVerifier, OwnAuthorityVerifier, webpki_error};
 use crate::support::files;
 use crate::support::text::{os_error, printable};
 
-/// How long the system's roots are used before they are read again. Reading them takes longer than a handshake.
+/// How long the system's roots are used before they are read again. Reading them takes longer than a
+/// handshake.
 const SYSTEM_ROOTS_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The certificates that a check accepts.
@@ -50,8 +51,13 @@ pub(super) fn parse_name(name: &str) -> Result<ServerName<'static>, String> {
 /// Prepares one handshake. An own authority is read each time, so that a renewed one needs no reload.
 pub(super) async fn connector(trust: &Trust) -> Result<TlsConnector, String> {
     let trust = trust.clone();
-    let config = spawn_blocking(move || client_config(&trust)).await.map_err(|panic| panic.to_string())??;
-    Ok(Arc::new(config).into())
+    let task = spawn_blocking(move || client_config(&trust));
+    let config = match task.await {
+        Ok(result) => result?,
+        Err(panic) => return Err(panic.to_string()),
+    };
+
+    Ok(TlsConnector::from(Arc::new(config)))
 }
 
 fn client_config(trust: &Trust) -> Result<ClientConfig, String> {
@@ -72,11 +78,17 @@ fn client_config(trust: &Trust) -> Result<ClientConfig, String> {
     Ok(config)
 }
 
+/// The system's roots, and when they were read.
+struct CachedRoots {
+    roots: Arc<RootCertStore>,
+    read_at: Instant,
+}
+
 fn system_roots() -> Result<Arc<RootCertStore>, String> {
-    static CACHE: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
+    static CACHE: Mutex<Option<CachedRoots>> = Mutex::new(None);
 
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some((read_at, roots)) = &*cache
+    if let Some(CachedRoots { roots, read_at }) = &*cache
         && read_at.elapsed() < SYSTEM_ROOTS_LIFETIME
     {
         return Ok(roots.clone());
@@ -92,7 +104,7 @@ fn system_roots() -> Result<Arc<RootCertStore>, String> {
     }
 
     let roots = Arc::new(roots);
-    *cache = Some((Instant::now(), roots.clone()));
+    *cache = Some(CachedRoots { roots: roots.clone(), read_at: Instant::now() });
     Ok(roots)
 }
 

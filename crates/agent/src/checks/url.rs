@@ -8,7 +8,7 @@ use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
 /// A valid `http` or `https` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Url {
-    pub(super) is_https: bool,
+    scheme: Scheme,
     /// A name or an IP address, without brackets. An IPv6 address may end with `%ZONE`.
     pub(super) host: String,
     pub(super) port: u16,
@@ -16,6 +16,21 @@ pub(super) struct Url {
     target: String,
     /// `USER:PASSWORD` in base64.
     credentials: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scheme {
+    Http,
+    Https,
+}
+
+impl Scheme {
+    fn default_port(self) -> u16 {
+        match self {
+            Self::Http => 80,
+            Self::Https => 443,
+        }
+    }
 }
 
 impl Url {
@@ -26,20 +41,21 @@ impl Url {
         }
         let text = text.split('#').next().unwrap_or_default();
 
-        let (is_https, rest) = split_scheme(text)?;
-        let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let (scheme, rest) = split_scheme(text)?;
+        let authority_end = rest.find(['/', '?']).unwrap_or(rest.len());
+        let (authority, target) = rest.split_at(authority_end);
         let (credentials, address) = match authority.rsplit_once('@') {
             Some((user, address)) => (Some(encode_credentials(user)), address),
             None => (None, authority),
         };
 
         let (host, port) = split_address(address)?;
-        let port = match port.parse() {
-            _ if port.is_empty() => default_port(is_https),
-            Ok(port @ 1..) => port,
-            _ => return Err("its port is not a number from 1 to 65535; write http://HOST:PORT/PATH"),
-        };
-        Ok(Self { is_https, host, port, target: normalize(target), credentials })
+        let port = if port.is_empty() { scheme.default_port() } else { parse_port(port)? };
+        Ok(Self { scheme, host, port, target: normalize(target), credentials })
+    }
+
+    pub(super) fn is_https(&self) -> bool {
+        self.scheme == Scheme::Https
     }
 
     /// The host without the zone of an IPv6 address, which means nothing to the server.
@@ -55,7 +71,7 @@ impl Url {
     /// The request for this URL, to the virtual host `server_name`.
     pub(super) fn request(&self, server_name: &str) -> String {
         let mut host = bracketed(server_name);
-        if self.port != default_port(self.is_https) {
+        if self.port != self.scheme.default_port() {
             host += &format!(":{}", self.port);
         }
 
@@ -67,19 +83,22 @@ impl Url {
     }
 }
 
-fn default_port(is_https: bool) -> u16 {
-    if is_https { 443 } else { 80 }
+fn parse_port(text: &str) -> Result<u16, &'static str> {
+    match text.parse() {
+        Ok(port @ 1..) => Ok(port),
+        _ => Err("its port is not a number from 1 to 65535; write http://HOST:PORT/PATH"),
+    }
 }
 
 fn bracketed(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
-/// Returns whether the scheme is `https`, and the text after it. The default is `http`.
-fn split_scheme(text: &str) -> Result<(bool, &str), &'static str> {
+/// Returns the scheme, and the text after it. The default is `http`.
+fn split_scheme(text: &str) -> Result<(Scheme, &str), &'static str> {
     match text.split_once("://") {
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => Ok((false, rest)),
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => Ok((true, rest)),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => Ok((Scheme::Http, rest)),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => Ok((Scheme::Https, rest)),
         Some((scheme, _)) if !scheme.contains(['/', '?']) => {
             Err("its scheme is unknown; write http:// or https://")
         }
@@ -87,7 +106,7 @@ fn split_scheme(text: &str) -> Result<(bool, &str), &'static str> {
         _ if text.split('/').next().is_some_and(|first| first.ends_with(':')) => {
             Err("its scheme is incomplete; write http:// or https://")
         }
-        _ => Ok((false, text)),
+        _ => Ok((Scheme::Http, text)),
     }
 }
 
@@ -124,13 +143,16 @@ fn encode_credentials(user: &str) -> String {
 
 /// Makes a path start with a slash, resolves its `.` and `..`, and escapes what is not ASCII.
 fn normalize(target: &str) -> String {
-    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+    let path_end = target.find('?').unwrap_or(target.len());
+    let (path, query) = target.split_at(path_end);
 
     let mut segments = Vec::new();
     for segment in path.split('/').skip(1) {
         match segment {
             "." => {}
-            ".." => drop(segments.pop()),
+            ".." => {
+                segments.pop();
+            }
             name => segments.push(name),
         }
     }
@@ -138,7 +160,8 @@ fn normalize(target: &str) -> String {
         segments.push("");
     }
 
-    utf8_percent_encode(&format!("/{}{query}", segments.join("/")), CONTROLS).to_string()
+    let target = format!("/{}{query}", segments.join("/"));
+    utf8_percent_encode(&target, CONTROLS).to_string()
 }
 
 #[cfg(test)]

@@ -12,8 +12,9 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 /// The DER encoding of the object identifier of a common name.
 const COMMON_NAME: &[u8] = &[0x06, 0x03, 0x55, 0x04, 0x03];
 
-/// Accepts what an operator's authorities have issued. Like curl, it also accepts the two forms that `openssl req -x509`
-/// produces: an authority that is its own server, and a certificate that has its name only as common name.
+/// Accepts what an operator's authorities have issued. Like curl, it also accepts the two forms that
+/// `openssl req -x509` produces: an authority that is its own server, and a certificate that has its name
+/// only as common name.
 #[derive(Debug)]
 pub(super) struct OwnAuthorityVerifier {
     standard: Arc<WebPkiServerVerifier>,
@@ -26,9 +27,9 @@ impl OwnAuthorityVerifier {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
 
-        let builder =
-            WebPkiServerVerifier::builder_with_provider(roots.into(), ring::default_provider().into());
-        Some(Self { standard: builder.build().ok()?, trusted })
+        let provider = Arc::new(ring::default_provider());
+        let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()?;
+        Some(Self { standard, trusted })
     }
 }
 
@@ -44,7 +45,7 @@ impl ServerCertVerifier for OwnAuthorityVerifier {
         let mut result = self.standard.verify_server_cert(certificate, chain, name, ocsp, now).map(drop);
 
         // These errors occur only after the dates have been verified, and before the name.
-        if result.as_ref().is_err_and(lacks_issuer) && self.trusted.iter().any(|it| it == certificate) {
+        if result.as_ref().is_err_and(lacks_issuer) && self.trusted.contains(certificate) {
             result = verify_server_name(&ParsedCertificate::try_from(certificate)?, name);
         }
 
@@ -104,11 +105,10 @@ fn lacks_names(error: &Error) -> bool {
 fn has_common_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     let Ok(certificate) = webpki::EndEntityCert::try_from(certificate) else { return false };
 
-    // A subject is a list of sets. Each has a sequence of an object identifier and a string.
+    // A subject is a list of sets.
     let mut subject = certificate.subject();
     while let Some((set, rest)) = split_der(subject) {
-        let string = split_der(set).and_then(|(attribute, _)| attribute.strip_prefix(COMMON_NAME));
-        if string.and_then(split_der).is_some_and(|(found, _)| found.eq_ignore_ascii_case(name.as_bytes())) {
+        if common_name(set).is_some_and(|found| found.eq_ignore_ascii_case(name.as_bytes())) {
             return true;
         }
         subject = rest;
@@ -116,7 +116,16 @@ fn has_common_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     false
 }
 
-/// Returns the content of the first DER element, and the bytes after it. Parts of a subject have less than 256 bytes.
+/// The common name in one set of a subject. The set has a sequence of an object identifier and a string.
+fn common_name(set: &[u8]) -> Option<&[u8]> {
+    let (sequence, _) = split_der(set)?;
+    let string = sequence.strip_prefix(COMMON_NAME)?;
+    let (name, _) = split_der(string)?;
+    Some(name)
+}
+
+/// Returns the content of the first DER element, and the bytes after it. Parts of a subject have less than
+/// 256 bytes.
 fn split_der(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     match bytes {
         [_, len @ ..=0x7f, rest @ ..] | [_, 0x81, len, rest @ ..] => rest.split_at_checked(usize::from(*len)),
@@ -124,7 +133,8 @@ fn split_der(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
-/// Accepts every certificate. The signature of an unverified key proves nothing, so any type of key passes too.
+/// Accepts every certificate. The signature of an unverified key proves nothing, so any type of key passes
+/// too.
 #[derive(Debug)]
 pub(super) struct NoVerifier;
 
