@@ -1,7 +1,7 @@
 //! A rate limiter for log lines that clients and other nodes can cause at will.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
@@ -23,8 +23,15 @@ pub(crate) struct LogLimiter {
 struct Window {
     end: Option<Instant>,
     logged: u32,
-    /// The first suppressed line, and the number of the others.
-    suppressed: Option<(String, u64)>,
+    suppressed: Option<Suppressed>,
+}
+
+/// The lines beyond the limit of a window.
+#[derive(Debug, PartialEq, Eq)]
+struct Suppressed {
+    first: String,
+    /// The number of lines after the first.
+    others: u64,
 }
 
 impl LogLimiter {
@@ -32,30 +39,41 @@ impl LogLimiter {
         Self { target, level, window: Arc::default() }
     }
 
-    /// Logs the line, or counts it. After the window, one suppressed line is logged with the number of the others.
+    /// Logs the line, or counts it. After the window, one suppressed line is logged with the number of the
+    /// others.
     pub(crate) fn log(&self, line: impl fmt::Display) {
-        let (now, mut window) = (Instant::now(), self.lock());
+        let now = Instant::now();
+        let mut window = self.lock();
         if window.end.is_none_or(|end| end <= now) {
-            (window.end, window.logged) = (Some(now + WINDOW), 0);
+            window.end = Some(now + WINDOW);
+            window.logged = 0;
         }
+
         if window.logged < LINES_MAX {
             window.logged += 1;
             log::log!(target: self.target, self.level, "{line}");
-        } else if let Some((_, others)) = &mut window.suppressed {
-            *others += 1;
+        } else if let Some(suppressed) = &mut window.suppressed {
+            suppressed.others += 1;
         } else {
-            window.suppressed = Some((line.to_string(), 0));
-            let (this, end) = (self.clone(), window.end.unwrap_or(now));
-            tokio::spawn(async move {
-                sleep_until(end).await;
-                let Some((line, others)) = this.lock().suppressed.take() else { return };
-                let note = format!(" ({others} similar lines suppressed in {WINDOW:?})");
-                log::log!(target: this.target, this.level, "{line}{}", if others > 0 { &note } else { "" });
-            });
+            window.suppressed = Some(Suppressed { first: line.to_string(), others: 0 });
+            let end = window.end.unwrap_or(now);
+            tokio::spawn(self.clone().log_suppressed_at(end));
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Window> {
+    async fn log_suppressed_at(self, end: Instant) {
+        sleep_until(end).await;
+
+        let Some(Suppressed { first, others }) = self.lock().suppressed.take() else { return };
+        if others == 0 {
+            log::log!(target: self.target, self.level, "{first}");
+        } else {
+            let note = format!("{others} similar lines suppressed in {WINDOW:?}");
+            log::log!(target: self.target, self.level, "{first} ({note})");
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Window> {
         self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -71,7 +89,7 @@ mod tests {
             limiter.log(line);
         }
         assert_eq!(limiter.lock().logged, LINES_MAX);
-        assert_eq!(limiter.lock().suppressed, Some((LINES_MAX.to_string(), 5)));
+        assert_eq!(limiter.lock().suppressed, Some(Suppressed { first: LINES_MAX.to_string(), others: 5 }));
         limiter.lock().end = Some(Instant::now());
         limiter.log("in a new window");
         assert_eq!(limiter.lock().logged, 1);

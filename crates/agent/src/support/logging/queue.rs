@@ -1,9 +1,9 @@
-//! Output through a queue and a thread of its own. A slow reader must not block the node, because its peers would
-//! consider it failed.
+//! Output through a queue and a thread of its own. A slow reader must not block the node, because its peers
+//! would consider it failed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 /// Maximum size of the queue in bytes: some thousand lines. Further lines are dropped and counted.
@@ -12,7 +12,8 @@ const QUEUE_SIZE_MAX: usize = 1 << 20;
 type Condition = Box<dyn FnOnce() -> bool + Send>;
 
 enum Task {
-    Write(String, Option<Condition>),
+    /// Writes the text, unless the condition returns false.
+    Write { text: String, condition: Option<Condition> },
     /// Closes the channel.
     Notify(Sender<()>),
 }
@@ -32,34 +33,29 @@ struct Counts {
 }
 
 impl Queue {
-    /// Starts a thread that passes each text to `sink`, which may block. If it returns false, the text counts as dropped.
-    pub(super) fn to(name: &str, mut sink: impl FnMut(&str) -> bool + Send + 'static) -> Self {
-        let ((tasks, queued), counts) = (channel(), Arc::<Counts>::default());
+    /// Starts a thread that passes each text to `sink`, which may block. If it returns false, the text counts
+    /// as dropped.
+    pub(super) fn to(name: &str, sink: impl FnMut(&str) -> bool + Send + 'static) -> Self {
+        let (tasks, queued) = channel();
+        let counts = Arc::new(Counts::default());
         let queue = Self { tasks, counts: counts.clone() };
+
         // Without the thread all output is dropped, but the node still works.
-        let _ = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            for task in queued {
-                match task {
-                    Task::Write(text, condition) => {
-                        if condition.is_none_or(|holds| holds()) && !sink(&text) {
-                            counts.dropped.fetch_add(1, Relaxed);
-                        }
-                        counts.size.fetch_sub(text.len(), Relaxed);
-                    }
-                    Task::Notify(written) => drop(written),
-                }
-            }
-        });
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        let _ = thread.spawn(move || run_tasks(queued, &counts, sink));
         queue
     }
 
-    /// Queues a line, or drops it. After a loss, the result of `note` for the number of dropped lines precedes it.
+    /// Queues a line, or drops it. After a loss, the result of `note` for the number of dropped lines
+    /// precedes it.
     pub(super) fn write(&self, text: String, note: impl FnOnce(usize) -> String) {
         if self.counts.size.load(Relaxed) + text.len() > QUEUE_SIZE_MAX {
             self.counts.dropped.fetch_add(1, Relaxed);
             return;
         }
-        if let dropped @ 1.. = self.counts.dropped.swap(0, Relaxed) {
+
+        let dropped = self.counts.dropped.swap(0, Relaxed);
+        if dropped > 0 {
             self.push(note(dropped), None);
         }
         self.push(text, None);
@@ -72,7 +68,7 @@ impl Queue {
 
     fn push(&self, text: String, condition: Option<Condition>) {
         self.counts.size.fetch_add(text.len(), Relaxed);
-        let _ = self.tasks.send(Task::Write(text, condition));
+        let _ = self.tasks.send(Task::Write { text, condition });
     }
 
     /// Waits until all texts so far are written, but not longer than `limit`.
@@ -83,10 +79,24 @@ impl Queue {
     }
 }
 
+/// Runs until the queue is dropped.
+fn run_tasks(tasks: Receiver<Task>, counts: &Counts, mut sink: impl FnMut(&str) -> bool) {
+    for task in tasks {
+        match task {
+            Task::Write { text, condition } => {
+                let is_due = condition.is_none_or(|holds| holds());
+                if is_due && !sink(&text) {
+                    counts.dropped.fetch_add(1, Relaxed);
+                }
+                counts.size.fetch_sub(text.len(), Relaxed);
+            }
+            Task::Notify(written) => drop(written),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::Receiver;
-
     use super::*;
 
     const WAIT_MAX: Duration = Duration::from_secs(600);

@@ -20,7 +20,8 @@ pub(crate) const SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/
 const MESSAGE_MAX: usize = 8 << 10;
 /// Pause before a new attempt to connect.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
-/// A message is dropped after this many failed sends, each on a new connection. It may be too long for the system.
+/// A message is dropped after this many failed sends, each on a new connection. It may be too long for the
+/// system.
 const ATTEMPTS_MAX: usize = 3;
 /// How long an agent that ends waits for the daemon to take the last lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,15 +49,19 @@ pub(crate) struct Syslog {
 }
 
 impl Syslog {
-    /// Connects to the first of these paths at which a daemon listens. The case of the facility does not matter.
+    /// Connects to the first of these paths at which a daemon listens. The case of the facility does not
+    /// matter.
     pub(crate) fn connect(facility: &str, paths: &[impl AsRef<Path>]) -> Result<Self, SyslogError> {
         let name = facility.to_uppercase();
         let code = FACILITIES.iter().position(|known| !name.is_empty() && *known == name);
         let facility = code.ok_or(SyslogError::Facility(name))?;
+
         let paths: Vec<_> = paths.iter().map(|path| path.as_ref().to_owned()).collect();
-        let connection = Some(Connection::to_any(&paths).ok_or(SyslogError::NoDaemon)?);
-        let mut daemon = Daemon { paths, connection };
-        Ok(Self { facility, queue: Queue::to("syslog", move |message| daemon.deliver(message)) })
+        let connection = Connection::to_any(&paths).ok_or(SyslogError::NoDaemon)?;
+        let mut daemon = Daemon { paths, connection: Some(connection) };
+
+        let queue = Queue::to("syslog", move |message| daemon.deliver(message));
+        Ok(Self { facility, queue })
     }
 
     /// Queues a line, or counts it as lost. After a loss the daemon first receives the number of lost lines.
@@ -81,8 +86,11 @@ impl Syslog {
             Level::Info => 5,
             Level::Debug | Level::Trace => 7,
         };
-        let (time, pid, text) = (at.format("%b %e %H:%M:%S"), std::process::id(), printable(text));
-        let mut line = format!("<{}>{time} serf[{pid}]: {text}", self.facility << 3 | severity);
+        let priority = (self.facility << 3) | severity;
+        let time = at.format("%b %e %H:%M:%S");
+        let pid = std::process::id();
+
+        let mut line = format!("<{priority}>{time} serf[{pid}]: {}", printable(text));
         line.truncate(line.floor_char_boundary(MESSAGE_MAX));
         line
     }
@@ -103,6 +111,7 @@ impl Daemon {
             if attempt > 1 {
                 sleep(RECONNECT_PAUSE);
             }
+
             let mut connection = self.connection.take().unwrap_or_else(|| self.reconnect());
             if connection.send(message).is_ok() {
                 self.connection = Some(connection);
@@ -129,12 +138,19 @@ struct Connection {
 
 impl Connection {
     fn to_any(paths: &[PathBuf]) -> Option<Self> {
-        let connect = |path: &PathBuf| Self::to(path, Type::DGRAM).or_else(|_| Self::to(path, Type::STREAM));
-        paths.iter().find_map(|path| connect(path).ok())
+        for path in paths {
+            for kind in [Type::DGRAM, Type::STREAM] {
+                if let Ok(connection) = Self::to(path, kind) {
+                    return Some(connection);
+                }
+            }
+        }
+        None
     }
 
     fn to(path: &Path, kind: Type) -> io::Result<Self> {
         let socket = Socket::new(Domain::UNIX, kind, None)?;
+
         // A daemon that accepts no connections must not block the start or a reload.
         socket.set_nonblocking(true)?;
         socket.connect(&SockAddr::unix(path)?)?;
