@@ -1,5 +1,5 @@
-//! Everything that differs between Unix and Windows. Both implementations export the same names, so the rest of
-//! the agent needs hardly any conditional code. `docs/platforms.md` lists the differences for operators.
+//! Everything that differs between Unix and Windows. Both implementations export the same names, so the rest
+//! of the agent needs hardly any conditional code. `docs/platforms.md` lists the differences for operators.
 
 #[cfg_attr(unix, path = "unix/mod.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
@@ -35,11 +35,35 @@ pub enum SignalKind {
 }
 
 /// A listener for signals. A signal that has had a listener does not end the process.
+///
+/// The default value listens for no signal.
+///
+/// # Examples
+///
+/// ```no_run
+/// use serfdom_agent::platform::{Signal, SignalKind};
+///
+/// # async fn example() -> std::io::Result<()> {
+/// let mut hangups = Signal::listen(SignalKind::Hangup)?;
+/// while let Some(kind) = hangups.recv().await {
+///     println!("caught signal: {kind}");
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(derive_more::Debug, Default)]
 pub struct Signal(#[debug(skip)] SelectAll<BoxStream<'static, SignalKind>>);
 
 impl Signal {
-    /// Listens for one kind of signal. Fails if the system rejects the handler.
+    /// Listens for one kind of signal.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system rejects the handler.
+    ///
+    /// # Panics
+    ///
+    /// On Unix, panics outside a tokio runtime that has I/O enabled.
     pub fn listen(kind: SignalKind) -> io::Result<Self> {
         Self::default().and(kind)
     }

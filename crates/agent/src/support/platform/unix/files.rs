@@ -7,11 +7,21 @@ use std::path::Path;
 
 use rustix::fs::{Access, access};
 
+/// The permission of all users to read a file.
+const OTHERS_READ: u32 = 0o004;
+/// The permission of all users to enter a directory.
+const OTHERS_ENTER: u32 = 0o001;
+
 /// Whether all users of this machine can read the file. All its parent directories must allow it, too.
 pub(crate) fn is_public(path: &Path) -> bool {
-    let allows = |path: &Path, right: u32| fs::metadata(path).is_ok_and(|it| it.mode() & right != 0);
     let Ok(file) = fs::canonicalize(path) else { return false };
-    allows(&file, 0o004) && file.ancestors().skip(1).all(|parent| allows(parent, 0o001))
+
+    let mut parents = file.ancestors().skip(1);
+    has_permission(&file, OTHERS_READ) && parents.all(|parent| has_permission(parent, OTHERS_ENTER))
+}
+
+fn has_permission(path: &Path, permission: u32) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| metadata.mode() & permission != 0)
 }
 
 /// Checks that this process can create files in a directory.

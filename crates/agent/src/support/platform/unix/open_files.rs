@@ -16,9 +16,17 @@ pub(super) static INHERITED: OnceLock<u64> = OnceLock::new();
 pub(crate) fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     // `None` means that there is no limit.
-    let Some(soft) = current.filter(|&soft| maximum.is_none_or(|hard| soft < hard)) else { return };
-    let set = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum }).is_ok();
-    if set(maximum) || soft < MACOS_MAX && set(Some(MACOS_MAX)) {
+    let Some(soft) = current else { return };
+    if maximum.is_some_and(|hard| soft >= hard) {
+        return;
+    }
+
+    let mut result = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    if result.is_err() && soft < MACOS_MAX {
+        result = setrlimit(Resource::Nofile, Rlimit { current: Some(MACOS_MAX), maximum });
+    }
+
+    if result.is_ok() {
         let _ = INHERITED.set(soft);
     }
 }
@@ -31,9 +39,14 @@ pub(crate) fn limit() -> usize {
 
 /// Logs a warning if this number of connections may need more open files than the limit allows.
 pub(crate) fn check_limit(connections: usize) {
-    let (limit, needed) = (limit(), RESERVED + connections);
+    let limit = limit();
+    let needed = RESERVED + connections;
+
     if limit < needed {
         let remedy = "raise it (`ulimit -n`, or LimitNOFILE= in a unit), or lower 'gossip.max_streams'";
-        log::warn!(target: "agent", "the limit of open files is {limit}, but {needed} may be needed: {remedy}");
+        log::warn!(
+            target: "agent",
+            "the limit of open files is {limit}, but {needed} may be needed: {remedy}"
+        );
     }
 }

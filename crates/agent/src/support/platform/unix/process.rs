@@ -30,6 +30,7 @@ pub(crate) fn shell(script: &str) -> Command {
         None => command.args(["-c", script]),
         Some(limit) => command.args(["-c", WITH_FILE_LIMIT, SHELL, &limit.to_string(), script]),
     };
+
     // The service manager has set these for this process only.
     command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
     command
@@ -56,18 +57,25 @@ impl ProcessTree {
 
     /// The tree of a prepared command. It is valid until the leader's exit status has been read.
     pub(crate) fn of(leader: &Child) -> Self {
-        Self(leader.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)))
+        let id = leader.id().and_then(|id| i32::try_from(id).ok());
+        Self(id.and_then(Pid::from_raw))
     }
 
     /// Asks all processes to end.
     pub(crate) fn terminate(&mut self) {
-        // The process group may have just ended.
-        let _ = self.0.map(|group| kill_process_group(group, Signal::TERM));
+        self.send(Signal::TERM);
     }
 
     /// Ends all processes at once.
     pub(crate) fn kill(&mut self) {
-        let _ = self.0.map(|group| kill_process_group(group, Signal::KILL));
+        self.send(Signal::KILL);
+    }
+
+    fn send(&self, signal: Signal) {
+        if let Some(group) = self.0 {
+            // The process group may have just ended.
+            let _ = kill_process_group(group, signal);
+        }
     }
 }
 
@@ -87,6 +95,7 @@ pub(crate) fn signal_description(status: ExitStatus) -> Option<String> {
         15 => "terminated",
         other => return Some(format!("signal: signal {other}")),
     };
+
     let core = if status.core_dumped() { " (core dumped)" } else { "" };
     Some(format!("signal: {name}{core}"))
 }
@@ -94,8 +103,10 @@ pub(crate) fn signal_description(status: ExitStatus) -> Option<String> {
 /// Creates the command that starts this program again.
 pub(crate) fn this_program() -> io::Result<std::process::Command> {
     // This link still leads to the running version after a package upgrade.
-    let program = Some(PathBuf::from("/proc/self/exe")).filter(|link| link.exists());
-    let mut command = std::process::Command::new(program.map_or_else(std::env::current_exe, Ok)?);
+    let link = PathBuf::from("/proc/self/exe");
+    let program = if link.exists() { link } else { std::env::current_exe()? };
+
+    let mut command = std::process::Command::new(program);
     command.arg0("serf");
     Ok(command)
 }
@@ -116,6 +127,8 @@ pub(crate) fn cpu_time() -> Duration {
 /// The resident memory of this process. It is 0 on systems without `/proc`.
 pub(crate) fn resident_bytes() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
-    kib.and_then(|kib| kib.trim().parse::<u64>().ok()).map_or(0, |kib| kib << 10)
+    let field = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+
+    let kib: u64 = field.unwrap_or_default().trim().parse().unwrap_or(0);
+    kib << 10
 }

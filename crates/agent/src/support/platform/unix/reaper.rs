@@ -24,14 +24,18 @@ impl Reservation {
     /// Reserves the exit status of a process. Call it before the task that spawned the process yields: the
     /// reaper runs on the same thread.
     pub(crate) fn of(process: Option<u32>) -> Self {
-        reserved().extend(process);
+        if let Some(id) = process {
+            reserved().insert(id);
+        }
         Self(process)
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        reserved().retain(|&process| Some(process) != self.0);
+        if let Some(id) = self.0 {
+            reserved().remove(&id);
+        }
     }
 }
 
@@ -40,19 +44,36 @@ pub(crate) fn start() -> io::Result<()> {
     if std::process::id() != 1 {
         return Ok(());
     }
+
     let mut child_ended = signal(SignalKind::child())?;
     tokio::spawn(async move {
         // Another program may have run as process 1 before, and left children.
         loop {
-            // `waitid` without a process id does not serve here: it repeats a reserved zombie, and hides all others.
-            let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-            let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-            for id in ids.filter(|id| !reserved().contains(id)) {
-                // This affects only a child that has ended.
-                let _ = Pid::from_raw(id.cast_signed()).map(|id| waitpid(Some(id), WaitOptions::NOHANG));
-            }
+            reap_orphans();
             child_ended.recv().await;
         }
     });
     Ok(())
+}
+
+fn reap_orphans() {
+    // `waitid` without a process id does not serve here: it repeats a reserved zombie, and hides all others.
+    let Ok(entries) = fs::read_dir("/proc") else { return };
+
+    for entry in entries.flatten() {
+        let Some(id) = process_id(&entry) else { continue };
+        if reserved().contains(&id) {
+            continue;
+        }
+
+        if let Some(process) = Pid::from_raw(id.cast_signed()) {
+            // This affects only a child that has ended.
+            let _ = waitpid(Some(process), WaitOptions::NOHANG);
+        }
+    }
+}
+
+/// The process that an entry of `/proc` describes.
+fn process_id(entry: &fs::DirEntry) -> Option<u32> {
+    entry.file_name().to_str()?.parse().ok()
 }

@@ -2,13 +2,13 @@
 //! and watchdog. Without `NOTIFY_SOCKET` in the environment nothing is sent, and no task is started.
 
 use std::ffi::OsString;
-use std::io::{self, Error};
+use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use sd_notify::NotifyState;
-use serfdom::{Event, NodeState, Serf};
+use serfdom::{Event, Events, NodeState, Serf};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -17,7 +17,8 @@ use tokio::time::{sleep, timeout};
 /// How long a notification waits for a manager that does not read.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Locked during a send. Notifications keep their order, and a manager that does not read blocks only one thread.
+/// Locked during a send. Notifications keep their order, and a manager that does not read blocks only one
+/// thread.
 static SENDING: Mutex<()> = Mutex::const_new(());
 /// Reloads are only reported after [`ready`]: a manager takes the end of a reload for the end of the start.
 static IS_READY: AtomicBool = AtomicBool::new(false);
@@ -31,35 +32,47 @@ fn manager_socket() -> Option<OsString> {
     std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty())
 }
 
-/// Reports the end of the start. From now on the manager also receives the number of members and watchdog messages.
+/// Reports the end of the start. Afterwards the manager also receives the number of members and watchdog
+/// messages.
 pub(crate) async fn ready(serf: &Serf) {
     if !has_manager() {
         return;
     }
+
     IS_READY.store(true, Relaxed);
-    let (node, mut changes) = (serf.clone(), serf.subscribe());
+    let changes = serf.subscribe();
     send(&format!("READY=1\n{}", status(serf))).await;
-    tokio::spawn(async move {
-        while let Some(change) = changes.recv().await {
-            if matches!(change, Event::Member(_)) {
-                send(&status(&node)).await;
-            }
+    tokio::spawn(report_members(serf.clone(), changes));
+
+    if let Some(limit) = sd_notify::watchdog_enabled()
+        && !limit.is_zero()
+    {
+        tokio::spawn(notify_watchdog(serf.clone(), limit));
+    }
+}
+
+async fn report_members(serf: Serf, mut changes: Events) {
+    while let Some(change) = changes.recv().await {
+        if matches!(change, Event::Member(_)) {
+            send(&status(&serf)).await;
         }
-    });
-    let Some(limit) = sd_notify::watchdog_enabled().filter(|limit| !limit.is_zero()) else { return };
-    let node = serf.clone();
+    }
+}
+
+/// Sends two messages within each `limit`, until the node has shut down.
+async fn notify_watchdog(serf: Serf, limit: Duration) {
     // A node that hangs blocks the call of `state`, so the manager gets no message.
-    tokio::spawn(async move {
-        while node.state() != NodeState::Shutdown {
-            send("WATCHDOG=1").await;
-            sleep(limit / 2).await;
-        }
-    });
+    while serf.state() != NodeState::Shutdown {
+        send("WATCHDOG=1").await;
+        sleep(limit / 2).await;
+    }
 }
 
 /// Reports the start of a reload.
 pub(crate) async fn reloading() {
-    if let (true, Ok(now)) = (IS_READY.load(Relaxed), NotifyState::monotonic_usec_now()) {
+    if IS_READY.load(Relaxed)
+        && let Ok(now) = NotifyState::monotonic_usec_now()
+    {
         send(&format!("RELOADING=1\n{now}")).await;
     }
 }
@@ -74,29 +87,41 @@ pub(crate) async fn reloaded() {
 /// Sends lines of the form `NAME=VALUE`.
 pub(crate) async fn send(lines: &str) {
     let Some(socket) = manager_socket() else { return };
-    let sending = async {
-        let (lock, lines) = (SENDING.lock().await, format!("{lines}\n"));
-        // The call blocks while the manager does not read.
-        spawn_blocking(move || {
-            let _lock = lock;
-            notify(socket, &lines)
-        })
-        .await?
+
+    let result = match timeout(SEND_TIMEOUT, send_in_order(socket, format!("{lines}\n"))).await {
+        Ok(result) => result,
+        Err(elapsed) => Err(io::Error::other(elapsed)),
     };
-    if let Err(error) = timeout(SEND_TIMEOUT, sending).await.map_err(Error::other).flatten() {
+
+    if let Err(error) = result {
         let what = lines.lines().next().unwrap_or_default();
         log::warn!(target: "agent", "failed to send {what} to the service manager: {error}");
     }
 }
 
-/// Sends a datagram to a socket: a path, or `@` and a name in the abstract namespace. `sd_notify` supports only paths.
+async fn send_in_order(socket: OsString, message: String) -> io::Result<()> {
+    let lock = SENDING.lock().await;
+
+    // The call blocks while the manager does not read.
+    let task = spawn_blocking(move || {
+        let _lock = lock;
+        notify(socket, &message)
+    });
+    task.await?
+}
+
+/// Sends a datagram to a socket: a path, or `@` and a name in the abstract namespace. `sd_notify` supports
+/// only paths.
 fn notify(socket: OsString, message: &str) -> io::Result<()> {
     let mut name = socket.into_vec();
     if name.starts_with(b"@") {
         name[0] = 0;
     }
     let address = SockAddr::unix(OsString::from_vec(name))?;
-    Socket::new(Domain::UNIX, Type::DGRAM, None)?.send_to(message.as_bytes(), &address).map(drop)
+
+    let sender = Socket::new(Domain::UNIX, Type::DGRAM, None)?;
+    sender.send_to(message.as_bytes(), &address)?;
+    Ok(())
 }
 
 /// The line that the manager shows for the service.
