@@ -9,7 +9,8 @@ use serfdom::text::{Decoded, decode};
 use crate::support::platform::files::is_public;
 use crate::support::text::os_error;
 
-/// Maximum size of a file, in bytes. It is far above any configuration, and ends the reading of an endless device.
+/// Maximum size of a file, in bytes. It is far above any configuration, and ends the reading of an endless
+/// device.
 const SIZE_MAX: u64 = 16 << 20;
 
 /// A file cannot be used.
@@ -32,11 +33,13 @@ impl FileError {
 /// Reads a file. Fails if it has more than [`SIZE_MAX`] bytes.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     let file = File::open(path).map_err(FileError::of("open", path))?;
+
     let mut content = Vec::new();
     file.take(SIZE_MAX + 1).read_to_end(&mut content).map_err(FileError::of("read", path))?;
+
     if content.len() as u64 > SIZE_MAX {
-        let error = io::Error::other(format!("the file is larger than {SIZE_MAX} bytes"));
-        return Err(FileError::of("read", path)(error));
+        let source = io::Error::other(format!("the file is larger than {SIZE_MAX} bytes"));
+        return Err(FileError { step: "read", path: path.to_owned(), source });
     }
     Ok(content)
 }
@@ -48,13 +51,20 @@ pub(crate) fn read_text(path: &Path) -> Result<Decoded, FileError> {
 
 /// The directory that contains a file.
 pub(crate) fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
 }
 
 /// Returns a warning if all users of this machine can read the file. Meant for files with secrets.
 pub fn exposure_warning(path: &Path) -> Option<String> {
+    if !is_public(path) {
+        return None;
+    }
+
     let remedy = "let only the agent's user or group read it (`chmod o=`)";
-    is_public(path).then(|| format!("all users of this machine can read {}; {remedy}", path.display()))
+    Some(format!("all users of this machine can read {}; {remedy}", path.display()))
 }
 
 #[cfg(test)]

@@ -1,13 +1,22 @@
-//! Writes JSON with the escapes of Go's `encoding/json`, so that files and output equal those of HashiCorp's Serf.
+//! Writes JSON with the escapes of Go's `encoding/json`, so that files and output equal those of HashiCorp's
+//! Serf.
 
 use serde::Serialize;
 
 /// Formats the value as indented JSON, with two spaces per level and without a final newline.
+///
+/// # Panics
+///
+/// Panics if the value cannot be serialized as JSON, such as a map whose keys are lists.
 pub fn to_string_pretty(value: &impl Serialize) -> String {
     escape(serde_json::to_string_pretty(value))
 }
 
 /// Formats the value as JSON on a single line, without a final newline.
+///
+/// # Panics
+///
+/// Panics if the value cannot be serialized as JSON, such as a map whose keys are lists.
 pub fn to_string_line(value: &impl Serialize) -> String {
     escape(serde_json::to_string(value))
 }

@@ -21,7 +21,10 @@ pub fn quote(bytes: &[u8]) -> String {
                 _ => out.push(character),
             }
         }
-        out.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
+
+        for byte in chunk.invalid() {
+            out.push_str(&format!("\\x{byte:02x}"));
+        }
     }
     out + "\""
 }
@@ -31,7 +34,9 @@ pub(crate) fn lossy(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
-        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+        for _ in chunk.invalid() {
+            text.push(char::REPLACEMENT_CHARACTER);
+        }
     }
     text
 }
@@ -39,14 +44,21 @@ pub(crate) fn lossy(bytes: &[u8]) -> String {
 /// Escapes the characters that a terminal would interpret.
 pub fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    text.chars().for_each(|it| if is_interpreted(it) { out.push_str(&escaped(it)) } else { out.push(it) });
+    for character in text.chars() {
+        if is_interpreted(character) {
+            out.push_str(&escaped(character));
+        } else {
+            out.push(character);
+        }
+    }
     out
 }
 
-/// Formats the payload of an event or query for the log. A client can send a longer payload than the node accepts, so
-/// it is cut before it is escaped.
+/// Formats the payload of an event or query for the log. A client can send a longer payload than the node
+/// accepts, so it is cut before it is escaped.
 pub(crate) fn logged_payload(payload: &[u8]) -> String {
-    quote(&payload[..payload.len().min(USER_EVENT_MAX)])
+    let len = payload.len().min(USER_EVENT_MAX);
+    quote(&payload[..len])
 }
 
 /// Formats the name of a member, event or query for the log: escaped, and cut after 128 bytes.
@@ -71,7 +83,7 @@ fn is_interpreted(character: char) -> bool {
 /// Also other blanks than the space, soft hyphens, byte order marks, and characters for private use.
 fn is_invisible(character: char) -> bool {
     is_interpreted(character)
-        || character.is_whitespace() && character != ' '
+        || (character.is_whitespace() && character != ' ')
         || matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}'..='\u{2064}' | '\u{feff}')
         || matches!(character, '\u{e000}'..='\u{f8ff}' | '\u{fffe}' | '\u{ffff}')
 }
@@ -92,10 +104,21 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     let length = word.chars().count();
     // One error for every three characters, so that short words do not match everything.
     let limit = (length / 3).max(1);
-    let fitting = candidates.into_iter().filter(|it| it.chars().count().abs_diff(length) <= limit);
-    let rated = fitting.map(|it| (it, strsim::osa_distance(&word, &it.to_lowercase())));
-    let (nearest, errors) = rated.min_by_key(|&(_, errors)| errors)?;
-    (errors <= limit).then_some(nearest)
+
+    let mut nearest = None;
+    let mut fewest_errors = limit + 1;
+    for candidate in candidates {
+        if candidate.chars().count().abs_diff(length) > limit {
+            continue;
+        }
+
+        let errors = strsim::osa_distance(&word, &candidate.to_lowercase());
+        if errors < fewest_errors {
+            nearest = Some(candidate);
+            fewest_errors = errors;
+        }
+    }
+    nearest
 }
 
 #[cfg(test)]
