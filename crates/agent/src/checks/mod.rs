@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
 use serfdom_client::split_host_port;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use self::http::HttpCheck;
 use self::tls::Trust;
@@ -32,7 +33,7 @@ const EVERY_MIN: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields, expecting = "an object with a name and one of http, tcp and run")]
 pub struct CheckSettings {
-    pub(crate) name: String,
+    name: String,
     http: String,
     /// The name in the `Host` header and in the certificate, if it is not the host of `http`.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -47,14 +48,14 @@ pub struct CheckSettings {
     run: String,
     /// Time between the starts of two attempts.
     #[serde(with = "duration_text")]
-    pub(crate) every: GoDuration,
+    every: GoDuration,
     /// Time after which an attempt has failed.
     #[serde(with = "duration_text")]
     timeout: GoDuration,
     /// Failed attempts in a row after which a passing check fails.
-    pub(crate) falls: u32,
+    falls: u32,
     /// Successful attempts in a row after which a failing check passes.
-    pub(crate) rises: u32,
+    rises: u32,
 }
 
 impl Default for CheckSettings {
@@ -77,11 +78,24 @@ impl Default for CheckSettings {
 }
 
 /// A check with valid settings.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Deref)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Check {
-    #[deref]
-    settings: CheckSettings,
-    request: Option<HttpCheck>,
+    pub(crate) name: String,
+    pub(crate) every: Duration,
+    pub(crate) falls: u32,
+    pub(crate) rises: u32,
+    timeout: Duration,
+    test: Test,
+}
+
+/// What an attempt does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Test {
+    Http(HttpCheck),
+    /// Connects to this address.
+    Tcp(String),
+    /// Runs this command.
+    Run(String),
 }
 
 impl CheckSettings {
@@ -105,8 +119,19 @@ impl CheckSettings {
             return Err("'timeout', 'falls' and 'rises' must be greater than 0".into());
         }
 
-        let request = self.request()?;
-        Ok(Check { settings: self.clone(), request })
+        let test = match self.request()? {
+            Some(request) => Test::Http(request),
+            None if run.is_empty() => Test::Tcp(tcp.clone()),
+            None => Test::Run(run.clone()),
+        };
+        Ok(Check {
+            name: name.clone(),
+            every: every.to_std(),
+            falls: *falls,
+            rises: *rises,
+            timeout: timeout.to_std(),
+            test,
+        })
     }
 
     /// The request of an HTTP check, or `None` for the other kinds.
@@ -131,23 +156,14 @@ impl CheckSettings {
 impl Check {
     /// Tests the service once. The error is the reason for the log.
     pub(crate) async fn attempt(&self) -> Result<(), String> {
-        let limit = self.timeout.to_std();
-        if let Some(request) = &self.request {
+        let limit = self.timeout;
+        let result = match &self.test {
             // Boxed, so that the other kinds of checks do not hold the memory of a TLS handshake.
-            return Box::pin(request.attempt(limit, self.every.to_std())).await;
-        }
-
-        let attempt = async {
-            if self.run.is_empty() {
-                attempt_tcp(&self.tcp).await
-            } else {
-                shell::run(&self.run, None, limit).await
-            }
+            Test::Http(request) => return Box::pin(request.attempt(limit, self.every)).await,
+            Test::Tcp(address) => timeout(limit, attempt_tcp(address)).await,
+            Test::Run(command) => timeout(limit, shell::run(command, None, limit)).await,
         };
-        match tokio::time::timeout(limit, attempt).await {
-            Ok(result) => result,
-            Err(_) => Err(format!("timed out after {limit:?}")),
-        }
+        result.unwrap_or_else(|_| Err(format!("timed out after {limit:?}")))
     }
 }
 

@@ -15,6 +15,7 @@ pub use self::local::TagsError;
 use crate::checks::all_failing;
 use crate::config::{self, Config};
 use crate::model::health::{DRAINED, DRAINED_TAG, Health};
+use crate::model::tags::fit;
 use crate::support::files::FileError;
 
 /// The current tags. All changes go through this store. A change is checked before any part of it is applied.
@@ -134,7 +135,7 @@ impl TagStore {
     async fn announce(&self, serf: &Serf) -> Result<(), TagsError> {
         let tags = self.local().announced();
         // Only checks that a reload has removed can exceed the room. The removal of their names announces all tags.
-        if !crate::model::tags::fit(&tags) {
+        if !fit(&tags) {
             return Ok(());
         }
         serf.set_tags(tags).await.map_err(TagsError::NotAnnounced)

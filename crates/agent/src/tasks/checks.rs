@@ -148,7 +148,7 @@ impl State {
 
 async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry) {
     let name = &check.name;
-    let mut ticks = interval(check.every.to_std());
+    let mut ticks = interval(check.every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
     loop {

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use self::input::{HandlerEvent, LocalNode};
 use self::majority::confirm_majority;
 use self::process::ScriptRun;
-use self::scheduler::Scheduler;
+use self::scheduler::{Scheduler, Subject};
 use crate::core::catalog::LiveCatalog;
 use crate::model::handlers::{EventHandler, EventHandlers};
 use crate::support::logging::log_limiter::LogLimiter;
@@ -126,15 +126,14 @@ impl Runner {
             while let Some((script, job)) = self.scheduler.next() {
                 patience_end = Instant::now().checked_add(job.handlers.patience);
                 if job.handlers.patience.is_zero() {
-                    self.scheduler.blocking = None;
+                    self.scheduler.unblock();
                 }
                 // After a panic in one run, the next run of its script still starts.
                 let run = AssertUnwindSafe(self.start(script.clone(), job)).catch_unwind();
                 running.spawn(run.map(|_| script));
             }
 
-            let patience =
-                if self.scheduler.blocking.is_some() { patience_end.map(sleep_until) } else { None };
+            let patience = if self.scheduler.is_blocked() { patience_end.map(sleep_until) } else { None };
             tokio::select! {
                 event = events.recv() => match event {
                     Some(Event::Lagged(count)) => {
@@ -150,7 +149,7 @@ impl Runner {
                 },
                 Some(Ok(script)) = running.join_next() => self.scheduler.finish(&script),
                 Some(()) = OptionFuture::from(patience) => {
-                    let script = self.scheduler.blocking.take().unwrap_or_default();
+                    let script = self.scheduler.unblock().unwrap_or_default();
                     log::warn!(target: "agent", "script '{script}' is still running: other scripts no longer wait for it");
                 }
             }
@@ -179,6 +178,7 @@ impl Runner {
 
         let name = String::from_utf8_lossy(input.name);
         let size = input.size();
+        let subject = if input.members.is_empty() { Subject::Other } else { Subject::Members };
         let handlers = self.active.borrow().clone();
         let admitted = handlers.list.iter().filter(|handler| handler.filter.admits(input.kind, &name));
         for EventHandler { script, conditions, .. } in admitted {
@@ -193,7 +193,7 @@ impl Runner {
             };
 
             let job = Job { event, handlers: handlers.clone(), majority: conditions.majority() };
-            let dropped = self.scheduler.enqueue(script, !input.members.is_empty(), size, job);
+            let dropped = self.scheduler.enqueue(script, subject, size, job);
             if dropped > 0 {
                 self.telemetry.count(|agent| agent.dropped_handler_events += dropped);
                 self.drops.log(format_args!("script '{script}' is too slow: dropped its oldest event"));

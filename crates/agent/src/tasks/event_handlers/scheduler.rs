@@ -11,10 +11,18 @@ const QUEUE_SIZE_MAX: usize = 4 << 20;
 /// One queue for each script. `J` describes a run.
 pub(super) struct Scheduler<J> {
     queues: BTreeMap<Arc<str>, Queue<J>>,
-    /// The script that the others wait for. Take it to let them continue.
-    pub(super) blocking: Option<Arc<str>>,
+    /// The script that the others wait for.
+    blocking: Option<Arc<str>>,
     /// The number of the next queued run.
     number: u64,
+}
+
+/// What the event of a run is about.
+#[derive(Clone, Copy)]
+pub(super) enum Subject {
+    Members,
+    /// A user event or a query.
+    Other,
 }
 
 /// The waiting runs of one script.
@@ -40,18 +48,17 @@ impl<J> Scheduler<J> {
         Self { queues: BTreeMap::new(), blocking: None, number: 0 }
     }
 
-    /// Queues a run that uses this number of bytes while it waits. `of_members`: it is for a member event.
+    /// Queues a run that uses this number of bytes while it waits.
     /// Returns the number of runs that were dropped from a full queue.
-    pub(super) fn enqueue(&mut self, script: &Arc<str>, of_members: bool, bytes: usize, job: J) -> u64 {
+    pub(super) fn enqueue(&mut self, script: &Arc<str>, subject: Subject, bytes: usize, job: J) -> u64 {
         let run = Run { number: self.number, bytes, job };
         self.number += 1;
 
         let queue = self.queues.entry(script.clone()).or_insert_with(Queue::new);
         queue.bytes += bytes;
-        if of_members {
-            queue.member_runs.push_back(run);
-        } else {
-            queue.other_runs.push_back(run);
+        match subject {
+            Subject::Members => queue.member_runs.push_back(run),
+            Subject::Other => queue.other_runs.push_back(run),
         }
 
         queue.drop_excess()
@@ -70,6 +77,16 @@ impl<J> Scheduler<J> {
         queue.is_running = true;
         self.blocking = Some(script.clone());
         Some((script.clone(), job))
+    }
+
+    /// Whether the other scripts wait for a run.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.blocking.is_some()
+    }
+
+    /// Lets the other scripts continue. Returns the script that they have waited for.
+    pub(super) fn unblock(&mut self) -> Option<Arc<str>> {
+        self.blocking.take()
     }
 
     /// Marks the run of a script as ended.
@@ -141,7 +158,8 @@ mod tests {
     fn scheduler_with(runs: &[(&str, u32)]) -> Scheduler<u32> {
         let mut scheduler = Scheduler::new();
         for &(script, job) in runs {
-            assert_eq!(scheduler.enqueue(&script.into(), job % 2 == 0, 1, job), 0);
+            let subject = if job % 2 == 0 { Subject::Members } else { Subject::Other };
+            assert_eq!(scheduler.enqueue(&script.into(), subject, 1, job), 0);
         }
         scheduler
     }
@@ -169,7 +187,7 @@ mod tests {
     fn hung_script_blocks_only_its_own_runs_after_patience_expires() {
         let mut scheduler = scheduler_with(&[("hang", 1), ("hang", 2), ("a", 3), ("b", 4), ("a", 5)]);
         assert_eq!(next(&mut scheduler), run("hang", 1));
-        assert_eq!(scheduler.blocking.take().as_deref(), Some("hang"));
+        assert_eq!(scheduler.unblock().as_deref(), Some("hang"));
         assert_eq!(next(&mut scheduler), run("a", 3));
         assert_eq!(next(&mut scheduler), None, "the others wait for a");
         scheduler.finish(&"hang".into());
@@ -188,7 +206,7 @@ mod tests {
         let mut scheduler = scheduler_with(&[("a", 1), ("b", 2), ("a", 3), ("c", 4)]);
         let mut begun = Vec::new();
         while let Some(begins) = next(&mut scheduler) {
-            scheduler.blocking.take();
+            scheduler.unblock();
             begun.push(begins.1);
         }
         assert_eq!(begun, [1, 2, 4]);
@@ -200,16 +218,16 @@ mod tests {
     fn full_queue_drops_its_oldest_run_and_no_run_of_other_scripts() {
         let (slow, fast): (Arc<str>, Arc<str>) = ("slow".into(), "fast".into());
         let mut scheduler = Scheduler::new();
-        let admitted = scheduler.enqueue(&slow, false, 2 * QUEUE_SIZE_MAX, 0);
+        let admitted = scheduler.enqueue(&slow, Subject::Other, 2 * QUEUE_SIZE_MAX, 0);
         assert_eq!(admitted, 0, "a single run is always admitted");
         assert_eq!(next(&mut scheduler), run("slow", 0));
-        assert_eq!(scheduler.enqueue(&fast, false, QUEUE_SIZE_MAX, 7), 0);
+        assert_eq!(scheduler.enqueue(&fast, Subject::Other, QUEUE_SIZE_MAX, 7), 0);
         let quarter = QUEUE_SIZE_MAX / 4;
         for job in 1..=4 {
-            assert_eq!(scheduler.enqueue(&slow, false, quarter, job), 0);
+            assert_eq!(scheduler.enqueue(&slow, Subject::Other, quarter, job), 0);
         }
-        assert_eq!(scheduler.enqueue(&slow, false, quarter, 5), 1);
-        assert_eq!(scheduler.enqueue(&slow, false, 2 * quarter, 6), 2);
+        assert_eq!(scheduler.enqueue(&slow, Subject::Other, quarter, 5), 1);
+        assert_eq!(scheduler.enqueue(&slow, Subject::Other, 2 * quarter, 6), 2);
         assert_eq!(all(&mut scheduler, &[&slow, &fast]), [7, 4, 5, 6]);
     }
 
@@ -218,12 +236,12 @@ mod tests {
         let script: Arc<str> = "script".into();
         let mut scheduler = Scheduler::new();
         let quarter = QUEUE_SIZE_MAX / 4;
-        scheduler.enqueue(&script, false, quarter, 0);
-        (1..=2).for_each(|job| _ = scheduler.enqueue(&script, true, quarter, job));
-        (3..=9).for_each(|job| _ = scheduler.enqueue(&script, false, quarter, job));
-        (10..=11).for_each(|job| _ = scheduler.enqueue(&script, true, quarter, job));
-        assert_eq!(scheduler.enqueue(&script, false, quarter, 12), 1, "only member events are left");
-        assert_eq!(scheduler.enqueue(&script, true, quarter, 13), 1);
+        scheduler.enqueue(&script, Subject::Other, quarter, 0);
+        (1..=2).for_each(|job| _ = scheduler.enqueue(&script, Subject::Members, quarter, job));
+        (3..=9).for_each(|job| _ = scheduler.enqueue(&script, Subject::Other, quarter, job));
+        (10..=11).for_each(|job| _ = scheduler.enqueue(&script, Subject::Members, quarter, job));
+        assert_eq!(scheduler.enqueue(&script, Subject::Other, quarter, 12), 1, "only member events are left");
+        assert_eq!(scheduler.enqueue(&script, Subject::Members, quarter, 13), 1);
         assert_eq!(all(&mut scheduler, &[&script]), [2, 10, 11, 13]);
     }
 

@@ -197,7 +197,7 @@ fn any_ok<T>(results: impl IntoIterator<Item = io::Result<T>>) -> io::Result<Vec
 }
 
 async fn send(sockets: &[QuerySocket], question: &[u8]) -> io::Result<()> {
-    let sends = sockets.iter().map(|(socket, group)| socket.send_to(question, group));
+    let sends = sockets.iter().map(|query| query.socket.send_to(question, query.group));
     any_ok(join_all(sends).await)?;
     Ok(())
 }
@@ -205,8 +205,9 @@ async fn send(sockets: &[QuerySocket], question: &[u8]) -> io::Result<()> {
 /// Receives the next datagram from any of the sockets.
 async fn receive<'a>(sockets: &[QuerySocket], buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
     loop {
-        let (ready, at, _) = select_all(sockets.iter().map(|(socket, _)| Box::pin(socket.readable()))).await;
-        match ready.and_then(|()| sockets[at].0.try_recv(buffer)) {
+        let readable = sockets.iter().map(|query| Box::pin(query.socket.readable()));
+        let (ready, at, _) = select_all(readable).await;
+        match ready.and_then(|()| sockets[at].socket.try_recv(buffer)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock || concerns_one_datagram(&error) => {}
             result => return result.map(|n| &buffer[..n]),
         }

@@ -80,7 +80,10 @@ pub(super) fn allowed_senders(socket: &UdpSocket) -> Vec<IpNet> {
 }
 
 /// A socket that sends questions and receives the answers, with the group to send to.
-pub(super) type QuerySocket = (UdpSocket, SocketAddr);
+pub(super) struct QuerySocket {
+    pub(super) socket: UdpSocket,
+    pub(super) group: SocketAddr,
+}
 
 /// Opens a socket on a free port, for one question and its answers.
 pub(super) fn for_query(domain: Domain, interface: Option<&Interface>) -> io::Result<QuerySocket> {
@@ -99,7 +102,7 @@ pub(super) fn for_query(domain: Domain, interface: Option<&Interface>) -> io::Re
         SocketAddrV6::new(GROUP_V6, PORT, 0, index).into()
     };
 
-    Ok((UdpSocket::from_std(socket.into())?, group))
+    Ok(QuerySocket { socket: UdpSocket::from_std(socket.into())?, group })
 }
 
 fn open(domain: Domain) -> io::Result<Socket> {

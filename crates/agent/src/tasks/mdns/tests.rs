@@ -319,7 +319,7 @@ fn sockets(targets: Vec<SocketAddr>) -> impl Fn() -> io::Result<Vec<QuerySocket>
         let one = |to: &SocketAddr| {
             let socket = std::net::UdpSocket::bind("127.0.0.1:0")?;
             socket.set_nonblocking(true)?;
-            Ok((UdpSocket::from_std(socket)?, *to))
+            Ok(QuerySocket { socket: UdpSocket::from_std(socket)?, group: *to })
         };
         targets.iter().map(one).collect()
     }
