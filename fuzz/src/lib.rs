@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod mdns;
+mod model;
 mod node;
 pub mod seeds;
 

@@ -1,7 +1,7 @@
 //! The multicast DNS code of the agent.
 
 #[allow(dead_code, reason = "the agent uses more of it")]
-#[path = "../../crates/agent/src/mdns/service.rs"]
+#[path = "../../crates/agent/src/tasks/mdns/service.rs"]
 mod service;
 
 use service::Service;
