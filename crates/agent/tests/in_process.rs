@@ -84,7 +84,7 @@ fn closed_port() -> (tokio::net::TcpSocket, SocketAddr) {
     (socket, address)
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_agents_form_a_cluster_and_serve_their_own_clients() {
     let a = start("a", &[("http_addr", json!(ANY_PORT))]).await;
     let b = start("b", &[joining(&a), ("tags", json!({"role": "web", "port": "8080"}))]).await;
@@ -126,6 +126,7 @@ async fn leave_of_a_client_is_reported_to_the_owner() {
 
     client(&agent).await.leave().await.expect("it leaves");
     assert_eq!(timeout(WAIT_MAX, agent.stopped()).await, Ok(StopReason::Left));
+    assert_eq!(agent.stopped().await, StopReason::Left, "the reason stays");
 }
 
 #[tokio::test]
@@ -146,7 +147,7 @@ fn own_host(n: u8) -> Vec<(&'static str, Value)> {
     ports.into_iter().map(|(key, port)| (key, json!(format!("{host}:{port}")))).collect()
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn addresses_are_free_after_a_shutdown() {
     let settings = own_host(1);
     for _ in 0..3 {
@@ -161,7 +162,9 @@ async fn addresses_are_free_after_a_shutdown() {
 async fn dropped_agent_stops_all_its_tasks() {
     let check = json!([{"name": "web", "run": "true"}]);
     let mut settings = own_host(2);
+    let (_socket, closed) = closed_port();
     settings.extend([("checks", check), ("event_handlers", json!(["true"]))]);
+    settings.extend([("retry_join", json!([closed])), ("statsite_addr", json!(closed))]);
     let agent = start("a", &settings).await;
     let gossip = agent.node().local_addr();
     let connection = TcpStream::connect(rpc_address(&agent)).await.expect("it listens");
@@ -182,6 +185,16 @@ async fn failed_join_ends_the_start_and_frees_the_addresses() {
     let error = Agent::start(config("a", &settings)).await.expect_err("no address answers");
     assert!(matches!(error, StartError::Join(_)), "{error}");
     start("a", &own_host(3)).await;
+}
+
+#[tokio::test]
+async fn failed_discovery_ends_the_start_and_frees_the_addresses() {
+    let mut invalid = config("a", &own_host(4));
+    invalid.settings.discover = "x".repeat(100);
+
+    let error = Agent::start(invalid).await.expect_err("the name is too long");
+    assert!(matches!(error, StartError::Discovery(_)), "{error}");
+    start("a", &own_host(4)).await;
 }
 
 #[tokio::test]
@@ -218,8 +231,7 @@ async fn invalid_reload_changes_nothing() {
     assert_eq!(tag(&agent, "a", "role").as_deref(), Some("web"));
 }
 
-/// A runtime with several threads requires this.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn agent_can_run_in_a_task_of_its_own() {
     let life = async {
         let mut agent = Agent::start(config("a", &[])).await.expect("it starts");

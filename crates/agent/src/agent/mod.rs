@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use serfdom::{JoinFailure, Joined, Serf};
+use serfdom::{JoinFailure, Joined, NodeState, Serf};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -42,6 +42,8 @@ const LEAVE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// and prints nothing, so one process can run many agents. It logs through the [`log`] crate. `serf monitor` therefore
 /// receives an error from it; [`run`](crate::run) starts an agent with a log of its own.
 ///
+/// Templates are rendered in this process, unless its `main` calls [`enable_workers`](crate::templates::enable_workers).
+///
 /// Dropping the handle stops the agent in the background, without a leave.
 ///
 /// ```
@@ -68,22 +70,24 @@ const LEAVE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 pub struct Agent {
     /// The configuration of the start, with the actual ports.
     config: Config,
-    node: Node,
+    node: ShutdownOnDrop,
     core: Arc<Core>,
     servers: Servers,
     tasks: Tasks,
-    /// Whether the node has left, or has ended by itself.
-    has_ended_in_order: bool,
+    stop_reason: Option<StopReason>,
 }
 
 /// Shuts the node down when it is dropped. Tasks have handles of the node too, so it would otherwise run on.
-struct Node {
+struct ShutdownOnDrop {
     serf: Serf,
     runtime: Handle,
 }
 
-impl Drop for Node {
+impl Drop for ShutdownOnDrop {
     fn drop(&mut self) {
+        if self.serf.state() == NodeState::Shutdown {
+            return;
+        }
         let serf = self.serf.clone();
         self.runtime.spawn(async move { serf.shutdown().await });
     }
@@ -101,17 +105,19 @@ struct Tasks {
     handlers: Handlers,
     collectors: Collectors,
     discovery: Discovery,
-    /// The task of [`Agent::keep_joined`]. It ends if it gives up.
-    joins: JoinSet<()>,
+    /// The task for `retry_join`. It ends if it gives up.
+    retry_join: JoinSet<()>,
+    /// The task for the addresses of `start_join` that have not answered.
+    unreached: JoinSet<()>,
     /// The addresses of `retry_join`, as of the last reload.
-    retry_join: watch::Sender<Vec<String>>,
+    retry_addresses: watch::Sender<Vec<String>>,
 }
 
 /// Why an agent cannot go on. The result of [`Agent::stopped`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// A client has made the node leave, as `serf leave` does.
+    /// The node has left, by `serf leave` or [`Agent::leave`].
     Left,
     /// The node has shut down, for example because another node has won its name.
     NodeClosed,
@@ -136,8 +142,8 @@ impl Agent {
     ///
     /// # Errors
     ///
-    /// An address cannot be bound, a file cannot be used, or no address of `start_join` answers. Nothing runs on
-    /// afterwards.
+    /// An address cannot be bound, a file cannot be used, or no address of `start_join` answers. The addresses are
+    /// free afterwards.
     pub async fn start(config: Config) -> Result<Self, StartError> {
         let starting = starting::Starting::bind(config, None).await?;
         starting.wait_for_checks().await;
@@ -179,31 +185,36 @@ impl Agent {
 
     /// Waits until the agent cannot go on. Call [`Self::shutdown`] afterwards. The future may be dropped at any time.
     pub async fn stopped(&mut self) -> StopReason {
+        if let Some(reason) = self.stop_reason {
+            return reason;
+        }
+
         let reason = tokio::select! {
             biased;
             () = self.core.stop_requested() => StopReason::Left,
             () = self.node.serf.closed() => StopReason::NodeClosed,
-            Some(_) = self.tasks.joins.join_next() => StopReason::JoinFailed,
+            Some(_) = self.tasks.retry_join.join_next() => StopReason::JoinFailed,
         };
-
         if reason == StopReason::NodeClosed {
             log::warn!(target: "agent", "Serf shutdown detected, quitting");
         }
-        self.has_ended_in_order |= reason != StopReason::JoinFailed;
+
+        self.stop_reason = Some(reason);
         reason
     }
 
     /// Applies the settings that can change while the agent runs, as SIGHUP does. Returns when new tags are sent.
+    ///
+    /// `log_level` and the settings for signals have no effect, because they belong to the process.
     ///
     /// # Errors
     ///
     /// [`ReloadError::Invalid`] if the configuration is invalid, and [`ReloadError::Tags`] if only its tags are.
     pub async fn reload(&mut self, loaded: Loaded) -> Result<Reloaded, ReloadError> {
         let plan = self.plan_reload(loaded).map_err(ReloadError::Invalid)?;
-        let reloaded = Reloaded {
-            restart_for: plan.restart_for.clone(),
-            next_start_errors: plan.next_start_errors.clone(),
-        };
+        let mut next_start_errors = plan.next_start_errors.clone();
+        next_start_errors.extend(plan.log_level.clone().err());
+        let reloaded = Reloaded { restart_for: plan.restart_for.clone(), next_start_errors };
 
         let publication = self.apply(plan)?;
         publication.await?;
@@ -224,13 +235,14 @@ impl Agent {
         let left = timeout(limit, self.core.leave()).await.map_err(|_| LeaveError::TimedOut(limit))?;
         left?;
 
-        self.has_ended_in_order = true;
+        self.stop_reason = Some(StopReason::Left);
         Ok(())
     }
 
     /// Stops the agent. Its addresses are free afterwards. Without [`Self::leave`], members report the node as failed.
     ///
     /// It completes updates of templates that have begun. Event handlers that are running continue on their own.
+    /// Tasks on the runtime still read their output, and that of processes that scripts have left in the background.
     pub async fn shutdown(self) {
         self.shutdown_with_scripts(ready(())).await;
     }
@@ -252,18 +264,13 @@ impl Agent {
 
     /// Starts the joins in the background: `retry_join`, and the addresses of `start_join` that have not answered.
     pub(crate) fn keep_joined(&mut self, unreached: Vec<JoinFailure>) {
-        let serf = self.node.serf.clone();
-        let retry_join = RetryJoin::new(&serf, &self.config).run(self.tasks.retry_join.subscribe());
-        let settings = &self.config.settings;
-        let retry_unreached =
-            retry_unreached(serf, unreached, settings.retry_interval.to_std(), settings.replay_on_join);
+        let serf = &self.node.serf;
+        let addresses = self.tasks.retry_addresses.subscribe();
+        self.tasks.retry_join.spawn(RetryJoin::new(serf, &self.config).run(addresses));
 
-        self.tasks.joins.spawn(async move {
-            // Dropping this set ends the second task with the first.
-            let mut other = JoinSet::new();
-            other.spawn(retry_unreached);
-            retry_join.await;
-        });
+        let interval = self.config.settings.retry_interval.to_std();
+        let replay = self.config.settings.replay_on_join;
+        self.tasks.unreached.spawn(retry_unreached(serf.clone(), unreached, interval, replay));
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -286,8 +293,8 @@ impl Agent {
         self.core.set_event_handlers(plan.event_handlers.clone());
         tasks.handlers.replace(plan.event_handlers);
 
-        if *tasks.retry_join.borrow() != plan.retry_join {
-            tasks.retry_join.send_replace(plan.retry_join);
+        if *tasks.retry_addresses.borrow() != plan.retry_join {
+            tasks.retry_addresses.send_replace(plan.retry_join);
         }
 
         let tags = self.core.reload_tags(plan.tags, all_failing(&plan.checks));
@@ -303,32 +310,34 @@ impl Agent {
         Ok(async move { core.publish_tags().await })
     }
 
-    /// Stops the tasks that would react to the end of the node: joins, checks and templates.
+    /// Stops the tasks that would react to the end of the node: joins, checks and templates. A second call does nothing.
     pub(crate) async fn stop_tasks(&mut self) {
-        self.tasks.joins.shutdown().await;
+        self.tasks.retry_join.shutdown().await;
+        self.tasks.unreached.shutdown().await;
         self.tasks.checks.finish().await;
         self.tasks.templates.stop();
     }
 
-    /// Like [`Self::shutdown`], but waits for running event handlers until `impatience` completes.
-    pub(crate) async fn shutdown_with_scripts(mut self, impatience: impl Future<Output = ()>) {
+    /// Like [`Self::shutdown`], but waits for running event handlers until `end_of_wait` completes.
+    pub(crate) async fn shutdown_with_scripts(mut self, end_of_wait: impl Future<Output = ()>) {
         self.stop_tasks().await;
 
         log::info!(target: "agent", "requesting serf shutdown");
-        if !self.has_ended_in_order {
+        let is_expected = matches!(self.stop_reason, Some(StopReason::Left | StopReason::NodeClosed));
+        if !is_expected && !self.core.is_stop_requested() {
             log::warn!(target: "serf", "Shutdown without a Leave");
         }
         self.node.serf.shutdown().await;
 
         let Servers { rpc, http, dns } = self.servers;
         let Tasks { templates, handlers, collectors, discovery, .. } = self.tasks;
-        OptionFuture::from(http.map(HttpServer::finish)).await;
+        OptionFuture::from(http.as_ref().map(HttpServer::finish)).await;
 
         let scripts = async {
             handlers.finish().await;
             tokio::select! {
                 biased;
-                () = impatience => {}
+                () = end_of_wait => {}
                 () = handlers.wait_for_scripts() => {}
             }
         };
@@ -338,6 +347,7 @@ impl Agent {
         // These are last, because event handlers may still use them.
         discovery.close().await;
         OptionFuture::from(dns.map(DnsServer::close)).await;
+        OptionFuture::from(http.map(HttpServer::close)).await;
         rpc.close().await;
         log::info!(target: "agent", "shutdown complete");
     }

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use super::error::StartError;
 use super::transport::BoundTransport;
-use super::{Agent, Node, Servers, Tasks};
+use super::{Agent, Servers, ShutdownOnDrop, Tasks};
 use crate::api::dns::{self, DnsServer};
 use crate::api::http::{self, HttpServer};
 use crate::api::rpc::listener::BoundListener;
@@ -41,7 +41,7 @@ const CHECKS_WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// An agent whose addresses are bound and whose checks run. No member has been contacted yet.
 pub(crate) struct Starting {
-    addresses: Addresses,
+    bound: Bound,
     gossip: BoundTransport,
     http: Option<http::BoundListener>,
     dns: Option<dns::BoundSockets>,
@@ -52,8 +52,8 @@ pub(crate) struct Starting {
     checks: Checks,
 }
 
-/// What the banner of an agent shows.
-pub(crate) struct Addresses {
+/// The configuration and the sockets that the banner reports.
+pub(crate) struct Bound {
     /// The configuration, with the actual ports of the servers.
     pub(crate) config: Config,
     pub(crate) gossip: SocketAddr,
@@ -62,7 +62,7 @@ pub(crate) struct Addresses {
 }
 
 impl Starting {
-    /// `log` is the log that clients can watch.
+    /// Prepares the files, binds all addresses and starts the checks. `log` is the log that clients can watch.
     pub(crate) async fn bind(mut config: Config, log: Option<Log>) -> Result<Self, StartError> {
         prepare_files(&config)?;
         let tags = TagStore::restore(&config)
@@ -88,12 +88,12 @@ impl Starting {
         let (telemetry, collectors) =
             telemetry::start(&config.settings.statsd_addr, &config.settings.statsite_addr);
         let checks = Checks::start(telemetry.clone(), config.checks.clone());
-        let addresses = Addresses { config, gossip: gossip.address(), rpc };
-        Ok(Self { addresses, gossip, http, dns, log, tags, telemetry, collectors, checks })
+        let bound = Bound { config, gossip: gossip.address(), rpc };
+        Ok(Self { bound, gossip, http, dns, log, tags, telemetry, collectors, checks })
     }
 
-    pub(crate) fn addresses(&self) -> &Addresses {
-        &self.addresses
+    pub(crate) fn bound(&self) -> &Bound {
+        &self.bound
     }
 
     pub(crate) fn telemetry(&self) -> &Telemetry {
@@ -102,7 +102,7 @@ impl Starting {
 
     /// Waits for the first results of the checks, but not until peers would declare the node failed.
     pub(crate) async fn wait_for_checks(&self) {
-        let gossip = &self.addresses.config.node.serf.gossip;
+        let gossip = &self.bound.config.node.serf.gossip;
         // A suspicion begins at least one probe interval after the last ack. That leaves the node time to refute it.
         let limit = suspicion::shortest(gossip.suspicion_mult, 1, gossip.probe_interval).min(CHECKS_WAIT_MAX);
 
@@ -116,10 +116,10 @@ impl Starting {
     /// any client is served.
     pub(crate) async fn run(
         self,
-        before_clients: impl FnOnce(&Addresses) -> Result<(), StartError>,
+        before_clients: impl FnOnce(&Bound) -> Result<(), StartError>,
     ) -> Result<Agent, StartError> {
-        let Self { addresses, gossip, http, dns, log, tags, telemetry, collectors, mut checks } = self;
-        let config = &addresses.config;
+        let Self { bound, gossip, http, dns, log, tags, telemetry, collectors, mut checks } = self;
+        let config = &bound.config;
         check_open_files(config);
 
         let failing = checks.failing();
@@ -128,40 +128,68 @@ impl Starting {
         node_config.transport = Arc::new(gossip);
         node_config.serf.tags = tags.at_start(failing.clone());
         let (serf, events) = Serf::start(node_config).await?;
-        let node = Node { serf: serf.clone(), runtime: Handle::current() };
+        let node = ShutdownOnDrop { serf: serf.clone(), runtime: Handle::current() };
         warn_of_advertised_address(config, &serf);
 
-        let retry_join = watch::Sender::new(config.settings.retry_join.clone());
-        let parts = Parts {
-            serf: serf.clone(),
-            telemetry: telemetry.clone(),
-            log,
-            tags,
-            retry_join: retry_join.subscribe(),
-        };
+        let retry_addresses = watch::Sender::new(config.settings.retry_join.clone());
+        let retry_join = retry_addresses.subscribe();
+        let parts = Parts { serf: serf.clone(), telemetry: telemetry.clone(), log, tags, retry_join };
         let core = Arc::new(Core::new(config, parts));
 
-        let handlers =
-            Handlers::start(&serf, &telemetry, core.catalog(), events, config.event_handlers.clone());
-        let discovery = Discovery::start(&serf, config)?;
-        before_clients(&addresses)?;
-
-        let Addresses { config, rpc, .. } = addresses;
-        let token = &config.settings.rpc_auth;
+        let Opened { config, discovery, rpc } = match open(bound, &serf, &core, before_clients) {
+            Ok(opened) => opened,
+            Err(error) => {
+                // This frees the gossip port for another attempt.
+                serf.shutdown().await;
+                return Err(error);
+            }
+        };
         let servers = Servers {
-            rpc: RpcServer::start(core.clone(), rpc, token)?,
-            http: http.map(|listener| HttpServer::start(core.clone(), listener, token)),
+            rpc,
+            http: http.map(|listener| HttpServer::start(core.clone(), listener, &config.settings.rpc_auth)),
             dns: dns.map(|sockets| DnsServer::start(core.clone(), sockets)),
         };
 
+        let handlers =
+            Handlers::start(&serf, &telemetry, core.catalog(), events, config.event_handlers.clone());
         checks.update_tag(&core, failing);
         let mut templates = TemplateRunner::new(&serf, &telemetry, core.catalog());
         templates.replace(config.templates.clone(), checks.first_results());
 
-        let tasks =
-            Tasks { checks, templates, handlers, collectors, discovery, joins: JoinSet::new(), retry_join };
-        Ok(Agent { config, node, core, servers, tasks, has_ended_in_order: false })
+        let tasks = Tasks {
+            checks,
+            templates,
+            handlers,
+            collectors,
+            discovery,
+            retry_join: JoinSet::new(),
+            unreached: JoinSet::new(),
+            retry_addresses,
+        };
+        Ok(Agent { config, node, core, servers, tasks, stop_reason: None })
     }
+}
+
+/// The result of [`open`].
+struct Opened {
+    config: Config,
+    discovery: Discovery,
+    rpc: RpcServer,
+}
+
+/// The steps that can fail although the node runs. They precede the event handlers, so a failed start runs no script.
+fn open(
+    bound: Bound,
+    serf: &Serf,
+    core: &Arc<Core>,
+    before_clients: impl FnOnce(&Bound) -> Result<(), StartError>,
+) -> Result<Opened, StartError> {
+    let discovery = Discovery::start(serf, &bound.config)?;
+    before_clients(&bound)?;
+
+    let Bound { config, rpc, .. } = bound;
+    let rpc = RpcServer::start(core.clone(), rpc, &config.settings.rpc_auth)?;
+    Ok(Opened { config, discovery, rpc })
 }
 
 /// Removes what killed agents have left beside the files, and creates a missing keyring file.

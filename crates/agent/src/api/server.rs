@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -71,34 +71,44 @@ pub(super) trait Protocol: Send + Sync + 'static {
 /// A running accept loop. Dropping it closes the listener and all connections.
 pub(super) struct Server {
     task: JoinSet<()>,
-    stop: oneshot::Sender<()>,
+    phase: watch::Sender<Phase>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Accepting,
+    /// The listener is closed, and connections continue.
+    Draining,
+    Closed,
 }
 
 impl Server {
     pub(super) fn start<P: Protocol>(protocol: Arc<P>, listener: P::Listener) -> Self {
-        let (stop, stopped) = oneshot::channel();
+        let (phase, mut phases) = watch::channel(Phase::Accepting);
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             tokio::select! {
                 biased;
-                _ = stopped => {}
+                _ = phases.changed() => {}
                 () = accept_clients(protocol, listener, &mut connections) => {}
             }
-            while connections.join_next().await.is_some() {}
+
+            let _ = phases.wait_for(|phase| *phase == Phase::Closed).await;
+            connections.shutdown().await;
         });
-        Self { task, stop }
+        Self { task, phase }
     }
 
-    /// Closes the listener, and waits until all connections have ended by themselves.
-    pub(super) async fn drain(mut self) {
-        drop(self.stop);
-        self.task.join_next().await;
+    /// Closes the listener, but no connection.
+    pub(super) fn stop_accepting(&self) {
+        self.phase.send_replace(Phase::Draining);
     }
 
-    /// Closes the listener and all connections. The address is free afterwards.
+    /// Closes the listener and all connections.
     pub(super) async fn close(mut self) {
-        self.task.shutdown().await;
+        self.phase.send_replace(Phase::Closed);
+        self.task.join_next().await;
     }
 }
 
@@ -219,15 +229,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn draining_server_serves_its_clients_until_they_disconnect() {
+    async fn server_that_stops_accepting_still_serves_its_clients() {
         let (server, address) = start(&Arc::default()).await;
         let mut client = connect(address).await;
-        let drained = tokio::spawn(server.drain());
 
+        server.stop_accepting();
         assert!(echoes(&mut client, 1).await);
-        assert!(!drained.is_finished());
-        drop(client);
-        drained.await.expect("it ends");
+        assert!(TcpStream::connect(address).await.is_err());
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! The core of a running agent: everything that clients can read or change.
 //!
-//! The servers in [`crate::api`] decode a request, call one method of [`Core`], and encode its result. The core knows
-//! none of their formats. The `Display` of its errors is the text for clients, in the words of HashiCorp's agent.
+//! The servers in [`crate::api`] decode a request, call one method of [`Core`], and encode its result. The core imports
+//! none of them. The `Display` of its errors is the text for clients, in the words of HashiCorp's agent.
 
 pub(crate) mod catalog;
 pub(crate) mod info;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use log::Level;
 use serfdom::{Coordinate, Events, Member, Name, NodeState, QueryResponses, Serf, Tags};
 use serfdom_client::message::DoctorResponse;
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::{Mutex, watch};
 
 use self::catalog::LiveCatalog;
 use self::info::{Scripts, Section};
@@ -49,10 +49,10 @@ pub(crate) struct Core {
     event_handlers: watch::Sender<EventHandlers>,
     /// The lock allows one run at a time, which limits the number of sockets.
     doctor: Mutex<Doctor>,
-    stop_request: Notify,
+    is_stop_requested: watch::Sender<bool>,
 }
 
-/// What exists before the core.
+/// The parts that the agent creates before its node, and the node.
 pub(crate) struct Parts {
     pub(crate) serf: Serf,
     pub(crate) telemetry: Telemetry,
@@ -91,7 +91,7 @@ impl Core {
             templates: NamedTemplates::new(&config.templates),
             event_handlers: watch::Sender::new(config.event_handlers.clone()),
             doctor: Mutex::new(Doctor::new(config, retry_join)),
-            stop_request: Notify::new(),
+            is_stop_requested: watch::Sender::new(false),
         }
     }
 
@@ -184,12 +184,17 @@ impl Core {
     }
 
     pub(crate) fn request_stop(&self) {
-        self.stop_request.notify_one();
+        self.is_stop_requested.send_replace(true);
     }
 
-    /// Completes once for each call of [`Self::request_stop`].
+    pub(crate) fn is_stop_requested(&self) -> bool {
+        *self.is_stop_requested.borrow()
+    }
+
+    /// Waits until [`Self::request_stop`] has been called.
     pub(crate) async fn stop_requested(&self) {
-        self.stop_request.notified().await;
+        let mut requests = self.is_stop_requested.subscribe();
+        let _ = requests.wait_for(|is_requested| *is_requested).await;
     }
 
     // Tags

@@ -12,7 +12,7 @@ use std::future::pending;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use log::Level::{Error, Info};
-use serfdom::Joined;
+use serfdom::JoinFailure;
 
 use self::reload::Reloader;
 use self::start::ProcessError;
@@ -101,18 +101,13 @@ struct Process {
 impl Process {
     /// Handles signals until the agent has to end. An operator need not wait for a join that cannot succeed.
     async fn run_until_end(&mut self) -> End {
-        let settings = &self.agent.config().settings;
-        if !settings.start_join.is_empty() {
-            console::print(Info, format!("Joining cluster...(replay: {})", settings.replay_on_join));
-        }
-        let mut first_join = Some(self.agent.join_at_start().boxed());
-
+        let mut first_join = Some(join_and_report(&self.agent, &self.log).boxed());
         loop {
             tokio::select! {
                 Some(result) = OptionFuture::from(first_join.as_mut()) => {
                     first_join = None;
                     match result {
-                        Ok(joined) => self.report_ready(joined).await,
+                        Ok(unreached) => self.agent.keep_joined(unreached),
                         Err(error @ serfdom::Error::NotJoined(_)) => {
                             console::print(Error, error.to_string());
                             return End::NotJoined;
@@ -135,23 +130,6 @@ impl Process {
         }
     }
 
-    /// Ends the messages of the start, and starts the joins in the background.
-    async fn report_ready(&mut self, joined: Option<Joined>) {
-        let mut unreached = Vec::new();
-        if let Some(joined) = joined {
-            let count = joined.contacted.len();
-            console::print_detail(&format!("Join completed. Synced with {count} initial agents"));
-            unreached = joined.failed;
-        }
-        if !self.agent.config().is_log_json {
-            stdout::write("\n==> Log data will now stream in as it occurs:\n\n");
-        }
-        self.log.release();
-
-        systemd::ready(self.agent.node()).await;
-        self.agent.keep_joined(unreached);
-    }
-
     async fn handle_signal(&mut self, signal: SignalKind) -> Option<End> {
         console::print(Info, format!("Caught signal: {signal}"));
 
@@ -172,8 +150,8 @@ impl Process {
         if !matches!(end, End::NotJoined) {
             self.log.release();
         }
-        systemd::send("STOPPING=1").await;
         self.agent.stop_tasks().await;
+        systemd::send("STOPPING=1").await;
 
         let code = match end {
             End::Graceful => self.leave().await,
@@ -181,13 +159,7 @@ impl Process {
             End::NotJoined => FAILURE,
         };
 
-        // A service manager kills the processes that outlive the agent, so it waits for them until the next signal.
-        let impatience = async {
-            if systemd::has_manager() && self.signals.recv().await.is_none() {
-                pending().await
-            }
-        };
-        self.agent.shutdown_with_scripts(impatience).await;
+        self.agent.shutdown_with_scripts(end_of_wait_for_scripts(&mut self.signals)).await;
         code
     }
 
@@ -206,5 +178,47 @@ impl Process {
             Err(error) => console::print(Error, format!("Error: {error}")),
         }
         FAILURE
+    }
+}
+
+/// Joins `start_join`, and reports that the agent is ready. Returns the addresses that have not answered.
+fn join_and_report(
+    agent: &Agent,
+    log: &Log,
+) -> impl Future<Output = Result<Vec<JoinFailure>, serfdom::Error>> + use<> {
+    let config = agent.config();
+    if !config.settings.start_join.is_empty() {
+        console::print(Info, format!("Joining cluster...(replay: {})", config.settings.replay_on_join));
+    }
+
+    let join = agent.join_at_start();
+    let is_log_json = config.is_log_json;
+    let node = agent.node().clone();
+    let log = log.clone();
+    async move {
+        let mut unreached = Vec::new();
+        if let Some(joined) = join.await? {
+            let count = joined.contacted.len();
+            console::print_detail(&format!("Join completed. Synced with {count} initial agents"));
+            unreached = joined.failed;
+        }
+
+        if !is_log_json {
+            stdout::write("\n==> Log data will now stream in as it occurs:\n\n");
+        }
+        log.release();
+        systemd::ready(&node).await;
+        Ok(unreached)
+    }
+}
+
+/// Completes when the process should stop to wait for running event handlers.
+async fn end_of_wait_for_scripts(signals: &mut Signal) {
+    // Only a service manager kills the processes that outlive the agent.
+    if !systemd::has_manager() {
+        return;
+    }
+    if signals.recv().await.is_none() {
+        pending().await
     }
 }

@@ -106,7 +106,9 @@ impl Reloader {
 
         match agent.apply(plan) {
             // In the background: the tags may take a while to spread, and must not delay signals.
-            Ok(publication) => drop(tokio::spawn(async { publication.await.unwrap_or_else(report) })),
+            Ok(publication) => {
+                tokio::spawn(async { publication.await.unwrap_or_else(report) });
+            }
             Err(error) => report(error),
         }
     }

@@ -10,8 +10,8 @@ use super::banner::banner;
 use super::console;
 use crate::agent::Agent;
 use crate::agent::error::StartError;
-use crate::agent::starting::{Addresses, Starting};
-use crate::config::{self, Config, HostNames, Kind, Sources};
+use crate::agent::starting::{Bound, Starting};
+use crate::config::{self, Config, HostNames, Kind, Loaded, Sources};
 use crate::support::logging::syslog::{self, Syslog, SyslogError};
 use crate::support::logging::{Log, format, stdout};
 use crate::support::platform::{Signal, SignalKind, reaper};
@@ -41,12 +41,9 @@ pub(super) fn configure(sources: &Sources, log: &Log) -> Result<Config, ProcessE
     format::set_json(config.is_log_json);
     console::print_warnings(&loaded);
 
-    let error = loaded.error_message().map(ProcessError::Configuration);
     // HashiCorp's agent reports the other errors after `Starting Serf agent...`.
-    let is_early =
-        loaded.error().is_some_and(|first| matches!(first.kind, Kind::Read | Kind::Decode | Kind::Value));
-    if is_early && let Some(error) = error {
-        return Err(error);
+    if loaded.error().is_some_and(|first| matches!(first.kind, Kind::Read | Kind::Decode | Kind::Value)) {
+        check(&loaded)?;
     }
 
     log.set_level(config.log_level);
@@ -60,9 +57,14 @@ pub(super) fn configure(sources: &Sources, log: &Log) -> Result<Config, ProcessE
     console::print(Info, "Starting Serf agent...");
     log::info!(target: "agent", "Serf agent starting");
 
-    match error {
-        Some(error) => Err(error),
-        None => Ok(loaded.config),
+    check(&loaded)?;
+    Ok(loaded.config)
+}
+
+fn check(loaded: &Loaded) -> Result<(), ProcessError> {
+    match loaded.error_message() {
+        Some(message) => Err(ProcessError::Configuration(message)),
+        None => Ok(()),
     }
 }
 
@@ -80,7 +82,7 @@ pub(super) async fn start(config: Config, log: &Log) -> Result<(Agent, Signal), 
     // The banner precedes a wait for checks, so that clients are queued meanwhile. Without that wait it follows all
     // errors of the start.
     let agent = if has_checks {
-        print_banner(starting.addresses())?;
+        print_banner(starting.bound())?;
         wait_for_checks(&starting, &mut signals).await;
         starting.run(|_| Ok(())).await?
     } else {
@@ -92,8 +94,8 @@ pub(super) async fn start(config: Config, log: &Log) -> Result<(Agent, Signal), 
 /// Opens the RPC port and prints the banner, with nothing in between. Scripts wait for one, and then rely on the other.
 ///
 /// It blocks the thread until the banner is written, so that no task responds to a client before.
-fn print_banner(addresses: &Addresses) -> Result<(), StartError> {
-    let Addresses { config, gossip, rpc } = addresses;
+fn print_banner(bound: &Bound) -> Result<(), StartError> {
+    let Bound { config, gossip, rpc } = bound;
     let rpc_port = rpc.tcp_address().map(|address| address.port());
 
     console::print(Info, "Starting Serf agent RPC...");

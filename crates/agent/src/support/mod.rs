@@ -1,4 +1,4 @@
-//! General helpers that know nothing of an agent: text, files, the shell, the log, and the operating system.
+//! Helpers that do not depend on an agent: text, files, the shell, the log, and the operating system.
 
 pub(crate) mod duration_text;
 pub(crate) mod files;

@@ -110,7 +110,7 @@ impl TemplateRunner {
         }
     }
 
-    /// Ends the current task, and forgets the tasks, locks and metrics that are no longer needed.
+    /// Ends the current task, and removes the tasks, locks and metrics that are no longer needed.
     fn set_files(&mut self, files: BTreeSet<String>) {
         self.shared.telemetry.count(|agent| agent.templates.retain(|file, _| files.contains(file)));
         while self.tasks.try_join_next().is_some() {}

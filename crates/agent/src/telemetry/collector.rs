@@ -9,6 +9,7 @@ use serfdom_client::resolve_host_port;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Reading, Telemetry, changes::statsd_lines};
@@ -25,14 +26,23 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of a datagram. It fits into one Ethernet frame, and holds any line because names are limited.
 const DATAGRAM_MAX: usize = 1400;
 
-/// The tasks that send metrics. Each holds a receiver until it ends.
-pub(crate) struct Collectors(pub(super) watch::Sender<()>);
+/// The tasks that send metrics. Dropping this stops them.
+#[derive(Default)]
+pub(crate) struct Collectors {
+    tasks: JoinSet<()>,
+    /// Each task holds a receiver until it ends.
+    end: watch::Sender<()>,
+}
 
 impl Collectors {
+    pub(super) fn start(&mut self, collector: Collector, telemetry: &Telemetry) {
+        self.tasks.spawn(collector.run(telemetry.clone(), self.end.subscribe()));
+    }
+
     /// Sends the last changes, but does not take longer than [`SHUTDOWN_TIMEOUT`].
     pub(crate) async fn finish(self) {
-        self.0.send_replace(());
-        let _ = timeout(SHUTDOWN_TIMEOUT, self.0.closed()).await;
+        self.end.send_replace(());
+        let _ = timeout(SHUTDOWN_TIMEOUT, self.end.closed()).await;
     }
 }
 
@@ -46,7 +56,7 @@ pub(super) enum Collector {
 }
 
 impl Collector {
-    pub(super) async fn run(mut self, telemetry: Telemetry, mut end: watch::Receiver<()>) {
+    async fn run(mut self, telemetry: Telemetry, mut end: watch::Receiver<()>) {
         let mut states = telemetry.0.subscribe();
         // Changes from before the subscription are sent, too.
         states.mark_changed();

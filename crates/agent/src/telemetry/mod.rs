@@ -125,14 +125,15 @@ pub(crate) fn start(statsd: &str, statsite: &str) -> (Telemetry, Collectors) {
     let host = is_collected.then(|| changes::sanitize(&gethostname::gethostname().to_string_lossy()));
     let now = Reading { started: since_1970().as_secs(), ..Reading::default() };
     let telemetry = Telemetry(watch::Sender::new(State { now, host, ..State::default() }));
-    let end = watch::Sender::new(());
+
+    let mut collectors = Collectors::default();
     if !statsd.is_empty() {
-        tokio::spawn(Collector::Statsd(statsd.to_owned(), None).run(telemetry.clone(), end.subscribe()));
+        collectors.start(Collector::Statsd(statsd.to_owned(), None), &telemetry);
     }
     if !statsite.is_empty() {
-        tokio::spawn(Collector::Statsite(statsite.to_owned(), None).run(telemetry.clone(), end.subscribe()));
+        collectors.start(Collector::Statsite(statsite.to_owned(), None), &telemetry);
     }
-    (telemetry, Collectors(end))
+    (telemetry, collectors)
 }
 
 impl Telemetry {

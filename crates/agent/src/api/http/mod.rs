@@ -111,10 +111,14 @@ impl HttpServer {
     }
 
     /// Closes the listener, and waits for responses in progress. Call it after the node has stopped.
-    pub(crate) async fn finish(self) {
+    pub(crate) async fn finish(&self) {
+        self.server.stop_accepting();
         let Some(connections) = self.api.shutdown().take() else { return };
-        let finished = async { tokio::join!(self.server.drain(), connections.shutdown()) };
-        let _ = timeout(SHUTDOWN_TIMEOUT, finished).await;
+        let _ = timeout(SHUTDOWN_TIMEOUT, connections.shutdown()).await;
+    }
+
+    pub(crate) async fn close(self) {
+        self.server.close().await;
     }
 }
 

@@ -43,6 +43,10 @@ impl Client {
         &self.shared.core
     }
 
+    pub(super) fn errors(&self) -> &ClientErrorLogs {
+        &self.shared.errors
+    }
+
     /// Writes a record of a stream, without a time limit.
     pub(super) async fn write(&self, bytes: &[u8]) -> io::Result<()> {
         let mut writer = self.writer.lock().await;

@@ -29,7 +29,7 @@ pub const WARNINGS_SECTION: &str = "warnings";
 pub const CATALOG_STATUS: &str = "serfdom:catalog";
 
 /// The response to a command that can have warnings.
-pub(super) struct Warned {
+pub(super) struct ResponseWithWarnings {
     pub(super) response: Vec<u8>,
     /// The content of [`WARNINGS_SECTION`] for the next request.
     pub(super) warnings: Option<Vec<String>>,
@@ -119,18 +119,21 @@ pub(super) fn stats(core: &Core, seq: u64, warnings: Option<Vec<String>>) -> Vec
     reply_with(seq, "", &response)
 }
 
-pub(super) async fn tags(core: &Core, seq: u64, request: TagsRequest) -> Warned {
+pub(super) async fn tags(core: &Core, seq: u64, request: TagsRequest) -> ResponseWithWarnings {
     let Some(set) = utf8_pairs(request.tags.as_ref()) else {
-        return Warned { response: reply(seq, "Failed to encode tags: invalid UTF-8"), warnings: None };
+        return ResponseWithWarnings {
+            response: reply(seq, "Failed to encode tags: invalid UTF-8"),
+            warnings: None,
+        };
     };
     let delete: Vec<String> = request.delete_tags.iter().flatten().map(Text::to_string).collect();
 
     match core.change_tags(&delete, set).await {
-        Ok(Changed::OtherTags) => Warned { response: reply(seq, ""), warnings: None },
+        Ok(Changed::OtherTags) => ResponseWithWarnings { response: reply(seq, ""), warnings: None },
         Ok(Changed::Drain { warning }) => {
-            Warned { response: reply(seq, ""), warnings: Some(Vec::from_iter(warning)) }
+            ResponseWithWarnings { response: reply(seq, ""), warnings: Some(Vec::from_iter(warning)) }
         }
-        Err(error) => Warned { response: reply(seq, error.to_string()), warnings: None },
+        Err(error) => ResponseWithWarnings { response: reply(seq, error.to_string()), warnings: None },
     }
 }
 
@@ -139,7 +142,7 @@ pub(super) fn encoded_key(request: &KeyRequest) -> EncodedKey {
 }
 
 /// The response has the report about the members even after an error.
-pub(super) async fn keys(core: &Core, seq: u64, command: KeyCommand) -> Warned {
+pub(super) async fn keys(core: &Core, seq: u64, command: KeyCommand) -> ResponseWithWarnings {
     let is_change = command.is_change();
     let (error, KeyOutcome { report, warnings }) = match core.manage_keys(command).await {
         Ok(outcome) => (outcome.report.check().err().map(|error| error.to_string()), outcome),
@@ -159,5 +162,5 @@ pub(super) async fn keys(core: &Core, seq: u64, command: KeyCommand) -> Warned {
     };
 
     let response = reply_with(seq, error.unwrap_or_default(), &body);
-    Warned { response, warnings: is_change.then_some(warnings) }
+    ResponseWithWarnings { response, warnings: is_change.then_some(warnings) }
 }

@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::client::{Client, Shared};
-use super::commands::{self, CATALOG_STATUS, Warned, encoded_key, outcome};
+use super::commands::{self, CATALOG_STATUS, ResponseWithWarnings, encoded_key, outcome};
 use super::listener::{ReadHalf, RpcListener};
 use super::streams::{Opened, StreamError, Streams};
 use crate::api::WRONG_TOKEN_DELAY;
@@ -80,11 +80,7 @@ impl Session {
                         self.slot.authenticate();
                     }
                     if let Some(warning) = warning {
-                        self.client
-                            .shared
-                            .errors
-                            .auth
-                            .log(format_args!("{warning} from={}", self.client.from));
+                        self.client.errors().auth.log(format_args!("{warning} from={}", self.client.from));
                     }
                     if connection.wrong_tokens() > wrong_tokens {
                         sleep(WRONG_TOKEN_DELAY).await;
@@ -157,8 +153,8 @@ impl Session {
             Request::Tags(request) => {
                 let core = client.shared.core.clone();
                 let task = tokio::spawn(async move { commands::tags(&core, seq, request).await });
-                let warned = task.await?;
-                self.keep_warnings(warned)
+                let result = task.await?;
+                self.keep_warnings(result)
             }
             Request::Leave => return tokio::spawn(leave(client, seq)).await?,
 
@@ -197,14 +193,14 @@ impl Session {
     }
 
     async fn manage_keys(&mut self, seq: u64, command: KeyCommand) -> Vec<u8> {
-        let warned = commands::keys(self.client.core(), seq, command).await;
-        self.keep_warnings(warned)
+        let result = commands::keys(self.client.core(), seq, command).await;
+        self.keep_warnings(result)
     }
 
     /// Keeps the warnings for the next request, and returns the response.
-    fn keep_warnings(&mut self, warned: Warned) -> Vec<u8> {
-        self.warnings = warned.warnings;
-        warned.response
+    fn keep_warnings(&mut self, result: ResponseWithWarnings) -> Vec<u8> {
+        self.warnings = result.warnings;
+        result.response
     }
 
     /// Counts and logs a connection that ends because of an invalid request.
@@ -217,7 +213,7 @@ impl Session {
         {
             hint = " (a member may be joining at this RPC port; it needs the gossip port)";
         }
-        self.client.shared.errors.protocol.log(format_args!("{reason}{hint} from={}", self.client.from));
+        self.client.errors().protocol.log(format_args!("{reason}{hint} from={}", self.client.from));
     }
 }
 

@@ -250,8 +250,7 @@ impl Stream {
                 client.core().telemetry().count(|agent| agent.dropped_rpc_messages += count);
                 let from = &client.from;
                 client
-                    .shared
-                    .errors
+                    .errors()
                     .slow
                     .log(format_args!("Dropping {kind} to ipc.client: {from} ({count} dropped)"));
             }
