@@ -10,7 +10,7 @@ use serfdom_proto::wire::serf::{self, Join, Leave, MessageKind};
 use serfdom_proto::wire::swim::{self, Ack, Kind, Nack, Ping};
 
 use crate::sim::{NodeIndex, Sim, random};
-use crate::streams::RESET;
+use crate::testbed::streams::RESET;
 
 /// Protocol versions that current nodes announce.
 const VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 4];

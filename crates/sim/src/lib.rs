@@ -11,7 +11,6 @@
 
 mod check;
 mod digest;
-mod host;
 mod hostile;
 pub mod measure;
 mod network;
@@ -20,15 +19,15 @@ mod queue;
 mod runner;
 mod scenario;
 mod sim;
-mod streams;
+mod testbed;
 
 pub use check::Violation;
-pub use host::{Firewall, Stall};
 pub use hostile::{Attack, Base, Claim, Forged, Number, RawMessage};
 pub use network::{Fault, Latency, Link, Network, PairLink, Traffic};
 pub use runner::{Completed, TraceEvent, Tracer, run_scenario};
 pub use scenario::{Action, Scenario};
 pub use sim::{NodeIndex, Profile, Sim, profile, random};
+pub use testbed::host::{Firewall, Stall};
 
 /// Compiles and runs the examples in `docs/internals/simulation.md`.
 #[cfg(doctest)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serfdom_proto::swim::{Address, Rng};
 
-use crate::host::INTERFACE_QUEUE;
 use crate::sim::{Message, NodeIndex, Scheduled, Sim};
+use crate::testbed::host::INTERFACE_QUEUE;
 
 /// Size of the IPv4 and UDP headers of a datagram in bytes.
 const HEADERS: usize = 28;

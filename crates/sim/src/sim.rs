@@ -10,11 +10,11 @@ use serfdom_proto::serf::{Command, Config, ConfigError, Event, Node, NodeState, 
 use serfdom_proto::swim::{self, Address, CommandId, Input, Instant, Machine, Name, Output, Peer, Rng};
 
 use crate::digest::Digest;
-use crate::host::{Disk, Firewall, Host, Stall};
 use crate::hostile::Recorder;
 use crate::network::{Link, Network, Traffic};
 use crate::queue::Queue;
-use crate::streams::{End, EndId, StreamItem};
+use crate::testbed::host::{Disk, Firewall, Host, Stall};
+use crate::testbed::streams::{End, EndId, StreamItem};
 
 /// Time that a write to the snapshot file takes.
 const DISK_WRITE: Duration = Duration::from_millis(2);

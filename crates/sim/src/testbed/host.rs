@@ -9,7 +9,7 @@ use serfdom_proto::swim::{Instant, Machine, Output, Rng, StreamId};
 
 use crate::network::Link;
 use crate::sim::Message;
-use crate::streams::EndId;
+use crate::testbed::streams::EndId;
 
 /// Size of a node's receive buffer and of its send buffer for datagrams, in bytes, as the driver in `serfdom` requests.
 const BUFFER_BYTES: usize = 2 << 20;
