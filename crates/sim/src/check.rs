@@ -9,7 +9,8 @@ use serfdom_proto::serf::{Command, Event, MemberEvent, MemberEventKind as Kind, 
 use serfdom_proto::swim::{CommandId, Instant, Name, State};
 
 use crate::hostile::{Claim, Counter, EVENT, Forged, MEMBER, QUERY};
-use crate::sim::{NodeIndex, Sim};
+use crate::network::NodeIndex;
+use crate::sim::Sim;
 
 /// Time in which all nodes should receive a refutation.
 const REFUTATION_TIME: Duration = Duration::from_secs(3);
@@ -292,7 +293,7 @@ impl Checker {
                 "{at} has {queued} messages queued, or a health score above 0: {gauges:?}"
             );
             // Nodes that were stopped may have missed events.
-            for payload in self.fired.iter().filter(|_| sim.hosts[at].start_count == 1) {
+            for payload in self.fired.iter().filter(|_| sim.start_count(at) == 1) {
                 let reported = |at: &NodeIndex| self.processes[*at].events.contains(payload);
                 let Some(other) = live.iter().copied().find(reported) else { continue };
                 // A hostile message may have advanced the node's clock so far that it drops the event as too old.

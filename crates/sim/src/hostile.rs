@@ -1,23 +1,22 @@
-//! Forged messages that no correct node sends, and replays of recorded messages.
+//! Forged messages that no correct node sends.
 //!
 //! Each forged message carries one counter with a harmful value: the lowest, the highest, or one close to the value
 //! that the recipient has. In a cluster without encryption, a real attacker can learn that value too.
 
-use serfdom_proto::swim::{Address, Input, Name, Rng, StreamEvent};
+use serfdom_proto::swim::{Address, Name, Rng};
 use serfdom_proto::wire::list::List;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 use serfdom_proto::wire::serf::{self, Join, Leave, MessageKind};
 use serfdom_proto::wire::swim::{self, Ack, Kind, Nack, Ping};
 
-use crate::sim::{NodeIndex, Sim, random};
-use crate::testbed::streams::RESET;
+use crate::network::NodeIndex;
+use crate::sim::Sim;
+use crate::testbed::recorder::RawMessage;
 
 /// Protocol versions that current nodes announce.
 const VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 4];
 /// Incompatible versions: a maximum below the version in use, and a version in use above the others' maximum.
 const ODD_VERSIONS: [[u8; 6]; 2] = [[1, 1, 1, 2, 5, 4], [1, 9, 9, 2, 9, 9]];
-/// Numbers of recorded datagrams and stream messages from which on new ones replace earlier ones.
-const SAMPLES: [usize; 2] = [1024, 64];
 
 /// The value of a counter in a hostile message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -304,69 +303,6 @@ fn serf_bytes(kind: MessageKind, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> 
 
 fn unused_address(number: u8) -> Address {
     Address::new(&[10, 255, 255, number], 7946)
-}
-
-/// A forged or recorded message.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RawMessage {
-    /// The address of the sender.
-    pub from: Address,
-    /// The datagram, or the data of one write by the node that opened the stream.
-    pub bytes: Vec<u8>,
-    /// Whether the message is sent over a stream.
-    pub stream: bool,
-}
-
-/// Uniform samples of all datagrams and of all stream messages received so far.
-#[derive(Debug)]
-pub(crate) struct Recorder {
-    rng: Rng,
-    kept: [Vec<RawMessage>; 2],
-    seen: [usize; 2],
-}
-
-impl Sim {
-    /// Delivers a message to a node at once. It is lost if the node is down or stalled. A stream is reset after the
-    /// last byte, so the node cannot reply.
-    pub fn inject(&mut self, at: NodeIndex, RawMessage { from, mut bytes, stream }: RawMessage) {
-        if !self.is_responsive(at) {
-            return;
-        }
-        self.digest.word(self.now.as_nanos());
-        self.digest.bytes(&bytes);
-        if !stream {
-            return self.input(at, Input::Datagram { from, bytes: &mut bytes });
-        }
-        let (id, reset) = (self.hosts[at].next_accepted(), StreamEvent::Failed(RESET.into()));
-        for event in [StreamEvent::Accepted { from }, StreamEvent::Data(&bytes), reset] {
-            self.input(at, Input::Stream { id, event });
-        }
-    }
-
-    /// Records a sample of the messages that nodes receive from now on.
-    pub fn record(&mut self) {
-        let rng = random(self.seed, 0x7265_636f, 0);
-        self.recorder = Some(Recorder { rng, kept: Default::default(), seen: [0; 2] });
-    }
-
-    /// The datagrams and the stream messages recorded so far.
-    pub fn recorded(&self) -> [&[RawMessage]; 2] {
-        self.recorder.as_ref().map_or([&[], &[]], |recorder| recorder.kept.each_ref().map(Vec::as_slice))
-    }
-
-    /// Reservoir sampling: every message so far is kept with the same probability.
-    pub(crate) fn sample(&mut self, from: NodeIndex, bytes: &[u8], stream: bool) {
-        let Some(Recorder { rng, kept, seen }) = &mut self.recorder else { return };
-        let (i, from) = (usize::from(stream), &self.configs[from].gossip.advertise);
-        seen[i] += 1;
-        let slot = if kept[i].len() < SAMPLES[i] { kept[i].len() } else { rng.below(seen[i]) };
-        let message = || RawMessage { from: from.clone(), bytes: bytes.to_vec(), stream };
-        if slot == kept[i].len() {
-            kept[i].push(message());
-        } else if let Some(slot) = kept[i].get_mut(slot) {
-            *slot = message();
-        }
-    }
 }
 
 #[cfg(test)]

@@ -4,30 +4,37 @@
 //!
 //! A simulation uses no threads, no system clock and no files. [`parallel`] runs several of them at once.
 //!
-//! - `sim.rs` has the event loop, `Sim::step`. `host.rs` has what surrounds a process: buffers, clock and disk.
-//! - `network.rs` delays, duplicates and loses datagrams. `streams.rs` retransmits the lost packets of streams.
-//! - `scenario.rs` draws random faults and commands, `runner.rs` performs them, and `check.rs` has the rules.
+//! - [`Testbed`] runs any [`Machine`](serfdom_proto::swim::Machine) on the virtual [`Network`].
+//! - [`Sim`] is a testbed of Serf nodes, with their configurations and snapshot files.
+//! - A [`Scenario`] is a list of random faults and commands. [`run_scenario`] performs it and checks rules.
+//! - [`measure`] reports how fast changes spread, and what a cluster sends at rest.
 #![forbid(unsafe_code)]
 
 mod check;
 mod digest;
+mod disk;
 mod hostile;
 pub mod measure;
 mod network;
 pub mod parallel;
 mod queue;
+mod random;
 mod runner;
 mod scenario;
 mod sim;
 mod testbed;
 
 pub use check::Violation;
-pub use hostile::{Attack, Base, Claim, Forged, Number, RawMessage};
-pub use network::{Fault, Latency, Link, Network, PairLink, Traffic};
+pub use hostile::{Attack, Base, Claim, Forged, Number};
+pub use network::{Fault, Latency, Link, Network, NodeIndex, PairLink, Traffic};
+pub use random::random;
 pub use runner::{Completed, TraceEvent, Tracer, run_scenario};
 pub use scenario::{Action, Scenario};
-pub use sim::{NodeIndex, Profile, Sim, profile, random};
-pub use testbed::host::{Firewall, Stall};
+pub use sim::{Profile, Sim, profile};
+pub use testbed::Testbed;
+pub use testbed::host::Stall;
+pub use testbed::interface::Firewall;
+pub use testbed::recorder::RawMessage;
 
 /// Compiles and runs the examples in `docs/internals/simulation.md`.
 #[cfg(doctest)]

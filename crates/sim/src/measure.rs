@@ -50,7 +50,7 @@ pub fn spread(sim: &mut Sim, change: Change, limit: Duration) -> Spread {
         // Within three probes, each node has connected to the members that it observes. The crash comes at a
         // random fraction of a second, because probes start at whole seconds.
         let probes = sim.node(0).map_or(Duration::ZERO, |node| 3 * node.gossip().config().probe_interval);
-        let fraction = sim.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
+        let fraction = sim.seed().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
         sim.run(probes.max(3 * SECOND) + Duration::from_millis(fraction));
     } else {
         sim.run(2 * SECOND);

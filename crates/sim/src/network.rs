@@ -1,16 +1,13 @@
-//! The virtual network: the latency and loss of each packet, and the transport of datagrams.
+//! The properties of the virtual network: which nodes reach each other, and with what latency and loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_proto::swim::{Address, Rng};
+use serfdom_proto::swim::Rng;
 
-use crate::sim::{Message, NodeIndex, Scheduled, Sim};
-use crate::testbed::host::INTERFACE_QUEUE;
-
-/// Size of the IPv4 and UDP headers of a datagram in bytes.
-const HEADERS: usize = 28;
+/// Index of a node in the simulation. 0 is the node that was added first.
+pub type NodeIndex = usize;
 
 /// A distribution of latencies.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -156,43 +153,6 @@ pub struct Traffic {
     pub stream_bytes: u64,
     /// Processed events of the simulation, such as deadlines, datagrams and stream data.
     pub steps: u64,
-}
-
-impl Sim {
-    /// Sends a datagram over the network, which may lose, duplicate or delay it.
-    pub(crate) fn send_datagram(&mut self, from: NodeIndex, to: &Address, bytes: Vec<u8>) {
-        self.traffic.datagrams += 1;
-        self.traffic.bytes += (bytes.len() + HEADERS) as u64;
-        let route = self.by_addr.get(to).map(|&to| (to, self.network.link(from, to)));
-        let route = route.filter(|(to, _)| !self.is_rejected(from, *to));
-        let Some((to, link)) = route.filter(|(_, link)| link.mtu.is_none_or(|mtu| bytes.len() <= mtu)) else {
-            self.traffic.lost += 1;
-            return self.hosts[from].recycle(bytes);
-        };
-        let sent = self.hosts[from].transmit(self.now, &link, bytes.len() + HEADERS);
-        if sent.since(self.now) > INTERFACE_QUEUE {
-            self.traffic.dropped += 1;
-            return self.hosts[from].recycle(bytes);
-        }
-        let copies = if chance(&mut self.rng, link.duplication) { 2 } else { 1 };
-        for bytes in std::iter::repeat_n(bytes, copies) {
-            if chance(&mut self.rng, link.loss) {
-                self.traffic.lost += 1;
-                self.hosts[from].recycle(bytes);
-                continue;
-            }
-            let mut time = link.time(&mut self.rng);
-            if chance(&mut self.rng, link.reordering) {
-                time += time.mul_f64(4.0 * self.rng.unit());
-            }
-            self.queue.plan(sent + time, Scheduled::Arrival(Message::Datagram { from, to, bytes }));
-        }
-    }
-}
-
-/// Returns true with this probability.
-pub(crate) fn chance(rng: &mut Rng, probability: f64) -> bool {
-    probability > 0.0 && (probability >= 1.0 || rng.unit() < probability)
 }
 
 #[cfg(test)]

@@ -17,6 +17,11 @@ impl<T> Queue<T> {
         self.events.insert((at, self.planned), event);
     }
 
+    /// The events with their times, earliest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Instant, &T)> {
+        self.events.iter().map(|((at, _), event)| (*at, event))
+    }
+
     /// Removes the earliest event that is planned up to this time.
     pub(crate) fn pop(&mut self, until: Instant) -> Option<(Instant, T)> {
         let first = self.events.first_entry().filter(|first| first.key().0 <= until)?;

@@ -124,7 +124,7 @@ impl Runner<'_> {
             self.step_until(when)?;
             match what {
                 Later::EndSlow => self.sim.set_handling(at, Duration::ZERO),
-                _ if self.sim.hosts[at].start_count != start_count => {}
+                _ if self.sim.start_count(at) != start_count => {}
                 Later::Kill => self.sim.kill(at),
                 Later::Join => self.join(at)?,
             }
@@ -141,7 +141,7 @@ impl Runner<'_> {
             if !self.sim.step(until) {
                 return Ok(());
             }
-            self.check.check_node(&self.sim, self.sim.last_recipient)?;
+            self.check.check_node(&self.sim, self.sim.last_recipient())?;
         }
     }
 
@@ -152,7 +152,7 @@ impl Runner<'_> {
             reporting.extend((kind != MemberEventKind::Reap && self.check.is_node(name)).then_some(at));
             ensure!(reporting.len() <= *most, [at], "{at} reports {kind} of {name}, but no node has changed");
         }
-        (self.tracer)(self.sim.now, TraceEvent::Event(at, event));
+        (self.tracer)(self.sim.now(), TraceEvent::Event(at, event));
         self.check.check_event(&self.sim, at, event)?;
         match event {
             Event::Done { outcome: Outcome::Joined { contacted, failed }, .. }
@@ -171,7 +171,7 @@ impl Runner<'_> {
     }
 
     fn plan(&mut self, after: Duration, what: Later, at: NodeIndex) {
-        self.later.plan(self.sim.now + after, (what, at, self.sim.hosts[at].start_count));
+        self.later.plan(self.sim.now() + after, (what, at, self.sim.start_count(at)));
     }
 
     /// Sends a command to a node, unless the node is down.
@@ -214,7 +214,7 @@ impl Runner<'_> {
 
     fn perform(&mut self, action: Action) -> Verdict {
         use Action::*;
-        (self.tracer)(self.sim.now, TraceEvent::Action(action));
+        (self.tracer)(self.sim.now(), TraceEvent::Action(action));
         let is_unavailable = |at| !self.sim.is_responsive(at);
         match action {
             // Only running nodes receive commands. Commands are not faults.
@@ -249,7 +249,7 @@ impl Runner<'_> {
             Slow(..) => SLOW,
             _ => Duration::ZERO,
         };
-        self.faults_end = self.faults_end.max(self.sim.now + duration);
+        self.faults_end = self.faults_end.max(self.sim.now() + duration);
         let harms_network = matches!(action, Cut(..) | Split(_) | Bad(..) | Refuse(_) | Loss(_));
         self.network_is_healthy = action == Heal || (self.network_is_healthy && !harms_network);
         self.check.calm_since = self.network_is_healthy.then_some(self.faults_end);
@@ -304,9 +304,9 @@ impl Runner<'_> {
 
     /// Ends all faults, and waits until all nodes agree.
     fn recover(&mut self, scenario: &Scenario) -> Verdict {
-        (self.tracer)(self.sim.now, TraceEvent::Rest);
+        (self.tracer)(self.sim.now(), TraceEvent::Rest);
         self.perform_fault(Action::Heal)?;
-        self.check.calm_since = Some(self.sim.now);
+        self.check.calm_since = Some(self.sim.now());
         for at in 0..scenario.nodes {
             self.sim.resume(at);
             self.check.check_node(&self.sim, at)?;
@@ -317,7 +317,8 @@ impl Runner<'_> {
         // removed. Members that were force-left are not contacted again. A restarted node lists no live member if it
         // could reach none, or if its snapshot file names only dead ones.
         let forced = scenario.actions.iter().any(|(_, action)| matches!(action, Action::ForceLeave(..)));
-        if scenario.forgetful || forced || self.sim.hosts.iter().any(|host| host.start_count > 1) {
+        let restarted = (0..self.sim.node_count()).any(|at| self.sim.start_count(at) > 1);
+        if scenario.forgetful || forced || restarted {
             self.live_nodes().into_iter().try_for_each(|at| self.join(at))?;
         }
         self.settle()
@@ -330,11 +331,11 @@ impl Runner<'_> {
     /// Waits until all nodes agree, for up to 10 minutes. Push/pulls and attempts to reconnect to failed members are a
     /// minute apart, and some clusters need many of them.
     fn settle(&mut self) -> Verdict {
-        let limit = self.sim.now + 600 * SECOND;
+        let limit = self.sim.now() + 600 * SECOND;
         loop {
-            self.run(self.sim.now + 30 * SECOND)?;
+            self.run(self.sim.now() + 30 * SECOND)?;
             let verdict = self.check.check_at_rest(&self.sim);
-            if verdict.is_ok() || self.sim.now >= limit {
+            if verdict.is_ok() || self.sim.now() >= limit {
                 return verdict;
             }
         }
@@ -351,7 +352,7 @@ impl Runner<'_> {
             self.perform(Action::Tags(a))?;
             self.perform(Action::Event(a))?;
             self.perform(Action::Query(a))?;
-            self.run(self.sim.now + 10 * SECOND)?;
+            self.run(self.sim.now() + 10 * SECOND)?;
             match self.check.check_spread(&self.sim, a, &live) {
                 Ok(()) => break,
                 Err(late) if attempt == 4 => return Err(late),
@@ -421,13 +422,13 @@ impl Runner<'_> {
         rule: &'static str,
         done: impl Fn(&Sim, NodeIndex) -> bool,
     ) -> Verdict {
-        let deadline = self.sim.now + secs * SECOND;
+        let deadline = self.sim.now() + secs * SECOND;
         for &at in nodes {
             while !done(&self.sim, at) {
-                if self.sim.now >= deadline {
+                if self.sim.now() >= deadline {
                     return Err(Violation { rule, what: format!("{at} {rule} in {secs}s"), nodes: vec![at] });
                 }
-                self.run(self.sim.now + SECOND)?;
+                self.run(self.sim.now() + SECOND)?;
             }
         }
         Ok(())
@@ -436,7 +437,7 @@ impl Runner<'_> {
     /// Runs for this time. At most `reports_max` nodes may report a change of a member.
     fn idle(&mut self, time: Duration, reports_max: usize) -> Verdict {
         self.quiet = Some((reports_max, BTreeSet::new()));
-        self.step_until(self.sim.now + time)?;
+        self.step_until(self.sim.now() + time)?;
         self.quiet = None;
         Ok(())
     }

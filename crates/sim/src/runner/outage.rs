@@ -69,7 +69,7 @@ impl Runner<'_> {
             let (outage, time) = draw(rng);
             self.perform_outage(at, outage, time)?;
             self.await_agreement(&live, limit)?;
-            self.run(self.sim.now + 10 * SECOND)?;
+            self.run(self.sim.now() + 10 * SECOND)?;
         }
         Ok(())
     }
@@ -83,12 +83,12 @@ impl Runner<'_> {
             Outage::LinkDown => _ = self.sim.network.partitions.insert(at, 1),
         }
         self.trace_note(at, format_args!("outage begins: {outage:?} for {time:.3?}"));
-        self.run(self.sim.now + time)?;
+        self.run(self.sim.now() + time)?;
 
         self.trace_note(at, format_args!("outage ends"));
         self.sim.set_firewall(at, Firewall::Open);
         self.sim.network.heal();
-        self.check.calm_since = Some(self.sim.now);
+        self.check.calm_since = Some(self.sim.now());
         if !self.sim.is_up(at) {
             self.sim.wipe(at);
             self.start_alone(at, self.sim.name(at))?;
@@ -99,17 +99,17 @@ impl Runner<'_> {
     /// Adds a line to the trace of a node.
     fn trace_note(&mut self, at: NodeIndex, text: fmt::Arguments<'_>) {
         let notice = Notice::new(Severity::Info, Topic::Membership, text, Suppressed::default());
-        (self.tracer)(self.sim.now, TraceEvent::Event(at, &Event::Notice(notice)));
+        (self.tracer)(self.sim.now(), TraceEvent::Event(at, &Event::Notice(notice)));
     }
 
     /// Waits until these nodes list each other. Each of them must have a full state by then.
     fn await_agreement(&mut self, live: &[NodeIndex], limit: Duration) -> Verdict {
-        let deadline = self.sim.now + limit;
-        self.run(self.sim.now + RECOVERY)?;
+        let deadline = self.sim.now() + limit;
+        self.run(self.sim.now() + RECOVERY)?;
         for &at in live {
             for &of in live {
-                while !lists(&self.sim, at, of) && self.sim.now < deadline {
-                    self.run(self.sim.now + SECOND)?;
+                while !lists(&self.sim, at, of) && self.sim.now() < deadline {
+                    self.run(self.sim.now() + SECOND)?;
                 }
                 let status = self.sim.status(at, of);
                 ensure!(

@@ -1,253 +1,290 @@
-//! The environment of one node: its clock, socket buffers and disk, and whether its process runs.
+//! The process of one machine: whether it runs, its deadline, and the messages that wait for it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Debug;
 use std::time::Duration;
 
-use serfdom_proto::serf::snapshot::{Replay, Snapshot, Write};
-use serfdom_proto::serf::{Event, Node};
-use serfdom_proto::swim::{Instant, Machine, Output, Rng, StreamId};
+use serfdom_proto::swim::{Instant, StreamAction, StreamId, Transmit};
 
-use crate::network::Link;
-use crate::sim::Message;
-use crate::testbed::streams::EndId;
+use crate::network::NodeIndex;
+use crate::testbed::buffer::Buffer;
+use crate::testbed::clock::Clock;
+use crate::testbed::message::Message;
 
-/// Size of a node's receive buffer and of its send buffer for datagrams, in bytes, as the driver in `serfdom` requests.
-const BUFFER_BYTES: usize = 2 << 20;
-/// Bytes that a datagram takes in these buffers in addition to its payload.
-const DATAGRAM_COST: usize = 256;
-/// Longest time that a datagram waits in the send queue of a network interface. Beyond it, datagrams are dropped.
-pub(crate) const INTERFACE_QUEUE: Duration = Duration::from_secs(1);
-/// Interval at which the operating system writes unsynced data to disk.
-const WRITE_OUT: Duration = Duration::from_secs(30);
-const MILLION: i128 = 1_000_000;
+/// This number of deadlines of one machine at the same simulated time is an endless loop in the machine.
+const SPINS: u32 = 100;
 
 /// How a stalled node behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stall {
-    /// The process is suspended. Afterwards it reads its messages before its deadlines, like the driver in `serfdom`.
+    /// The process is suspended. Afterwards it reads its messages before its deadlines, like the driver in
+    /// `serfdom`.
     Frozen,
-    /// Deadlines run, but received and sent messages wait, as if the threads that send and receive were hanging.
+    /// Deadlines run, but received and sent messages wait, as if the threads that send and receive were
+    /// hanging.
     Deaf,
-    /// The node runs until it sends, and blocks there. Received and sent messages wait. Afterwards the node sends, and
-    /// handles its deadlines before it reads: when it reads an ack, the probe has already timed out.
+    /// The node runs until it sends, and blocks there. Received and sent messages wait. Afterwards the node
+    /// sends, and handles its deadlines before it reads: when it reads an ack, the probe has already timed
+    /// out.
     Blocked,
 }
 
-/// What the firewall of a host rejects. It drops such datagrams, and refuses such connections at once.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Firewall {
-    /// Nothing.
-    #[default]
-    Open,
-    /// Everything that is sent to the node's port. The node can still open streams, and receives their replies.
-    RejectsIncoming,
-    /// Everything that the node sends, too.
-    RejectsAll,
+/// How a host responds to the network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum HostState {
+    /// The process exists, even if it is stalled. The count tells it from earlier processes.
+    Up { start_count: u32 },
+    /// The process is down. The operating system refuses connections.
+    Down,
+    /// The host does not respond.
+    PoweredOff,
 }
 
-/// A node and its environment.
-#[derive(Debug, Default)]
-pub(crate) struct Host {
+/// An output of a machine for the network.
+#[derive(Debug)]
+pub(super) enum Outgoing {
+    Datagram(Transmit),
+    Stream { id: StreamId, action: StreamAction },
+}
+
+/// A machine and its environment.
+#[derive(Debug)]
+pub(super) struct Host<M> {
     /// `None` while the process is down.
-    pub(crate) node: Option<Box<Node>>,
+    machine: Option<Box<M>>,
     /// Number of times that the process was started.
-    pub(crate) start_count: u32,
-    /// A host with power refuses connections while the process is down. One without does not respond.
-    pub(crate) powered_off: bool,
-    pub(crate) firewall: Firewall,
-    pub(crate) clock: Clock,
-    /// The node's next deadline, by its own clock.
-    pub(crate) due: Option<Instant>,
-    /// Simulated time of the node's next wake-up.
-    pub(crate) planned: Option<Instant>,
-    /// The last time at which a deadline was handled, and how many were handled at that time.
-    pub(crate) expired: (Instant, u32),
-    pub(crate) stall: Option<Stall>,
+    start_count: u32,
+    has_power: bool,
+    clock: Clock,
+    /// The machine's next deadline, by its own clock.
+    deadline: Option<Instant>,
+    /// Simulated time of the next wake-up in the schedule.
+    planned_wake: Option<Instant>,
+    /// The last time at which a deadline was handled.
+    last_timeout: Instant,
+    /// Number of deadlines that were handled at that time.
+    spins: u32,
+    stall: Option<Stall>,
     /// Number of stalls so far. With it, the end of a stall does not end a later one.
-    pub(crate) stalls: u32,
-    /// Time that the node needs for each received message.
-    pub(crate) handling: Duration,
-    /// When the node has finished the last received message.
-    pub(crate) busy: Instant,
-    pub(crate) inbox: Buffer<Message>,
-    /// Messages that a deaf or blocked node has sent.
-    pub(crate) outbox: Buffer<Output<Event>>,
-    /// When all data sent so far has left the network interface.
-    pub(crate) sending_until: Instant,
-    /// The node's end of each open stream.
-    pub(crate) streams: BTreeMap<StreamId, EndId>,
-    accepted: u64,
-    /// The snapshot file, if the configuration has one. It survives the process.
-    pub(crate) disk: Disk,
+    stall_count: u32,
+    /// Time that the machine needs for each received message.
+    handling_time: Duration,
+    /// When the machine has finished the last received message.
+    busy_until: Instant,
+    inbox: Buffer<Message>,
+    /// Messages that a deaf or blocked machine has sent.
+    outbox: Buffer<Outgoing>,
 }
 
-impl Host {
-    /// Whether the node handles its deadlines. A frozen node does not, nor does a node that blocks on a send.
-    pub(crate) fn runs(&self) -> bool {
-        let blocks = self.stall == Some(Stall::Blocked) && !self.outbox.is_empty();
-        self.node.is_some() && self.stall != Some(Stall::Frozen) && !blocks
-    }
-
-    /// The ID of the next stream that a peer opens to this node.
-    pub(crate) fn next_accepted(&mut self) -> StreamId {
-        self.accepted += 1;
-        StreamId(2 * self.accepted - 1)
-    }
-
-    /// Queues these bytes at the network interface. Returns when they have left it.
-    pub(crate) fn transmit(&mut self, now: Instant, link: &Link, bytes: usize) -> Instant {
-        let Some(bandwidth) = link.bandwidth else { return now };
-        let begins = self.sending_until.max(now);
-        if begins.since(now) > INTERFACE_QUEUE {
-            // The queue is full. A dropped datagram takes no time. Streams wait for their turn.
-            return begins + Duration::from_millis(1);
-        }
-        self.sending_until = begins + Duration::from_secs_f64(bytes as f64 / bandwidth.max(1) as f64);
-        self.sending_until
-    }
-
-    /// Returns the memory of a datagram to the node.
-    pub(crate) fn recycle(&mut self, bytes: Vec<u8>) {
-        if let Some(node) = &mut self.node {
-            node.recycle(bytes);
-        }
-    }
-}
-
-/// Waiting messages, each with the bytes that it takes. Only datagrams count towards [`BUFFER_BYTES`].
-#[derive(Debug, derive_more::Deref)]
-pub(crate) struct Buffer<T> {
-    #[deref]
-    messages: VecDeque<(T, usize)>,
-    bytes: usize,
-}
-
-impl<T> Default for Buffer<T> {
-    fn default() -> Self {
-        Self { messages: VecDeque::new(), bytes: 0 }
-    }
-}
-
-impl<T> Buffer<T> {
-    /// Returns false if the message is a datagram that does not fit.
-    pub(crate) fn push(&mut self, message: T, datagram_len: Option<usize>) -> bool {
-        let cost = datagram_len.map_or(0, |len| len + DATAGRAM_COST);
-        let fits = self.bytes + cost <= BUFFER_BYTES;
-        if fits {
-            self.bytes += cost;
-            self.messages.push_back((message, cost));
-        }
-        fits
-    }
-
-    pub(crate) fn pop(&mut self) -> Option<T> {
-        let (message, cost) = self.messages.pop_front()?;
-        self.bytes -= cost;
-        Some(message)
-    }
-}
-
-/// The snapshot file, and how much of it survives a power loss.
-#[derive(Debug, Default)]
-pub(crate) struct Disk {
-    content: Vec<u8>,
-    synced: usize,
-    /// When the operating system last wrote all data to disk.
-    written_out: Instant,
-    pending: Option<Write>,
-}
-
-impl Disk {
-    pub(crate) fn start_write(&mut self, now: Instant, write: Write) {
-        self.write_out(now);
-        if let Write::Append { lines, .. } = &write {
-            // Appended data survives a crash of the process, because the operating system has it at once.
-            self.content.extend_from_slice(lines);
-        }
-        self.pending = Some(write);
-    }
-
-    /// Returns false if no write is in progress.
-    pub(crate) fn finish_write(&mut self) -> bool {
-        let Some(write) = self.pending.take() else { return false };
-        match write {
-            Write::Replace { content } => (self.synced, self.content) = (content.len(), content.to_vec()),
-            Write::Append { sync: true, .. } => self.synced = self.content.len(),
-            Write::Append { .. } => {}
-        }
-        true
-    }
-
-    fn write_out(&mut self, now: Instant) {
-        if now.since(self.written_out) >= WRITE_OUT {
-            (self.synced, self.written_out) = (self.content.len(), now);
+impl<M: Debug> Host<M> {
+    /// Creates a host with power and without a process.
+    pub(super) fn new() -> Self {
+        Self {
+            machine: None,
+            start_count: 0,
+            has_power: true,
+            clock: Clock::default(),
+            deadline: None,
+            planned_wake: None,
+            last_timeout: Instant::ZERO,
+            spins: 0,
+            stall: None,
+            stall_count: 0,
+            handling_time: Duration::ZERO,
+            busy_until: Instant::ZERO,
+            inbox: Buffer::new(),
+            outbox: Buffer::new(),
         }
     }
 
-    /// Simulates a power loss: cuts the unsynced data off at a random position.
-    pub(crate) fn lose_unsynced(&mut self, now: Instant, rng: &mut Rng) {
-        self.write_out(now);
-        let unsynced = self.content.len().saturating_sub(self.synced);
-        self.content.truncate(self.synced + rng.below(unsynced + 1));
+    pub(super) fn machine(&self) -> Option<&M> {
+        self.machine.as_deref()
     }
 
-    /// Reads the snapshot file. An incomplete last line is cut off.
-    pub(crate) fn read(&mut self, rejoin_after_leave: bool) -> Snapshot {
-        let mut replay = Replay::new(rejoin_after_leave);
-        replay.feed(&self.content);
-        let snapshot = replay.finish();
-        self.content.truncate(usize::try_from(snapshot.whole).unwrap_or(usize::MAX));
-        (self.synced, self.pending) = (self.synced.min(self.content.len()), None);
-        snapshot
-    }
-}
-
-/// Converts between simulated time and a node's time. Both are stored as of the last change of the pace.
-#[derive(Debug, Default)]
-pub(crate) struct Clock {
-    world: i128,
-    local: i128,
-    /// How much faster than simulated time the clock runs, in parts per million.
-    ppm: i128,
-}
-
-impl Clock {
-    /// Changes the pace from `now` on, to at least 10 %: the clock of a driver never stops or runs backwards.
-    pub(crate) fn set_pace(&mut self, now: Instant, ppm: i32) {
-        self.local = self.local(now).as_nanos().into();
-        (self.world, self.ppm) = (now.as_nanos().into(), ppm.max(-900_000).into());
+    pub(super) fn machine_mut(&mut self) -> Option<&mut M> {
+        self.machine.as_deref_mut()
     }
 
-    pub(crate) fn local(&self, world: Instant) -> Instant {
-        let passed = (i128::from(world.as_nanos()) - self.world) * (MILLION + self.ppm);
-        Instant::from_nanos(u64::try_from(self.local + passed.div_euclid(MILLION)).unwrap_or(0))
+    pub(super) fn start_count(&self) -> u32 {
+        self.start_count
     }
 
-    /// The earliest simulated time at which the node's clock shows `local` or more.
-    pub(crate) fn world(&self, local: Instant) -> Instant {
-        let (passed, pace) = (i128::from(local.as_nanos()) - self.local, MILLION + self.ppm);
-        let world = self.world + (passed * MILLION + pace - 1).div_euclid(pace);
-        Instant::from_nanos(u64::try_from(world.max(0)).unwrap_or(u64::MAX))
+    pub(super) fn state(&self) -> HostState {
+        if self.machine.is_some() {
+            HostState::Up { start_count: self.start_count }
+        } else if self.has_power {
+            HostState::Down
+        } else {
+            HostState::PoweredOff
+        }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    /// Starts a process. The host must be [`HostState::Down`].
+    pub(super) fn start(&mut self, machine: M) {
+        self.machine = Some(Box::new(machine));
+        self.start_count += 1;
+    }
 
-    #[test]
-    fn deadline_maps_to_the_earliest_simulated_time() {
-        for ppm in [-500_000, -333, 0, 1, 77_777, 900_000] {
-            let mut clock = Clock::default();
-            clock.set_pace(Instant::from_nanos(1_000), ppm);
-            for local in [1_000, 1_001, 5_555, 123_456_789, 9_876_543_210_123] {
-                let local = Instant::from_nanos(local);
-                let world = clock.world(local);
-                assert!(clock.local(world) >= local, "{ppm} {local:?} {world:?}");
-                let before = Instant::from_nanos(world.as_nanos().saturating_sub(1));
-                assert!(clock.local(before) < local, "{ppm} {local:?}");
-            }
+    /// Ends the process, and drops its waiting messages. Afterwards the host has power.
+    pub(super) fn kill(&mut self) {
+        self.machine = None;
+        self.deadline = None;
+        self.stall = None;
+        self.inbox = Buffer::new();
+        self.outbox = Buffer::new();
+        self.has_power = true;
+    }
+
+    pub(super) fn power_off(&mut self) {
+        self.kill();
+        self.has_power = false;
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.stall.is_some()
+    }
+
+    pub(super) fn stall_count(&self) -> u32 {
+        self.stall_count
+    }
+
+    /// Stalls the process, if there is one.
+    pub(super) fn stall(&mut self, how: Stall) {
+        if self.machine.is_some() {
+            self.stall = Some(how);
+            self.stall_count += 1;
+        }
+    }
+
+    /// Ends the stall and returns it.
+    pub(super) fn end_stall(&mut self) -> Option<Stall> {
+        self.stall.take()
+    }
+
+    pub(super) fn set_handling_time(&mut self, time: Duration) {
+        self.handling_time = time;
+    }
+
+    /// Changes the pace of the clock. That moves the deadline, so the wake-up must be planned again.
+    pub(super) fn set_pace(&mut self, now: Instant, ppm: i32) {
+        self.clock.set_pace(now, ppm);
+        self.planned_wake = None;
+    }
+
+    pub(super) fn local_time(&self, now: Instant) -> Instant {
+        self.clock.local(now)
+    }
+
+    /// Whether the process can read a message: it is neither stalled nor busy with an earlier one.
+    fn can_read(&self, now: Instant) -> bool {
+        self.stall.is_none() && self.busy_until <= now
+    }
+
+    /// Whether a message that arrives now need not wait.
+    pub(super) fn reads_at_once(&self, now: Instant) -> bool {
+        self.can_read(now) && self.inbox.is_empty()
+    }
+
+    /// Lets a received message wait. Returns false if the receive buffer is full.
+    pub(super) fn hold_incoming(&mut self, message: Message) -> bool {
+        let datagram_len = match &message {
+            Message::Datagram { bytes, .. } => Some(bytes.len()),
+            Message::Stream { .. } => None,
+        };
+        self.inbox.push(message, datagram_len)
+    }
+
+    /// Removes the oldest waiting message, if the process can read it.
+    pub(super) fn take_incoming(&mut self, now: Instant) -> Option<Message> {
+        if self.can_read(now) { self.inbox.pop() } else { None }
+    }
+
+    /// Keeps the process busy for the time that it needs for one message.
+    pub(super) fn begin_handling(&mut self, now: Instant) {
+        self.busy_until = now + self.handling_time;
+    }
+
+    /// Whether the messages of the machine leave the host. Those of a deaf or blocked one wait.
+    pub(super) fn can_send(&self) -> bool {
+        !matches!(self.stall, Some(Stall::Deaf | Stall::Blocked))
+    }
+
+    /// Lets a sent message wait. Returns false if the send buffer is full.
+    pub(super) fn hold_outgoing(&mut self, outgoing: Outgoing) -> bool {
+        let datagram_len = match &outgoing {
+            Outgoing::Datagram(datagram) => Some(datagram.bytes.len()),
+            Outgoing::Stream { .. } => None,
+        };
+        self.outbox.push(outgoing, datagram_len)
+    }
+
+    pub(super) fn take_outgoing(&mut self) -> Option<Outgoing> {
+        self.outbox.pop()
+    }
+
+    /// Sets the deadline, by the clock of the host.
+    pub(super) fn set_deadline(&mut self, deadline: Option<Instant>) {
+        self.deadline = deadline;
+    }
+
+    /// The deadline in simulated time. `None` also while the machine is frozen or blocks on a send.
+    fn active_deadline(&self) -> Option<Instant> {
+        let is_suspended = match self.stall {
+            Some(Stall::Frozen) => true,
+            Some(Stall::Blocked) => !self.outbox.is_empty(),
+            Some(Stall::Deaf) | None => false,
+        };
+        if is_suspended {
+            return None;
+        }
+
+        Some(self.clock.world(self.deadline?))
+    }
+
+    /// Whether the machine must handle its deadline.
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.active_deadline().is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Counts a deadline that the machine handles. Panics if the machine loops.
+    pub(super) fn count_timeout(&mut self, at: NodeIndex, now: Instant) {
+        if self.last_timeout != now {
+            self.last_timeout = now;
+            self.spins = 0;
+        }
+
+        self.spins += 1;
+        let machine = &self.machine;
+        assert!(self.spins < SPINS, "node {at} loops: its timer expires again at the same time: {machine:?}");
+    }
+
+    /// When the machine next handles a deadline or a waiting message. The time may be in the past.
+    pub(super) fn next_work(&self) -> Option<Instant> {
+        let deadline = self.active_deadline();
+        if self.stall.is_some() || self.inbox.is_empty() {
+            return deadline;
+        }
+
+        match deadline {
+            Some(deadline) => Some(deadline.min(self.busy_until)),
+            None => Some(self.busy_until),
+        }
+    }
+
+    /// Returns the time of a wake-up to add to the schedule, unless one is planned early enough.
+    pub(super) fn plan_wake(&mut self, now: Instant) -> Option<Instant> {
+        let next = self.next_work()?.max(now);
+        if self.planned_wake.is_some_and(|planned| planned <= next) {
+            return None;
+        }
+
+        self.planned_wake = Some(next);
+        Some(next)
+    }
+
+    /// Records that the wake-up for this time has left the schedule.
+    pub(super) fn clear_wake(&mut self, time: Instant) {
+        if self.planned_wake == Some(time) {
+            self.planned_wake = None;
         }
     }
 }
