@@ -54,7 +54,7 @@ fn node_without_coordinates_works_among_others() {
 fn estimates_are_close_to_real_round_trips() {
     for n in [2, 5, 12] {
         let mut c = Cluster::new(903);
-        c.latency = |a, b| MS * a.abs_diff(b) as u32;
+        c.set_latency(|a, b| MS * a.abs_diff(b) as u32);
         for i in 0..n {
             let mut config = quick(&i.to_string(), i as u8 + 1);
             // The longest round trip is 22 ms.

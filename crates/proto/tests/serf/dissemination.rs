@@ -104,9 +104,9 @@ fn flood_of_intents_does_not_delay_leave() {
         serf::put(&mut bytes, MessageKind::Join, |w| join.write(w));
         c.inject(0, bytes);
     }
-    let began = c.now;
+    let began = c.now();
     c.leave(0);
-    assert!(c.now.since(began) < 2 * SECOND, "{:?}", c.now.since(began));
+    assert!(c.now().since(began) < 2 * SECOND, "{:?}", c.now().since(began));
     assert!(c.node(0).gauges().intent_queue > 1000);
 }
 

@@ -58,9 +58,9 @@ fn leaving_member_is_pruned_after_it_has_left() {
     let mut c = Cluster::joined(4, 3);
     let leaving = c.order(2, |id| Command::Leave { id });
     c.until("both receive it", |c| (0..2).all(|i| c.status(i, "c") != Status::Alive));
-    let began = c.now;
+    let began = c.now();
     assert_eq!(c.force_leave(0, "c", true), Outcome::Ok);
-    assert!(c.now.since(began) < SECOND);
+    assert!(c.now().since(began) < SECOND);
     c.wait(2, leaving);
     c.kill(2);
     c.until("both forget it", |c| (0..2).all(|i| c.node(i).member_count() == 2));
@@ -122,9 +122,9 @@ fn force_leave_completes_if_only_other_member_disappears() {
             c.order(1, |id| Command::Leave { id });
             c.until("it is leaving", |c| c.status(0, "b") == Status::Leaving);
         }
-        let began = c.now;
+        let began = c.now();
         assert_eq!(c.force_leave(0, "b", false), Outcome::Ok);
-        assert!(c.now.since(began) < SECOND, "{crashes}");
+        assert!(c.now().since(began) < SECOND, "{crashes}");
         c.until("it has left", |c| c.status(0, "b") == Status::Left);
         assert_eq!(c.history(0, "b"), [Join, Leave]);
     }
@@ -158,16 +158,16 @@ fn force_leave_that_cannot_be_broadcast_times_out() {
     let (a, b) = (c.add_with(config), c.add("b"));
     c.join(b, a);
     c.cut(a, b);
-    let began = c.now;
+    let began = c.now();
     let outcome = c.force_leave(a, "ghost", false);
     assert_eq!(outcome, Outcome::Failed(Failure::ForceLeaveTimeout));
-    assert_eq!(c.now.since(began), 5 * SECOND);
+    assert_eq!(c.now().since(began), 5 * SECOND);
     // A name that does not fit in a datagram is rejected immediately.
     let name = Name::from("x".repeat(5000).as_str());
-    let began = c.now;
+    let began = c.now();
     let outcome = c.command(a, |id| Command::ForceLeave { id, name, prune: false });
     assert_eq!(outcome, Outcome::Failed(Failure::NameTooLong(5000)));
-    assert_eq!(c.now, began);
+    assert_eq!(c.now(), began);
 }
 
 // The member was unreachable while the intent was gossiped. Full states contain the time of the intent, but

@@ -22,7 +22,7 @@ fn joined_nodes_see_each_other() {
 
 #[test]
 fn eight_joined_nodes_know_each_other() {
-    let mut c = Cluster::joined(2, 8);
+    let c = Cluster::joined(2, 8);
     for i in 0..8 {
         assert_eq!((c.alive(i), c.node(i).gauges().left), (8, 0));
     }
@@ -31,7 +31,10 @@ fn eight_joined_nodes_know_each_other() {
 #[test]
 fn join_without_reachable_peer_announces_nothing() {
     let mut c = Cluster::new(3);
-    let a = c.add("a");
+    let mut config = quick("a", 1);
+    // The network needs 200 ms to report that an address has no host.
+    config.gossip.stream_timeout = Duration::from_secs(1);
+    let a = c.add_with(config);
     let no_peers = Outcome::Joined { contacted: vec![], failed: vec![] };
     assert_eq!(c.command(a, |id| Command::Join { id, peers: vec![], ignore_old: false }), no_peers);
     let lost = Peer { addr: Address::new(&[10, 9, 9, 9], 1), name: None };
@@ -42,7 +45,7 @@ fn join_without_reachable_peer_announces_nothing() {
                 failed,
                 [(
                     Address::new(&[10, 9, 9, 9], 1),
-                    serfdom_proto::swim::ExchangeError::Io("connection refused".into())
+                    serfdom_proto::swim::ExchangeError::Io("no route to host".into())
                 )]
             );
         }
@@ -204,7 +207,7 @@ fn equal_seeds_give_equal_runs() {
         let mut c = Cluster::joined(11, 5);
         c.kill(4);
         c.until("it failed", |c| (0..4).all(|i| c.status(i, "e") == Status::Failed));
-        (c.now, (0..4).map(|i| format!("{:?}", c.events(i))).collect::<Vec<_>>())
+        (c.now(), (0..4).map(|i| format!("{:?}", c.events(i))).collect::<Vec<_>>())
     };
     assert_eq!(story(), story());
 }

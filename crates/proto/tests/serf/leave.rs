@@ -46,9 +46,9 @@ fn shutdown_without_leave_is_logged() {
 fn lone_node_leaves_after_propagate_delay() {
     let mut c = Cluster::new(4);
     let a = c.add("a");
-    let began = c.now;
+    let began = c.now();
     c.leave(a);
-    assert_eq!(c.now.since(began), SECOND);
+    assert_eq!(c.now().since(began), SECOND);
     assert_eq!(c.history(a, "a"), [Join, Leave]);
     assert_eq!(c.next(), Some(began + c.node(a).config().tombstone_timeout));
 }
@@ -73,9 +73,9 @@ fn leave_without_reachable_peers_times_out() {
     let (a, b) = (c.add_with(config), c.add("b"));
     assert_eq!(c.join(b, a), 1);
     c.cut(a, b);
-    let began = c.now;
+    let began = c.now();
     c.leave(a);
-    assert_eq!(c.now.since(began), 11 * SECOND);
+    assert_eq!(c.now().since(began), 11 * SECOND);
     assert!(c.lines(a).contains(&"timeout while waiting for graceful leave"));
 }
 

@@ -1,5 +1,5 @@
-//! Tests of whole clusters in memory. The harness delivers datagrams and streams, and time jumps from one
-//! deadline to the next. Equal seeds give equal runs.
+//! Tests of whole clusters on the network of `serfdom-sim`. Time jumps from one deadline to the next. Equal
+//! seeds give equal runs.
 
 mod any_file;
 mod arbitrary;

@@ -80,7 +80,7 @@ fn all_members_acknowledge_and_one_responds() {
 #[test]
 fn query_ends_when_all_members_have_responded() {
     let mut c = Cluster::joined(2, 5);
-    let begin = c.now;
+    let begin = c.now();
     let id = c.ask(2, Query::new("load").with_acks().with_timeout(60 * SECOND));
     for i in 0..5 {
         assert_eq!(c.end(2, id), None);
@@ -88,7 +88,7 @@ fn query_ends_when_all_members_have_responded() {
     }
     c.until("it ends", |c| c.end(2, id).is_some());
     assert_eq!(c.end(2, id), Some(QueryOutcome::Complete));
-    assert!(c.now.since(begin) < 5 * SECOND);
+    assert!(c.now().since(begin) < 5 * SECOND);
     let (acks, responses) = c.answers(2, id);
     assert_eq!((acks.len(), responses.len()), (5, 5));
 }

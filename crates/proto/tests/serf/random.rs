@@ -29,7 +29,7 @@ struct Play {
 impl Play {
     fn new(seed: u64) -> Self {
         let mut c = Cluster::joined(seed, NODES);
-        c.loss = [0, 10, 4][seed as usize % 3];
+        c.set_loss([0.0, 0.1, 0.25][seed as usize % 3]);
         let (clocks, believed) = (vec![(0, 0, 0); NODES], vec![Default::default(); NODES]);
         Self { c, draws: draws(seed), asked: Vec::new(), clocks, believed, moves: 0 }
     }
@@ -244,7 +244,7 @@ impl Play {
 
     /// Restores the network and all nodes, and waits until the nodes agree.
     fn rest(&mut self) {
-        self.c.loss = 0;
+        self.c.set_loss(0.0);
         for at in 0..NODES {
             for other in 0..NODES {
                 self.c.restore_link(at, other);

@@ -222,12 +222,12 @@ fn claim_in_datagram_without_certificate_is_verified_first() {
 
 /// Joins all nodes to the first one at once. Returns the time until each node lists all others.
 fn time_to_form(net: &mut Net) -> std::time::Duration {
-    let n = net.nodes.len();
+    let n = net.node_count();
     for i in 1..n {
         net.start_join(i, 0);
     }
     net.until(secs(120.0), "all members know each other", |net| {
-        net.nodes.iter().all(|node| node.machine.gossip().members().present() == n)
+        net.nodes().all(|node| node.members().present() == n)
     })
 }
 
@@ -244,9 +244,9 @@ fn members_with_certificates_fail_return_and_leave() {
     let mut net = Net::certified(5);
     time_to_form(&mut net);
     let all = |net: &Net, state: State| [0, 1, 3, 4].iter().all(|i| net.state(*i, 2) == Some(state));
-    net.nodes[2].down = true;
+    net.suspend(2);
     net.until(secs(60.0), "dead everywhere", |net| all(net, State::Dead));
-    net.nodes[2].down = false;
+    net.resume(2);
     net.until(secs(60.0), "alive everywhere", |net| all(net, State::Alive));
     net.command(2, |id| Command::Leave { id, timeout: secs(5.0) });
     net.until(secs(10.0), "left everywhere", |net| all(net, State::Left));
@@ -256,7 +256,7 @@ fn members_with_certificates_fail_return_and_leave() {
 fn members_that_cannot_reach_each_other_stay_alive_through_others() {
     let mut net = Net::certified(5);
     time_to_form(&mut net);
-    net.cut.extend([(1, 2), (2, 1)]);
+    net.cut(1, 2);
     for _ in 0..600 {
         net.pass(secs(1.0));
         let is_gone = |i, of| net.state(i, of).is_none_or(State::is_gone);

@@ -11,7 +11,7 @@ fn two_nodes_join_and_know_each_other() {
     let mut net = Net::of(2);
     assert_eq!(net.join(1, 0), Ok(1));
     for i in 0..2 {
-        assert_eq!(net.nodes[i].machine.gossip().members().present(), 2);
+        assert_eq!(net.node(i).members().present(), 2);
         assert_eq!(net.joined_events(i, 0) + net.joined_events(i, 1), 2);
     }
 }
@@ -32,12 +32,12 @@ fn leave_succeeds_and_reaches_all_members() {
 #[test]
 fn stopped_node_is_dead_everywhere_and_alive_after_its_return() {
     let mut net = Net::joined(5);
-    net.nodes[2].down = true;
+    net.suspend(2);
     let others = [0, 1, 3, 4];
     net.until(secs(60.0), "dead everywhere", |net| {
         others.iter().all(|i| net.state(*i, 2) == Some(State::Dead))
     });
-    net.nodes[2].down = false;
+    net.resume(2);
     net.until(secs(60.0), "alive everywhere", |net| {
         others.iter().all(|i| net.state(*i, 2) == Some(State::Alive))
     });
@@ -48,19 +48,20 @@ fn stopped_node_is_dead_everywhere_and_alive_after_its_return() {
 fn idle_node_wakes_once_a_second_and_single_node_never() {
     let mut net = Net::joined(3);
     net.pass(secs(30.0));
-    net.nodes.iter_mut().for_each(|n| n.wakes = 0);
+    let before = [0, 1, 2].map(|i| net.process(i).wakes);
     net.pass(secs(60.0));
-    for node in &net.nodes {
+    for (i, before) in before.into_iter().enumerate() {
         // One probe a second, and a push/pull now and then.
-        assert!(node.wakes <= 64, "{} wakes in a minute", node.wakes);
+        let wakes = net.process(i).wakes - before;
+        assert!(wakes <= 64, "{wakes} wakes in a minute");
     }
     let mut lone = Net::of(1);
     lone.pass(secs(3600.0));
-    assert_eq!(lone.nodes[0].wakes, 0);
+    assert_eq!(lone.process(0).wakes, 0);
 }
 
 fn has_members(net: &Net, at: usize, n: usize) -> bool {
-    net.nodes[at].machine.gossip().members().present() == n
+    net.node(at).members().present() == n
 }
 
 fn outcome_of_keys(net: &mut Net, node: usize, change: KeyChange) {
@@ -80,7 +81,7 @@ fn join_exchanges_meta_data_in_both_directions() {
     }
     assert_eq!(net.join(1, 0), Ok(1));
     for at in 0..2 {
-        let members = net.nodes[at].machine.gossip().members();
+        let members = net.node(at).members();
         assert_eq!((members.present(), members.known()), (2, 2));
         for of in 0..2 {
             assert_eq!(&*members.get(name(of).as_bytes()).unwrap().meta, format!("meta{of}").as_bytes());
@@ -198,7 +199,7 @@ fn leave_in_cluster_of_two_causes_no_failed_probe() {
     assert!(has_members(&net, 0, 1) && has_members(&net, 1, 1));
     assert_eq!((net.state(0, 1), net.state(1, 1)), (Some(State::Left), Some(State::Left)));
     net.pass(secs(30.0));
-    assert_eq!(net.nodes[0].machine.gossip().stats().failed_probes, 0);
+    assert_eq!(net.node(0).stats().failed_probes, 0);
     net.pass(secs(60.0));
     assert_eq!(net.state(0, 1), None, "forgotten in time");
 }
@@ -206,7 +207,7 @@ fn leave_in_cluster_of_two_causes_no_failed_probe() {
 #[test]
 fn stopped_node_is_dead_after_probe_and_suspicion() {
     let mut net = Net::joined(2);
-    net.nodes[1].down = true;
+    net.suspend(1);
     let took = net.until(secs(20.0), "found dead", |net| net.state(0, 1) == Some(State::Dead));
     assert!(took >= secs(5.0), "not before a probe and four seconds of suspicion: {took:?}");
 }
@@ -222,7 +223,7 @@ fn new_meta_data_reaches_all_members() {
     net.until(secs(5.0), "everywhere", |net| {
         (0..9).all(|k| {
             let (at, of) = (k / 3, k % 3);
-            *net.nodes[at].machine.gossip().members().get(name(of).as_bytes()).unwrap().meta == [of as u8; 3]
+            *net.node(at).members().get(name(of).as_bytes()).unwrap().meta == [of as u8; 3]
         })
     });
 }
@@ -258,8 +259,8 @@ fn messages_are_delivered_by_datagram_and_by_stream() {
         let id = net.command(from, |id| Command::SendReliable { id, to: peer(), bytes: vec![7; 100_000] });
         assert_eq!(net.outcome(from, id), Outcome::Ok);
         net.pass(secs(1.0));
-        let got: Vec<usize> = net.nodes[to]
-            .events
+        let got: Vec<usize> = net
+            .events(to)
             .iter()
             .filter_map(|e| if let Event::Message { bytes, .. } = e { Some(bytes.len()) } else { None })
             .collect();
@@ -279,8 +280,8 @@ fn nodes_with_same_name_are_reported_as_conflict() {
         matches!(e, Event::Conflict { existing, other }
             if existing.addr == address(1) && *other == address(2) && existing.name == name(1))
     };
-    assert!(net.nodes[0].events.iter().find(conflict).is_some());
-    assert!(net.nodes[0].machine.gossip().members().present() == 2);
+    assert!(net.events(0).iter().find(conflict).is_some());
+    assert!(net.node(0).members().present() == 2);
 }
 
 #[test]
@@ -319,7 +320,7 @@ fn encryption_is_enabled_step_by_step_without_separating_nodes() {
             assert_eq!(net.join(1, 0), Ok(1), "{a:?} {b:?}");
             net.pass(secs(30.0));
             assert!(has_members(&net, 0, 2) && has_members(&net, 1, 2), "{a:?} {b:?}");
-            assert_eq!(net.nodes[0].machine.gossip().stats().failed_probes, 0);
+            assert_eq!(net.node(0).stats().failed_probes, 0);
         }
     }
     // Nodes that are several steps apart cannot join.
@@ -357,22 +358,20 @@ fn new_meta_data_of_quickly_restarted_node_reaches_all_members() {
     net.restart(2, restarted);
     assert_eq!(net.join(2, 0), Ok(1));
     net.until(secs(10.0), "seen everywhere", |net| {
-        (0..3).all(|i| {
-            &*net.nodes[i].machine.gossip().members().get(name(2).as_bytes()).unwrap().meta == b"new"
-        })
+        (0..3).all(|i| &*net.node(i).members().get(name(2).as_bytes()).unwrap().meta == b"new")
     });
-    assert_eq!(net.nodes[2].machine.gossip().local().incarnation, 2);
+    assert_eq!(net.node(2).local().incarnation, 2);
 }
 
 /// No datagram reaches the node, but its streams work.
 #[test]
 fn node_reachable_only_by_streams_stays_alive() {
     let mut net = Net::joined(4);
-    net.nodes[3].deaf = true;
+    net.block_datagrams_to(3);
     net.pass(secs(120.0));
     assert!((0..3).all(|i| net.state(i, 3) == Some(State::Alive)));
     let text = |e: &Event| matches!(e, Event::Notice(n) if n.text.contains("UDP probes failed"));
-    assert!(net.nodes[..3].iter().any(|n| n.events.iter().any(text)));
+    assert!((0..3).any(|i| net.events(i).iter().any(text)));
 }
 
 /// Each half declares the other one dead. Members gossip to dead members for a while, which reconnects the
@@ -382,13 +381,13 @@ fn short_partition_heals_without_join() {
     let mut net = Net::joined(6);
     cut_in_halves(&mut net);
     net.until(secs(40.0), "the others are gone", |net| (0..6).all(|i| has_members(net, i, 3)));
-    net.cut.clear();
+    net.restore_links();
     net.until(secs(60.0), "all are back", |net| (0..6).all(|i| has_members(net, i, 6)));
 }
 
 fn cut_in_halves(net: &mut Net) {
     for (a, b) in (0..3).flat_map(|a| (3..6).map(move |b| (a, b))) {
-        net.cut.extend([(a, b), (b, a)]);
+        net.cut(a, b);
     }
 }
 
@@ -399,8 +398,8 @@ fn one_join_heals_long_partition() {
     let mut net = Net::joined(6);
     cut_in_halves(&mut net);
     net.pass(secs(300.0));
-    assert!((0..6).all(|at| net.nodes[at].machine.gossip().members().known() == 3));
-    net.cut.clear();
+    assert!((0..6).all(|at| net.node(at).members().known() == 3));
+    net.restore_links();
     assert_eq!(net.join(0, 3), Ok(1));
     net.until(secs(10.0), "both halves are one cluster", |net| (0..6).all(|i| has_members(net, i, 6)));
 }
@@ -409,10 +408,11 @@ fn one_join_heals_long_partition() {
 #[test]
 fn dead_member_is_not_revived_by_a_suspended_node() {
     let mut net = Net::joined(6);
-    (net.nodes[0].down, net.nodes[1].down) = (true, true);
+    net.suspend(0);
+    net.suspend(1);
     net.pass(secs(300.0));
-    assert!((2..6).all(|at| net.nodes[at].machine.gossip().members().known() == 4));
-    net.nodes[0].down = false;
+    assert!((2..6).all(|at| net.node(at).members().known() == 4));
+    net.resume(0);
     net.until(secs(120.0), "the suspended node is back", |net| {
         (2..6).all(|at| net.state(at, 0) == Some(State::Alive))
     });
@@ -424,10 +424,10 @@ fn dead_member_is_not_revived_by_a_suspended_node() {
 #[test]
 fn restarted_member_rejoins_at_once_after_long_absence() {
     let mut net = Net::joined(6);
-    net.nodes[5].down = true;
+    net.suspend(5);
     net.pass(secs(300.0));
     assert!((0..5).all(|at| net.state(at, 5).is_none()));
-    net.nodes[5].down = false;
+    net.resume(5);
     net.restart(5, config(5));
     assert_eq!(net.join(5, 0), Ok(1));
     net.until(secs(2.0), "it is back", |net| (0..6).all(|i| has_members(net, i, 6)));
@@ -442,9 +442,9 @@ fn cluster_of_64_nodes_converges_and_detects_failures() {
     for (i, id) in joins {
         assert!(matches!(net.outcome(i, id), Outcome::Joined { contacted, .. } if contacted.len() == 1));
     }
-    assert!(net.nodes.iter().all(|n| !n.events.iter().any(|e| matches!(e, Event::Left(_)))));
+    assert!((0..N).all(|i| !net.events(i).iter().any(|e| matches!(e, Event::Left(_)))));
     let dead = [1, 17, 32, 50, 63];
-    dead.iter().for_each(|i| net.nodes[*i].down = true);
+    dead.iter().for_each(|i| net.suspend(*i));
     let living: Vec<usize> = (0..N).filter(|i| !dead.contains(i)).collect();
     net.until(secs(60.0), "the dead are missed", |net| {
         living.iter().all(|i| has_members(net, *i, N - dead.len()))
@@ -458,11 +458,11 @@ fn cluster_of_64_nodes_converges_and_detects_failures() {
 #[test]
 fn packet_loss_of_10_percent_causes_no_false_positives() {
     let mut net = Net::joined(16);
-    net.loss = 0.1;
+    net.set_loss(0.1);
     net.pass(secs(300.0));
-    assert!(net.lost > 500);
-    for node in &net.nodes {
-        assert!(!node.events.iter().any(|e| matches!(e, Event::Left(_))));
+    assert!(net.testbed.traffic().lost > 500);
+    for i in 0..16 {
+        assert!(!net.events(i).iter().any(|e| matches!(e, Event::Left(_))));
     }
 }
 
@@ -470,14 +470,14 @@ fn packet_loss_of_10_percent_causes_no_false_positives() {
 fn same_seed_gives_same_run() {
     let story = |seed| {
         let mut net = Net::seeded(12, seed);
-        net.loss = 0.05;
+        net.set_loss(0.05);
         (1..12).for_each(|i| {
             net.start_join(i, 0);
         });
         net.pass(secs(20.0));
-        net.nodes[5].down = true;
+        net.suspend(5);
         net.pass(secs(40.0));
-        (net.digest(), net.carried)
+        (net.testbed.digest(), net.testbed.traffic().datagrams)
     };
     assert_eq!(story(0), story(0));
     assert_ne!(story(0), story(1));

@@ -140,7 +140,8 @@ mod with_them {
     use serfdom_proto::wire::swim::PushPullHeader;
 
     use super::*;
-    use crate::net::{Net, additional_codec_at, config as node, name, secs};
+    use crate::net::{Net, config as node, name, secs};
+    use crate::process::additional_codec_at;
     use crate::rig::{NodeClaim, ping, push_pull, suspect};
 
     /// The form of a message to an address that is not a member's.
@@ -428,7 +429,7 @@ mod with_them {
     /// Sends messages and meta data that are large enough to be compressed, for this many seconds.
     fn chatter(net: &mut Net, seconds: u32) {
         for round in 0..seconds {
-            for i in 0..net.nodes.len() {
+            for i in 0..net.node_count() {
                 let peer = Peer { addr: address((i + 1) % 3), name: Some(name((i + 1) % 3)) };
                 let bytes = format!("what {i} says in round {round}, ").repeat(20).into_bytes();
                 net.command(i, |_| Command::Send { to: peer, bytes });
@@ -442,28 +443,33 @@ mod with_them {
     }
 
     fn bad(net: &Net) -> u64 {
-        net.nodes
-            .iter()
-            .map(|n| n.machine.gossip().stats())
-            .map(|s| s.bad_packets + s.bad_messages + s.bad_streams)
-            .sum()
+        net.nodes().map(Gossip::stats).map(|s| s.bad_packets + s.bad_messages + s.bad_streams).sum()
+    }
+
+    /// Lets a node stand for another implementation, until it restarts.
+    fn make_foreign(net: &mut Net, node: usize) {
+        net.testbed.with_machine(node, |process, _| process.is_foreign = true);
+    }
+
+    /// Number of datagrams and pieces of streams with an additional codec that a node has received.
+    fn additional(net: &Net, node: usize) -> usize {
+        net.process(node).additional_codecs
     }
 
     #[test]
     fn node_of_other_implementation_receives_only_common_codecs() {
         let mut net = mixed();
-        net.others.insert(2);
+        make_foreign(&mut net, 2);
         for i in [0, 1] {
             net.join(i, 2).unwrap();
         }
         chatter(&mut net, 120);
-        assert_eq!((net.spoilt, bad(&net)), (0, 0));
-        assert!(net.special > 10, "{} special", net.special);
-        let sent = |i: usize| net.nodes[i].machine.gossip().stats().additional_codec_sent;
+        assert_eq!((additional(&net, 2), bad(&net)), (0, 0));
+        let special = additional(&net, 0) + additional(&net, 1);
+        assert!(special > 10, "{special} special");
+        let sent = |i: usize| net.node(i).stats().additional_codec_sent;
         assert!(sent(0) > 0 && sent(1) > 0 && sent(2) == 0);
-        let believed = |at: usize, of: usize| {
-            net.nodes[at].machine.gossip().members().get(name(of).as_bytes()).unwrap().codecs
-        };
+        let believed = |at: usize, of: usize| net.node(at).members().get(name(of).as_bytes()).unwrap().codecs;
         assert_eq!(believed(0, 1), believed(1, 0));
         assert_eq!((believed(0, 2), believed(1, 2), believed(2, 0)), Default::default());
     }
@@ -476,28 +482,26 @@ mod with_them {
             net.join(i, 2).unwrap();
         }
         net.pass(secs(20.0));
-        let believed =
-            |net: &Net, at: usize| net.nodes[at].machine.gossip().members().get(b"n1").unwrap().codecs;
+        let believed = |net: &Net, at: usize| net.node(at).members().get(b"n1").unwrap().codecs;
         assert_ne!(believed(&net, 0), Codecs::NONE);
         net.restart(1, Config { compression: true, ..node(1) });
-        net.others.insert(1);
+        make_foreign(&mut net, 1);
         // Messages that use the old codecs are lost until the node sends its first message.
         chatter(&mut net, 1);
         net.join(1, 2).unwrap();
         net.until(secs(6.0), "nothing more is believed", |net| believed(net, 0) == Codecs::NONE);
-        let (lost, refused) = (net.spoilt, bad(&net));
+        let (lost, refused) = (additional(&net, 1), bad(&net));
         assert!(lost > 0 && refused as usize >= lost, "{lost} {refused}");
         chatter(&mut net, 60);
-        assert_eq!((net.spoilt, bad(&net)), (lost, refused));
+        assert_eq!((additional(&net, 1), bad(&net)), (lost, refused));
         for at in 0..3 {
             for of in 0..3 {
                 assert_eq!(net.state(at, of), Some(serfdom_proto::swim::State::Alive), "{at} of {of}");
             }
         }
-        let failed: u64 = net.nodes.iter().map(|n| n.machine.gossip().stats().failed_probes).sum();
+        let failed: u64 = net.nodes().map(|node| node.stats().failed_probes).sum();
         assert_eq!(failed, 0);
         // The codecs are used again as soon as the node announces them again.
-        net.others.remove(&1);
         let config = Config { compression: true, algorithms: vec![Compression::Lz4], ..node(1) };
         net.restart(1, config);
         net.join(1, 2).unwrap();

@@ -1,4 +1,4 @@
-//! Tests of one node, and of clusters in memory, without a network.
+//! Tests of one node, and of clusters on the network of `serfdom-sim`.
 
 mod alive;
 mod certificates;
@@ -16,6 +16,7 @@ mod merge;
 mod net;
 mod packets;
 mod probe;
+mod process;
 mod rig;
 mod streams;
 mod suspect;
