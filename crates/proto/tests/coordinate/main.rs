@@ -2,5 +2,7 @@
 //! tested in simulated networks.
 
 mod simulation;
+#[path = "../support/mod.rs"]
+mod support;
 mod unit;
 mod vectors;

@@ -6,9 +6,10 @@ use serde_json::Value;
 use serfdom_proto::serf::coordinate::{BadCoordinate, Coordinate, Latencies, Tuning, Vivaldi};
 use serfdom_proto::swim::Rng;
 
+use crate::support::read_entries;
+
 fn entries() -> Vec<Value> {
-    let all: Value = serde_json::from_str(include_str!("../../testdata/coordinates.json")).unwrap();
-    all.as_array().unwrap().clone()
+    read_entries("coordinates.json")
 }
 
 fn bits(text: &Value) -> f64 {

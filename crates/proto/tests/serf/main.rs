@@ -20,4 +20,6 @@ mod queries;
 mod random;
 mod snapshot;
 mod snapshot_files;
+#[path = "../support/mod.rs"]
+mod support;
 mod tags;

@@ -2,19 +2,14 @@
 //! HashiCorp's Serf reads from each. Random files are read as well.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use serde_json::Value;
 use serfdom_proto::serf::snapshot::{Replay, Snapshot};
 
 use crate::any_file;
-
-fn testdata() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("testdata/snapshots")
-}
+use crate::support::{read_entries, read_file};
 
 fn replayed(file: &[u8], rejoin: bool) -> Snapshot {
     let mut replay = Replay::new(rejoin);
@@ -31,12 +26,11 @@ fn is_same_warning(theirs: &str, ours: &str) -> bool {
 
 #[test]
 fn snapshot_files_are_read_as_by_hashicorp_serf() {
-    let text = std::fs::read_to_string(testdata().join("expected.json")).expect("test data");
-    let entries: Vec<Value> = serde_json::from_str(&text).expect("JSON");
+    let entries = read_entries("snapshots/expected.json");
     assert_eq!(entries.len(), 41);
     for entry in &entries {
         let name = entry["name"].as_str().unwrap();
-        let file = std::fs::read(testdata().join(entry["file"].as_str().unwrap())).expect(name);
+        let file = read_file(&format!("snapshots/{}", entry["file"].as_str().unwrap()));
         assert_eq!(file.len() as u64, entry["bytes"]);
         for expected in entry["decoded"].as_array().unwrap() {
             let got = replayed(&file, expected["rejoin_after_leave"].as_bool().unwrap());

@@ -8,6 +8,7 @@ use serfdom_proto::swim::{Address, Config, State, StreamEvent};
 use serfdom_proto::wire::encrypt::Key;
 
 use crate::rig::{Above, Decoded, NodeClaim, Reply, Rig, ack, read_stream};
+use crate::support::{hex, read_entries, text_hex};
 
 struct Case {
     name: String,
@@ -18,12 +19,7 @@ struct Case {
     reply: Option<(Vec<u8>, bool)>,
 }
 
-fn unhex(text: &str) -> Vec<u8> {
-    (0..text.len()).step_by(2).map(|i| u8::from_str_radix(&text[i..i + 2], 16).unwrap()).collect()
-}
-
 fn cases() -> Vec<Case> {
-    let all: Value = serde_json::from_str(include_str!("../../testdata/probe_exchanges.json")).unwrap();
     let case = |v: &Value| {
         let replies = v["replies"].as_array().unwrap();
         assert!(replies.len() <= 1);
@@ -31,13 +27,11 @@ fn cases() -> Vec<Case> {
             name: v["name"].as_str().unwrap().to_string(),
             proto: v["context"]["proto"].as_str().unwrap().to_string(),
             agent: v["context"]["agent_name"].as_str().unwrap_or("alpha").to_string(),
-            request: unhex(v["hex"].as_str().unwrap()),
-            reply: replies
-                .first()
-                .map(|r| (unhex(r["hex"].as_str().unwrap()), r["reencode"].as_str() == Some("exact"))),
+            request: text_hex(&v["hex"]),
+            reply: replies.first().map(|r| (text_hex(&r["hex"]), r["reencode"].as_str() == Some("exact"))),
         }
     };
-    all.as_array().unwrap().iter().map(case).collect()
+    read_entries("probe_exchanges.json").iter().map(case).collect()
 }
 
 fn local(last: u8, port: u16) -> Address {
@@ -52,7 +46,7 @@ fn key() -> Key {
 fn agent(case: &Case, seed: u8) -> Rig {
     let secret = case.agent == "secret";
     let config = Config {
-        meta: unhex("ff80"),
+        meta: hex("ff80").to_vec(),
         delegate_versions: [2, 5, 5],
         compression: false,
         keys: if secret { vec![key()] } else { vec![] },
@@ -63,7 +57,7 @@ fn agent(case: &Case, seed: u8) -> Rig {
     let mut rig = Rig::seeded(config, seed);
     if !secret {
         let beta =
-            NodeClaim::named("beta", local(2, 18047), 1).meta(&unhex("ff80")).versions(&[1, 5, 2, 2, 5, 5]);
+            NodeClaim::named("beta", local(2, 18047), 1).meta(hex("ff80")).versions(&[1, 5, 2, 2, 5, 5]);
         rig.receive(&beta.message());
         // Send pings until nothing is queued.
         for _ in 0..20 {

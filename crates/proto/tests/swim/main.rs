@@ -19,4 +19,6 @@ mod probe;
 mod process;
 mod rig;
 mod streams;
+#[path = "../support/mod.rs"]
+mod support;
 mod suspect;

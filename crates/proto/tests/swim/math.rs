@@ -6,9 +6,11 @@ use serde_json::Value;
 use serfdom_proto::swim::suspicion::{shortest, timeout};
 use serfdom_proto::swim::{push_pull_scale, retransmit_limit};
 
+use crate::support::read_entries;
+
 fn rows(name: &str) -> Vec<Vec<i64>> {
-    let all: Value = serde_json::from_str(include_str!("../../testdata/math.json")).unwrap();
-    let table = all.as_array().unwrap().iter().find(|t| t["name"] == name).unwrap();
+    let all = read_entries("math.json");
+    let table = all.iter().find(|t| t["name"] == name).unwrap();
     let row = |row: &Value| row.as_array().unwrap().iter().map(|v| v.as_i64().unwrap()).collect();
     table["rows"].as_array().unwrap().iter().map(row).collect()
 }

@@ -11,7 +11,7 @@ use serfdom_proto::wire::msgpack::{Dialect, Reader, Writer};
 use serfdom_proto::wire::packet::{Inbound, Outbound, open_packet, seal_packet};
 use serfdom_proto::wire::swim::{Ack, Ping, PushPullHeader};
 
-use crate::json::hex;
+use crate::support::hex;
 
 fn built() -> impl Iterator<Item = Compression> {
     Compression::ALL.into_iter().filter(|a| a.is_built())

@@ -19,7 +19,7 @@ use serfdom_proto::wire::swim::{
 use serfdom_proto::wire::tags;
 use serfdom_proto::wire::value::Value;
 
-use crate::json::hex;
+use crate::support::hex;
 
 const VSN: [u8; 6] = [1, 5, 2, 2, 5, 4];
 const NODE1: [u8; 4] = [10, 0, 0, 1];

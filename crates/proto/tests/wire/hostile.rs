@@ -9,7 +9,7 @@ use serfdom_proto::wire::packet::{Inbound, MAX_NESTING, Outbound, Unpacker, open
 use serfdom_proto::wire::stream::{StreamMessage, StreamReader, StreamSeal, seal_stream};
 use serfdom_proto::wire::swim::{Kind, Nack, PushPullHeader, UserHeader, put};
 
-use crate::json::hex;
+use crate::support::hex;
 
 const NONCE: [u8; 12] = [9; 12];
 

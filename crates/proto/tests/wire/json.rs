@@ -17,6 +17,8 @@ use serfdom_proto::wire::swim::{
 };
 use serfdom_proto::wire::value::Value as _;
 
+use crate::support::{hex, read_entries, text_hex};
+
 /// One entry of a test data file.
 pub(crate) struct Entry {
     pub(crate) name: &'static str,
@@ -48,8 +50,7 @@ impl Entry {
 
 /// Loads all entries of a file. Panics unless there are `count`.
 pub(crate) fn entries(file: &str, count: usize) -> impl Iterator<Item = Entry> {
-    let path = format!("{}/testdata/{file}", env!("CARGO_MANIFEST_DIR"));
-    let list: Vec<Value> = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
+    let list = read_entries(file);
     assert_eq!(list.len(), count, "entries of {file}");
     let list: &'static [Value] = list.leak();
     list.iter().map(|entry| Entry {
@@ -59,13 +60,6 @@ pub(crate) fn entries(file: &str, count: usize) -> impl Iterator<Item = Entry> {
         context: &entry["context"],
         exact: entry["reencode"] == "exact",
     })
-}
-
-pub(crate) fn hex(digits: &str) -> &'static [u8] {
-    let digits: Vec<u8> =
-        digits.chars().filter(|c| !c.is_whitespace()).map(|c| c.to_digit(16).unwrap() as u8).collect();
-    assert!(digits.len().is_multiple_of(2), "odd number of hex digits");
-    digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect::<Vec<u8>>().leak()
 }
 
 pub(crate) fn base64(text: &str) -> Vec<u8> {
@@ -274,10 +268,6 @@ pub(crate) fn leaf(node: &Value, dialect: Dialect) -> (Kind, Vec<u8>) {
         body.extend_from_slice(&text_hex(trailing));
     }
     (kind, body)
-}
-
-pub(crate) fn text_hex(value: &Value) -> Vec<u8> {
-    hex(value.as_str().unwrap()).to_vec()
 }
 
 // Serf messages

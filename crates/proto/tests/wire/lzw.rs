@@ -6,6 +6,7 @@ use serfdom_proto::wire::error::Malformed;
 use serfdom_proto::wire::msgpack::Reader;
 
 use crate::json;
+use crate::support::{hex, text_hex};
 
 /// A simple decoder for the LZW variant of GIF files. It accepts the same input as Go's decoder.
 fn inflate(codes: &[u8]) -> Option<Vec<u8>> {
@@ -66,7 +67,7 @@ fn captured_lzw_messages_survive_round_trip() {
     let mut lzw = Compressor::default();
     let (mut plain, mut differ) = (Vec::new(), Vec::new());
     for entry in json::entries("lzw.json", 8) {
-        let expected = json::text_hex(&entry.decoded["plain_hex"]);
+        let expected = text_hex(&entry.decoded["plain_hex"]);
         let read = lzw.decompress(&entry.bytes[1..], expected.len(), &mut plain);
         assert_eq!(read, Ok(entry.bytes.len() - 1), "{}", entry.name);
         assert_eq!(plain, expected, "{}", entry.name);
@@ -100,7 +101,7 @@ fn decompression_stops_at_the_limit() {
     }
     let mut empty = Vec::new();
     lzw.compress(Compression::Lzw, &[], &mut empty);
-    assert_eq!(empty, json::hex("0982a4416c676f00a3427566a3000302"));
+    assert_eq!(empty, hex("0982a4416c676f00a3427566a3000302"));
     assert_eq!(lzw.decompress(&empty[1..], 0, &mut out), Ok(empty.len() - 1));
     assert!(out.is_empty());
 }
@@ -114,7 +115,7 @@ fn missing_end_code_is_rejected_and_trailing_bytes_ignored() {
         body.extend_from_slice(codes);
         lzw.decompress(&body, 100, &mut out).map(|_| out.clone())
     };
-    let complete = json::hex("00c30404");
+    let complete = hex("00c30404");
     assert_eq!(try_codes(complete), Ok(vec![b'a']));
     for end in 0..complete.len() {
         assert_eq!(

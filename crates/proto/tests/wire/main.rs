@@ -11,6 +11,8 @@ mod packets;
 mod properties;
 mod serf_messages;
 mod streams;
+#[path = "../support/mod.rs"]
+mod support;
 mod tags;
 mod tolerance;
 mod values;

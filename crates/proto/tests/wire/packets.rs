@@ -14,6 +14,7 @@ use serfdom_proto::wire::packet::{
 };
 use serfdom_proto::wire::swim::{Accusation, Ack, Alive, IndirectPing, Kind, Nack, Ping};
 
+use crate::support::text_hex;
 use crate::{json, serf_messages, tags};
 
 const INFLATED_MAX: usize = 40 << 20;
@@ -62,7 +63,7 @@ pub(crate) fn is_version_0(layer: &Value) -> bool {
 }
 
 pub(crate) fn nonce(layer: &Value) -> [u8; 12] {
-    json::text_hex(&layer["nonce"]).try_into().unwrap()
+    text_hex(&layer["nonce"]).try_into().unwrap()
 }
 
 /// Encodes a message or compound message without the outer layers.
@@ -85,7 +86,7 @@ fn payload(node: &Value, dialect: Dialect) -> Vec<u8> {
         parts.iter().for_each(|part| out.extend_from_slice(part));
     }
     if let Some(trailing) = node.get("trailing_hex") {
-        out.extend_from_slice(&json::text_hex(trailing));
+        out.extend_from_slice(&text_hex(trailing));
     }
     out
 }
@@ -134,12 +135,12 @@ fn check_leaf(name: &str, kind: Kind, body: &[u8], expected: &Value) {
             }
         }
         (Kind::User, "user") => match expected.get("opaque_hex") {
-            Some(opaque) => return assert_eq!(body, json::text_hex(opaque), "{name}"),
+            Some(opaque) => return assert_eq!(body, text_hex(opaque), "{name}"),
             None => return serf_messages::check(name, body, &expected["serf"]),
         },
         (kind, expected) => panic!("{name}: {kind:?} instead of {expected}"),
     }
-    assert_eq!(r.rest(), expected.get("trailing_hex").map(json::text_hex).unwrap_or_default(), "{name}");
+    assert_eq!(r.rest(), expected.get("trailing_hex").map(text_hex).unwrap_or_default(), "{name}");
 }
 
 #[test]
@@ -230,7 +231,7 @@ fn captured_datagrams_encode_to_the_same_bytes() {
             if entry.context["rejected"] == true {
                 // The only datagram with a wrong checksum.
                 assert_ne!(sealed, entry.bytes, "{}", entry.name);
-                sealed[1..5].copy_from_slice(&json::text_hex(&entry.decoded["crc32"]));
+                sealed[1..5].copy_from_slice(&text_hex(&entry.decoded["crc32"]));
                 *seen.entry("wrong checksum").or_insert(0) += 1;
             }
             assert_eq!(sealed, entry.bytes, "{}", entry.name);

@@ -11,6 +11,7 @@ use serfdom_proto::wire::swim::{Kind, NodeState, UserHeader};
 
 use crate::json::Entry;
 use crate::packets::{is_version_0, nonce};
+use crate::support::text_hex;
 use crate::{json, serf_messages, tags};
 
 /// One direction of a connection, split into its layers.
@@ -67,7 +68,7 @@ fn message(node: &Value, dialect: Dialect) -> Vec<u8> {
         }
         "user_stream" => {
             UserHeader { len: node["header"]["UserMsgLen"].as_i64().unwrap() }.write(w);
-            out.extend_from_slice(&json::text_hex(&node["payload_hex"]));
+            out.extend_from_slice(&text_hex(&node["payload_hex"]));
             Kind::User
         }
         "push_pull" => {
@@ -85,7 +86,7 @@ fn message(node: &Value, dialect: Dialect) -> Vec<u8> {
 fn user_state(node: &Value, dialect: Dialect) -> Vec<u8> {
     match node.get("opaque_hex") {
         _ if node.is_null() => Vec::new(),
-        Some(opaque) => json::text_hex(opaque),
+        Some(opaque) => text_hex(opaque),
         None => json::message(node, dialect),
     }
 }
@@ -96,7 +97,7 @@ fn check(name: &str, is: &StreamMessage<'_>, expected: &Value) {
         (StreamMessage::Ack(ack), "ack") => assert_eq!(*ack, json::ack(&expected["body"]), "{name}"),
         (StreamMessage::Err(err), "err") => assert_eq!(*err, json::err_reply(&expected["body"]), "{name}"),
         (StreamMessage::User(message), "user_stream") => {
-            assert_eq!(*message, json::text_hex(&expected["payload_hex"]), "{name}");
+            assert_eq!(*message, text_hex(&expected["payload_hex"]), "{name}");
         }
         (StreamMessage::PushPull(it), "push_pull") => {
             let header = json::push_pull_header(&expected["header"]);

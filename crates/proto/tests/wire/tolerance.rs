@@ -14,6 +14,7 @@ use serfdom_proto::wire::swim::{Ack, Alive, Kind, NodeState, Ping, PushPullHeade
 use serfdom_proto::wire::tags;
 
 use crate::json::{self, Entry};
+use crate::support::text_hex;
 
 #[test]
 fn unusual_encodings_are_accepted_or_rejected_as_by_go() {
@@ -110,7 +111,7 @@ impl Entry {
         // The parts arrive last to first.
         parts.reverse();
         if let Some(expected) = expected {
-            let first = |part: &Value| json::text_hex(part).first().copied();
+            let first = |part: &Value| text_hex(part).first().copied();
             let expected_parts: Vec<_> = expected["parts"].as_array().unwrap().iter().map(first).collect();
             assert_eq!(parts, expected_parts, "{}", self.name);
             assert_eq!(truncated as u64, expected["truncated"].as_u64().unwrap(), "{}", self.name);
@@ -122,7 +123,7 @@ impl Entry {
         let (label, rest) = split_label(self.bytes)?;
         if let Some(expected) = expected {
             assert_eq!(label, json::text(&expected["label"]), "{}", self.name);
-            assert_eq!(rest, json::text_hex(&expected["rest"]), "{}", self.name);
+            assert_eq!(rest, text_hex(&expected["rest"]), "{}", self.name);
         }
         Ok(())
     }
@@ -133,7 +134,7 @@ impl Entry {
         match encrypt::open(&self.keys(), aad, &mut sealed) {
             Ok(plain) => {
                 if let Some(expected) = expected {
-                    assert_eq!(sealed[plain], json::text_hex(expected), "{}", self.name);
+                    assert_eq!(sealed[plain], text_hex(expected), "{}", self.name);
                 }
                 Ok(())
             }

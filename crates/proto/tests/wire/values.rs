@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serfdom_proto::wire::error::Malformed;
 use serfdom_proto::wire::msgpack::{Dialect, Reader, Writer};
 
-use crate::json::hex;
+use crate::support::hex;
 
 fn written(dialect: Dialect, write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut out = Vec::new();
