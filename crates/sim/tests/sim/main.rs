@@ -1,5 +1,7 @@
 //! Tests of the simulator, and of clusters in it: reproducible runs, stalls, crashes and hostile messages.
 
+mod testbed;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -392,4 +394,15 @@ fn node_rejoins_from_snapshot_file_after_power_loss() {
         // The peers find a node that has no snapshot.
         assert_eq!(sim.node(3).unwrap().member_count(), 4);
     }
+}
+
+#[test]
+fn node_with_invalid_configuration_is_not_added() {
+    let mut sim = cluster(1, 1, Link::lan());
+    let mut invalid = Sim::lan(1);
+    invalid.tags.insert("long".into(), "x".repeat(1000));
+
+    assert!(sim.add(invalid).is_err());
+    assert_eq!(sim.node_count(), 1);
+    assert_eq!(sim.add(Sim::lan(1)), Ok(1));
 }
