@@ -190,6 +190,10 @@ impl Attack {
 
     /// Encodes the message. `serial` must be unique: it selects the payload and the name of an invented
     /// member. Returns `None` if the recipient is down.
+    ///
+    /// # Panics
+    ///
+    /// If the attack names a node that the simulation does not have.
     pub fn forge(&self, sim: &Sim, serial: u32) -> Option<Forged> {
         let (recipient, identity) = (sim.node(self.to)?, |at| (sim.name(at), sim.addr(at)));
         let from = self.from.map_or_else(|| ("stranger".into(), unused_address(1)), identity);

@@ -42,8 +42,11 @@ impl Spread {
     }
 }
 
-/// Changes the cluster, and waits until all other nodes have learned of it, or until the time limit. Panics if
-/// there are fewer than two nodes.
+/// Changes the cluster, and waits until all other nodes have learned of it, or until the time limit.
+///
+/// # Panics
+///
+/// If there are fewer than two nodes.
 pub fn spread(sim: &mut Sim, change: Change, limit: Duration) -> Spread {
     let nodes = sim.node_count();
     if matches!(change, Change::Kill | Change::PowerLoss) {
@@ -115,6 +118,10 @@ pub struct Rest {
 }
 
 /// Measures the cluster for this time, after one push/pull. No node may be changing.
+///
+/// # Panics
+///
+/// If there are fewer than two nodes.
 pub fn rest(sim: &mut Sim, time: Duration) -> Rest {
     // Without packet loss, because retransmitted data would be counted twice.
     let loss = std::mem::take(&mut sim.network.link.loss);
@@ -178,8 +185,15 @@ pub struct Measured {
 }
 
 impl Forecast {
-    /// Simulates a converged cluster: first at rest, then with an event, then with a crash. Fails if the configuration
-    /// is invalid. Panics if there are fewer than two nodes.
+    /// Simulates a converged cluster: first at rest, then with an event, then with a crash.
+    ///
+    /// # Errors
+    ///
+    /// If the configuration is invalid.
+    ///
+    /// # Panics
+    ///
+    /// If there are fewer than two nodes.
     pub fn run(&self, seed: u64) -> Result<Measured, ConfigError> {
         let mut node = self.node.clone();
         (node.coalesce_period, node.user_coalesce_period) = (Duration::ZERO, Duration::ZERO);

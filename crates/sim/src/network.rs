@@ -11,21 +11,33 @@ pub type NodeIndex = usize;
 
 /// A distribution of latencies.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Latency {
-    /// A constant.
+    /// Every packet takes this time.
     Fixed(Duration),
     /// Uniform between the two values.
     Uniform(Duration, Duration),
-    /// A normal distribution with this mean and standard deviation, cut off at zero.
-    Normal { mean: Duration, deviation: Duration },
+    /// A normal distribution, cut off at zero.
+    Normal {
+        /// The mean, before values below zero are cut off.
+        mean: Duration,
+        /// The standard deviation. About 95 % of the values are within twice this time of the mean.
+        deviation: Duration,
+    },
     /// A log-normal distribution. It has a heavy tail: few values are far above the median, at most 1000 times.
-    /// `sigma` is the standard deviation of the logarithm: 0.5 is moderate, 1 is extreme.
-    LogNormal { median: Duration, sigma: f64 },
+    LogNormal {
+        /// The latency that half of the packets exceed.
+        median: Duration,
+        /// The standard deviation of the logarithm: 0.5 is moderate, 1 is extreme.
+        sigma: f64,
+    },
 }
 
 impl Latency {
     /// Draws a random latency. Uses `libm`, so that the same seed gives the same result on every platform.
+    ///
+    /// # Panics
+    ///
+    /// If the latency is too long for a [`Duration`].
     pub fn draw(&self, rng: &mut Rng) -> Duration {
         // The standard normal distribution, by the Box-Muller transform.
         let mut normal = || {
@@ -102,6 +114,17 @@ pub struct Fault {
 pub type PairLink = Arc<dyn Fn(NodeIndex, NodeIndex, Link) -> Link + Send + Sync>;
 
 /// The virtual network: which nodes can reach each other, and with what latency and loss.
+///
+/// # Examples
+///
+/// ```
+/// use serfdom_sim::{Link, Network};
+///
+/// let mut network = Network { link: Link::lossy(0.5), ..Network::default() };
+/// network.cuts.insert((0, 1));
+/// assert_eq!(network.link(0, 1).loss, 1.0);
+/// assert_eq!(network.link(1, 0).loss, 0.5);
+/// ```
 #[derive(Default, derive_more::Debug)]
 pub struct Network {
     /// The link between all nodes.

@@ -6,7 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Calls `work` with every index below `count`, on up to `jobs` threads, and returns the results in the order of the
 /// indices. One job runs on this thread, because some platforms have no others. Shows the progress if standard error is
-/// a terminal. Panics if `work` panics.
+/// a terminal.
+///
+/// # Panics
+///
+/// If `work` panics.
 pub fn par_map<T: Send>(jobs: usize, count: usize, work: impl Fn(usize) -> T + Sync) -> Vec<T> {
     let show = |finished: usize| {
         let end = if finished == count { "\n" } else { "" };

@@ -68,7 +68,11 @@ enum Later {
     EndSlow,
 }
 
-/// Runs a scenario. Fails with the first broken rule. A panic breaks a rule as well.
+/// Runs a scenario, and checks the rules after every step. The tracer receives each action and event.
+///
+/// # Errors
+///
+/// The first broken rule. A panic during the run breaks a rule as well.
 pub fn run_scenario(scenario: &Scenario, tracer: Option<Tracer<'_>>) -> Result<Completed, Violation> {
     let mut runner = Runner {
         sim: Sim::new(scenario.seed),

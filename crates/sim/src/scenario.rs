@@ -56,7 +56,22 @@ pub enum Action {
     Replace(NodeIndex),
 }
 
-/// The nodes, the network and the actions of a simulation.
+/// The nodes, the network and the actions of a simulation. [`run_scenario`](crate::run_scenario) runs it.
+///
+/// # Examples
+///
+/// ```
+/// use serfdom_sim::{Scenario, run_scenario};
+///
+/// // A scenario with three nodes, reduced to its first two actions.
+/// let scenario = Scenario::draw(7, 3).keeping(&[0, 1]);
+/// assert_eq!(scenario.actions.len(), 2);
+///
+/// match run_scenario(&scenario, None) {
+///     Ok(completed) => println!("digest {:016x} after {:?}", completed.digest, completed.time),
+///     Err(violation) => panic!("seed {}: {violation}", scenario.seed),
+/// }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Scenario {
     /// The seed that the scenario was drawn from.
