@@ -406,3 +406,18 @@ fn node_with_invalid_configuration_is_not_added() {
     assert_eq!(sim.node_count(), 1);
     assert_eq!(sim.add(Sim::lan(1)), Ok(1));
 }
+
+#[test]
+fn node_stays_reachable_when_former_owner_of_its_address_moves() {
+    let mut sim = cluster(1, 2, Link::lan());
+    sim.kill(1);
+    let mut config = Sim::lan(2);
+    config.gossip.advertise = sim.addr(1);
+    let successor = sim.add(config).unwrap();
+
+    sim.start_with(1, |config| config.gossip.advertise = Sim::lan(3).gossip.advertise).unwrap();
+
+    sim.join(0, successor);
+    let (failures, _) = until_joined(&mut sim);
+    assert!(failures.is_empty(), "{failures:?}");
+}
