@@ -81,10 +81,12 @@ impl Medium {
         &self.interfaces[at].addr
     }
 
-    /// Changes the address of a host, and removes the route of the old one.
+    /// Changes the address of a host, and removes its route. Another host may have taken the old address.
     pub(super) fn set_addr(&mut self, at: NodeIndex, addr: Address) {
         let old = mem::replace(&mut self.interfaces[at].addr, addr);
-        self.routes.remove(&old);
+        if self.route(&old) == Some(at) {
+            self.routes.remove(&old);
+        }
     }
 
     /// Routes the address of a host to it, even if another host has the same address.
