@@ -64,62 +64,50 @@
 
 #[doc(hidden)]
 pub mod address;
-mod auto_join;
 mod config;
 mod driver;
 #[cfg(feature = "config")]
 #[doc(hidden)]
 pub mod duration;
-mod error;
 mod error_text;
-mod event;
-#[doc(hidden)]
-pub mod files;
-mod handle;
 mod identity;
-mod join;
-mod key_manager;
-mod keyring_file;
-mod membership;
 mod mutex;
 pub mod net;
-mod query;
+mod node;
 mod resolve;
 pub mod runtime;
-mod serf;
-mod service;
 #[cfg(feature = "config")]
 mod settings;
-mod snapshot;
 mod stats;
-mod streams;
-mod subscription;
+mod store;
 #[cfg(test)]
 mod testing;
 #[doc(hidden)]
 pub mod text;
 pub mod transport;
 
-pub use auto_join::JoinConfig;
 pub use config::{Config, DEFAULT_PORT, MembershipConfig};
-pub use driver::DriverStats;
-pub use error::{Error, MembershipError, StartError};
-pub use event::Event;
-pub use handle::Closed;
+pub use driver::event_loop::DriverStats;
 pub use identity::{ConversionError, Identity, NodeAddress};
-pub use join::{JoinFailure, JoinFailures, Joined};
-pub use key_manager::KeyManager;
-#[doc(hidden)]
-pub use keyring_file::write_keyring;
-pub use membership::Membership;
-pub use query::{QueryEvent, QueryResponses};
+pub use node::auto_join::JoinConfig;
+pub use node::error::{Error, MembershipError, StartError};
+pub use node::handle::Closed;
+pub use node::join::{JoinFailure, JoinFailures, Joined};
+pub use node::membership::Membership;
+pub use node::serf::event::Event;
+pub use node::serf::key_manager::KeyManager;
+pub use node::serf::query::{QueryEvent, QueryResponses};
+pub use node::serf::{MemberWatch, Serf};
+pub use node::subscription::Events;
 pub use resolve::{AddressError, JoinAddress, ResolveError, Resolver, SocketResolver, SystemResolver};
-pub use serf::{MemberWatch, Serf};
 #[cfg(feature = "config")]
 pub use settings::{InvalidValue, Setting, Settings, SettingsError};
-pub use snapshot::SnapshotError;
 pub use stats::{MetricsObserver, MetricsSnapshot, Stats};
-pub use subscription::Events;
+#[doc(hidden)]
+pub use store::files;
+#[doc(hidden)]
+pub use store::keyring::write_keyring;
+pub use store::snapshot::SnapshotError;
 
 // The types of the protocol that most programs need.
 #[doc(inline)]
@@ -136,10 +124,10 @@ pub use serfdom_proto::wire::encrypt::Key;
 
 // Internal names, for the other modules.
 
-use handle::{Effect, Handle, RequestSender, Service};
-use join::JoinTargets;
-use service::NodeService;
-use subscription::EventSender;
+use node::handle::{Effect, Handle, RequestSender, Service};
+use node::join::JoinTargets;
+use node::serf::handler::NodeService;
+use node::subscription::EventSender;
 
 /// The protocol without I/O: settings of the gossip layer, limits, network coordinates, message formats.
 pub use serfdom_proto as proto;

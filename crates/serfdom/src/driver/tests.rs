@@ -14,8 +14,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 
-use super::system_time;
-use crate::handle::{Closed, Effect, Handle, Service};
+use super::event_loop::system_time;
+use crate::node::handle::{Closed, Effect, Handle, Service};
 use crate::runtime;
 use crate::testing::{on_both, within};
 use crate::transport::{BindError, Sockets, Transport, UdpTcp};

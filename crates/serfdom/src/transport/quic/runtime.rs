@@ -12,7 +12,7 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, UdpPoller};
 use serfdom_proto::swim::LogLimiter;
 
-use crate::driver::{self, is_delivery_error};
+use crate::driver::event_loop::{self as driver, is_delivery_error};
 use crate::mutex::Mutex;
 use crate::net::{Boxed, Datagrams, for_socket, would_block};
 use crate::runtime::Runtime;

@@ -13,7 +13,7 @@ use derive_more::Deref;
 use serfdom_proto::swim::{self, CommandId, Input, Machine, Notice};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::driver::{self, Driver};
+use crate::driver::event_loop::{self as driver, Driver};
 use crate::mutex::Mutex;
 use crate::resolve::resolve_all;
 use crate::runtime::{self, Runtime};

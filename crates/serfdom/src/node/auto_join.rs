@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::node::handle;
 use crate::resolve::resolve_all;
 use crate::runtime::{Runtime, sleep};
-use crate::{Error, Handle, JoinFailures, JoinTargets, RequestSender, Resolver, Service, handle};
+use crate::{Error, Handle, JoinFailures, JoinTargets, RequestSender, Resolver, Service};
 
 /// Minimum of [`JoinConfig::retry_interval`], as in the agent.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::driver::{PAUSE_MAX, PAUSE_MIN};
+use crate::driver::event_loop::{PAUSE_MAX, PAUSE_MIN};
 use crate::net::{Connecting, Connection, Dialer, Listener};
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::{Address, Name, error_text};

@@ -1,5 +1,10 @@
 //! [`Serf`], the handle to a node of a Serf cluster.
 
+pub(crate) mod event;
+pub(crate) mod handler;
+pub(crate) mod key_manager;
+pub(crate) mod query;
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,16 +14,18 @@ use serfdom_proto::serf::{self, Command, Node, Outcome};
 use serfdom_proto::swim;
 use tokio::sync::{RwLock, watch};
 
-use crate::auto_join::{Attempt, AutoJoin};
+use crate::driver::event_loop as driver;
 use crate::identity::NodeTypes;
 use crate::mutex::Mutex;
+use crate::node::auto_join::{Attempt, AutoJoin};
+use crate::node::serf::handler::Subscriber;
+use crate::node::{handle, subscription};
 use crate::runtime::timeout;
-use crate::service::Subscriber;
+use crate::store::{keyring, snapshot};
 use crate::{
     Address, Closed, Config, Coordinate, Error, Event, Events, Handle, Identity, JoinConfig, JoinTargets,
     Joined, KeyManager, Member, Name, NodeAddress, NodeService, NodeState, Peer, Query, QueryResponses,
-    RequestSender, StartError, Stats, Status, Tags, driver, handle, identity, keyring_file, snapshot,
-    subscription,
+    RequestSender, StartError, Stats, Status, Tags, identity,
 };
 
 /// How long the shutdown of a node waits for each of its files.
@@ -138,7 +145,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let (subscriber, events) = subscription(config.event_queue);
         let (members, changes) = watch::channel(0);
         let handle = Handle::start(config.into(), create, |requests, runtime| {
-            let keyring = keyring_path.map(|path| keyring_file::start(path, requests.clone(), runtime));
+            let keyring = keyring_path.map(|path| keyring::start(path, requests.clone(), runtime));
             let (keyring, flushed) = keyring.unzip();
             files.extend(flushed);
             let (queries, subscribers, types) = (HashMap::new(), vec![subscriber], types.clone());

@@ -7,12 +7,14 @@ use std::time::Duration;
 use serfdom_proto::swim::{Command, Input, Machine as _, Member, Membership as Machine, Outcome, Stats};
 use tokio::sync::oneshot;
 
-use crate::auto_join::{Attempt, AutoJoin};
+use crate::driver::event_loop as driver;
 use crate::mutex::Mutex;
+use crate::node::auto_join::{Attempt, AutoJoin};
+use crate::node::subscription;
 use crate::{
     Address, Closed, ConfigError, Delegate, DriverStats, Effect, Error, EventSender, Events, Handle,
     JoinConfig, JoinTargets, Joined, MembershipConfig, MembershipError, MembershipEvent, Name, Peer,
-    RequestSender, Service, StartError, driver, subscription,
+    RequestSender, Service, StartError,
 };
 
 /// A member of a gossip pool: the member list, failure detection, and messages between members. For tags,

@@ -7,7 +7,7 @@ use serfdom_proto::serf::snapshot::{Replay, Snapshot, Write};
 
 use super::world::{Fault, Step, World};
 use super::{PATH, append, open, replace};
-use crate::snapshot::writer::Writer;
+use crate::store::snapshot::writer::Writer;
 
 /// The content of a snapshot: known members, and the Lamport clocks of members, events and queries.
 type Content = (Vec<(String, String)>, [u64; 3]);

@@ -5,8 +5,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 
 use super::{append, replace};
-use crate::snapshot::disk::FileSystem;
-use crate::snapshot::writer::Writer;
+use crate::store::snapshot::disk::FileSystem;
+use crate::store::snapshot::writer::Writer;
 use crate::testing::Directory;
 
 fn open(path: &Path) -> Writer<FileSystem> {

@@ -10,9 +10,10 @@ use futures_core::Stream;
 use serfdom_proto::serf::{Command, Outcome, QueryKey};
 use serfdom_proto::swim::CommandId;
 
+use crate::node::subscription;
 use crate::{
     Closed, Error, Events, Identity, Name, NodeService, Query, QueryOutcome, QueryReply, RequestSender,
-    identity, subscription,
+    identity,
 };
 
 /// A result of a running query.

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::snapshot::disk::Disk;
+use crate::store::snapshot::disk::Disk;
 
 /// A kind of file system operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use serfdom_proto::swim::CommandId;
 use tokio::sync::watch;
 
 use crate::identity::NodeTypes;
-use crate::keyring_file::KeyringWriter;
-use crate::query::QueryPart;
-use crate::snapshot::SnapshotWriter;
+use crate::node::serf::query::QueryPart;
+use crate::store::keyring::KeyringWriter;
+use crate::store::snapshot::SnapshotWriter;
 use crate::{
     DriverStats, Effect, Error, Event, EventSender, MetricsObserver, MetricsSnapshot, QueryEvent,
     RequestSender, Service, Stats,

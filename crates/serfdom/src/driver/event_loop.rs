@@ -22,10 +22,10 @@ use serfdom_proto::swim::{
 };
 use tokio::sync::oneshot;
 
-use crate::handle::{CommandResult, Handle, Requests, Shared, Subscription};
+use crate::driver::streams::{Report, Streams};
 use crate::net::{Boxed, Datagrams, would_block};
+use crate::node::handle::{CommandResult, Handle, Requests, Shared, Subscription};
 use crate::runtime::Runtime;
-use crate::streams::{Report, Streams};
 use crate::transport::Sockets;
 use crate::{Effect, Service, error_text};
 
@@ -386,7 +386,7 @@ pub(crate) fn now() -> Instant {
 }
 
 /// Converts a time of a machine. None if it is beyond the range of the system's clock.
-fn system_time(at: Instant) -> Option<std::time::Instant> {
+pub(super) fn system_time(at: Instant) -> Option<std::time::Instant> {
     START.0.checked_add(at.since(START.1))
 }
 
@@ -400,6 +400,3 @@ fn log(notice: &Notice) {
     let target = if notice.topic == Topic::Serf { "serf" } else { "memberlist" };
     log::log!(target: target, level, "{}", notice.text);
 }
-
-#[cfg(test)]
-mod tests;

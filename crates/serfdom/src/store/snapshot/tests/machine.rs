@@ -10,7 +10,7 @@ use serfdom_proto::wire::swim::{self, Alive, Kind};
 
 use super::PATH;
 use super::world::{Fault, World};
-use crate::snapshot::writer::Writer;
+use crate::store::snapshot::writer::Writer;
 
 struct Rig {
     node: Node,
