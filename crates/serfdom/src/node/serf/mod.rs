@@ -423,3 +423,37 @@ fn subscription<I: Identity, A: NodeAddress>(capacity: usize) -> (Subscriber, Ev
     };
     (Box::new(send), events)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::OnceLock;
+
+    use super::*;
+    use crate::stats::MetricsObserver;
+    use crate::transport::Memory;
+
+    #[test]
+    fn observer_that_lists_members_panics_while_another_thread_holds_the_list() {
+        let own_node = Arc::new(OnceLock::<Serf>::new());
+        let observed = own_node.clone();
+        let observer = MetricsObserver::new(move |_| drop(observed.get().map(Serf::members)));
+        let config = Config {
+            bind: "127.0.0.1:0".parse().unwrap(),
+            transport: Arc::new(Memory::new()),
+            metrics: Some(observer),
+            ..Config::local("a")
+        };
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let (serf, _events) = runtime.block_on(Serf::start(config)).unwrap();
+
+        // A thread in `Serf::members` holds this lock while it waits for the lock of the node.
+        let _list = serf.shared.members.lock();
+        own_node.set(serf.clone()).unwrap();
+        // Wakes the driver, which calls the observer.
+        drop(serf.subscribe());
+
+        let deadline = Duration::from_secs(10);
+        let closed = runtime.block_on(async { tokio::time::timeout(deadline, serf.closed()).await });
+        assert!(closed.is_ok(), "the observer waits for the list while it holds the lock of the node");
+    }
+}
