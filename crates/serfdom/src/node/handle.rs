@@ -62,13 +62,17 @@ pub(crate) struct Shared<M> {
 impl<M> Shared<M> {
     /// Runs `work` under the lock. After a panic, the driver has stopped, and the last state can still be read.
     pub(crate) fn lock<T>(&self, work: impl FnOnce(&mut M) -> T) -> T {
-        let thread = Some(thread::current().id());
-        let is_nested = *self.holder.lock() == thread;
-        assert!(!is_nested, "a policy, delegate or metrics observer read the state of its own node");
+        self.assert_not_held();
         let mut machine = self.machine.lock();
-        *self.holder.lock() = thread;
+        *self.holder.lock() = Some(thread::current().id());
         let _holder = ClearOnDrop(&self.holder);
         work(&mut machine)
+    }
+
+    /// Panics if this thread holds the lock. Call it before taking another lock that is held during a read.
+    pub(crate) fn assert_not_held(&self) {
+        let is_held = *self.holder.lock() == Some(thread::current().id());
+        assert!(!is_held, "a policy, delegate or metrics observer read the state of its own node");
     }
 }
 

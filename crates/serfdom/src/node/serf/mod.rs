@@ -65,6 +65,8 @@ type Members<I, A> = Arc<[Member<I, A>]>;
 impl<I: Identity, A: NodeAddress> Shared<I, A> {
     /// The current member list of the node. It is only made again after a change.
     fn members(&self, node: &handle::Shared<Node>) -> Members<I, A> {
+        // A callback must panic before it waits for the list, whose holder may wait for the node.
+        node.assert_not_held();
         let mut list = self.members.lock();
         let changed =
             node.lock(|n| (list.0 != n.members_version()).then(|| (n.members_version(), n.members())));
