@@ -3,20 +3,23 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use derive_more::{Deref, DerefMut};
-use serfdom_proto::{serf, swim};
+use serfdom_proto::serf;
+use serfdom_proto::swim::{self, Name};
 
+use crate::resolve::{Resolver, SystemResolver};
 use crate::runtime::Runtime;
+use crate::stats::MetricsObserver;
 use crate::transport::{Transport, UdpTcp};
-use crate::{JoinConfig, MetricsObserver, Name, Resolver, SystemResolver};
 
 /// The default port for gossip.
 pub const DEFAULT_PORT: u16 = 7946;
 /// Also stands for the advertised address until the sockets are bound.
 const DEFAULT_BIND: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), DEFAULT_PORT);
 /// Holds the events of a large cluster whose members all join at once, in less than a megabyte.
-pub(crate) const EVENT_QUEUE: usize = 2048;
+const EVENT_QUEUE: usize = 2048;
 
 /// The settings of a [`crate::Serf`]. Start with a profile, such as [`Config::lan`], and change single fields.
 ///
@@ -90,6 +93,40 @@ pub struct MembershipConfig {
     pub _non_exhaustive: NonExhaustive,
 }
 
+/// The addresses that a node joins by itself, in any form that [`Serf::join`](crate::Serf::join) accepts. By
+/// default there are none.
+///
+/// ```
+/// let mut config = serfdom::Config::lan("web-1");
+/// config.join.retry = vec!["10.0.0.1".into(), "10.0.0.2".into()];
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JoinConfig {
+    /// The start of the node waits for one attempt to join these addresses. If none answers, the node logs a
+    /// warning, starts, and treats them like those of [`JoinConfig::retry`].
+    pub start: Vec<String>,
+    /// The node joins these addresses in the background until one answers, and again whenever it has no live peer.
+    pub retry: Vec<String>,
+    /// The time between two attempts, from 1 s to a year. Default: 30 s.
+    pub retry_interval: Duration,
+    /// The failed retries after which a node that has never joined logs an error and stops trying. Default: 0, no limit.
+    pub retry_max_attempts: u64,
+}
+
+impl Default for JoinConfig {
+    fn default() -> Self {
+        let retry_interval = Duration::from_secs(30);
+        Self { start: Vec::new(), retry: Vec::new(), retry_interval, retry_max_attempts: 0 }
+    }
+}
+
+impl JoinConfig {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.start.is_empty() && self.retry.is_empty()
+    }
+}
+
 /// Programs cannot name this type. So they start from a profile, and a new setting breaks none of them.
 #[derive(Debug, Clone, Copy)]
 pub struct NonExhaustive;
@@ -116,7 +153,7 @@ impl Config {
     pub fn fast(name: impl Into<Name>) -> Self {
         let mut config = Self::new(swim::Config::fast(name.into(), DEFAULT_BIND.into()));
         // The query timeout counts gossip intervals. These are four times shorter, but responders are not faster.
-        config.query_timeout_mult *= 4;
+        config.serf.query_timeout_mult *= 4;
         config
     }
 

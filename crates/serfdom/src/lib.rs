@@ -64,6 +64,7 @@
 
 #[doc(hidden)]
 pub mod address;
+mod clock;
 mod config;
 mod driver;
 #[cfg(feature = "config")]
@@ -86,10 +87,9 @@ mod testing;
 pub mod text;
 pub mod transport;
 
-pub use config::{Config, DEFAULT_PORT, MembershipConfig};
+pub use config::{Config, DEFAULT_PORT, JoinConfig, MembershipConfig};
 pub use driver::event_loop::DriverStats;
 pub use identity::{ConversionError, Identity, NodeAddress};
-pub use node::auto_join::JoinConfig;
 pub use node::error::{Error, MembershipError, StartError};
 pub use node::handle::Closed;
 pub use node::join::{JoinFailure, JoinFailures, Joined};

@@ -6,10 +6,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use serfdom_proto::swim::PeerCertificate;
+use serfdom_proto::swim::{Address, Name, PeerCertificate};
 use tokio::io::{AsyncRead, AsyncWrite};
-
-use crate::{Address, Name};
 
 /// A boxed future, as dyn-compatible traits return it.
 pub type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -94,6 +92,12 @@ impl Connection {
 
 pub(crate) fn would_block(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
+}
+
+/// Whether a failed receive only reports that an earlier datagram was not delivered, as some systems do. The
+/// socket still works.
+pub(crate) fn is_delivery_error(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::ConnectionRefused)
 }
 
 /// Converts an address from a message to a socket address. Fails if it is not an IP address.

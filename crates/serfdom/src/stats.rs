@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use serfdom_proto::serf::{Gauges, Node};
+use serfdom_proto::swim::Name;
 
-use crate::identity::NodeTypes;
-use crate::{DriverStats, Name};
+use crate::driver::event_loop::DriverStats;
 
 /// Statistics of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -24,9 +24,14 @@ pub struct Stats {
 }
 
 impl Stats {
-    pub(crate) fn of(node: &Node, driver: DriverStats, types: &NodeTypes) -> Self {
-        let (serf, gossip) = (*node.stats(), *node.gossip().stats());
-        Self { gauges: node.gauges(), serf, gossip, driver, rejected_by_type: types.rejected() }
+    pub(crate) fn of(node: &Node, driver: DriverStats, rejected_by_type: u64) -> Self {
+        Self {
+            gauges: node.gauges(),
+            serf: *node.stats(),
+            gossip: *node.gossip().stats(),
+            driver,
+            rejected_by_type,
+        }
     }
 }
 

@@ -10,11 +10,10 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
-use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use serfdom_proto::swim::{
     CommandId, Histogram, Input, Instant, LogLimiter, Machine, Notice, Output, Reason, Severity, StreamEvent,
@@ -22,8 +21,9 @@ use serfdom_proto::swim::{
 };
 use tokio::sync::oneshot;
 
+use crate::clock::{now, system_time};
 use crate::driver::streams::{Report, Streams};
-use crate::net::{Boxed, Datagrams, would_block};
+use crate::net::{Boxed, Datagrams, is_delivery_error, would_block};
 use crate::node::handle::{CommandResult, Handle, Requests, Shared, Subscription};
 use crate::runtime::Runtime;
 use crate::transport::Sockets;
@@ -366,28 +366,6 @@ impl<S: Service> Driver<S> {
         let notice = |suppressed| Notice::new(Severity::Error, Topic::BadPacket, text, suppressed);
         self.notices.extend(self.log_limiter.admit(now(), 1).map(notice));
     }
-}
-
-pub(crate) fn is_delivery_error(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::ConnectionRefused)
-}
-
-/// The same moment on the clock of the system and on that of all machines in this process, which counts
-/// nanoseconds since the Unix epoch. So the machines' clock is monotonic. A common epoch lets nodes with
-/// synchronized clocks coordinate their probes, so that each member is probed once per interval.
-static START: LazyLock<(std::time::Instant, Instant)> = LazyLock::new(|| {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    (std::time::Instant::now(), Instant::ZERO + since_epoch)
-});
-
-/// The current time for a machine.
-pub(crate) fn now() -> Instant {
-    START.1 + START.0.elapsed()
-}
-
-/// Converts a time of a machine. None if it is beyond the range of the system's clock.
-pub(super) fn system_time(at: Instant) -> Option<std::time::Instant> {
-    START.0.checked_add(at.since(START.1))
 }
 
 fn log(notice: &Notice) {

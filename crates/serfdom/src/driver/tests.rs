@@ -14,7 +14,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 
-use super::event_loop::system_time;
 use crate::node::handle::{Closed, Effect, Handle, Service};
 use crate::runtime;
 use crate::testing::{on_both, within};
@@ -636,10 +635,4 @@ fn command_flood_does_not_delay_datagrams() {
         }
         floods.iter().for_each(tokio::task::JoinHandle::abort);
     });
-}
-
-#[test]
-fn deadline_beyond_clock_range_is_none_or_far_away() {
-    let far = system_time(Instant::from_nanos(u64::MAX));
-    assert!(far.is_none_or(|at| at > std::time::Instant::now() + Duration::from_secs(1 << 30)));
 }

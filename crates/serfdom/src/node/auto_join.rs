@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::config::JoinConfig;
 use crate::node::handle;
 use crate::resolve::resolve_all;
 use crate::runtime::{Runtime, sleep};
@@ -12,40 +13,6 @@ use crate::{Error, Handle, JoinFailures, JoinTargets, RequestSender, Resolver, S
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Maximum of [`JoinConfig::retry_interval`]. It keeps the end of a pause within the range of every clock.
 const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// The addresses that a node joins by itself, in any form that [`Serf::join`](crate::Serf::join) accepts. By
-/// default there are none.
-///
-/// ```
-/// let mut config = serfdom::Config::lan("web-1");
-/// config.join.retry = vec!["10.0.0.1".into(), "10.0.0.2".into()];
-/// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct JoinConfig {
-    /// The start of the node waits for one attempt to join these addresses. If none answers, the node logs a
-    /// warning, starts, and treats them like those of [`JoinConfig::retry`].
-    pub start: Vec<String>,
-    /// The node joins these addresses in the background until one answers, and again whenever it has no live peer.
-    pub retry: Vec<String>,
-    /// The time between two attempts, from 1 s to a year. Default: 30 s.
-    pub retry_interval: Duration,
-    /// The failed retries after which a node that has never joined logs an error and stops trying. Default: 0, no limit.
-    pub retry_max_attempts: u64,
-}
-
-impl Default for JoinConfig {
-    fn default() -> Self {
-        let retry_interval = Duration::from_secs(30);
-        Self { start: Vec::new(), retry: Vec::new(), retry_interval, retry_max_attempts: 0 }
-    }
-}
-
-impl JoinConfig {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.start.is_empty() && self.retry.is_empty()
-    }
-}
 
 /// The result of one attempt.
 pub(crate) enum Attempt {
@@ -136,7 +103,7 @@ where
 
     async fn attempt(&self, addresses: &[String]) -> Attempt {
         let targets = resolve_all(addresses.to_vec(), self.port, &self.resolver, &self.runtime).await;
-        let attempt = (self.join)(self.requests.clone(), targets).await;
+        let attempt = (self.join)(self.requests.clone(), JoinTargets(targets)).await;
         if let Attempt::Failed(JoinFailures(failures)) = &attempt {
             for failure in failures {
                 // The reason may have a text of the peer.

@@ -13,7 +13,8 @@ use derive_more::Deref;
 use serfdom_proto::swim::{self, CommandId, Input, Machine, Notice};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::driver::event_loop::{self as driver, Driver};
+use crate::clock;
+use crate::driver::event_loop::Driver;
 use crate::mutex::Mutex;
 use crate::resolve::resolve_all;
 use crate::runtime::{self, Runtime};
@@ -116,7 +117,7 @@ impl<S: Service> RequestSender<S> {
 
     /// Runs a command that has no outcome.
     pub(crate) fn send_command(&self, command: Command<S>) -> Result<(), Closed> {
-        self.request(|_, machine| machine.handle(driver::now(), Input::Command(command)))
+        self.request(|_, machine| machine.handle(clock::now(), Input::Command(command)))
     }
 
     /// Runs a command with a new ID and waits for its outcome.
@@ -127,7 +128,7 @@ impl<S: Service> RequestSender<S> {
         let (caller, outcome) = oneshot::channel();
         self.request(move |driver, machine| {
             driver.callers.insert(id, caller);
-            machine.handle(driver::now(), Input::Command(command));
+            machine.handle(clock::now(), Input::Command(command));
         })?;
         outcome.await.map_err(|_| Closed)?
     }
@@ -197,7 +198,7 @@ impl<S: Service> Handle<S> {
     /// Resolves the addresses of a join. The default port is that of this node.
     pub(crate) async fn resolve(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> JoinTargets {
         let texts = addresses.into_iter().map(|address| address.as_ref().to_owned()).collect();
-        resolve_all(texts, self.local_addr.port(), &self.resolver, &self.runtime).await
+        JoinTargets(resolve_all(texts, self.local_addr.port(), &self.resolver, &self.runtime).await)
     }
 
     /// Adds a subscriber before the next events are published. This is not a request, because the driver may publish

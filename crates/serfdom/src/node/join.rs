@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::resolve::Found;
+use crate::resolve::Resolution;
 use crate::{Address, ConversionError, ExchangeError, Peer, ResolveError};
 
 /// The result of a join that contacted at least one node, or that had no addresses.
@@ -41,12 +41,12 @@ impl fmt::Display for JoinFailures {
 }
 
 /// The addresses of a join and the peers they resolve to.
-pub(crate) struct JoinTargets(pub(crate) Vec<(String, Found)>);
+pub(crate) struct JoinTargets(pub(crate) Vec<Resolution>);
 
 impl JoinTargets {
     /// Removes peers whose address does not fit. An address without any other peer becomes a failure.
     pub(crate) fn only(mut self, fits: impl Fn(&Address) -> Result<(), ConversionError>) -> Self {
-        for (_, found) in &mut self.0 {
+        for Resolution { found, .. } in &mut self.0 {
             let Ok(peers) = found else { continue };
             let Some(address) = peers.first().map(|first| first.addr.clone()) else { continue };
             peers.retain(|peer| fits(&peer.addr).is_ok());
@@ -59,7 +59,7 @@ impl JoinTargets {
 
     /// The peers to contact.
     pub(crate) fn peers(&self) -> Vec<Peer> {
-        self.0.iter().flat_map(|(_, found)| found).flatten().cloned().collect()
+        self.0.iter().flat_map(|resolution| &resolution.found).flatten().cloned().collect()
     }
 
     /// Combines the results. Failures are in the order of the addresses.
@@ -70,7 +70,7 @@ impl JoinTargets {
     ) -> Result<Joined, JoinFailures> {
         let not_contacted = |(address, reason)| JoinFailure::Contact { address, reason };
         let mut failures = Vec::new();
-        for (text, found) in self.0 {
+        for Resolution { text, found } in self.0 {
             match found {
                 Ok(peers) => failures.extend(peers.iter().filter_map(|peer| {
                     failed.extract_if(.., |(address, _)| *address == peer.addr).next().map(not_contacted)
@@ -100,7 +100,9 @@ mod tests {
     async fn targets(texts: &[&str]) -> JoinTargets {
         let runtime = crate::runtime::current().unwrap();
         let resolver: Arc<dyn Resolver> = Arc::new(SocketResolver);
-        resolve_all(texts.iter().map(|&text| text.to_owned()).collect(), 7946, &resolver, &runtime).await
+        JoinTargets(
+            resolve_all(texts.iter().map(|&text| text.to_owned()).collect(), 7946, &resolver, &runtime).await,
+        )
     }
 
     #[tokio::test]

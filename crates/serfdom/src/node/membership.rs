@@ -7,7 +7,7 @@ use std::time::Duration;
 use serfdom_proto::swim::{Command, Input, Machine as _, Member, Membership as Machine, Outcome, Stats};
 use tokio::sync::oneshot;
 
-use crate::driver::event_loop as driver;
+use crate::clock;
 use crate::mutex::Mutex;
 use crate::node::auto_join::{Attempt, AutoJoin};
 use crate::node::subscription;
@@ -53,7 +53,7 @@ impl Membership {
         let (subscriber, events) = subscription(config.event_queue);
         let join = std::mem::take(&mut config.join);
         let create = |gossip, seed| {
-            Ok(Machine::new(gossip, seed, driver::now(), delegate).map_err(ConfigError::Gossip)?)
+            Ok(Machine::new(gossip, seed, clock::now(), delegate).map_err(ConfigError::Gossip)?)
         };
         let handle = Handle::start(config, create, |_, _| Subscribers(vec![subscriber]))?;
         let member = Self { handle, members: Arc::default() };
@@ -196,7 +196,7 @@ impl Membership {
     async fn send_command(&self, command: Command) -> Result<(), Closed> {
         let (sender, done) = oneshot::channel();
         self.handle.request(move |_, machine| {
-            machine.handle(driver::now(), Input::Command(command));
+            machine.handle(clock::now(), Input::Command(command));
             let _ = sender.send(());
         })?;
         done.await.map_err(|_| Closed)

@@ -2,9 +2,9 @@
 
 use std::str::FromStr;
 
+use serfdom_proto::swim::Name;
 use serfdom_proto::wire::host::{self, InvalidIpv4};
 
-use crate::Name;
 use crate::address::{HostPort, SyntaxError, is_url};
 use crate::text::clean;
 

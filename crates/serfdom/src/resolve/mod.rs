@@ -7,11 +7,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serfdom_proto::swim::{Address, Peer};
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::identity::ConversionError;
 use crate::net::Boxed;
 use crate::runtime::{Runtime, timeout};
-use crate::{Address, ConversionError, JoinTargets, Peer};
 
 pub use self::address::{AddressError, JoinAddress};
 pub use self::system::{SocketResolver, SystemResolver};
@@ -35,6 +36,12 @@ pub trait Resolver: fmt::Debug + Send + Sync + 'static {
 
 /// The result of a [`Resolver`].
 pub(crate) type Found = Result<Vec<Peer>, ResolveError>;
+
+/// An address as it was passed to a join, with the peers that it stands for.
+pub(crate) struct Resolution {
+    pub(crate) text: String,
+    pub(crate) found: Found,
+}
 
 /// Why an address could not be resolved. No peer was contacted for it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -68,7 +75,7 @@ pub(crate) async fn resolve_all(
     port: u16,
     resolver: &Arc<dyn Resolver>,
     runtime: &Arc<dyn Runtime>,
-) -> JoinTargets {
+) -> Vec<Resolution> {
     let permits = Arc::new(Semaphore::new(LOOKUPS_MAX));
     let look_up = |text: &String| {
         let (mut sender, found) = oneshot::channel();
@@ -92,9 +99,9 @@ pub(crate) async fn resolve_all(
     for (text, found) in texts.into_iter().zip(lookups) {
         // The task ends early if the runtime shuts down or the resolver panics.
         let found = found.await.unwrap_or_else(|_| Err(ResolveError::lookup(&text, "interrupted")));
-        results.push((text, found));
+        results.push(Resolution { text, found });
     }
-    JoinTargets(results)
+    results
 }
 
 /// Resolves one text, within the limits.
@@ -122,11 +129,11 @@ mod tests {
 
     async fn all(texts: &[String], port: u16, resolver: impl Resolver) -> Vec<Result<Vec<String>, String>> {
         let (resolver, runtime): (Arc<dyn Resolver>, _) = (Arc::new(resolver), crate::runtime::current());
-        let results = resolve_all(texts.to_vec(), port, &resolver, &runtime.unwrap()).await.0;
+        let results = resolve_all(texts.to_vec(), port, &resolver, &runtime.unwrap()).await;
         let addresses = |peers: Vec<Peer>| peers.iter().map(|p| p.addr.to_string()).collect();
         results
             .into_iter()
-            .map(|(_, result)| result.map(addresses).map_err(|reason| reason.to_string()))
+            .map(|result| result.found.map(addresses).map_err(|reason| reason.to_string()))
             .collect()
     }
 
@@ -277,9 +284,9 @@ mod tests {
         let texts: Vec<String> = (0..40).map(|n| format!("x/host-{n}:80")).collect();
         let (endless, runtime) = (Endless::default(), Impatient(crate::runtime::current().unwrap()));
         let resolver: Arc<dyn Resolver> = Arc::new(endless.clone());
-        let results = resolve_all(texts, 1, &resolver, &(Arc::new(runtime) as _)).await.0;
-        for (at, (_, result)) in results.into_iter().enumerate() {
-            assert_eq!(result, Err(ResolveError::lookup(format!("host-{at}"), "i/o timeout")));
+        let results = resolve_all(texts, 1, &resolver, &(Arc::new(runtime) as _)).await;
+        for (at, result) in results.into_iter().enumerate() {
+            assert_eq!(result.found, Err(ResolveError::lookup(format!("host-{at}"), "i/o timeout")));
         }
         until(&endless, 0).await;
     }

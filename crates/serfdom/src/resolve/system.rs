@@ -3,11 +3,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use serfdom_proto::swim::Peer;
+
 use super::{ADDRESSES_MAX, Found, JoinAddress, ResolveError, Resolver};
 use crate::address::lookup;
+use crate::error_text;
 use crate::net::Boxed;
 use crate::runtime::{Runtime, unblock};
-use crate::{Peer, error_text};
 
 /// Accepts `[name/]host[:port]`, where the host is an IP address or a host name. Names are looked up by the system's
 /// resolver, for example in `/etc/hosts` or DNS. All addresses of a name are used, in the system's order.

@@ -6,13 +6,13 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use serfdom_proto::swim::{Address, Name};
 use smol::net::TcpStream;
 use smol::{Async, Timer};
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
 use super::Runtime;
 use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket, would_block};
-use crate::{Address, Name};
 
 /// The global executor of [smol](https://docs.rs/smol). It has its own threads: `SMOL_THREADS` sets their
 /// number, which defaults to 1. To use it, set [`crate::Config::runtime`] to `Some(Arc::new(Smol))`.

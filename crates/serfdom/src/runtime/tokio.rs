@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use serfdom_proto::swim::{Address, Name};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::Handle;
 
 use super::Runtime;
 use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket};
-use crate::{Address, Name};
 
 /// A tokio runtime of any flavour, with I/O and time enabled.
 #[derive(Debug, Clone)]

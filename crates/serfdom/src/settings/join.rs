@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::InvalidValue;
-use crate::Config;
 use crate::address::split_list;
+use crate::config::Config;
 use crate::duration::GoDuration;
 use crate::text::variable;
 

@@ -15,9 +15,10 @@ use std::{env, fmt};
 use serde_json::Value;
 
 use self::table::SETTINGS;
+use crate::config::Config;
 use crate::duration::GoDuration;
+use crate::store::keyring::write_keyring;
 use crate::text::{self, json};
-use crate::{Config, write_keyring};
 
 pub use self::table::{InvalidValue, Setting};
 

@@ -8,12 +8,13 @@ use std::time::Duration;
 use base64ct::{Base64, Encoding};
 use serde_json::{Number, Value};
 use serfdom_proto::swim::{IpNet, LABEL_MAX};
+use serfdom_proto::wire::encrypt::Key;
 
 use self::Kind::*;
 use crate::address::{self, HostPort};
+use crate::config::{Config, DEFAULT_PORT};
 use crate::duration::{DurationError, GoDuration};
 use crate::text::{clean, json, variable};
-use crate::{Config, DEFAULT_PORT, Key};
 
 /// A setting of a node: a key of the agent's configuration files that sets a field of [`Config`].
 #[derive(Debug)]

@@ -6,9 +6,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
-use serfdom_proto::swim::Host;
-
-use crate::Address;
+use serfdom_proto::swim::{Address, Host};
 
 /// An address of an interface of this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

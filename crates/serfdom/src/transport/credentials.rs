@@ -16,12 +16,12 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{AlertDescription as Alert, CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use serfdom_proto::swim::PeerCertificate;
+use serfdom_proto::swim::{Name, PeerCertificate};
 use tokio::sync::watch;
 
 #[cfg(feature = "quic")]
 use crate::runtime::{Runtime, sleep};
-use crate::{Name, text};
+use crate::text;
 
 /// A node's certificate and private key, and the certificate authority whose certificates it accepts. Cloning
 /// is cheap, and [`Credentials::replace`] changes all clones.

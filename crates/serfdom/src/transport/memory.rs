@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use serfdom_proto::swim::{Address, Name};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 
@@ -14,7 +15,6 @@ use super::{BindError, Sockets, Transport};
 use crate::mutex::Mutex;
 use crate::net::{Connecting, Connection, Datagrams, Dialer, Listener};
 use crate::runtime::Runtime;
-use crate::{Address, Name};
 
 /// Queued datagrams per node. Further ones are dropped, as by the buffer of a socket.
 const DATAGRAMS_MAX: usize = 4096;

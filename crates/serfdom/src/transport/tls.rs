@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 
 use rustls::Side;
+use serfdom_proto::swim::{Address, Name};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::credentials::PeerChain;
 use super::{BindError, Credentials, PeerVerificationError, Sockets, Transport, UdpTcp};
 use crate::net::{Connecting, Connection, Dialer, Listener, Stream};
 use crate::runtime::Runtime;
-use crate::{Address, Name};
 
 /// The ALPN protocol name. See [`Credentials::server`].
 const PROTOCOL: &[u8] = b"serf-tls/1";

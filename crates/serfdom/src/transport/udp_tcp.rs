@@ -10,12 +10,12 @@ use std::io::{self, ErrorKind};
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
+use serfdom_proto::swim::{Address, Name};
 use socket2::{Domain, Socket, Type};
 
 use super::{BindError, Sockets, Transport};
 use crate::net::{Connecting, Dialer, socket_addr};
 use crate::runtime::Runtime;
-use crate::{Address, Name};
 
 /// Number of attempts if port 0 is requested. The kernel chooses a port for TCP, which may be in use for UDP.
 const ATTEMPTS: usize = 10;

@@ -6,8 +6,8 @@ use serfdom_proto::serf::{Event as NodeEvent, Node, Outcome};
 use serfdom_proto::swim::CommandId;
 use tokio::sync::watch;
 
-use crate::identity::NodeTypes;
 use crate::node::serf::query::QueryPart;
+use crate::node::serf::types::TypeFilter;
 use crate::store::keyring::KeyringWriter;
 use crate::store::snapshot::SnapshotWriter;
 use crate::{
@@ -25,7 +25,7 @@ pub(crate) struct NodeService {
     pub(crate) subscribers: Vec<Subscriber>,
     /// The version of the member list.
     pub(crate) members: watch::Sender<u64>,
-    pub(crate) types: NodeTypes,
+    pub(super) types: TypeFilter,
     pub(crate) metrics: Option<MetricsObserver>,
     pub(crate) snapshot: Option<SnapshotWriter>,
     pub(crate) keyring: Option<KeyringWriter>,
@@ -52,10 +52,10 @@ impl Service for NodeService {
             NodeEvent::Notice(notice) => return Effect::Log(notice),
             NodeEvent::Member(event) => self.publish(&Event::Member(event)),
             NodeEvent::User(event) => self.publish(&Event::User(event)),
-            NodeEvent::Query(event) if self.types.accept(&event.source) => {
+            NodeEvent::Query(event) if self.types.admit(&event.source) => {
                 self.publish(&Event::Query(QueryEvent::new(event, self.requests.clone())));
             }
-            NodeEvent::QueryReply { id, answer } if self.types.accept(answer.sender()) => {
+            NodeEvent::QueryReply { id, answer } if self.types.admit(answer.sender()) => {
                 let reply = QueryPart::Reply(answer);
                 if self.queries.get(&id).is_some_and(|results| !results.send(reply)) {
                     self.queries.remove(&id);
@@ -82,7 +82,7 @@ impl Service for NodeService {
         let version = node.members_version();
         self.members.send_if_modified(|last| std::mem::replace(last, version) != version);
         if let Some(observer) = &self.metrics {
-            let stats = Stats::of(node, driver, &self.types);
+            let stats = Stats::of(node, driver, self.types.rejected());
             let (events, queries) = (node.take_event_names(), node.take_query_names());
             (observer.0)(&MetricsSnapshot { stats: &stats, events: &events, queries: &queries });
         }

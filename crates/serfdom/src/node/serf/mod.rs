@@ -4,6 +4,7 @@ pub(crate) mod event;
 pub(crate) mod handler;
 pub(crate) mod key_manager;
 pub(crate) mod query;
+mod types;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -14,11 +15,11 @@ use serfdom_proto::serf::{self, Command, Node, Outcome};
 use serfdom_proto::swim;
 use tokio::sync::{RwLock, watch};
 
-use crate::driver::event_loop as driver;
-use crate::identity::NodeTypes;
+use crate::clock;
 use crate::mutex::Mutex;
 use crate::node::auto_join::{Attempt, AutoJoin};
 use crate::node::serf::handler::Subscriber;
+use crate::node::serf::types::TypeFilter;
 use crate::node::{handle, subscription};
 use crate::runtime::timeout;
 use crate::store::{keyring, snapshot};
@@ -55,7 +56,7 @@ pub(crate) struct Shared<I, A> {
     pub(crate) key_lock: RwLock<()>,
     /// The version of the member list.
     changes: watch::Receiver<u64>,
-    types: NodeTypes,
+    types: TypeFilter,
     /// A channel for each file, with its name. The writer of the file closes it when all writes are done.
     files: Vec<watch::Receiver<&'static str>>,
 }
@@ -71,7 +72,7 @@ impl<I: Identity, A: NodeAddress> Shared<I, A> {
         let changed =
             node.lock(|n| (list.0 != n.members_version()).then(|| (n.members_version(), n.members())));
         if let Some((version, members)) = changed {
-            *list = (version, members.iter().filter_map(identity::member).collect());
+            *list = (version, members.iter().filter_map(types::convert_member).collect());
         }
         list.1.clone()
     }
@@ -123,8 +124,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Policies still receive names and addresses as they are on the wire, and only those that can be converted.
     pub async fn start_typed(mut config: Config) -> Result<(Self, Events<Event<I, A>>), StartError> {
         let name = config.gossip.name.clone();
-        let name = identity::identity(&name).map_err(|reason| StartError::Identity { name, reason })?;
-        let types = NodeTypes::of::<I, A>(&mut config.policies);
+        let name = identity::convert_name(&name).map_err(|reason| StartError::Identity { name, reason })?;
+        let types = TypeFilter::install::<I, A>(&mut config.policies);
         // Checked before the sockets are bound, so that an invalid setting is not reported as a network error.
         config.check()?;
         let (join, ignore_old) = (std::mem::take(&mut config.join), !config.replay_events);
@@ -142,7 +143,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let create = |gossip: swim::Config, seed| {
             let invalid = |reason| StartError::Address { address: gossip.advertise.clone(), reason };
             advertise = Some(A::from_address(&gossip.advertise).map_err(invalid)?);
-            Ok(Node::new(serf::Config { gossip, ..serf }, seed, driver::now())?)
+            Ok(Node::new(serf::Config { gossip, ..serf }, seed, clock::now())?)
         };
         let (subscriber, events) = subscription(config.event_queue);
         let (members, changes) = watch::channel(0);
@@ -228,7 +229,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// such members as failed, but they are probably still running. A program that routes requests can keep using them.
     /// The list is empty again three probe intervals after a peer answers.
     pub fn silent_members(&self) -> Vec<Member<I, A>> {
-        self.handle.read(Node::silent_members).iter().filter_map(identity::member).collect()
+        self.handle.read(Node::silent_members).iter().filter_map(types::convert_member).collect()
     }
 
     /// Returns a watch that waits for changes of the member list. The first one may already have happened.
@@ -241,12 +242,12 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// The member with this name, if it is known.
     pub fn member(&self, name: impl Into<I>) -> Option<Member<I, A>> {
         let name = name.into().to_name();
-        self.handle.read(|node| node.member(name.as_bytes())).as_ref().and_then(identity::member)
+        self.handle.read(|node| node.member(name.as_bytes())).as_ref().and_then(types::convert_member)
     }
 
     /// The local node as a member. None if this node's own merge policy rejected it.
     pub fn local_member(&self) -> Option<Member<I, A>> {
-        self.handle.read(Node::local_member).as_ref().and_then(identity::member)
+        self.handle.read(Node::local_member).as_ref().and_then(types::convert_member)
     }
 
     /// This node's [network coordinate](crate::proto::serf::coordinate), estimated from its probes. None if disabled.
@@ -268,7 +269,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         self.handle.read(|node| {
             let coordinate = |m: Member| {
                 let found = node.cached_coordinate(m.name.as_bytes())?;
-                Some((identity::identity(&m.name).ok()?, found))
+                Some((identity::convert_name(&m.name).ok()?, found))
             };
             node.members().into_iter().filter_map(coordinate).collect()
         })
@@ -372,7 +373,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// The current statistics.
     pub fn stats(&self) -> Stats {
         let driver = *self.handle.shared.stats.lock();
-        self.handle.read(|node| Stats::of(node, driver, &self.shared.types))
+        self.handle.read(|node| Stats::of(node, driver, self.shared.types.rejected()))
     }
 
     /// The node's state: alive, leaving, left or shut down.
@@ -419,7 +420,7 @@ fn subscription<I: Identity, A: NodeAddress>(capacity: usize) -> (Subscriber, Ev
     // A full queue drops these events before member events.
     let is_minor = |event: &Event<I, A>| matches!(event, Event::User(_) | Event::Query(_));
     let (sender, events) = subscription::queue(capacity, is_minor, |count| Some(Event::Lagged(count)));
-    let send = move |event: Option<&Event>| match event.and_then(identity::event) {
+    let send = move |event: Option<&Event>| match event.and_then(types::convert_event) {
         Some(event) => sender.send(event),
         None => sender.is_open(),
     };

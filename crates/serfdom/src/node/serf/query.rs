@@ -10,10 +10,10 @@ use futures_core::Stream;
 use serfdom_proto::serf::{Command, Outcome, QueryKey};
 use serfdom_proto::swim::CommandId;
 
+use crate::node::serf::types;
 use crate::node::subscription;
 use crate::{
     Closed, Error, Events, Identity, Name, NodeService, Query, QueryOutcome, QueryReply, RequestSender,
-    identity,
 };
 
 /// A result of a running query.
@@ -65,7 +65,7 @@ impl<I: Identity> QueryResponses<I> {
         let outcome = node.command(start).await?;
         let Outcome::QueryStarted { ltime, timeout, present } = outcome else { return Err(Closed.into()) };
         let deadline = deadline_after(timeout);
-        Ok(Self { results, running, ltime, deadline, present, end: None, convert: identity::reply })
+        Ok(Self { results, running, ltime, deadline, present, end: None, convert: types::convert_reply })
     }
 }
 
@@ -149,7 +149,7 @@ impl QueryEvent {
     }
 
     /// The event with a name in the program's type.
-    pub(crate) fn typed<I>(&self, source: I) -> QueryEvent<I> {
+    pub(crate) fn with_source<I>(&self, source: I) -> QueryEvent<I> {
         let Self { ltime, name, payload, deadline, key, node, .. } = self.clone();
         QueryEvent { ltime, name, payload, source, deadline, key, node }
     }

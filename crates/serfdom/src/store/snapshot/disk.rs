@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use crate::files;
+use crate::store::files;
 
 /// A file system. Appended data survives the process. Only synced data under a synced name survives a power failure.
 pub(crate) trait Disk {

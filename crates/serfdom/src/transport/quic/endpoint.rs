@@ -17,7 +17,7 @@ use quinn::ConnectionError::{ApplicationClosed, ConnectionClosed, LocallyClosed,
 use quinn::{Connecting, ConnectionError, EndpointConfig, Incoming, Side, VarInt};
 use quinn_proto::RandomConnectionIdGenerator;
 use rustls::{AlertDescription, Error::AlertReceived};
-use serfdom_proto::swim::{Host, PeerCertificate};
+use serfdom_proto::swim::{Address, Host, Name, PeerCertificate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use super::runtime::{QuinnRuntime, Socket};
@@ -28,7 +28,6 @@ use crate::net::{Connection, socket_addr};
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::transport::credentials::{PeerChain, hint};
 use crate::transport::{BindError, udp_tcp};
-use crate::{Address, Name};
 
 /// Maximum number of established connections. A further one closes the oldest one without streams.
 const CONNECTIONS_MAX: usize = 1024;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use quinn::crypto::rustls::{NoInitialCipherSuite, QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, ServerConfig, TransportConfig, VarInt};
-use serfdom_proto::swim::PeerCertificate;
+use serfdom_proto::swim::{Address, Name, PeerCertificate};
 use tokio::sync::mpsc;
 
 use self::endpoint::{Endpoint, Received};
@@ -25,7 +25,6 @@ use super::{BindError, Credentials, Sockets, Transport};
 use crate::mutex::Mutex;
 use crate::net::{Boxed, Connecting, Datagrams, Dialer, Listener, socket_addr};
 use crate::runtime::{Runtime, timeout};
-use crate::{Address, Name};
 
 /// The ALPN protocol name. See [`Credentials::server`].
 const PROTOCOL: &[u8] = b"serf-quic/1";

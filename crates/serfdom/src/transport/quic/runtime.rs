@@ -12,9 +12,9 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, UdpPoller};
 use serfdom_proto::swim::LogLimiter;
 
-use crate::driver::event_loop::{self as driver, is_delivery_error};
+use crate::clock;
 use crate::mutex::Mutex;
-use crate::net::{Boxed, Datagrams, for_socket, would_block};
+use crate::net::{Boxed, Datagrams, for_socket, is_delivery_error, would_block};
 use crate::runtime::Runtime;
 
 /// Pause after an error of the socket while receiving.
@@ -83,7 +83,7 @@ impl Socket {
     /// Logs a warning about the network or a peer. The rate is limited. A task writes the line, because the
     /// program's logger may read the node, which the caller may have locked.
     pub(super) fn warn(&self, message: fmt::Arguments<'_>) {
-        let admitted = self.log.lock().admit(driver::now(), 1);
+        let admitted = self.log.lock().admit(clock::now(), 1);
         if let Some(suppressed) = admitted {
             let line = format!("{message}{suppressed}");
             self.runtime.spawn(Box::pin(async move { log::warn!(target: "memberlist", "{line}") }));

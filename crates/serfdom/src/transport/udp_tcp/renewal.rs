@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use serfdom_proto::swim::{Address, Name};
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::{RECEIVE_BUFFER, negotiate_size};
 use crate::net::{Datagrams, for_socket, would_block};
 use crate::runtime::Runtime;
-use crate::{Address, Name};
 
 /// Minimum time between two replacements, so that a saturated link still slows the node down. It is far below the
 /// time that peers wait for an ack.

@@ -1,0 +1,44 @@
+//! The clock of all state machines in this process.
+//!
+//! It counts nanoseconds since the Unix epoch, but it reads the system's date only once. So it is monotonic.
+//! A common epoch lets nodes with synchronized clocks coordinate their probes, so that each member is probed
+//! once per interval.
+
+use std::sync::LazyLock;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serfdom_proto::swim::Instant;
+
+/// One moment on both clocks.
+struct Origin {
+    system: std::time::Instant,
+    machine: Instant,
+}
+
+static ORIGIN: LazyLock<Origin> = LazyLock::new(|| {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Origin { system: std::time::Instant::now(), machine: Instant::ZERO + since_epoch }
+});
+
+/// The current time for a machine.
+pub(crate) fn now() -> Instant {
+    ORIGIN.machine + ORIGIN.system.elapsed()
+}
+
+/// Converts a time of a machine. None if it is beyond the range of the system's clock.
+pub(crate) fn system_time(at: Instant) -> Option<std::time::Instant> {
+    ORIGIN.system.checked_add(at.since(ORIGIN.machine))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn deadline_beyond_clock_range_is_none_or_far_away() {
+        let far = system_time(Instant::from_nanos(u64::MAX));
+        assert!(far.is_none_or(|at| at > std::time::Instant::now() + Duration::from_secs(1 << 30)));
+    }
+}
