@@ -1,6 +1,10 @@
 //! The files of a node: the snapshot and the keyring.
+//!
+//! Each file has a writer that works in the background, so that a slow disk does not delay the node. The
+//! caller passes a callback with each write, and the writer calls it with the result.
 
 #[doc(hidden)]
 pub mod files;
+pub(crate) mod flush;
 pub(crate) mod keyring;
 pub(crate) mod snapshot;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use serfdom_proto::serf::{Event as NodeEvent, Node, Outcome};
+use serfdom_proto::serf::{Command, Event as NodeEvent, Node, Outcome};
 use serfdom_proto::swim::CommandId;
 use tokio::sync::watch;
 
@@ -69,10 +69,18 @@ impl Service for NodeService {
                 return Effect::Stop;
             }
             NodeEvent::Snapshot(write) if let Some(writer) = &self.snapshot => {
-                // Cannot fail, because the writer thread outlives this sender.
-                let _ = writer.send((write, self.requests.clone()));
+                let requests = self.requests.clone();
+                writer.write(write, move |result| {
+                    let _ = requests.send_command(Command::SnapshotWritten { done: result.is_ok() });
+                });
             }
-            NodeEvent::KeysChanged { key, keys } if let Some(writer) = &self.keyring => writer(key, keys),
+            NodeEvent::KeysChanged { key, keys } if let Some(writer) = &self.keyring => {
+                let requests = self.requests.clone();
+                writer.write(keys, move |result| {
+                    let result = result.map_err(|error| error.to_string());
+                    let _ = requests.send_command(Command::KeysStored { key, result });
+                });
+            }
             _ => {}
         }
         Effect::None

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serfdom_proto::serf::snapshot::Replay;
 use serfdom_proto::serf::{self, Command, Node, Outcome};
 use serfdom_proto::swim;
 use tokio::sync::{RwLock, watch};
@@ -21,16 +22,14 @@ use crate::node::auto_join::{Attempt, AutoJoin};
 use crate::node::serf::handler::Subscriber;
 use crate::node::serf::types::TypeFilter;
 use crate::node::{handle, subscription};
-use crate::runtime::timeout;
-use crate::store::{keyring, snapshot};
+use crate::store::flush::Flush;
+use crate::store::keyring::KeyringWriter;
+use crate::store::snapshot::SnapshotWriter;
 use crate::{
     Address, Closed, Config, Coordinate, Error, Event, Events, Handle, Identity, JoinConfig, JoinTargets,
     Joined, KeyManager, Member, Name, NodeAddress, NodeService, NodeState, Peer, Query, QueryResponses,
     RequestSender, StartError, Stats, Status, Tags, identity,
 };
-
-/// How long the shutdown of a node waits for each of its files.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node of a Serf cluster: members with tags, user events and queries, on top of the gossip of [`crate::Membership`].
 ///
@@ -57,8 +56,7 @@ pub(crate) struct Shared<I, A> {
     /// The version of the member list.
     changes: watch::Receiver<u64>,
     types: TypeFilter,
-    /// A channel for each file, with its name. The writer of the file closes it when all writes are done.
-    files: Vec<watch::Receiver<&'static str>>,
+    files: Vec<Flush>,
 }
 
 type Members<I, A> = Arc<[Member<I, A>]>;
@@ -135,9 +133,10 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let mut serf = serf::Config { store_keys, snapshot: None, ..config.serf.clone() };
         let (mut snapshot, mut files) = (None, Vec::new());
         if let Some(path) = config.snapshot_path.take() {
-            let (writer, flushed, content) = snapshot::open(path, config.rejoin_after_leave).await?;
+            let (writer, content) =
+                SnapshotWriter::open(path, Replay::new(config.rejoin_after_leave)).await?;
+            files.push(writer.flush());
             (snapshot, serf.snapshot) = (Some(writer), Some(content));
-            files.push(flushed);
         }
         let mut advertise = None;
         let create = |gossip: swim::Config, seed| {
@@ -148,9 +147,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let (subscriber, events) = subscription(config.event_queue);
         let (members, changes) = watch::channel(0);
         let handle = Handle::start(config.into(), create, |requests, runtime| {
-            let keyring = keyring_path.map(|path| keyring::start(path, requests.clone(), runtime));
-            let (keyring, flushed) = keyring.unzip();
-            files.extend(flushed);
+            let keyring = keyring_path.map(|path| KeyringWriter::start(path, runtime));
+            files.extend(keyring.as_ref().map(KeyringWriter::flush));
             let (queries, subscribers, types) = (HashMap::new(), vec![subscriber], types.clone());
             NodeService { requests, queries, subscribers, members, types, metrics, snapshot, keyring }
         })?;
@@ -205,11 +203,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// [`Error::Closed`]. The last state of the node can still be read.
     pub async fn shutdown(&self) {
         self.handle.shutdown().await;
-        for mut file in self.shared.files.clone() {
-            if timeout(&*self.handle.runtime, FLUSH_TIMEOUT, file.changed()).await.is_none() {
-                let name = *file.borrow();
-                log::error!(target: "serf", "timed out writing the {name}: its last changes may be missing");
-            }
+        for file in &self.shared.files {
+            file.wait(&*self.handle.runtime).await;
         }
     }
 

@@ -7,7 +7,7 @@ use serfdom_proto::serf::snapshot::{Replay, Snapshot, Write};
 
 use super::world::{Fault, Step, World};
 use super::{PATH, append, open, replace};
-use crate::store::snapshot::writer::Writer;
+use crate::store::snapshot::file::{SnapshotFile, StepError};
 
 /// The content of a snapshot: known members, and the Lamport clocks of members, events and queries.
 type Content = (Vec<(String, String)>, [u64; 3]);
@@ -76,7 +76,9 @@ fn states() -> Vec<Content> {
 /// attempted.
 fn play(world: &World) -> (usize, usize, usize) {
     let (mut done, mut safe, mut begun) = (0, 0, 0);
-    let Ok((mut writer, _)) = Writer::open(world.clone(), Path::new(PATH), false) else { return (0, 0, 0) };
+    let Ok((mut writer, _)) = SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)) else {
+        return (0, 0, 0);
+    };
     for write in story() {
         let (lines, sync) = match &write {
             Write::Append { lines, sync } => (lines.iter().filter(|b| **b == b'\n').count(), *sync),
@@ -97,13 +99,15 @@ fn play(world: &World) -> (usize, usize, usize) {
 
 /// Restarts the writer. The content must be one of `allowed`, and the next line must be written correctly.
 fn restart(world: &World, allowed: &[Content], context: &dyn Fn() -> String) {
-    let (mut writer, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).expect("it starts");
+    let (mut writer, snapshot) =
+        SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)).expect("it starts");
     let got = content_of(&snapshot);
     assert!(allowed.contains(&got), "{}: {got:?} is none of {allowed:?}", context());
     writer.write(&append("event-clock: 77\n", true)).expect("it goes on");
     let mut expected = got;
     expected.1[1] = 77;
-    let (_, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).expect("it starts again");
+    let (_, snapshot) =
+        SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)).expect("it starts again");
     assert_eq!(content_of(&snapshot), expected, "{}", context());
     assert_eq!(snapshot.torn, 0, "{}", context());
     assert!(world.file(&format!("{PATH}.compact")).is_none(), "{}: nothing is left behind", context());
@@ -138,7 +142,7 @@ fn crash_at_first_start_does_not_affect_next_start() {
     for fuel in 0..200 {
         let world = World::default();
         world.stop_after(fuel);
-        if let Ok((mut writer, _)) = Writer::open(world.clone(), Path::new(PATH), false) {
+        if let Ok((mut writer, _)) = SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)) {
             let _ = writer.write(&append("event-clock: 1\n", true));
         }
         let nothing = content_of(&Snapshot::default());
@@ -195,7 +199,8 @@ fn failed_step_loses_no_written_lines() {
                         (Err(_), _) if kept => {}
                         (Err(_), _) => {
                             let left = world.after_kill();
-                            let (_, snapshot) = Writer::open(left, Path::new(PATH), false).unwrap();
+                            let (_, snapshot) =
+                                SnapshotFile::open(left, Path::new(PATH), Replay::new(false)).unwrap();
                             let got = content_of(&snapshot);
                             let all = match &write {
                                 Write::Append { .. } => format!("{text}{waiting}"),
@@ -208,7 +213,8 @@ fn failed_step_loses_no_written_lines() {
                 }
                 world.heal();
                 writer.write(&append(&waiting, true)).unwrap();
-                let (_, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
+                let (_, snapshot) =
+                    SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)).unwrap();
                 assert_eq!(
                     content_of(&snapshot),
                     *states().last().unwrap(),
@@ -249,8 +255,9 @@ fn partial_line_is_terminated_if_truncation_fails() {
 fn file_shared_by_two_processes_is_not_truncated() {
     let world = begin();
     world.share();
-    let (mut writer, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
-    assert!(writer.is_shared && snapshot.torn == 15);
+    let (mut writer, snapshot) =
+        SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)).unwrap();
+    assert!(writer.is_shared() && snapshot.torn == 15);
     writer.write(&append("clock: 6\n", false)).unwrap();
     let file = String::from_utf8(world.file(PATH).unwrap()).unwrap();
     assert_eq!(file, format!("{BEGIN}event-clock: 99 \nclock: 6\n"));
@@ -261,13 +268,13 @@ fn leftover_rewrite_is_removed_or_recovered() {
     let left = format!("{PATH}.compact");
     let world = World::with(PATH, BEGIN.as_bytes());
     world.put(&left, b"clock: 1\nclo");
-    let (writer, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
-    assert_eq!((snapshot.member_clock, writer.is_recovered), (5, false));
+    let (writer, snapshot) = SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)).unwrap();
+    assert_eq!((snapshot.member_clock, writer.is_recovered()), (5, false));
     assert_eq!(world.file(&left), None);
 
     let world = World::with(&left, BEGIN.as_bytes());
-    let (writer, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
-    assert_eq!((snapshot.member_clock, writer.is_recovered), (5, true));
+    let (writer, snapshot) = SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)).unwrap();
+    assert_eq!((snapshot.member_clock, writer.is_recovered()), (5, true));
     assert_eq!((world.file(&left), world.file(PATH)), (None, Some(BEGIN.into())));
 
     // If the leftover file cannot be removed, the node still starts, and a later rewrite works.
@@ -277,7 +284,7 @@ fn leftover_rewrite_is_removed_or_recovered() {
         (step == Step::Remove).then_some(Fault { kind: std::io::ErrorKind::PermissionDenied, after: 0 })
     });
     let mut writer = open(&world);
-    assert_eq!(writer.write(&replace("clock: 7\n")).unwrap_err().0, "create");
+    assert_eq!(writer.write(&replace("clock: 7\n")).unwrap_err().step, "create");
     world.heal();
     writer.write(&replace("clock: 7\n")).unwrap();
     assert_eq!((world.file(&left), world.file(PATH)), (None, Some(b"clock: 7\n".to_vec())));
@@ -297,7 +304,7 @@ fn failed_rewrite_step_is_named_and_keeps_the_file() {
         world.fail(move |step, _| {
             (step == failing).then_some(Fault { kind: std::io::ErrorKind::StorageFull, after: 3 })
         });
-        let (failed_step, error) = writer.write(&replace("clock: 7\n")).unwrap_err();
+        let StepError { step: failed_step, error } = writer.write(&replace("clock: 7\n")).unwrap_err();
         assert_eq!((failed_step, error.kind()), (name, std::io::ErrorKind::StorageFull));
         let file = if replaced { "clock: 7\n" } else { BEGIN };
         assert_eq!(world.file(PATH), Some(file.into()));

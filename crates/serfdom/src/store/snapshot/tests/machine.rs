@@ -8,13 +8,15 @@ use serfdom_proto::serf::{Command, Config, Event, Node};
 use serfdom_proto::swim::{Address, CommandId, Input, Instant, Machine, Output, Rng};
 use serfdom_proto::wire::swim::{self, Alive, Kind};
 
+use serfdom_proto::serf::snapshot::Replay;
+
 use super::PATH;
 use super::world::{Fault, World};
-use crate::store::snapshot::writer::Writer;
+use crate::store::snapshot::file::SnapshotFile;
 
 struct Rig {
     node: Node,
-    writer: Writer<World>,
+    writer: SnapshotFile<World>,
     world: World,
     now: Instant,
     /// The latest event time that was written successfully.
@@ -31,7 +33,8 @@ fn config() -> Config {
 
 impl Rig {
     fn start(world: World, now: Instant) -> Self {
-        let (writer, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).expect("it opens");
+        let (writer, snapshot) =
+            SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)).expect("it opens");
         let node = Node::new(Config { snapshot: Some(snapshot), ..config() }, [3; 32], now).unwrap();
         let mut rig = Self { node, writer, world, now, done: 0, due: None };
         rig.drain();
@@ -62,7 +65,7 @@ impl Rig {
     /// Checks that a restart would find all written data, and no later data.
     fn check(&self) {
         let left = self.world.after_kill();
-        let (_, snapshot) = Writer::open(left, Path::new(PATH), false).expect("it opens");
+        let (_, snapshot) = SnapshotFile::open(left, Path::new(PATH), Replay::new(false)).expect("it opens");
         let known = snapshot.event_clock;
         assert!((self.done..self.node.gauges().event_time).contains(&known), "{known} {}", self.done);
     }
@@ -85,7 +88,8 @@ impl Rig {
     }
 
     fn alive(&mut self, n: u8) {
-        let (name, host) = (format!("n{n}"), [10, 0, 1, n]);
+        let name = format!("n{n}");
+        let host = [10, 0, 1, n];
         let alive = Alive {
             incarnation: 1,
             node: name.as_bytes(),
@@ -124,10 +128,11 @@ fn node_on_failing_disk_loses_no_recorded_data() {
         world.heal();
         rig.run(Duration::from_secs(31));
         rig.check();
-        let (members, clock) = (rig.node.member_count(), rig.node.gauges().event_time);
+        let members = rig.node.member_count();
+        let clock = rig.node.gauges().event_time;
         let failures = rig.node.stats().snapshot_failures;
         assert!(failures > 0 && clock > 100, "story {story}: {failures} {clock}");
-        let (_, snapshot) = Writer::open(world.clone(), Path::new(PATH), false).unwrap();
+        let (_, snapshot) = SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)).unwrap();
         assert_eq!((snapshot.known.len(), snapshot.event_clock), (members, clock - 1), "story {story}");
         assert_eq!(rig.due.filter(|due| *due < rig.now + Duration::from_secs(1)), None, "and nothing waits");
         let again = Rig::start(world, rig.now);

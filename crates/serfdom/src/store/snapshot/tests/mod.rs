@@ -6,21 +6,18 @@ mod machine;
 mod real;
 mod world;
 
-use std::io;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use serfdom_proto::serf::snapshot::Write;
+use serfdom_proto::serf::snapshot::{Replay, Write};
 
 use self::world::World;
-use super::writer::Writer;
-use super::{FAILURE_WINDOW, FailureLog};
+use super::file::SnapshotFile;
 
 /// Path of the snapshot in the simulated file system.
 const PATH: &str = "/snap";
 
-fn open(world: &World) -> Writer<World> {
-    Writer::open(world.clone(), Path::new(PATH), false).expect("it opens").0
+fn open(world: &World) -> SnapshotFile<World> {
+    SnapshotFile::open(world.clone(), Path::new(PATH), Replay::new(false)).expect("it opens").0
 }
 
 fn append(lines: &str, sync: bool) -> Write {
@@ -29,30 +26,4 @@ fn append(lines: &str, sync: bool) -> Write {
 
 fn replace(content: &str) -> Write {
     Write::Replace { content: content.as_bytes().into() }
-}
-
-#[test]
-fn same_failure_is_logged_once_in_a_window() {
-    let failed = |step, kind: io::ErrorKind| Err((step, kind.into()));
-    let full = |step| failed(step, io::ErrorKind::StorageFull);
-    let start = Instant::now();
-    let mut log = FailureLog::default();
-    for (after, result, is_logged) in [
-        (0, Ok(()), false),
-        (0, full("write"), true),
-        (0, full("create"), false),
-        (0, failed("rename", io::ErrorKind::PermissionDenied), true),
-        (30, full("write"), true),
-        (31, full("create"), false),
-        (32, Ok(()), true),
-        (33, Ok(()), false),
-    ] {
-        assert_eq!(
-            log.admit(&result, start + Duration::from_secs(after)),
-            is_logged,
-            "{after} s: {result:?}"
-        );
-    }
-    assert_eq!(log.last.map(|(_, at)| at), Some(start + Duration::from_secs(30)));
-    assert!(log.admit(&full("write"), start + Duration::from_secs(30) + FAILURE_WINDOW));
 }

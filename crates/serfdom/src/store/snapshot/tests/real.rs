@@ -4,13 +4,16 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 
-use super::{append, replace};
-use crate::store::snapshot::disk::FileSystem;
-use crate::store::snapshot::writer::Writer;
-use crate::testing::Directory;
+use serfdom_proto::serf::snapshot::Replay;
 
-fn open(path: &Path) -> Writer<FileSystem> {
-    Writer::open(FileSystem, path, false).expect("it opens").0
+use super::{append, replace};
+use crate::store::snapshot::SnapshotWriter;
+use crate::store::snapshot::disk::FileSystem;
+use crate::store::snapshot::file::{SnapshotFile, StepError};
+use crate::testing::{Directory, within};
+
+fn open(path: &Path) -> SnapshotFile<FileSystem> {
+    SnapshotFile::open(FileSystem, path, Replay::new(false)).expect("it opens").0
 }
 
 fn mode(path: &Path) -> u32 {
@@ -70,7 +73,8 @@ fn symlink_is_kept_by_rewrite() {
     assert_eq!(fs::read_to_string(&target).unwrap(), "clock: 7\n");
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
     // This also works for a link whose target does not exist yet.
-    let (nowhere, link) = (directory.path().join("elsewhere/new"), directory.path().join("other"));
+    let nowhere = directory.path().join("elsewhere/new");
+    let link = directory.path().join("other");
     symlink(&nowhere, &link).unwrap();
     let mut writer = open(&link);
     writer.write(&replace("clock: 7\n")).unwrap();
@@ -82,12 +86,12 @@ fn second_writer_detects_the_first_even_after_rewrite() {
     let directory = Directory::new();
     let path = directory.path().join("snap");
     let mut first = open(&path);
-    assert!(!first.is_shared);
-    assert!(open(&path).is_shared);
+    assert!(!first.is_shared());
+    assert!(open(&path).is_shared());
     first.write(&replace("clock: 7\n")).unwrap();
-    assert!(open(&path).is_shared);
+    assert!(open(&path).is_shared());
     drop(first);
-    assert!(!open(&path).is_shared);
+    assert!(!open(&path).is_shared());
 }
 
 #[test]
@@ -98,11 +102,26 @@ fn path_that_is_not_a_regular_file_is_rejected() {
         (directory.path().to_owned(), "Is a directory"),
         ("/dev/null".into(), "not a regular file"),
     ] {
-        let (step, error) = Writer::open(FileSystem, &path, false).unwrap_err();
+        let StepError { step, error } =
+            SnapshotFile::open(FileSystem, &path, Replay::new(false)).unwrap_err();
         assert_eq!(step, "open");
         assert!(error.to_string().starts_with(reason), "{}", error);
     }
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn writer_reads_the_file_and_reports_each_write() {
+    let directory = Directory::new();
+    let path = directory.write("snap", "clock: 5\n");
+    let (writer, snapshot) = SnapshotWriter::open(path.clone(), Replay::new(false)).await.unwrap();
+    assert_eq!(snapshot.member_clock, 5);
+
+    let (sender, result) = tokio::sync::oneshot::channel();
+    writer.write(append("clock: 6\n", false), |written| drop(sender.send(written)));
+
+    within(result).await.unwrap().unwrap();
+    assert_eq!(fs::read_to_string(&path).unwrap(), "clock: 5\nclock: 6\n");
 }
 
 #[test]
