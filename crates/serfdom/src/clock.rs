@@ -5,7 +5,7 @@
 //! once per interval.
 
 use std::sync::LazyLock;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serfdom_proto::swim::Instant;
 
@@ -30,10 +30,17 @@ pub(crate) fn system_time(at: Instant) -> Option<std::time::Instant> {
     ORIGIN.system.checked_add(at.since(ORIGIN.machine))
 }
 
+/// The end of a timeout that starts at this moment, on the system's clock. A peer can send any timeout. One
+/// beyond the range of the clock is replaced by about 136 years.
+pub(crate) fn system_deadline(timeout: Duration) -> std::time::Instant {
+    const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
+
+    let now = std::time::Instant::now();
+    now.checked_add(timeout).or_else(|| now.checked_add(NEVER)).unwrap_or(now)
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

@@ -62,42 +62,58 @@
 //! layer.
 #![forbid(unsafe_code)]
 
+// The crate is layered. A module imports only from the layers with a lower number, and from the modules of
+// its own layer without a cycle. It names the module that defines an item, not the re-exports at the end.
+
+// 1. Plain support: text, addresses, time, and the traits for the program's types.
 #[doc(hidden)]
 pub mod address;
 mod clock;
-mod config;
-mod driver;
 #[cfg(feature = "config")]
 #[doc(hidden)]
 pub mod duration;
 mod error_text;
 mod identity;
 mod mutex;
-pub mod net;
-mod node;
-mod resolve;
-pub mod runtime;
-#[cfg(feature = "config")]
-mod settings;
-mod stats;
-mod store;
 #[cfg(test)]
 mod testing;
 #[doc(hidden)]
 pub mod text;
+
+// 2. The network: `net` has its interface, `runtime` the sockets and timers, and the others use both.
+pub mod net;
+mod resolve;
+pub mod runtime;
 pub mod transport;
 
+// 3. The driver, which runs any state machine on the network.
+mod driver;
+
+// 4. The files of a node.
+mod store;
+
+// 5. The configuration, which selects parts of the lower layers.
+mod config;
+#[cfg(feature = "config")]
+mod settings;
+mod stats;
+
+// 6. The handles, which put a node together.
+mod node;
+
 pub use config::{Config, DEFAULT_PORT, JoinConfig, MembershipConfig};
-pub use driver::event_loop::DriverStats;
+pub use driver::diagnostics::DriverStats;
+pub use driver::requests::Closed;
 pub use identity::{ConversionError, Identity, NodeAddress};
 pub use node::error::{Error, MembershipError, StartError};
-pub use node::handle::Closed;
 pub use node::join::{JoinFailure, JoinFailures, Joined};
 pub use node::membership::Membership;
+pub use node::serf::Serf;
 pub use node::serf::event::Event;
 pub use node::serf::key_manager::KeyManager;
-pub use node::serf::query::{QueryEvent, QueryResponses};
-pub use node::serf::{MemberWatch, Serf};
+pub use node::serf::member_list::MemberWatch;
+pub use node::serf::query_event::QueryEvent;
+pub use node::serf::query_responses::QueryResponses;
 pub use node::subscription::Events;
 pub use resolve::{AddressError, JoinAddress, ResolveError, Resolver, SocketResolver, SystemResolver};
 #[cfg(feature = "config")]
@@ -121,13 +137,6 @@ pub use serfdom_proto::swim::{
 };
 #[doc(inline)]
 pub use serfdom_proto::wire::encrypt::Key;
-
-// Internal names, for the other modules.
-
-use node::handle::{Effect, Handle, RequestSender, Service};
-use node::join::JoinTargets;
-use node::serf::handler::NodeService;
-use node::subscription::EventSender;
 
 /// The protocol without I/O: settings of the gossip layer, limits, network coordinates, message formats.
 pub use serfdom_proto as proto;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serfdom_proto::serf::{Gauges, Node};
 use serfdom_proto::swim::Name;
 
-use crate::driver::event_loop::DriverStats;
+use crate::driver::diagnostics::DriverStats;
 
 /// Statistics of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -39,12 +39,16 @@ impl Stats {
 /// do not block, and do not read the state of the node.
 #[derive(Clone, derive_more::Debug)]
 #[debug("MetricsObserver(..)")]
-pub struct MetricsObserver(pub(crate) Arc<dyn Fn(&MetricsSnapshot<'_>) + Send + Sync>);
+pub struct MetricsObserver(Arc<dyn Fn(&MetricsSnapshot<'_>) + Send + Sync>);
 
 impl MetricsObserver {
     /// An observer that calls this function.
     pub fn new(observe: impl Fn(&MetricsSnapshot<'_>) + Send + Sync + 'static) -> Self {
         Self(Arc::new(observe))
+    }
+
+    pub(crate) fn observe(&self, snapshot: &MetricsSnapshot<'_>) {
+        (self.0)(snapshot);
     }
 }
 

@@ -1,380 +1,320 @@
-//! The driver: runs a state machine on real sockets and a real clock. It contains no membership logic.
+//! The task of a driver.
 //!
-//! One task follows the loop in [`serfdom_proto::swim::machine`]: wait, feed, drain. It sleeps until input
-//! arrives or the machine's deadline is reached. It has no interval of its own.
+//! It follows the loop in [`serfdom_proto::swim::machine`]: wait, feed, drain. It sleeps until input arrives
+//! or the machine's deadline is reached. It has no interval of its own.
 //!
-//! Each iteration checks all sources in a fixed order, each up to a limit: requests of the program, streams, datagrams,
-//! the deadline. So a flood of packets delays neither a leave nor a probe, and many requests do not keep a node from
-//! receiving. The deadline comes last, because a timeout must not count an ack as missing that is already in the socket
-//! buffer. A driver that is late, because the process was stopped or starved, first reads more datagrams than usual.
+//! Each iteration checks all sources in a fixed order, each up to a limit: requests of the program, streams,
+//! datagrams, the deadline. So a flood of packets delays neither a leave nor a probe, and many requests do
+//! not keep a node from receiving. The deadline comes last, because a timeout must not count an ack as
+//! missing that is already in the socket buffer. A driver that is late, because the process was stopped or
+//! starved, first reads more datagrams than usual.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use serfdom_proto::swim::{
-    CommandId, Histogram, Input, Instant, LogLimiter, Machine, Notice, Output, Reason, Severity, StreamEvent,
-    StreamId, Topic, Transmit,
-};
-use tokio::sync::oneshot;
+use serfdom_proto::swim::{CommandId, Input, Instant, Machine, Output, Reason, StreamEvent, StreamId};
 
-use crate::clock::{now, system_time};
-use crate::driver::streams::{Report, Streams};
-use crate::net::{Boxed, Datagrams, is_delivery_error, would_block};
-use crate::node::handle::{CommandResult, Handle, Requests, Shared, Subscription};
+use crate::clock;
+use crate::driver::alarm::Alarm;
+use crate::driver::datagrams::{DatagramSocket, Received};
+use crate::driver::diagnostics::Diagnostics;
+use crate::driver::handler::{Effect, EventHandler, Subscription};
+use crate::driver::requests::{Caller, Request, RequestQueue};
+use crate::driver::shared::SharedMachine;
+use crate::driver::stream_task::Report;
+use crate::driver::streams::Streams;
 use crate::runtime::Runtime;
 use crate::transport::Sockets;
-use crate::{Effect, Service, error_text};
 
-/// Limit for the requests, for the stream reports and for the datagrams of one iteration. Reading several datagrams
-/// saves wake-ups under load. The limit keeps an iteration to about a millisecond.
+/// Limit for the requests, for the stream reports and for the datagrams of one iteration. Reading several
+/// datagrams saves wake-ups under load. The limit keeps an iteration to about a millisecond.
 const INPUTS_PER_TURN: usize = 64;
 /// A driver that is this late for a deadline reads more datagrams than usual first.
 const LATE: Duration = Duration::from_millis(100);
 /// A driver that is this late for its alarm counts a stall. Peers wait this long for an ack by default.
 const STALL: Duration = Duration::from_millis(500);
-/// How many times [`INPUTS_PER_TURN`] datagrams a late driver reads. The socket buffer holds about this many gossip
-/// datagrams. Reading them takes a few dozen milliseconds.
+/// How many times [`INPUTS_PER_TURN`] datagrams a late driver reads. The socket buffer holds about this many
+/// gossip datagrams. Reading them takes a few dozen milliseconds.
 const CATCH_UP_BURSTS: usize = 64;
-/// Size of the receive buffer. The largest possible datagram fits.
-const DATAGRAM_MAX: usize = 64 << 10;
-/// Limit for the datagrams that wait for the kernel. Beyond it the oldest is dropped, because gossip repeats messages.
-const UNSENT_MAX: usize = 1024;
-/// Pause after a failed receive or accept. It doubles with each failure, up to [`PAUSE_MAX`].
-pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(5);
-pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Lets the other tasks of the executor run once.
-async fn yield_now() {
-    let mut yielded = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
-}
-
-/// Counters of a driver, since its start.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DriverStats {
-    /// Number of wake-ups.
-    pub wakes: u64,
-    /// Wake-ups more than 500 ms after their time. The machine was overloaded, or a task blocked the thread.
-    pub stalls: u64,
-    /// Datagrams rejected by the kernel, for example because there is no route or they are too long.
-    pub send_errors: u64,
-    /// Datagrams dropped because too many were waiting for the kernel.
-    pub datagrams_dropped: u64,
-    /// Failed reads from the gossip socket.
-    pub receive_errors: u64,
-    /// Connections that could not be accepted.
-    pub accept_errors: u64,
-    /// Durations of the gossip rounds: processing in the machine, and handing the datagrams to the kernel.
-    pub round_time: Histogram,
-}
-
-/// The task of a node, with its sockets and timers.
-pub(crate) struct Driver<S: Service> {
+/// Connects a machine with its sockets, its timer, its requests and the handler of its events.
+pub(super) struct EventLoop<H: EventHandler> {
     streams: Streams,
-    datagrams: Box<dyn Datagrams>,
-    receive_buffer: Box<[u8]>,
-    /// Datagrams that wait until the kernel accepts more.
-    unsent: VecDeque<Transmit>,
-    runtime: Arc<dyn Runtime>,
-    alarm: Boxed<()>,
-    /// The time to which the alarm is set. None after it has fired.
-    alarm_at: Option<Instant>,
-    /// The machine's deadline, and what is due then.
-    due: Option<Instant>,
-    reason: Reason,
+    datagrams: DatagramSocket,
+    alarm: Alarm,
+    deadline: Option<Deadline>,
     /// The start of the latest iteration.
     woke_at: Instant,
-    /// After a failed receive, the socket is not read until this time.
-    receive_retry_at: Option<Instant>,
-    receive_pause: Duration,
-    log_limiter: LogLimiter,
-    /// Lines for the log. They are written after the lock is released, because the logger may be the program's code.
-    notices: Vec<Notice>,
-    stats: DriverStats,
-    pub(crate) service: S,
-    subscriptions: Receiver<Subscription<S>>,
-    /// The callers that wait for the outcomes of their commands.
-    pub(crate) callers: HashMap<CommandId, oneshot::Sender<CommandResult<S>>>,
-    pub(crate) must_stop: bool,
-    shared: Arc<Shared<S::Machine>>,
-    /// Dropped last, which notifies the handles that the driver has stopped.
-    requests: Requests<S>,
+    diagnostics: Diagnostics,
+    handler: H,
+    subscriptions: Receiver<Subscription<H>>,
+    /// The callers that wait for the results of their commands.
+    callers: HashMap<CommandId, Caller<H>>,
+    must_stop: bool,
+    machine: Arc<SharedMachine<H::Machine>>,
+    /// Dropped last, which notifies the senders that the driver has stopped.
+    requests: RequestQueue<H>,
 }
 
-impl<S: Service> Driver<S> {
-    pub(crate) fn spawn(
-        handle: &Handle<S>,
-        service: S,
-        requests: Requests<S>,
-        subscriptions: Receiver<Subscription<S>>,
+/// When the machine must run next, and what is due then.
+#[derive(Clone, Copy)]
+struct Deadline {
+    at: Instant,
+    reason: Reason,
+}
+
+/// The input that was taken from its queue while the loop waited.
+struct Pending<H: EventHandler> {
+    requests: Vec<Request<H>>,
+    report: Option<Report>,
+}
+
+impl<H: EventHandler> EventLoop<H> {
+    pub(super) fn new(
+        machine: Arc<SharedMachine<H::Machine>>,
+        handler: H,
+        requests: RequestQueue<H>,
+        subscriptions: Receiver<Subscription<H>>,
         sockets: Sockets,
-    ) {
-        let runtime = &handle.runtime;
-        let mut driver = Self {
+        runtime: &Arc<dyn Runtime>,
+    ) -> Self {
+        Self {
             streams: Streams::new(runtime.clone(), sockets.listener, sockets.dialer),
-            datagrams: sockets.datagrams,
-            receive_buffer: vec![0; DATAGRAM_MAX].into(),
-            unsent: VecDeque::new(),
-            runtime: runtime.clone(),
-            alarm: runtime.sleep_until(std::time::Instant::now()),
-            alarm_at: None,
-            due: None,
-            reason: Reason::Idle,
-            woke_at: now(),
-            receive_retry_at: None,
-            receive_pause: PAUSE_MIN,
-            log_limiter: LogLimiter::default(),
-            notices: Vec::new(),
-            stats: DriverStats::default(),
-            service,
+            datagrams: DatagramSocket::new(sockets.datagrams),
+            alarm: Alarm::new(runtime.clone()),
+            deadline: None,
+            woke_at: clock::now(),
+            diagnostics: Diagnostics::default(),
+            handler,
             subscriptions,
             callers: HashMap::new(),
             must_stop: false,
-            shared: handle.shared.clone(),
+            machine,
             requests,
-        };
-        // The first subscriber gets the first events now. Later subscribers must not get them.
-        driver.step(Self::finish_turn);
-        runtime.spawn(Box::pin(driver.run()));
+        }
     }
 
-    async fn run(mut self) {
-        while self.turn().await {
-            // Under a flood of packets this loop never waits, and the program's own tasks may share the thread.
+    /// Handles the output that the machine has produced at its creation.
+    pub(super) fn handle_first_output(&mut self) {
+        self.with_machine(Self::finish_turn);
+    }
+
+    /// Runs until a request or the handler stops the driver.
+    pub(super) async fn run(mut self) {
+        loop {
+            self.turn().await;
+            if self.must_stop {
+                break;
+            }
+            // Under a flood of packets this loop never waits, and the program's tasks may share the thread.
             yield_now().await;
         }
-        self.step(|driver, machine| {
-            driver.service.before_end(machine);
-            driver.drain(machine);
-            driver.service.after_turn(machine, driver.stats);
+
+        self.with_machine(|this, machine| {
+            this.handler.before_end(machine);
+            this.drain(machine);
+            this.handler.after_turn(machine, this.diagnostics.stats());
         });
+
         // Variables are dropped in reverse order, also if the runtime drops this task.
-        let Self { mut requests, callers, service, subscriptions, streams, datagrams, .. } = self;
+        let Self { requests, callers, handler, subscriptions, streams, datagrams, .. } = self;
         datagrams.close().await;
         streams.stop().await;
-        drop((service, subscriptions, callers));
-        // Also drop requests that are being sent right now. Their callers would wait forever.
-        requests.close();
-        while requests.recv().await.is_some() {}
+        drop(handler);
+        drop(subscriptions);
+        drop(callers);
+        requests.close().await;
     }
 
-    /// Runs a part of an iteration under the lock. Returns false if the driver must stop.
-    fn step(&mut self, step: impl FnOnce(&mut Self, &mut S::Machine)) -> bool {
-        self.shared.clone().lock(|machine| step(self, machine));
-        *self.shared.stats.lock() = self.stats;
-        std::mem::take(&mut self.notices).iter().for_each(log);
-        !self.must_stop
-    }
+    /// One iteration: waits for input and feeds it to the machine.
+    async fn turn(&mut self) {
+        let mut pending = Pending { requests: Vec::new(), report: None };
+        poll_fn(|cx| self.poll_input(cx, &mut pending)).await;
 
-    /// Waits for input and feeds it to the machine. Returns false when the driver must stop.
-    async fn turn(&mut self) -> bool {
-        let mut requests = Vec::new();
-        let input = poll_fn(|cx| match self.requests.poll_recv_many(cx, &mut requests, INPUTS_PER_TURN) {
-            Poll::Ready(_) => Poll::Ready(None),
-            Poll::Pending => self.poll_input(cx),
-        });
-        let mut report = input.await;
-        self.stats.wakes += 1;
-        let now = now();
-        // A deadline can lie in the past when the machine sets it. That is no stall.
-        self.stats.stalls += u64::from(self.due.is_some_and(|due| due.max(self.woke_at) + STALL < now));
-        self.woke_at = now;
-        let mut bursts = if self.due.is_some_and(|due| due + LATE <= now) { CATCH_UP_BURSTS } else { 1 };
-        loop {
-            bursts -= 1;
-            let keeps_running = self.step(|driver, machine| {
-                requests.drain(..).for_each(|request| request(driver, machine));
-                driver.reports(machine, report.take());
-                if driver.receive(machine) && bursts > 0 {
-                    return driver.drain(machine);
+        let now = clock::now();
+        self.record_wake(now);
+        let is_late = self.deadline.is_some_and(|deadline| deadline.at + LATE <= now);
+        let bursts = if is_late { CATCH_UP_BURSTS } else { 1 };
+
+        for burst in 1..=bursts {
+            let is_finished = self.with_machine(|this, machine| {
+                let received = this.feed(machine, &mut pending);
+                let is_finished = received == Received::All || burst == bursts;
+                if is_finished {
+                    this.finish_turn(machine);
+                } else {
+                    this.drain(machine);
                 }
-                bursts = 0;
-                driver.finish_turn(machine);
+                is_finished
             });
-            if !keeps_running || bursts == 0 {
-                return keeps_running;
+            if is_finished || self.must_stop {
+                return;
             }
             yield_now().await;
         }
     }
 
-    fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<Option<Report>> {
-        // Runtimes round timers up to milliseconds, so check the clock too.
-        if self.alarm_at.is_some_and(|at| at <= now() || self.alarm.as_mut().poll(cx).is_ready()) {
-            self.alarm_at = None;
-            return Poll::Ready(None);
+    /// Waits until one of the sources has input.
+    fn poll_input(&mut self, cx: &mut Context<'_>, pending: &mut Pending<H>) -> Poll<()> {
+        if self.requests.poll_take(cx, &mut pending.requests, INPUTS_PER_TURN).is_ready() {
+            return Poll::Ready(());
         }
-        if let Poll::Ready(report) = self.streams.reports.poll_recv(cx) {
-            return Poll::Ready(report);
+        if self.alarm.poll(cx).is_ready() {
+            return Poll::Ready(());
         }
-        // Errors of the socket are handled when it is used.
-        let is_writable = !self.unsent.is_empty() && self.datagrams.poll_writable(cx).is_ready();
-        let is_readable = self.receive_retry_at.is_none() && self.datagrams.poll_readable(cx).is_ready();
-        if is_writable || is_readable { Poll::Ready(None) } else { Poll::Pending }
+        if let Poll::Ready(report) = self.streams.poll_report(cx) {
+            pending.report = report;
+            return Poll::Ready(());
+        }
+        self.datagrams.poll_ready(cx)
     }
 
-    /// Feeds the first report of a stream, and those that are waiting, to the machine.
-    fn reports(&mut self, machine: &mut S::Machine, mut first: Option<Report>) {
+    fn record_wake(&mut self, now: Instant) {
+        self.diagnostics.count_wake();
+
+        // A deadline can lie in the past when the machine sets it. That is no stall.
+        if self.deadline.is_some_and(|deadline| deadline.at.max(self.woke_at) + STALL < now) {
+            self.diagnostics.count_stall();
+        }
+        self.woke_at = now;
+    }
+
+    /// Runs a part of an iteration under the lock. Then publishes the counters and writes the log.
+    fn with_machine<T>(&mut self, work: impl FnOnce(&mut Self, &mut H::Machine) -> T) -> T {
+        let shared = self.machine.clone();
+        let result = shared.change(|machine| work(self, machine));
+
+        shared.set_driver_stats(self.diagnostics.stats());
+        self.diagnostics.write_log();
+        result
+    }
+
+    /// Feeds one burst of requests, stream reports and datagrams to the machine.
+    fn feed(&mut self, machine: &mut H::Machine, pending: &mut Pending<H>) -> Received {
+        for request in pending.requests.drain(..) {
+            self.run_request(machine, request);
+        }
+
         let mut random = [0; 8];
         if getrandom::fill(&mut random).is_ok() {
             machine.add_entropy(random);
         }
+
         for _ in 0..INPUTS_PER_TURN {
-            let Some(report) = first.take().or_else(|| self.streams.reports.try_recv().ok()) else { return };
-            match report {
-                Report::Accepted(connecting, from, slot) => {
-                    let id = self.streams.adopt(connecting, slot);
-                    self.stream_event(machine, id, StreamEvent::Accepted { from });
-                }
-                Report::AcceptFailed => self.stats.accept_errors += 1,
-                Report::Data(id, bytes) => self.stream_event(machine, id, StreamEvent::Data(&bytes)),
-                Report::Event(id, event) => self.stream_event(machine, id, event),
+            let Some(report) = pending.report.take().or_else(|| self.streams.try_report()) else { break };
+            self.feed_report(machine, report);
+        }
+
+        self.datagrams.receive(INPUTS_PER_TURN, machine, &mut self.diagnostics)
+    }
+
+    fn run_request(&mut self, machine: &mut H::Machine, request: Request<H>) {
+        match request {
+            Request::Send(command) => machine.handle(clock::now(), Input::Command(command)),
+            Request::Execute { id, command, caller } => {
+                self.callers.insert(id, caller);
+                machine.handle(clock::now(), Input::Command(command));
             }
+            Request::Run(action) => action(&mut self.handler, machine),
+            Request::Wake => {}
+            Request::Stop => self.must_stop = true,
         }
     }
 
-    fn stream_event(&mut self, machine: &mut S::Machine, id: StreamId, event: StreamEvent<'_>) {
-        if self.streams.is_open(id, &event) {
-            machine.handle(now(), Input::Stream { id, event });
+    fn feed_report(&mut self, machine: &mut H::Machine, report: Report) {
+        match report {
+            Report::Accepted { connecting, from, slot } => {
+                let id = self.streams.adopt(connecting, slot);
+                self.feed_stream_event(machine, id, StreamEvent::Accepted { from });
+            }
+            Report::AcceptFailed => self.diagnostics.count_accept_error(),
+            Report::Data { id, bytes } => self.feed_stream_event(machine, id, StreamEvent::Data(&bytes)),
+            Report::Event { id, event } => self.feed_stream_event(machine, id, event),
         }
     }
 
-    /// Feeds waiting datagrams to the machine. Returns true if it reached the limit, so that more may be waiting.
-    fn receive(&mut self, machine: &mut S::Machine) -> bool {
-        if self.receive_retry_at.is_some_and(|at| now() < at) {
-            return false;
+    fn feed_stream_event(&mut self, machine: &mut H::Machine, id: StreamId, event: StreamEvent<'_>) {
+        // The machine may have closed the stream while the report was queued.
+        if !self.streams.is_open(id) {
+            return;
         }
-        self.receive_retry_at = None;
-        for _ in 0..INPUTS_PER_TURN {
-            match self.datagrams.try_receive(&mut self.receive_buffer) {
-                Ok((len, from)) => {
-                    self.receive_pause = PAUSE_MIN;
-                    let bytes = &mut self.receive_buffer[..len];
-                    let input = match self.datagrams.certificate() {
-                        Some(certificate) => Input::CertifiedDatagram { from, certificate, bytes },
-                        None => Input::Datagram { from, bytes },
-                    };
-                    machine.handle(now(), input);
-                }
-                Err(error) if would_block(&error) => return false,
-                // Some systems report here that an earlier datagram could not be delivered. The socket still works.
-                Err(error) if is_delivery_error(&error) => {}
-                Err(error) => {
-                    self.stats.receive_errors += 1;
-                    let cause = error_text::call("recvfrom", &error);
-                    self.log_error(format!("Error reading UDP packet: {cause}"));
-                    self.receive_retry_at = Some(now() + self.receive_pause);
-                    self.receive_pause = (self.receive_pause * 2).min(PAUSE_MAX);
-                    return false;
-                }
-            }
+
+        if matches!(event, StreamEvent::Failed(_) | StreamEvent::Refused(_)) {
+            self.streams.abort(id);
         }
-        true
+        machine.handle(clock::now(), Input::Stream { id, event });
     }
 
     /// Ends an iteration: runs the machine if its deadline has passed, and handles its output.
-    fn finish_turn(&mut self, machine: &mut S::Machine) {
-        let began = now();
-        let is_due = self.due.is_some_and(|due| due <= began);
-        let is_round = is_due && self.reason == Reason::Gossip;
-        if is_due {
+    fn finish_turn(&mut self, machine: &mut H::Machine) {
+        let began = clock::now();
+        let passed = self.deadline.filter(|deadline| deadline.at <= began);
+        if passed.is_some() {
             machine.handle(began, Input::Timeout);
         }
-        self.send(machine);
+
+        self.datagrams.flush(machine, &mut self.diagnostics);
         self.drain(machine);
-        if is_round {
-            self.stats.round_time.record(now().since(began));
+
+        if passed.is_some_and(|deadline| deadline.reason == Reason::Gossip) {
+            self.diagnostics.record_round(clock::now().since(began));
         }
-        self.service.after_turn(machine, self.stats);
+        self.handler.after_turn(machine, self.diagnostics.stats());
     }
 
     /// Handles all output of the machine.
-    fn drain(&mut self, machine: &mut S::Machine) {
-        self.subscriptions.try_iter().for_each(|add| add(&mut self.service));
+    fn drain(&mut self, machine: &mut H::Machine) {
+        for subscribe in self.subscriptions.try_iter() {
+            subscribe(&mut self.handler);
+        }
+
         loop {
             match machine.poll() {
-                Output::Datagram(transmit) => self.transmit(machine, transmit),
-                Output::Stream { id, action } => self.streams.act(id, action),
-                Output::Event(event) => match self.service.on_event(event) {
-                    Effect::None => {}
-                    Effect::Log(notice) => self.notices.push(notice),
+                Output::Datagram(transmit) => self.datagrams.send(transmit, machine, &mut self.diagnostics),
+                Output::Stream { id, action } => self.streams.apply(id, action),
+                Output::Event(event) => {
+                    let effect = self.handler.on_event(event);
+                    self.apply(effect);
+                }
+                Output::Timeout(at, reason) => {
+                    self.deadline = at.map(|at| Deadline { at, reason });
+                    let next_wake = [at, self.datagrams.paused_until()].into_iter().flatten().min();
+                    self.alarm.set(next_wake);
+                    return;
+                }
+            }
+        }
+    }
+
+    fn apply(&mut self, effect: Effect<H>) {
+        match effect {
+            Effect::None => {}
+            Effect::Log(notice) => self.diagnostics.queue_notice(notice),
+            Effect::Complete(id, result) => {
+                if let Some(caller) = self.callers.remove(&id) {
                     // The caller may have stopped waiting.
-                    Effect::Complete(id, result) => _ = self.callers.remove(&id).map(|to| to.send(result)),
-                    Effect::Stop => self.must_stop = true,
-                },
-                Output::Timeout(due, reason) => {
-                    (self.due, self.reason) = (due, reason);
-                    return self.set_alarm();
+                    let _ = caller.send(result);
                 }
             }
+            Effect::Stop => self.must_stop = true,
         }
-    }
-
-    /// Sets the alarm to the next time at which something is due.
-    fn set_alarm(&mut self) {
-        let next = self.due.into_iter().chain(self.receive_retry_at).min();
-        // A time beyond the range of the clock is never reached.
-        let at = next.and_then(system_time);
-        if let Some(at) = at.filter(|_| next != self.alarm_at) {
-            self.alarm = self.runtime.sleep_until(at);
-        }
-        self.alarm_at = at.and(next);
-    }
-
-    fn transmit(&mut self, machine: &mut S::Machine, transmit: Transmit) {
-        self.unsent.push_back(transmit);
-        if self.unsent.len() == 1 {
-            self.send(machine);
-        } else if self.unsent.len() > UNSENT_MAX {
-            self.unsent.pop_front();
-            self.stats.datagrams_dropped += 1;
-        }
-    }
-
-    /// Hands waiting datagrams to the kernel, in their order, until it accepts no more.
-    fn send(&mut self, machine: &mut S::Machine) {
-        while let Some(transmit) = self.unsent.pop_front() {
-            let Transmit { to, node, bytes } = &transmit;
-            match self.datagrams.try_send(to, node.as_ref(), bytes) {
-                Ok(()) => {}
-                Err(error) if would_block(&error) => return self.unsent.push_front(transmit),
-                // The machine's probes detect unreachable members.
-                Err(error) => {
-                    self.stats.send_errors += 1;
-                    let cause = error_text::call("sendto", &error);
-                    self.log_error(format!("Failed to send UDP packet to {to}: {cause}"));
-                }
-            }
-            machine.recycle(transmit.bytes);
-        }
-    }
-
-    /// Logs a failed send or receive, at most one in 10 seconds.
-    fn log_error(&mut self, text: String) {
-        let notice = |suppressed| Notice::new(Severity::Error, Topic::BadPacket, text, suppressed);
-        self.notices.extend(self.log_limiter.admit(now(), 1).map(notice));
     }
 }
 
-fn log(notice: &Notice) {
-    let level = match notice.severity {
-        Severity::Debug => log::Level::Debug,
-        Severity::Info => log::Level::Info,
-        Severity::Warn => log::Level::Warn,
-        Severity::Error => log::Level::Error,
-    };
-    let target = if notice.topic == Topic::Serf { "serf" } else { "memberlist" };
-    log::log!(target: target, level, "{}", notice.text);
+/// Lets the other tasks of the executor run once.
+async fn yield_now() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if has_yielded {
+            return Poll::Ready(());
+        }
+        has_yielded = true;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }

@@ -14,7 +14,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 
-use crate::node::handle::{Closed, Effect, Handle, Service};
+use crate::driver::Driver;
+use crate::driver::handler::{Effect, EventHandler};
+use crate::driver::requests::{Closed, RequestQueue};
 use crate::runtime;
 use crate::testing::{on_both, within};
 use crate::transport::{BindError, Sockets, Transport, UdpTcp};
@@ -140,11 +142,11 @@ impl Echo {
 }
 
 /// Passes the events of the machine to the test.
-struct EchoService {
+struct EchoHandler {
     events: mpsc::UnboundedSender<Seen>,
 }
 
-impl Service for EchoService {
+impl EventHandler for EchoHandler {
     type Machine = Echo;
     type Outcome = u64;
     type Error = Closed;
@@ -161,28 +163,30 @@ impl Service for EchoService {
 
 /// A driver that runs an [`Echo`].
 struct Node {
-    handle: Arc<Handle<EchoService>>,
+    driver: Arc<Driver<EchoHandler>>,
     seen: mpsc::UnboundedReceiver<Seen>,
     addr: SocketAddr,
 }
 
 impl Node {
     fn start(bind: &str) -> Self {
-        let config =
-            crate::MembershipConfig { bind: bind.parse().unwrap(), ..crate::MembershipConfig::lan("") };
+        let sockets = open(bind.parse().unwrap()).unwrap();
+        let addr = sockets.local;
+
         let (events, seen) = mpsc::unbounded_channel();
-        let handle =
-            Handle::start(config, |_, _| Ok(Echo::default()), |_, _| EchoService { events }).unwrap();
-        Self { addr: handle.local_addr, handle, seen }
+        let runtime = runtime::current().unwrap();
+        let driver =
+            Driver::start(Echo::default(), EchoHandler { events }, RequestQueue::new(), sockets, &runtime);
+        Self { driver: Arc::new(driver), seen, addr }
     }
 
     fn ask(&self, ask: Ask) {
-        self.handle.send_command(ask).unwrap();
+        self.driver.requests().send(ask).unwrap();
     }
 
     /// Returns the number of received datagrams. The output of all earlier commands is handled by then.
     async fn count(&self) -> u64 {
-        self.handle.command(Ask::Count).await.unwrap()
+        self.driver.requests().execute(Ask::Count).await.unwrap()
     }
 
     fn act(&self, id: StreamId, action: StreamAction) {
@@ -236,7 +240,7 @@ fn datagrams_are_received_and_sent() {
                 let (n, _) = within(socket.recv_from(&mut buffer)).await.unwrap();
                 assert_eq!(buffer[..n], sent);
             }
-            assert_eq!(node.handle.shared.stats.lock().send_errors, 0);
+            assert_eq!(node.driver.stats().send_errors, 0);
         }
     });
 }
@@ -252,7 +256,7 @@ fn datagrams_that_cannot_be_sent_are_counted() {
         }
         node.ask(Ask::Send(Transmit { to: node.addr.into(), node: None, bytes: vec![0; 65_536] }));
         within(async {
-            while node.handle.shared.stats.lock().send_errors < 4 {
+            while node.driver.stats().send_errors < 4 {
                 node.count().await;
             }
         })
@@ -391,7 +395,7 @@ fn dial_can_be_aborted() {
         while let Ok(seen) = node.seen.try_recv() {
             assert!(matches!(seen, Seen::Connected(_)), "{seen:?}");
         }
-        within(node.handle.shutdown()).await;
+        within(node.driver.shutdown()).await;
     });
 }
 
@@ -454,12 +458,12 @@ fn only_deadlines_wake_an_idle_driver() {
     on_both(async || {
         let mut node = Node::start("127.0.0.1:0");
         node.count().await;
-        let before = node.handle.shared.stats.lock().wakes;
+        let before = node.driver.stats().wakes;
         node.ask(Ask::WakeIn(Duration::from_millis(50)));
         assert_eq!(node.seen().await, Seen::Woken { early: false, datagrams: 0 });
         // One wake-up for the request, one for the deadline, and one for each socket that reports its
         // readiness late.
-        assert!(node.handle.shared.stats.lock().wakes <= before + 4);
+        assert!(node.driver.stats().wakes <= before + 4);
         // A new deadline replaces the earlier one. A deadline in the past is due at once.
         node.ask(Ask::WakeIn(Duration::from_secs(3600)));
         node.ask(Ask::WakeIn(Duration::ZERO));
@@ -480,11 +484,11 @@ fn shutdown_frees_the_port_at_once() {
             node.seen().await;
         }
         node.dial(FIRST).await;
-        let other = node.handle.clone();
-        within(node.handle.shutdown()).await;
+        let other = node.driver.clone();
+        within(node.driver.shutdown()).await;
         open(node.addr).unwrap();
         within(other.shutdown()).await;
-        assert_eq!(other.command(Ask::Count).await, Err(Closed));
+        assert_eq!(other.requests().execute(Ask::Count).await, Err(Closed));
         for mut peer in peers {
             // The peer sees the end of the stream or a reset, but must not hang.
             let _ = within(peer.read(&mut [0])).await;
@@ -497,9 +501,9 @@ fn dropping_last_handle_frees_the_port() {
     on_both(async || {
         let node = Node::start("127.0.1.2:0");
         let _peer = TcpStream::connect(node.addr).await.unwrap();
-        let clone = node.handle.clone();
-        drop(node.handle);
-        assert_eq!(clone.command(Ask::Count).await, Ok(0));
+        let clone = node.driver.clone();
+        drop(node.driver);
+        assert_eq!(clone.requests().execute(Ask::Count).await, Ok(0));
         drop(clone);
         freed(node.addr).await;
     });
@@ -515,10 +519,10 @@ fn idle_connections_do_not_wake_the_driver() {
             node.seen().await;
         }
         node.count().await;
-        let before = node.handle.shared.stats.lock().wakes;
+        let before = node.driver.stats().wakes;
         node.count().await;
         // One wake-up for the request, and one for each socket that reports its readiness late.
-        assert!(node.handle.shared.stats.lock().wakes <= before + 3, "idle connections wake the driver");
+        assert!(node.driver.stats().wakes <= before + 3, "idle connections wake the driver");
         for peer in &mut peers {
             peer.write_all(b"!").await.unwrap();
             assert_eq!(within(peer.read_u8()).await.unwrap(), b'!');
@@ -532,11 +536,11 @@ fn panic_in_machine_closes_the_driver() {
         let node = Node::start("127.0.1.3:0");
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         socket.send_to(b"panic", node.addr).await.unwrap();
-        within(node.handle.closed()).await;
-        assert_eq!(node.handle.send_command(Ask::Finish), Err(Closed));
-        within(node.handle.shutdown()).await;
+        within(node.driver.closed()).await;
+        assert_eq!(node.driver.requests().send(Ask::Finish), Err(Closed));
+        within(node.driver.shutdown()).await;
         freed(node.addr).await;
-        assert_eq!(node.handle.read(|echo| echo.datagrams), 0);
+        assert_eq!(node.driver.read(|echo| echo.datagrams), 0);
     });
 }
 
@@ -544,7 +548,7 @@ fn panic_in_machine_closes_the_driver() {
 fn read_from_within_the_machine_panics_instead_of_blocking() {
     on_both(async || {
         let node = Node::start("127.0.0.1:0");
-        let other = node.handle.clone();
+        let other = node.driver.clone();
         let call = std::thread::spawn(move || other.read(|_| other.read(|_| ())));
         let reason = *call.join().unwrap_err().downcast::<&str>().unwrap();
         assert!(reason.ends_with("read the state of its own node"), "{reason}");
@@ -556,20 +560,20 @@ fn driver_ends_when_machine_has_finished() {
     on_both(async || {
         let node = Node::start("127.0.0.1:0");
         node.ask(Ask::Finish);
-        within(node.handle.closed()).await;
-        assert_eq!(node.handle.command(Ask::Count).await, Err(Closed));
+        within(node.driver.closed()).await;
+        assert_eq!(node.driver.requests().execute(Ask::Count).await, Err(Closed));
     });
 }
 
 #[test]
 fn request_sender_does_not_keep_driver_alive() {
     on_both(async || {
-        let Node { handle, addr, .. } = Node::start("127.0.1.77:0");
-        let requests = (**handle).clone();
-        assert_eq!(within(requests.command(Ask::Count)).await, Ok(0));
-        drop(handle);
+        let Node { driver, addr, .. } = Node::start("127.0.1.77:0");
+        let requests = driver.requests().clone();
+        assert_eq!(within(requests.execute(Ask::Count)).await, Ok(0));
+        drop(driver);
         freed(addr).await;
-        assert_eq!(within(requests.command(Ask::Count)).await, Err(Closed));
+        assert_eq!(within(requests.execute(Ask::Count)).await, Err(Closed));
     });
 }
 
@@ -580,12 +584,12 @@ fn commands_during_shutdown_are_answered_or_fail() {
             let node = Node::start("127.0.0.1:0");
             let callers: Vec<_> = (0..8)
                 .map(|_| {
-                    let handle = node.handle.clone();
-                    tokio::spawn(async move { while handle.command(Ask::Count).await.is_ok() {} })
+                    let driver = node.driver.clone();
+                    tokio::spawn(async move { while driver.requests().execute(Ask::Count).await.is_ok() {} })
                 })
                 .collect();
             node.count().await;
-            within(node.handle.shutdown()).await;
+            within(node.driver.shutdown()).await;
             for caller in callers {
                 within(caller).await.unwrap();
             }
@@ -624,8 +628,8 @@ fn command_flood_does_not_delay_datagrams() {
         let node = Node::start("127.0.0.1:0");
         let floods: Vec<_> = (0..64)
             .map(|_| {
-                let handle = node.handle.clone();
-                tokio::spawn(async move { while handle.command(Ask::Count).await.is_ok() {} })
+                let driver = node.driver.clone();
+                tokio::spawn(async move { while driver.requests().execute(Ask::Count).await.is_ok() {} })
             })
             .collect();
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();

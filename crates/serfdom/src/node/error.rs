@@ -1,36 +1,61 @@
-//! Error types.
+//! The errors of the handles.
 
+use std::io;
+
+use serfdom_proto::serf::{ConfigError, Failure};
+use serfdom_proto::swim::{self, Address, Name};
+
+use crate::driver::requests::Closed;
+use crate::identity::ConversionError;
+use crate::node::join::JoinFailures;
 use crate::runtime::NoRuntime;
+use crate::store::snapshot::SnapshotError;
 use crate::transport::BindError;
 use crate::transport::advertise::AdvertiseError;
-use crate::{Address, Closed, ConfigError, ConversionError, Failure, JoinFailures, Name, SnapshotError};
 
 /// Why a node did not start. Nothing keeps running after this error.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the messages and causes describe most variants")]
 pub enum StartError {
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The node's own name cannot be converted to the node's [name type](crate::Identity).
     #[error("node name '{name}': {reason}")]
-    Identity { name: Name, reason: ConversionError },
+    Identity {
+        /// The configured name.
+        name: Name,
+        /// Why the type rejects the name.
+        reason: ConversionError,
+    },
     /// The advertised address cannot be converted to the node's [address type](crate::NodeAddress).
     #[error("address {address}: {reason}")]
-    Address { address: Address, reason: ConversionError },
+    Address {
+        /// The address that the node would advertise.
+        address: Address,
+        /// Why the type rejects the address.
+        reason: ConversionError,
+    },
+    /// The file at [`Config::snapshot_path`](crate::Config::snapshot_path) cannot be opened or read.
     #[error("Failed to setup snapshot: {0}")]
     Snapshot(#[from] SnapshotError),
+    /// The sockets cannot be bound, for example because the port is in use.
     #[error(transparent)]
     Bind(#[from] BindError),
+    /// The node is bound to a wildcard address and found no address to advertise. Set
+    /// [`Config::advertise`](crate::Config::advertise).
     #[error("failed to get advertise address: {0}")]
     Advertise(#[from] AdvertiseError),
+    /// No runtime is configured, and the caller is not in a tokio runtime.
     #[error(transparent)]
     Runtime(#[from] NoRuntime),
+    /// The operating system did not provide the seed for the node's random numbers.
     #[error("the operating system returned no random bytes: {0}")]
-    Randomness(#[source] std::io::Error),
+    Randomness(#[source] io::Error),
 }
 
-/// Why a call to a [`crate::Serf`] or a [`crate::Membership`] failed. `F` is the failure of its protocol layer.
+/// Why a call to a [`Serf`](crate::Serf) or a [`Membership`](crate::Membership) failed. `F` is the failure of
+/// its protocol layer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error<F = Failure> {
@@ -45,5 +70,5 @@ pub enum Error<F = Failure> {
     NotJoined(#[from] JoinFailures),
 }
 
-/// Why a call to a [`crate::Membership`] failed.
-pub type MembershipError = Error<serfdom_proto::swim::Failure>;
+/// Why a call to a [`Membership`](crate::Membership) failed.
+pub type MembershipError = Error<swim::Failure>;

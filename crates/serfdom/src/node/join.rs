@@ -2,8 +2,10 @@
 
 use std::fmt;
 
-use crate::resolve::Resolution;
-use crate::{Address, ConversionError, ExchangeError, Peer, ResolveError};
+use serfdom_proto::swim::{Address, ExchangeError, Peer};
+
+use crate::identity::ConversionError;
+use crate::resolve::{Resolution, ResolveError};
 
 /// The result of a join that contacted at least one node, or that had no addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,78 +13,116 @@ use crate::{Address, ConversionError, ExchangeError, Peer, ResolveError};
 pub struct Joined<A = Address> {
     /// The nodes that completed a push/pull.
     pub contacted: Vec<A>,
-    /// The addresses that failed.
+    /// The addresses that failed, in the order in which they were passed to the join.
     pub failed: Vec<JoinFailure>,
 }
 
 /// Why an address was not joined.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum JoinFailure {
-    /// The address, as passed to the join, could not be resolved.
+    /// The address could not be resolved.
     #[error("failed to resolve {address}: {reason}")]
-    Resolve { address: String, reason: ResolveError },
-    /// The push/pull with the node at this address failed.
+    Resolve {
+        /// The address as it was passed to the join.
+        address: String,
+        /// The error of the resolver.
+        reason: ResolveError,
+    },
+    /// The push/pull with a node failed.
     #[error("failed to join {address}: {reason}")]
-    Contact { address: Address, reason: ExchangeError },
+    Contact {
+        /// The resolved address of the node.
+        address: Address,
+        /// The error of the connection or of the exchange.
+        reason: ExchangeError,
+    },
 }
 
-/// All failures of a join that contacted no node. The message has one line for each, as that of HashiCorp's Serf.
+/// All failures of a join that contacted no node. The message has one line for each, as that of HashiCorp's
+/// Serf.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub struct JoinFailures(pub Vec<JoinFailure>);
+pub struct JoinFailures(
+    /// The failures, in the order of the addresses.
+    pub Vec<JoinFailure>,
+);
 
 impl fmt::Display for JoinFailures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{} error{} occurred:", self.0.len(), if self.0.len() == 1 { "" } else { "s" })?;
-        self.0.iter().try_for_each(|failure| writeln!(f, "\t* {failure}"))?;
-        f.write_str("\n")
+        let count = self.0.len();
+        let noun = if count == 1 { "error" } else { "errors" };
+        writeln!(f, "{count} {noun} occurred:")?;
+
+        for failure in &self.0 {
+            writeln!(f, "\t* {failure}")?;
+        }
+        writeln!(f)
     }
 }
 
 /// The addresses of a join and the peers they resolve to.
-pub(crate) struct JoinTargets(pub(crate) Vec<Resolution>);
+pub(super) struct JoinTargets {
+    resolutions: Vec<Resolution>,
+}
 
 impl JoinTargets {
-    /// Removes peers whose address does not fit. An address without any other peer becomes a failure.
-    pub(crate) fn only(mut self, fits: impl Fn(&Address) -> Result<(), ConversionError>) -> Self {
-        for Resolution { found, .. } in &mut self.0 {
-            let Ok(peers) = found else { continue };
-            let Some(address) = peers.first().map(|first| first.addr.clone()) else { continue };
-            peers.retain(|peer| fits(&peer.addr).is_ok());
-            if let ([], Err(reason)) = (peers.as_slice(), fits(&address)) {
-                *found = Err(ResolveError::Conversion { address, reason });
+    pub(super) fn new(resolutions: Vec<Resolution>) -> Self {
+        Self { resolutions }
+    }
+
+    /// Removes peers whose address is invalid. An address without any other peer becomes a failure.
+    pub(super) fn retain(&mut self, validate: impl Fn(&Address) -> Result<(), ConversionError>) {
+        for resolution in &mut self.resolutions {
+            let Ok(peers) = &mut resolution.found else { continue };
+            let Some(first) = peers.first() else { continue };
+            let address = first.addr.clone();
+
+            peers.retain(|peer| validate(&peer.addr).is_ok());
+            if peers.is_empty()
+                && let Err(reason) = validate(&address)
+            {
+                resolution.found = Err(ResolveError::Conversion { address, reason });
             }
         }
-        self
     }
 
     /// The peers to contact.
-    pub(crate) fn peers(&self) -> Vec<Peer> {
-        self.0.iter().flat_map(|resolution| &resolution.found).flatten().cloned().collect()
+    pub(super) fn peers(&self) -> Vec<Peer> {
+        let resolved = self.resolutions.iter().filter_map(|resolution| resolution.found.as_ref().ok());
+        resolved.flatten().cloned().collect()
     }
 
-    /// Combines the results. Failures are in the order of the addresses.
-    pub(crate) fn finish(
+    /// Combines the outcome of the machine's join with the failed lookups. Failures are in the order of the
+    /// addresses.
+    pub(super) fn finish(
         self,
         contacted: Vec<Address>,
-        mut failed: Vec<(Address, ExchangeError)>,
+        mut not_contacted: Vec<(Address, ExchangeError)>,
     ) -> Result<Joined, JoinFailures> {
-        let not_contacted = |(address, reason)| JoinFailure::Contact { address, reason };
-        let mut failures = Vec::new();
-        for Resolution { text, found } in self.0 {
+        let mut failed = Vec::new();
+        for Resolution { text, found } in self.resolutions {
             match found {
-                Ok(peers) => failures.extend(peers.iter().filter_map(|peer| {
-                    failed.extract_if(.., |(address, _)| *address == peer.addr).next().map(not_contacted)
-                })),
-                Err(reason) => failures.push(JoinFailure::Resolve { address: text, reason }),
+                Ok(peers) => {
+                    for peer in peers {
+                        if let Some(index) =
+                            not_contacted.iter().position(|(address, _)| *address == peer.addr)
+                        {
+                            let (address, reason) = not_contacted.remove(index);
+                            failed.push(JoinFailure::Contact { address, reason });
+                        }
+                    }
+                }
+                Err(reason) => failed.push(JoinFailure::Resolve { address: text, reason }),
             }
         }
-        failures.extend(failed.into_iter().map(not_contacted));
-        if contacted.is_empty() && !failures.is_empty() {
-            return Err(JoinFailures(failures));
+        for (address, reason) in not_contacted {
+            failed.push(JoinFailure::Contact { address, reason });
         }
-        Ok(Joined { contacted, failed: failures })
+
+        if contacted.is_empty() && !failed.is_empty() {
+            return Err(JoinFailures(failed));
+        }
+        Ok(Joined { contacted, failed })
     }
 }
 
@@ -100,7 +140,7 @@ mod tests {
     async fn targets(texts: &[&str]) -> JoinTargets {
         let runtime = crate::runtime::current().unwrap();
         let resolver: Arc<dyn Resolver> = Arc::new(SocketResolver);
-        JoinTargets(
+        JoinTargets::new(
             resolve_all(texts.iter().map(|&text| text.to_owned()).collect(), 7946, &resolver, &runtime).await,
         )
     }
@@ -124,7 +164,8 @@ mod tests {
             0 => Err(ConversionError::new("even")),
             _ => Ok(()),
         };
-        let targets = targets(&["127.0.0.1:1", "127.0.0.1:2"]).await.only(odd);
+        let mut targets = targets(&["127.0.0.1:1", "127.0.0.1:2"]).await;
+        targets.retain(odd);
         assert_eq!(targets.peers().len(), 1);
         let error = targets.finish(vec![], vec![refused(1)]).unwrap_err();
         assert_eq!(

@@ -9,20 +9,50 @@ use std::task::{Context, Poll, Waker};
 use futures_core::Stream;
 
 use crate::mutex::Mutex;
+use crate::node::serf::event::Event;
 
-/// A subscription to events, which is also a [`Stream`]. It has its own queue, so a slow subscriber delays no others.
+/// A subscription to events, which is also a [`Stream`]. It has its own queue, so a slow subscriber delays no
+/// others.
 ///
-/// A full queue drops its oldest event. User events and queries are dropped before member events. The next event that a
-/// subscriber of [`crate::Serf`] receives is then [`crate::Event::Lagged`] with the number of dropped events. For
-/// [`crate::Membership`], only [`Events::dropped`] counts them.
+/// A full queue drops its oldest event. User events and queries are dropped before member events. The next
+/// event that a subscriber of [`Serf`](crate::Serf) receives is then [`Event::Lagged`] with the number of
+/// dropped events. For [`Membership`](crate::Membership), only [`Events::dropped`] counts them.
+///
+/// ```
+/// use serfdom::{Event, Serf};
+///
+/// async fn print_events(serf: &Serf) {
+///     let mut events = serf.subscribe();
+///     while let Some(event) = events.recv().await {
+///         match event {
+///             Event::Lagged(count) => println!("missed {count} events; {} members", serf.members().len()),
+///             event => println!("{event}"),
+///         }
+///     }
+/// }
+/// ```
 #[derive(derive_more::Debug)]
 #[debug("Events({} waiting)", self.0.lock().events.len())]
-pub struct Events<E = crate::Event>(Arc<Mutex<Queue<E>>>);
+pub struct Events<E = Event>(Arc<Mutex<Queue<E>>>);
+
+/// What a full queue does.
+pub(super) struct Overflow<E> {
+    /// Selects the events that are dropped before all others.
+    pub(super) is_minor: fn(&E) -> bool,
+    /// Makes the event that reports a number of dropped events, if there is one.
+    pub(super) report: fn(u64) -> Option<E>,
+}
+
+impl<E> Overflow<E> {
+    /// The oldest event is dropped, and no event reports that.
+    pub(super) fn unreported() -> Self {
+        Self { is_minor: |_| false, report: |_| None }
+    }
+}
 
 struct Queue<E> {
-    /// Makes the event that reports a number of dropped events.
-    lagged: fn(u64) -> Option<E>,
     events: VecDeque<E>,
+    overflow: Overflow<E>,
     dropped: u64,
     /// The part of `dropped` that the next event reports.
     unreported: u64,
@@ -32,58 +62,79 @@ struct Queue<E> {
 }
 
 impl<E> Queue<E> {
+    fn push(&mut self, event: E, capacity: usize) {
+        self.events.push_back(event);
+        if self.events.len() <= capacity.max(1) {
+            return;
+        }
+
+        let oldest_minor = self.events.iter().position(self.overflow.is_minor);
+        self.events.remove(oldest_minor.unwrap_or(0));
+        self.dropped += 1;
+        self.unreported += 1;
+    }
+
     /// Takes the next event: first the report about dropped ones, if there are any.
     fn pop(&mut self) -> Option<E> {
-        let dropped = Some(std::mem::take(&mut self.unreported)).filter(|dropped| *dropped > 0);
-        dropped.and_then(self.lagged).or_else(|| self.events.pop_front())
+        let dropped = std::mem::take(&mut self.unreported);
+        if dropped > 0
+            && let Some(report) = (self.overflow.report)(dropped)
+        {
+            return Some(report);
+        }
+        self.events.pop_front()
     }
 }
 
 /// The sending side of a queue. Dropping it ends the subscription.
-pub(crate) struct EventSender<E> {
+pub(super) struct EventSender<E> {
     queue: Weak<Mutex<Queue<E>>>,
-    pub(crate) capacity: usize,
-    is_minor: fn(&E) -> bool,
+    capacity: usize,
 }
 
-/// Creates a queue for `capacity` events, at least one. Events for which `is_minor` is true are dropped first.
-pub(crate) fn queue<E>(
-    capacity: usize,
-    is_minor: fn(&E) -> bool,
-    lagged: fn(u64) -> Option<E>,
-) -> (EventSender<E>, Events<E>) {
-    let events = VecDeque::new();
-    let queue = Queue { lagged, events, dropped: 0, unreported: 0, reader: None, is_closed: false };
+/// Creates a queue for `capacity` events, at least one.
+pub(super) fn queue<E>(capacity: usize, overflow: Overflow<E>) -> (EventSender<E>, Events<E>) {
+    let queue = Queue {
+        events: VecDeque::new(),
+        overflow,
+        dropped: 0,
+        unreported: 0,
+        reader: None,
+        is_closed: false,
+    };
     let queue = Arc::new(Mutex::new(queue));
-    (EventSender { queue: Arc::downgrade(&queue), capacity, is_minor }, Events(queue))
+
+    let sender = EventSender { queue: Arc::downgrade(&queue), capacity };
+    (sender, Events(queue))
 }
 
 impl<E> EventSender<E> {
     /// Whether the subscriber still exists.
-    pub(crate) fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         self.queue.strong_count() > 0
     }
 
+    pub(super) fn set_capacity(&mut self, capacity: usize) {
+        self.capacity = capacity;
+    }
+
     /// Adds an event to the queue. Returns false if the subscriber is gone.
-    pub(crate) fn send(&self, event: E) -> bool {
-        self.change(|queue| {
-            queue.events.push_back(event);
-            if queue.events.len() > self.capacity.max(1) {
-                queue.events.remove(queue.events.iter().position(self.is_minor).unwrap_or(0));
-                queue.dropped += 1;
-                queue.unreported += 1;
-            }
-        })
+    pub(super) fn send(&self, event: E) -> bool {
+        self.change(|queue| queue.push(event, self.capacity))
     }
 
     /// Changes the queue, and wakes the subscriber after the lock is released. Returns false if it is gone.
     fn change(&self, change: impl FnOnce(&mut Queue<E>)) -> bool {
         let Some(queue) = self.queue.upgrade() else { return false };
+
         let mut queue = queue.lock();
         change(&mut queue);
         let reader = queue.reader.take();
         drop(queue);
-        reader.into_iter().for_each(Waker::wake);
+
+        if let Some(reader) = reader {
+            reader.wake();
+        }
         true
     }
 }
@@ -95,7 +146,8 @@ impl<E> Drop for EventSender<E> {
 }
 
 impl<E> Events<E> {
-    /// The next event. None when the node has shut down and all events have been read. This method is cancel safe.
+    /// The next event. None when the node has shut down and all events have been read. This method is cancel
+    /// safe.
     pub async fn recv(&mut self) -> Option<E> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
@@ -105,7 +157,8 @@ impl<E> Events<E> {
         self.0.lock().pop()
     }
 
-    /// Number of events that the full queue has dropped, including those that no [`crate::Event::Lagged`] has reported.
+    /// Number of events that the full queue has dropped, including those that no [`Event::Lagged`] has
+    /// reported.
     pub fn dropped(&self) -> u64 {
         self.0.lock().dropped
     }
@@ -120,6 +173,7 @@ impl<E> Stream for Events<E> {
         if event.is_some() || queue.is_closed {
             return Poll::Ready(event);
         }
+
         queue.reader = Some(cx.waker().clone());
         Poll::Pending
     }
@@ -131,7 +185,8 @@ mod tests {
 
     #[test]
     fn slow_subscriber_gets_number_of_dropped_events_first() {
-        let (sender, mut events) = queue(2, |_| false, |count| Some(100 + count));
+        let (sender, mut events) =
+            queue(2, Overflow { is_minor: |_| false, report: |count| Some(100 + count) });
         assert!((0..5).all(|n| sender.send(n)));
         assert_eq!([(); 4].map(|()| events.try_recv()), [Some(103), Some(3), Some(4), None]);
         assert_eq!(events.dropped(), 3);
@@ -141,7 +196,7 @@ mod tests {
 
     #[test]
     fn full_queue_drops_minor_events_first() {
-        let (sender, mut events) = queue(3, |n| n % 2 == 1, |_| None);
+        let (sender, mut events) = queue(3, Overflow { is_minor: |n| n % 2 == 1, report: |_| None });
         assert!([2, 1, 4, 3, 5, 6, 7, 8].into_iter().all(|n| sender.send(n)));
         assert_eq!([(); 4].map(|()| events.try_recv()), [Some(4), Some(6), Some(8), None]);
         assert_eq!(events.dropped(), 5);
@@ -149,7 +204,7 @@ mod tests {
 
     #[tokio::test]
     async fn reader_gets_remaining_events_before_the_end() {
-        let (sender, mut events) = queue(3, |_| false, |_| None);
+        let (sender, mut events) = queue(3, Overflow::unreported());
         let reader =
             tokio::spawn(async move { [events.recv().await, events.recv().await, events.recv().await] });
         tokio::task::yield_now().await;
@@ -158,16 +213,5 @@ mod tests {
         sender.send(2);
         drop(sender);
         assert_eq!(reader.await.expect("no panic"), [Some(1), Some(2), None]);
-    }
-
-    #[tokio::test]
-    async fn dropped_subscriptions_do_not_pile_up_on_an_idle_node() {
-        let config = crate::Config { bind: "127.0.0.1:0".parse().unwrap(), ..crate::Config::local("a") };
-        let (serf, _events) = crate::Serf::start(config).await.unwrap();
-        (0..100).for_each(|_| drop(serf.subscribe()));
-        // The driver needs two iterations for the requests before this one.
-        let (sender, count) = tokio::sync::oneshot::channel();
-        serf.handle.request(|driver, _| _ = sender.send(driver.service.subscribers.len())).unwrap();
-        assert_eq!(count.await, Ok(2), "the first subscriber and the last");
     }
 }

@@ -1,10 +1,11 @@
-//! The events that subscribers of a [`crate::Serf`] receive.
+//! The events that subscribers of a [`Serf`](crate::Serf) receive.
 
 use std::fmt;
 
-use serfdom_proto::swim::Escaped;
+use serfdom_proto::serf::{MemberEvent, UserEvent};
+use serfdom_proto::swim::{Address, Escaped, Name};
 
-use crate::{Address, MemberEvent, Name, QueryEvent, UserEvent};
+use crate::node::serf::query_event::QueryEvent;
 
 /// Something that happened in the cluster.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,12 +20,16 @@ pub enum Event<I = Name, A = Address> {
     /// respond.
     Query(QueryEvent<I>),
     /// This subscriber's queue was full, and so many events were dropped. To catch up, read
-    /// [`crate::Serf::members`].
+    /// [`Serf::members`](crate::Serf::members).
     Lagged(u64),
-    /// Another node has this node's name: only `ours` of `all` responses named this node as its owner. This node has
-    /// shut down, and no event follows. `enable_name_conflict_resolution` controls this.
-    #[expect(missing_docs, reason = "the variant describes its fields")]
-    NameLost { ours: usize, all: usize },
+    /// Another node has this node's name, and too few members name this node as its owner. This node has shut
+    /// down, and no event follows. `enable_name_conflict_resolution` controls this.
+    NameLost {
+        /// Number of responses that named this node as the owner.
+        ours: usize,
+        /// Number of all responses.
+        all: usize,
+    },
 }
 
 /// One line for human readers: `member-join: web-1`, `user-event: deploy`, `query: load`. Control characters

@@ -1,86 +1,116 @@
-//! The service of a Serf node: the state machine with its subscribers, callers and files.
+//! Passes the events of the Serf layer to callers, subscribers and files.
 
-use std::collections::HashMap;
-
-use serfdom_proto::serf::{Command, Event as NodeEvent, Node, Outcome};
-use serfdom_proto::swim::CommandId;
+use serfdom_proto::serf::snapshot::Write;
+use serfdom_proto::serf::{self, Command, Node, Outcome, QueryKey};
+use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::watch;
 
-use crate::node::serf::query::QueryPart;
+use crate::driver::diagnostics::DriverStats;
+use crate::driver::handler::{Effect, EventHandler};
+use crate::driver::requests::RequestSender;
+use crate::node::error::Error;
+use crate::node::serf::event::Event;
+use crate::node::serf::files::FileWriters;
+use crate::node::serf::query_event::QueryEvent;
+use crate::node::serf::running_queries::RunningQueries;
+use crate::node::serf::subscribers::Subscribers;
 use crate::node::serf::types::TypeFilter;
-use crate::store::keyring::KeyringWriter;
-use crate::store::snapshot::SnapshotWriter;
-use crate::{
-    DriverStats, Effect, Error, Event, EventSender, MetricsObserver, MetricsSnapshot, QueryEvent,
-    RequestSender, Service, Stats,
-};
+use crate::stats::{MetricsObserver, MetricsSnapshot, Stats};
 
-/// Sends an event, if there is one, to a subscriber. Returns false if the subscriber is gone.
-pub(crate) type Subscriber = Box<dyn Fn(Option<&Event>) -> bool + Send>;
-
-pub(crate) struct NodeService {
-    pub(crate) requests: RequestSender<Self>,
-    /// The queues for the results of running queries.
-    pub(crate) queries: HashMap<CommandId, EventSender<QueryPart>>,
-    pub(crate) subscribers: Vec<Subscriber>,
-    /// The version of the member list.
-    pub(crate) members: watch::Sender<u64>,
-    pub(super) types: TypeFilter,
-    pub(crate) metrics: Option<MetricsObserver>,
-    pub(crate) snapshot: Option<SnapshotWriter>,
-    pub(crate) keyring: Option<KeyringWriter>,
+pub(super) struct SerfHandler {
+    requests: RequestSender<Self>,
+    queries: RunningQueries,
+    subscribers: Subscribers,
+    members_version: watch::Sender<u64>,
+    types: TypeFilter,
+    metrics: Option<MetricsObserver>,
+    files: FileWriters,
 }
 
-impl NodeService {
-    fn publish(&mut self, event: &Event) {
-        self.subscribers.retain(|send| send(Some(event)));
+impl SerfHandler {
+    pub(super) fn new(
+        requests: RequestSender<Self>,
+        subscribers: Subscribers,
+        types: TypeFilter,
+        metrics: Option<MetricsObserver>,
+        files: FileWriters,
+    ) -> Self {
+        Self {
+            requests,
+            queries: RunningQueries::default(),
+            subscribers,
+            members_version: watch::Sender::new(0),
+            types,
+            metrics,
+            files,
+        }
+    }
+
+    pub(super) fn queries(&mut self) -> &mut RunningQueries {
+        &mut self.queries
+    }
+
+    pub(super) fn subscribers(&mut self) -> &mut Subscribers {
+        &mut self.subscribers
+    }
+
+    /// Follows the version of the member list. The channel closes when the node stops.
+    pub(super) fn watch_members(&self) -> watch::Receiver<u64> {
+        self.members_version.subscribe()
+    }
+
+    fn write_snapshot(&self, write: Write) {
+        let Some(writer) = &self.files.snapshot else { return };
+
+        let requests = self.requests.clone();
+        writer.write(write, move |result| {
+            // After the node has shut down, the file is written nevertheless.
+            let _ = requests.send(Command::SnapshotWritten { done: result.is_ok() });
+        });
+    }
+
+    /// Stores the keys that the query `key` has changed.
+    fn write_keyring(&self, key: QueryKey, keys: Vec<Key>) {
+        let Some(writer) = &self.files.keyring else { return };
+
+        let requests = self.requests.clone();
+        writer.write(keys, move |result| {
+            let result = result.map_err(|error| error.to_string());
+            // After the node has shut down, the remaining changes are written nevertheless.
+            let _ = requests.send(Command::KeysStored { key, result });
+        });
     }
 }
 
-impl Service for NodeService {
+impl EventHandler for SerfHandler {
     type Machine = Node;
     type Outcome = Outcome;
     type Error = Error;
 
-    fn on_event(&mut self, event: NodeEvent) -> Effect<Self> {
+    fn on_event(&mut self, event: serf::Event) -> Effect<Self> {
         match event {
-            NodeEvent::Done { id, outcome: Outcome::Failed(failure) } => {
-                self.queries.remove(&id);
+            serf::Event::Done { id, outcome: Outcome::Failed(failure) } => {
+                self.queries.remove(id);
                 return Effect::Complete(id, Err(Error::Failed(failure)));
             }
-            NodeEvent::Done { id, outcome } => return Effect::Complete(id, Ok(outcome)),
-            NodeEvent::Notice(notice) => return Effect::Log(notice),
-            NodeEvent::Member(event) => self.publish(&Event::Member(event)),
-            NodeEvent::User(event) => self.publish(&Event::User(event)),
-            NodeEvent::Query(event) if self.types.admit(&event.source) => {
-                self.publish(&Event::Query(QueryEvent::new(event, self.requests.clone())));
+            serf::Event::Done { id, outcome } => return Effect::Complete(id, Ok(outcome)),
+            serf::Event::Notice(notice) => return Effect::Log(notice),
+            serf::Event::Member(event) => self.subscribers.publish(&Event::Member(event)),
+            serf::Event::User(event) => self.subscribers.publish(&Event::User(event)),
+            serf::Event::Query(query) if self.types.admit(&query.source) => {
+                let query = QueryEvent::new(query, self.requests.clone());
+                self.subscribers.publish(&Event::Query(query));
             }
-            NodeEvent::QueryReply { id, answer } if self.types.admit(answer.sender()) => {
-                let reply = QueryPart::Reply(answer);
-                if self.queries.get(&id).is_some_and(|results| !results.send(reply)) {
-                    self.queries.remove(&id);
-                }
+            serf::Event::QueryReply { id, answer } if self.types.admit(answer.sender()) => {
+                self.queries.deliver(id, answer);
             }
-            NodeEvent::QueryEnded { id, reason } => {
-                self.queries.remove(&id).map(|results| results.send(QueryPart::End(reason)));
-            }
-            NodeEvent::NameLost { ours, all } => {
-                self.publish(&Event::NameLost { ours, all });
+            serf::Event::QueryEnded { id, reason } => self.queries.end(id, reason),
+            serf::Event::NameLost { ours, all } => {
+                self.subscribers.publish(&Event::NameLost { ours, all });
                 return Effect::Stop;
             }
-            NodeEvent::Snapshot(write) if let Some(writer) = &self.snapshot => {
-                let requests = self.requests.clone();
-                writer.write(write, move |result| {
-                    let _ = requests.send_command(Command::SnapshotWritten { done: result.is_ok() });
-                });
-            }
-            NodeEvent::KeysChanged { key, keys } if let Some(writer) = &self.keyring => {
-                let requests = self.requests.clone();
-                writer.write(keys, move |result| {
-                    let result = result.map_err(|error| error.to_string());
-                    let _ = requests.send_command(Command::KeysStored { key, result });
-                });
-            }
+            serf::Event::Snapshot(write) => self.write_snapshot(write),
+            serf::Event::KeysChanged { key, keys } => self.write_keyring(key, keys),
             _ => {}
         }
         Effect::None
@@ -88,11 +118,17 @@ impl Service for NodeService {
 
     fn after_turn(&mut self, node: &mut Node, driver: DriverStats) {
         let version = node.members_version();
-        self.members.send_if_modified(|last| std::mem::replace(last, version) != version);
+        self.members_version.send_if_modified(|published| {
+            let is_new = *published != version;
+            *published = version;
+            is_new
+        });
+
         if let Some(observer) = &self.metrics {
             let stats = Stats::of(node, driver, self.types.rejected());
-            let (events, queries) = (node.take_event_names(), node.take_query_names());
-            (observer.0)(&MetricsSnapshot { stats: &stats, events: &events, queries: &queries });
+            let events = node.take_event_names();
+            let queries = node.take_query_names();
+            observer.observe(&MetricsSnapshot { stats: &stats, events: &events, queries: &queries });
         }
     }
 

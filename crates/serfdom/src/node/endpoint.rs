@@ -1,0 +1,114 @@
+//! The place of a node in the network, and the step of its start that binds the sockets.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use serfdom_proto::swim::{self, Address, Name};
+
+use crate::config::MembershipConfig;
+use crate::node::error::StartError;
+use crate::node::join::JoinTargets;
+use crate::resolve::{Resolver, resolve_all};
+use crate::runtime::{self, Runtime};
+use crate::transport::{Sockets, advertise};
+
+/// The name and the addresses of a bound node, with its runtime and its resolver. A clone does not keep the
+/// node running.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    name: Name,
+    local_addr: SocketAddr,
+    advertise: Address,
+    runtime: Arc<dyn Runtime>,
+    resolver: Arc<dyn Resolver>,
+}
+
+/// The result of [`bind`]: all that a state machine and its driver need.
+pub(super) struct Binding {
+    pub(super) endpoint: Endpoint,
+    pub(super) sockets: Sockets,
+    /// The configured settings, with the values that depend on the sockets.
+    pub(super) gossip: swim::Config,
+    /// For the random numbers of the machine.
+    pub(super) seed: [u8; 32],
+}
+
+/// Binds the sockets of a node, and chooses the address that it advertises.
+pub(super) fn bind(config: MembershipConfig) -> Result<Binding, StartError> {
+    let runtime = match config.runtime {
+        Some(runtime) => runtime,
+        None => runtime::current()?,
+    };
+    let sockets = config.transport.bind(config.bind, &runtime)?;
+    let local_addr = sockets.local;
+    let advertise =
+        advertise::choose(config.advertise, config.advertise_port, local_addr, advertise::interfaces)?;
+
+    let mut gossip = config.gossip;
+    gossip.advertise = advertise.clone();
+    gossip.bind_port = local_addr.port();
+    gossip.verify_names = config.transport.verifies_names();
+
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).map_err(|error| StartError::Randomness(error.into()))?;
+
+    let endpoint =
+        Endpoint { name: gossip.name.clone(), local_addr, advertise, runtime, resolver: config.resolver };
+    Ok(Binding { endpoint, sockets, gossip, seed })
+}
+
+impl Endpoint {
+    pub(super) fn name(&self) -> &Name {
+        &self.name
+    }
+
+    pub(super) fn local_addr(&self) -> SocketAddr {
+        self.local_addr
+    }
+
+    pub(super) fn advertise_addr(&self) -> &Address {
+        &self.advertise
+    }
+
+    pub(super) fn runtime(&self) -> &Arc<dyn Runtime> {
+        &self.runtime
+    }
+
+    /// Resolves the addresses of a join. The default port is that of this node.
+    pub(super) async fn resolve(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> JoinTargets {
+        let texts = addresses.into_iter().map(|address| address.as_ref().to_owned()).collect();
+        let resolutions = resolve_all(texts, self.local_addr.port(), &self.resolver, &self.runtime).await;
+        JoinTargets::new(resolutions)
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} at {}", self.name, self.local_addr)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::Memory;
+
+    #[tokio::test]
+    async fn gossip_settings_get_the_bound_port_and_the_advertised_address() {
+        let config = MembershipConfig {
+            bind: "10.0.0.1:0".parse().unwrap(),
+            advertise: Some("10.0.0.9".parse().unwrap()),
+            transport: Arc::new(Memory::new()),
+            ..MembershipConfig::lan("a")
+        };
+
+        let Binding { endpoint, gossip, .. } = bind(config).unwrap();
+
+        let port = endpoint.local_addr().port();
+        assert_ne!(port, 0);
+        assert_eq!(gossip.bind_port, port);
+        assert_eq!(gossip.advertise, Address::new(&[10, 0, 0, 9], port));
+        assert_eq!(*endpoint.advertise_addr(), gossip.advertise);
+    }
+}

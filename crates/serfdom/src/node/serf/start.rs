@@ -1,0 +1,98 @@
+//! The start of a Serf node, in three steps: open the files, bind the sockets, run the driver.
+
+use std::mem;
+use std::sync::Arc;
+
+use serfdom_proto::serf::{self, Node};
+use tokio::sync::RwLock;
+
+use crate::clock;
+use crate::config::{Config, MembershipConfig};
+use crate::driver::Driver;
+use crate::driver::requests::RequestQueue;
+use crate::identity::{Identity, NodeAddress, convert_name};
+use crate::node::auto_join::AutoJoin;
+use crate::node::endpoint::{self, Binding};
+use crate::node::error::StartError;
+use crate::node::serf::event::Event;
+use crate::node::serf::files::{self, OpenFiles};
+use crate::node::serf::handler::SerfHandler;
+use crate::node::serf::joiner::{OldEvents, SerfJoiner};
+use crate::node::serf::member_list::MemberList;
+use crate::node::serf::subscribers::{Subscribers, subscription};
+use crate::node::serf::types::TypeFilter;
+use crate::node::serf::{Inner, Serf};
+use crate::node::subscription::Events;
+
+/// A running node with its first subscription.
+type Started<I, A> = (Serf<I, A>, Events<Event<I, A>>);
+
+/// Starts a node, and makes the join of its start.
+pub(super) async fn start<I: Identity, A: NodeAddress>(
+    mut config: Config,
+) -> Result<Started<I, A>, StartError> {
+    let name = config.serf.gossip.name.clone();
+    let name = convert_name(&name).map_err(|reason| StartError::Identity { name, reason })?;
+    // Checked before the sockets are bound, so that an invalid setting is not reported as a network error.
+    config.serf.check()?;
+
+    let join = mem::take(&mut config.join);
+    let old_events = if config.serf.replay_events { OldEvents::Replay } else { OldEvents::Ignore };
+    if !join.is_empty() {
+        config.serf.awaits_join = true;
+    }
+
+    let files = files::open(&config).await?;
+    let binding = endpoint::bind(MembershipConfig::from(config.clone()))?;
+    let (serf, events) = run(name, config, files, binding)?;
+
+    let joiner = SerfJoiner::<A>::new(&serf.inner.driver, old_events);
+    AutoJoin::new(joiner, serf.inner.endpoint.clone(), join).start().await;
+    Ok((serf, events))
+}
+
+/// Creates the state machine, and starts its driver.
+fn run<I: Identity, A: NodeAddress>(
+    name: I,
+    mut config: Config,
+    mut files: OpenFiles,
+    binding: Binding,
+) -> Result<Started<I, A>, StartError> {
+    let Binding { endpoint, sockets, gossip, seed } = binding;
+    let address = endpoint.advertise_addr().clone();
+    let advertise = A::from_address(&address).map_err(|reason| StartError::Address { address, reason })?;
+
+    let types = TypeFilter::install::<I, A>(&mut config.serf.policies);
+    let protocol = serf::Config {
+        gossip,
+        store_keys: files.has_keyring(),
+        snapshot: files.take_restored(),
+        ..config.serf
+    };
+    let node = Node::new(protocol, seed, clock::now())?;
+
+    let writers = files.into_writers(endpoint.runtime());
+    let flushes = writers.flushes();
+
+    let requests = RequestQueue::new();
+    let (subscriber, events) = subscription(config.event_queue);
+    let subscribers = Subscribers::new(subscriber);
+    let handler = SerfHandler::new(requests.sender(), subscribers, types.clone(), config.metrics, writers);
+    let changes = handler.watch_members();
+
+    let driver = Driver::start(node, handler, requests, sockets, endpoint.runtime());
+    let members = Arc::new(MemberList::new(driver.machine().clone(), changes));
+
+    let inner = Inner {
+        driver,
+        endpoint,
+        name,
+        advertise,
+        members,
+        key_lock: RwLock::new(()),
+        types,
+        flushes,
+        event_queue: config.event_queue,
+    };
+    Ok((Serf { inner: Arc::new(inner) }, events))
+}
