@@ -76,16 +76,32 @@ pub struct Config {
 }
 
 /// The settings of a [`crate::Membership`]. Its fields and profiles are those of [`Config`], without the Serf layer.
+///
+/// ```
+/// let mut config = serfdom::MembershipConfig::lan("cache-1");
+/// config.bind = "10.0.0.7:7946".parse()?;
+/// config.gossip.meta = b"rack 7".to_vec();
+/// # Ok::<(), std::net::AddrParseError>(())
+/// ```
 #[derive(Debug, Clone)]
-#[expect(missing_docs, reason = "`Config` describes the fields")]
 pub struct MembershipConfig {
+    /// The address to bind, for datagrams and streams. Port 0 picks a free port. A wildcard address listens
+    /// on IPv4 and IPv6. Default: `0.0.0.0:7946`.
     pub bind: SocketAddr,
+    /// The IP address that peers use to reach this member. Defaults to the bound address or, if that is a
+    /// wildcard, to the first private address of this host. It should stay the same across restarts.
     pub advertise: Option<IpAddr>,
+    /// The port that peers use to reach this member. Defaults to the bound port.
     pub advertise_port: Option<u16>,
+    /// The transport for gossip. Defaults to [`UdpTcp`]. All members of a pool need the same transport.
     pub transport: Arc<dyn Transport>,
+    /// The runtime for the member's tasks. Defaults to the tokio runtime in which the member is started.
     pub runtime: Option<Arc<dyn Runtime>>,
+    /// Resolves the addresses passed to [`crate::Membership::join`]. Defaults to [`SystemResolver`].
     pub resolver: Arc<dyn Resolver>,
+    /// The addresses that the member joins by itself. None by default.
     pub join: JoinConfig,
+    /// Capacity of each subscriber's [event queue](crate::Events). Default: 2048.
     pub event_queue: usize,
     /// All other settings: name, metadata, keys, label, failure detection, gossip, limits.
     pub gossip: swim::Config,
@@ -177,20 +193,23 @@ impl Config {
     }
 }
 
-#[expect(missing_docs, reason = "`Config` describes the profiles")]
 impl MembershipConfig {
+    /// For members in one network: failures are detected within seconds, with five gossip rounds a second.
     pub fn lan(name: impl Into<Name>) -> Self {
         Config::lan(name).into()
     }
 
+    /// For members connected over a wide area network: longer timeouts and intervals.
     pub fn wan(name: impl Into<Name>) -> Self {
         Config::wan(name).into()
     }
 
+    /// For members on one machine: short timeouts and intervals.
     pub fn local(name: impl Into<Name>) -> Self {
         Config::local(name).into()
     }
 
+    /// For members in one rack: a failure is detected within a second. [`Config::fast`] describes the cost.
     pub fn fast(name: impl Into<Name>) -> Self {
         Config::fast(name).into()
     }

@@ -13,6 +13,34 @@ use serfdom_proto::swim::{Address, Host, Name};
 /// so two names never map to one identity. Names should have up to 128 letters, digits, dashes and dots, as
 /// `validate_node_names` requires. Empty names and names above 255 bytes cause problems in
 /// many places. `docs/embedding.md` and the example `custom_identity` show implementations.
+///
+/// ```
+/// use std::fmt;
+///
+/// use serfdom::{ConversionError, Identity, Name};
+///
+/// #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// struct Slot(u16);
+///
+/// impl fmt::Display for Slot {
+///     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+///         write!(f, "{}", self.0)
+///     }
+/// }
+///
+/// impl Identity for Slot {
+///     fn to_name(&self) -> Name {
+///         self.to_string().as_str().into()
+///     }
+///
+///     fn from_name(name: &Name) -> Result<Self, ConversionError> {
+///         let text = str::from_utf8(name.as_bytes()).map_err(ConversionError::new)?;
+///         text.parse().map(Slot).map_err(ConversionError::new)
+///     }
+/// }
+///
+/// assert_eq!(Slot::from_name(&"7".into()), Ok(Slot(7)));
+/// ```
 pub trait Identity: Clone + Eq + Ord + Hash + fmt::Debug + fmt::Display + Send + Sync + 'static {
     /// Whether every name is valid. Names of peers are then not checked.
     const ACCEPTS_ALL: bool = false;
@@ -22,6 +50,9 @@ pub trait Identity: Clone + Eq + Ord + Hash + fmt::Debug + fmt::Display + Send +
 
     /// Converts a name from the wire. The result must depend only on the name. This runs on the node's task,
     /// with input from any peer, so it must be fast and must not panic.
+    ///
+    /// # Errors
+    /// The name is not a value of this type. The node then rejects the peer.
     fn from_name(name: &Name) -> Result<Self, ConversionError>;
 }
 
@@ -35,6 +66,9 @@ pub trait NodeAddress: Clone + Eq + Ord + Hash + fmt::Debug + fmt::Display + Sen
     fn to_address(&self) -> Address;
 
     /// Converts an address from the wire. The rules of [`Identity::from_name`] apply.
+    ///
+    /// # Errors
+    /// The address is not a value of this type. The node then rejects the peer.
     fn from_address(address: &Address) -> Result<Self, ConversionError>;
 }
 

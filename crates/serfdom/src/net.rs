@@ -16,6 +16,9 @@ pub type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// so the driver chooses the order in which it serves its sources.
 pub trait Datagrams: Send {
     /// Waits until [`Datagrams::try_receive`] may return a datagram or an error. Spurious readiness is allowed.
+    ///
+    /// # Errors
+    /// The socket cannot be polled. The driver then calls [`Datagrams::try_receive`], and handles its error.
     fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
 
     /// Receives the next datagram, truncated to the size of the buffer. Returns its length and its sender.
@@ -30,6 +33,9 @@ pub trait Datagrams: Send {
     }
 
     /// Waits until [`Datagrams::try_send`] may accept a datagram. By default it always may.
+    ///
+    /// # Errors
+    /// The socket cannot be polled. The driver then calls [`Datagrams::try_send`], and handles its error.
     fn poll_writable(&mut self, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -71,7 +77,10 @@ pub type Connecting = Boxed<io::Result<Connection>>;
 /// Accepts connections from peers.
 pub trait Listener: Send {
     /// Waits for the next connection and returns it with the address of the peer. A handshake runs in the returned
-    /// future, so a slow peer does not delay others. The driver counts and logs an error, pauses, and retries.
+    /// future, so a slow peer does not delay others.
+    ///
+    /// # Errors
+    /// No connection could be accepted. The driver counts and logs the error, pauses, and retries.
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Connecting, Address)>>;
 }
 
@@ -106,6 +115,9 @@ pub(crate) fn socket_addr(address: &Address) -> io::Result<SocketAddr> {
 }
 
 /// Converts an IP address for a socket that is bound to `local`. IPv6 sockets need IPv4 addresses in their mapped form.
+///
+/// # Errors
+/// The address is not an IP address.
 pub fn for_socket(address: &Address, local: SocketAddr) -> io::Result<SocketAddr> {
     let addr = socket_addr(address)?;
     Ok(match addr.ip() {

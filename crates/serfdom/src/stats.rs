@@ -37,6 +37,16 @@ impl Stats {
 
 /// Called after every iteration of the driver loop, the only time at which statistics change. Runs on the driver task:
 /// do not block, and do not read the state of the node.
+///
+/// ```
+/// use serfdom::{Config, MetricsObserver};
+///
+/// let (sender, stalls) = tokio::sync::watch::channel(0);
+/// let mut config = Config::lan("web-1");
+/// config.metrics = Some(MetricsObserver::new(move |snapshot| {
+///     sender.send_replace(snapshot.stats.driver.stalls);
+/// }));
+/// ```
 #[derive(Clone, derive_more::Debug)]
 #[debug("MetricsObserver(..)")]
 pub struct MetricsObserver(Arc<dyn Fn(&MetricsSnapshot<'_>) + Send + Sync>);

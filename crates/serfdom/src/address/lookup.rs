@@ -7,6 +7,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::{env, fs, io};
 
 /// The addresses of a host, in the order of the system's resolver. The call blocks, possibly for seconds.
+///
+/// # Errors
+/// The resolver does not find the host, or fails.
 pub fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let ask = |name: &str| (name, port).to_socket_addrs().map(Iterator::collect);
     let found = ask(host);

@@ -54,6 +54,9 @@ impl SyntaxError {
 
 impl<'a> HostPort<'a> {
     /// Splits an address. Spaces around its parts, and quotes around it, are ignored.
+    ///
+    /// # Errors
+    /// The text is a URL, or has a misplaced bracket or colon. The host and the port are not validated.
     pub fn parse(text: &'a str) -> Result<Self, SyntaxError> {
         let text = clean(text);
         if is_url(text) {
@@ -86,6 +89,9 @@ impl<'a> HostPort<'a> {
 }
 
 /// Parses a host. Returns `None` for a name. The zone of an IPv6 address, as in `fe80::1%eth0`, is ignored.
+///
+/// # Errors
+/// The host looks like an IPv4 address but is not valid.
 pub fn ip(host: &str) -> Result<Option<IpAddr>, InvalidIpv4> {
     match without_zone(host).parse::<Ipv6Addr>() {
         Ok(ip) => Ok(Some(ip.into())),

@@ -112,8 +112,8 @@ impl DatagramSocket {
         }
     }
 
-    /// Hands waiting datagrams to the kernel, in their order, until it accepts no more. The machine gets their
-    /// buffers back.
+    /// Hands waiting datagrams to the kernel, in their order, until it accepts no more. The machine gets
+    /// their buffers back.
     pub(super) fn flush(&mut self, machine: &mut impl Machine, diagnostics: &mut Diagnostics) {
         while let Some(transmit) = self.unsent.pop_front() {
             match self.socket.try_send(&transmit.to, transmit.node.as_ref(), &transmit.bytes) {

@@ -40,7 +40,8 @@ type Writes = mpsc::UnboundedReceiver<Vec<u8>>;
 
 /// A report from a task to the event loop.
 pub(super) enum Report {
-    /// A connection that has no [`StreamId`] yet. Its `slot` counts towards the limit of accepted connections.
+    /// A connection that has no [`StreamId`] yet. Its `slot` counts towards the limit of accepted
+    /// connections.
     Accepted {
         connecting: Connecting,
         from: Address,
@@ -100,7 +101,8 @@ impl TaskContext {
                 }
                 Err(error) if is_abandoned(&error) => self.report(Report::AcceptFailed).await,
                 Err(error) => {
-                    // These lines need no limit: the pauses limit repeated failures, and single ones are rare.
+                    // These lines need no limit: the pauses limit repeated failures, and single ones are
+                    // rare.
                     let cause = error_text::call("accept", &error);
                     log::error!(target: "memberlist", "Error accepting TCP connection: {cause}");
 

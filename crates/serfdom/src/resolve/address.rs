@@ -9,6 +9,14 @@ use crate::address::{HostPort, SyntaxError, is_url};
 use crate::text::clean;
 
 /// The address of a node to join: `[name/]host[:port]`, such as `web-1/[fd00::1]:7946`.
+///
+/// ```
+/// let address: serfdom::JoinAddress = "web-1/[fd00::1]:7946".parse()?;
+/// assert_eq!(address.name, Some("web-1".into()));
+/// assert_eq!(address.host, "fd00::1");
+/// assert_eq!(address.port, Some(7946));
+/// # Ok::<(), serfdom::AddressError>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinAddress {
     /// The expected name of the node. Transports whose certificates are bound to names verify it.
@@ -22,20 +30,26 @@ pub struct JoinAddress {
 /// Why a text is not a valid [`JoinAddress`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum AddressError {
+    /// The text begins with the slash that follows a node name.
     #[error("empty node name provided")]
     EmptyName,
+    /// The host is empty, as in `:7946` or `web-1/`.
     #[error("missing host in address")]
     MissingHost,
+    /// A bracket is not one of a pair around the host.
     #[error("misplaced bracket in address")]
     Bracket,
+    /// The text after the colon is not a number from 0 to 65535.
     #[error("invalid port {0:?}")]
     Port(String),
+    /// The host looks like an IPv4 address but is not valid, as `127.0.0.010`.
     #[error(transparent)]
     Ipv4(#[from] InvalidIpv4),
+    /// The text has a scheme, such as `tcp://`.
     #[error("{}", SyntaxError::Url)]
     Url,
+    /// A host without brackets, or the port, contains a colon, as in `host:80:80`.
     #[error("{}", SyntaxError::Colons)]
     Colons,
 }

@@ -28,9 +28,38 @@ const LOOKUPS_MAX: usize = 16;
 ///
 /// A join resolves up to 16 addresses concurrently, waits at most 10 seconds for each, and uses the first 64
 /// peers of each. The example `custom_identity` has a resolver.
+///
+/// ```
+/// use std::sync::Arc;
+///
+/// use serfdom::net::Boxed;
+/// use serfdom::runtime::Runtime;
+/// use serfdom::{Config, Peer, ResolveError, Resolver, SystemResolver};
+///
+/// /// Looks up each host in one domain.
+/// #[derive(Debug)]
+/// struct InDomain(&'static str);
+///
+/// impl Resolver for InDomain {
+///     fn resolve(
+///         &self,
+///         text: &str,
+///         port: u16,
+///         runtime: &Arc<dyn Runtime>,
+///     ) -> Boxed<Result<Vec<Peer>, ResolveError>> {
+///         SystemResolver.resolve(&format!("{text}.{}", self.0), port, runtime)
+///     }
+/// }
+///
+/// let config = Config { resolver: Arc::new(InDomain("example.com")), ..Config::lan("web-1") };
+/// ```
 pub trait Resolver: fmt::Debug + Send + Sync + 'static {
     /// Returns the peers to contact, the best first. `port` is the default port. The call must return at once; slow
     /// work belongs in the future. The future runs as a task on `runtime`, and is dropped if the join is cancelled.
+    ///
+    /// # Errors
+    /// The future fails if the text is no address, or its lookup fails. The join continues with its other
+    /// addresses.
     fn resolve(&self, text: &str, port: u16, runtime: &Arc<dyn Runtime>) -> Boxed<Found>;
 }
 
@@ -46,20 +75,29 @@ pub(crate) struct Resolution {
 /// Why an address could not be resolved. No peer was contacted for it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum ResolveError {
     /// The text is not a valid join address.
     #[error(transparent)]
     Address(#[from] AddressError),
     /// The lookup of this host failed, or found no address.
     #[error("lookup {host}: {reason}")]
-    Lookup { host: String, reason: String },
+    Lookup {
+        /// The name that was looked up.
+        host: String,
+        /// The cause, such as `no such host` or `i/o timeout`.
+        reason: String,
+    },
     /// The host is a name, and [`SocketResolver`] only accepts IP addresses.
     #[error("{0:?} is not an IP address, and this resolver does not look up names")]
     Name(String),
     /// The address cannot be converted to the node's [address type](crate::NodeAddress).
     #[error("address {address}: {reason}")]
-    Conversion { address: Address, reason: ConversionError },
+    Conversion {
+        /// The first address that the resolver returned. The type rejects all of them.
+        address: Address,
+        /// Why the type rejects this address.
+        reason: ConversionError,
+    },
 }
 
 impl ResolveError {

@@ -36,9 +36,15 @@ pub trait Runtime: fmt::Debug + Send + Sync + 'static {
 
     /// Takes over a bound UDP socket, which is in non-blocking mode. Addresses to send to need a conversion
     /// with [`for_socket`](crate::net::for_socket).
+    ///
+    /// # Errors
+    /// The socket cannot be registered with the runtime.
     fn udp(&self, socket: UdpSocket) -> io::Result<Box<dyn Datagrams>>;
 
     /// Takes over a listening TCP socket, which is in non-blocking mode.
+    ///
+    /// # Errors
+    /// The socket cannot be registered with the runtime.
     fn listen(&self, listener: TcpListener) -> io::Result<Box<dyn Listener>>;
 
     /// Connects to a TCP port.
@@ -51,6 +57,9 @@ pub trait Runtime: fmt::Debug + Send + Sync + 'static {
 pub struct NoRuntime;
 
 /// Returns the tokio runtime in which this code runs. Other runtimes cannot be detected.
+///
+/// # Errors
+/// The caller is not in a tokio runtime, or the feature `tokio` is off.
 pub fn current() -> Result<Arc<dyn Runtime>, NoRuntime> {
     #[cfg(feature = "tokio")]
     if let Some(tokio) = Tokio::current() {

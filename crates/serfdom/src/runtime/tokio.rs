@@ -14,6 +14,18 @@ use super::Runtime;
 use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket};
 
 /// A tokio runtime of any flavour, with I/O and time enabled.
+///
+/// ```
+/// use std::sync::Arc;
+///
+/// use serfdom::Config;
+/// use serfdom::runtime::Tokio;
+///
+/// let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+/// let mut config = Config::lan("web-1");
+/// config.runtime = Some(Arc::new(Tokio::new(runtime.handle().clone())));
+/// # Ok::<(), std::io::Error>(())
+/// ```
 #[derive(Debug, Clone)]
 pub struct Tokio(Handle);
 

@@ -77,12 +77,18 @@ impl Settings {
         Self::default()
     }
 
-    /// Adds settings from a JSON object. Fails if a key does not exist, or a value is invalid.
+    /// Adds settings from a JSON object.
+    ///
+    /// # Errors
+    /// The text is not a JSON object, a key does not exist or needs the agent, or a value is invalid.
     pub fn json(self, text: &str) -> Result<Self, SettingsError> {
         self.object("settings", "", text.trim_start_matches('\u{feff}'))
     }
 
     /// Adds settings from a JSON file of at most 1 MiB; see [`Settings::json`].
+    ///
+    /// # Errors
+    /// The file cannot be read or is too large, or its content is invalid. The error names the file.
     pub fn file(mut self, path: impl AsRef<Path>) -> Result<Self, SettingsError> {
         let name = path.as_ref().display().to_string();
         let file = text::decode(&read(path.as_ref()).map_err(|error| SettingsError::new(&name, error))?);
@@ -92,8 +98,11 @@ impl Settings {
         self.object(&name, &format!("{name}: "), &file.text)
     }
 
-    /// Adds settings from the environment. Fails if a value is invalid or not UTF-8. Unknown variables that begin with
-    /// `SERF_` are ignored, unless they begin with `SERF_GOSSIP_`.
+    /// Adds settings from the environment. Unknown variables that begin with `SERF_` are ignored.
+    ///
+    /// # Errors
+    /// A value is invalid or not UTF-8, or the key file cannot be read. Or a variable needs the agent, or
+    /// is unknown and begins with `SERF_GOSSIP_`.
     pub fn env(self) -> Result<Self, SettingsError> {
         self.variables(env::vars_os())
     }
@@ -114,7 +123,10 @@ impl Settings {
         SETTINGS
     }
 
-    /// Adds one value. Fails if the key does not exist, or the value is invalid.
+    /// Adds one value.
+    ///
+    /// # Errors
+    /// The key does not exist, or the value is invalid. The settings are unchanged.
     pub fn set(&mut self, key: &str, value: impl Into<Value>) -> Result<(), InvalidValue> {
         if let Some(key) = find_join(key) {
             return self.add_join(key, key, value.into());
@@ -161,7 +173,10 @@ impl Settings {
         Ok(config)
     }
 
-    /// Writes the values into a configuration, except `profile`. Reads no files. Fails if two durations conflict.
+    /// Writes the values into a configuration, except `profile`. Reads no files.
+    ///
+    /// # Errors
+    /// Two durations conflict, or a value does not fit. The configuration may be changed in part.
     pub fn apply(&self, config: &mut Config) -> Result<(), SettingsError> {
         for setting in SETTINGS {
             if let Some((place, value)) = self.values.get(setting.key) {
@@ -324,16 +339,25 @@ impl Settings {
 
 impl Config {
     /// Reads the configuration from the environment, such as `SERF_NODE_NAME=web-1`; see [`Settings`].
+    ///
+    /// # Errors
+    /// See [`Settings::env`] and [`Settings::config`].
     pub fn from_env() -> Result<Self, SettingsError> {
         Settings::new().env()?.config()
     }
 
     /// Reads the configuration from a JSON object; see [`Settings`].
+    ///
+    /// # Errors
+    /// See [`Settings::json`] and [`Settings::config`].
     pub fn from_json(text: &str) -> Result<Self, SettingsError> {
         Settings::new().json(text)?.config()
     }
 
     /// Reads the configuration from a file, which can be an agent's configuration file; see [`Settings`].
+    ///
+    /// # Errors
+    /// See [`Settings::file`] and [`Settings::config`].
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SettingsError> {
         Settings::new().file(path)?.config()
     }

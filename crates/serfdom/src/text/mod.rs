@@ -71,6 +71,9 @@ pub enum SecretError {
 }
 
 /// The key or token in a file that contains nothing else.
+///
+/// # Errors
+/// The content is empty, or is not ASCII and has an unknown encoding.
 pub fn secret(content: &[u8]) -> Result<String, SecretError> {
     let Decoded { text, encoding } = decode(content);
     match clean(&text) {

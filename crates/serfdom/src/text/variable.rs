@@ -50,7 +50,10 @@ pub fn list<'a>(key: &str, text: &'a str) -> Vec<&'a str> {
     }
 }
 
-/// Parses tags such as `role=web,rack=7`. The error is the item that is not a tag.
+/// Parses tags such as `role=web,rack=7`.
+///
+/// # Errors
+/// An item is not a tag. The error is that item.
 pub fn tags(text: &str) -> Result<Vec<(&str, &str)>, &str> {
     let tag = |item| match str::split_once(item, '=') {
         Some((key, value)) if !clean(key).is_empty() => Ok((clean(key), clean(value))),

@@ -83,6 +83,9 @@ fn is_private(ip: IpAddr) -> bool {
 }
 
 /// Lists the addresses of this host's interfaces that are up.
+///
+/// # Errors
+/// The operating system did not list the interfaces.
 pub fn interfaces() -> io::Result<Vec<Interface>> {
     let all = if_addrs::get_if_addrs()?;
     // A socket that is connected to a remote address gets the address of the default route's interface.

@@ -133,6 +133,10 @@ impl Credentials {
     }
 
     /// Like [`Credentials::from_files`], but takes the PEM data itself.
+    ///
+    /// # Errors
+    /// An argument cannot be parsed, the key does not match the certificate, or peers would reject the
+    /// certificate. The error names the argument.
     pub fn from_pem(
         certificate: impl AsRef<[u8]>,
         key: impl AsRef<[u8]>,

@@ -27,6 +27,28 @@ const FREE_PORTS: std::ops::RangeInclusive<u16> = 49_152..=65_535;
 
 /// An in-memory network. Clones share the network, so nodes that are bound to one clone are reachable through
 /// all of them. Give each node a clone as its [`crate::Config::transport`], and an IP address of its own to bind.
+///
+/// ```
+/// use std::sync::Arc;
+///
+/// use serfdom::transport::Memory;
+/// use serfdom::{Config, Serf};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let network = Memory::new();
+/// let config = |name: &str, ip: [u8; 4]| Config {
+///     bind: (ip, 7946).into(),
+///     transport: Arc::new(network.clone()),
+///     ..Config::local(name)
+/// };
+///
+/// let (a, _) = Serf::start(config("a", [10, 0, 0, 1])).await?;
+/// let (b, _) = Serf::start(config("b", [10, 0, 0, 2])).await?;
+/// b.join([a.local_addr().to_string()]).await?;
+/// assert_eq!(b.members().len(), 2);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Default)]
 pub struct Memory(Arc<Mutex<BTreeMap<SocketAddr, Port>>>);
 

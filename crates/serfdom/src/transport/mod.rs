@@ -31,6 +31,10 @@ pub use self::udp_tcp::UdpTcp;
 /// Carries datagrams and connections between nodes. All nodes of a cluster must use the same transport.
 pub trait Transport: fmt::Debug + Send + Sync + 'static {
     /// Binds an address for sending and receiving, with sockets of this runtime. Port 0 selects a free port.
+    ///
+    /// # Errors
+    /// The address is in use, does not belong to this host or needs a privilege. Or the transport cannot be
+    /// set up.
     fn bind(&self, addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError>;
 
     /// Whether the transport reports the certificates of peers and verifies the names in them. Becomes
@@ -57,16 +61,32 @@ pub struct Sockets {
 /// The sockets of a node could not be bound at the requested `addr`. No socket stays open.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum BindError {
+    /// The socket for streams could not be bound, for example because the port is in use.
     #[error("failed to start TCP listener on {:?} port {}: listen tcp {addr}: {}", addr.ip().to_string(), addr.port(), error_text::call("bind", source))]
-    Tcp { addr: SocketAddr, source: io::Error },
+    Tcp {
+        /// The address that the socket was to be bound to.
+        addr: SocketAddr,
+        /// The error of the operating system or of the runtime.
+        source: io::Error,
+    },
+    /// The socket for datagrams could not be bound.
     #[error("failed to start UDP listener on {:?} port {}: listen udp {addr}: {}", addr.ip().to_string(), addr.port(), error_text::call("bind", source))]
-    Udp { addr: SocketAddr, source: io::Error },
+    Udp {
+        /// The address that the socket was to be bound to.
+        addr: SocketAddr,
+        /// The error of the operating system or of the runtime.
+        source: io::Error,
+    },
     /// The operating system rejected every size of the receive buffer.
     #[error("failed to resize UDP buffer: {}", error_text::call("setsockopt", .0))]
     ReceiveBuffer(#[source] io::Error),
     /// The transport could not be set up for a reason other than its sockets.
     #[error("failed to start the transport on {addr}: {source}")]
-    Transport { addr: SocketAddr, source: Box<dyn error::Error + Send + Sync> },
+    Transport {
+        /// The requested address.
+        addr: SocketAddr,
+        /// The error of the transport.
+        source: Box<dyn error::Error + Send + Sync>,
+    },
 }

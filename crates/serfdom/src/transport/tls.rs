@@ -25,7 +25,19 @@ const PROTOCOL: &[u8] = b"serf-tls/1";
 /// socket and a few hundred bytes. Sessions are not resumed, so every stream verifies the certificates again.
 ///
 /// TLS does not protect datagrams, and most gossip is datagrams. Encrypt them with `gossip.keys`, or use QUIC.
-/// Otherwise any host that can send to the port can forge gossip. [`Credentials`] has an example.
+/// Otherwise any host that can send to the port can forge gossip.
+///
+/// ```no_run
+/// use std::sync::Arc;
+///
+/// use serfdom::transport::{Credentials, Tls};
+/// use serfdom::{Config, Key};
+///
+/// let credentials = Credentials::from_files("web-1.pem", "web-1.key", "ca.pem")?;
+/// let mut config = Config { transport: Arc::new(Tls::new(&credentials)), ..Config::lan("web-1") };
+/// config.gossip.keys = vec![Key::new(&std::fs::read("gossip.key")?)?];
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone)]
 pub struct Tls {
     credentials: Credentials,

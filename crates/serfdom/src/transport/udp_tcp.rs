@@ -25,6 +25,17 @@ const RECEIVE_BUFFER: usize = 2 << 20;
 const BACKLOG: i32 = 1024;
 
 /// UDP and TCP on one port. This is the default transport.
+///
+/// ```
+/// use std::sync::Arc;
+///
+/// use serfdom::Config;
+/// use serfdom::transport::UdpTcp;
+///
+/// let bind = "10.0.0.7:7946".parse()?;
+/// let config = Config { bind, transport: Arc::new(UdpTcp), ..Config::lan("web-1") };
+/// # Ok::<(), std::net::AddrParseError>(())
+/// ```
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct UdpTcp;
 

@@ -240,8 +240,8 @@ impl Membership {
     /// [`probe_interval`](swim::Config::probe_interval).
     ///
     /// Gossip sends each message to a few members, as many times as the limit passed to the
-    /// [`TransmitQueue`](swim::TransmitQueue). That reaches all members of a small pool. In a large pool, each
-    /// receiver must queue the message too. The example `membership` does that.
+    /// [`TransmitQueue`](swim::TransmitQueue). That reaches all members of a small pool. In a large pool,
+    /// each receiver must queue the message too. The example `membership` does that.
     ///
     /// # Errors
     /// The member has shut down.
@@ -250,7 +250,8 @@ impl Membership {
     }
 
     /// Subscribes to all later events, with a queue of [`MembershipConfig::event_queue`] events. Results of
-    /// commands and log lines are not part of it. After the member has stopped, the subscription ends at once.
+    /// commands and log lines are not part of it. After the member has stopped, the subscription ends at
+    /// once.
     pub fn subscribe(&self) -> Events<MembershipEvent> {
         let (subscriber, events) = subscription::queue(self.inner.event_queue, Overflow::unreported());
         self.inner.driver.subscribe(|handler| handler.subscribe(subscriber));

@@ -150,12 +150,12 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ///
     /// The join contacts all addresses, and succeeds if one answers. It takes at most 10 seconds per 16 names
     /// to resolve, and three times [`stream_timeout`](serfdom_proto::swim::Config::stream_timeout) per 8
-    /// addresses. Concurrent joins run one after another. Dropping the future cancels name resolution, but not
-    /// contacts that have begun.
+    /// addresses. Concurrent joins run one after another. Dropping the future cancels name resolution, but
+    /// not contacts that have begun.
     ///
     /// # Errors
-    /// No node could be contacted; the message has the reason for each address. Or too many joins are waiting,
-    /// or this node is leaving or has shut down.
+    /// No node could be contacted; the message has the reason for each address. Or too many joins are
+    /// waiting, or this node is leaving or has shut down.
     pub async fn join(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> Result<Joined<A>, Error> {
         let targets = self.inner.endpoint.resolve(addresses).await;
         SerfJoiner::new(&self.inner.driver, OldEvents::Ignore).join(targets).await
@@ -201,7 +201,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         self.inner.driver.closed().await;
     }
 
-    /// All known members with any status, sorted by name. The list is shared, and only rebuilt after a change.
+    /// All known members with any status, sorted by name. The list is shared, and only rebuilt after a
+    /// change.
     ///
     /// # Panics
     /// If a [callback](Serf#callbacks) of this node calls it.
@@ -300,8 +301,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// gossiped.
     ///
     /// # Errors
-    /// The tags are too long or the node has left, and nothing changed. Or they were not gossiped in time; the
-    /// node keeps gossiping them. Or the node has shut down.
+    /// The tags are too long or the node has left, and nothing changed. Or they were not gossiped in time;
+    /// the node keeps gossiping them. Or the node has shut down.
     pub async fn set_tags(&self, tags: Tags) -> Result<(), Error> {
         self.execute(|id| Command::SetTags { id, tags }).await?;
         Ok(())
@@ -392,8 +393,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     /// Subscribes to all later events. Each subscription has its own queue of [`Config::event_queue`] events.
-    /// Results of commands and log lines are not part of it. After the node has stopped, the subscription ends
-    /// at once.
+    /// Results of commands and log lines are not part of it. After the node has stopped, the subscription
+    /// ends at once.
     ///
     /// Not every change of a member causes an event. To follow the member list, use [`Serf::watch_members`].
     pub fn subscribe(&self) -> Events<Event<I, A>> {

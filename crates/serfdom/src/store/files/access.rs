@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
-/// Gives a new file the owner, group and mode of an old one, and on Linux also its ACL and security label. Does
-/// nothing outside of Unix.
+/// Gives a new file the owner, group and mode of an old one, and on Linux also its ACL and security label.
+/// Does nothing outside of Unix.
 pub(crate) fn copy_access(old: &File, new: &File) -> io::Result<()> {
     if !cfg!(unix) {
         return Ok(());
@@ -21,7 +21,11 @@ pub(crate) fn copy_access(old: &File, new: &File) -> io::Result<()> {
     new.set_permissions(metadata.permissions())
 }
 
-/// Keeps the owner of the old file, so that the same users can read the new one. Does nothing outside of Unix.
+/// Keeps the owner of the old file, so that the same users can read the new one. Does nothing outside of
+/// Unix.
+///
+/// # Errors
+/// This process may not give the file that owner or group.
 pub fn keep_owner(file: &File, old: &fs::Metadata) -> io::Result<()> {
     #[cfg(unix)]
     if file.metadata().map(|new| (new.uid(), new.gid()))? != (old.uid(), old.gid()) {

@@ -1,7 +1,7 @@
 //! Atomic replacement of files that are rewritten while a node runs.
 #![cfg_attr(not(unix), allow(unused_variables, unused_mut, reason = "modes and owners exist only on Unix"))]
 
-mod access;
+pub(super) mod access;
 #[cfg(target_os = "linux")]
 mod attributes;
 mod temporary;
@@ -12,7 +12,6 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-pub(crate) use self::access::copy_access;
 pub use self::access::keep_owner;
 pub use self::temporary::TemporaryFile;
 
@@ -21,12 +20,15 @@ const TEMPORARY_INFIX: &str = ".tmp.";
 /// Maximum length of a chain of symbolic links, as in Linux.
 const LINKS_MAX: usize = 40;
 
-/// Replaces the content of a file atomically: readers see either the old or the new content, even after a crash. A new
-/// file can be read by its owner only. An existing file keeps its owner, group and mode, and on Linux also its ACL and
-/// security label. A symbolic link stays a link.
+/// Replaces the content of a file atomically: readers see either the old or the new content, even after a
+/// crash. A new file can be read by its owner only. An existing file keeps its owner, group and mode, and on
+/// Linux also its ACL and security label. A symbolic link stays a link.
 ///
 /// If the file cannot be replaced, it is overwritten in place. This happens if the directory is not writable,
-/// the file has another owner, or it is a mount point. Only such a file may be written in part after an error.
+/// the file has another owner, or it is a mount point.
+///
+/// # Errors
+/// The file cannot be written. Only a file that is overwritten in place may then be written in part.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let path = follow_links(path)?;
     if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
@@ -60,8 +62,8 @@ fn replace_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
     temporary.rename(path)
 }
 
-/// Removes the temporary files that processes have left because they were killed while they [replaced](replace) this
-/// file. Call it at the start of a program. Errors are ignored.
+/// Removes the temporary files that processes have left because they were killed while they
+/// [replaced](replace) this file. Call it at the start of a program. Errors are ignored.
 pub fn remove_leftovers(path: &Path) {
     let Ok(path) = follow_links(path) else { return };
     let Some(name) = path.file_name() else { return };
@@ -71,7 +73,11 @@ pub fn remove_leftovers(path: &Path) {
     TemporaryFile::remove_abandoned(directory_of(&path), is_temporary);
 }
 
-/// Returns the path that a write to `path` reaches: the end of its chain of symbolic links, which need not exist.
+/// Returns the path that a write to `path` reaches: the end of its chain of symbolic links, which need not
+/// exist.
+///
+/// # Errors
+/// The path cannot be accessed, or the links form a loop or too long a chain.
 pub fn follow_links(path: &Path) -> io::Result<PathBuf> {
     // The system rejects loops, and links that another user has placed in a directory such as `/tmp`.
     if let Err(error) = fs::metadata(path)
@@ -90,8 +96,9 @@ pub fn follow_links(path: &Path) -> io::Result<PathBuf> {
     Err(io::Error::other("too many levels of symbolic links"))
 }
 
-/// Whether a file may still be writable in place after its replacement has failed with this error. That is the case if
-/// its directory belongs to another user, no file with the same access can be created beside it, or it is a mount point.
+/// Whether a file may still be writable in place after its replacement has failed with this error. That is
+/// the case if its directory belongs to another user, no file with the same access can be created beside it,
+/// or it is a mount point.
 pub fn allows_overwrite(kind: ErrorKind) -> bool {
     matches!(
         kind,
@@ -105,16 +112,19 @@ pub fn allows_overwrite(kind: ErrorKind) -> bool {
     )
 }
 
-/// Overwrites a file in place, or creates one that only its owner can read. This is not atomic: readers may see a
-/// mixture of the old and the new content. The file may also be a device or a pipe.
+/// Overwrites a file in place, or creates one that only its owner can read. This is not atomic: readers may
+/// see a mixture of the old and the new content. The file may also be a device or a pipe.
+///
+/// # Errors
+/// The file cannot be opened, written or synced. It may then be written in part.
 pub fn overwrite(path: &Path, content: &[u8]) -> io::Result<()> {
     // Truncates last, so that a full disk does not lose blocks that the file already has.
     let mut file = with_mode(0o600).write(true).create(true).truncate(false).open(path)?;
-    let (old, len) = (file.metadata()?, content.len() as u64);
-    if !old.is_file() {
+    if !file.metadata()?.is_file() {
         return file.write_all(content);
     }
 
+    let len = content.len() as u64;
     #[cfg(target_os = "linux")]
     reserve(&file, len)?;
     file.write_all(content)?;
@@ -137,6 +147,9 @@ fn reserve(file: &File, len: u64) -> io::Result<()> {
 }
 
 /// Creates a file to append to, which only its owner can access.
+///
+/// # Errors
+/// The path exists, also as a link, or the file cannot be created.
 pub fn create_private(path: &Path) -> io::Result<File> {
     // Never follow an existing link, which another user may have placed here.
     with_mode(0o600).append(true).create_new(true).open(path)
@@ -150,7 +163,8 @@ pub(crate) fn with_mode(mode: u32) -> OpenOptions {
     options
 }
 
-/// Waits until the name of a file is on the disk, so that it survives a power failure. Only Unix supports this.
+/// Waits until the name of a file is on the disk, so that it survives a power failure. Only Unix supports
+/// this.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     // A writable directory may not be readable.
     match File::open(directory_of(path)) {
@@ -168,7 +182,10 @@ fn sync(file: &File) -> io::Result<()> {
 }
 
 fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
 }
 
 #[cfg(all(test, unix))]

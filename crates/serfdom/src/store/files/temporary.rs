@@ -4,9 +4,11 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::{copy_access, create_private, sync, sync_directory};
+use super::access::copy_access;
+use super::{create_private, sync, sync_directory};
 
-/// A new file that is meant to take the place of another. Dropping it removes the file, unless it has been renamed.
+/// A new file that is meant to take the place of another. Dropping it removes the file, unless it has been
+/// renamed.
 #[derive(Debug)]
 pub struct TemporaryFile {
     path: PathBuf,
@@ -15,7 +17,10 @@ pub struct TemporaryFile {
 }
 
 impl TemporaryFile {
-    /// Creates a file that only its owner can access, and waits until its content is on the disk. Fails if it exists.
+    /// Creates a file that only its owner can access, and waits until its content is on the disk.
+    ///
+    /// # Errors
+    /// The path exists, or the file cannot be created or written.
     pub fn create(path: PathBuf, content: &[u8]) -> io::Result<Self> {
         let mut writer = create_private(&path)?;
         let file = File::open(&path).inspect_err(|_| drop(fs::remove_file(&path)))?;
@@ -40,8 +45,12 @@ impl TemporaryFile {
         &self.file
     }
 
-    /// Gives the file the owner, group and mode of another one, and on Linux also its ACL and security label. Does
-    /// nothing outside of Unix. After an error, renaming the file would change who can read the other one.
+    /// Gives the file the owner, group and mode of another one, and on Linux also its ACL and security label.
+    /// Does nothing outside of Unix.
+    ///
+    /// # Errors
+    /// The other file cannot be opened, or its access cannot be copied. Renaming this file would then change
+    /// who can read the other one.
     pub fn copy_access_from(&self, old: &Path) -> io::Result<()> {
         if !cfg!(unix) {
             return Ok(());
@@ -53,6 +62,9 @@ impl TemporaryFile {
     }
 
     /// Renames the file atomically, replacing an existing one.
+    ///
+    /// # Errors
+    /// The system rejects the new name, for example because it is on another file system.
     pub fn rename(&self, to: &Path) -> io::Result<()> {
         fs::rename(&self.path, to)?;
         // Even if this fails, the file has its old or its new content after a power failure.
@@ -60,8 +72,8 @@ impl TemporaryFile {
         Ok(())
     }
 
-    /// Removes the temporary files that killed processes have left in a directory. `is_temporary` selects them by
-    /// name. On Unix, a file stays if its process still uses it. Errors are ignored.
+    /// Removes the temporary files that killed processes have left in a directory. `is_temporary` selects
+    /// them by name. On Unix, a file stays if its process still uses it. Errors are ignored.
     pub fn remove_abandoned(directory: &Path, is_temporary: impl Fn(&str) -> bool) {
         let Ok(entries) = fs::read_dir(directory) else { return };
 

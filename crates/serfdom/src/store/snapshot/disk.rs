@@ -5,8 +5,10 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use crate::store::files;
+use crate::store::files::access::copy_access;
 
-/// A file system. Appended data survives the process. Only synced data under a synced name survives a power failure.
+/// A file system. Appended data survives the process. Only synced data under a synced name survives a power
+/// failure.
 pub(crate) trait Disk {
     /// An open file. Writes append to it. After an error, any part of the bytes may have been written.
     type File: Read + Write;
@@ -16,8 +18,9 @@ pub(crate) trait Disk {
     fn exists(&mut self, path: &Path) -> bool;
     /// Opens a file for reading from the start and appending at the end. Creates it if it is missing.
     fn open(&mut self, path: &Path) -> io::Result<Self::File>;
-    /// Creates a file to append to, which the same users can access as `like`. Fails if it exists. The error is
-    /// [`io::ErrorKind::Unsupported`] if this process cannot create such a file, as when `like` has another owner.
+    /// Creates a file to append to, which the same users can access as `like`. Fails if it exists. The error
+    /// is [`io::ErrorKind::Unsupported`] if this process cannot create such a file, as when `like` has
+    /// another owner.
     fn create(&mut self, path: &Path, like: &Self::File) -> io::Result<Self::File>;
     fn truncate(&mut self, file: &mut Self::File, len: u64) -> io::Result<()>;
     /// Waits until the content of a file is on the disk.
@@ -56,7 +59,7 @@ impl Disk for FileSystem {
 
     fn create(&mut self, path: &Path, like: &File) -> io::Result<File> {
         let file = files::create_private(path)?;
-        let Err(error) = files::copy_access(like, &file) else { return Ok(file) };
+        let Err(error) = copy_access(like, &file) else { return Ok(file) };
 
         let _ = fs::remove_file(path);
         if files::allows_overwrite(error.kind()) {

@@ -45,7 +45,18 @@ const BACKLOG: usize = 128;
 /// Time that a closing node has to send queued datagrams and to notify its peers.
 const CLOSE_MAX: Duration = Duration::from_millis(100);
 
-/// QUIC for all traffic, with certificates at both ends. The example `quic` shows how to use it.
+/// QUIC for all traffic, with certificates at both ends. The example `quic` is a whole program.
+///
+/// ```no_run
+/// use std::sync::Arc;
+///
+/// use serfdom::Config;
+/// use serfdom::transport::{Credentials, Quic};
+///
+/// let credentials = Credentials::from_files("web-1.pem", "web-1.key", "ca.pem")?.bind_names(true);
+/// let config = Config { transport: Arc::new(Quic::new(&credentials)), ..Config::lan("web-1") };
+/// # Ok::<(), serfdom::transport::CredentialsError>(())
+/// ```
 #[derive(Debug, Clone)]
 pub struct Quic {
     credentials: Credentials,
