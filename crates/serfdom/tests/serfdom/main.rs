@@ -16,6 +16,7 @@ mod secure;
 #[cfg(feature = "config")]
 mod settings;
 mod snapshot;
+mod threads;
 
 use std::future::Future;
 use std::time::Duration;
