@@ -15,6 +15,17 @@ pub const PROTOCOL_MIN: u8 = 1;
 pub const PROTOCOL_MAX: u8 = 5;
 
 /// The settings of the gossip layer. Start from a profile, such as [`Config::lan`], and change single fields.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use serfdom_proto::swim::{Address, Config};
+///
+/// let advertise = Address::new(&[10, 0, 0, 1], 7946);
+/// let config = Config { probe_interval: Duration::from_secs(2), ..Config::lan("web-1".into(), advertise) };
+///
+/// assert_eq!(config.bind_port, 7946);
+/// ```
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Name of this node, unique in the cluster. It may be any bytes: peers compare names byte by byte.
@@ -279,22 +290,29 @@ impl Config {
 /// An invalid setting in a [`Config`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ConfigError {
+    /// [`Config::protocol_version`] is not between [`PROTOCOL_MIN`] and [`PROTOCOL_MAX`].
     #[error("gossip protocol version {0} is not in the range [1, 5]")]
     ProtocolVersion(u8),
+    /// [`Config::label`] has this many bytes, more than [`LABEL_MAX`].
     #[error("the label is {0} bytes long; the limit is 255")]
     LabelTooLong(usize),
+    /// [`Config::meta`] has this many bytes, more than [`META_MAX`].
     #[error("the meta data is {0} bytes long; the limit is 512")]
     MetaTooLong(usize),
+    /// [`Config::name`] has this many bytes, more than 16 KiB.
     #[error("the name is {0} bytes long; the limit is 16384")]
     NameTooLong(usize),
+    /// [`Config::packet_size`] is too small for a message, or too large for UDP.
     #[error("a packet size of {0} bytes is not in the range [128, 65507]")]
     PacketSize(usize),
+    /// [`Config::algorithms`] has an algorithm that this build lacks.
     #[error("compression {0} is unavailable: this build lacks the feature '{feature}'", feature = .0.feature().unwrap_or_default())]
     AlgorithmNotBuilt(Compression),
+    /// [`Config::checksums`] has a checksum that this build lacks.
     #[error("checksum {0} is unavailable: this build lacks the feature '{feature}'", feature = .0.feature().unwrap_or_default())]
     ChecksumNotBuilt(Checksum),
+    /// The setting of this name is 0.
     #[error("{0} must not be 0")]
     Zero(&'static str),
 }

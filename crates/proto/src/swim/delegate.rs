@@ -29,12 +29,20 @@ pub trait Delegate {
     fn local_state(&mut self, join: bool, out: &mut Vec<u8>) {}
 
     /// Whether to accept a claim that a node is alive. Called for all such claims, also for those of the local node.
-    /// Claims without all six versions are rejected before. An error leaves the member list unchanged.
+    /// Claims without all six versions are rejected before.
+    ///
+    /// # Errors
+    ///
+    /// A [`Refusal`] rejects the claim. The member list stays unchanged, and the reason is logged.
     fn accept_alive(&mut self, claim: &Claim<'_>) -> Result<(), Refusal> {
         Ok(())
     }
 
-    /// Whether to merge the state of a peer, with all its members in `claims`, when a node joins. An error cancels it.
+    /// Whether to merge the state of a peer, with all its members in `claims`, when a node joins.
+    ///
+    /// # Errors
+    ///
+    /// A [`Refusal`] cancels the merge. The member list stays unchanged.
     fn accept_merge(&mut self, claims: &[Claim<'_>]) -> Result<(), Refusal> {
         Ok(())
     }
@@ -65,16 +73,22 @@ pub trait Delegate {
 /// A delegate that does nothing.
 impl Delegate for () {}
 
-/// A claim of a peer about a node, as received. `host` and `versions` (see [`Identity`]) may have any length.
+/// A claim of a peer about a node, as received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the fields are those of a member")]
 pub struct Claim<'a> {
+    /// The name of the node.
     pub name: &'a [u8],
+    /// The host of its address. A valid IP address has 4 or 16 bytes, but a claim may have any number.
     pub host: &'a [u8],
+    /// Its gossip port.
     pub port: u16,
+    /// Its meta data: opaque bytes of the layer above.
     pub meta: &'a [u8],
+    /// Its protocol versions, in the order of [`Identity::versions`]. A claim may have any number of them.
     pub versions: &'a [u8],
+    /// The claimed state.
     pub state: State,
+    /// The incarnation of the node that the claim refers to.
     pub incarnation: u32,
 }
 
@@ -109,7 +123,6 @@ pub struct Refusal(pub String);
 /// An event that is reported to a delegate.
 #[derive(Debug)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Notification<'a> {
     /// An unknown, dead or left node became alive. The first one is the local node, at the start.
     Joined(&'a Member),
@@ -117,15 +130,42 @@ pub enum Notification<'a> {
     Left(&'a Member),
     /// The meta data of an alive node changed.
     Updated(&'a Member),
-    /// A claim with the `other` address and this meta data was rejected, because an `existing` node has its name.
-    Conflict { existing: &'a Member, other: &'a Address, meta: &'a [u8] },
-    /// A user message was received from this socket address. Only some transports have certificates.
-    Message { from: &'a Address, certificate: Option<&'a dyn PeerCertificate>, bytes: &'a [u8] },
-    /// A push/pull transferred the peer's state of the layer above. The member lists are merged already. `bytes`
-    /// is empty if a joining peer has no state. `initiated` is true if this node started the push/pull.
-    RemoteState { bytes: &'a [u8], join: bool, initiated: bool },
-    /// A node answered the direct ping of a probe in time, with this payload in its ack.
-    PingCompleted { member: &'a Member, rtt: Duration, payload: &'a [u8] },
+    /// A claim was rejected, because a member at another address has its name.
+    Conflict {
+        /// The member that has the name.
+        existing: &'a Member,
+        /// The address in the claim.
+        other: &'a Address,
+        /// The meta data in the claim.
+        meta: &'a [u8],
+    },
+    /// A user message was received.
+    Message {
+        /// The socket address of the sender.
+        from: &'a Address,
+        /// The certificate of the sender. Only some transports have certificates.
+        certificate: Option<&'a dyn PeerCertificate>,
+        /// The message, as the sender passed it.
+        bytes: &'a [u8],
+    },
+    /// A push/pull transferred the peer's state of the layer above. The member lists are merged already.
+    RemoteState {
+        /// The state. Empty if a joining peer has none.
+        bytes: &'a [u8],
+        /// Whether the push/pull is part of a join.
+        join: bool,
+        /// Whether this node started the push/pull.
+        initiated: bool,
+    },
+    /// A node answered the direct ping of a probe in time.
+    PingCompleted {
+        /// The probed member.
+        member: &'a Member,
+        /// The round-trip time.
+        rtt: Duration,
+        /// The payload of the ack. Empty if it has none.
+        payload: &'a [u8],
+    },
     /// Follows `Left` if no peer has answered this node during the whole suspicion. This node may be cut off.
     LostInSilence(&'a Member),
     /// A node that is unknown or dead here has pinged this node by name. So it lists this node as a member.

@@ -5,11 +5,14 @@ use crate::swim::Instant;
 
 /// The log level of a notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(missing_docs, reason = "the levels are those of the crate `log`")]
 pub enum Severity {
+    /// A detail that helps to find a fault.
     Debug,
+    /// A normal event, such as a failed member.
     Info,
+    /// A problem that the node handles by itself.
     Warn,
+    /// An operation failed, or input was invalid.
     Error,
 }
 

@@ -32,28 +32,48 @@ pub trait Machine {
 
 /// An input of a machine.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Input<'a, C> {
     /// The deadline of the last [`Output::Timeout`] has passed.
     Timeout,
-    /// A datagram was received from this socket address. It is decrypted in place.
-    Datagram { from: Address, bytes: &'a mut [u8] },
-    /// A datagram was received on a connection whose peer has presented this certificate.
-    CertifiedDatagram { from: Address, certificate: Arc<dyn PeerCertificate>, bytes: &'a mut [u8] },
+    /// A datagram was received.
+    Datagram {
+        /// The socket address of the sender.
+        from: Address,
+        /// The whole datagram. It is decrypted in place.
+        bytes: &'a mut [u8],
+    },
+    /// A datagram was received on a connection whose peer has presented a certificate.
+    CertifiedDatagram {
+        /// The socket address of the sender.
+        from: Address,
+        /// The certificate of the sender.
+        certificate: Arc<dyn PeerCertificate>,
+        /// The whole datagram. It is decrypted in place.
+        bytes: &'a mut [u8],
+    },
     /// An event on a stream.
-    Stream { id: StreamId, event: StreamEvent<'a> },
+    Stream {
+        /// The number of the stream.
+        id: StreamId,
+        /// What has happened on the stream.
+        event: StreamEvent<'a>,
+    },
     /// A command of the program.
     Command(C),
 }
 
 /// An action for the driver.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Output<E> {
     /// Send this datagram from the bound gossip socket.
     Datagram(Transmit),
     /// Execute an action on a stream.
-    Stream { id: StreamId, action: StreamAction },
+    Stream {
+        /// The number of the stream.
+        id: StreamId,
+        /// What the driver must do with the stream.
+        action: StreamAction,
+    },
     /// Report an event to the program.
     Event(E),
     /// No action is left. Call [`Machine::handle`] with [`Input::Timeout`] at this time, if there is one.
@@ -78,10 +98,12 @@ pub struct StreamId(pub u64);
 
 /// An event on a stream.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum StreamEvent<'a> {
     /// A peer connected to the gossip port. The driver chooses the odd number of the stream.
-    Accepted { from: Address },
+    Accepted {
+        /// The socket address of the peer.
+        from: Address,
+    },
     /// A dialled stream is connected.
     Connected,
     /// The peer presented this certificate. Only some transports report it, before the first [`StreamEvent::Data`].
@@ -100,11 +122,15 @@ pub enum StreamEvent<'a> {
 
 /// An action on a stream. Every stream ends with `Close`, `Abort`, [`StreamEvent::Failed`] or [`StreamEvent::Refused`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum StreamAction {
-    /// Connect to this address, where the `node` of this name is expected. Then report [`StreamEvent::Connected`],
-    /// [`StreamEvent::Failed`] or [`StreamEvent::Refused`].
-    Dial { to: Address, node: Option<Name> },
+    /// Connect to a peer. Then report [`StreamEvent::Connected`], [`StreamEvent::Failed`] or
+    /// [`StreamEvent::Refused`].
+    Dial {
+        /// The address to connect to.
+        to: Address,
+        /// The name of the node that is expected there, if known. For transports that verify names.
+        node: Option<Name>,
+    },
     /// Write these bytes, then report [`StreamEvent::Written`].
     Write(Vec<u8>),
     /// Write all pending bytes, then close. Report no more events.

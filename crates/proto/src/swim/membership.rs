@@ -6,6 +6,21 @@ use crate::swim::{Machine, Notification, Output};
 
 /// A gossip machine with its own delegate, ready for a driver. Everything that happens is reported as an
 /// [`Event`]. The delegate supplies state, payloads and policy, and is notified first.
+///
+/// ```
+/// use serfdom_proto::swim::{Address, Config, Event, Instant, Machine, Membership, Output};
+///
+/// let config = Config::lan("web-1".into(), Address::new(&[10, 0, 0, 1], 7946));
+/// let mut node = Membership::new(config, [7; 32], Instant::ZERO, Box::new(()))?;
+///
+/// // The first event reports the local node.
+/// let Output::Event(Event::Joined(member)) = node.poll() else { panic!("expected a join") };
+/// assert_eq!(member.name, "web-1");
+///
+/// // A node without peers needs no deadline.
+/// assert!(matches!(node.poll(), Output::Timeout(None, _)));
+/// # Ok::<(), serfdom_proto::swim::ConfigError>(())
+/// ```
 #[derive(derive_more::Debug)]
 pub struct Membership {
     gossip: Gossip,
@@ -16,6 +31,10 @@ pub struct Membership {
 
 impl Membership {
     /// Creates a machine; see [`Gossip::new`]. Pass `Box::new(())` for a delegate that does nothing.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`ConfigError`] if a setting is invalid.
     pub fn new(
         config: Config,
         seed: [u8; 32],

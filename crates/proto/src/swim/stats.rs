@@ -49,7 +49,6 @@ impl Histogram {
 /// Statistics of a gossip machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the names describe some counters")]
 pub struct Stats {
     /// Bytes of datagrams sent.
     pub udp_sent: u64,
@@ -57,8 +56,11 @@ pub struct Stats {
     pub additional_codec_sent: u64,
     /// Bytes of datagrams received.
     pub udp_received: u64,
+    /// Datagrams sent.
     pub packets_sent: u64,
+    /// Datagrams received, including the rejected ones.
     pub packets_received: u64,
+    /// Streams that peers opened.
     pub streams_accepted: u64,
     /// Streams dialled for joins and push/pulls.
     pub streams_dialled: u64,
@@ -92,7 +94,7 @@ pub struct Stats {
     pub slow_streams: u64,
     /// Claims rejected by a policy, a limit or the allowed networks.
     pub refused_claims: u64,
-    /// Claims about other nodes that were dropped because no call verified them.
+    /// Claims about other nodes that were dropped because no connection verified them.
     pub unverified_claims: u64,
     /// Claims with another address for a known name.
     pub conflicts: u64,
@@ -104,14 +106,17 @@ pub struct Stats {
     pub push_pulls: u64,
     /// Durations of finished push/pulls that this node started, with any result.
     pub push_pull_time: Histogram,
+    /// Full states sent, as requests or as replies.
     pub states_sent: u64,
     /// Bytes of the full states sent, before compression and encryption.
     pub state_bytes_sent: u64,
+    /// Full states received, including those that were not merged.
     pub states_received: u64,
     /// Bytes of the full states received, as transferred.
     pub state_bytes_received: u64,
     /// Messages that were not sent or not queued because they do not fit into a datagram.
     pub oversized: u64,
+    /// Notices that were dropped because of the rate limit of their topic.
     pub notices_suppressed: u64,
 }
 

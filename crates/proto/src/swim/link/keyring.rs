@@ -5,15 +5,38 @@ use crate::swim::Config;
 use crate::wire::{Inbound, Key};
 
 /// An ordered list of distinct keys. Without keys there is no encryption.
+///
+/// A node starts with [`Config::keys`](crate::swim::Config::keys).
+/// [`Command::Keyring`](crate::swim::Command::Keyring) changes them:
+///
+/// ```
+/// use serfdom_proto::swim::{Address, Command, CommandId, Config, Gossip, Input, Instant, KeyChange};
+/// use serfdom_proto::wire::encrypt::Key;
+///
+/// let old = Key::new(&[1; 32]).unwrap();
+/// let new = Key::new(&[2; 32]).unwrap();
+/// let mut config = Config::lan("web-1".into(), Address::new(&[10, 0, 0, 1], 7946));
+/// config.keys = vec![old.clone()];
+/// let mut gossip = Gossip::new(config, [7; 32], Instant::ZERO, &mut ())?;
+///
+/// for (id, change) in [(1, KeyChange::Install(new.clone())), (2, KeyChange::Use(new.clone()))] {
+///     let command = Command::Keyring { id: CommandId(id), change };
+///     gossip.handle(Instant::ZERO, Input::Command(command), &mut ());
+/// }
+///
+/// assert_eq!(gossip.keyring().keys(), [new, old]);
+/// # Ok::<(), serfdom_proto::swim::ConfigError>(())
+/// ```
 #[derive(Debug, Clone, Default)]
 pub struct Keyring(Vec<Key>);
 
 /// The reason why a change of the keyring was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum KeyringError {
+    /// The key must be installed before it can become the primary one.
     #[error("requested key is not in the keyring")]
     NotInRing,
+    /// The key is the primary one. Another key must become the primary one first.
     #[error("removing the primary key is not allowed")]
     IsPrimary,
 }
