@@ -1,33 +1,19 @@
 //! Commands for a gossip machine, their outcomes, and its events.
 
-use crate::prelude::*;
-use crate::swim::{Address, KeyringError, LoggedName, Member, Name, Notice, Refusal};
-use crate::wire::{Key, Malformed};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::swim::delegate::Refusal;
+use crate::swim::identity::{Address, LoggedName, Name, Peer};
+use crate::swim::log::Notice;
+use crate::swim::member::Member;
+use crate::wire::encrypt::Key;
+use crate::wire::error::Malformed;
 
 /// The number of a command. The caller chooses it, and [`Event::Done`] returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandId(pub u64);
-
-/// A node to contact.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Peer {
-    /// The gossip address.
-    pub addr: Address,
-    /// The name, if known.
-    pub name: Option<Name>,
-}
-
-impl Peer {
-    /// A node with this address. An empty name stands for an unknown one.
-    pub(crate) fn new(addr: Address, name: Name) -> Self {
-        Self { addr, name: (!name.as_bytes().is_empty()).then_some(name) }
-    }
-
-    /// The bytes of the name. Empty if it is unknown.
-    pub(crate) fn name(&self) -> &[u8] {
-        self.name.as_ref().map_or(&[], Name::as_bytes)
-    }
-}
 
 /// A command for a gossip machine.
 #[derive(Debug)]
@@ -101,6 +87,17 @@ pub enum KeyChange {
     Use(Key),
     /// Remove this key. It must not be the primary one, which encrypts.
     Remove(Key),
+}
+
+/// The reason why a change of the keyring was rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum KeyringError {
+    /// The key must be installed before it can become the primary one.
+    #[error("requested key is not in the keyring")]
+    NotInRing,
+    /// The key is the primary one. Another key must become the primary one first.
+    #[error("removing the primary key is not allowed")]
+    IsPrimary,
 }
 
 /// An event of a gossip machine. A bare [`crate::swim::Gossip`] reports only `Done` and `Notice`.

@@ -1,9 +1,18 @@
 //! Settings of the gossip layer: the three profiles of memberlist, and a faster one.
 
-use crate::prelude::*;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use ipnet::IpNet;
+
 use crate::sealed::NonExhaustive;
-use crate::swim::{Address, CLAIM_MAX, Host, Identity, Interner, IpNet, Name};
-use crate::wire::{Checksum, Codecs, Compression, Key};
+use crate::swim::identity::{Address, Host, Identity, Interner, Name};
+use crate::swim::limits::CLAIM_MAX;
+use crate::wire::checksum::Checksum;
+use crate::wire::codecs::Codecs;
+use crate::wire::compress::Compression;
+use crate::wire::encrypt::Key;
 
 /// Maximum length of a node's meta data, in bytes.
 pub const META_MAX: usize = 512;
@@ -270,20 +279,31 @@ impl Config {
     }
 
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        use ConfigError::*;
-        let (label, meta, name) = (self.label.len(), self.meta.len(), self.name.as_bytes().len());
-        let (version, size) = (self.protocol_version, self.packet_size);
-        let errors = [
-            (!(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&version)).then_some(ProtocolVersion(version)),
-            (label > LABEL_MAX).then_some(LabelTooLong(label)),
-            (meta > META_MAX).then_some(MetaTooLong(meta)),
-            (name > CLAIM_MAX).then_some(NameTooLong(name)),
-            (!(128..=65_507).contains(&size)).then_some(PacketSize(size)),
-            (self.awareness_max_multiplier == 0).then_some(Zero("awareness_max_multiplier")),
-            self.algorithms.iter().copied().find(|algorithm| !algorithm.is_built()).map(AlgorithmNotBuilt),
-            self.checksums.iter().copied().find(|checksum| !checksum.is_built()).map(ChecksumNotBuilt),
-        ];
-        errors.into_iter().flatten().next().map_or(Ok(()), Err)
+        if !(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&self.protocol_version) {
+            return Err(ConfigError::ProtocolVersion(self.protocol_version));
+        }
+        if self.label.len() > LABEL_MAX {
+            return Err(ConfigError::LabelTooLong(self.label.len()));
+        }
+        if self.meta.len() > META_MAX {
+            return Err(ConfigError::MetaTooLong(self.meta.len()));
+        }
+        if self.name.as_bytes().len() > CLAIM_MAX {
+            return Err(ConfigError::NameTooLong(self.name.as_bytes().len()));
+        }
+        if !(128..=65_507).contains(&self.packet_size) {
+            return Err(ConfigError::PacketSize(self.packet_size));
+        }
+        if self.awareness_max_multiplier == 0 {
+            return Err(ConfigError::Zero("awareness_max_multiplier"));
+        }
+        if let Some(algorithm) = self.algorithms.iter().find(|algorithm| !algorithm.is_built()) {
+            return Err(ConfigError::AlgorithmNotBuilt(*algorithm));
+        }
+        if let Some(checksum) = self.checksums.iter().find(|checksum| !checksum.is_built()) {
+            return Err(ConfigError::ChecksumNotBuilt(*checksum));
+        }
+        Ok(())
     }
 }
 

@@ -1,8 +1,15 @@
 //! The interface to the layer above gossip. The machine passes the delegate to every call that may need it. A
 //! delegate cannot call back into the machine: it answers, and queues its own work.
 
-use crate::prelude::*;
-use crate::swim::{Address, Backlog, Identity, Instant, Member, Peer, PeerCertificate, Recipient, State};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::swim::broadcast::{Backlog, Recipient};
+use crate::swim::certificate::PeerCertificate;
+use crate::swim::identity::{Address, Identity, Peer};
+use crate::swim::member::{Member, State};
+use crate::swim::time::Instant;
 
 /// The layer above. All methods have defaults that do nothing, so a program that needs only membership implements none.
 #[expect(unused_variables, reason = "the defaults do nothing")]

@@ -1,11 +1,12 @@
 //! Names, addresses and announcements of nodes. Names and addresses are opaque bytes, stored exactly as received.
 
+use alloc::string::String;
+use alloc::sync::Arc;
 use core::borrow::Borrow;
+use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use derive_more::{AsRef, Debug, From};
-
-use crate::prelude::*;
+use derive_more::{AsRef, Debug, Display, From};
 
 /// The name of a node: bytes, usually text, that are compared and forwarded verbatim. Cloning does not copy
 /// them. Bytes that are not UTF-8 are shown as U+FFFD.
@@ -111,6 +112,28 @@ pub struct Address {
     pub host: Host,
     /// The gossip port, for both datagrams and streams.
     pub port: u16,
+}
+
+/// A node to contact.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Peer {
+    /// The gossip address.
+    pub addr: Address,
+    /// The name, if known.
+    pub name: Option<Name>,
+}
+
+impl Peer {
+    /// A node with this address. An empty name stands for an unknown one.
+    pub(crate) fn new(addr: Address, name: Name) -> Self {
+        let name = if name.as_bytes().is_empty() { None } else { Some(name) };
+        Self { addr, name }
+    }
+
+    /// The bytes of the name. Empty if it is unknown.
+    pub(crate) fn name(&self) -> &[u8] {
+        self.name.as_ref().map_or(&[], Name::as_bytes)
+    }
 }
 
 impl Host {

@@ -46,35 +46,6 @@ pub(crate) const REFUTATION_REQUESTS: u32 = 16;
 /// Hosts without a known member share one 64th of [`crate::swim::Limits::max_stream_bytes`]: 2 MiB by default.
 pub(crate) const UNKNOWN_HOSTS_PART: usize = 64;
 
-/// A rate limit: a number of items or bytes per second.
-#[derive(Debug, Clone)]
-pub(crate) struct Quota {
-    began: Instant,
-    left: u32,
-    max: u32,
-}
-
-impl Quota {
-    pub(crate) fn new(max: u32) -> Self {
-        Self { began: Instant::ZERO, left: max, max }
-    }
-
-    pub(crate) fn take(&mut self, now: Instant) -> bool {
-        self.take_many(now, 1)
-    }
-
-    /// Takes `n`. If fewer are left in this second, returns false and takes nothing.
-    pub(crate) fn take_many(&mut self, now: Instant, n: usize) -> bool {
-        if now.since(self.began) >= Duration::from_secs(1) {
-            self.began = now;
-            self.left = self.max;
-        }
-        let rest = u32::try_from(n).ok().and_then(|n| self.left.checked_sub(n));
-        self.left = rest.unwrap_or(self.left);
-        rest.is_some()
-    }
-}
-
 /// The last incarnations of members that left or died and are no longer in the table. Without them an old claim would
 /// bring such a member back: a replayed message, or a claim from a virtual machine that was suspended.
 #[derive(Debug, Default)]
@@ -118,14 +89,6 @@ pub(crate) fn is_public(ip: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn quota_is_restored_after_a_second() {
-        let mut quota = Quota::new(3);
-        let at = |ms| Instant::ZERO + Duration::from_millis(ms);
-        let taken = |quota: &mut Quota, ms| (0..9).filter(|_| quota.take(at(ms))).count();
-        assert_eq!([0, 999, 1000, 1001].map(|ms| taken(&mut quota, ms)), [3, 0, 3, 0]);
-    }
 
     #[test]
     fn departed_member_is_remembered_for_a_day_unless_its_name_is_oversized() {

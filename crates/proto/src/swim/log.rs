@@ -1,7 +1,11 @@
 //! Log lines, with a rate limit because peers can cause them.
 
-use crate::prelude::*;
-use crate::swim::Instant;
+use alloc::format;
+use alloc::string::{String, ToString};
+use core::time::Duration;
+use core::{fmt, mem};
+
+use crate::swim::time::Instant;
 
 /// The log level of a notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

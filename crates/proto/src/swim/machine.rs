@@ -3,8 +3,13 @@
 //!
 //! The machine decides what is sent on streams. The driver only dials, transfers bytes and reports the results.
 
-use crate::prelude::*;
-use crate::swim::{Address, Instant, Name, PeerCertificate};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use crate::swim::certificate::PeerCertificate;
+use crate::swim::identity::{Address, Name};
+use crate::swim::time::Instant;
 
 /// The capacity that a drained event queue keeps. A full state of a large cluster queues thousands of events at once.
 pub(crate) const EVENTS_KEPT: usize = 256;

@@ -6,6 +6,8 @@
 //!
 //! Events, queries and tags are opaque bytes for this module. It does not resolve host names.
 
+mod broadcast;
+mod certificate;
 mod command;
 mod config;
 mod delegate;
@@ -18,9 +20,11 @@ mod limits;
 mod link;
 mod log;
 pub mod machine;
+mod member;
 mod members;
 mod membership;
 mod origin;
+mod quota;
 mod receive;
 mod rng;
 mod stats;
@@ -28,25 +32,26 @@ pub mod suspicion;
 mod time;
 mod timer;
 
-pub use command::{Command, CommandId, Event, ExchangeError, Failure, KeyChange, Outcome, Peer};
+pub use broadcast::{Backlog, Phase, Recipient};
+pub use certificate::PeerCertificate;
+pub use command::{Command, CommandId, Event, ExchangeError, Failure, KeyChange, KeyringError, Outcome};
 pub use config::{Config, ConfigError, LABEL_MAX, Limits, META_MAX, PROTOCOL_MAX, PROTOCOL_MIN};
 pub use delegate::{Claim, Delegate, Notification, Refusal};
-pub use dissemination::fair_share::Backlog;
 pub(crate) use dissemination::fair_share::FairScheduler;
-pub use dissemination::queue::{Order, Phase, TransmitQueue, retransmit_limit, urgent_transmissions};
+pub use dissemination::queue::{Order, TransmitQueue, retransmit_limit, urgent_transmissions};
 pub use gossip::{Gossip, push_pull_scale};
-pub use identity::{Address, Host, Identity, Interner, LoggedName, Name};
+pub use identity::{Address, Host, Identity, Interner, LoggedName, Name, Peer};
 pub use ipnet::IpNet;
-pub(crate) use limits::Quota;
-pub use link::keyring::{Keyring, KeyringError};
+pub use link::keyring::Keyring;
 pub(crate) use log::TopicLimiter;
 pub use log::{Escaped, LogLimiter, Notice, Severity, Suppressed, Topic};
 pub(crate) use machine::EVENTS_KEPT;
 pub use machine::{Input, Machine, Output, Reason, StreamAction, StreamEvent, StreamId, Transmit};
-pub use members::table::{Member, Members, Slot, State};
-pub use members::verification::PeerCertificate;
+pub use member::{Member, Slot, State};
+pub use members::table::Members;
 pub use membership::Membership;
-pub use origin::{Origin, Recipient};
+pub use origin::Origin;
+pub(crate) use quota::Quota;
 pub use rng::Rng;
 pub use stats::{Histogram, Stats};
 pub use time::Instant;

@@ -1,6 +1,6 @@
-//! Origins and recipients of messages. A message is not sent back to the peer it came from.
+//! Origins of messages. A message is not sent back to the peer it came from.
 
-use crate::swim::{Address, Host, Phase};
+use crate::swim::identity::{Address, Host};
 
 /// The peer that a message came from: a hash of its address, stored with each queued message. If two peers
 /// have the same hash, one of them misses a transmission now and then. Push/pull makes up for it.
@@ -26,29 +26,6 @@ impl Origin {
 pub(crate) fn fnv1a<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
     let start = 0xcbf2_9ce4_8422_2325_u64;
     bytes.into_iter().fold(start, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
-}
-
-/// The recipient of a datagram, as far as it matters for the choice of messages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Recipient {
-    /// The recipient's address. Messages that came from it are not sent to it.
-    pub peer: Origin,
-    /// Number of other members that are not gone. If it is 0, messages that came from the recipient are finished.
-    pub others: usize,
-    /// Whether messages sent to it count as transmitted. False for a dead member while others are alive: it
-    /// gets gossip so that it can refute, but most likely does not receive it.
-    pub counts: bool,
-    /// Whether the messages are piggybacked on a ping or an ack. Gossip rounds vary their recipients by themselves.
-    pub piggybacked: bool,
-    /// The messages to send. `None` for all.
-    pub phase: Option<Phase>,
-}
-
-impl Recipient {
-    /// A recipient with an unknown address, in a cluster with other members.
-    pub const ANY: Self =
-        Self { peer: Origin::UNKNOWN, others: 1, counts: true, piggybacked: false, phase: None };
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! The random number generator of the state machines. The caller provides the seed, so that a run can be repeated.
 
+use core::time::Duration;
+
 use rand_core::{Rng as _, SeedableRng};
 use rand_pcg::Pcg64;
-
-use crate::prelude::*;
 
 /// A PCG XSL 128/64 generator. The same seed gives the same sequence on every platform. Not suitable for secrets.
 #[derive(Debug, Clone)]

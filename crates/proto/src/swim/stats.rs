@@ -1,6 +1,6 @@
 //! Counters and histograms, which only grow. Compute rates and means from the differences between two readings.
 
-use crate::prelude::*;
+use core::time::Duration;
 
 /// A histogram of durations, with fixed buckets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

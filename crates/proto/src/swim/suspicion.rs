@@ -2,8 +2,12 @@
 //!
 //! A suspected member is declared dead after `max`. `k` independent confirmations shorten that, step by step, to `min`.
 
-use crate::prelude::*;
-use crate::swim::{Instant, Name};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::swim::identity::Name;
+use crate::swim::time::Instant;
 
 /// The suspicion of one member.
 #[derive(Debug, Clone)]

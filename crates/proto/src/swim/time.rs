@@ -1,8 +1,7 @@
 //! The time of the state machines. They never read a clock: the driver passes the time to each call.
 
 use core::ops::{Add, AddAssign, Sub};
-
-use crate::prelude::*;
+use core::time::Duration;
 
 /// A point in time, in nanoseconds since an origin that the driver chooses.
 ///

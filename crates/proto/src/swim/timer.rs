@@ -1,6 +1,8 @@
 //! The deadlines of a gossip machine.
 
-use crate::swim::{CommandId, Reason, Slot, StreamId};
+use crate::swim::command::CommandId;
+use crate::swim::machine::{Reason, StreamId};
+use crate::swim::member::Slot;
 
 /// The purpose of a deadline. There is at most one deadline for each purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

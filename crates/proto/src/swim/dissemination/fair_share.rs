@@ -1,40 +1,7 @@
 //! Fair division of datagrams between several queues. Thousands of membership changes do not block events, and a flood
 //! of events does not block membership changes. In HashiCorp's Serf, events wait until no membership change is left.
 
-use crate::swim::Phase;
-
-/// The size of the queued messages, including the overhead of each message.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Backlog {
-    /// Bytes of all messages.
-    pub bytes: usize,
-    /// Bytes of messages with urgent transmissions left. For these, the next gossip round does not wait for the tick.
-    pub urgent: usize,
-    /// Bytes of the message that is sent next. The longest one, if several queues are added up.
-    pub next: usize,
-}
-
-impl Backlog {
-    /// Adds up two backlogs.
-    #[must_use]
-    pub fn and(self, other: Self) -> Self {
-        Self {
-            bytes: self.bytes.saturating_add(other.bytes),
-            urgent: self.urgent.saturating_add(other.urgent),
-            next: self.next.max(other.next),
-        }
-    }
-
-    /// The part of the backlog that a round of this phase can send. All of it if `phase` is None.
-    pub(crate) fn in_phase(self, phase: Option<Phase>) -> Self {
-        let bytes = match phase {
-            None => self.bytes,
-            Some(Phase::Urgent) => self.urgent,
-            Some(Phase::Repair) => self.bytes.saturating_sub(self.urgent),
-        };
-        Self { bytes, ..self }
-    }
-}
+use crate::swim::broadcast::Backlog;
 
 /// Divides datagrams between `N` queues. If the messages of all queues fit, all are sent. Otherwise each
 /// queue gets an equal part, and the space that a queue leaves free goes to the others.
@@ -88,9 +55,11 @@ impl<const N: usize> FairScheduler<N> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use alloc::vec;
     use alloc::vec::Vec;
+
+    use super::*;
+    use crate::swim::broadcast::Phase;
 
     /// Returns the bytes that each queue fills in one datagram, if all its messages have the same length.
     fn divided<const N: usize>(

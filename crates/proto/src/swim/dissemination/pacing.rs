@@ -4,8 +4,9 @@
 //! [`crate::swim::Config::gossip_pause`]. Under sustained load, a credit limits the datagrams per second. A round
 //! without credit waits until its datagrams are full, unless it carries a membership change.
 
-use crate::prelude::*;
-use crate::swim::Instant;
+use core::time::Duration;
+
+use crate::swim::time::Instant;
 
 /// Datagrams per second that urgent rounds may send before they are full. HashiCorp's agent uses 60 to 130 µs
 /// of CPU time for each datagram, whatever it contains.

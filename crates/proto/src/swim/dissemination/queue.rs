@@ -10,13 +10,19 @@
 //! A message may have a subject: a newer message of the same subject replaces it. It may also have a waiter:
 //! a command that completes when the urgent transmissions are done.
 
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::mem;
 use core::ops::Bound;
 
 use slab::Slab;
 use zeroize::Zeroizing;
 
-use crate::prelude::*;
-use crate::swim::{Backlog, CommandId, Name, Origin, Recipient};
+use crate::swim::broadcast::{Backlog, Phase, Recipient};
+use crate::swim::command::CommandId;
+use crate::swim::identity::Name;
+use crate::swim::origin::Origin;
 
 /// Which message is sent first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -44,16 +50,6 @@ struct Rank {
 
 /// The tier of the first message without urgent transmissions.
 const REPAIR: u32 = 1 << 31;
-
-/// The messages that a gossip round sends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
-    /// Messages with urgent transmissions left. Such rounds follow each other closely.
-    Urgent,
-    /// Messages without urgent transmissions left. An ordinary tick does not send urgent messages: it would
-    /// replace an urgent round, and the recipients of successive urgent rounds complement each other.
-    Repair,
-}
 
 /// Maximum number of messages skipped per datagram because they came from the recipient. Without a limit, a
 /// peer that sent thousands of messages would make each ack to its pings expensive.
@@ -328,8 +324,10 @@ impl TransmitQueue {
 
 #[cfg(test)]
 mod tests {
+    use alloc::{format, vec};
+
     use super::*;
-    use alloc::vec;
+    use crate::swim::rng::Rng;
 
     fn text(s: &str) -> &[u8] {
         s.as_bytes()
@@ -496,7 +494,7 @@ mod tests {
     #[test]
     fn each_message_is_sent_as_often_as_allowed() {
         let mut q = TransmitQueue::default();
-        let mut rng = crate::swim::Rng::from_seed([3; 32]);
+        let mut rng = Rng::from_seed([3; 32]);
         let all: Vec<Vec<u8>> = (0..100_u8).map(|i| vec![i; 1 + rng.below(60)]).collect();
         all.iter().for_each(|m| q.push(m, Some(Name::from(&m[..1])), Origin::UNKNOWN, None));
         let mut sent = [0; 100];
@@ -622,7 +620,7 @@ mod tests {
     fn queue_empties_for_every_mix_of_origins_and_recipients() {
         for seed in 0..60 {
             let mut q = TransmitQueue::default();
-            let mut rng = crate::swim::Rng::from_seed([seed; 32]);
+            let mut rng = Rng::from_seed([seed; 32]);
             let others = 1 + rng.below(4);
             let origins: Vec<u32> = (0..100).map(|_| rng.below(others + 1) as u32).collect();
             let all: Vec<Vec<u8>> = (0..100).map(|i| vec![i; 1 + rng.below(60)]).collect();

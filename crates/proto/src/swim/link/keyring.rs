@@ -1,12 +1,15 @@
 //! The encryption keys: the first one encrypts, all of them decrypt.
 
-use crate::prelude::*;
-use crate::swim::Config;
-use crate::wire::{Inbound, Key};
+use alloc::vec::Vec;
+
+use crate::swim::command::KeyringError;
+use crate::swim::config::Config;
+use crate::wire::encrypt::Key;
+use crate::wire::packet::Inbound;
 
 /// An ordered list of distinct keys. Without keys there is no encryption.
 ///
-/// A node starts with [`Config::keys`](crate::swim::Config::keys).
+/// A node starts with [`Config::keys`].
 /// [`Command::Keyring`](crate::swim::Command::Keyring) changes them:
 ///
 /// ```
@@ -30,22 +33,13 @@ use crate::wire::{Inbound, Key};
 #[derive(Debug, Clone, Default)]
 pub struct Keyring(Vec<Key>);
 
-/// The reason why a change of the keyring was rejected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum KeyringError {
-    /// The key must be installed before it can become the primary one.
-    #[error("requested key is not in the keyring")]
-    NotInRing,
-    /// The key is the primary one. Another key must become the primary one first.
-    #[error("removing the primary key is not allowed")]
-    IsPrimary,
-}
-
 impl Keyring {
     /// Creates a keyring. The first key becomes the primary one; duplicates are dropped.
     pub(crate) fn new(keys: impl IntoIterator<Item = Key>) -> Self {
         let mut ring = Self::default();
-        keys.into_iter().for_each(|key| ring.install(key));
+        for key in keys {
+            ring.install(key);
+        }
         ring
     }
 
@@ -94,6 +88,8 @@ impl Keyring {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use super::*;
 
     fn key(b: u8, len: usize) -> Key {

@@ -12,66 +12,9 @@ use hashbrown::HashTable;
 use slab::Slab;
 
 use crate::prelude::*;
-use crate::swim::{Address, Identity, Instant, Peer, Rng, StreamPort, Suspicion, USUAL_CLAIM_MAX, fnv1a};
-use crate::wire::Codecs;
-
-/// The state of a member, as this node sees it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u8)]
-pub enum State {
-    /// The member responds, or did recently.
-    Alive = 0,
-    /// A peer could not reach the member, and its suspicion timeout has not expired yet.
-    Suspect = 1,
-    /// The member failed.
-    Dead = 2,
-    /// The member left gracefully.
-    Left = 3,
-}
-
-impl State {
-    /// Converts the number used on the wire. Returns `None` if it is unknown.
-    pub fn from_wire(state: i64) -> Option<Self> {
-        [Self::Alive, Self::Suspect, Self::Dead, Self::Left].into_iter().find(|known| *known as i64 == state)
-    }
-
-    /// Whether the member is dead or has left.
-    pub fn is_gone(self) -> bool {
-        matches!(self, Self::Dead | Self::Left)
-    }
-}
-
-/// A member as this node knows it. Dereferences to the [`Identity`] that the member announced, so `member.name` works.
-#[derive(Debug, Clone, Deref)]
-pub struct Member {
-    /// The name, address, meta data and versions that the member announced. Cheap to clone.
-    #[deref(forward)]
-    pub identity: Arc<Identity>,
-    /// The incarnation. Only the member itself raises it.
-    pub incarnation: u32,
-    /// The state of the member, as this node sees it.
-    pub state: State,
-    /// Compression and checksums that the member supports beyond HashiCorp's Serf, as it last reported. Empty
-    /// unless this node asked for them.
-    pub codecs: Codecs,
-    /// When the state last changed. `None` if it never has; such a record counts as infinitely old.
-    pub since: Option<Instant>,
-}
-
-impl Member {
-    /// A record without a claim. It becomes alive with the first one.
-    pub(crate) fn new(identity: Arc<Identity>) -> Self {
-        Self { identity, incarnation: 0, state: State::Dead, codecs: Codecs::NONE, since: None }
-    }
-
-    pub(crate) fn peer(&self) -> Peer {
-        Peer { addr: self.addr.clone(), name: Some(self.name.clone()) }
-    }
-}
-
-/// The index of a member in the table. Valid until the member is forgotten.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Slot(u32);
+use crate::swim::{
+    Address, Identity, Instant, Member, Rng, Slot, State, StreamPort, Suspicion, USUAL_CLAIM_MAX, fnv1a,
+};
 
 fn ring_hash(name: &[u8]) -> u32 {
     // The finalizer of SplitMix64 spreads names that differ only in their last digits over the whole ring.
@@ -184,7 +127,7 @@ impl Members {
         let more = members.len();
         self.slots.reserve_exact(more);
         self.ring.reserve_exact(more);
-        self.by_name.reserve(more, |slot| self.hasher.hash_one(self.slots[slot.0 as usize].name.as_bytes()));
+        self.by_name.reserve(more, |slot| self.hasher.hash_one(self.slots[slot.index()].name.as_bytes()));
         let mut ring = mem::take(&mut self.ring);
         for member in members {
             if ring.len() < max && self.find(member.name.as_bytes()).is_none() {
@@ -206,11 +149,11 @@ impl Members {
     fn store(&mut self, member: Member) -> Slot {
         self.counts[member.state as usize] += 1;
         self.oversized += oversized(&member.identity);
-        let slot = Slot(self.slots.insert(member) as u32);
-        let hash = |slot: &Slot| self.hasher.hash_one(self.slots[slot.0 as usize].name.as_bytes());
+        let slot = Slot::from_index(self.slots.insert(member));
+        let hash = |slot: &Slot| self.hasher.hash_one(self.slots[slot.index()].name.as_bytes());
         self.by_name.insert_unique(hash(&slot), slot, hash);
         if let Some(by_host) = &mut self.by_host {
-            let hash = |slot: &Slot| self.hasher.hash_one(self.slots[slot.0 as usize].addr.host.ip());
+            let hash = |slot: &Slot| self.hasher.hash_one(self.slots[slot.index()].addr.host.ip());
             by_host.insert_unique(hash(&slot), slot, hash);
         }
         slot
@@ -227,9 +170,9 @@ impl Members {
     }
 
     pub(crate) fn forget(&mut self, mut forget: impl FnMut(&Member) -> bool) {
-        let forgotten = self.ring.extract_if(.., |slot| forget(&self.slots[slot.0 as usize]));
+        let forgotten = self.ring.extract_if(.., |slot| forget(&self.slots[slot.index()]));
         for slot in forgotten.collect::<Vec<_>>() {
-            let member = self.slots.remove(slot.0 as usize);
+            let member = self.slots.remove(slot.index());
             let hash = self.hasher.hash_one(member.name.as_bytes());
             if let Ok(entry) = self.by_name.find_entry(hash, |other| *other == slot) {
                 entry.remove();
@@ -308,13 +251,13 @@ fn gcd(a: usize, b: usize) -> usize {
 impl Index<Slot> for Members {
     type Output = Member;
     fn index(&self, slot: Slot) -> &Member {
-        &self.slots[slot.0 as usize]
+        &self.slots[slot.index()]
     }
 }
 
 impl IndexMut<Slot> for Members {
     fn index_mut(&mut self, slot: Slot) -> &mut Member {
-        &mut self.slots[slot.0 as usize]
+        &mut self.slots[slot.index()]
     }
 }
 
@@ -322,6 +265,7 @@ impl IndexMut<Slot> for Members {
 mod tests {
     use super::*;
     use crate::swim::Name;
+    use crate::wire::codecs::Codecs;
     use alloc::format;
     use core::time::Duration;
 
@@ -364,7 +308,7 @@ mod tests {
         assert!(members.find(b"n7").is_none() && members.find(b"n8").is_some());
         for i in 30..33 {
             let slot = members.insert(member(i, State::Dead));
-            assert!((slot.0 as usize) < 20, "a used slot");
+            assert!(slot.index() < 20, "a used slot");
             assert_eq!(members.find(format!("n{i}").as_bytes()), Some(slot));
         }
         assert_eq!((members.known(), members.present()), (20, 17));

@@ -1,6 +1,6 @@
 //! Peer certificates: which claims a peer may make, and how other claims are verified.
 //!
-//! Transports with certificates report the certificate of each peer ([`PeerCertificate`]). While
+//! Transports with certificates report the certificate of each peer ([`crate::swim::PeerCertificate`]). While
 //! [`Config::verify_names`](crate::swim::Config::verify_names) is on, a node's claim about itself is accepted only
 //! on a connection whose certificate carries its name. All other claims are unverified.
 //!
@@ -28,12 +28,6 @@ const CLAIMS_MAX: usize = 16_384;
 const ATTEMPTS_MAX: u32 = 4;
 /// Minimum time for which a failed call keeps its place, whatever the probe interval is.
 const RETRY_MIN: Duration = Duration::from_millis(100);
-
-/// The certificate that a peer has presented on a connection. The transport has verified that it is valid.
-pub trait PeerCertificate: fmt::Debug + Send + Sync {
-    /// Whether the certificate carries this node name.
-    fn carries(&self, name: &[u8]) -> bool;
-}
 
 type Subject = (Name, Address);
 
