@@ -1,5 +1,6 @@
-//! Fair division of datagrams between several queues. Thousands of membership changes do not block events, and a flood
-//! of events does not block membership changes. In HashiCorp's Serf, events wait until no membership change is left.
+//! Fair division of datagrams between several queues. Thousands of membership changes do not block events,
+//! and a flood of events does not block membership changes. In HashiCorp's Serf, events wait until no
+//! membership change is left.
 
 use crate::swim::broadcast::Backlog;
 
@@ -21,8 +22,9 @@ impl<const N: usize> Default for FairScheduler<N> {
 }
 
 impl<const N: usize> FairScheduler<N> {
-    /// Divides `limit` bytes between queues with these backlogs, the most important queue first. Calls `take` for each
-    /// queue with its index and the number of bytes it may fill. `take` returns the number of bytes it filled.
+    /// Divides `limit` bytes between queues with these backlogs, the most important queue first. Calls `take`
+    /// for each queue with its index and the number of bytes it may fill. `take` returns the number of bytes
+    /// it filled.
     pub(crate) fn divide(
         &mut self,
         mut limit: usize,
@@ -30,26 +32,41 @@ impl<const N: usize> FairScheduler<N> {
         mut take: impl FnMut(usize, usize) -> usize,
     ) {
         let has_messages = |queue: &usize| waiting[*queue].bytes > 0;
-        let mut left = (0..N).filter(has_messages).count();
-        let needs_more = |queue: &usize| {
-            let next = waiting[*queue].next;
-            let now = next <= limit / 3 * 2 || self.waited[*queue] > 0;
-            has_messages(queue) && next > limit / left && next <= limit && now
-        };
-        let first = (0..N).filter(needs_more).max_by_key(|queue| self.waited[*queue]);
+        let mut queues_left = (0..N).filter(has_messages).count();
+        if queues_left == 0 {
+            return;
+        }
+        let preferred = self.preferred_queue(limit, limit / queues_left, &waiting);
+
         for queue in (0..N).filter(has_messages) {
-            let part = limit / left;
-            left -= 1;
-            let due = |other: usize| {
-                let Backlog { bytes, next, .. } = waiting[other];
-                bytes.min(if Some(other) == first { part.max(next) } else { part })
+            let part = limit / queues_left;
+            queues_left -= 1;
+
+            let reserved_for = |later: usize| {
+                let Backlog { bytes, next, .. } = waiting[later];
+                let share = if preferred == Some(later) { part.max(next) } else { part };
+                bytes.min(share)
             };
-            let room = limit.saturating_sub((queue + 1..N).map(due).sum());
+            let reserved = (queue + 1..N).map(reserved_for).sum();
+            let mut room = limit.saturating_sub(reserved);
             let next = waiting[queue].next;
-            let room = if Some(queue) == first { room.max(next).min(limit) } else { room };
+            if preferred == Some(queue) {
+                room = room.max(next).min(limit);
+            }
+
             self.waited[queue] = if next > room { self.waited[queue].saturating_add(1) } else { 0 };
             limit = limit.saturating_sub(take(queue, room));
         }
+    }
+
+    /// The queue that gets more than its `part` of this datagram, so that its next message fits.
+    fn preferred_queue(&self, limit: usize, part: usize, waiting: &[Backlog; N]) -> Option<usize> {
+        let needs_more = |queue: &usize| {
+            let Backlog { bytes, next, .. } = waiting[*queue];
+            let is_its_turn = next <= limit / 3 * 2 || self.waited[*queue] > 0;
+            bytes > 0 && next > part && next <= limit && is_its_turn
+        };
+        (0..N).filter(needs_more).max_by_key(|queue| self.waited[*queue])
     }
 }
 

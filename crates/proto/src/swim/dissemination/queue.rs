@@ -92,11 +92,33 @@ impl Entry {
     }
 }
 
+/// A message that was selected for a datagram.
+#[derive(Debug, Clone, Copy)]
+struct Selected {
+    index: u32,
+    /// False if the message came from the recipient and no other peer is left. It is then finished unsent.
+    is_sent: bool,
+}
+
 /// A broadcast queue. It sends each message a limited number of times, new messages in quick succession.
+///
+/// ```
+/// use serfdom_proto::swim::{Order, Origin, Recipient, TransmitQueue};
+///
+/// let mut queue = TransmitQueue::new(Order::NewestFirst);
+/// queue.push(b"news", None, Origin::UNKNOWN, None);
+///
+/// let mut sent = 0;
+/// while !queue.is_empty() {
+///     queue.take(Recipient::ANY, 2, 1400, 3, |_message| sent += 1);
+/// }
+/// assert_eq!(sent, 3);
+/// ```
 #[derive(Debug, Clone, Default)]
 pub struct TransmitQueue {
     order: Order,
-    /// The trees hold only indexes. Their nodes are about half empty, which would double the memory of the entries.
+    /// The trees hold only indexes. Their nodes are about half empty, which would double the memory of the
+    /// entries.
     entries: Slab<Entry>,
     ranks: BTreeSet<Rank>,
     /// A tree, not a hash table: attackers could choose names that collide.
@@ -108,8 +130,8 @@ pub struct TransmitQueue {
     urgent: usize,
     urgent_bytes: usize,
     finished: Vec<CommandId>,
-    /// The messages of one datagram, and whether they are sent. Kept to reuse its memory.
-    taken: Vec<(u32, bool)>,
+    /// The messages of one datagram. Kept to reuse its memory.
+    selected: Vec<Selected>,
 }
 
 /// The number of transmissions of each message in a cluster of `n` nodes: `mult` × ⌈log₁₀(n + 1)⌉.
@@ -153,12 +175,19 @@ impl TransmitQueue {
             self.withdraw(subject, None);
             self.by_subject.insert(subject.clone(), self.entries.vacant_key() as u32);
         }
+
         self.bytes += bytes.len();
         self.next_id += 1;
-        let (id, bytes, piggybacked_to) = (self.next_id, Zeroizing::new(bytes.into()), Origin::UNKNOWN);
-        let entry =
-            Entry { id, bytes, sent: 0, is_urgent: true, subject, waiter, origin: from, piggybacked_to };
-        let index = self.entries.insert(entry);
+        let index = self.entries.insert(Entry {
+            id: self.next_id,
+            bytes: Zeroizing::new(bytes.into()),
+            sent: 0,
+            is_urgent: true,
+            subject,
+            waiter,
+            origin: from,
+            piggybacked_to: Origin::UNKNOWN,
+        });
         self.link(index as u32);
     }
 
@@ -181,54 +210,80 @@ impl TransmitQueue {
         &mut self,
         to: Recipient,
         overhead: usize,
-        mut limit: usize,
+        limit: usize,
         transmissions: u32,
         put: impl FnMut(&[u8]),
     ) -> usize {
-        let before = limit;
-        let (mut skipped, mut misfits) = (0, 0);
-        let repair = Rank { tier: REPAIR, age: 0, index: 0 };
-        let range = match to.phase {
-            None => (Bound::Unbounded, Bound::Unbounded),
-            Some(Phase::Urgent) => (Bound::Unbounded, Bound::Excluded(repair)),
-            Some(Phase::Repair) => (Bound::Included(repair), Bound::Unbounded),
-        };
-        let mut taken = mem::take(&mut self.taken);
-        for &Rank { index, .. } in self.ranks.range(range) {
-            let entry = self.entry(index);
-            if limit <= overhead || misfits == MISFITS_MAX || skipped == SKIPPED_MAX {
-                break;
-            } else if overhead + entry.bytes.len() > limit {
-                misfits += 1;
-            } else if entry.is_skipped(&to) {
-                skipped += 1;
-            } else {
-                let is_sent = !entry.came_from(&to);
-                limit -= if is_sent { overhead + entry.bytes.len() } else { 0 };
-                taken.push((index, is_sent));
-            }
-        }
-        let sent =
-            taken.iter().filter(|(_, is_sent)| *is_sent).map(|(index, _)| &self.entry(*index).bytes[..]);
+        let mut selected = mem::take(&mut self.selected);
+        let used = self.select(&to, overhead, limit, &mut selected);
+
+        let sent = selected.iter().filter(|message| message.is_sent);
+        let sent = sent.map(|message| &self.entry(message.index).bytes[..]);
         // Receivers process the user messages of a datagram last to first, so the oldest one goes to its end.
         if self.order == Order::OldestFirst {
-            sent.rev().for_each(put)
+            sent.rev().for_each(put);
         } else {
-            sent.for_each(put)
+            sent.for_each(put);
         }
-        for (index, is_sent) in taken.drain(..) {
-            let entry = &mut self.entries[index as usize];
-            if is_sent && !to.counts && entry.waiter.is_none() {
-                continue;
+
+        for message in selected.drain(..) {
+            self.count_transmission(message, &to, transmissions);
+        }
+        self.selected = selected;
+        used
+    }
+
+    /// Appends the messages for one datagram to `selected`. Returns the number of bytes that they use.
+    fn select(&self, to: &Recipient, overhead: usize, limit: usize, selected: &mut Vec<Selected>) -> usize {
+        let first_repair = Rank { tier: REPAIR, age: 0, index: 0 };
+        let range = match to.phase {
+            None => (Bound::Unbounded, Bound::Unbounded),
+            Some(Phase::Urgent) => (Bound::Unbounded, Bound::Excluded(first_repair)),
+            Some(Phase::Repair) => (Bound::Included(first_repair), Bound::Unbounded),
+        };
+
+        let mut room = limit;
+        let mut skipped = 0;
+        let mut misfits = 0;
+        for &Rank { index, .. } in self.ranks.range(range) {
+            if room <= overhead || misfits == MISFITS_MAX || skipped == SKIPPED_MAX {
+                break;
             }
-            entry.piggybacked_to = if to.piggybacked { to.peer } else { Origin::UNKNOWN };
-            match entry.sent + 1 {
-                sent if is_sent && sent < transmissions => self.set_sent(index, sent, transmissions),
-                _ => self.finish(index),
+
+            let entry = self.entry(index);
+            let cost = overhead + entry.bytes.len();
+            if cost > room {
+                misfits += 1;
+            } else if entry.is_skipped(to) {
+                skipped += 1;
+            } else if entry.came_from(to) {
+                selected.push(Selected { index, is_sent: false });
+            } else {
+                room -= cost;
+                selected.push(Selected { index, is_sent: true });
             }
         }
-        self.taken = taken;
-        before - limit
+        limit - room
+    }
+
+    /// Counts a transmission of a message, and finishes the message after its last one.
+    fn count_transmission(&mut self, message: Selected, to: &Recipient, transmissions: u32) {
+        if !message.is_sent {
+            return self.finish(message.index);
+        }
+
+        let entry = &mut self.entries[message.index as usize];
+        if !to.counts && entry.waiter.is_none() {
+            return;
+        }
+
+        entry.piggybacked_to = if to.piggybacked { to.peer } else { Origin::UNKNOWN };
+        let sent = entry.sent + 1;
+        if sent < transmissions {
+            self.set_sent(message.index, sent, transmissions);
+        } else {
+            self.finish(message.index);
+        }
     }
 
     /// Ends the urgent phase of all messages, except for the one about `subject`. Their urgent transmissions,
@@ -245,12 +300,15 @@ impl TransmitQueue {
     /// Drops the messages that would be sent last, until at most `max` are left. Returns the number of
     /// dropped messages.
     pub fn prune(&mut self, max: usize) -> usize {
-        self.finish_all(self.indexes().rev().take(self.len().saturating_sub(max)).collect())
+        let excess = self.len().saturating_sub(max);
+        let last = self.indexes().rev().take(excess).collect();
+        self.finish_all(last)
     }
 
     /// Drops the messages that are longer than `max` bytes. Returns the number of dropped messages.
     pub fn drop_longer(&mut self, max: usize) -> usize {
-        self.finish_all(self.indexes().filter(|index| self.entry(*index).bytes.len() > max).collect())
+        let longer = self.indexes().filter(|index| self.entry(*index).bytes.len() > max).collect();
+        self.finish_all(longer)
     }
 
     /// Removes and returns the waiters whose messages are finished.
@@ -271,7 +329,8 @@ impl TransmitQueue {
         let &Entry { id, sent, is_urgent, .. } = self.entry(index);
         match self.order {
             Order::OldestFirst if is_urgent => Rank { tier: 0, age: id, index },
-            _ => Rank { tier: if is_urgent { sent } else { REPAIR.saturating_add(sent) }, age: !id, index },
+            Order::NewestFirst if is_urgent => Rank { tier: sent, age: !id, index },
+            _ => Rank { tier: REPAIR.saturating_add(sent), age: !id, index },
         }
     }
 
@@ -295,10 +354,16 @@ impl TransmitQueue {
     /// Records that a message was `sent` this often, out of `transmissions`. The urgent phase ends its waiter.
     fn set_sent(&mut self, index: u32, sent: u32, transmissions: u32) {
         self.unlink(index);
+
         let entry = &mut self.entries[index as usize];
         entry.sent = sent;
-        entry.is_urgent &= sent < urgent_transmissions(transmissions);
-        self.finished.extend(entry.waiter.take_if(|_| !entry.is_urgent));
+        if sent >= urgent_transmissions(transmissions) {
+            entry.is_urgent = false;
+        }
+        if !entry.is_urgent {
+            self.finished.extend(entry.waiter.take());
+        }
+
         self.link(index);
     }
 
@@ -311,13 +376,16 @@ impl TransmitQueue {
         if let Some(subject) = &entry.subject {
             self.by_subject.remove(subject);
         }
+
         if self.entries.is_empty() && self.entries.capacity() > ENTRIES_KEPT {
             self.entries = Slab::new();
         }
     }
 
     fn finish_all(&mut self, indexes: Vec<u32>) -> usize {
-        indexes.iter().for_each(|index| self.finish(*index));
+        for index in &indexes {
+            self.finish(*index);
+        }
         indexes.len()
     }
 }
