@@ -18,12 +18,14 @@ pub enum Phase {
 pub struct Recipient {
     /// The recipient's address. Messages that came from it are not sent to it.
     pub peer: Origin,
-    /// Number of other members that are not gone. If it is 0, messages that came from the recipient are finished.
+    /// Number of other members that are not gone. If it is 0, messages that came from the recipient are
+    /// finished.
     pub others: usize,
     /// Whether messages sent to it count as transmitted. False for a dead member while others are alive: it
     /// gets gossip so that it can refute, but most likely does not receive it.
     pub counts: bool,
-    /// Whether the messages are piggybacked on a ping or an ack. Gossip rounds vary their recipients by themselves.
+    /// Whether the messages are piggybacked on a ping or an ack. Gossip rounds vary their recipients by
+    /// themselves.
     pub piggybacked: bool,
     /// The messages to send. `None` for all.
     pub phase: Option<Phase>,
@@ -40,7 +42,8 @@ impl Recipient {
 pub struct Backlog {
     /// Bytes of all messages.
     pub bytes: usize,
-    /// Bytes of messages with urgent transmissions left. For these, the next gossip round does not wait for the tick.
+    /// Bytes of messages with urgent transmissions left. For these, the next gossip round does not wait for
+    /// the tick.
     pub urgent: usize,
     /// Bytes of the message that is sent next. The longest one, if several queues are added up.
     pub next: usize,

@@ -1,149 +1,117 @@
-//! The gossip state machine: its parts, its two calls and its timers. The other modules of `swim` add its methods.
+//! The coordinator: routes inputs and timers to the parts, and passes their results on.
+//!
+//! The order of the calls is the order of the outputs, the notifications and the random draws. Timers with
+//! equal deadlines expire in the order in which they were set.
 
-use crate::prelude::*;
-use crate::swim::{
-    AckBatch, Address, Check, Claim, Command, CommandId, Config, ConfigError, Delegate, Departed, Event,
-    Exchange, Failure, FairScheduler, INCARNATION_RAISES, Identity, Input, Instant, JoinTask, KeyChange,
-    Keyring, KeyringError, META_MAX, Member, Members, Name, Notice, Notification, Origin, Outcome, Output,
-    PART_OVERHEAD, Pacer, Parts, PeerCertificate, Phase, Probe, Quota, REFUTATION_REQUESTS, Reason, Recovery,
-    Relay, Rng, Severity, Slot, Stats, StreamId, TimeMap, Timer, Topic, TopicLimiter, TransmitQueue,
-    UNPROVEN_BYTES, Unverified, gets_gossip, retransmit_limit,
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::swim::broadcast::Phase;
+use crate::swim::command::{
+    Command, CommandId, Event, ExchangeError, Failure, KeyChange, KeyringError, Outcome,
 };
-use crate::wire::Compressor;
-use crate::wire::packet::Unpacker;
+use crate::swim::config::{Config, ConfigError, META_MAX};
+use crate::swim::cx::Cx;
+use crate::swim::delegate::{Claim, Delegate};
+use crate::swim::detector::crash::CrashChecks;
+use crate::swim::detector::ping::StreamPing;
+use crate::swim::detector::probe::{ProbeEnd, Prober, RelayChoice};
+use crate::swim::detector::recovery::{AccusingPeer, Recovery, stream_ping_sender};
+use crate::swim::detector::responder::{Responder, admit_ping};
+use crate::swim::dissemination::disseminator::Disseminator;
+use crate::swim::env::Env;
+use crate::swim::exchange::join::Joins;
+use crate::swim::exchange::push_pull::{self, Initiator, StateHeader};
+use crate::swim::exchange::request::{Ended, IDENTIFY_SEQ, Purpose, Reply, Request};
+use crate::swim::exchange::schedule::PushPullSchedule;
+use crate::swim::exchange::stream_limit::StreamLimit;
+use crate::swim::exchange::streams::{Connected, Streams, encode_error, report_bad_request};
+use crate::swim::identity::{Address, Peer};
+use crate::swim::link::codecs::{Encoding, codecs_for_reply};
+use crate::swim::link::exposure::warn_of_exposure;
+use crate::swim::link::keyring::Keyring;
+use crate::swim::link::sealer::{Direction, Link, STREAM_MESSAGE_MAX};
+use crate::swim::log::{Severity, Topic};
+use crate::swim::machine::{Input, Output, StreamEvent, StreamId};
+use crate::swim::member::{Member, Slot, State};
+use crate::swim::members::table::Members;
+use crate::swim::members::update::{AliveOutcome, Change, Unreachable, Update};
+use crate::swim::members::view::View;
+use crate::swim::message::{Outgoing, Piggyback, alive_claim, encode, record_claim};
+use crate::swim::origin::Origin;
+use crate::swim::pending::PendingCommands;
+use crate::swim::rng::Rng;
+use crate::swim::stats::Stats;
+use crate::swim::time::Instant;
+use crate::swim::timer::Timer;
+use crate::wire::codecs::Codecs;
+use crate::wire::error::Malformed;
+use crate::wire::msgpack::Reader;
+use crate::wire::stream::{PushPull, StreamMessage};
+use crate::wire::swim::{Accusation, Ack, Alive, IndirectPing, Kind, Nack, Ping};
 
 /// The gossip layer of one node. See [`crate::swim::machine`] for how to run it.
+///
+/// The owner passes its [`Delegate`] to each call. [`Membership`](crate::swim::Membership) does that for
+/// programs that need only membership.
+///
+/// ```
+/// use serfdom_proto::swim::{Address, Command, CommandId, Config, Event, Gossip, Input, Instant};
+/// use serfdom_proto::swim::{Outcome, Output, Peer};
+///
+/// let now = Instant::ZERO;
+/// let addr_a = Address::new(&[10, 0, 0, 1], 7946);
+/// let addr_b = Address::new(&[10, 0, 0, 2], 7946);
+/// let mut a = Gossip::new(Config::lan("a".into(), addr_a.clone()), [1; 32], now, &mut ())?;
+/// let mut b = Gossip::new(Config::lan("b".into(), addr_b.clone()), [2; 32], now, &mut ())?;
+///
+/// // `a` pings `b`. A driver would send the datagrams over UDP.
+/// let peer = Peer { addr: addr_b.clone(), name: None };
+/// a.handle(now, Input::Command(Command::Ping { id: CommandId(1), peer }), &mut ());
+/// let Output::Datagram(mut ping) = a.poll() else { panic!("expected a ping") };
+///
+/// b.handle(now, Input::Datagram { from: addr_a, bytes: &mut ping.bytes }, &mut ());
+/// let Output::Datagram(mut ack) = b.poll() else { panic!("expected an ack") };
+///
+/// a.handle(now, Input::Datagram { from: addr_b, bytes: &mut ack.bytes }, &mut ());
+/// assert!(matches!(a.poll(), Output::Event(Event::Done { outcome: Outcome::Pong(_), .. })));
+/// # Ok::<(), serfdom_proto::swim::ConfigError>(())
+/// ```
 #[derive(derive_more::Debug)]
-#[debug("Gossip({:?}, {} members)", config.name, members.known())]
+#[debug("Gossip({:?}, {} members)", env.config().name, view.members().known())]
 pub struct Gossip {
-    pub(crate) config: Config,
-    pub(crate) rng: Rng,
-    pub(crate) keyring: Keyring,
-    pub(crate) members: Members,
-    pub(crate) departed: Departed,
-    pub(crate) me: Slot,
-    /// Claims that may raise an incarnation above [`INCARNATION_TRUSTED`](crate::swim::limits::INCARNATION_TRUSTED).
-    /// The second quota is for claims about this node, so that claims about others cannot prevent a refutation.
-    pub(crate) incarnation_raises: [Quota; 2],
-    pub(crate) seq: u32,
-    pub(crate) left: bool,
-    /// The local health multiplier of Lifeguard: 0 is healthy. Each point extends a probe by one interval.
-    pub(crate) health: u32,
-    pub(crate) queue: TransmitQueue,
-    /// Divides datagrams between membership changes and messages of the layer above.
-    pub(crate) fair_share: FairScheduler<2>,
-    pub(crate) timers: TimeMap<Timer>,
-    pub(crate) schedule: Schedule,
-    pub(crate) probe: Option<Probe>,
-    /// Pings on behalf of other nodes, by sequence number.
-    pub(crate) relays: BTreeMap<u32, Relay>,
-    /// Checks of members that this node observes, by sequence number.
-    pub(crate) checks: BTreeMap<u32, Check>,
-    /// Pings requested by commands, with the time they were sent, by sequence number.
-    pub(crate) pings: BTreeMap<u32, (CommandId, Instant)>,
-    pub(crate) streams: BTreeMap<StreamId, Exchange>,
-    pub(crate) next_stream: u64,
-    pub(crate) joins: BTreeMap<CommandId, JoinTask>,
-    pub(crate) unverified: Unverified,
-    pub(crate) recovery: Recovery,
-    /// Commands that wait for their broadcast.
-    broadcasting: BTreeSet<CommandId>,
-    pub(crate) outputs: VecDeque<Output<Event>>,
-    pub(crate) stats: Stats,
-    pub(crate) limiter: TopicLimiter,
-    pub(crate) nonce: NonceSource,
-    pub(crate) compressor: Compressor,
-    /// Limits the bytes sent to addresses without a known member, beyond the bytes received from them.
-    pub(crate) unproven: Quota,
-    pub(crate) refutation_requests: Quota,
-    pub(crate) acks: AckBatch,
-    pub(crate) unpacker: Unpacker,
-    // Buffers that are kept to reuse their memory.
-    pub(crate) parts: Parts,
-    pub(crate) packed: Vec<u8>,
-    pub(crate) buffers: Vec<Vec<u8>>,
+    env: Env,
+    link: Link,
+    view: View,
+    disseminator: Disseminator,
+    prober: Prober,
+    checks: CrashChecks,
+    responder: Responder,
+    recovery: Recovery,
+    streams: Streams,
+    joins: Joins,
+    push_pulls: PushPullSchedule,
+    pending: PendingCommands,
 }
 
-/// The context of one call of the machine.
-pub(crate) struct Cx<'a> {
-    pub(crate) now: Instant,
-    pub(crate) delegate: &'a mut dyn Delegate,
-    /// The peer that sent the current message.
-    pub(crate) origin: Origin,
-    /// The events of a [`crate::swim::Membership`].
-    events: Option<&'a mut Events>,
-    /// The peer address of the current stream.
-    pub(crate) connected_host: Option<Address>,
-    /// The certificate of the peer that sent the current message, from transports with certificates.
-    pub(crate) certificate: Option<Arc<dyn PeerCertificate>>,
-    /// Set if a claim was not accepted because its node must first refute its death or leave.
-    pub(crate) awaits_refutation: bool,
-}
-
-impl<'a> Cx<'a> {
-    pub(crate) fn new(now: Instant, delegate: &'a mut dyn Delegate, events: Option<&'a mut Events>) -> Self {
-        let (origin, connected_host, certificate) = (Origin::UNKNOWN, None, None);
-        Self { now, delegate, origin, events, connected_host, certificate, awaits_refutation: false }
-    }
-
-    pub(crate) fn notify(&mut self, notification: Notification<'_>) {
-        if let Some(events) = &mut self.events {
-            events.extend(notification.to_event());
-        }
-        self.delegate.notify(self.now, notification);
-    }
-
-    pub(crate) fn notify_message(&mut self, from: &Address, bytes: &[u8]) {
-        let certificate = self.certificate.clone();
-        self.notify(Notification::Message { from, certificate: certificate.as_deref(), bytes });
-    }
-}
-
-type Events = VecDeque<Event>;
 type CommandHandler<C> = fn(&mut Gossip, &mut Cx<'_>, C);
 
-/// The state of the recurring tasks.
-#[derive(Debug, Default)]
-pub(crate) struct Schedule {
-    /// Number of known members at the last push/pull that this node began.
-    pub(crate) members_at_push_pull: usize,
-    /// Random offset of all ticks, so that nodes started together do not act at the same time.
-    phase: Instant,
-    pub(crate) pacer: Pacer,
-    /// Whether the last urgent gossip round went to the previous neighbour in the ring, or to the next one.
-    pub(crate) sent_backwards: bool,
-    /// Position of the next gossip recipient ([`Members::walk`]).
-    pub(crate) recipient: usize,
-    /// Number of probes since members that are long gone were last removed.
-    pub(crate) probes: usize,
-    /// Whether a probe tick came while a probe was running.
-    pub(crate) probe_overdue: bool,
+/// How the claims of a peer were merged into the view.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Merged {
+    Completely,
+    /// A claim was not accepted, because its node must first refute its death or leave.
+    AwaitingRefutation,
 }
 
-/// Generates cipher nonces from eight random bytes and a counter. The bytes change with [`Gossip::add_entropy`] and
-/// when the counter overflows. Fully random nonces would repeat sooner, because all nodes share one key.
-#[derive(Debug)]
-pub(crate) struct NonceSource {
-    prefix: u64,
-    count: u32,
-}
-
-impl NonceSource {
-    pub(crate) fn next(&mut self, rng: &mut Rng) -> [u8; 12] {
-        let mut nonce = [0; 12];
-        nonce[..8].copy_from_slice(&self.prefix.to_be_bytes());
-        nonce[8..].copy_from_slice(&self.count.to_be_bytes());
-        self.count = self.count.wrapping_add(1);
-        if self.count == 0 {
-            self.prefix = rng.next_u64();
-        }
-        nonce
-    }
-}
-
+/// # Running the machine
 impl Gossip {
-    /// Creates a node that knows only itself, and reports it to the delegate as joined. `seed` must be fresh
-    /// randomness from the operating system. To repeat a run, pass the seed of that run. Fails if a setting is invalid.
+    /// Creates a node that lists only itself, and reports it to the delegate as joined. `seed` must be fresh
+    /// randomness from the operating system. To repeat a run, pass the seed of that run.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`ConfigError`] if a setting is invalid.
     pub fn new(
         config: Config,
         seed: [u8; 32],
@@ -155,392 +123,947 @@ impl Gossip {
 
     pub(crate) fn start(cx: &mut Cx<'_>, config: Config, seed: [u8; 32]) -> Result<Self, ConfigError> {
         config.check()?;
+
         let mut rng = Rng::from_seed(seed);
-        let mut members = Members::new(rng.next_u64());
-        let (name, addr) = (config.name.clone(), config.advertise.clone());
-        let me = Identity { name, addr, meta: Arc::default(), versions: config.versions() };
-        // Insert the local record first: it must exist even if the delegate rejects this node.
-        let me = members.insert(Member::new(config.share(me)));
-        // Random, so that attackers cannot guess the numbers and forge acks.
-        let seq = rng.next_u32();
-        let phase = cx.now + rng.duration(config.probe_interval.max(config.gossip_interval));
-        let mut machine = Self {
-            keyring: Keyring::new(config.keys.iter().cloned()),
-            me,
-            incarnation_raises: [INCARNATION_RAISES; 2].map(Quota::new),
-            seq,
-            left: false,
-            health: 0,
-            queue: TransmitQueue::default(),
-            fair_share: FairScheduler::default(),
-            timers: TimeMap::default(),
-            schedule: Schedule { phase, recipient: rng.next_u32() as usize, ..Schedule::default() },
-            probe: None,
-            relays: BTreeMap::new(),
-            checks: BTreeMap::new(),
-            pings: BTreeMap::new(),
-            streams: BTreeMap::new(),
-            next_stream: 2,
-            joins: BTreeMap::new(),
-            unverified: Unverified::default(),
-            recovery: Recovery::default(),
-            broadcasting: BTreeSet::new(),
-            outputs: VecDeque::new(),
-            stats: Stats::default(),
-            limiter: TopicLimiter::default(),
-            nonce: NonceSource { prefix: rng.next_u64(), count: 0 },
-            compressor: Compressor::default(),
-            departed: Departed::default(),
-            unproven: Quota::new(UNPROVEN_BYTES),
-            refutation_requests: Quota::new(REFUTATION_REQUESTS),
-            acks: AckBatch::default(),
-            unpacker: Unpacker::default(),
-            parts: Parts::default(),
-            packed: Vec::new(),
-            buffers: Vec::new(),
-            members,
-            rng,
-            config,
+        let view = View::new(&config, rng.next_u64());
+        let mut env = Env::new(config, rng, cx.now());
+        let disseminator = Disseminator::new(&mut env);
+        let link = Link::new(&mut env);
+        warn_of_exposure(&mut env, link.keyring());
+
+        let mut gossip = Self {
+            env,
+            link,
+            view,
+            disseminator,
+            prober: Prober::default(),
+            checks: CrashChecks::default(),
+            responder: Responder::new(),
+            recovery: Recovery::new(),
+            streams: Streams::default(),
+            joins: Joins::default(),
+            push_pulls: PushPullSchedule::default(),
+            pending: PendingCommands::default(),
         };
-        machine.warn_of_exposure(cx.now);
+
         // If the node's own policy rejects it, it is not listed. A notice has reported this.
-        let _ = machine.announce(cx, None);
-        machine.after_input(cx);
-        Ok(machine)
+        if let Ok(update) = gossip.view.announce(&mut gossip.env, cx) {
+            gossip.spread(cx, update);
+        }
+        gossip.finish_input(cx);
+        Ok(gossip)
     }
 
-    /// Processes one input.
+    /// Processes one input. `now` must never decrease between calls.
     pub fn handle(&mut self, now: Instant, input: Input<'_, Command>, delegate: &mut dyn Delegate) {
         self.run(&mut Cx::new(now, delegate, None), input, Self::command);
     }
 
     /// Processes one input. `handler` runs a command, whose type may belong to the layer above.
     pub(crate) fn run<C>(&mut self, cx: &mut Cx<'_>, input: Input<'_, C>, handler: CommandHandler<C>) {
+        self.env.set_time(cx.now());
         match input {
             Input::Timeout => {
-                while let Some((due, timer, ())) = self.timers.pop_if(|due| due <= cx.now) {
+                while let Some((due, timer, ())) = self.env.timers.pop_if(|due| due <= cx.now()) {
                     self.handle_timer(cx, due, timer);
                 }
             }
-            Input::Datagram { from, bytes } => self.datagram(cx, &from, bytes),
+            Input::Datagram { from, bytes } => self.receive_datagram(cx, &from, bytes),
             Input::CertifiedDatagram { from, certificate, bytes } => {
                 cx.certificate = Some(certificate);
-                self.datagram(cx, &from, bytes);
+                self.receive_datagram(cx, &from, bytes);
             }
-            Input::Stream { id, event } => self.stream_event(cx, id, event),
+            Input::Stream { id, event } => self.handle_stream_event(cx, id, event),
             Input::Command(command) => handler(self, cx, command),
         }
-        self.after_input(cx);
+        self.finish_input(cx);
     }
 
-    /// See [`crate::swim::Machine::poll`].
+    /// Returns the next action for the driver. See [`crate::swim::Machine::poll`].
     pub fn poll(&mut self) -> Output<Event> {
-        self.outputs.pop_front().unwrap_or_else(|| match self.timers.first() {
-            Some((due, timer)) => Output::Timeout(Some(due), timer.reason()),
-            None => Output::Timeout(None, Reason::Idle),
-        })
+        self.env.poll()
     }
 
     /// Schedules broadcasts that the delegate queued outside of [`Gossip::handle`].
     pub fn wake(&mut self, now: Instant, delegate: &mut dyn Delegate) {
-        self.after_input(&mut Cx::new(now, delegate, None));
+        self.env.set_time(now);
+        self.finish_input(&Cx::new(now, delegate, None));
     }
 
-    /// Adds members that the owner knows from elsewhere, without gossip and without notifying the delegate.
-    /// Members that this node knows already stay unchanged. Call [`Gossip::wake`] afterwards.
+    /// Adds members that the owner has from another source, without gossip and without notifying the
+    /// delegate. Members that this node lists already stay unchanged. Call [`Gossip::wake`] afterwards.
     pub fn add_members(&mut self, members: &[Member]) {
-        self.members.extend(members, self.config.limits.max_members);
-        self.schedule.members_at_push_pull = self.members.known();
+        self.view.add_members(self.env.config(), members);
+        self.push_pulls.reset_growth(self.view.members());
     }
 
-    /// See [`crate::swim::Machine::add_entropy`].
+    /// Takes randomness for the nonces of the cipher. See [`crate::swim::Machine::add_entropy`].
     pub fn add_entropy(&mut self, random: [u8; 8]) {
-        self.nonce.prefix = u64::from_be_bytes(random);
+        self.link.add_entropy(random);
     }
 
     /// Takes back the buffer of a sent datagram, to reuse its memory.
-    pub fn recycle(&mut self, mut buffer: Vec<u8>) {
-        // One gossip round needs no more buffers than this.
-        if self.buffers.len() < 8 && buffer.capacity() <= 4096 {
-            buffer.clear();
-            self.buffers.push(buffer);
-        }
-    }
-
-    /// All known nodes, including those that are gone.
-    pub fn members(&self) -> &Members {
-        &self.members
-    }
-
-    /// The record of the local node.
-    pub fn local(&self) -> &Member {
-        &self.members[self.me]
-    }
-
-    /// The current settings.
-    pub fn config(&self) -> &Config {
-        &self.config
-    }
-
-    /// The current keys.
-    pub fn keyring(&self) -> &Keyring {
-        &self.keyring
-    }
-
-    /// The health score of the local node (Lifeguard): 0 is healthy.
-    pub fn health(&self) -> u32 {
-        self.health
-    }
-
-    /// The statistics counters.
-    pub fn stats(&self) -> &Stats {
-        &self.stats
-    }
-
-    /// Number of membership messages in the broadcast queue.
-    pub fn queued(&self) -> usize {
-        self.queue.len()
-    }
-
-    pub(crate) fn my_name(&self) -> Name {
-        self.config.name.clone()
-    }
-
-    /// Broadcasts the local node as alive with a new incarnation: at the start, and after a change of its
-    /// meta data. Returns the reason as an error if the node's own policy rejects the claim.
-    fn announce(&mut self, cx: &mut Cx<'_>, waiter: Option<CommandId>) -> Result<(), String> {
-        let identity = Identity { meta: self.config.meta[..].into(), ..Identity::clone(self.local()) };
-        let claim = Claim::alive(&identity, self.local().incarnation.saturating_add(1));
-        let result = match cx.delegate.accept_alive(&claim) {
-            Ok(()) if self.config.allows(&identity.addr.host) => Ok(()),
-            Ok(()) => Err("its address is not in an allowed network".into()),
-            Err(refusal) => Err(refusal.0),
-        };
-        match &result {
-            Ok(()) => self.set_alive(cx, self.me, &claim, waiter),
-            Err(reason) => self.refuse(cx, &claim, reason),
-        }
-        result
-    }
-
-    pub(crate) fn command(&mut self, cx: &mut Cx<'_>, command: Command) {
-        match command {
-            Command::Join { id, peers } => self.join(cx, id, peers),
-            Command::Leave { id, .. } if self.left => self.done(id, Outcome::Ok),
-            Command::Leave { id, timeout } => {
-                self.left = true;
-                let (name, incarnation) = (self.my_name(), self.members[self.me].incarnation);
-                let wait = self.has_peers() && !self.members[self.me].state.is_gone();
-                self.dead(cx, incarnation, name.as_bytes(), name.as_bytes(), wait.then_some(id));
-                self.await_broadcast(cx, id, wait, timeout);
-            }
-            Command::UpdateMeta { id, meta, .. } if meta.len() > META_MAX => {
-                self.done(id, Outcome::Failed(Failure::MetaTooLong(meta.len())));
-            }
-            Command::UpdateMeta { id, .. } if self.left => self.done(id, Outcome::Failed(Failure::Left)),
-            Command::UpdateMeta { id, meta, timeout } => {
-                let old = mem::replace(&mut self.config.meta, meta);
-                let wait = self.has_peers();
-                if let Err(reason) = self.announce(cx, wait.then_some(id)) {
-                    self.config.meta = old;
-                    return self.done(id, Outcome::Failed(Failure::Refused(reason)));
-                }
-                self.await_broadcast(cx, id, wait, timeout);
-            }
-            Command::Ping { id, ref peer } | Command::SendReliable { id, to: ref peer, .. }
-                if self.config.require_node_names && peer.name().is_empty() =>
-            {
-                self.done(id, Outcome::Failed(Failure::NameRequired));
-            }
-            Command::Ping { id, peer } => self.ping_on_request(cx, id, peer, true),
-            Command::Send { to, bytes } => self.send_user(&to, &bytes),
-            Command::Wake => {}
-            Command::SendReliable { id, to, bytes } => self.send_user_reliably(cx, id, to, &bytes),
-            Command::Keyring { id, change } => {
-                let result = self.change_keyring(change);
-                self.done(id, result.map_or_else(|e| Outcome::Failed(e.into()), |()| Outcome::Ok));
-            }
-        }
-    }
-
-    pub(crate) fn change_keyring(&mut self, change: KeyChange) -> Result<(), KeyringError> {
-        match change {
-            KeyChange::Install(key) => self.keyring.install(key),
-            KeyChange::Use(key) => return self.keyring.make_primary(&key),
-            KeyChange::Remove(key) => return self.keyring.remove(&key),
-        }
-        // The first key adds overhead to datagrams. Messages that no longer fit would never be sent.
-        self.stats.oversized += self.queue.drop_longer(self.broadcast_max()) as u64;
-        Ok(())
-    }
-
-    pub(crate) fn has_peers(&self) -> bool {
-        self.members.present() > usize::from(!self.local().state.is_gone())
-    }
-
-    fn await_broadcast(&mut self, cx: &Cx<'_>, id: CommandId, wait: bool, timeout: Duration) {
-        if !wait {
-            return self.done(id, Outcome::Ok);
-        }
-        if !timeout.is_zero() {
-            self.timers.set(Timer::Command(id), cx.now + timeout);
-        }
-        self.broadcasting.insert(id);
-    }
-
-    fn end_broadcast(&mut self, id: CommandId, outcome: Outcome) {
-        if self.broadcasting.remove(&id) {
-            self.timers.cancel(Timer::Command(id));
-            self.done(id, outcome);
-        }
-    }
-
-    pub(crate) fn done(&mut self, id: CommandId, outcome: Outcome) {
-        self.outputs.push_back(Output::Event(Event::Done { id, outcome }));
+    pub fn recycle(&mut self, buffer: Vec<u8>) {
+        self.link.recycle(buffer);
     }
 
     fn handle_timer(&mut self, cx: &mut Cx<'_>, due: Instant, timer: Timer) {
         match timer {
-            Timer::ProbeTick => self.probe_tick(cx),
-            Timer::ProbeUnanswered => self.probe_unanswered(cx),
-            Timer::ProbeTimeout => self.ping_indirectly(cx, false),
-            Timer::ProbeDeadline => self.probe_ended(cx),
-            Timer::Relay(seq) => self.relay_timed_out(cx, seq),
-            Timer::Check(seq) => self.check_timed_out(cx, seq),
-            Timer::Ping(seq) => {
-                let Some((id, _)) = self.pings.remove(&seq) else { return };
-                self.done(id, Outcome::Failed(Failure::NoResponse));
+            Timer::ProbeTick => self.handle_probe_tick(cx),
+            Timer::ProbeUnanswered => self.dial_probe_target(),
+            Timer::ProbeTimeout => self.ping_indirectly(cx, RelayChoice::Random),
+            Timer::ProbeDeadline => {
+                let end = self.prober.end_at_deadline(&mut self.env, self.view.members());
+                self.finish_probe(cx, end);
             }
-            Timer::Suspicion(slot) => self.suspicion_ended(cx, due, slot),
-            Timer::GossipTick => self.gossip_round(cx, Phase::Repair),
-            Timer::UrgentGossip => self.gossip_round(cx, Phase::Urgent),
-            Timer::PushPull => self.periodic_push_pull(cx),
-            Timer::Verification => self.call_unverified(cx.now),
-            Timer::Claimants => self.invite_claimants(cx.now),
-            Timer::Stream(id) => self.stream_timed_out(cx, id),
-            Timer::JoinAgain(id) => self.join_again(cx, id),
-            Timer::Command(id) => self.end_broadcast(id, Outcome::Failed(Failure::Timeout)),
+            Timer::Relay(seq) => {
+                let nack = self.responder.time_out_relay(self.view.members(), seq);
+                self.send_all(cx, nack);
+            }
+            Timer::Check(seq) => self.time_out_check(cx, seq),
+            Timer::Ping(seq) => self.pending.time_out_ping(&mut self.env, seq),
+            Timer::Suspicion(slot) => self.expire_suspicion(cx, slot, due),
+            Timer::GossipTick => self.run_gossip_round(cx, Phase::Repair),
+            Timer::UrgentGossip => self.run_gossip_round(cx, Phase::Urgent),
+            Timer::PushPull => self.begin_periodic_push_pull(),
+            Timer::Verification => self.dial_unverified(),
+            Timer::Claimants => {
+                let accusations = self.recovery.invite_claimants(&self.env, self.view.members());
+                self.send_all(cx, accusations);
+            }
+            Timer::Stream(id) => {
+                if let Some(ended) = self.streams.time_out(&mut self.env, id) {
+                    self.finish_request(cx, ended);
+                }
+            }
+            Timer::JoinAgain(id) => self.repeat_join(id),
+            Timer::Command(id) => {
+                self.pending.end_broadcast(&mut self.env, id, Outcome::Failed(Failure::Timeout));
+            }
         }
     }
 
-    /// Runs after every call. Completes commands whose broadcast is finished, and sets or cancels the recurring timers.
-    fn after_input(&mut self, cx: &mut Cx<'_>) {
-        for id in self.queue.finished().collect::<Vec<_>>() {
-            self.end_broadcast(id, Outcome::Ok);
+    /// Finishes the commands whose broadcast is done, and sets or cancels the recurring timers.
+    fn finish_input(&mut self, cx: &Cx<'_>) {
+        for id in self.disseminator.take_finished() {
+            self.pending.end_broadcast(&mut self.env, id, Outcome::Ok);
         }
-        let (now, has_others) = (cx.now, self.members.known() > 1);
-        let interval = self.config.probe_interval;
-        self.set_tick(now, Timer::ProbeTick, interval, has_others && !interval.is_zero());
-        let has_broadcasts = !self.queue.is_empty() || cx.delegate.has_broadcasts();
-        let gossips = has_broadcasts && self.can_gossip(now);
-        self.set_tick(now, Timer::GossipTick, self.config.gossip_interval, gossips);
-        if gossips {
-            self.schedule_urgent_gossip(cx);
-            self.push_pull_after_growth(now);
+
+        let members = self.view.members();
+        self.prober.schedule(&mut self.env, members);
+        let is_gossiping = self.disseminator.schedule(&mut self.env, cx, &self.view);
+        if is_gossiping {
+            self.push_pulls.advance_after_growth(&mut self.env, members, &self.disseminator);
+        }
+        self.push_pulls.schedule(&mut self.env, members);
+    }
+}
+
+/// # Reading the state
+impl Gossip {
+    /// All known nodes, including those that are gone.
+    pub fn members(&self) -> &Members {
+        self.view.members()
+    }
+
+    /// The record of the local node.
+    pub fn local(&self) -> &Member {
+        self.view.local()
+    }
+
+    /// The current settings.
+    pub fn config(&self) -> &Config {
+        self.env.config()
+    }
+
+    /// The current keys.
+    pub fn keyring(&self) -> &Keyring {
+        self.link.keyring()
+    }
+
+    /// The health score of the local node (Lifeguard): 0 is healthy.
+    pub fn health(&self) -> u32 {
+        self.prober.health()
+    }
+
+    /// The statistics counters.
+    pub fn stats(&self) -> &Stats {
+        &self.env.stats
+    }
+
+    /// Number of membership messages in the broadcast queue.
+    pub fn queued(&self) -> usize {
+        self.disseminator.queued()
+    }
+
+    /// Length of the longest message that fits into every gossip datagram.
+    pub(crate) fn broadcast_max(&self) -> usize {
+        self.link.broadcast_max(self.env.config())
+    }
+
+    /// When a peer or its host last answered a request of this node.
+    pub(crate) fn last_answer(&self) -> Instant {
+        self.recovery.last_answer()
+    }
+}
+
+// Commands.
+impl Gossip {
+    pub(crate) fn command(&mut self, cx: &mut Cx<'_>, command: Command) {
+        match command {
+            Command::Join { id, peers } => {
+                self.joins.insert(id, peers);
+                self.advance_join(id);
+            }
+            Command::Leave { id, timeout } => self.leave(cx, id, timeout),
+            Command::UpdateMeta { id, meta, timeout } => {
+                if let Err(failure) = self.update_meta(cx, id, meta, timeout) {
+                    self.env.finish_command(id, Outcome::Failed(failure));
+                }
+            }
+            Command::Ping { id, ref peer } | Command::SendReliable { id, to: ref peer, .. }
+                if self.env.config().require_node_names && peer.name().is_empty() =>
+            {
+                self.env.finish_command(id, Outcome::Failed(Failure::NameRequired));
+            }
+            Command::Ping { id, peer } => self.ping_on_request(cx, id, peer, true),
+            Command::Send { to, bytes } => self.send_user(&to, &bytes),
+            Command::SendReliable { id, to, bytes } => {
+                self.streams.dial_for_message(&mut self.env, id, to, &bytes)
+            }
+            Command::Wake => {}
+            Command::Keyring { id, change } => {
+                let outcome = match self.change_keyring(change) {
+                    Ok(()) => Outcome::Ok,
+                    Err(error) => Outcome::Failed(error.into()),
+                };
+                self.env.finish_command(id, outcome);
+            }
+        }
+    }
+
+    fn leave(&mut self, cx: &mut Cx<'_>, id: CommandId, timeout: Duration) {
+        if self.view.has_left() {
+            return self.env.finish_command(id, Outcome::Ok);
+        }
+        match self.view.leave(&mut self.env, cx) {
+            Some(update) => self.spread_for_command(cx, update, id, timeout),
+            None => self.env.finish_command(id, Outcome::Ok),
+        }
+    }
+
+    fn update_meta(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: CommandId,
+        meta: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<(), Failure> {
+        if meta.len() > META_MAX {
+            return Err(Failure::MetaTooLong(meta.len()));
+        }
+        if self.view.has_left() {
+            return Err(Failure::Left);
+        }
+
+        let old = self.env.replace_meta(meta);
+        match self.view.announce(&mut self.env, cx) {
+            Ok(update) => {
+                self.spread_for_command(cx, update, id, timeout);
+                Ok(())
+            }
+            Err(reason) => {
+                self.env.replace_meta(old);
+                Err(Failure::Refused(reason))
+            }
+        }
+    }
+
+    /// Spreads the update of a command. The command waits for the broadcast, unless there are no peers.
+    fn spread_for_command(&mut self, cx: &mut Cx<'_>, update: Update, id: CommandId, timeout: Duration) {
+        if !self.view.has_peers() {
+            self.spread(cx, update);
+            return self.env.finish_command(id, Outcome::Ok);
+        }
+
+        self.disseminator.enqueue(&mut self.env, &self.link, update.broadcast, Some(id));
+        self.handle_change(cx, update.change);
+        self.pending.await_broadcast(&mut self.env, id, timeout);
+    }
+
+    /// Runs a ping command. Without `piggyback`, a peer that is down or foreign uses up and receives no
+    /// gossip.
+    pub(crate) fn ping_on_request(&mut self, cx: &mut Cx<'_>, id: CommandId, peer: Peer, piggyback: bool) {
+        self.env.set_time(cx.now());
+        let piggyback = if piggyback { Piggyback::Broadcasts } else { Piggyback::Nothing };
+        let ping = self.pending.begin_ping(&mut self.env, id, peer, piggyback);
+        self.send(cx, ping);
+    }
+
+    /// Sends a message of the layer above in a datagram of its own.
+    pub(crate) fn send_user(&mut self, to: &Peer, message: &[u8]) {
+        // Use the encoding that every member reads: a message that cannot be read would be lost without
+        // notice.
+        let encoding = self.common_encoding(to);
+        let message = [&[Kind::User as u8], message].concat();
+        self.link.send(&mut self.env, to, &message, encoding);
+    }
+
+    pub(crate) fn change_keyring(&mut self, change: KeyChange) -> Result<(), KeyringError> {
+        let is_install = matches!(change, KeyChange::Install(_));
+        self.link.change_keyring(change)?;
+
+        // The first key adds overhead to datagrams.
+        if is_install {
+            self.disseminator.drop_oversized(&mut self.env, &self.link);
+        }
+        Ok(())
+    }
+}
+
+// Datagrams.
+impl Gossip {
+    fn receive_datagram(&mut self, cx: &mut Cx<'_>, from: &Address, bytes: &mut [u8]) {
+        let received = bytes.len();
+        let Some(opened) = self.link.open(&mut self.env, from, bytes) else { return };
+        cx.origin = Origin::at(from);
+        self.responder.begin_datagram(&opened, received);
+
+        let max_inflated = self.env.config().limits.max_inflated_packet;
+        let mut unpacker = self.link.take_unpacker();
+        unpacker.for_each_message(opened.payload, max_inflated, &mut |message| {
+            let result = message.and_then(|(kind, body)| self.receive_message(cx, from, kind, body));
+            if let Err(error) = result {
+                self.env.stats.bad_messages += 1;
+                let text = format_args!("message refused: {error} from={from}");
+                self.env.log(Severity::Error, Topic::BadPacket, text);
+            }
+        });
+        self.link.restore_unpacker(unpacker);
+
+        self.send_acks(cx);
+    }
+
+    fn receive_message(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: &Address,
+        kind: Kind,
+        body: &[u8],
+    ) -> Result<(), Malformed> {
+        let reader = &mut Reader::new(body);
+        match kind {
+            Kind::Ping => self.receive_ping(cx, from, &Ping::read(reader)?),
+            Kind::IndirectPing => self.receive_indirect_ping(cx, from, &IndirectPing::read(reader)?),
+            Kind::Ack => self.receive_ack(cx, from, &Ack::read(reader)?),
+            Kind::Nack => self.receive_nack(cx, from, Nack::read(reader)?),
+            Kind::Alive => self.receive_alive(cx, from, &Alive::read(reader)?),
+            Kind::Suspect => self.receive_suspect(cx, from, &Accusation::read(reader)?),
+            Kind::Dead => self.receive_dead(cx, from, &Accusation::read(reader)?),
+            Kind::User => cx.notify_message(from, body),
+            _ => return Err(Malformed::UnexpectedKind(kind)),
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, cx: &mut Cx<'_>, outgoing: Outgoing) {
+        let Outgoing { to, message, piggyback } = outgoing;
+        match piggyback {
+            Piggyback::Nothing => self.link.send(&mut self.env, &to, &message, Encoding::COMMON),
+            Piggyback::Broadcasts => {
+                let parts =
+                    self.disseminator.piggyback(&self.env, cx, &self.view, &self.link, &to, [&message[..]]);
+                self.link.send_parts(&mut self.env, &to, parts, Encoding::COMMON);
+            }
+            Piggyback::Accusation(accusation) => {
+                let encoding = self.common_encoding(&to);
+                self.link.send_all(&mut self.env, &to, &[&message, &accusation], encoding);
+            }
+        }
+    }
+
+    fn send_all(&mut self, cx: &mut Cx<'_>, messages: impl IntoIterator<Item = Outgoing>) {
+        for outgoing in messages {
+            self.send(cx, outgoing);
+        }
+    }
+
+    fn send_acks(&mut self, cx: &mut Cx<'_>) {
+        let Some(acks) = self.responder.acks() else { return };
+        let parts = if acks.takes_broadcasts {
+            self.disseminator.piggyback(&self.env, cx, &self.view, &self.link, acks.to, acks.parts.iter())
         } else {
-            self.timers.cancel(Timer::UrgentGossip);
+            acks.parts
+        };
+        self.link.send_parts(&mut self.env, acks.to, parts, Encoding::COMMON);
+    }
+
+    fn run_gossip_round(&mut self, cx: &mut Cx<'_>, phase: Phase) {
+        let mut round = self.disseminator.begin_round(&self.env, cx, &self.view, phase);
+        while let Some(datagram) =
+            self.disseminator.next_datagram(&self.env, cx, &self.view, &self.link, &mut round)
+        {
+            self.link.send_parts(&mut self.env, &datagram.to, datagram.parts, datagram.encoding);
         }
-        if !has_others {
-            self.timers.cancel(Timer::PushPull);
-        } else if self.timers.get(&Timer::PushPull).is_none() && !self.config.push_pull_interval.is_zero() {
-            let stagger = self.rng.duration(self.config.push_pull_interval);
-            self.set_push_pull(now + stagger);
+        self.disseminator.end_round(&self.env, round);
+    }
+
+    fn common_encoding(&self, to: &Peer) -> Encoding {
+        let members = self.view.members();
+        Encoding::common_for(members.find_peer(to).map(|slot| &members[slot]))
+    }
+}
+
+// Claims about members.
+impl Gossip {
+    fn receive_alive(&mut self, cx: &mut Cx<'_>, from: &Address, alive: &Alive<'_>) {
+        if self.env.config().allows(&from.host) {
+            self.apply_alive(cx, &alive_claim(self.env.config(), alive));
+        } else {
+            self.env.stats.refused_claims += 1;
         }
     }
 
-    /// Sets a recurring timer to the next multiple of `interval`, shifted by this node's phase, or cancels it.
-    fn set_tick(&mut self, now: Instant, timer: Timer, interval: Duration, has_work: bool) {
-        if !has_work {
-            self.timers.cancel(timer);
-        } else if self.timers.get(&timer).is_none() {
-            let step = interval.as_nanos().max(1);
-            let mut phase = u128::from(self.schedule.phase.as_nanos()) % step;
-            if timer == Timer::ProbeTick {
-                phase = (step * PROBE_WINDOW.start + phase * (PROBE_WINDOW.end - PROBE_WINDOW.start)) / 100;
+    fn receive_suspect(&mut self, cx: &mut Cx<'_>, from: &Address, accusation: &Accusation<'_>) {
+        self.apply_suspect(cx, accusation);
+        self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation: false });
+    }
+
+    fn receive_dead(&mut self, cx: &mut Cx<'_>, from: &Address, accusation: &Accusation<'_>) {
+        let has_missed_refutation = accusation.incarnation < self.view.local().incarnation;
+        self.apply_dead(cx, accusation);
+        self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
+    }
+
+    fn answer_accusation(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>, peer: AccusingPeer<'_>) {
+        if let Some(refutation) =
+            self.recovery.answer_accusation(&self.env, &self.view, accusation.node, peer)
+        {
+            self.send(cx, refutation);
+        }
+    }
+
+    fn apply_alive(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>) -> Merged {
+        match self.view.apply_alive(&mut self.env, cx, claim) {
+            AliveOutcome::Ignored => {}
+            AliveOutcome::Applied(update) => self.spread(cx, update),
+            AliveOutcome::Unverified => self.dial_unverified(),
+            AliveOutcome::NeedsRoom(claim) => {
+                // At the limit, members that are gone are forgotten early.
+                self.forget_gone(Duration::ZERO);
+                if let Some(update) = self.view.add_member(&mut self.env, cx, &claim) {
+                    self.spread(cx, update);
+                }
             }
-            let rest = (u128::from(now.as_nanos()) + step - phase) % step;
-            let wait = Duration::from_nanos(u64::try_from(step - rest).unwrap_or(u64::MAX));
-            self.timers.set(timer, now + wait);
+            AliveOutcome::Conflict { slot, claimant } => {
+                let needs_check = self.recovery.record_claimant(&self.env, &self.view, slot, claimant);
+                if needs_check {
+                    self.begin_check(cx, slot);
+                }
+            }
+            AliveOutcome::Outdated { known } => self.request_refutation(cx, claim, known),
+            AliveOutcome::Departed { last } => {
+                self.request_refutation(cx, claim, last);
+                return Merged::AwaitingRefutation;
+            }
+        }
+        Merged::Completely
+    }
+
+    fn apply_suspect(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>) {
+        if let Some(update) = self.view.apply_suspect(&mut self.env, cx, accusation) {
+            self.spread(cx, update);
         }
     }
 
-    /// Schedules the next urgent round if a message has urgent transmissions left.
-    fn schedule_urgent_gossip(&mut self, cx: &Cx<'_>) {
-        let changes = self.queue.backlog(PART_OVERHEAD);
-        let urgent = changes.and(cx.delegate.backlog(PART_OVERHEAD)).urgent;
-        if urgent == 0 {
-            return self.timers.cancel(Timer::UrgentGossip);
-        }
-        // Membership changes do not wait for credit (`pacing.rs`). If the queue never empties, some members
-        // miss a join until the next push/pull.
-        let needs_credit = changes.urgent == 0 && urgent < self.config.packet_size;
-        let due = self.schedule.pacer.next_round(self.config.gossip_pause, needs_credit).max(cx.now);
-        if self.timers.get(&Timer::UrgentGossip).is_none_or(|(set, ())| set > due) {
-            self.timers.set(Timer::UrgentGossip, due);
+    fn apply_dead(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>) {
+        if let Some(update) = self.view.apply_dead(&mut self.env, cx, accusation) {
+            self.spread(cx, update);
         }
     }
 
-    pub(crate) fn transmissions(&self) -> u32 {
-        retransmit_limit(self.config.retransmit_mult, self.members.known())
+    fn suspect_unreachable(&mut self, cx: &mut Cx<'_>, unreachable: Unreachable) {
+        if let Some(update) = self.view.suspect_unreachable(&mut self.env, cx, unreachable) {
+            self.spread(cx, update);
+        }
     }
 
-    /// Moves the next push/pull to one or two gossip intervals from now if the number of members has grown by
-    /// more than [`GROWTH_MIN`] and an eighth. Gossip may have missed some of them: nodes that join at the same
-    /// time do not know each other while their joins spread, and many joins delay each other.
-    ///
-    /// Waits until the urgent transmissions are done: they may still deliver the missing members.
-    fn push_pull_after_growth(&mut self, now: Instant) {
-        let (before, known) = (self.schedule.members_at_push_pull, self.members.known());
-        let has_grown = known > before + GROWTH_MIN + before / 8;
-        if !has_grown || self.config.push_pull_interval.is_zero() || self.queue.backlog(0).urgent > 0 {
+    fn expire_suspicion(&mut self, cx: &mut Cx<'_>, slot: Slot, due: Instant) {
+        let last_answer = self.recovery.last_answer();
+        let Some(expiry) = self.view.expire_suspicion(&mut self.env, cx, slot, due, last_answer) else {
             return;
+        };
+
+        self.spread(cx, expiry.update);
+        if let Some(accusation) = expiry.direct_accusation {
+            self.disseminator.withdraw(&self.view.members()[slot].name);
+            self.send(cx, accusation);
         }
-        self.schedule.members_at_push_pull = known;
-        let interval = self.config.gossip_interval;
-        self.timers.set(Timer::PushPull, now + interval + self.rng.duration(interval));
     }
 
-    pub(crate) fn set_push_pull(&mut self, from: Instant) {
-        let wait = self.config.push_pull_interval.saturating_mul(push_pull_scale(self.members.known()));
-        self.timers.set(Timer::PushPull, from + wait);
+    fn request_refutation(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>, known: u32) {
+        let accusation = self.recovery.request_refutation(&self.env, cx, claim, known);
+        self.send_all(cx, accusation);
     }
 
-    fn can_gossip(&self, now: Instant) -> bool {
-        let Config { name, gossip_interval, gossip_nodes, gossip_to_the_dead, .. } = &self.config;
-        let is_recipient = |m: &Member| m.name != *name && gets_gossip(now, m, *gossip_to_the_dead);
-        let is_enabled = !gossip_interval.is_zero() && *gossip_nodes > 0;
-        is_enabled && (self.has_peers() || self.members.iter().any(is_recipient))
+    /// Queues the broadcast of an update, and passes its change to the other parts.
+    fn spread(&mut self, cx: &mut Cx<'_>, update: Update) {
+        self.disseminator.enqueue(&mut self.env, &self.link, update.broadcast, None);
+        self.handle_change(cx, update.change);
     }
 
-    /// Emits a notice, unless the rate limit of its topic is exceeded.
-    pub(crate) fn notice(&mut self, now: Instant, level: Severity, topic: Topic, text: fmt::Arguments<'_>) {
-        let suppressed = self.limiter.admit(now, topic);
-        self.stats.notices_suppressed += u64::from(suppressed.is_none());
-        let notice = suppressed.map(|suppressed| Notice::new(level, topic, text, suppressed));
-        self.outputs.extend(notice.map(|notice| Output::Event(Event::Notice(notice))));
+    fn handle_change(&mut self, cx: &mut Cx<'_>, change: Change) {
+        match change {
+            Change::Alive | Change::SuspectedLocally | Change::Confirmed => {}
+            Change::Moved(slot) => self.checks.forget_port(slot),
+            Change::SuspectedByPeer(slot) => self.begin_check(cx, slot),
+            Change::Gone(slot) => {
+                self.recovery.schedule_invitation(&mut self.env, &self.view.members()[slot])
+            }
+            Change::Refuted => self.prober.change_health(self.env.config(), 1),
+        }
     }
 
-    /// Warns about a public address without encryption. Encryption is off by default, as in HashiCorp's Serf.
-    fn warn_of_exposure(&mut self, now: Instant) {
-        let addr = self.config.advertise.clone();
-        if self.keyring.is_empty() && addr.host.ip().is_some_and(crate::swim::limits::is_public) {
-            let text = format_args!(
-                "advertising the public address {addr} without encryption: any host can read and change \
-                     the membership; set an encryption key"
-            );
-            self.notice(now, Severity::Warn, Topic::Config, text);
+    /// Forgets the members that have been gone for longer than `keep`, in all parts.
+    fn forget_gone(&mut self, keep: Duration) {
+        for forgotten in self.view.forget_gone(self.env.now(), keep, self.prober.target()) {
+            // Without recipients, the broadcasts about forgotten members would accumulate.
+            self.disseminator.withdraw(&forgotten.member.name);
+            self.checks.forget_port(forgotten.slot);
+        }
+    }
+
+    fn dial_unverified(&mut self) {
+        while let Some(peer) = self.view.start_verification(&mut self.env) {
+            self.streams.dial_for_verification(&mut self.env, peer);
         }
     }
 }
 
-/// The part of an interval in which all nodes probe, in percent. Another node probes a member in each interval, so the
-/// member waits up to 1.2 intervals for its next probe. With phases from the whole interval, it could wait for two.
-const PROBE_WINDOW: core::ops::Range<u128> = 50..70;
+// Failure detection.
+impl Gossip {
+    fn handle_probe_tick(&mut self, cx: &mut Cx<'_>) {
+        for ping in self.checks.test_ports(&mut self.env, &self.view) {
+            self.dial_ping(ping);
+        }
 
-/// See [`Gossip::push_pull_after_growth`]. Gossip reaches all members of very small clusters directly.
-const GROWTH_MIN: usize = 2;
+        let may_begin = self.prober.record_tick();
+        if may_begin {
+            self.begin_probe(cx);
+        }
+    }
 
-/// The factor of the time between push/pulls for `n` nodes: 1 for up to 32, and 1 more for each doubling.
-pub fn push_pull_scale(n: usize) -> u32 {
-    1 + n.div_ceil(32).next_power_of_two().ilog2()
+    fn begin_probe(&mut self, cx: &mut Cx<'_>) {
+        let is_cycle_complete = self.prober.advance_cycle(self.view.members());
+        if is_cycle_complete {
+            self.forget_gone(self.env.config().gossip_to_the_dead);
+        }
+
+        if let Some(ping) = self.prober.begin(&mut self.env, &self.view) {
+            self.send(cx, ping);
+        }
+    }
+
+    fn dial_probe_target(&mut self) {
+        if let Some(ping) = self.prober.stream_ping(self.view.members()) {
+            let stream = self.dial_ping(ping);
+            self.prober.attach_stream(stream);
+        }
+    }
+
+    fn ping_indirectly(&mut self, cx: &mut Cx<'_>, choice: RelayChoice) {
+        let requests = self.prober.ask_relays(&mut self.env, &self.view, choice);
+        self.send_all(cx, requests);
+    }
+
+    fn finish_probe(&mut self, cx: &mut Cx<'_>, end: ProbeEnd) {
+        // The next probe may have the same target, so the suspicion must begin first.
+        if let Some(unreachable) = end.unreachable {
+            self.suspect_unreachable(cx, unreachable);
+        }
+        if let Some(stream) = end.stream {
+            self.streams.abort(&mut self.env, stream);
+        }
+        if end.is_next_due {
+            self.begin_probe(cx);
+        }
+    }
+
+    /// Checks a member that a peer cannot reach, if this node observes it.
+    fn begin_check(&mut self, cx: &mut Cx<'_>, slot: Slot) {
+        let Some(pings) = self.checks.prepare(&mut self.env, &self.view, slot) else { return };
+        self.send(cx, pings.datagram);
+        let stream = pings.stream.map(|ping| self.dial_ping(ping));
+        self.checks.begin(&mut self.env, &self.view.members()[slot], pings.seq, stream);
+    }
+
+    fn end_check(&mut self, seq: u32) {
+        if let Some(stream) = self.checks.end_with_ack(&mut self.env, self.view.members(), seq) {
+            self.streams.abort(&mut self.env, stream);
+        }
+    }
+
+    fn time_out_check(&mut self, cx: &mut Cx<'_>, seq: u32) {
+        let health = self.prober.health();
+        if let Some(unreachable) = self.checks.time_out(&mut self.env, self.view.members(), seq, health) {
+            self.suspect_unreachable(cx, unreachable);
+        }
+    }
+
+    fn dial_ping(&mut self, ping: StreamPing) -> StreamId {
+        self.streams.dial_ping(&mut self.env, ping.to, Purpose::Ping(ping.seq), ping.due)
+    }
+
+    /// Handles a refused connection for the stream ping of a probe or a check.
+    fn handle_refused_ping(&mut self, cx: &mut Cx<'_>, seq: u32) {
+        if let Some(target) = self.prober.target_of(seq) {
+            self.ping_indirectly(cx, RelayChoice::Observers);
+            self.begin_check(cx, target);
+        } else if let Some(unreachable) = self.checks.record_refusal(&mut self.env, self.view.members(), seq)
+        {
+            self.suspect_unreachable(cx, unreachable);
+        }
+    }
+
+    fn receive_ping(&mut self, cx: &mut Cx<'_>, from: &Address, ping: &Ping<'_>) {
+        if !admit_ping(&mut self.env, from, ping) {
+            return;
+        }
+
+        self.view.restrict_codecs(cx.trusted_source(&ping.source).node, from, ping.codecs);
+        if let Some(sender) = self.responder.answer_ping(&mut self.env, cx, self.view.members(), from, ping) {
+            self.handle_named_ping(cx, from, sender);
+        }
+    }
+
+    fn handle_named_ping(&mut self, cx: &mut Cx<'_>, from: &Address, sender: Peer) {
+        let accusation = self.recovery.handle_named_ping(&self.env, cx, &self.view, from, sender);
+        self.send_all(cx, accusation);
+    }
+
+    fn receive_indirect_ping(&mut self, cx: &mut Cx<'_>, from: &Address, request: &IndirectPing<'_>) {
+        let members = self.view.members();
+        let Some(relayed) = self.responder.begin_relay(&mut self.env, cx, members, from, request) else {
+            return;
+        };
+
+        self.send(cx, relayed.ping);
+        if let Some(slot) = relayed.unreachable_member {
+            self.begin_check(cx, slot);
+        }
+    }
+
+    fn receive_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>) {
+        if let Some(target) = self.prober.target_of(ack.seq) {
+            self.receive_probe_ack(cx, from, ack, target);
+        } else if self.checks.contains(ack.seq) {
+            self.record_answer(cx);
+            self.end_check(ack.seq);
+        } else if self.pending.has_ping(ack.seq) {
+            self.pending.end_ping(&mut self.env, ack.seq);
+        } else if let Some(relayed) = self.responder.end_relay(&mut self.env, self.view.members(), ack.seq) {
+            self.send(cx, relayed);
+        }
+    }
+
+    fn receive_probe_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>, target: Slot) {
+        if !cx.may_claim_for(self.view.members()[target].name.as_bytes()) {
+            self.prober.record_relayed_ack(from);
+            return self.record_answer(cx);
+        }
+
+        self.view.learn_codecs(target, from, ack.codecs);
+        let end = self.prober.end_with_ack(&mut self.env, cx, self.view.members(), ack);
+        if let Some(seq) = self.checks.seq_of(&self.view.members()[target]) {
+            self.end_check(seq);
+        }
+        self.record_answer(cx);
+        self.finish_probe(cx, end);
+    }
+
+    fn receive_nack(&mut self, cx: &mut Cx<'_>, from: &Address, nack: Nack) {
+        if self.prober.target_of(nack.seq).is_some() {
+            self.prober.record_nack(from);
+            self.record_answer(cx);
+        }
+    }
+
+    fn record_answer(&mut self, cx: &mut Cx<'_>) {
+        let accusations = self.recovery.record_answer(&self.env, &self.view);
+        self.send_all(cx, accusations);
+    }
+}
+
+// Streams.
+impl Gossip {
+    fn handle_stream_event(&mut self, cx: &mut Cx<'_>, id: StreamId, event: StreamEvent<'_>) {
+        cx.certificate = self.streams.certificate(id);
+        let mut refused_ping = None;
+
+        let ended = match event {
+            StreamEvent::Accepted { from } => {
+                self.streams.accept(&mut self.env, id, from);
+                return self.enforce_stream_limit(StreamLimit::Streams);
+            }
+            StreamEvent::Certificate(certificate) => return self.streams.set_certificate(id, certificate),
+            StreamEvent::Connected => self.send_request(cx, id),
+            StreamEvent::Data(bytes) => self.receive_stream_data(cx, id, bytes),
+            StreamEvent::Written => self.streams.handle_written(&mut self.env, id),
+            StreamEvent::Ended => self.streams.handle_end(&mut self.env, id),
+            StreamEvent::Failed(error) => self.streams.fail(&mut self.env, id, ExchangeError::Io(error)),
+            StreamEvent::Refused(error) => {
+                refused_ping = self.streams.dialled_ping(id);
+                self.streams.fail(&mut self.env, id, ExchangeError::ConnectionRefused(error))
+            }
+        };
+
+        if let Some(ended) = ended {
+            self.finish_request(cx, ended);
+        }
+        if let Some(seq) = refused_ping {
+            self.handle_refused_ping(cx, seq);
+        }
+    }
+
+    fn enforce_stream_limit(&mut self, limit: StreamLimit) {
+        if self.streams.may_exceed(self.env.config(), limit) {
+            self.view.index_hosts();
+            self.streams.enforce(&mut self.env, self.view.members(), limit);
+        }
+    }
+
+    /// Writes the request of a stream that has connected.
+    fn send_request(&mut self, cx: &mut Cx<'_>, id: StreamId) -> Option<Ended> {
+        let Connected { purpose, peer, mut message } = self.streams.mark_connected(&mut self.env, id)?;
+        let members = self.view.members();
+        let member = members.find_peer(&peer);
+
+        if let Some(slot) = member {
+            self.checks.record_open_port(slot);
+        }
+        if let Purpose::Ping(seq) = purpose {
+            self.checks.end_with_connection(&mut self.env, seq);
+        }
+
+        if purpose.is_push_pull() {
+            let header = StateHeader { join: purpose != Purpose::Sync, codecs: self.env.config().codecs() };
+            message = push_pull::encode_state(&mut self.env, cx, members, header);
+        }
+        if message.len() > STREAM_MESSAGE_MAX {
+            return self.streams.abort_with(&mut self.env, id, ExchangeError::StateTooLarge);
+        }
+
+        // Only a periodic push/pull uses the codecs that the member reported. The peer of a join may be
+        // another node than before, and a request without a reply would fail unnoticed.
+        let codecs = match member {
+            Some(slot) if purpose == Purpose::Sync => members[slot].codecs,
+            _ => Codecs::NONE,
+        };
+        let sealed = self.link.seal_for_stream(&mut self.env, &message, Direction::Request, codecs);
+        self.streams.write_request(&mut self.env, id, sealed);
+        None
+    }
+
+    fn receive_stream_data(&mut self, cx: &mut Cx<'_>, id: StreamId, bytes: &[u8]) -> Option<Ended> {
+        if !self.streams.is_reading(id) {
+            return None;
+        }
+
+        // The limit may close this stream, too.
+        self.enforce_stream_limit(StreamLimit::Bytes { receiver: id, more: bytes.len() });
+        let mut reader = self.streams.take_reader(id)?;
+
+        let result = self.link.read_stream(&mut self.env, &mut reader, bytes);
+        match (result, self.streams.client(id)) {
+            (Ok(None), _) => self.streams.restore_reader(id, reader),
+            (Ok(Some(request)), Some(from)) => self.serve(cx, id, &from, request),
+            (Ok(Some(reply)), None) => return self.receive_reply(cx, id, reply),
+            (Err(error), Some(from)) if error.reply => {
+                report_bad_request(&mut self.env, &from, error.reason);
+                self.send_reply(id, &encode_error(error.reason), Codecs::NONE);
+            }
+            (Err(error), _) => return self.streams.abort_with(&mut self.env, id, error.reason.into()),
+        }
+        None
+    }
+
+    /// Handles the request of a peer, and writes the reply if there is one.
+    fn serve(&mut self, cx: &mut Cx<'_>, id: StreamId, from: &Address, request: StreamMessage<'_>) {
+        match request {
+            StreamMessage::PushPull(state) => return self.serve_push_pull(cx, id, from, &state),
+            StreamMessage::Ping(ping) => {
+                if admit_ping(&mut self.env, from, &ping) {
+                    return self.serve_ping(cx, id, from, &ping);
+                }
+            }
+            StreamMessage::User([]) => {}
+            StreamMessage::User(bytes) => cx.notify_message(from, bytes),
+            StreamMessage::Ack(_) | StreamMessage::Err(_) => {
+                self.env.stats.bad_streams += 1;
+                report_bad_request(&mut self.env, from, "expected a request, got a reply");
+            }
+        }
+        self.streams.close(&mut self.env, id);
+    }
+
+    fn serve_ping(&mut self, cx: &mut Cx<'_>, id: StreamId, from: &Address, ping: &Ping<'_>) {
+        // A peer that only verifies the name exchanges states next.
+        if ping.seq != IDENTIFY_SEQ
+            && let Some(sender) = stream_ping_sender(cx, ping)
+        {
+            self.handle_named_ping(cx, from, sender);
+        }
+
+        let ack = encode(Kind::Ack, &Ack { seq: ping.seq, ..Ack::default() });
+        self.send_reply(id, &ack, Codecs::NONE);
+    }
+
+    fn serve_push_pull(&mut self, cx: &mut Cx<'_>, id: StreamId, from: &Address, state: &PushPull<'_>) {
+        self.enforce_stream_limit(StreamLimit::Replies);
+        cx.connected_host = Some(from.clone());
+
+        // Build the reply before the merge, so that it does not repeat the peer's own state.
+        let header =
+            StateHeader { join: state.join, codecs: codecs_for_reply(self.env.config(), state.codecs) };
+        let local_state = push_pull::encode_state(&mut self.env, cx, self.view.members(), header);
+
+        if let Err(error) = self.merge(cx, state, Initiator::Peer)
+            && let Some(reason) = push_pull::report_rejected_request(&mut self.env, cx, from, &error)
+        {
+            return self.send_reply(id, &reason, Codecs::NONE);
+        }
+        self.send_reply(id, &local_state, state.codecs);
+    }
+
+    /// Writes a reply, compressed with one of the peer's `codecs`. A reply that is too long is not sent.
+    fn send_reply(&mut self, id: StreamId, reply: &[u8], codecs: Codecs) {
+        if reply.len() > STREAM_MESSAGE_MAX {
+            self.streams.close(&mut self.env, id);
+            return;
+        }
+        let sealed = self.link.seal_for_stream(&mut self.env, reply, Direction::Reply, codecs);
+        self.streams.write_reply(&mut self.env, id, sealed);
+    }
+
+    /// Handles the reply to a request of this node. Returns `None` if another stream continues the exchange.
+    fn receive_reply(&mut self, cx: &mut Cx<'_>, id: StreamId, reply: StreamMessage<'_>) -> Option<Ended> {
+        let request = self.streams.close(&mut self.env, id)?;
+        match request.interpret(reply) {
+            Reply::Identified(join) => {
+                self.streams.dial_push_pull(&mut self.env, request.peer, Purpose::Join(join), request.began);
+                None
+            }
+            Reply::State(state) => self.receive_state(cx, request, &state),
+            Reply::Final(result) => Some(request.end(&mut self.env, result)),
+        }
+    }
+
+    fn receive_state(&mut self, cx: &mut Cx<'_>, request: Request, state: &PushPull<'_>) -> Option<Ended> {
+        // The peer listens on a dialled address. The address of an accepted stream has a temporary port.
+        cx.origin = Origin::at(&request.peer.addr);
+        cx.connected_host = Some(request.peer.addr.clone());
+        let merged = self.merge(cx, state, Initiator::Local);
+
+        if request.purpose == Purpose::Sync {
+            self.view.set_codecs(&request.peer, state.codecs);
+        }
+        if let Purpose::Join(join) = request.purpose
+            && merged == Ok(Merged::AwaitingRefutation)
+            && self.joins.schedule_repetition(&mut self.env, join, &request)
+        {
+            return None;
+        }
+        Some(request.end(&mut self.env, merged.map(|_| ())))
+    }
+
+    /// Merges the state of a peer. An error changes nothing.
+    fn merge(
+        &mut self,
+        cx: &mut Cx<'_>,
+        state: &PushPull<'_>,
+        initiator: Initiator,
+    ) -> Result<Merged, ExchangeError> {
+        push_pull::check_state(&self.env, cx, self.view.members(), state)?;
+
+        let me = self.env.config().name.clone();
+        let was_alone = self.view.members().known() <= 1;
+        let mut merged = Merged::Completely;
+        for node in state.nodes() {
+            let Some(claim) = record_claim(self.env.config(), &node) else { continue };
+            let accusation_by = |from| Accusation { incarnation: claim.incarnation, node: claim.name, from };
+            match claim.state {
+                State::Alive => {
+                    if self.apply_alive(cx, &claim) == Merged::AwaitingRefutation {
+                        merged = Merged::AwaitingRefutation;
+                    }
+                }
+                // Dead members become suspect first, so that they can refute.
+                State::Suspect | State::Dead => self.apply_suspect(cx, &accusation_by(me.as_bytes())),
+                State::Left => self.apply_dead(cx, &accusation_by(claim.name)),
+            }
+        }
+
+        if initiator == Initiator::Local && was_alone {
+            // The members of the joined cluster list each other already, so broadcasts about them are not
+            // urgent.
+            self.disseminator.end_urgent_phase(&self.env, &self.view);
+        }
+        push_pull::finish_merge(&mut self.env, cx, state, initiator);
+        Ok(merged)
+    }
+
+    /// Passes the result of a request to the part or the command that started it.
+    fn finish_request(&mut self, cx: &mut Cx<'_>, ended: Ended) {
+        if ended.is_answer_of_remote_host(self.env.config()) {
+            self.recovery.record_host_answer(self.env.now());
+        }
+
+        let Ended { request, result } = ended;
+        match (request.purpose, result) {
+            (Purpose::Ping(_), result) => self.prober.record_stream_result(request.stream, &result),
+            (Purpose::Verify, result) => {
+                if let Some(verified) = self.view.end_verification(&mut self.env, cx, &request.peer, &result)
+                {
+                    cx.origin = verified.origin;
+                    self.apply_alive(cx, &Claim::alive(&verified.identity, verified.incarnation));
+                }
+                self.dial_unverified();
+            }
+            (Purpose::User(id), Ok(())) => self.env.finish_command(id, Outcome::Ok),
+            (Purpose::User(id), Err(error)) => {
+                self.env.finish_command(id, Outcome::Failed(Failure::Stream(error)));
+            }
+            (Purpose::Sync, Ok(())) => {}
+            (Purpose::Sync, Err(error)) => {
+                // The member may have failed to read the state. Do not use its codecs until it reports them
+                // again.
+                self.view.set_codecs(&request.peer, Codecs::NONE);
+                push_pull::report_failed_sync(&mut self.env, &request.peer.addr, &error);
+            }
+            (Purpose::Identify(id) | Purpose::Join(id), result) => {
+                self.joins.record_result(id, request.peer.addr, result);
+                self.advance_join(id);
+            }
+        }
+    }
+
+    fn advance_join(&mut self, id: CommandId) {
+        for peer in self.joins.advance(&mut self.env, id) {
+            self.streams.dial_for_join(&mut self.env, id, peer);
+        }
+    }
+
+    fn repeat_join(&mut self, id: CommandId) {
+        if let Some(first) = self.joins.repetition(id) {
+            self.streams.dial_push_pull(&mut self.env, first.peer.clone(), Purpose::Join(id), first.began);
+        }
+    }
+
+    fn begin_periodic_push_pull(&mut self) {
+        if let Some(peer) = self.push_pulls.choose_peer(&mut self.env, &self.view) {
+            let now = self.env.now();
+            self.streams.dial_push_pull(&mut self.env, peer, Purpose::Sync, now);
+        }
+        self.push_pulls.schedule_next(&mut self.env, self.view.members());
+    }
 }

@@ -1,8 +1,16 @@
 //! A complete machine for programs that need only membership.
 
-use crate::prelude::*;
-use crate::swim::{Command, Config, ConfigError, Cx, Delegate, EVENTS_KEPT, Event, Gossip, Input, Instant};
-use crate::swim::{Machine, Notification, Output};
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use crate::swim::command::{Command, Event};
+use crate::swim::config::{Config, ConfigError};
+use crate::swim::cx::Cx;
+use crate::swim::delegate::Delegate;
+use crate::swim::gossip::Gossip;
+use crate::swim::machine::{EVENTS_KEPT, Input, Machine, Output};
+use crate::swim::time::Instant;
 
 /// A gossip machine with its own delegate, ready for a driver. Everything that happens is reported as an
 /// [`Event`]. The delegate supplies state, payloads and policy, and is notified first.
@@ -74,23 +82,5 @@ impl Machine for Membership {
 
     fn recycle(&mut self, buffer: Vec<u8>) {
         self.gossip.recycle(buffer);
-    }
-}
-
-impl Notification<'_> {
-    pub(crate) fn to_event(&self) -> Option<Event> {
-        Some(match *self {
-            Self::Joined(member) => Event::Joined(member.clone()),
-            Self::Left(member) => Event::Left(member.clone()),
-            Self::Updated(member) => Event::Updated(member.clone()),
-            Self::Conflict { existing, other, .. } => {
-                Event::Conflict { existing: existing.clone(), other: other.clone() }
-            }
-            Self::Message { from, bytes, .. } => Event::Message { from: from.clone(), bytes: bytes.to_vec() },
-            Self::PingCompleted { member, rtt, payload } => {
-                Event::PingCompleted { member: member.clone(), rtt, payload: payload.to_vec() }
-            }
-            Self::RemoteState { .. } | Self::LostInSilence(_) | Self::UnknownPeer(_) => return None,
-        })
     }
 }

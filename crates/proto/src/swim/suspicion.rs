@@ -10,9 +10,24 @@ use crate::swim::identity::Name;
 use crate::swim::time::Instant;
 
 /// The suspicion of one member.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use serfdom_proto::swim::Instant;
+/// use serfdom_proto::swim::suspicion::Suspicion;
+///
+/// let min = Duration::from_secs(4);
+/// let max = Duration::from_secs(24);
+/// let mut suspicion = Suspicion::new(Instant::ZERO, "web-1".into(), 1, min, max);
+/// assert_eq!(suspicion.deadline(), Instant::ZERO + max);
+///
+/// suspicion.confirm(b"web-2");
+/// assert_eq!(suspicion.deadline(), Instant::ZERO + min);
+/// ```
 #[derive(Debug, Clone)]
 pub struct Suspicion {
-    pub(crate) began: Instant,
+    began: Instant,
     min: Duration,
     max: Duration,
     /// The number of confirmations that shorten the timeout to `min`.
@@ -20,10 +35,10 @@ pub struct Suspicion {
     /// The names of the accusers: the first one, then the confirming ones. At most k + 1.
     accusers: Vec<Name>,
     /// If set, the timeout is `max`, whatever the number of confirmations.
-    pub(crate) is_prolonged: bool,
+    is_prolonged: bool,
     /// This node has evidence that the process is gone. The suspicion ends as soon as it has `k` confirmations, or
     /// one of each witness.
-    pub(crate) has_evidence: bool,
+    has_evidence: bool,
     /// The number of other members that are not suspected themselves, up to `k`.
     witnesses: u32,
 }
@@ -38,6 +53,26 @@ impl Suspicion {
     /// Sets the number of members that can confirm the suspicion.
     pub(crate) fn set_witnesses(&mut self, witnesses: usize) {
         self.witnesses = witnesses.min(self.k as usize) as u32;
+    }
+
+    /// Makes the suspicion take the longest time, whatever the number of confirmations.
+    pub(crate) fn prolong(&mut self) {
+        self.is_prolonged = true;
+    }
+
+    /// Records that this node has evidence that the process is gone.
+    pub(crate) fn add_evidence(&mut self) {
+        self.has_evidence = true;
+    }
+
+    /// Starts the timeout anew. The confirmations stay.
+    pub(crate) fn restart(&mut self, now: Instant) {
+        self.began = now;
+    }
+
+    /// Whether this node has no evidence, and received its `last_answer` of any peer before the suspicion.
+    pub(crate) fn is_unwitnessed(&self, last_answer: Instant) -> bool {
+        !self.has_evidence && last_answer < self.began
     }
 
     /// Returns when the suspicion times out, given the confirmations so far.

@@ -15,7 +15,7 @@ pub(crate) enum Timer {
     ProbeDeadline,
     /// The timeout of an indirect ping on behalf of another node.
     Relay(u32),
-    /// One of the two timeouts of a check (`crash.rs`).
+    /// One of the two timeouts of a check (`detector/crash.rs`).
     Check(u32),
     /// The timeout of a ping that a command requested.
     Ping(u32),
@@ -25,7 +25,7 @@ pub(crate) enum Timer {
     UrgentGossip,
     PushPull,
     Verification,
-    /// Nodes that claim the names of dead members may take them over (`recovery.rs`).
+    /// Nodes that claim the names of dead members may take them over (`detector/recovery.rs`).
     Claimants,
     Stream(StreamId),
     Command(CommandId),

@@ -10,141 +10,279 @@
 //!   suspect, with evidence                   confirm the suspicion
 //! ```
 //!
-//! An observer with evidence declares the member dead as soon as enough peers have confirmed the suspicion. A refusal
-//! is evidence only if the port accepted a connection from this node before. Otherwise a firewall may be the reason.
+//! An observer with evidence declares the member dead as soon as enough peers have confirmed the suspicion. A
+//! refusal is evidence only if the port accepted a connection from this node before. Otherwise a firewall may
+//! be the reason.
 
-use crate::prelude::*;
-use crate::swim::{Cx, Gossip, Instant, Name, Probe, Purpose, Slot, State, StreamId, Timer};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use crate::swim::config::Config;
+use crate::swim::detector::ping::{StreamPing, answers_streams, first_wait, ping_of};
+use crate::swim::env::Env;
+use crate::swim::identity::Name;
+use crate::swim::machine::StreamId;
+use crate::swim::member::{Member, Slot, State};
+use crate::swim::members::table::{Members, RingDirection};
+use crate::swim::members::update::{Symptom, Unreachable};
+use crate::swim::members::view::View;
+use crate::swim::message::Outgoing;
+use crate::swim::time::Instant;
+use crate::swim::timer::Timer;
 
 /// Untested stream ports of observed members that are dialled in each probe interval.
 const FIRST_DIALS: usize = 2;
 /// Most attempts to reach a stream port that has never accepted a connection.
 const DIALS_MAX: u8 = 3;
 
-/// What this node knows about the stream port of a member.
+/// The checks of the members that this node observes.
+#[derive(Debug, Default)]
+pub(crate) struct CrashChecks {
+    /// The running checks, by sequence number.
+    checks: BTreeMap<u32, Check>,
+    /// The stream ports that were dialled. Few members have an entry.
+    ports: BTreeMap<Slot, StreamPort>,
+}
+
+/// The result of the dials to the stream port of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StreamPort {
+enum StreamPort {
     /// The port has been dialled this many times without success.
     Dialled(u8),
     Answers,
 }
 
-/// A check of an observed member in progress.
 #[derive(Debug)]
-pub(crate) struct Check {
+struct Check {
     node: Name,
-    /// The incarnation being checked. A member that has restarted has a higher one, and is not accused.
+    /// The incarnation being checked.
     incarnation: u32,
     began: Instant,
     stream: Option<StreamId>,
     is_refused: bool,
 }
 
-impl Gossip {
-    /// The wait for an ack before this node dials the stream port, or counts a refusal as evidence.
-    pub(crate) fn first_wait(&self) -> Duration {
-        self.config.probe_timeout / 10
-    }
+/// The pings with which a check begins.
+#[derive(Debug)]
+pub(crate) struct CheckPings {
+    pub(crate) seq: u32,
+    pub(crate) datagram: Outgoing,
+    pub(crate) stream: Option<StreamPing>,
+}
 
-    /// The members that this node observes.
-    fn subjects(&self) -> impl Iterator<Item = Slot> {
-        self.members.neighbours(self.me, false).take(self.config.observers)
-    }
-
-    /// Dials untested stream ports of the observed members, a few in each probe interval.
-    pub(crate) fn dial_subjects(&mut self, cx: &Cx<'_>) {
-        for _ in 0..FIRST_DIALS {
-            let untested = self.subjects().find_map(|slot| {
-                let times = match self.members.stream_ports.get(&slot) {
-                    None => 0,
-                    Some(StreamPort::Dialled(times)) => *times,
-                    Some(StreamPort::Answers) => return None,
-                };
-                let can_answer = self.members[slot].state == State::Alive && self.answers_streams(slot);
-                (times < DIALS_MAX && can_answer).then_some((slot, times))
-            });
-            let Some((slot, times)) = untested else { return };
-            self.members.stream_ports.insert(slot, StreamPort::Dialled(times + 1));
-            let seq = self.next_seq();
-            let due = cx.now + self.config.probe_interval;
-            self.stream_ping(cx.now, self.members[slot].peer(), Purpose::Ping(seq), due);
+impl CrashChecks {
+    /// Returns the pings for untested stream ports of the observed members, a few in each probe interval.
+    pub(crate) fn test_ports(&mut self, env: &mut Env, view: &View) -> Vec<StreamPing> {
+        let mut pings = Vec::new();
+        while pings.len() < FIRST_DIALS
+            && let Some(slot) = self.untested_member(env.config(), view)
+        {
+            if let StreamPort::Dialled(times) = self.ports.entry(slot).or_insert(StreamPort::Dialled(0)) {
+                *times += 1;
+            }
+            let due = env.now() + env.config().probe_interval;
+            pings.push(StreamPing { to: view.members()[slot].peer(), seq: env.next_seq(), due });
         }
+        pings
     }
 
-    /// Checks a member that a peer cannot reach, if this node observes it.
-    pub(crate) fn check(&mut self, cx: &mut Cx<'_>, subject: Slot) {
-        let member = &self.members[subject];
-        let is_observed = !member.state.is_gone() && self.subjects().any(|slot| slot == subject);
-        if !is_observed || self.check_of(subject).is_some() {
-            return;
-        }
-        let (peer, node, incarnation) = (member.peer(), member.name.clone(), member.incarnation);
-        let seq = self.next_seq();
-        self.ping_member(cx, subject, seq);
-        let (purpose, due) = (Purpose::Ping(seq), cx.now + self.config.probe_timeout);
-        let stream = self.answers_streams(subject).then(|| self.stream_ping(cx.now, peer, purpose, due));
-        self.timers.set(Timer::Check(seq), cx.now + self.first_wait());
-        self.checks.insert(seq, Check { node, incarnation, began: cx.now, stream, is_refused: false });
+    fn untested_member(&self, config: &Config, view: &View) -> Option<Slot> {
+        observed(config, view).find(|slot| {
+            let has_dials_left = match self.ports.get(slot) {
+                None => true,
+                Some(StreamPort::Dialled(times)) => *times < DIALS_MAX,
+                Some(StreamPort::Answers) => false,
+            };
+            let member = &view.members()[*slot];
+            has_dials_left && member.state == State::Alive && answers_streams(config, member)
+        })
+    }
+
+    /// Records that the stream port of a member has accepted a connection.
+    pub(crate) fn record_open_port(&mut self, slot: Slot) {
+        self.ports.insert(slot, StreamPort::Answers);
+    }
+
+    /// Forgets the stream port of a member that has moved, or that is no longer in the table.
+    pub(crate) fn forget_port(&mut self, slot: Slot) {
+        self.ports.remove(&slot);
+    }
+
+    /// Whether a running check has this sequence number.
+    pub(crate) fn contains(&self, seq: u32) -> bool {
+        self.checks.contains_key(&seq)
     }
 
     /// The sequence number of the running check of a member.
-    pub(crate) fn check_of(&self, member: Slot) -> Option<u32> {
-        self.checks.iter().find(|(_, check)| check.node == self.members[member].name).map(|(seq, _)| *seq)
+    pub(crate) fn seq_of(&self, member: &Member) -> Option<u32> {
+        self.checks.iter().find(|(_, check)| check.node == member.name).map(|(seq, _)| *seq)
     }
 
-    pub(crate) fn take_check(&mut self, seq: u32) -> Option<Check> {
-        self.timers.cancel(Timer::Check(seq));
-        self.checks.remove(&seq)
+    /// Returns the pings for the check of a member, if this node observes it and is not checking it already.
+    /// [`CrashChecks::begin`] must follow when they are sent.
+    pub(crate) fn prepare(&self, env: &mut Env, view: &View, slot: Slot) -> Option<CheckPings> {
+        let member = &view.members()[slot];
+        let is_observed = !member.state.is_gone() && observed(env.config(), view).any(|other| other == slot);
+        if !is_observed || self.seq_of(member).is_some() {
+            return None;
+        }
+
+        let seq = env.next_seq();
+        let config = env.config();
+        let mut pings = CheckPings { seq, datagram: ping_of(config, member, seq), stream: None };
+        if answers_streams(config, member) {
+            pings.stream = Some(StreamPing { to: member.peer(), seq, due: env.now() + config.probe_timeout });
+        }
+        Some(pings)
     }
 
-    /// Ends a check after the member has sent an ack, maybe to a probe or through a relay.
-    pub(crate) fn end_check(&mut self, seq: u32) {
-        let Some(check) = self.take_check(seq) else { return };
-        if let Some(stream) = check.stream {
-            self.abort(stream);
+    /// Begins to wait for the answers to the pings of a check.
+    pub(crate) fn begin(&mut self, env: &mut Env, member: &Member, seq: u32, stream: Option<StreamId>) {
+        let check = Check {
+            node: member.name.clone(),
+            incarnation: member.incarnation,
+            began: env.now(),
+            stream,
+            is_refused: false,
+        };
+        self.checks.insert(seq, check);
+        env.set_timer(Timer::Check(seq), first_wait(env.config()));
+    }
+
+    /// Ends a check whose stream has connected: the process of the member is running.
+    pub(crate) fn end_with_connection(&mut self, env: &mut Env, seq: u32) {
+        self.remove(env, seq);
+    }
+
+    /// Ends a check after the member has sent an ack, maybe to a probe or through a relay. Returns the stream
+    /// of the check, which is no longer needed.
+    pub(crate) fn end_with_ack(&mut self, env: &mut Env, members: &Members, seq: u32) -> Option<StreamId> {
+        let check = self.remove(env, seq)?;
+        if check.is_refused
+            && let Some(slot) = members.find(check.node.as_bytes())
+        {
+            // The cause was a firewall or a restart. Refusals are no evidence until the port accepts a
+            // connection.
+            self.ports.insert(slot, StreamPort::Dialled(0));
         }
-        if let Some(slot) = self.members.find(check.node.as_bytes()).filter(|_| check.is_refused) {
-            // The cause was a firewall or a restart. Refusals are no evidence until the port accepts a connection.
-            self.members.stream_ports.insert(slot, StreamPort::Dialled(0));
-        }
+        check.stream
     }
 
     /// Handles the two timeouts of a check. After the first one, a refused connection counts as evidence.
-    /// After the second one, this node confirms an existing suspicion.
-    pub(crate) fn check_timed_out(&mut self, cx: &mut Cx<'_>, seq: u32) {
-        let Some(check) = self.take_check(seq) else { return };
-        let Some(subject) = self.members.find(check.node.as_bytes()) else { return };
-        let end = check.began + self.config.probe_timeout;
+    /// After the second one, this node confirms an existing suspicion. `health` is its health score.
+    pub(crate) fn time_out(
+        &mut self,
+        env: &mut Env,
+        members: &Members,
+        seq: u32,
+        health: u32,
+    ) -> Option<Unreachable> {
+        let check = self.remove(env, seq)?;
+        let slot = members.find(check.node.as_bytes())?;
         if check.is_refused {
-            if self.members[subject].incarnation > check.incarnation {
-                return;
-            }
-            self.suspect_member(cx, subject, check.incarnation);
-            self.update_suspicion(cx.now, subject, |suspicion| suspicion.has_evidence = true);
-        } else if cx.now < end {
-            self.timers.set(Timer::Check(seq), end);
-            self.checks.insert(seq, check);
-        } else if self.members[subject].state == State::Suspect && self.health == 0 {
-            // Only a healthy node confirms: if its own probes fail too, its connection may be the cause.
-            self.suspect_member(cx, subject, check.incarnation);
+            return evidence(members, slot, &check);
         }
+
+        let end = check.began + env.config().probe_timeout;
+        if env.now() < end {
+            env.timers.set(Timer::Check(seq), end);
+            self.checks.insert(seq, check);
+            return None;
+        }
+
+        // Only a healthy node confirms: if its own probes fail too, its connection may be the cause.
+        if members[slot].state != State::Suspect || health > 0 {
+            return None;
+        }
+        Some(Unreachable { slot, incarnation: check.incarnation, symptom: Symptom::Silence })
     }
 
-    pub(crate) fn stream_refused(&mut self, cx: &mut Cx<'_>, seq: u32) {
-        if let Some(&Probe { target, .. }) = self.probe.as_ref().filter(|probe| probe.seq == seq) {
-            self.ping_indirectly(cx, true);
-            return self.check(cx, target);
-        }
-        let first_wait = self.first_wait();
-        let Some(check) = self.checks.get_mut(&seq) else { return };
-        let Some(subject) = self.members.find(check.node.as_bytes()) else { return };
+    /// Records that the stream of a check was refused. After the first timeout, that ends the check.
+    pub(crate) fn record_refusal(
+        &mut self,
+        env: &mut Env,
+        members: &Members,
+        seq: u32,
+    ) -> Option<Unreachable> {
+        let check = self.checks.get_mut(&seq)?;
+        let slot = members.find(check.node.as_bytes())?;
         check.stream = None;
-        if self.members.stream_ports.get(&subject) != Some(&StreamPort::Answers) {
-            return;
+        if self.ports.get(&slot) != Some(&StreamPort::Answers) {
+            return None;
         }
+
         check.is_refused = true;
-        if cx.now.since(check.began) >= first_wait {
-            self.check_timed_out(cx, seq);
+        if env.now().since(check.began) < first_wait(env.config()) {
+            return None;
         }
+        let check = self.remove(env, seq)?;
+        evidence(members, slot, &check)
+    }
+
+    fn remove(&mut self, env: &mut Env, seq: u32) -> Option<Check> {
+        env.timers.cancel(Timer::Check(seq));
+        self.checks.remove(&seq)
+    }
+}
+
+/// The members that this node observes.
+fn observed(config: &Config, view: &View) -> impl Iterator<Item = Slot> {
+    view.members().neighbours(view.me(), RingDirection::Backwards).take(config.observers)
+}
+
+/// The result of a refused check. A member that has restarted has a higher incarnation, and is not accused.
+fn evidence(members: &Members, slot: Slot, check: &Check) -> Option<Unreachable> {
+    if members[slot].incarnation > check.incarnation {
+        return None;
+    }
+    Some(Unreachable { slot, incarnation: check.incarnation, symptom: Symptom::Refusal })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::swim::fixtures::{env, slot, view};
+
+    /// Runs a check of the only other member, whose host refuses the connection after the first wait.
+    fn refused_check(checks: &mut CrashChecks, env: &mut Env, view: &View) -> Option<Symptom> {
+        let slot = slot(view, 1);
+        let pings = checks.prepare(env, view, slot).unwrap();
+        checks.begin(env, &view.members()[slot], pings.seq, Some(StreamId(2)));
+        assert!(checks.prepare(env, view, slot).is_none(), "one check at a time");
+
+        env.set_time(env.now() + first_wait(env.config()));
+        checks.record_refusal(env, view.members(), pings.seq).map(|unreachable| unreachable.symptom)
+    }
+
+    #[test]
+    fn refusal_is_evidence_if_the_port_has_accepted_a_connection() {
+        let mut env = env();
+        let view = view(&mut env, 2);
+        let mut checks = CrashChecks::default();
+        checks.record_open_port(slot(&view, 1));
+
+        assert_eq!(refused_check(&mut checks, &mut env, &view), Some(Symptom::Refusal));
+    }
+
+    #[test]
+    fn refusal_of_a_forgotten_port_is_no_evidence() {
+        let mut env = env();
+        let view = view(&mut env, 2);
+        let mut checks = CrashChecks::default();
+        checks.record_open_port(slot(&view, 1));
+        checks.forget_port(slot(&view, 1));
+
+        assert_eq!(refused_check(&mut checks, &mut env, &view), None);
+    }
+
+    #[test]
+    fn silent_port_is_dialled_three_times() {
+        let mut env = env();
+        let view = view(&mut env, 2);
+        let mut checks = CrashChecks::default();
+
+        let dials = [(); 3].map(|()| checks.test_ports(&mut env, &view).len());
+
+        assert_eq!(dials, [2, 1, 0]);
     }
 }

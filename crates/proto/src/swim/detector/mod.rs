@@ -1,5 +1,17 @@
-//! Failure detection.
+//! Failure detection. Each of these parts returns the pings to send and the members to accuse:
+//!
+//! | Part | Job |
+//! |---|---|
+//! | [`probe::Prober`] | probes one member in each interval, and keeps the health score |
+//! | [`crash::CrashChecks`] | checks the observed members over streams |
+//! | [`responder::Responder`] | answers pings, and relays indirect pings |
+//! | [`recovery::Recovery`] | sends a returning node the accusation that it must refute |
 
+mod acks;
 pub(super) mod crash;
+pub(super) mod ping;
 pub(super) mod probe;
 pub(super) mod recovery;
+mod relays;
+mod requester;
+pub(super) mod responder;

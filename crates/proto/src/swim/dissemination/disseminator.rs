@@ -1,246 +1,364 @@
-//! Dissemination: gossip rounds, broadcasts piggybacked on pings and acks, and the assembly of datagrams.
+//! Gossip rounds, and broadcasts that are piggybacked on pings and acks.
 
-use crate::prelude::*;
-use crate::swim::{
-    Address, CommandId, Cx, Encoding, Gossip, Instant, Member, Name, Origin, Output, Peer, Phase, Recipient,
-    Slot, State, Transmit,
-};
-use crate::wire::packet::{MAX_PARTS, Outbound, pack_compound, seal_packet};
-use crate::wire::{Checksum, Compression, Kind, Value, Writer, encrypt, swim};
+use alloc::vec::{IntoIter, Vec};
 
-/// Overhead of each part of a compound message, in bytes.
-pub(crate) const PART_OVERHEAD: usize = 2;
-/// Length of the header of a compound message, in bytes.
-const COMPOUND_OVERHEAD: usize = 2;
-/// Shorter datagrams are not compressed: a lone ping or ack never shrinks, and trying dominates the idle CPU time.
-const COMPRESS_MIN: usize = 256;
-/// Largest payload of a UDP datagram over IPv4, in bytes.
-const DATAGRAM_MAX: usize = 65_507;
+use crate::swim::broadcast::{Phase, Recipient};
+use crate::swim::command::CommandId;
+use crate::swim::cx::Cx;
+use crate::swim::dissemination::fair_share::FairScheduler;
+use crate::swim::dissemination::pacing::Pacer;
+use crate::swim::dissemination::queue::{TransmitQueue, retransmit_limit};
+use crate::swim::env::Env;
+use crate::swim::identity::{Address, Name, Peer};
+use crate::swim::link::codecs::Encoding;
+use crate::swim::link::parts::{PART_OVERHEAD, Parts};
+use crate::swim::link::sealer::Link;
+use crate::swim::member::{Member, Slot, State};
+use crate::swim::members::table::RingDirection;
+use crate::swim::members::view::View;
+use crate::swim::message::Broadcast;
+use crate::swim::origin::Origin;
+use crate::swim::timer::Timer;
 
-/// The messages of one datagram while it is assembled. Kept to reuse its memory.
-#[derive(Debug, Default)]
-pub(crate) struct Parts {
-    bytes: Vec<u8>,
-    ends: Vec<usize>,
+/// Overhead of a message of the layer above, in bytes. It has a type byte.
+const USER_OVERHEAD: usize = PART_OVERHEAD + 1;
+/// The index of the membership changes in the fair share. The layer above has the next one.
+const CHANGES: usize = 0;
+
+/// Queues membership changes, and fills datagrams with them and with the broadcasts of the layer above.
+#[derive(Debug)]
+pub(crate) struct Disseminator {
+    queue: TransmitQueue,
+    fair_share: FairScheduler<2>,
+    pacer: Pacer,
+    /// The side of the ring whose neighbour gets the next urgent round.
+    next_neighbour: RingDirection,
+    /// Position of the next gossip recipient in the walk through the members.
+    cursor: usize,
+    /// The datagram that was assembled last.
+    parts: Parts,
 }
 
-impl Parts {
-    pub(crate) fn clear(&mut self) {
-        self.bytes.clear();
-        self.ends.clear();
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.ends.len()
-    }
-
-    /// Adds a message, given in pieces.
-    fn push(&mut self, pieces: &[&[u8]]) {
-        pieces.iter().for_each(|piece| self.bytes.extend_from_slice(piece));
-        self.ends.push(self.bytes.len());
-    }
-
-    /// Encodes and adds a message. Returns its length.
-    pub(crate) fn write(&mut self, kind: Kind, write: impl FnOnce(&mut Writer<'_>)) -> usize {
-        let start = self.bytes.len();
-        swim::put(&mut self.bytes, kind, write);
-        self.ends.push(self.bytes.len());
-        self.bytes.len() - start
-    }
-
-    pub(crate) fn pop(&mut self) {
-        self.ends.pop();
-        self.bytes.truncate(self.ends.last().copied().unwrap_or_default());
-    }
-
-    fn iter(&self) -> impl Iterator<Item = &[u8]> {
-        let starts = core::iter::once(&0).chain(&self.ends);
-        starts.zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end])
-    }
+/// A gossip round in progress.
+#[derive(Debug)]
+pub(crate) struct Round {
+    phase: Phase,
+    /// The messages to send. `None` for all.
+    selection: Option<Phase>,
+    targets: IntoIter<Slot>,
+    packets_sent_before: u64,
 }
 
-impl Gossip {
-    pub(crate) fn send_direct(&mut self, cx: &mut Cx<'_>, to: &Peer, message: &[u8], piggyback: bool) {
-        self.parts.clear();
-        self.parts.push(&[message]);
-        self.send_with_broadcasts(cx, to, piggyback);
-    }
+/// One datagram of a gossip round. It has no parts if all queued messages came from its recipient.
+#[derive(Debug)]
+pub(crate) struct GossipDatagram<'a> {
+    pub(crate) to: Peer,
+    pub(crate) parts: &'a Parts,
+    pub(crate) encoding: Encoding,
+}
 
-    /// Sends the messages in `parts`. With `piggyback`, the datagram is filled with broadcasts.
-    pub(crate) fn send_with_broadcasts(&mut self, cx: &mut Cx<'_>, to: &Peer, piggyback: bool) {
-        if piggyback {
-            let sealed = !self.keyring.is_empty() && self.config.verify_outgoing;
-            let parts = self.parts.bytes.len() + self.parts.ends.len() * PART_OVERHEAD;
-            let recipient = self.recipient(&to.addr, self.find_at(to));
-            let recipient = Recipient { piggybacked: true, counts: true, ..recipient };
-            self.add_broadcasts(cx, recipient, self.room(sealed, parts));
+impl Disseminator {
+    pub(crate) fn new(env: &mut Env) -> Self {
+        Self {
+            queue: TransmitQueue::default(),
+            fair_share: FairScheduler::default(),
+            pacer: Pacer::default(),
+            next_neighbour: RingDirection::Backwards,
+            cursor: env.rng.next_u32() as usize,
+            parts: Parts::default(),
         }
-        self.send_parts(to, Encoding::COMMON);
     }
 
-    /// Returns the member with the name and the address of this peer.
-    pub(crate) fn find_at(&self, peer: &Peer) -> Option<Slot> {
-        let slot = self.members.find(peer.name.as_ref()?.as_bytes())?;
-        (self.members[slot].addr == peer.addr).then_some(slot)
+    /// The number of queued membership changes.
+    pub(crate) fn queued(&self) -> usize {
+        self.queue.len()
     }
 
-    /// Queues a message about a node, in place of an older one. A message that fits into no gossip datagram is not
-    /// queued: it would never be sent, but keep the gossip rounds going. Push/pull still transfers its content.
-    pub(crate) fn broadcast(&mut self, message: &[u8], node: Name, from: Origin, waiter: Option<CommandId>) {
-        if message.len() > self.broadcast_max() {
-            self.stats.oversized += 1;
-            self.queue.withdraw(&node, waiter);
+    /// Whether a membership change has urgent transmissions left.
+    pub(crate) fn has_urgent_changes(&self) -> bool {
+        self.queue.backlog(0).urgent > 0
+    }
+
+    /// Queues a message about a node, in place of an older one. A message that fits into no gossip datagram
+    /// is not queued: it would never be sent, but keep the gossip rounds going. Push/pull still transfers its
+    /// content.
+    pub(crate) fn enqueue(
+        &mut self,
+        env: &mut Env,
+        link: &Link,
+        broadcast: Broadcast,
+        waiter: Option<CommandId>,
+    ) {
+        let Broadcast { subject, message, origin } = broadcast;
+        if message.len() > link.broadcast_max(env.config()) {
+            env.stats.oversized += 1;
+            self.queue.withdraw(&subject, waiter);
         } else {
-            self.queue.push(message, Some(node), from, waiter);
+            self.queue.push(&message, Some(subject), origin, waiter);
         }
     }
 
-    /// Length of the longest message that fits into every gossip datagram, whatever its checksum.
-    pub(crate) fn broadcast_max(&self) -> usize {
-        let checksums = self.config.checksums.iter().map(|checksum| checksum.overhead());
-        let checksum = checksums.fold(Checksum::Crc32.overhead(), usize::max);
-        self.room(!self.keyring.is_empty(), checksum + PART_OVERHEAD)
+    /// Drops the message about a node.
+    pub(crate) fn withdraw(&mut self, subject: &Name) {
+        self.queue.withdraw(subject, None);
     }
 
-    /// Runs one gossip round: sends queued messages to a few members.
-    pub(crate) fn gossip_round(&mut self, cx: &mut Cx<'_>, phase: Phase) {
-        let sent_before = self.stats.packets_sent;
-        let (me, now) = (self.me, cx.now);
-        let mut targets: Vec<Slot> = Vec::new();
+    /// Drops the messages that no longer fit into a datagram. They would never be sent.
+    pub(crate) fn drop_oversized(&mut self, env: &mut Env, link: &Link) {
+        let dropped = self.queue.drop_longer(link.broadcast_max(env.config()));
+        env.stats.oversized += dropped as u64;
+    }
+
+    /// Ends the urgent phase of all messages, except for the one about the local node.
+    pub(crate) fn end_urgent_phase(&mut self, env: &Env, view: &View) {
+        self.queue.end_urgent_phase(&env.config().name, transmissions(env, view));
+    }
+
+    /// Removes and returns the commands whose broadcasts are finished.
+    pub(crate) fn take_finished(&mut self) -> impl Iterator<Item = CommandId> {
+        self.queue.finished()
+    }
+
+    /// Sets the timers of the gossip rounds, or cancels them. Returns true if rounds are running.
+    pub(crate) fn schedule(&self, env: &mut Env, cx: &Cx<'_>, view: &View) -> bool {
+        if !self.has_broadcasts(cx) || !can_gossip(env, view) {
+            env.timers.cancel(Timer::GossipTick);
+            env.timers.cancel(Timer::UrgentGossip);
+            return false;
+        }
+
+        env.set_tick(Timer::GossipTick, env.config().gossip_interval);
+        self.schedule_urgent_round(env, cx);
+        true
+    }
+
+    /// Schedules the next urgent round if a message has urgent transmissions left.
+    fn schedule_urgent_round(&self, env: &mut Env, cx: &Cx<'_>) {
+        let changes = self.queue.backlog(PART_OVERHEAD);
+        let urgent = changes.and(cx.delegate.backlog(PART_OVERHEAD)).urgent;
+        if urgent == 0 {
+            return env.timers.cancel(Timer::UrgentGossip);
+        }
+
+        // Membership changes do not wait for credit. If the queue never empties, some members miss a join
+        // until the next push/pull.
+        let config = env.config();
+        let due = if changes.urgent == 0 && urgent < config.packet_size {
+            self.pacer.next_round_with_credit(config.gossip_pause)
+        } else {
+            self.pacer.next_round(config.gossip_pause)
+        };
+
+        let due = due.max(env.now());
+        if env.timers.get(&Timer::UrgentGossip).is_none_or(|(set, ())| set > due) {
+            env.timers.set(Timer::UrgentGossip, due);
+        }
+    }
+
+    /// Begins a gossip round: chooses a few members that get the queued messages.
+    pub(crate) fn begin_round(&mut self, env: &Env, cx: &Cx<'_>, view: &View, phase: Phase) -> Round {
+        let mut targets = Vec::new();
         if phase == Phase::Urgent {
-            // Each node also sends new messages to a neighbour in the ring. Random recipients alone miss a few members.
-            self.schedule.sent_backwards = !self.schedule.sent_backwards;
-            targets.extend(self.members.neighbours(me, !self.schedule.sent_backwards).next());
+            // Each node also sends new messages to a neighbour in the ring. Random recipients alone miss a
+            // few members.
+            targets.extend(view.members().neighbours(view.me(), self.next_neighbour).next());
+            self.next_neighbour = match self.next_neighbour {
+                RingDirection::Forwards => RingDirection::Backwards,
+                RingDirection::Backwards => RingDirection::Forwards,
+            };
         }
-        let (keep, more) = (self.config.gossip_to_the_dead, self.config.gossip_nodes - targets.len());
-        let fit = |slot: Slot, m: &Member| !targets.contains(&slot) && gets_gossip(now, m, keep);
-        targets.extend(self.members.walk(me, &mut self.schedule.recipient, more, &fit));
+
+        let wanted = env.config().gossip_nodes - targets.len();
+        let is_eligible = |slot: Slot, member: &Member| !targets.contains(&slot) && gets_gossip(env, member);
+        let others = view.members().walk(view.me(), &mut self.cursor, wanted, &is_eligible);
+        targets.extend(others);
+
+        // Under load the ordinary ticks cannot send all repairs, so these also fill the rest of urgent
+        // datagrams.
         let backlog = self.queue.backlog(PART_OVERHEAD).and(cx.delegate.backlog(PART_OVERHEAD));
-        // Under load the ordinary ticks cannot send all repairs, so these also fill the rest of urgent datagrams.
         let repairs = backlog.in_phase(Some(Phase::Repair)).bytes;
-        let sends_all = phase == Phase::Urgent && repairs > self.config.packet_size;
-        for target in targets {
-            if self.queue.is_empty() && !cx.delegate.has_broadcasts() {
-                break;
-            }
-            let encoding = self.encoding(target);
-            let room = self.room(!self.keyring.is_empty(), encoding.checksum.map_or(0, Checksum::overhead));
-            let to = self.members[target].peer();
-            let recipient = self.recipient(&to.addr, Some(target));
-            let recipient = Recipient { phase: (!sends_all).then_some(phase), ..recipient };
-            self.parts.clear();
-            self.add_broadcasts(cx, recipient, room);
-            // All queued messages may have come from this member. Then this sends nothing.
-            self.send_parts(&to, encoding);
-        }
-        if phase == Phase::Urgent {
-            self.schedule.pacer.sent(now, self.stats.packets_sent - sent_before, self.config.gossip_interval);
+        let sends_all = phase == Phase::Urgent && repairs > env.config().packet_size;
+
+        Round {
+            phase,
+            selection: if sends_all { None } else { Some(phase) },
+            targets: targets.into_iter(),
+            packets_sent_before: env.stats.packets_sent,
         }
     }
 
-    /// `member` is the member at this address, if known.
-    fn recipient(&self, addr: &Address, member: Option<Slot>) -> Recipient {
-        let is_present = |slot: Slot| !self.members[slot].state.is_gone();
-        let is_peer = member.is_some_and(|slot| slot != self.me && is_present(slot));
-        let others = self.members.present() - usize::from(is_present(self.me)) - usize::from(is_peer);
-        let counts = others == 0 || member.is_none_or(is_present);
-        Recipient { peer: Origin::at(addr), others, counts, piggybacked: false, phase: None }
+    /// Assembles the datagram for the next member of a round. Returns `None` if no member or no message is
+    /// left.
+    pub(crate) fn next_datagram(
+        &mut self,
+        env: &Env,
+        cx: &mut Cx<'_>,
+        view: &View,
+        link: &Link,
+        round: &mut Round,
+    ) -> Option<GossipDatagram<'_>> {
+        let target = round.targets.next()?;
+        if !self.has_broadcasts(cx) {
+            return None;
+        }
+
+        let member = &view.members()[target];
+        let encoding = Encoding::for_gossip(env.config(), member);
+        let room = link.gossip_room(env.config(), encoding);
+        let recipient = Recipient { phase: round.selection, ..recipient(view, &member.addr, Some(target)) };
+
+        self.parts.clear();
+        self.add_broadcasts(cx, recipient, room, transmissions(env, view));
+        Some(GossipDatagram { to: member.peer(), parts: &self.parts, encoding })
     }
 
-    /// The bytes of a datagram that are left after label, encryption, compound header and `used` bytes.
-    fn room(&self, sealed: bool, used: usize) -> usize {
-        let label = if self.config.label.is_empty() { 0 } else { 2 + self.config.label.len() };
-        let encryption = if sealed { encrypt::OVERHEAD } else { 0 };
-        self.config.packet_size.saturating_sub(label + encryption + COMPOUND_OVERHEAD + used)
+    /// Ends a round after its datagrams have been sent.
+    pub(crate) fn end_round(&mut self, env: &Env, round: Round) {
+        if round.phase == Phase::Urgent {
+            let datagrams = env.stats.packets_sent - round.packets_sent_before;
+            self.pacer.record_round(env.now(), datagrams, env.config().gossip_interval);
+        }
     }
 
-    /// Adds broadcasts of the gossip layer and of the layer above to `parts`, up to `limit` bytes.
-    fn add_broadcasts(&mut self, cx: &mut Cx<'_>, to: Recipient, limit: usize) {
-        let times = self.transmissions();
-        let overhead = PART_OVERHEAD + 1;
-        let waiting = [self.queue.backlog(PART_OVERHEAD), cx.delegate.backlog(overhead)];
-        let waiting = waiting.map(|backlog| backlog.in_phase(to.phase));
-        self.fair_share.divide(limit, waiting, |queue_index, room| {
-            if queue_index == 0 {
-                return self.queue.take(to, PART_OVERHEAD, room, times, |m| self.parts.push(&[m]));
+    /// Assembles a datagram of `messages` and as many broadcasts as fit.
+    pub(crate) fn piggyback<'m>(
+        &mut self,
+        env: &Env,
+        cx: &mut Cx<'_>,
+        view: &View,
+        link: &Link,
+        to: &Peer,
+        messages: impl IntoIterator<Item = &'m [u8]>,
+    ) -> &Parts {
+        self.parts.clear();
+        for message in messages {
+            self.parts.push(message);
+        }
+
+        let member = view.members().find_peer(to);
+        let recipient = Recipient { piggybacked: true, counts: true, ..recipient(view, &to.addr, member) };
+        let room = link.piggyback_room(env.config(), &self.parts);
+        self.add_broadcasts(cx, recipient, room, transmissions(env, view));
+        &self.parts
+    }
+
+    fn has_broadcasts(&self, cx: &Cx<'_>) -> bool {
+        !self.queue.is_empty() || cx.delegate.has_broadcasts()
+    }
+
+    /// Adds broadcasts of the gossip layer and of the layer above to the datagram, up to `limit` bytes.
+    fn add_broadcasts(&mut self, cx: &mut Cx<'_>, to: Recipient, limit: usize, transmissions: u32) {
+        let changes = self.queue.backlog(PART_OVERHEAD).in_phase(to.phase);
+        let user = cx.delegate.backlog(USER_OVERHEAD).in_phase(to.phase);
+
+        self.fair_share.divide(limit, [changes, user], |queue, room| {
+            if queue == CHANGES {
+                return self
+                    .queue
+                    .take(to, PART_OVERHEAD, room, transmissions, |message| self.parts.push(message));
             }
+
             let mut used = 0;
-            if room > overhead {
-                cx.delegate.broadcasts(to, overhead, room, &mut |m| {
-                    used += overhead + m.len();
-                    self.parts.push(&[&[Kind::User as u8], m]);
+            if room > USER_OVERHEAD {
+                cx.delegate.broadcasts(to, USER_OVERHEAD, room, &mut |message| {
+                    used += USER_OVERHEAD + message.len();
+                    self.parts.push_user(message);
                 });
             }
             used
         });
     }
-
-    fn send_parts(&mut self, to: &Peer, encoding: Encoding) {
-        let parts = mem::take(&mut self.parts);
-        if parts.ends.len() == 1 {
-            self.transmit(to, &parts.bytes, encoding);
-        } else {
-            self.send_messages(to, &parts.iter().collect::<Vec<_>>(), encoding);
-        }
-        self.parts = parts;
-    }
-
-    /// Sends messages in one datagram, or in several if there are more than [`MAX_PARTS`].
-    pub(crate) fn send_messages(&mut self, to: &Peer, messages: &[&[u8]], encoding: Encoding) {
-        let mut packed = mem::take(&mut self.packed);
-        for messages in messages.chunks(MAX_PARTS) {
-            if let [message] = messages {
-                self.transmit(to, message, encoding);
-            } else {
-                packed.clear();
-                pack_compound(messages, &mut packed);
-                self.transmit(to, &packed, encoding);
-            }
-        }
-        self.packed = packed;
-    }
-
-    fn transmit(&mut self, to: &Peer, payload: &[u8], Encoding { algorithm, checksum }: Encoding) {
-        if self.config.require_node_names && to.name().is_empty() {
-            self.stats.bad_messages += 1;
-            return;
-        }
-        let mut bytes = self.buffers.pop().unwrap_or_default();
-        let key = self.keyring.primary().filter(|_| self.config.verify_outgoing);
-        let compress = (self.config.compression && payload.len() >= COMPRESS_MIN).then_some(algorithm);
-        let rules = Outbound { label: &self.config.label, key, compress, checksum };
-        seal_packet(payload, &rules, &self.nonce.next(&mut self.rng), &mut self.compressor, &mut bytes);
-        if bytes.len() > DATAGRAM_MAX {
-            self.stats.oversized += 1;
-            return;
-        }
-        self.stats.packets_sent += 1;
-        self.stats.udp_sent += bytes.len() as u64;
-        let is_additional =
-            compress.is_some_and(|c| c != Compression::Lzw) || checksum.is_some_and(|c| c != Checksum::Crc32);
-        self.stats.additional_codec_sent += u64::from(is_additional);
-        let Peer { addr, name } = to.clone();
-        self.outputs.push_back(Output::Datagram(Transmit { to: addr, node: name, bytes }));
-    }
-
-    pub(crate) fn send_user(&mut self, to: &Peer, message: &[u8]) {
-        // Use the encoding that every member reads: a message that cannot be read would be lost without notice.
-        let encoding = self.find_at(to).map_or(Encoding::COMMON, |slot| self.common_encoding(slot));
-        self.send_messages(to, &[&[&[Kind::User as u8], message].concat()], encoding);
-    }
 }
 
-/// Whether a member gets gossip. A member that died within the time `keep` gets it, so that it can refute.
-pub(crate) fn gets_gossip(now: Instant, m: &Member, keep: Duration) -> bool {
-    match m.state {
+/// How often each message is sent.
+fn transmissions(env: &Env, view: &View) -> u32 {
+    retransmit_limit(env.config().retransmit_mult, view.members().known())
+}
+
+/// `member` is the member at this address, if known.
+fn recipient(view: &View, addr: &Address, member: Option<Slot>) -> Recipient {
+    let is_present = |slot: Slot| !view.members()[slot].state.is_gone();
+    let is_peer = member.is_some_and(|slot| slot != view.me() && is_present(slot));
+    let others = view.members().present() - usize::from(is_present(view.me())) - usize::from(is_peer);
+    let counts = others == 0 || member.is_none_or(is_present);
+    Recipient { peer: Origin::at(addr), others, counts, piggybacked: false, phase: None }
+}
+
+/// Whether gossip is enabled and has a recipient.
+fn can_gossip(env: &Env, view: &View) -> bool {
+    let config = env.config();
+    if config.gossip_interval.is_zero() || config.gossip_nodes == 0 {
+        return false;
+    }
+
+    let is_recipient = |member: &Member| member.name != config.name && gets_gossip(env, member);
+    view.has_peers() || view.members().iter().any(is_recipient)
+}
+
+/// Whether a member gets gossip. A member that died recently gets it, so that it can refute.
+fn gets_gossip(env: &Env, member: &Member) -> bool {
+    match member.state {
         State::Alive | State::Suspect => true,
-        State::Dead => m.since.is_some_and(|since| now.since(since) <= keep),
+        State::Dead => member.since.is_some_and(|at| env.now().since(at) <= env.config().gossip_to_the_dead),
         State::Left => false,
     }
 }
 
-pub(crate) fn encode<'a>(kind: Kind, message: &impl Value<'a>) -> Vec<u8> {
-    let mut out = Vec::with_capacity(128);
-    swim::put(&mut out, kind, |w| message.write(w));
-    out
+#[cfg(test)]
+mod tests {
+    use alloc::collections::BTreeSet;
+    use alloc::vec;
+
+    use super::*;
+    use crate::swim::fixtures::{cx, env, peer, view};
+
+    fn news(len: usize) -> Broadcast {
+        Broadcast { subject: "n1".into(), message: vec![4; len], origin: Origin::UNKNOWN }
+    }
+
+    #[test]
+    fn round_sends_a_change_to_three_different_members() {
+        let mut env = env();
+        let view = view(&mut env, 10);
+        let link = Link::new(&mut env);
+        let mut disseminator = Disseminator::new(&mut env);
+        disseminator.enqueue(&mut env, &link, news(20), None);
+
+        let mut round = disseminator.begin_round(&env, &cx(&mut ()), &view, Phase::Urgent);
+        let mut recipients = BTreeSet::new();
+        while let Some(datagram) =
+            disseminator.next_datagram(&env, &mut cx(&mut ()), &view, &link, &mut round)
+        {
+            assert_eq!(datagram.parts.single(), Some(&[4; 20][..]));
+            recipients.insert(datagram.to.addr);
+        }
+
+        assert_eq!(recipients.len(), 3);
+    }
+
+    #[test]
+    fn piggybacked_change_follows_the_message() {
+        let mut env = env();
+        let view = view(&mut env, 3);
+        let link = Link::new(&mut env);
+        let mut disseminator = Disseminator::new(&mut env);
+        disseminator.enqueue(&mut env, &link, news(2), None);
+
+        let parts = disseminator.piggyback(&env, &mut cx(&mut ()), &view, &link, &peer(2), [&b"ping"[..]]);
+
+        assert_eq!(parts.iter().collect::<Vec<_>>(), [&b"ping"[..], &[4, 4]]);
+    }
+
+    #[test]
+    fn oversized_change_is_not_queued_and_its_command_finishes() {
+        let mut env = env();
+        let link = Link::new(&mut env);
+        let mut disseminator = Disseminator::new(&mut env);
+
+        disseminator.enqueue(&mut env, &link, news(2000), Some(CommandId(1)));
+
+        assert_eq!(disseminator.queued(), 0);
+        assert_eq!(disseminator.take_finished().collect::<Vec<_>>(), [CommandId(1)]);
+        assert_eq!(env.stats.oversized, 1);
+    }
 }

@@ -1,6 +1,9 @@
 //! Dissemination of broadcasts.
+//!
+//! [`disseminator::Disseminator`] owns the queue of membership changes, the fair share between this queue and
+//! the layer above, and the pacing of gossip rounds.
 
 pub(super) mod disseminator;
 pub(super) mod fair_share;
-pub(super) mod pacing;
+mod pacing;
 pub(super) mod queue;

@@ -351,7 +351,8 @@ impl TransmitQueue {
         }
     }
 
-    /// Records that a message was `sent` this often, out of `transmissions`. The urgent phase ends its waiter.
+    /// Records that a message was `sent` this often, out of `transmissions`. The end of the urgent phase
+    /// finishes its waiter.
     fn set_sent(&mut self, index: u32, sent: u32, transmissions: u32) {
         self.unlink(index);
 

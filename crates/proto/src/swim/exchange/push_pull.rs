@@ -1,109 +1,213 @@
-//! Push/pull: builds and merges the full states that two nodes exchange. `stream.rs` transfers them.
+//! Push/pull: builds and checks the full states that two nodes exchange. `streams.rs` transfers them.
 
-use crate::prelude::*;
-use crate::swim::{Claim, Cx, ExchangeError, ExchangeResult, Gossip, Name, Notification, Purpose, State};
+use alloc::format;
+use alloc::vec::Vec;
+
+use crate::swim::command::{ExchangeError, ExchangeResult};
+use crate::swim::cx::Cx;
+use crate::swim::delegate::{Claim, Notification};
+use crate::swim::env::Env;
+use crate::swim::exchange::streams::encode_error;
+use crate::swim::identity::{Address, Name};
+use crate::swim::log::{Severity, Topic};
+use crate::swim::member::State;
+use crate::swim::members::table::Members;
+use crate::swim::message::record_claim;
+use crate::wire::codecs::Codecs;
+use crate::wire::msgpack::{Dialect, Writer};
 use crate::wire::stream::PushPull;
-use crate::wire::swim::{NodeState, PushPullHeader};
-use crate::wire::{Codecs, Kind, msgpack, swim};
+use crate::wire::swim::{self, Kind, NodeState, PushPullHeader};
 
-impl Gossip {
-    /// Starts a push/pull with a random member, and schedules the next one.
-    pub(crate) fn periodic_push_pull(&mut self, cx: &mut Cx<'_>) {
-        let target = self.members.random(self.me, &mut self.rng, 1, &|_, m| m.state == State::Alive);
-        if let Some(slot) = target.first() {
-            self.push_pull(cx, self.members[*slot].peer(), Purpose::Sync, cx.now);
-        }
-        self.schedule.members_at_push_pull = self.members.known();
-        if self.members.known() > 1 {
-            self.set_push_pull(cx.now);
-        }
-    }
+/// The node that sent the request of a push/pull.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Initiator {
+    Local,
+    Peer,
+}
 
-    /// Encodes all known members, then the state of the layer above. The header announces `codecs`.
-    pub(crate) fn local_state(&mut self, cx: &mut Cx<'_>, join: bool, codecs: Codecs) -> Vec<u8> {
-        let mut user = Vec::new();
-        cx.delegate.local_state(join, &mut user);
-        let mut out = Vec::with_capacity(32 + self.members.known() * 128 + user.len());
-        let (nodes, user_state_len) = (self.members.known() as i64, user.len() as i64);
-        let header = PushPullHeader { nodes, user_state_len, join, codecs };
-        swim::put(&mut out, Kind::PushPull, |w| header.write(w));
-        for m in self.members.iter() {
-            let Claim { name, host, port, meta, versions, incarnation, .. } = Claim::alive(m, m.incarnation);
-            let (addr, meta, vsn) = (host.into(), Some(meta.into()), Some(versions.into()));
-            let node = NodeState { name, addr, port, meta, incarnation, state: m.state as i64, vsn };
-            node.write(&mut msgpack::Writer::new(&mut out, msgpack::Dialect::Gossip));
-        }
-        out.extend_from_slice(&user);
-        self.stats.states_sent += 1;
-        self.stats.state_bytes_sent += out.len() as u64;
-        out
-    }
+/// What the header of a full state announces.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StateHeader {
+    /// Whether the push/pull is part of a join.
+    pub(crate) join: bool,
+    pub(crate) codecs: Codecs,
+}
 
-    /// Merges the state of a peer. `initiated` is true if this node sent the request. An error changes nothing.
-    pub(crate) fn merge(&mut self, cx: &mut Cx<'_>, state: &PushPull<'_>, initiated: bool) -> ExchangeResult {
-        self.check_versions(state)?;
-        if state.join && cx.delegate.filters_merges() {
-            let nodes: Vec<NodeState<'_>> = state.nodes().collect();
-            let claims: Vec<Claim<'_>> = nodes.iter().filter_map(|n| self.claim(n)).collect();
-            cx.delegate.accept_merge(&claims).map_err(ExchangeError::MergeRefused)?;
-        }
-        let me = self.my_name();
-        let knew_others = self.members.known() > 1;
-        for node in state.nodes() {
-            let Some(claim @ Claim { name, incarnation, .. }) = self.claim(&node) else { continue };
-            match claim.state {
-                State::Alive => self.alive(cx, &claim),
-                // Dead members become suspect first, so that they can refute.
-                State::Suspect | State::Dead => self.suspect(cx, incarnation, name, me.as_bytes()),
-                State::Left => self.dead(cx, incarnation, name, name, None),
-            }
-        }
-        if initiated && !knew_others {
-            // The members of the joined cluster know each other already, so broadcasts about them are not urgent.
-            self.queue.end_urgent_phase(&me, self.transmissions());
-        }
-        if state.join || !state.user_state.is_empty() {
-            cx.notify(Notification::RemoteState { bytes: state.user_state, join: state.join, initiated });
-        }
-        self.stats.push_pulls += 1;
-        Ok(())
-    }
+/// Encodes all known members, then the state of the layer above.
+pub(crate) fn encode_state(
+    env: &mut Env,
+    cx: &mut Cx<'_>,
+    members: &Members,
+    header: StateHeader,
+) -> Vec<u8> {
+    let mut user_state = Vec::new();
+    cx.delegate.local_state(header.join, &mut user_state);
 
-    /// Returns the claim in a record, or `None` if its state is unknown.
-    pub(crate) fn claim<'n>(&self, node: &'n NodeState<'_>) -> Option<Claim<'n>> {
-        let NodeState { name, addr: ref host, port, incarnation, .. } = *node;
-        let port = if port == 0 || self.config.protocol_version < 2 { self.config.bind_port } else { port };
-        let [meta, versions] = [&node.meta, &node.vsn].map(|bytes| bytes.as_deref().unwrap_or_default());
-        Some(Claim { name, host, port, meta, versions, state: State::from_wire(node.state)?, incarnation })
-    }
+    let header = PushPullHeader {
+        nodes: members.known() as i64,
+        user_state_len: user_state.len() as i64,
+        join: header.join,
+        codecs: header.codecs,
+    };
+    let mut out = Vec::with_capacity(32 + members.known() * 128 + user_state.len());
+    swim::put(&mut out, Kind::PushPull, |writer| header.write(writer));
 
-    /// Checks that the current versions of every node are in the ranges that all alive nodes support.
-    fn check_versions(&self, remote: &PushPull<'_>) -> ExchangeResult {
-        // The first and the last version that all alive nodes support, of gossip and of the layer above.
-        let mut ranges = [(0, u8::MAX); 2];
-        let mut narrow = |versions: &[u8]| {
-            for (range, versions) in ranges.iter_mut().zip(versions.chunks(3)) {
-                if let [min, max, ..] = versions {
-                    *range = (range.0.max(*min), range.1.min(*max));
-                }
-            }
+    for member in members.iter() {
+        let node = NodeState {
+            name: member.name.as_bytes(),
+            addr: member.addr.host.as_bytes().into(),
+            port: member.addr.port,
+            meta: Some(member.meta[..].into()),
+            incarnation: member.incarnation,
+            state: member.state as i64,
+            vsn: Some(member.versions[..].into()),
         };
-        let alive = remote.nodes().filter(|node| node.state == State::Alive as i64);
-        alive.for_each(|node| narrow(node.vsn.as_deref().unwrap_or_default()));
-        self.members.iter().filter(|m| m.state == State::Alive).for_each(|m| narrow(&m.versions));
-        let check = |name: &[u8], versions: &[u8]| {
-            for (i, (min, max)) in ranges.into_iter().enumerate() {
-                let version = versions.get(3 * i + 2).copied().unwrap_or_default();
-                if !(min..=max).contains(&version) {
-                    let (name, layer) = (Name::from(name), ["", "delegate "][i]);
-                    return Err(ExchangeError::Versions(format!(
-                        "Node '{name}' {layer}protocol version ({version}) is incompatible: [{min}, {max}]"
-                    )));
-                }
-            }
-            Ok(())
-        };
-        remote.nodes().try_for_each(|node| check(node.name, node.vsn.as_deref().unwrap_or_default()))?;
-        self.members.iter().try_for_each(|m| check(m.name.as_bytes(), &m.versions))
+        node.write(&mut Writer::new(&mut out, Dialect::Gossip));
+    }
+    out.extend_from_slice(&user_state);
+
+    env.stats.states_sent += 1;
+    env.stats.state_bytes_sent += out.len() as u64;
+    out
+}
+
+/// Checks whether the state of a peer may be merged: its versions, and for a join the policy of the delegate.
+pub(crate) fn check_state(
+    env: &Env,
+    cx: &mut Cx<'_>,
+    members: &Members,
+    state: &PushPull<'_>,
+) -> ExchangeResult {
+    check_versions(members, state)?;
+
+    if state.join && cx.delegate.filters_merges() {
+        let nodes: Vec<NodeState<'_>> = state.nodes().collect();
+        let claims: Vec<Claim<'_>> =
+            nodes.iter().filter_map(|node| record_claim(env.config(), node)).collect();
+        cx.delegate.accept_merge(&claims).map_err(ExchangeError::MergeRefused)?;
+    }
+    Ok(())
+}
+
+/// Ends a merge after the claims of the state are applied: passes the rest to the layer above.
+pub(crate) fn finish_merge(env: &mut Env, cx: &mut Cx<'_>, state: &PushPull<'_>, initiator: Initiator) {
+    if state.join || !state.user_state.is_empty() {
+        let initiated = initiator == Initiator::Local;
+        cx.notify(Notification::RemoteState { bytes: state.user_state, join: state.join, initiated });
+    }
+    env.stats.push_pulls += 1;
+}
+
+/// Logs that the state in a request was not merged. Returns the reply with the reason, if the peer gets it in
+/// place of the local state.
+pub(crate) fn report_rejected_request(
+    env: &mut Env,
+    cx: &Cx<'_>,
+    from: &Address,
+    error: &ExchangeError,
+) -> Option<Vec<u8>> {
+    env.log(Severity::Error, Topic::PushPull, format_args!("Failed push/pull merge: {error} from={from}"));
+
+    if matches!(error, ExchangeError::MergeRefused(_)) && cx.delegate.explains_refusals() {
+        return Some(encode_error(error));
+    }
+    None
+}
+
+/// Logs that a periodic push/pull of this node has failed.
+pub(crate) fn report_failed_sync(env: &mut Env, peer: &Address, error: &ExchangeError) {
+    env.log(Severity::Error, Topic::PushPull, format_args!("Push/Pull with {peer} failed: {error}"));
+}
+
+/// Checks that the current versions of every node are in the ranges that all alive nodes support.
+fn check_versions(members: &Members, remote: &PushPull<'_>) -> ExchangeResult {
+    let mut common = CommonVersions::ALL;
+    for node in remote.nodes().filter(|node| node.state == State::Alive as i64) {
+        common.narrow(node.vsn.as_deref().unwrap_or_default());
+    }
+    for member in members.iter().filter(|member| member.state == State::Alive) {
+        common.narrow(&member.versions);
+    }
+
+    for node in remote.nodes() {
+        common.check(node.name, node.vsn.as_deref().unwrap_or_default())?;
+    }
+    for member in members.iter() {
+        common.check(member.name.as_bytes(), &member.versions)?;
+    }
+    Ok(())
+}
+
+/// The versions that a set of nodes supports. Its methods take the versions of one node, in the order of
+/// [`Identity::versions`](crate::swim::Identity::versions). A peer may have sent fewer than six.
+#[derive(Debug)]
+struct CommonVersions {
+    gossip: VersionRange,
+    delegate: VersionRange,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct VersionRange {
+    min: u8,
+    max: u8,
+}
+
+impl CommonVersions {
+    const ALL: Self = Self { gossip: VersionRange::ALL, delegate: VersionRange::ALL };
+
+    fn narrow(&mut self, versions: &[u8]) {
+        if let [min, max, ..] = *versions {
+            self.gossip.narrow(min, max);
+        }
+        if let [_, _, _, min, max, ..] = *versions {
+            self.delegate.narrow(min, max);
+        }
+    }
+
+    /// Checks the current versions of a node. A missing one counts as 0.
+    fn check(&self, name: &[u8], versions: &[u8]) -> ExchangeResult {
+        let gossip = versions.get(2).copied().unwrap_or_default();
+        let delegate = versions.get(5).copied().unwrap_or_default();
+        self.gossip.check(name, "protocol", gossip)?;
+        self.delegate.check(name, "delegate protocol", delegate)
+    }
+}
+
+impl VersionRange {
+    const ALL: Self = Self { min: 0, max: u8::MAX };
+
+    fn narrow(&mut self, min: u8, max: u8) {
+        self.min = self.min.max(min);
+        self.max = self.max.min(max);
+    }
+
+    fn check(self, name: &[u8], protocol: &str, version: u8) -> ExchangeResult {
+        let Self { min, max } = self;
+        if (min..=max).contains(&version) {
+            return Ok(());
+        }
+
+        let name = Name::from(name);
+        let text = format!("Node '{name}' {protocol} version ({version}) is incompatible: [{min}, {max}]");
+        Err(ExchangeError::Versions(text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+
+    use super::*;
+
+    #[test]
+    fn version_outside_of_the_common_range_is_named_in_the_error() {
+        let mut common = CommonVersions::ALL;
+        common.narrow(&[1, 5, 2, 2, 5, 4]);
+        common.narrow(&[2, 4, 2, 3, 5, 4]);
+        let error = |versions: &[u8]| common.check(b"a", versions).unwrap_err().to_string();
+
+        assert_eq!(common.check(b"a", &[1, 5, 2, 2, 5, 3]), Ok(()));
+        assert_eq!(error(&[1, 5, 5, 2, 5, 3]), "Node 'a' protocol version (5) is incompatible: [2, 4]");
+        assert_eq!(error(&[1, 5, 2]), "Node 'a' delegate protocol version (0) is incompatible: [3, 5]");
     }
 }

@@ -1,4 +1,5 @@
-//! Negotiation of compression algorithms and checksums that HashiCorp's Serf lacks (`docs/internals/codecs.md`).
+//! Negotiation of compression algorithms and checksums that HashiCorp's Serf lacks
+//! (`docs/internals/codecs.md`).
 //!
 //! A node that is configured to use any of these codecs announces them in every ping and in every push/pull
 //! request. The receiver returns its own in the ack or the reply. Other peers ignore the field.
@@ -9,8 +10,11 @@
 //! Pings, acks and the messages piggybacked on them always use the encoding that every member reads. So a
 //! wrong list of codecs costs some gossip, but never causes a suspicion.
 
-use crate::swim::{Address, Gossip, Slot, State};
-use crate::wire::{Checksum, Codecs, Compression};
+use crate::swim::config::Config;
+use crate::swim::member::{Member, State};
+use crate::wire::checksum::Checksum;
+use crate::wire::codecs::Codecs;
+use crate::wire::compress::Compression;
 
 /// Peers with at least this gossip protocol version verify checksums.
 const CHECKSUM_SINCE: u8 = 5;
@@ -19,52 +23,50 @@ const CHECKSUM_SINCE: u8 = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Encoding {
     /// The compression, if it makes the datagram smaller.
-    pub(crate) algorithm: Compression,
-    pub(crate) checksum: Option<Checksum>,
+    pub(super) algorithm: Compression,
+    pub(super) checksum: Option<Checksum>,
 }
 
 impl Encoding {
     /// The encoding that every member reads. HashiCorp's Serf sends no checksum either if it does not have
     /// the member's record, and no receiver requires one.
     pub(crate) const COMMON: Self = Self { algorithm: Compression::Lzw, checksum: None };
+
+    /// The encoding that does not depend on the codecs of the recipient. `None` stands for a recipient that
+    /// is not a member.
+    pub(crate) fn common_for(recipient: Option<&Member>) -> Self {
+        if recipient.is_some_and(verifies_checksums) {
+            Self { checksum: Some(Checksum::Crc32), ..Self::COMMON }
+        } else {
+            Self::COMMON
+        }
+    }
+
+    /// The encoding for gossip. Members that are not alive get the common one: they must read a claim to
+    /// refute it.
+    pub(crate) fn for_gossip(config: &Config, member: &Member) -> Self {
+        let codecs = if member.state == State::Alive { member.codecs } else { Codecs::NONE };
+        let algorithm = choose_algorithm(config, codecs);
+        if !verifies_checksums(member) {
+            return Self { algorithm, checksum: None };
+        }
+
+        let preferred = config.checksums.iter().copied().find(|checksum| codecs.check(*checksum));
+        Self { algorithm, checksum: Some(preferred.unwrap_or(Checksum::Crc32)) }
+    }
 }
 
-impl Gossip {
-    /// The encoding for failure detection, which does not depend on the member's codecs.
-    pub(crate) fn common_encoding(&self, slot: Slot) -> Encoding {
-        let checks = self.members[slot].protocol_max() >= CHECKSUM_SINCE;
-        Encoding { checksum: checks.then_some(Checksum::Crc32), ..Encoding::COMMON }
-    }
+fn verifies_checksums(member: &Member) -> bool {
+    member.protocol_max() >= CHECKSUM_SINCE
+}
 
-    /// The encoding for gossip. Members that are not alive get the common one: they must read a claim to refute it.
-    pub(crate) fn encoding(&self, slot: Slot) -> Encoding {
-        let member = &self.members[slot];
-        let codecs = if member.state == State::Alive { member.codecs } else { Codecs::NONE };
-        let preferred = self.config.checksums.iter().copied().find(|&checksum| codecs.check(checksum));
-        let checksum = self.common_encoding(slot).checksum.map(|common| preferred.unwrap_or(common));
-        Encoding { algorithm: self.algorithm(codecs), checksum }
-    }
+/// The preferred compression algorithm among the `codecs` of a peer.
+pub(super) fn choose_algorithm(config: &Config, codecs: Codecs) -> Compression {
+    let preferred = config.algorithms.iter().copied().find(|algorithm| codecs.compress(*algorithm));
+    preferred.unwrap_or(Compression::Lzw)
+}
 
-    /// The codecs to announce to a peer. None if the peer `announced` none.
-    pub(crate) fn codecs_for(&self, announced: Codecs) -> Codecs {
-        if announced.is_empty() { Codecs::NONE } else { self.config.codecs() }
-    }
-
-    pub(crate) fn algorithm(&self, codecs: Codecs) -> Compression {
-        self.config.algorithms.iter().copied().find(|&a| codecs.compress(a)).unwrap_or(Compression::Lzw)
-    }
-
-    /// Stores the codecs from a member's reply. Ignores replies from other addresses.
-    pub(crate) fn set_codecs(&mut self, slot: Slot, from: &Address, codecs: Codecs) {
-        if self.members[slot].addr.same_socket(from) {
-            self.members[slot].codecs = codecs;
-        }
-    }
-
-    /// Removes the codecs of a member that its ping does not announce.
-    pub(crate) fn restrict_codecs(&mut self, name: &[u8], from: &Address, codecs: Codecs) {
-        if let Some(slot) = self.members.find(name) {
-            self.set_codecs(slot, from, self.members[slot].codecs.and(codecs));
-        }
-    }
+/// The codecs to announce in a reply. None if the peer `announced` none.
+pub(crate) fn codecs_for_reply(config: &Config, announced: Codecs) -> Codecs {
+    if announced.is_empty() { Codecs::NONE } else { config.codecs() }
 }

@@ -3,18 +3,24 @@
 //! The ring orders the members by a hash of their names, which is the same on every node. So all nodes agree
 //! on each member's neighbours, and nodes that choose a member at the same time can choose different ones.
 //!
-//! Members that died or left stay until they are forgotten. The rules for state changes are in `state.rs`.
+//! Members that died or left stay until they are forgotten. The rules for state changes are in `view.rs`.
 
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::hash::BuildHasher;
+use core::mem;
 use core::ops::{Index, IndexMut};
 
+use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use slab::Slab;
 
-use crate::prelude::*;
-use crate::swim::{
-    Address, Identity, Instant, Member, Rng, Slot, State, StreamPort, Suspicion, USUAL_CLAIM_MAX, fnv1a,
-};
+use crate::swim::identity::{Address, Identity, Peer};
+use crate::swim::limits::USUAL_CLAIM_MAX;
+use crate::swim::member::{Member, Slot, State};
+use crate::swim::origin::fnv1a;
+use crate::swim::rng::Rng;
+use crate::swim::time::Instant;
 
 fn ring_hash(name: &[u8]) -> u32 {
     // The finalizer of SplitMix64 spreads names that differ only in their last digits over the whole ring.
@@ -24,18 +30,44 @@ fn ring_hash(name: &[u8]) -> u32 {
     (hash >> 32) as u32
 }
 
-/// The member table.
+/// A direction in the ring.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RingDirection {
+    Forwards,
+    Backwards,
+}
+
+/// A member that was removed from the table.
+#[derive(Debug)]
+pub(crate) struct Forgotten {
+    /// Its slot, which the next new member may get.
+    pub(crate) slot: Slot,
+    pub(crate) member: Member,
+}
+
+/// The member table: all known nodes, including the local one and those that are gone.
+///
+/// Indexing with a [`Slot`] panics if its member is forgotten and no other one has taken the slot.
+///
+/// ```
+/// use serfdom_proto::swim::{Address, Config, Gossip, Instant, State};
+///
+/// let config = Config::lan("web-1".into(), Address::new(&[10, 0, 0, 1], 7946));
+/// let gossip = Gossip::new(config, [7; 32], Instant::ZERO, &mut ())?;
+///
+/// let members = gossip.members();
+/// assert_eq!(members.count(State::Alive), 1);
+/// assert_eq!(members.get(b"web-1").unwrap().addr.port, 7946);
+/// # Ok::<(), serfdom_proto::swim::ConfigError>(())
+/// ```
 #[derive(Debug, Default)]
 pub struct Members {
     slots: Slab<Member>,
-    // Kept outside the slots, since few members have them.
-    pub(crate) suspicions: BTreeMap<Slot, Suspicion>,
-    pub(crate) stream_ports: BTreeMap<Slot, StreamPort>,
     ring: Vec<Slot>,
     by_name: HashTable<Slot>,
     /// Index by host. Built on first use: when a limit is reached, or when streams hold many bytes.
     by_host: Option<HashTable<Slot>>,
-    hasher: foldhash::fast::FixedState,
+    hasher: FixedState,
     counts: [usize; State::Left as usize + 1],
     /// The total size of all oversized announcements, in bytes.
     oversized: usize,
@@ -48,34 +80,33 @@ fn oversized(identity: &Identity) -> usize {
 }
 
 impl Members {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64) -> Self {
         // Untrusted peers choose the names. A secret seed prevents them from causing hash collisions.
-        Self { hasher: foldhash::fast::FixedState::with_seed(seed), ..Self::default() }
+        Self { hasher: FixedState::with_seed(seed), ..Self::default() }
     }
 
     /// The total size of the announcements above [`USUAL_CLAIM_MAX`], in bytes, without that of `slot`.
-    pub(crate) fn oversized_without(&self, slot: Option<Slot>) -> usize {
+    pub(super) fn oversized_without(&self, slot: Option<Slot>) -> usize {
         self.oversized - slot.map_or(0, |slot| oversized(&self[slot].identity))
     }
 
     /// Replaces the identity that a member announced. The name must stay the same.
-    pub(crate) fn set_identity(&mut self, slot: Slot, identity: Arc<Identity>) {
+    pub(super) fn set_identity(&mut self, slot: Slot, identity: Arc<Identity>) {
         self.oversized += oversized(&identity);
         let old = mem::replace(&mut self[slot].identity, identity);
         self.oversized -= oversized(&old);
+
         if old.addr.host != self[slot].addr.host {
             self.by_host = None;
-        }
-        if old.addr != self[slot].addr {
-            self.stream_ports.remove(&slot);
         }
     }
 
     /// Builds the index for [`Members::has_host`], unless it exists.
-    pub(crate) fn index_hosts(&mut self) {
+    pub(super) fn index_hosts(&mut self) {
         if self.by_host.is_some() {
             return;
         }
+
         let hash = |slot: &Slot| self.hasher.hash_one(self[*slot].addr.host.ip());
         let mut by_host = HashTable::with_capacity(self.ring.len());
         for slot in &self.ring {
@@ -117,17 +148,24 @@ impl Members {
         self.find(name).map(|slot| &self[slot])
     }
 
+    /// Finds the member with the name and the address of this peer.
+    pub(crate) fn find_peer(&self, peer: &Peer) -> Option<Slot> {
+        let slot = self.find(peer.name.as_ref()?.as_bytes())?;
+        if self[slot].addr == peer.addr { Some(slot) } else { None }
+    }
+
     /// Iterates over all members in ring order.
     pub fn iter(&self) -> impl Iterator<Item = &Member> {
         self.ring.iter().map(|slot| &self[*slot])
     }
 
     /// Adds the unknown ones of `members`, until `max` are known. Sorts the ring only once.
-    pub(crate) fn extend(&mut self, members: &[Member], max: usize) {
+    pub(super) fn extend(&mut self, members: &[Member], max: usize) {
         let more = members.len();
         self.slots.reserve_exact(more);
         self.ring.reserve_exact(more);
         self.by_name.reserve(more, |slot| self.hasher.hash_one(self.slots[slot.index()].name.as_bytes()));
+
         let mut ring = mem::take(&mut self.ring);
         for member in members {
             if ring.len() < max && self.find(member.name.as_bytes()).is_none() {
@@ -139,7 +177,7 @@ impl Members {
     }
 
     /// Adds a member at its position in the ring.
-    pub(crate) fn insert(&mut self, member: Member) -> Slot {
+    pub(super) fn insert(&mut self, member: Member) -> Slot {
         let slot = self.store(member);
         self.ring.insert(self.position(slot), slot);
         slot
@@ -150,6 +188,7 @@ impl Members {
         self.counts[member.state as usize] += 1;
         self.oversized += oversized(&member.identity);
         let slot = Slot::from_index(self.slots.insert(member));
+
         let hash = |slot: &Slot| self.hasher.hash_one(self.slots[slot.index()].name.as_bytes());
         self.by_name.insert_unique(hash(&slot), slot, hash);
         if let Some(by_host) = &mut self.by_host {
@@ -160,7 +199,7 @@ impl Members {
     }
 
     /// Sets the state of a member. If the state changes, `since` is set to `at`.
-    pub(crate) fn set_state(&mut self, slot: Slot, state: State, at: Instant) {
+    pub(super) fn set_state(&mut self, slot: Slot, state: State, at: Instant) {
         let old = mem::replace(&mut self[slot].state, state);
         if old != state {
             self[slot].since = Some(at);
@@ -169,27 +208,36 @@ impl Members {
         }
     }
 
-    pub(crate) fn forget(&mut self, mut forget: impl FnMut(&Member) -> bool) {
-        let forgotten = self.ring.extract_if(.., |slot| forget(&self.slots[slot.index()]));
-        for slot in forgotten.collect::<Vec<_>>() {
-            let member = self.slots.remove(slot.index());
-            let hash = self.hasher.hash_one(member.name.as_bytes());
-            if let Ok(entry) = self.by_name.find_entry(hash, |other| *other == slot) {
-                entry.remove();
-            }
-            self.suspicions.remove(&slot);
-            self.stream_ports.remove(&slot);
-            self.counts[member.state as usize] -= 1;
-            self.oversized -= oversized(&member.identity);
-            self.by_host = None;
-        }
+    /// Removes the members for which `is_obsolete` returns true. Returns them in ring order.
+    pub(super) fn forget(&mut self, is_obsolete: impl Fn(Slot, &Member) -> bool) -> Vec<Forgotten> {
+        let obsolete = self.ring.extract_if(.., |slot| is_obsolete(*slot, &self.slots[slot.index()]));
+        let obsolete: Vec<Slot> = obsolete.collect();
+        obsolete.into_iter().map(|slot| Forgotten { slot, member: self.remove(slot) }).collect()
     }
 
-    /// The other members that are not gone, by their distance from `from` in the ring: forwards if `after`.
-    pub(crate) fn neighbours(&self, from: Slot, after: bool) -> impl Iterator<Item = Slot> {
-        let (n, at) = (self.ring.len(), self.position(from));
-        let positions = (1..n).map(move |distance| if after { at + distance } else { at + n - distance });
-        positions.map(move |at| self.ring[at % n]).filter(|slot| !self[*slot].state.is_gone())
+    /// Removes a member from the slots and the indexes, but not from the ring.
+    fn remove(&mut self, slot: Slot) -> Member {
+        let member = self.slots.remove(slot.index());
+        self.counts[member.state as usize] -= 1;
+        self.oversized -= oversized(&member.identity);
+
+        let hash = self.hasher.hash_one(member.name.as_bytes());
+        if let Ok(entry) = self.by_name.find_entry(hash, |other| *other == slot) {
+            entry.remove();
+        }
+        self.by_host = None;
+        member
+    }
+
+    /// The other members that are not gone, by their distance from `from` in the ring.
+    pub(crate) fn neighbours(&self, from: Slot, direction: RingDirection) -> impl Iterator<Item = Slot> {
+        let len = self.ring.len();
+        let start = self.position(from);
+        let positions = (1..len).map(move |distance| match direction {
+            RingDirection::Forwards => (start + distance) % len,
+            RingDirection::Backwards => (start + len - distance) % len,
+        });
+        positions.map(|position| self.ring[position]).filter(|slot| !self[*slot].state.is_gone())
     }
 
     /// Returns up to `k` members for which `fit` returns true. They come from a fixed sequence that has every
@@ -201,6 +249,7 @@ impl Members {
         let others = self.ring.len() - 1;
         let step = walk_step(others);
         let at = self.position(from);
+
         let sequence = (0..others).map(|_| {
             let distance = 1 + (*cursor % others) * step % others;
             *cursor = cursor.wrapping_add(1);
@@ -209,15 +258,17 @@ impl Members {
         sequence.filter(|slot| fit(*slot, &self[*slot])).take(k).collect()
     }
 
-    /// Returns the member at position `cursor` of a sequence like that of [`Members::walk`], but without the members
-    /// that are gone. So the result is the same on nodes that have forgotten them and on nodes that have not.
+    /// Returns the member at position `cursor` of a sequence like that of [`Members::walk`], but without the
+    /// members that are gone. So the result is the same on nodes that have forgotten them and on nodes that
+    /// have not.
     pub(crate) fn present_at(&self, from: Slot, mut cursor: usize) -> Option<Slot> {
         if self.present() == self.known() {
             return self.walk(from, &mut cursor, 1, &|_, _| true).pop();
         }
+
         let others = self.present() - usize::from(!self[from].state.is_gone());
         let skipped = (cursor.checked_rem(others)? * walk_step(others)) % others;
-        self.neighbours(from, true).nth(skipped)
+        self.neighbours(from, RingDirection::Forwards).nth(skipped)
     }
 
     /// Like [`Members::walk`], from a random position.
@@ -238,7 +289,8 @@ impl Members {
 
 type Filter<'f> = &'f dyn Fn(Slot, &Member) -> bool;
 
-/// A step that visits each of `n` positions once. Near the golden ratio, it keeps successive positions far apart.
+/// A step that visits each of `n` positions once. Near the golden ratio, it keeps successive positions far
+/// apart.
 fn walk_step(n: usize) -> usize {
     let first = (n as f64 * 0.618) as usize;
     (first.max(1)..=n).find(|step| gcd(*step, n) == 1).unwrap_or(1)
@@ -263,11 +315,12 @@ impl IndexMut<Slot> for Members {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::swim::Name;
-    use crate::wire::codecs::Codecs;
     use alloc::format;
     use core::time::Duration;
+
+    use super::*;
+    use crate::swim::identity::Name;
+    use crate::wire::codecs::Codecs;
 
     fn member(i: usize, state: State) -> Member {
         let identity = Identity {
@@ -302,7 +355,7 @@ mod tests {
         }
         assert_eq!((members.known(), members.present()), (20, 17));
         let stay: Vec<Name> = members.iter().filter(|m| !m.state.is_gone()).map(|m| m.name.clone()).collect();
-        members.forget(|m| m.state.is_gone());
+        members.forget(|_, m| m.state.is_gone());
         assert_eq!(names(&members), stay);
         assert_eq!((members.known(), members.present()), (17, 17));
         assert!(members.find(b"n7").is_none() && members.find(b"n8").is_some());
@@ -312,7 +365,7 @@ mod tests {
             assert_eq!(members.find(format!("n{i}").as_bytes()), Some(slot));
         }
         assert_eq!((members.known(), members.present()), (20, 17));
-        members.forget(|_| true);
+        members.forget(|_, _| true);
         assert_eq!((members.known(), members.present(), members.iter().count()), (0, 0, 0));
     }
 
@@ -381,8 +434,16 @@ mod tests {
     fn neighbours_wrap_around_the_ring_in_both_directions() {
         let (members, _) = table(9);
         let ring: Vec<Slot> = members.iter().map(|m| members.find(m.name.as_bytes()).unwrap()).collect();
-        assert!(members.neighbours(ring[7], true).eq([8, 0, 1, 2, 3, 4, 5, 6].map(|i| ring[i])));
-        assert!(members.neighbours(ring[1], false).eq([0, 8, 7, 6, 5, 4, 3, 2].map(|i| ring[i])));
+        assert!(
+            members
+                .neighbours(ring[7], RingDirection::Forwards)
+                .eq([8, 0, 1, 2, 3, 4, 5, 6].map(|i| ring[i]))
+        );
+        assert!(
+            members
+                .neighbours(ring[1], RingDirection::Backwards)
+                .eq([0, 8, 7, 6, 5, 4, 3, 2].map(|i| ring[i]))
+        );
     }
 
     #[test]

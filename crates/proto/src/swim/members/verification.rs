@@ -1,211 +1,290 @@
-//! Peer certificates: which claims a peer may make, and how other claims are verified.
+//! Verification of claims about other nodes, for transports with certificates.
 //!
-//! Transports with certificates report the certificate of each peer ([`crate::swim::PeerCertificate`]). While
-//! [`Config::verify_names`](crate::swim::Config::verify_names) is on, a node's claim about itself is accepted only
-//! on a connection whose certificate carries its name. All other claims are unverified.
+//! While [`Config::verify_names`](crate::swim::Config::verify_names) is on, a node's claim about itself is
+//! accepted only on a connection whose certificate carries its name. All other claims are unverified.
 //!
 //! An unverified claim does not create a member, change an address or bring back a member that is gone. This
-//! node first calls the address: it sends a ping over a stream. The claim is accepted if the certificate
+//! node first dials the address and sends a ping over the stream. The claim is accepted if the certificate
 //! there carries the name and the node answers the ping. Until then it causes no event and is not forwarded.
 //!
-//! Up to [`CALLS_MAX`] calls run at the same time. A failed call keeps its place for one probe interval, so
-//! that false claims do not cause frequent calls. The places are shared fairly between peers. Claims of the
-//! peer with the most waiting claims are called last, and dropped first when there are [`CLAIMS_MAX`].
+//! Up to [`DIALS_MAX`] dials run at the same time. A failed dial counts towards this limit for one more probe
+//! interval, so that false claims do not cause frequent dials. The dials are shared fairly between peers.
+//! Claims of the peer with the most waiting claims are dialled last, and dropped first when there are
+//! [`CLAIMS_MAX`].
 
-use crate::prelude::*;
-use crate::swim::{
-    Address, Claim, Cx, Gossip, Host, Identity, Instant, LoggedName, Name, Origin, Peer, Purpose, Severity,
-    TimeMap, Timer, Topic, USUAL_CLAIM_MAX,
-};
-use crate::wire::swim::Source;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
 
-/// Maximum number of simultaneous calls.
-const CALLS_MAX: usize = 32;
-/// Maximum number of claims that wait for a call or a retry. A joining node learns at most this many members
+use crate::swim::command::ExchangeResult;
+use crate::swim::cx::Cx;
+use crate::swim::delegate::Claim;
+use crate::swim::env::Env;
+use crate::swim::identity::{Address, Host, Identity, LoggedName, Name, Peer};
+use crate::swim::limits::USUAL_CLAIM_MAX;
+use crate::swim::log::{Severity, Topic};
+use crate::swim::origin::Origin;
+use crate::swim::time::Instant;
+use crate::swim::timer::Timer;
+use crate::time_map::TimeMap;
+
+/// Maximum number of simultaneous dials.
+const DIALS_MAX: usize = 32;
+/// Maximum number of claims that wait for a dial or a retry. A joining node learns at most this many members
 /// from its first peer, and the others from later push/pulls.
 const CLAIMS_MAX: usize = 16_384;
-/// Maximum number of calls for one claim. The pause between them starts at twice the probe interval, and doubles.
+/// Maximum number of dials for one claim. The pause between them starts at twice the probe interval, and
+/// doubles.
 const ATTEMPTS_MAX: u32 = 4;
-/// Minimum time for which a failed call keeps its place, whatever the probe interval is.
+/// Minimum time for which a failed dial counts towards [`DIALS_MAX`], whatever the probe interval is.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 
-type Subject = (Name, Address);
-
-/// Claims of peers about other nodes that are not verified yet.
-#[derive(Debug, Default)]
-pub(crate) struct Unverified {
-    claims: BTreeMap<Subject, UnverifiedClaim>,
-    /// Claims that wait for a call, in the order of the calls.
-    waiting: BTreeSet<(Rank, Subject)>,
-    /// Claims whose last call failed, ordered by the time of the next attempt.
-    paused: TimeMap<Subject>,
-    active_calls: usize,
-    /// When the places of failed calls become free, in ascending order.
-    reserved_until: VecDeque<Instant>,
-    /// The number of claims of each peer.
-    per_peer: BTreeMap<u32, usize>,
-    /// Number of claims so far.
-    count: u64,
+/// The node that a claim is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Subject {
+    name: Name,
+    addr: Address,
 }
 
-/// The order of calls: first the number of claims that the same peer already had, then the age.
-type Rank = (usize, u64);
+/// The position of a claim in the order of dials. The fields are compared from first to last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// The number of stored claims of the same peer when this one arrived.
+    earlier_of_peer: usize,
+    /// The number of all claims before this one.
+    arrival: u64,
+}
+
+/// A claim that a node is alive, with its own copy of the data.
+#[derive(Debug)]
+pub(crate) struct StoredClaim {
+    pub(crate) identity: Identity,
+    pub(crate) incarnation: u32,
+    /// The peer that made the claim.
+    pub(crate) origin: Origin,
+}
 
 #[derive(Debug)]
-struct UnverifiedClaim {
-    identity: Identity,
-    incarnation: u32,
-    /// The peer that made the claim.
-    origin: Origin,
+struct Entry {
+    claim: StoredClaim,
     rank: Rank,
     failures: u32,
 }
 
-impl Unverified {
-    fn remove(&mut self, subject: &Subject) -> Option<UnverifiedClaim> {
-        let claim = self.claims.remove(subject)?;
-        self.paused.remove(subject);
-        self.waiting.remove(&(claim.rank, subject.clone()));
-        match self.per_peer.get_mut(&claim.origin.0) {
-            Some(claims @ 2..) => *claims -= 1,
-            _ => drop(self.per_peer.remove(&claim.origin.0)),
-        }
-        Some(claim)
-    }
+/// Claims of peers about other nodes that are not verified yet.
+#[derive(Debug, Default)]
+pub(super) struct Verifier {
+    entries: BTreeMap<Subject, Entry>,
+    /// Claims that wait for a dial, in the order of the dials.
+    waiting: BTreeMap<Rank, Subject>,
+    /// Claims whose last dial failed, ordered by the time of the next attempt.
+    paused: TimeMap<Subject>,
+    active_dials: usize,
+    /// When the failed dials stop counting towards [`DIALS_MAX`], in ascending order.
+    failed_dials: VecDeque<Instant>,
+    /// The number of stored claims of each peer, by its [`Origin`].
+    per_peer: BTreeMap<u32, usize>,
+    /// Number of claims so far.
+    arrivals: u64,
+}
 
-    /// Drops a claim if there are too many: one whose call failed, or else one of the peer with the most claims.
-    fn make_room(&mut self) -> bool {
-        if self.claims.len() < CLAIMS_MAX {
+impl Verifier {
+    /// Stores a claim until a dial has verified it. Returns true if it needs a further dial.
+    pub(super) fn store(&mut self, env: &mut Env, claim: &Claim<'_>, origin: Origin) -> bool {
+        // No node with a certificate can announce more. The limit keeps the waiting claims small.
+        if claim.size() > USUAL_CLAIM_MAX {
+            env.stats.unverified_claims += 1;
             return false;
         }
-        let failed = self.paused.first().map(|(_, subject)| subject);
-        let last = failed.or_else(|| self.waiting.last().map(|(_, subject)| subject)).cloned();
-        last.is_some_and(|subject| self.remove(&subject).is_some())
+
+        let identity = claim.identity();
+        let subject = Subject { name: identity.name.clone(), addr: identity.addr.clone() };
+        if let Some(Entry { claim: stored, .. }) = self.entries.get_mut(&subject) {
+            if claim.incarnation > stored.incarnation {
+                stored.incarnation = claim.incarnation;
+                stored.identity = identity;
+            }
+            return false;
+        }
+
+        if self.entries.len() >= CLAIMS_MAX && self.drop_one() {
+            env.stats.unverified_claims += 1;
+        }
+
+        let of_peer = self.per_peer.entry(origin.0).or_default();
+        let rank = Rank { earlier_of_peer: *of_peer, arrival: self.arrivals };
+        *of_peer += 1;
+        self.arrivals += 1;
+
+        let claim = StoredClaim { identity, incarnation: claim.incarnation, origin };
+        self.entries.insert(subject.clone(), Entry { claim, rank, failures: 0 });
+        self.waiting.insert(rank, subject);
+        true
     }
 
-    /// Returns the next claim to verify, if a place is free.
-    fn next(&mut self, now: Instant) -> Option<Subject> {
-        while let Some((_, subject, ())) = self.paused.pop_if(|at| at <= now) {
-            self.waiting.extend(self.claims.get(&subject).map(|claim| (claim.rank, subject)));
+    /// Returns the next node to dial, and counts the dial as running. If no dial may start now, sets the
+    /// timer for the next one.
+    pub(super) fn start_dial(&mut self, env: &mut Env) -> Option<Peer> {
+        let now = env.now();
+        while let Some((_, subject, ())) = self.paused.pop_if(|due| due <= now) {
+            if let Some(entry) = self.entries.get(&subject) {
+                self.waiting.insert(entry.rank, subject);
+            }
         }
-        while self.reserved_until.pop_front_if(|until| *until <= now).is_some() {}
-        if self.active_calls + self.reserved_until.len() >= CALLS_MAX {
-            return None;
+        while self.failed_dials.pop_front_if(|until| *until <= now).is_some() {}
+
+        if self.active_dials + self.failed_dials.len() < DIALS_MAX
+            && let Some((_, Subject { name, addr })) = self.waiting.pop_first()
+        {
+            self.active_dials += 1;
+            return Some(Peer { addr, name: Some(name) });
         }
-        self.waiting.pop_first().map(|(_, subject)| subject)
+
+        match self.next_dial_at() {
+            Some(due) => env.timers.set(Timer::Verification, due.max(now)),
+            None => env.timers.cancel(Timer::Verification),
+        }
+        None
     }
 
-    /// Returns the time of the next call that cannot start now.
-    fn due(&self) -> Option<Instant> {
-        let place = self.reserved_until.front().filter(|_| !self.waiting.is_empty());
-        place.copied().into_iter().chain(self.paused.first().map(|(at, _)| at)).min()
+    /// The time of the next dial that cannot start now.
+    fn next_dial_at(&self) -> Option<Instant> {
+        let below_limit = if self.waiting.is_empty() { None } else { self.failed_dials.front().copied() };
+        let retry = self.paused.first().map(|(due, _)| due);
+        below_limit.into_iter().chain(retry).min()
+    }
+
+    /// Handles the end of a dial. Returns its claim if it is verified. Otherwise it is dialled again later.
+    pub(super) fn end_dial(
+        &mut self,
+        env: &mut Env,
+        cx: &Cx<'_>,
+        peer: &Peer,
+        result: &ExchangeResult,
+    ) -> Option<StoredClaim> {
+        self.active_dials -= 1;
+
+        let subject = Subject { name: peer.name.clone()?, addr: peer.addr.clone() };
+        if result.is_ok() && cx.is_certified(peer.name()) {
+            return self.remove(&subject);
+        }
+        self.record_failure(env, subject);
+        None
+    }
+
+    fn record_failure(&mut self, env: &mut Env, subject: Subject) {
+        let Some(entry) = self.entries.get_mut(&subject) else { return };
+        entry.failures += 1;
+
+        let interval = env.config().probe_interval.min(env.config().stream_timeout).max(RETRY_MIN);
+        self.failed_dials.push_back(env.now() + interval);
+
+        if entry.failures < ATTEMPTS_MAX {
+            self.waiting.remove(&entry.rank);
+            let due = env.now() + interval.saturating_mul(1 << entry.failures);
+            self.paused.insert(subject, due, ());
+            return;
+        }
+
+        self.remove(&subject);
+        env.stats.unverified_claims += 1;
+        let text = format_args!(
+            "ignoring the claim that '{}' is alive: no node with a certificate for that name answers at {}",
+            LoggedName(subject.name.as_bytes()),
+            subject.addr
+        );
+        env.log(Severity::Warn, Topic::RefusedClaim, text);
     }
 
     /// Drops claims that a node is alive if they are not newer than its death or leave.
-    pub(crate) fn withdraw(&mut self, name: &[u8], incarnation: u32) {
-        if self.claims.is_empty() {
+    pub(super) fn withdraw(&mut self, name: &[u8], incarnation: u32) {
+        if self.entries.is_empty() {
             return;
         }
-        let first = (Name::from(name), Address { host: Host::V4([0; 4]), port: 0 });
-        let of_node = self.claims.range(first..).take_while(|((of, _), _)| of.as_bytes() == name);
-        let old = of_node.filter(|(_, claim)| claim.incarnation <= incarnation);
-        let old: Vec<Subject> = old.map(|(subject, _)| subject.clone()).collect();
-        old.iter().for_each(|subject| drop(self.remove(subject)));
+
+        let lowest_address = Address { host: Host::V4([0; 4]), port: 0 };
+        let first = Subject { name: name.into(), addr: lowest_address };
+        let of_node = self.entries.range(first..).take_while(|(subject, _)| subject.name.as_bytes() == name);
+        let outdated = of_node.filter(|(_, entry)| entry.claim.incarnation <= incarnation);
+        let outdated: Vec<Subject> = outdated.map(|(subject, _)| subject.clone()).collect();
+
+        for subject in &outdated {
+            self.remove(subject);
+        }
+    }
+
+    /// Drops a claim whose dial failed, or else one of the peer with the most claims. Returns false if all
+    /// claims are being dialled.
+    fn drop_one(&mut self) -> bool {
+        let failed = self.paused.first().map(|(_, subject)| subject);
+        let last = self.waiting.values().next_back();
+        let Some(subject) = failed.or(last).cloned() else { return false };
+        self.remove(&subject).is_some()
+    }
+
+    fn remove(&mut self, subject: &Subject) -> Option<StoredClaim> {
+        let entry = self.entries.remove(subject)?;
+        self.paused.remove(subject);
+        self.waiting.remove(&entry.rank);
+
+        let peer = entry.claim.origin.0;
+        match self.per_peer.get_mut(&peer) {
+            Some(claims) if *claims > 1 => *claims -= 1,
+            _ => {
+                self.per_peer.remove(&peer);
+            }
+        }
+        Some(entry.claim)
     }
 }
 
-impl Cx<'_> {
-    /// Whether the peer may make claims for the node of this name. Always true for connections without a certificate.
-    pub(crate) fn may_claim_for(&self, name: &[u8]) -> bool {
-        self.certificate.as_ref().is_none_or(|certificate| certificate.carries(name))
+#[cfg(test)]
+mod tests {
+    use core::iter;
+
+    use super::*;
+    use crate::swim::command::ExchangeError;
+    use crate::swim::fixtures::{env, identity, peer};
+
+    fn store(verifier: &mut Verifier, env: &mut Env, node: u8, origin: u32) {
+        assert!(verifier.store(env, &Claim::alive(&identity(node), 1), Origin(origin)));
     }
 
-    fn is_certified(&self, name: &[u8]) -> bool {
-        self.certificate.as_ref().is_some_and(|certificate| certificate.carries(name))
+    fn start_dials(verifier: &mut Verifier, env: &mut Env) -> Vec<Peer> {
+        iter::from_fn(|| verifier.start_dial(env)).collect()
     }
 
-    /// Returns the source in a ping, or an empty one if the peer may not make claims for that node.
-    pub(crate) fn source<'s>(&self, source: &'s Source<'s>) -> &'s Source<'s> {
-        const NONE: &Source<'static> = &Source { addr: Cow::Borrowed(&[]), port: 0, node: &[] };
-        if self.may_claim_for(source.node) { source } else { NONE }
-    }
-}
-
-impl Gossip {
-    /// Whether a claim that adds, moves or revives a member must be verified by a call.
-    pub(crate) fn must_verify(&self, cx: &Cx<'_>, claim: &Claim<'_>) -> bool {
-        self.config.verify_names && !cx.is_certified(claim.name)
-    }
-
-    /// Stores a claim until a call has verified it.
-    pub(crate) fn verify(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>) {
-        // No node with a certificate can announce more. The limit keeps the waiting claims small.
-        if claim.size() > USUAL_CLAIM_MAX {
-            self.stats.unverified_claims += 1;
-            return;
+    #[test]
+    fn flood_of_one_peer_does_not_delay_the_claim_of_another() {
+        let mut env = env();
+        let mut verifier = Verifier::default();
+        for node in 1..100 {
+            store(&mut verifier, &mut env, node, 1);
         }
-        let identity = claim.identity();
-        let subject = (identity.name.clone(), identity.addr.clone());
-        if let Some(known) = self.unverified.claims.get_mut(&subject) {
-            if claim.incarnation > known.incarnation {
-                known.incarnation = claim.incarnation;
-                known.identity = identity;
-            }
-            return;
-        }
-        self.stats.unverified_claims += u64::from(self.unverified.make_room());
-        let Unverified { claims, waiting, per_peer, count, .. } = &mut self.unverified;
-        let (incarnation, origin) = (claim.incarnation, cx.origin);
-        let per_peer = per_peer.entry(origin.0).or_default();
-        let rank = (*per_peer, *count);
-        *per_peer += 1;
-        *count += 1;
-        claims.insert(subject.clone(), UnverifiedClaim { identity, incarnation, origin, rank, failures: 0 });
-        waiting.insert((rank, subject));
-        self.call_unverified(cx.now);
+        store(&mut verifier, &mut env, 200, 2);
+
+        let dialled = start_dials(&mut verifier, &mut env);
+
+        assert_eq!(dialled.len(), DIALS_MAX);
+        assert_eq!(dialled[..3], [peer(1), peer(200), peer(2)]);
     }
 
-    /// Starts the calls that are due.
-    pub(crate) fn call_unverified(&mut self, now: Instant) {
-        while let Some((name, addr)) = self.unverified.next(now) {
-            let peer = Peer { addr, name: Some(name) };
-            self.stream_ping(now, peer, Purpose::Verify, now + self.config.stream_timeout);
-            self.unverified.active_calls += 1;
-        }
-        match self.unverified.due() {
-            Some(due) => self.timers.set(Timer::Verification, due.max(now)),
-            None => self.timers.cancel(Timer::Verification),
-        }
-    }
+    #[test]
+    fn claim_is_dropped_after_its_last_failed_dial() {
+        let mut env = env();
+        let mut verifier = Verifier::default();
+        store(&mut verifier, &mut env, 1, 1);
 
-    /// Handles the end of a call. Its claim is accepted, or called again later.
-    pub(crate) fn call_ended(&mut self, cx: &mut Cx<'_>, peer: &Peer, answered: bool) {
-        self.unverified.active_calls -= 1;
-        let Peer { addr, name: Some(name) } = peer else { return };
-        let subject = (name.clone(), addr.clone());
-        if answered && cx.is_certified(name.as_bytes()) {
-            if let Some(claim) = self.unverified.remove(&subject) {
-                cx.origin = claim.origin;
-                self.alive(cx, &Claim::alive(&claim.identity, claim.incarnation));
-            }
-        } else if let Some(claim) = self.unverified.claims.get_mut(&subject) {
-            claim.failures += 1;
-            let interval = self.config.probe_interval.min(self.config.stream_timeout).max(RETRY_MIN);
-            self.unverified.reserved_until.push_back(cx.now + interval);
-            if claim.failures < ATTEMPTS_MAX {
-                self.unverified.waiting.remove(&(claim.rank, subject.clone()));
-                let due = cx.now + interval.saturating_mul(1 << claim.failures);
-                self.unverified.paused.insert(subject, due, ());
-            } else {
-                self.unverified.remove(&subject);
-                self.stats.unverified_claims += 1;
-                let text = format_args!(
-                    "ignoring the claim that '{}' is alive: no node with a certificate for that name answers at {addr}",
-                    LoggedName(name.as_bytes())
-                );
-                self.notice(cx.now, Severity::Warn, Topic::RefusedClaim, text);
-            }
+        for _ in 0..ATTEMPTS_MAX {
+            assert_eq!(start_dials(&mut verifier, &mut env), [peer(1)]);
+            let mut delegate = ();
+            let cx = Cx::new(env.now(), &mut delegate, None);
+            assert!(verifier.end_dial(&mut env, &cx, &peer(1), &Err(ExchangeError::Timeout)).is_none());
+            assert_eq!(start_dials(&mut verifier, &mut env), [], "a retry waits");
+            env.set_time(env.now() + Duration::from_secs(60));
         }
-        self.call_unverified(cx.now);
+
+        assert_eq!(start_dials(&mut verifier, &mut env), []);
+        assert_eq!(env.stats.unverified_claims, 1);
     }
 }

@@ -13,390 +13,656 @@
 //! node left. Only a node itself raises its incarnation, and it refutes every wrong claim about itself.
 //! Incarnations are compared before anything is allocated, so outdated claims are cheap.
 
-use crate::prelude::*;
-use crate::swim::{
-    ACCUSER_MAX, Address, CLAIM_MAX, Claim, CommandId, Cx, Encoding, Gossip, INCARNATION_STEP,
-    INCARNATION_TRUSTED, Instant, LoggedName, Member, Notification, OVERSIZED_MAX, Origin, Peer, Severity,
-    Slot, State, Suspicion, Timer, Topic, USUAL_CLAIM_MAX, confirmations_wanted, encode, shortest,
-};
-use crate::wire::swim::Accusation;
-use crate::wire::{Codecs, Kind, swim};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
 
-/// The command that completes when a broadcast is done.
-type Waiter = Option<CommandId>;
+use crate::swim::command::ExchangeResult;
+use crate::swim::config::Config;
+use crate::swim::cx::Cx;
+use crate::swim::delegate::{Claim, Notification};
+use crate::swim::env::Env;
+use crate::swim::identity::{Address, Identity, LoggedName, Peer};
+use crate::swim::limits::{ACCUSER_MAX, CLAIM_MAX};
+use crate::swim::log::{Severity, Topic};
+use crate::swim::member::{Member, Slot, State};
+use crate::swim::members::admission::{self, NETWORK_NOT_ALLOWED};
+use crate::swim::members::departed::Departed;
+use crate::swim::members::incarnation::{INCARNATION_TRUSTED, IncarnationLimit};
+use crate::swim::members::suspicions::Suspicions;
+use crate::swim::members::table::{Forgotten, Members};
+use crate::swim::members::update::{AliveOutcome, Change, Expiry, Symptom, Unreachable, Update};
+use crate::swim::members::verification::{StoredClaim, Verifier};
+use crate::swim::message::{Broadcast, direct_accusation, encode, encode_alive};
+use crate::swim::origin::Origin;
+use crate::swim::suspicion::Suspicion;
+use crate::swim::time::Instant;
+use crate::wire::codecs::Codecs;
+use crate::wire::swim::{Accusation, Kind};
 
-impl Gossip {
-    /// Handles a claim of a peer that a node is alive.
-    pub(crate) fn alive(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>) {
-        let found = self.members.find(claim.name);
-        // After a leave, or if the delegate refused the first announcement, this node ignores such claims.
-        if found == Some(self.me) && self.members[self.me].state.is_gone() {
-            return;
-        }
-        let known = found.map(|slot| self.members[slot].incarnation);
-        let known = known.or_else(|| self.departed.get(cx.now, claim.name)).unwrap_or_default();
-        let mut claim = *claim;
-        // Most claims are outdated. Only newer ones are checked in full.
-        if claim.incarnation > known {
-            let Some(limited) = self.limit_incarnation(cx, found, claim.incarnation, known) else { return };
-            claim.incarnation = limited;
-            if let Some(reason) = self.claim_error(&claim, found) {
-                return self.refuse(cx, &claim, reason);
-            }
-        }
-        // Unlike memberlist without an alive delegate, this node requires all six versions: every release sends them, a
-        // push/pull checks them, and old peers cannot handle fewer. Further versions are not passed on.
-        let Some(versions) = claim.versions.first_chunk::<6>() else {
-            return self.refuse(cx, &claim, "its protocol versions are missing");
+/// This node's view of the cluster. It is the only part that changes members.
+#[derive(Debug)]
+pub(crate) struct View {
+    members: Members,
+    me: Slot,
+    has_left: bool,
+    suspicions: Suspicions,
+    departed: Departed,
+    verifier: Verifier,
+    /// Claims about this node have their own limit, so that claims about others cannot prevent a refutation.
+    own_incarnation: IncarnationLimit,
+    other_incarnations: IncarnationLimit,
+}
+
+impl View {
+    /// Creates a view with the record of the local node. The record must exist even if the delegate rejects
+    /// this node, and is not alive before [`View::announce`].
+    pub(crate) fn new(config: &Config, hash_seed: u64) -> Self {
+        let identity = Identity {
+            name: config.name.clone(),
+            addr: config.advertise.clone(),
+            meta: Arc::default(),
+            versions: config.versions(),
         };
-        let claim = &Claim { versions, ..claim };
-        // One incompatible member would block all joins: a push/pull needs versions that all alive members share.
-        let is_known = found.is_some_and(|slot| self.members[slot].versions == *versions);
-        if !is_known && !is_compatible(versions, &self.config.versions()) {
-            return self.refuse(cx, claim, "its protocol versions are incompatible with this node's");
+        let mut members = Members::new(hash_seed);
+        let me = members.insert(Member::new(config.share(identity)));
+        Self {
+            members,
+            me,
+            has_left: false,
+            suspicions: Suspicions::default(),
+            departed: Departed::default(),
+            verifier: Verifier::default(),
+            own_incarnation: IncarnationLimit::new(),
+            other_incarnations: IncarnationLimit::new(),
         }
-        if let Err(refusal) = cx.delegate.accept_alive(claim) {
-            return self.refuse(cx, claim, &refusal.0);
+    }
+
+    pub(crate) fn members(&self) -> &Members {
+        &self.members
+    }
+
+    /// The slot of the local node.
+    pub(crate) fn me(&self) -> Slot {
+        self.me
+    }
+
+    pub(crate) fn local(&self) -> &Member {
+        &self.members[self.me]
+    }
+
+    pub(crate) fn has_left(&self) -> bool {
+        self.has_left
+    }
+
+    /// Whether another member is alive or suspect.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.members.present() > usize::from(!self.local().state.is_gone())
+    }
+
+    /// The members with a running suspicion.
+    pub(crate) fn suspects(&self) -> impl Iterator<Item = Slot> {
+        self.suspicions.slots()
+    }
+
+    /// The last incarnation of a forgotten member.
+    pub(crate) fn departed_incarnation(&self, now: Instant, name: &[u8]) -> Option<u32> {
+        self.departed.get(now, name)
+    }
+
+    // The table.
+
+    /// Adds the unknown ones of `members`, without claims.
+    pub(crate) fn add_members(&mut self, config: &Config, members: &[Member]) {
+        self.members.extend(members, config.limits.max_members);
+    }
+
+    /// Builds the index for [`Members::has_host`], unless it exists.
+    pub(crate) fn index_hosts(&mut self) {
+        self.members.index_hosts();
+    }
+
+    /// Sets the codecs of the member with the name and the address of this peer.
+    pub(crate) fn set_codecs(&mut self, peer: &Peer, codecs: Codecs) {
+        if let Some(slot) = self.members.find_peer(peer) {
+            self.members[slot].codecs = codecs;
         }
-        let has_moved = found.is_some_and(|slot| has_moved(&self.members[slot], claim));
-        if (found.is_none() || has_moved) && !self.config.allows(&claim.addr().host) {
-            return self.refuse(cx, claim, "its address is not in an allowed network");
+    }
+
+    /// Stores the codecs from a member's ack. Ignores acks from other addresses.
+    pub(crate) fn learn_codecs(&mut self, slot: Slot, from: &Address, codecs: Codecs) {
+        if self.members[slot].addr.same_socket(from) {
+            self.members[slot].codecs = codecs;
         }
-        let Some(slot) = found else { return self.add_member(cx, claim, known) };
+    }
+
+    /// Removes the codecs of a member that its ping does not announce.
+    pub(crate) fn restrict_codecs(&mut self, name: &[u8], from: &Address, codecs: Codecs) {
+        if let Some(slot) = self.members.find(name) {
+            self.learn_codecs(slot, from, self.members[slot].codecs.and(codecs));
+        }
+    }
+
+    /// Forgets the other members that have been gone for longer than `keep`, except for the `probed` one.
+    pub(crate) fn forget_gone(
+        &mut self,
+        now: Instant,
+        keep: Duration,
+        probed: Option<Slot>,
+    ) -> Vec<Forgotten> {
+        let me = self.me;
+        let forgotten = self.members.forget(|slot, member| {
+            let is_long_gone = member.state.is_gone() && member.since.is_none_or(|at| now.since(at) > keep);
+            is_long_gone && slot != me && Some(slot) != probed
+        });
+
+        for Forgotten { member, .. } in &forgotten {
+            self.departed.insert(now, member.name.clone(), member.incarnation);
+        }
+        forgotten
+    }
+
+    // The local node.
+
+    /// Declares the local node alive with a new incarnation: at the start, and after a change of its meta
+    /// data. Returns the reason as an error if the node's own policy rejects the claim.
+    pub(crate) fn announce(&mut self, env: &mut Env, cx: &mut Cx<'_>) -> Result<Update, String> {
+        let identity = Identity { meta: env.config().meta[..].into(), ..Identity::clone(self.local()) };
+        let claim = Claim::alive(&identity, self.local().incarnation.saturating_add(1));
+
+        let reason = match cx.delegate.accept_alive(&claim) {
+            Err(refusal) => refusal.0,
+            Ok(()) if !env.config().allows(&identity.addr.host) => NETWORK_NOT_ALLOWED.into(),
+            Ok(()) => return Ok(self.set_alive(env, cx, self.me, &claim)),
+        };
+        admission::refuse(env, &claim, &reason);
+        Err(reason)
+    }
+
+    /// Declares that the local node has left. There is no update if it was never alive.
+    pub(crate) fn leave(&mut self, env: &mut Env, cx: &mut Cx<'_>) -> Option<Update> {
+        self.has_left = true;
+        let name = self.local().name.clone();
+        let incarnation = self.local().incarnation;
+        self.apply_dead(env, cx, &Accusation { incarnation, node: name.as_bytes(), from: name.as_bytes() })
+    }
+
+    /// Refutes a wrong claim about this node with a higher incarnation. `claimed` must be limited already.
+    fn refute(&mut self, env: &mut Env, claimed: u32) -> Update {
+        env.stats.refuted += 1;
+        let me = &mut self.members[self.me];
+        me.incarnation = me.incarnation.max(claimed).saturating_add(1);
+
+        let message = encode_alive(&Claim::alive(&me.identity, me.incarnation));
+        let broadcast = Broadcast { subject: me.name.clone(), message, origin: Origin::UNKNOWN };
+        Update { change: Change::Refuted, broadcast }
+    }
+
+    fn refute_accusation(&mut self, env: &mut Env, kind: &str, accusation: &Accusation<'_>) -> Update {
+        let text = format_args!("Refuting a {kind} message (from: {})", LoggedName(accusation.from));
+        env.log(Severity::Warn, Topic::Refute, text);
+        self.refute(env, accusation.incarnation)
+    }
+
+    // Claims that a node is alive.
+
+    /// Applies the claim of a peer that a node is alive.
+    pub(crate) fn apply_alive<'c>(
+        &mut self,
+        env: &mut Env,
+        cx: &mut Cx<'_>,
+        claim: &Claim<'c>,
+    ) -> AliveOutcome<'c> {
+        let slot = self.members.find(claim.name);
+        // After a leave, or if the delegate refused the first announcement, this node ignores such claims.
+        if slot == Some(self.me) && self.local().state.is_gone() {
+            return AliveOutcome::Ignored;
+        }
+        let known = match slot {
+            Some(slot) => self.members[slot].incarnation,
+            None => self.departed.get(env.now(), claim.name).unwrap_or_default(),
+        };
+
+        // Most claims are outdated. Only newer ones are checked in full.
+        let mut claim = *claim;
+        if claim.incarnation > known {
+            let Some(limited) = self.incarnation_limit(slot).admit(env.now(), claim.incarnation, known)
+            else {
+                return AliveOutcome::Ignored;
+            };
+            claim.incarnation = limited;
+            if let Some(reason) = admission::find_defect(env.config(), &self.members, slot, &claim) {
+                admission::refuse(env, &claim, reason);
+                return AliveOutcome::Ignored;
+            }
+        }
+
+        let member = slot.map(|slot| &self.members[slot]);
+        let Some(claim) = admission::apply_policy(env, cx, member, &claim) else {
+            return AliveOutcome::Ignored;
+        };
+        match slot {
+            Some(slot) => self.apply_alive_to_member(env, cx, slot, &claim),
+            None => self.apply_alive_to_unknown(env, cx, &claim, known),
+        }
+    }
+
+    fn apply_alive_to_member<'c>(
+        &mut self,
+        env: &mut Env,
+        cx: &mut Cx<'_>,
+        slot: Slot,
+        claim: &Claim<'c>,
+    ) -> AliveOutcome<'c> {
         let member = &self.members[slot];
+        let known = member.incarnation;
         let is_newer = claim.incarnation > known;
-        if has_moved && !is_newer && self.is_vacant(cx, member) {
-            return;
+        let has_moved = admission::has_moved(member, claim);
+        let is_revival = is_newer && member.state.is_gone();
+
+        if has_moved && !is_newer && admission::is_vacant(env.config(), cx, member) {
+            return AliveOutcome::Ignored;
         }
-        if (has_moved || member.state.is_gone() && is_newer) && self.must_verify(cx, claim) {
-            return self.verify(cx, claim);
+        if (has_moved || is_revival) && admission::needs_verification(env.config(), cx, claim) {
+            return self.defer(env, cx, claim);
         }
-        if has_moved && !self.can_move(cx, member) {
-            return self.conflict(cx, slot, claim);
+        if has_moved && !admission::can_move(env, cx, member) {
+            report_conflict(env, cx, member, claim);
+            return AliveOutcome::Conflict { slot, claimant: claim.addr() };
         }
+
         if slot == self.me {
-            let differs = *claim.meta != *member.meta || *versions != member.versions;
+            let differs = *claim.meta != *member.meta || *claim.versions != member.versions;
             if is_newer || (claim.incarnation == known && differs) {
-                self.refute(claim.incarnation);
-                self.stats.alive += 1;
+                env.stats.alive += 1;
+                return AliveOutcome::Applied(self.refute(env, claim.incarnation));
             }
-        } else if is_newer || has_moved {
-            self.set_alive(cx, slot, claim, None);
-        } else {
-            // Only false claims raise an incarnation this far, and the member may need several refutations to
-            // catch up. This node asks for one only if the member itself sent the claim. Forwarded claims may
-            // be outdated, and would cause refutations without end.
-            let is_ignored = claim.incarnation < known || *claim.meta != *member.meta;
-            if known > INCARNATION_TRUSTED && is_ignored && cx.origin == Origin::at(&member.addr) {
-                self.ask_to_refute(cx, claim, known);
+            return AliveOutcome::Ignored;
+        }
+        if is_newer || has_moved {
+            return AliveOutcome::Applied(self.set_alive(env, cx, slot, claim));
+        }
+
+        // Only false claims raise an incarnation this far, and the member may need several refutations to
+        // catch up. This node asks for one only if the member itself sent the claim. Forwarded claims may be
+        // outdated, and would cause refutations without end.
+        if known > INCARNATION_TRUSTED {
+            let differs = claim.incarnation < known || *claim.meta != *member.meta;
+            if differs && cx.origin == Origin::at(&member.addr) {
+                return AliveOutcome::Outdated { known };
             }
         }
+        AliveOutcome::Ignored
     }
 
-    /// Whether another address may take over the name of a member at once. That needs a newer incarnation, which an
-    /// honest node announces after it learns the old one. After a leave, memberlist accepts any claim.
-    fn is_vacant(&self, cx: &Cx<'_>, member: &Member) -> bool {
-        match member.state {
-            State::Alive | State::Suspect => false,
-            State::Dead => self.config.dead_node_reclaim.is_zero() && cx.delegate.releases_dead_names(),
-            State::Left => true,
-        }
-    }
-
-    /// Whether another address may take over the name of a member now.
-    fn can_move(&self, cx: &Cx<'_>, member: &Member) -> bool {
-        let reclaim = self.config.dead_node_reclaim;
-        let has_waited = !reclaim.is_zero() && member.since.is_none_or(|since| cx.now.since(since) > reclaim);
-        self.is_vacant(cx, member) || (member.state == State::Dead && has_waited)
-    }
-
-    /// Adds an unknown member. `last` is the incarnation with which it left or died, else 0.
-    fn add_member(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>, last: u32) {
+    /// `last` is the incarnation with which the node left or died, else 0.
+    fn apply_alive_to_unknown<'c>(
+        &mut self,
+        env: &mut Env,
+        cx: &mut Cx<'_>,
+        claim: &Claim<'c>,
+        last: u32,
+    ) -> AliveOutcome<'c> {
         if claim.incarnation == 0 {
             // memberlist adds an empty record for such a claim, which has no use.
-            return;
+            return AliveOutcome::Ignored;
         }
         if claim.incarnation <= last {
-            self.ask_to_refute(cx, claim, last);
-            cx.awaits_refutation = true;
-            return;
+            return AliveOutcome::Departed { last };
         }
-        let max = self.config.limits.max_members;
-        if self.members.present() < max && self.must_verify(cx, claim) {
-            return self.verify(cx, claim);
+
+        let max = env.config().limits.max_members;
+        if self.members.present() < max && admission::needs_verification(env.config(), cx, claim) {
+            return self.defer(env, cx, claim);
         }
         if self.members.known() >= max && self.members.present() < self.members.known() {
-            // At the limit, members that are gone are forgotten early.
-            self.forget_gone_for(cx.now, Duration::ZERO);
+            return AliveOutcome::NeedsRoom(*claim);
         }
-        if self.members.known() >= max {
-            return self.refuse(cx, claim, "the member limit is reached");
+        match self.add_member(env, cx, claim) {
+            Some(update) => AliveOutcome::Applied(update),
+            None => AliveOutcome::Ignored,
         }
-        self.departed.remove(claim.name);
-        let slot = self.members.insert(Member::new(self.config.share(claim.identity())));
-        self.set_alive(cx, slot, claim, None);
     }
 
-    /// Records that a member is alive, and broadcasts the claim.
-    pub(crate) fn set_alive(&mut self, cx: &mut Cx<'_>, slot: Slot, claim: &Claim<'_>, waiter: Waiter) {
-        self.end_suspicion(slot);
+    /// Adds the member of an accepted claim, unless the table is full.
+    pub(crate) fn add_member(&mut self, env: &mut Env, cx: &mut Cx<'_>, claim: &Claim<'_>) -> Option<Update> {
+        if self.members.known() >= env.config().limits.max_members {
+            admission::refuse(env, claim, "the member limit is reached");
+            return None;
+        }
+
+        self.departed.remove(claim.name);
+        let slot = self.members.insert(Member::new(env.config().share(claim.identity())));
+        Some(self.set_alive(env, cx, slot, claim))
+    }
+
+    /// Records that a member is alive, and notifies the delegate.
+    fn set_alive(&mut self, env: &mut Env, cx: &mut Cx<'_>, slot: Slot, claim: &Claim<'_>) -> Update {
+        self.suspicions.end(env, slot);
+
         let member = &mut self.members[slot];
         let was_gone = member.state.is_gone();
         let has_new_meta = *member.meta != *claim.meta;
-        let has_changed = has_new_meta || has_moved(member, claim) || member.versions != *claim.versions;
+        let has_moved = admission::has_moved(member, claim);
         member.incarnation = claim.incarnation;
         // The member may run another program now. Its codecs are unknown until it reports them again.
         member.codecs = Codecs::NONE;
-        if has_changed {
-            self.members.set_identity(slot, self.config.share(claim.identity()));
+        if has_new_meta || has_moved || member.versions != *claim.versions {
+            self.members.set_identity(slot, env.config().share(claim.identity()));
         }
-        self.set_state(cx.now, slot, State::Alive);
-        self.broadcast(&alive_message(claim), self.members[slot].name.clone(), cx.origin, waiter);
-        self.stats.alive += 1;
+        self.set_state(env, slot, State::Alive);
+        env.stats.alive += 1;
+
+        let member = &self.members[slot];
         if was_gone {
-            cx.notify(Notification::Joined(&self.members[slot]));
+            cx.notify(Notification::Joined(member));
         } else if has_new_meta {
-            cx.notify(Notification::Updated(&self.members[slot]));
+            cx.notify(Notification::Updated(member));
         }
+
+        let change = if has_moved { Change::Moved(slot) } else { Change::Alive };
+        let broadcast =
+            Broadcast { subject: member.name.clone(), message: encode_alive(claim), origin: cx.origin };
+        Update { change, broadcast }
     }
 
-    /// Returns the incarnation to use for a claim, or `None` to ignore the claim. `known` is 0 for a new node.
-    fn limit_incarnation(&mut self, cx: &Cx<'_>, of: Option<Slot>, claimed: u32, known: u32) -> Option<u32> {
-        let free = known.max(INCARNATION_TRUSTED);
-        let raises = &mut self.incarnation_raises[usize::from(of == Some(self.me))];
-        (claimed <= free || raises.take(cx.now)).then(|| claimed.min(free.saturating_add(INCARNATION_STEP)))
+    // Verification.
+
+    /// Stores a claim until it is verified.
+    fn defer<'c>(&mut self, env: &mut Env, cx: &Cx<'_>, claim: &Claim<'c>) -> AliveOutcome<'c> {
+        let needs_dial = self.verifier.store(env, claim, cx.origin);
+        if needs_dial { AliveOutcome::Unverified } else { AliveOutcome::Ignored }
     }
 
-    /// Returns the reason if a claim is malformed or exceeds a limit.
-    fn claim_error(&self, claim: &Claim<'_>, known: Option<Slot>) -> Option<&'static str> {
-        if matches!(*claim.versions, [min, max, _, ..] if min == 0 || min > max) {
-            return Some("its protocol versions are invalid");
-        }
-        let len = claim.size();
-        if claim.name.len().max(claim.meta.len()).max(claim.host.len()) > CLAIM_MAX {
-            return Some("it does not fit in a datagram");
-        }
-        if len > USUAL_CLAIM_MAX && self.members.oversized_without(known) + len > OVERSIZED_MAX {
-            return Some(
-                "its name and meta data exceed 1 KiB, and the 64 KiB for all such members are used up",
-            );
-        }
-        // Custom transports may have addresses of other lengths.
-        let is_ip = |host: &[u8]| matches!(host.len(), 4 | 16);
-        if is_ip(self.config.advertise.host.as_bytes()) && !is_ip(claim.host) {
-            return Some("its address is neither 4 nor 16 bytes long");
-        }
-        None
+    /// Returns the next node to dial for the verification of a claim, if a dial may start now.
+    pub(crate) fn start_verification(&mut self, env: &mut Env) -> Option<Peer> {
+        self.verifier.start_dial(env)
     }
 
-    /// Sends the claimed node an accusation with the incarnation known here, so that it refutes with a higher
-    /// one. A restarted node does so at once. An attacker that replays recorded messages of a node cannot.
-    fn ask_to_refute(&mut self, cx: &Cx<'_>, claim: &Claim<'_>, known: u32) {
-        let to = claim.addr();
-        let is_proven = cx.connected_host.as_ref().is_some_and(|peer| peer.same_host(&to));
-        if to.port == 0 || !(is_proven || self.refutation_requests.take(cx.now)) {
-            return;
+    /// Handles the end of such a dial. Returns the claim if it is verified. It is not applied yet.
+    pub(crate) fn end_verification(
+        &mut self,
+        env: &mut Env,
+        cx: &Cx<'_>,
+        peer: &Peer,
+        result: &ExchangeResult,
+    ) -> Option<StoredClaim> {
+        self.verifier.end_dial(env, cx, peer, result)
+    }
+
+    // Accusations.
+
+    /// Applies the claim that a node does not respond.
+    pub(crate) fn apply_suspect(
+        &mut self,
+        env: &mut Env,
+        cx: &Cx<'_>,
+        accusation: &Accusation<'_>,
+    ) -> Option<Update> {
+        let slot = self.members.find(accusation.node)?;
+        let accusation = self.admit_accusation(env.now(), slot, accusation)?;
+        if accusation.from.len() > ACCUSER_MAX {
+            return None;
         }
-        let suspect = accusation(Kind::Suspect, known, claim.name, self.config.name.as_bytes());
-        let to = Peer { addr: to, name: Some(claim.name.into()) };
-        self.send_messages(&to, &[&suspect], Encoding::COMMON);
-    }
 
-    pub(crate) fn refuse(&mut self, cx: &Cx<'_>, claim: &Claim<'_>, reason: &str) {
-        self.stats.refused_claims += 1;
-        let text = format_args!("ignoring the claim that '{}' is alive: {reason}", LoggedName(claim.name));
-        self.notice(cx.now, Severity::Warn, Topic::RefusedClaim, text);
-    }
-
-    fn conflict(&mut self, cx: &mut Cx<'_>, slot: Slot, claim: &Claim<'_>) {
-        self.stats.conflicts += 1;
-        let (existing, other) = (&self.members[slot], claim.addr());
-        cx.notify(Notification::Conflict { existing, other: &other, meta: claim.meta });
-        let (name, addr, state) = (LoggedName(claim.name), existing.addr.clone(), existing.state as u8);
-        let text =
-            format_args!("Conflicting address for {name}. Mine: {addr} Theirs: {other} Old state: {state}");
-        self.notice(cx.now, Severity::Error, Topic::Conflict, text);
-        self.note_claimant(cx, slot, other);
-    }
-
-    /// Handles a claim by `from` that a node does not respond.
-    pub(crate) fn suspect(&mut self, cx: &mut Cx<'_>, incarnation: u32, name: &[u8], from: &[u8]) {
-        let Some(slot) = self.members.find(name) else { return };
-        let known = self.members[slot].incarnation;
-        let Some(incarnation) = self.limit_incarnation(cx, Some(slot), incarnation, known) else { return };
-        if incarnation < known || from.len() > ACCUSER_MAX {
-            return;
-        }
-        if let Some(suspicion) = self.members.suspicions.get_mut(&slot) {
-            if suspicion.confirm(from) {
-                self.timers.set(Timer::Suspicion(slot), suspicion.deadline().max(cx.now));
-                self.accuse(cx, slot, incarnation, from, None);
-            }
-            return;
+        if self.suspicions.confirm(env, slot, accusation.from) {
+            let broadcast = self.broadcast_of(cx, slot, Kind::Suspect, &accusation);
+            return Some(Update { change: Change::Confirmed, broadcast });
         }
         if self.members[slot].state != State::Alive {
-            return;
+            return None;
         }
         if slot == self.me {
-            return self.refute_accusation(cx, incarnation, "suspect", from);
+            return Some(self.refute_accusation(env, "suspect", &accusation));
         }
-        let mult = self.config.suspicion_mult;
-        let min = shortest(mult, self.members.known(), self.config.probe_interval);
-        let max = min.saturating_mul(self.config.suspicion_max_timeout_mult);
-        let confirmations = confirmations_wanted(mult, self.members.present());
-        let suspicion = Suspicion::new(cx.now, from.into(), confirmations, min, max);
-        self.timers.set(Timer::Suspicion(slot), suspicion.deadline());
-        self.members.suspicions.insert(slot, suspicion);
-        self.members[slot].incarnation = incarnation;
-        self.set_state(cx.now, slot, State::Suspect);
-        self.accuse(cx, slot, incarnation, from, None);
-        self.stats.suspect += 1;
-        if from != self.config.name.as_bytes() {
-            self.check(cx, slot);
-        }
+
+        self.suspicions.begin(env, &self.members, slot, accusation.from);
+        self.members[slot].incarnation = accusation.incarnation;
+        self.set_state(env, slot, State::Suspect);
+        env.stats.suspect += 1;
+
+        let is_own = accusation.from == env.config().name.as_bytes();
+        let change = if is_own { Change::SuspectedLocally } else { Change::SuspectedByPeer(slot) };
+        Some(Update { change, broadcast: self.broadcast_of(cx, slot, Kind::Suspect, &accusation) })
     }
 
     /// Accuses a member in the name of this node.
-    pub(crate) fn suspect_member(&mut self, cx: &mut Cx<'_>, slot: Slot, incarnation: u32) {
-        let (name, me) = (self.members[slot].name.clone(), self.my_name());
-        self.suspect(cx, incarnation, name.as_bytes(), me.as_bytes());
-    }
+    pub(crate) fn suspect_unreachable(
+        &mut self,
+        env: &mut Env,
+        cx: &Cx<'_>,
+        unreachable: Unreachable,
+    ) -> Option<Update> {
+        let Unreachable { slot, incarnation, symptom } = unreachable;
+        let name = self.members[slot].name.clone();
+        let me = self.local().name.clone();
+        let accusation = Accusation { incarnation, node: name.as_bytes(), from: me.as_bytes() };
+        let update = self.apply_suspect(env, cx, &accusation);
 
-    /// Changes the suspicion of a member, if there is one, and sets its timer to the new deadline.
-    pub(crate) fn update_suspicion(&mut self, now: Instant, slot: Slot, change: impl FnOnce(&mut Suspicion)) {
-        if let Some(suspicion) = self.members.suspicions.get_mut(&slot) {
-            change(suspicion);
-            self.timers.set(Timer::Suspicion(slot), suspicion.deadline().max(now));
+        match symptom {
+            Symptom::Silence => {}
+            Symptom::RelayedAck => self.suspicions.update(env, slot, Suspicion::prolong),
+            Symptom::Refusal => self.suspicions.update(env, slot, Suspicion::add_evidence),
         }
+        update
     }
 
-    /// Declares a suspected member dead when its suspicion times out. `due` is the time of the timeout.
-    pub(crate) fn suspicion_ended(&mut self, cx: &mut Cx<'_>, due: Instant, slot: Slot) {
-        let Some(suspicion) = self.members.suspicions.get(&slot) else { return };
-        if cx.now.since(due) > self.config.probe_interval {
+    /// Declares a suspected member dead. `due` is the time at which its suspicion timed out. `last_answer` is
+    /// the time at which a peer last answered this node.
+    pub(crate) fn expire_suspicion(
+        &mut self,
+        env: &mut Env,
+        cx: &mut Cx<'_>,
+        slot: Slot,
+        due: Instant,
+        last_answer: Instant,
+    ) -> Option<Expiry> {
+        let suspicion = self.suspicions.get(slot)?;
+        let now = env.now();
+        if now.since(due) > env.config().probe_interval {
             // This node was paused when the timer expired. A refutation may still wait in the receive buffer.
-            return self.update_suspicion(cx.now, slot, |suspicion| suspicion.began = cx.now);
+            self.suspicions.update(env, slot, |suspicion| suspicion.restart(now));
+            return None;
         }
-        let (confirmations, is_degraded) = (suspicion.confirmations(), suspicion.lacks_confirmations());
-        let is_unwitnessed = !suspicion.has_evidence && self.last_answer() < suspicion.began;
-        self.stats.degraded_timeouts += u64::from(is_degraded);
-        let (incarnation, name) = (self.members[slot].incarnation, self.members[slot].name.clone());
+
+        let confirmations = suspicion.confirmations();
+        let is_degraded = suspicion.lacks_confirmations();
+        let is_unwitnessed = suspicion.is_unwitnessed(last_answer);
+        if is_degraded {
+            env.stats.degraded_timeouts += 1;
+        }
+
+        let name = self.members[slot].name.clone();
         let text = format_args!(
             "Marking {} as failed, suspect timeout reached ({confirmations} peer confirmations)",
             LoggedName(name.as_bytes())
         );
-        self.notice(cx.now, Severity::Info, Topic::Membership, text);
-        let me = self.my_name();
-        self.dead(cx, incarnation, name.as_bytes(), me.as_bytes(), None);
+        env.log(Severity::Info, Topic::Membership, text);
+
+        let me = self.local().name.clone();
+        let incarnation = self.members[slot].incarnation;
+        let death = Accusation { incarnation, node: name.as_bytes(), from: me.as_bytes() };
+        let update = self.apply_dead(env, cx, &death)?;
+        let member = &self.members[slot];
         if is_unwitnessed {
-            cx.notify(Notification::LostInSilence(&self.members[slot]));
+            cx.notify(Notification::LostInSilence(member));
         }
-        if is_degraded && confirmations == 0 && self.config.observers > 0 {
+
+        let mut expiry = Expiry { update, direct_accusation: None };
+        if is_degraded && confirmations == 0 && env.config().observers > 0 {
             // No peer confirmed the suspicion within the longest timeout, so most likely this node's own
             // connection is broken. It sends the accusation only to the member, which can refute it.
-            self.queue.withdraw(&name, None);
-            let death = accusation(Kind::Dead, incarnation, name.as_bytes(), me.as_bytes());
-            self.send_direct(cx, &self.members[slot].peer(), &death, false);
+            let accusation = direct_accusation(env.config(), Kind::Dead, incarnation, member.peer());
+            expiry.direct_accusation = Some(accusation);
         }
+        Some(expiry)
     }
 
-    /// Broadcasts the state of a member that is suspect or gone, with `from` as the accuser.
-    fn accuse(&mut self, cx: &Cx<'_>, slot: Slot, incarnation: u32, from: &[u8], waiter: Waiter) {
-        let member = &self.members[slot];
-        let name = member.name.clone();
-        // Messages are not sent back to their origin, but the accused must receive the accusation to refute it.
-        // The sender of a datagram is easily forged.
-        let origin = if cx.origin == Origin::at(&member.addr) { Origin::UNKNOWN } else { cx.origin };
-        let kind = if member.state.is_gone() { Kind::Dead } else { Kind::Suspect };
-        self.broadcast(&accusation(kind, incarnation, name.as_bytes(), from), name, origin, waiter);
-    }
+    /// Applies the claim that a node is gone: it left if it is the author of the claim, else it failed.
+    pub(crate) fn apply_dead(
+        &mut self,
+        env: &mut Env,
+        cx: &mut Cx<'_>,
+        accusation: &Accusation<'_>,
+    ) -> Option<Update> {
+        self.verifier.withdraw(accusation.node, accusation.incarnation);
 
-    /// Handles a claim by `from` that a node is gone: it left if `from` is its own name, else it failed.
-    pub(crate) fn dead(&mut self, cx: &mut Cx<'_>, claimed: u32, name: &[u8], from: &[u8], waiter: Waiter) {
-        self.unverified.withdraw(name, claimed);
-        let Some(slot) = self.members.find(name) else { return };
-        let known = self.members[slot].incarnation;
-        let Some(incarnation) = self.limit_incarnation(cx, Some(slot), claimed, known) else { return };
-        if incarnation < known || self.members[slot].state.is_gone() || from.len() > CLAIM_MAX {
-            return;
+        let slot = self.members.find(accusation.node)?;
+        let accusation = self.admit_accusation(env.now(), slot, accusation)?;
+        if self.members[slot].state.is_gone() || accusation.from.len() > CLAIM_MAX {
+            return None;
         }
-        if slot == self.me && !self.left {
-            return self.refute_accusation(cx, incarnation, "dead", from);
+        if slot == self.me && !self.has_left {
+            return Some(self.refute_accusation(env, "dead", &accusation));
         }
-        self.end_suspicion(slot);
-        self.members[slot].incarnation = incarnation;
-        self.set_state(cx.now, slot, if name == from { State::Left } else { State::Dead });
-        self.accuse(cx, slot, incarnation, from, waiter);
-        self.stats.dead += 1;
+
+        self.suspicions.end(env, slot);
+        self.members[slot].incarnation = accusation.incarnation;
+        let state = if accusation.node == accusation.from { State::Left } else { State::Dead };
+        self.set_state(env, slot, state);
+        env.stats.dead += 1;
         cx.notify(Notification::Left(&self.members[slot]));
-        self.member_gone(cx.now, slot);
+
+        let broadcast = self.broadcast_of(cx, slot, Kind::Dead, &accusation);
+        Some(Update { change: Change::Gone(slot), broadcast })
     }
 
-    /// Changes the state of a member. In a small cluster, that changes how many members can confirm suspicions.
-    fn set_state(&mut self, now: Instant, slot: Slot, state: State) {
-        let before = self.members.count(State::Alive);
-        self.members.set_state(slot, state, now);
+    /// Returns the accusation with a limited incarnation, or `None` if it is outdated or exceeds the limit.
+    fn admit_accusation<'a>(
+        &mut self,
+        now: Instant,
+        slot: Slot,
+        accusation: &Accusation<'a>,
+    ) -> Option<Accusation<'a>> {
+        let known = self.members[slot].incarnation;
+        if accusation.incarnation < known {
+            return None;
+        }
+        let incarnation = self.incarnation_limit(Some(slot)).admit(now, accusation.incarnation, known)?;
+        Some(Accusation { incarnation, ..*accusation })
+    }
+
+    /// The broadcast that passes on an accusation.
+    fn broadcast_of(&self, cx: &Cx<'_>, slot: Slot, kind: Kind, accusation: &Accusation<'_>) -> Broadcast {
+        let member = &self.members[slot];
+        // Messages are not sent back to their origin, but the accused must receive the accusation to refute
+        // it. The sender of a datagram is easily forged.
+        let origin = if cx.origin == Origin::at(&member.addr) { Origin::UNKNOWN } else { cx.origin };
+        Broadcast { subject: member.name.clone(), message: encode(kind, accusation), origin }
+    }
+
+    // Steps that all claims share.
+
+    fn incarnation_limit(&mut self, slot: Option<Slot>) -> &mut IncarnationLimit {
+        if slot == Some(self.me) { &mut self.own_incarnation } else { &mut self.other_incarnations }
+    }
+
+    /// Changes the state of a member. In a small cluster, that changes how many members can confirm
+    /// suspicions.
+    fn set_state(&mut self, env: &mut Env, slot: Slot, state: State) {
+        let alive_before = self.members.count(State::Alive);
+        self.members.set_state(slot, state, env.now());
         let alive = self.members.count(State::Alive);
-        if before.min(alive) >= self.config.suspicion_mult as usize {
-            return;
-        }
 
-        let witnesses = alive - usize::from(self.local().state == State::Alive);
-        let suspects: Vec<Slot> = self.members.suspicions.keys().copied().collect();
-        for suspect in suspects {
-            self.update_suspicion(now, suspect, |suspicion| suspicion.set_witnesses(witnesses));
+        if alive_before.min(alive) < env.config().suspicion_mult as usize {
+            let witnesses = alive - usize::from(self.local().state == State::Alive);
+            self.suspicions.set_witnesses(env, witnesses);
         }
     }
+}
 
-    fn refute_accusation(&mut self, cx: &mut Cx<'_>, incarnation: u32, kind: &str, from: &[u8]) {
-        self.refute(incarnation);
-        let text = format_args!("Refuting a {kind} message (from: {})", LoggedName(from));
-        self.notice(cx.now, Severity::Warn, Topic::Refute, text);
+/// Reports a claim with the name of an `existing` member and another address.
+fn report_conflict(env: &mut Env, cx: &mut Cx<'_>, existing: &Member, claim: &Claim<'_>) {
+    env.stats.conflicts += 1;
+    let other = claim.addr();
+    cx.notify(Notification::Conflict { existing, other: &other, meta: claim.meta });
+
+    let text = format_args!(
+        "Conflicting address for {}. Mine: {} Theirs: {other} Old state: {}",
+        LoggedName(claim.name),
+        existing.addr,
+        existing.state as u8
+    );
+    env.log(Severity::Error, Topic::Conflict, text);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::swim::fixtures::{address, cx, env, identity, slot, view};
+    use crate::swim::timer::Timer;
+
+    fn accusation(node: &'static str, incarnation: u32, from: &'static str) -> Accusation<'static> {
+        Accusation { incarnation, node: node.as_bytes(), from: from.as_bytes() }
     }
 
-    /// Sends the current claim of this node to a peer that has passed on an accusation of it. Gossip does not reach
-    /// the peer if this node lists no members, or if the peer has `missed` an earlier refutation.
-    pub(crate) fn answer_accusation(&mut self, cx: &Cx<'_>, accused: &[u8], from: &Address, missed: bool) {
-        let is_me = accused == self.config.name.as_bytes();
-        let is_needed = missed || !self.has_peers();
-        if !is_me || self.left || !is_needed || !self.refutation_requests.take(cx.now) {
-            return;
+    #[test]
+    fn suspicion_is_begun_then_confirmed_once_by_each_accuser() {
+        let mut env = env();
+        let mut view = view(&mut env, 5);
+        let suspected = Change::SuspectedByPeer(slot(&view, 1));
+
+        let changes = ["n2", "n2", "n3"].map(|from| {
+            let update = view.apply_suspect(&mut env, &cx(&mut ()), &accusation("n1", 1, from));
+            update.map(|update| update.change)
+        });
+
+        assert_eq!(changes, [Some(suspected), None, Some(Change::Confirmed)]);
+    }
+
+    #[test]
+    fn only_a_newer_incarnation_ends_a_suspicion() {
+        let mut env = env();
+        let mut view = view(&mut env, 5);
+        let timer = Timer::Suspicion(slot(&view, 1));
+        view.apply_suspect(&mut env, &cx(&mut ()), &accusation("n1", 1, "n2"));
+
+        view.apply_alive(&mut env, &mut cx(&mut ()), &Claim::alive(&identity(1), 1));
+        assert!(env.timers.get(&timer).is_some());
+
+        view.apply_alive(&mut env, &mut cx(&mut ()), &Claim::alive(&identity(1), 2));
+        assert!(env.timers.get(&timer).is_none());
+        assert_eq!(view.members().count(State::Alive), 5);
+    }
+
+    #[test]
+    fn accusation_of_the_local_node_is_refuted() {
+        let mut env = env();
+        let mut view = view(&mut env, 2);
+
+        let update = view.apply_dead(&mut env, &mut cx(&mut ()), &accusation("n0", 7, "n1")).unwrap();
+
+        assert_eq!(update.change, Change::Refuted);
+        assert_eq!(update.broadcast.message, encode_alive(&Claim::alive(&identity(0), 8)));
+    }
+
+    #[test]
+    fn second_address_for_a_name_is_a_conflict() {
+        let mut env = env();
+        let mut view = view(&mut env, 2);
+        let other = Identity { addr: address(9), ..identity(1) };
+
+        let outcome = view.apply_alive(&mut env, &mut cx(&mut ()), &Claim::alive(&other, 2));
+
+        assert!(matches!(outcome, AliveOutcome::Conflict { claimant, .. } if claimant == address(9)));
+        assert_eq!(view.members()[slot(&view, 1)].addr, address(1));
+    }
+
+    #[test]
+    fn forgotten_member_needs_a_newer_incarnation_and_the_probed_one_is_kept() {
+        let mut env = env();
+        let mut view = view(&mut env, 3);
+        for node in ["n1", "n2"] {
+            view.apply_dead(&mut env, &mut cx(&mut ()), &accusation(node, 1, "n0"));
         }
-        let alive = alive_message(&Claim::alive(self.local(), self.local().incarnation));
-        self.send_messages(&Peer { addr: from.clone(), name: None }, &[&alive], Encoding::COMMON);
+        env.set_time(env.now() + Duration::from_secs(1));
+
+        let forgotten = view.forget_gone(env.now(), Duration::ZERO, Some(slot(&view, 2)));
+        assert_eq!(forgotten.len(), 1);
+
+        let returning = identity(1);
+        let outcome = view.apply_alive(&mut env, &mut cx(&mut ()), &Claim::alive(&returning, 1));
+        assert!(matches!(outcome, AliveOutcome::Departed { last: 1 }));
     }
-
-    /// Refutes a wrong claim about this node with a higher incarnation. `claimed` must be limited already.
-    fn refute(&mut self, claimed: u32) {
-        self.stats.refuted += 1;
-        self.change_health(1);
-        let me = &mut self.members[self.me];
-        me.incarnation = me.incarnation.max(claimed).saturating_add(1);
-        let message = alive_message(&Claim::alive(&me.identity, me.incarnation));
-        self.broadcast(&message, self.my_name(), Origin::UNKNOWN, None);
-    }
-
-    fn end_suspicion(&mut self, slot: Slot) {
-        self.members.suspicions.remove(&slot);
-        self.timers.cancel(Timer::Suspicion(slot));
-    }
-}
-
-/// Whether each node supports the current versions of the other, both of gossip and of the layer above.
-fn is_compatible(a: &[u8; 6], b: &[u8; 6]) -> bool {
-    let supports = |range: &[u8], versions: &[u8]| (range[0]..=range[1]).contains(&versions[2]);
-    a.chunks(3).zip(b.chunks(3)).all(|(a, b)| supports(a, b) && supports(b, a))
-}
-
-fn has_moved(member: &Member, claim: &Claim<'_>) -> bool {
-    member.addr.host.as_bytes() != claim.host || member.addr.port != claim.port
-}
-
-fn alive_message(&Claim { name, host, port, meta, versions, incarnation, .. }: &Claim<'_>) -> Vec<u8> {
-    let (meta, vsn) = (Some(meta.into()), Some(versions.into()));
-    encode(Kind::Alive, &swim::Alive { incarnation, node: name, addr: host.into(), port, meta, vsn })
-}
-
-pub(crate) fn accusation(kind: Kind, incarnation: u32, node: &[u8], from: &[u8]) -> Vec<u8> {
-    encode(kind, &Accusation { incarnation, node, from })
 }

@@ -1,0 +1,45 @@
+//! The pings that probes and crash checks share.
+
+use core::time::Duration;
+
+use crate::swim::config::Config;
+use crate::swim::identity::Peer;
+use crate::swim::member::{Member, State};
+use crate::swim::message::{Outgoing, Piggyback, encode, encode_ping};
+use crate::swim::time::Instant;
+use crate::wire::swim::{Accusation, Kind};
+
+/// First gossip protocol version whose nodes answer pings over a stream.
+const STREAM_PING_SINCE: u8 = 3;
+
+/// A ping to send over a stream.
+#[derive(Debug)]
+pub(crate) struct StreamPing {
+    pub(crate) to: Peer,
+    pub(crate) seq: u32,
+    /// When the stream times out.
+    pub(crate) due: Instant,
+}
+
+/// The wait for an ack before this node dials the stream port, or counts a refusal as evidence.
+pub(super) fn first_wait(config: &Config) -> Duration {
+    config.probe_timeout / 10
+}
+
+pub(super) fn answers_streams(config: &Config, member: &Member) -> bool {
+    !config.disable_stream_pings
+        && member.protocol_max() >= STREAM_PING_SINCE
+        && !config.stream_ping_exempt.contains(&member.name)
+}
+
+/// The ping for a member. With [`Config::buddy`], the ping of a suspected member carries the accusation.
+pub(super) fn ping_of(config: &Config, member: &Member, seq: u32) -> Outgoing {
+    let node = member.name.as_bytes();
+    let piggyback = if member.state == State::Alive || !config.buddy {
+        Piggyback::Broadcasts
+    } else {
+        let accusation = Accusation { incarnation: member.incarnation, node, from: config.name.as_bytes() };
+        Piggyback::Accusation(encode(Kind::Suspect, &accusation))
+    };
+    Outgoing { to: member.peer(), message: encode_ping(config, seq, node), piggyback }
+}

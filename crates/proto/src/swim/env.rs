@@ -1,0 +1,168 @@
+//! The environment of the parts: time, settings, randomness, timers, counters and outputs. It holds no state
+//! of the protocol.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::ops::Range;
+use core::time::Duration;
+use core::{fmt, mem};
+
+use crate::swim::command::{CommandId, Event, Outcome};
+use crate::swim::config::Config;
+use crate::swim::log::{Notice, Severity, Topic, TopicLimiter};
+use crate::swim::machine::{Output, Reason};
+use crate::swim::rng::Rng;
+use crate::swim::stats::Stats;
+use crate::swim::time::Instant;
+use crate::swim::timer::Timer;
+use crate::time_map::TimeMap;
+
+/// The part of an interval in which all nodes probe, in percent. Another node probes a member in each
+/// interval, so the member waits up to 1.2 intervals for its next probe. With phases from the whole interval,
+/// it could wait for two.
+const PROBE_WINDOW: Range<u128> = 50..70;
+
+/// What every part may use.
+#[derive(Debug)]
+pub(crate) struct Env {
+    pub(crate) rng: Rng,
+    pub(crate) timers: TimeMap<Timer>,
+    pub(crate) stats: Stats,
+    config: Config,
+    now: Instant,
+    /// The sequence number of the last ping.
+    seq: u32,
+    /// Random offset of all ticks, so that nodes started together do not act at the same time.
+    phase: Instant,
+    outputs: VecDeque<Output<Event>>,
+    limiter: TopicLimiter,
+}
+
+impl Env {
+    pub(crate) fn new(config: Config, mut rng: Rng, now: Instant) -> Self {
+        // Random, so that attackers cannot guess the numbers and forge acks.
+        let seq = rng.next_u32();
+        let phase = now + rng.duration(config.probe_interval.max(config.gossip_interval));
+        Self {
+            rng,
+            timers: TimeMap::default(),
+            stats: Stats::default(),
+            config,
+            now,
+            seq,
+            phase,
+            outputs: VecDeque::new(),
+            limiter: TopicLimiter::default(),
+        }
+    }
+
+    /// The time of the current input.
+    pub(crate) fn now(&self) -> Instant {
+        self.now
+    }
+
+    pub(crate) fn set_time(&mut self, now: Instant) {
+        self.now = now;
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Replaces the meta data, the only setting that changes. Returns the old one.
+    pub(crate) fn replace_meta(&mut self, meta: Vec<u8>) -> Vec<u8> {
+        mem::replace(&mut self.config.meta, meta)
+    }
+
+    /// Returns a new sequence number. All pings share the numbers, so an ack belongs to only one part.
+    pub(crate) fn next_seq(&mut self) -> u32 {
+        self.seq = self.seq.wrapping_add(1);
+        self.seq
+    }
+
+    /// Sets a timer to `delay` from now.
+    pub(crate) fn set_timer(&mut self, timer: Timer, delay: Duration) {
+        self.timers.set(timer, self.now + delay);
+    }
+
+    /// Sets a recurring timer to the next multiple of `interval`, shifted by this node's phase. A timer that
+    /// is set already stays unchanged.
+    pub(crate) fn set_tick(&mut self, timer: Timer, interval: Duration) {
+        if self.timers.get(&timer).is_some() {
+            return;
+        }
+
+        let step = interval.as_nanos().max(1);
+        let mut phase = u128::from(self.phase.as_nanos()) % step;
+        if timer == Timer::ProbeTick {
+            phase = (step * PROBE_WINDOW.start + phase * (PROBE_WINDOW.end - PROBE_WINDOW.start)) / 100;
+        }
+
+        let elapsed = (u128::from(self.now.as_nanos()) + step - phase) % step;
+        let wait = u64::try_from(step - elapsed).unwrap_or(u64::MAX);
+        self.set_timer(timer, Duration::from_nanos(wait));
+    }
+
+    pub(crate) fn emit(&mut self, output: Output<Event>) {
+        self.outputs.push_back(output);
+    }
+
+    /// Reports the outcome of a command.
+    pub(crate) fn finish_command(&mut self, id: CommandId, outcome: Outcome) {
+        self.emit(Output::Event(Event::Done { id, outcome }));
+    }
+
+    /// Emits a notice, unless the rate limit of its topic is exceeded.
+    pub(crate) fn log(&mut self, severity: Severity, topic: Topic, text: fmt::Arguments<'_>) {
+        let Some(suppressed) = self.limiter.admit(self.now, topic) else {
+            self.stats.notices_suppressed += 1;
+            return;
+        };
+        let notice = Notice::new(severity, topic, text, suppressed);
+        self.emit(Output::Event(Event::Notice(notice)));
+    }
+
+    /// Removes and returns the oldest output. Returns the next deadline if there is none.
+    pub(crate) fn poll(&mut self) -> Output<Event> {
+        if let Some(output) = self.outputs.pop_front() {
+            return output;
+        }
+        match self.timers.first() {
+            Some((due, timer)) => Output::Timeout(Some(due), timer.reason()),
+            None => Output::Timeout(None, Reason::Idle),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::swim::identity::Address;
+
+    fn env(seed: u8) -> Env {
+        let config = Config::lan("a".into(), Address::new(&[10, 0, 0, 1], 1));
+        Env::new(config, Rng::from_seed([seed; 32]), Instant::ZERO)
+    }
+
+    #[test]
+    fn probe_ticks_of_all_nodes_are_in_the_same_window() {
+        for seed in 0..50 {
+            let mut env = env(seed);
+            env.set_tick(Timer::ProbeTick, Duration::from_secs(1));
+
+            let Output::Timeout(Some(due), Reason::Probe) = env.poll() else { panic!("no tick") };
+            assert!((500..700).contains(&due.since(Instant::ZERO).as_millis()), "{due:?}");
+        }
+    }
+
+    #[test]
+    fn suppressed_notices_are_counted() {
+        let mut env = env(0);
+        for _ in 0..25 {
+            env.log(Severity::Warn, Topic::Limit, format_args!("full"));
+        }
+
+        assert_eq!(env.outputs.len(), 10);
+        assert_eq!(env.stats.notices_suppressed, 15);
+    }
+}
