@@ -12,7 +12,7 @@ use crate::swim::{
 
 use super::{Bench, config};
 use crate::serf::MemberEventKind::{Failed, Join, Leave, Reap, Update};
-use crate::serf::table::Record;
+use crate::serf::members::table::Record;
 use crate::serf::{Command, Event, Failure, Member, NodeState, Outcome, Status};
 
 const SECOND: Duration = Duration::from_secs(1);

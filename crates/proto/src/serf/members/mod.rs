@@ -12,6 +12,10 @@
 //!
 //! A member that is gone has left if a leave intent or the member itself announced it. Otherwise it has failed.
 
+pub(crate) mod intents;
+pub(crate) mod name_conflict;
+pub(crate) mod table;
+
 use crate::prelude::*;
 use crate::serf::{Config, Event, IntentKind, MemberEventKind, Record, Serf, Status};
 use crate::swim::{self, Address, Instant, LoggedName, Name, Notice, Severity, State, Topic};

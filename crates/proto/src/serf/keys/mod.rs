@@ -1,10 +1,12 @@
 //! Key management for the whole cluster. A key query makes each node change its own keyring and report the result.
 
+pub(crate) mod report;
+
 use base64ct::{Base64, Encoding};
 use zeroize::Zeroizing;
 
 use crate::prelude::*;
-use crate::serf::key_report::KeysChanged;
+use crate::serf::keys::report::KeysChanged;
 use crate::serf::{Event, INTERNAL_PREFIX, Node, Query, QueryKey, RespondError, Serf, encode};
 use crate::swim::{KeyChange, KeyringError, Severity, Topic};
 use crate::wire::serf::{KeyRequest, KeyResponse};

@@ -6,12 +6,14 @@
 //!
 //! Computations use `f64` in a fixed order, so they give the same bits on every platform and in HashiCorp's Serf.
 
+mod vivaldi;
+
 use crate::prelude::*;
 use crate::serf::{PING_PAYLOAD_MAX, Serf};
 use crate::swim::{LoggedName, Rng, Severity, Topic};
 use crate::wire::{List, Malformed, coordinate as wire};
 
-pub use crate::serf::vivaldi::{Latencies, RTT_MAX, Tuning, Vivaldi};
+pub use crate::serf::coordinate::vivaldi::{Latencies, RTT_MAX, Tuning, Vivaldi};
 
 /// Number of dimensions of the coordinates that Serf nodes exchange.
 pub const DIMENSIONS: usize = 8;

@@ -6,7 +6,8 @@
 use zeroize::Zeroizing;
 
 use crate::prelude::*;
-use crate::serf::{Certificate, Delivery, Event, Failure, Outcome, Query, QueueKind, Serf, filter};
+use crate::serf::queries::filter;
+use crate::serf::{Certificate, Delivery, Event, Failure, Outcome, Query, QueueKind, Serf};
 use crate::swim::{Address, CommandId, LoggedName, Name, Origin, Severity, Topic, retransmit_limit};
 use crate::time_map::TimeMap;
 use crate::wire::serf::{FLAG_ACK, QueryResponse};

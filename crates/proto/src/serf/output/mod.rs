@@ -1,0 +1,4 @@
+//! What a node sends: broadcasts for other members, and events for the driver.
+
+pub(crate) mod broadcast;
+pub(crate) mod outbox;
