@@ -4,58 +4,147 @@ use crate::prelude::*;
 use crate::serf::{EventTooLong, Query, QueryKey, RespondError, Tags, TagsTooLong};
 use crate::swim::{self, Address, CommandId, ExchangeError, Name, Peer};
 
-/// A command for a node. The caller chooses its `id`. Exactly one [`Event::Done`](super::Event::Done) with this id
-/// reports its [`Outcome`]. `CloseQuery`, `KeysStored` and `SnapshotWritten` have no outcome.
+/// A command for a node.
+///
+/// The caller chooses the `id`. Exactly one [`Event::Done`](super::Event::Done) with this id reports the
+/// [`Outcome`]. `CloseQuery`, `KeysStored` and `SnapshotWritten` have no outcome.
 #[derive(Debug)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Command {
-    /// Join the cluster by contacting all of these peers. With `ignore_old`, user events from before the join are
-    /// not reported. Ends with [`Outcome::Joined`]. Joins run one after another, and at most 64 wait.
-    Join { id: CommandId, peers: Vec<Peer>, ignore_old: bool },
-    /// Announce a leave and leave the cluster. Ends with [`Outcome::Ok`], normally within two
-    /// `broadcast_timeout`s and a `leave_propagate_delay`. A stalled write to the snapshot file can add another
-    /// `broadcast_timeout`. The node still answers peers afterwards. A second leave waits for the first.
-    Leave { id: CommandId },
-    /// Declare that a failed member has left. With `prune`, all nodes remove it from their lists at once. Ends when
-    /// the intent has been gossiped. A live member refutes the intent. An unknown name is not an error.
-    ForceLeave { id: CommandId, name: Name, prune: bool },
-    /// Replace all tags of this node. They apply at once. Ends when they have been gossiped.
-    SetTags { id: CommandId, tags: Tags },
+    /// Join the cluster of these peers. Ends with [`Outcome::Joined`].
+    ///
+    /// Joins run one after another. At most 64 wait; further ones end with [`Failure::TooManyJoins`].
+    Join {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The peers to contact. All of them are contacted.
+        peers: Vec<Peer>,
+        /// Whether to ignore user events that were fired before the join.
+        ignore_old: bool,
+    },
+    /// Announce a leave and leave the cluster.
+    ///
+    /// Ends with [`Outcome::Ok`], normally within two `broadcast_timeout`s and a `leave_propagate_delay`. A
+    /// stalled write to the snapshot file can add another `broadcast_timeout`.
+    ///
+    /// The node still answers peers afterwards. A second leave waits for the first.
+    Leave {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+    },
+    /// Declare that a failed member has left. A live member refutes the intent. An unknown name is not an
+    /// error.
+    ///
+    /// Ends with [`Outcome::Ok`] when the intent has been gossiped, or with [`Failure::ForceLeaveTimeout`].
+    ForceLeave {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The name of the member.
+        name: Name,
+        /// Whether all nodes remove the member from their lists at once.
+        prune: bool,
+    },
+    /// Replace all tags of this node. They apply at once.
+    ///
+    /// Ends with [`Outcome::Ok`] when they have been gossiped, or with [`Failure::TagsTimeout`].
+    SetTags {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The new tags, at most [`META_MAX`](super::META_MAX) bytes when encoded.
+        tags: Tags,
+    },
     /// Send one UDP ping. Ends with [`Outcome::Pong`], or with [`Failure::Gossip`] after the probe timeout.
-    Ping { id: CommandId, peer: Peer },
-    /// Answer a key query: report whether the keys of [`Event::KeysChanged`](super::Event::KeysChanged) were stored.
-    KeysStored { key: QueryKey, result: Result<(), String> },
-    /// Fire a user event, which this node receives too. With `coalesce`, only the latest event of this name matters.
-    /// Ends at once. An event that is too long for a datagram spreads only by push/pull, and logs a warning.
-    UserEvent { id: CommandId, name: Name, payload: Vec<u8>, coalesce: bool },
-    /// Send a query. Ends at once with [`Outcome::QueryStarted`]. Its replies and its end follow as events with the
-    /// same id, which must differ from those of all running queries.
-    Query { id: CommandId, query: Query },
-    /// End the running query with this id.
-    CloseQuery { id: CommandId },
-    /// Respond to a received query. Ends at once.
-    Respond { id: CommandId, key: QueryKey, payload: Vec<u8> },
-    /// Report whether the write of an [`Event::Snapshot`](super::Event::Snapshot) is `done`, or has failed.
-    SnapshotWritten { done: bool },
-    /// Stop the node at once. Pending commands end with [`Failure::Shutdown`]. The node ignores all further input,
-    /// and the driver should drop its streams. Without a leave before, peers detect a failure.
-    Shutdown { id: CommandId },
+    Ping {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The node to ping. It need not be a member.
+        peer: Peer,
+    },
+    /// Report whether the keys of [`Event::KeysChanged`](super::Event::KeysChanged) were stored. The node
+    /// sends the result to the sender of the key query.
+    KeysStored {
+        /// The `key` of the event, which identifies the key query.
+        key: QueryKey,
+        /// The error message if the keys were not stored.
+        result: Result<(), String>,
+    },
+    /// Fire a user event, which this node receives too. Ends at once, with [`Outcome::Ok`] or
+    /// [`Failure::EventTooLong`].
+    ///
+    /// An event that is too long for a datagram spreads only by push/pull, and logs a warning.
+    UserEvent {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The name of the event. Any bytes are valid, and it may be empty.
+        name: Name,
+        /// The data for the recipients. It may be empty.
+        payload: Vec<u8>,
+        /// Whether only the latest event of this name matters.
+        coalesce: bool,
+    },
+    /// Send a query. Ends at once, with [`Outcome::QueryStarted`] or a [`Failure`].
+    ///
+    /// Acks and responses follow as [`Event::QueryReply`](super::Event::QueryReply), and
+    /// [`Event::QueryEnded`](super::Event::QueryEnded) comes last.
+    Query {
+        /// The id of this command and of the query. It must differ from those of all running queries.
+        id: CommandId,
+        /// The name, payload, recipients and timeout of the query.
+        query: Query,
+    },
+    /// End a running query, with [`QueryOutcome::Closed`](super::QueryOutcome::Closed).
+    CloseQuery {
+        /// The id of the command that started the query. An unknown id is ignored.
+        id: CommandId,
+    },
+    /// Respond to a received query. Ends at once, with [`Outcome::Ok`] or [`Failure::Respond`].
+    Respond {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The [`key`](super::QueryEvent::key) of the query.
+        key: QueryKey,
+        /// The response. Encoded, it must fit in `query_response_size_limit`.
+        payload: Vec<u8>,
+    },
+    /// Report the result of the write that [`Event::Snapshot`](super::Event::Snapshot) requested.
+    SnapshotWritten {
+        /// Whether everything was written. The node repeats a failed write.
+        done: bool,
+    },
+    /// Stop the node at once. Pending commands end with [`Failure::Shutdown`].
+    ///
+    /// The node ignores all further input, and the driver should drop its streams. Without a leave before,
+    /// peers detect a failure.
+    Shutdown {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+    },
 }
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Outcome {
     /// The command succeeded.
     Ok,
     /// A join has ended. It failed if only `failed` has entries.
-    Joined { contacted: Vec<Address>, failed: Vec<(Address, ExchangeError)> },
+    Joined {
+        /// The peers with which this node exchanged states.
+        contacted: Vec<Address>,
+        /// The other peers, each with its error.
+        failed: Vec<(Address, ExchangeError)>,
+    },
     /// A ping was answered after this time.
     Pong(Duration),
-    /// A query was queued. Replies are accepted for `timeout`. `present` counts the members, including this node.
-    QueryStarted { ltime: u64, timeout: Duration, present: usize },
+    /// A query was queued for sending.
+    QueryStarted {
+        /// Lamport time of the query.
+        ltime: u64,
+        /// How long replies are accepted, from this event on.
+        timeout: Duration,
+        /// Number of members that are alive or leaving, including this node.
+        present: usize,
+    },
     /// The command failed.
     Failed(Failure),
 }
@@ -64,12 +153,14 @@ pub enum Outcome {
 /// match those of HashiCorp's Serf.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the messages describe most variants")]
 pub enum Failure {
+    /// The node is leaving, has left or was shut down.
     #[error("Serf can't Join after Leave or Shutdown")]
     CannotJoin,
+    /// 64 joins are already waiting for the running one.
     #[error("too many joins are pending; retry later")]
     TooManyJoins,
+    /// The node was shut down before the leave.
     #[error("Leave called after Shutdown")]
     CannotLeave,
     /// The node was shut down before the command ended. The command may have taken effect.
@@ -78,11 +169,13 @@ pub enum Failure {
     /// The intent was not gossiped often enough in time. It applies on this node and stays queued.
     #[error("timed out broadcasting node removal")]
     ForceLeaveTimeout,
-    /// The intent applies on this node only.
+    /// The name, of this length, is too long for a datagram. The intent applies on this node only.
     #[error("node name of {0} bytes does not fit in a datagram")]
     NameTooLong(usize),
+    /// The encoded tags are too long.
     #[error(transparent)]
     TagsTooLong(#[from] TagsTooLong),
+    /// The user event is too long.
     #[error(transparent)]
     EventTooLong(#[from] EventTooLong),
     /// The configured protocol version has no queries.
@@ -94,11 +187,13 @@ pub enum Failure {
     /// The query has more recipients than this node can track.
     #[error("too many queries are pending; retry later")]
     TooManyQueries,
+    /// The response to a query was not sent.
     #[error(transparent)]
     Respond(#[from] RespondError),
     /// The new tags were not gossiped often enough in time. They apply and stay queued.
     #[error("timeout waiting for update broadcast")]
     TagsTimeout,
+    /// The gossip layer rejected the new tags, or a ping was not answered.
     #[error(transparent)]
     Gossip(swim::Failure),
 }

@@ -10,6 +10,19 @@ pub const PROTOCOL_VERSION_MIN: u8 = 2;
 pub const PROTOCOL_VERSION_MAX: u8 = 5;
 
 /// The settings of a Serf node. Start from [`Config::new`], and change what must differ.
+///
+/// ```
+/// use serfdom_proto::serf::Config;
+/// use serfdom_proto::swim::{self, Address};
+///
+/// let gossip = swim::Config::lan("web-1".into(), Address::new(&[10, 0, 0, 1], 7946));
+/// let mut config = Config::new(gossip);
+/// config.tags.insert("role".into(), "web".into());
+/// assert_eq!(config.check(), Ok(()));
+///
+/// config.event_buffer = 0;
+/// assert_eq!(config.check().unwrap_err().to_string(), "event_buffer must not be 0");
+/// ```
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The settings of the gossip layer: name, keys, label, failure detection, limits. The Serf layer
@@ -135,7 +148,11 @@ impl Config {
         }
     }
 
-    /// Returns the first invalid setting, in the order of HashiCorp's Serf. The gossip layer checks its own part.
+    /// Validates the settings of the Serf layer. The gossip layer validates its own when the node is created.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first invalid setting, in the order of HashiCorp's Serf.
     pub fn check(&self) -> Result<(), ConfigError> {
         if !(PROTOCOL_VERSION_MIN..=PROTOCOL_VERSION_MAX).contains(&self.protocol_version) {
             return Err(ConfigError::ProtocolVersion(self.protocol_version));
@@ -168,20 +185,26 @@ impl Config {
 /// An invalid setting in a [`Config`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ConfigError {
+    /// [`Config::protocol_version`] has this unsupported value.
     #[error("Serf protocol version {0} is not in the range [2, 5]")]
     ProtocolVersion(u8),
+    /// [`Config::user_event_size_limit`] has this value, which exceeds [`USER_EVENT_MAX`].
     #[error("user event size limit exceeds limit of {USER_EVENT_MAX} bytes")]
     UserEventSizeLimit(usize),
+    /// [`Config::tags`] are too long when encoded.
     #[error(transparent)]
     Tags(#[from] TagsTooLong),
+    /// The name of this node is invalid, and [`Config::validate_node_names`] is set.
     #[error(transparent)]
     Name(#[from] NameError),
+    /// The buffer size or the interval with this field name is zero.
     #[error("{0} must not be 0")]
     Zero(&'static str),
+    /// [`Policies::ping`] is set together with [`Config::disable_coordinates`].
     #[error("a ping policy requires coordinates: enable them or remove the policy")]
     PingPolicy,
+    /// A setting in [`Config::gossip`] is invalid.
     #[error(transparent)]
     Gossip(#[from] crate::swim::ConfigError),
 }

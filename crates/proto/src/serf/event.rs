@@ -8,7 +8,6 @@ use crate::wire::Key;
 /// An event for the driver.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Event {
     /// Members joined, left, failed, changed or were reaped.
     Member(MemberEvent),
@@ -16,18 +15,43 @@ pub enum Event {
     User(UserEvent),
     /// A query for this node. Each one is reported once.
     Query(QueryEvent),
-    /// An ack or a response to the query that the command `id` started.
-    QueryReply { id: CommandId, answer: QueryReply },
-    /// The query that the command `id` started has ended. Reported once for each query that started.
-    QueryEnded { id: CommandId, reason: QueryOutcome },
-    /// A key query changed the keyring, and [`crate::serf::Config::store_keys`] is set. The driver must store the
-    /// `keys`, the primary one first, and answer with [`crate::serf::Command::KeysStored`], in the order of the events.
-    KeysChanged { key: QueryKey, keys: Vec<Key> },
-    /// This node lost its name to another node, with `ours` of `all` votes. It has stopped as after
+    /// An ack or a response to a query of this node.
+    QueryReply {
+        /// The command that started the query.
+        id: CommandId,
+        /// The ack or the response, with its sender.
+        answer: QueryReply,
+    },
+    /// A query of this node has ended. Reported once for each query that started.
+    QueryEnded {
+        /// The command that started the query.
+        id: CommandId,
+        /// Whether the query was complete, timed out or was closed.
+        reason: QueryOutcome,
+    },
+    /// A key query changed the keyring, and [`crate::serf::Config::store_keys`] is set. The driver must store
+    /// the keys and answer with [`crate::serf::Command::KeysStored`], in the order of the events.
+    KeysChanged {
+        /// Identifies the key query in the answer.
+        key: QueryKey,
+        /// All keys. The first one is the primary key.
+        keys: Vec<Key>,
+    },
+    /// This node lost its name to another node in a vote of the members. It has stopped as after
     /// [`crate::serf::Command::Shutdown`]. The driver should drop the node.
-    NameLost { ours: usize, all: usize },
+    NameLost {
+        /// Number of votes for this node.
+        ours: usize,
+        /// Number of all votes.
+        all: usize,
+    },
     /// A command has ended.
-    Done { id: CommandId, outcome: Outcome },
+    Done {
+        /// The id that the caller chose for the command.
+        id: CommandId,
+        /// The result of the command.
+        outcome: Outcome,
+    },
     /// A write to the snapshot file is due. Only nodes with a snapshot file report this.
     Snapshot(Write),
     /// A message for the log.

@@ -106,13 +106,18 @@ impl<I, A> Member<I, A> {
 /// the gossip protocol, and `delegate` the Serf protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[expect(missing_docs, reason = "the type describes its fields")]
 pub struct Versions {
+    /// The oldest version of the gossip protocol that the member supports.
     pub protocol_min: u8,
+    /// The newest version of the gossip protocol that the member supports.
     pub protocol_max: u8,
+    /// The version of the gossip protocol that the member uses.
     pub protocol_cur: u8,
+    /// The oldest version of the Serf protocol that the member supports.
     pub delegate_min: u8,
+    /// The newest version of the Serf protocol that the member supports.
     pub delegate_max: u8,
+    /// The version of the Serf protocol that the member uses.
     pub delegate_cur: u8,
 }
 

@@ -5,10 +5,11 @@ const NAME_MAX: usize = 128;
 
 /// Why a node name is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum NameError {
+    /// The name contains a byte that is not an ASCII letter, a digit, `-` or `.`.
     #[error("Node name contains invalid characters; allowed are A-Z, a-z, 0-9, '-' and '.'")]
     Characters,
+    /// The name has this length in bytes, which is more than 128.
     #[error("Node name is {0} characters. Valid length is between 1 and 128 characters")]
     Length(usize),
 }

@@ -13,7 +13,39 @@ use crate::swim::{
 /// Version of the gossip protocol. All versions of the Serf protocol use this one.
 const GOSSIP_VERSION: u8 = 2;
 
-/// A node of a Serf cluster. The [front page](crate) shows how to run it.
+/// A node of a Serf cluster.
+///
+/// A driver passes inputs to [`Machine::handle`] and takes outputs from [`Machine::poll`]. The
+/// [front page](crate) shows its loop. This node fires a user event, and receives it too:
+///
+/// ```
+/// use serfdom_proto::serf::{Command, Config, Event, Node};
+/// use serfdom_proto::swim::{self, Address, CommandId, Input, Instant, Machine, Output};
+///
+/// let gossip = swim::Config::lan("web-1".into(), Address::new(&[10, 0, 0, 1], 7946));
+/// let now = Instant::ZERO;
+/// let mut node = Node::new(Config::new(gossip), [7; 32], now)?;
+/// assert_eq!(node.member_count(), 1);
+///
+/// let deploy = Command::UserEvent {
+///     id: CommandId(1),
+///     name: "deploy".into(),
+///     payload: b"v2".to_vec(),
+///     coalesce: false,
+/// };
+/// node.handle(now, Input::Command(deploy));
+///
+/// let mut received = Vec::new();
+/// loop {
+///     match node.poll() {
+///         Output::Event(Event::User(event)) => received.push(event.name.to_string()),
+///         Output::Timeout(..) => break,
+///         _ => {}
+///     }
+/// }
+/// assert_eq!(received, ["deploy"]);
+/// # Ok::<(), serfdom_proto::serf::ConfigError>(())
+/// ```
 #[derive(derive_more::Debug)]
 #[debug("Node({gossip:?}, {})", serf.state)]
 pub struct Node {
@@ -29,9 +61,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Creates a node without other members. Its first event reports its own join. Fails if a setting is invalid.
+    /// Creates a node without other members. Its first event reports its own join.
     ///
     /// `seed` should be fresh randomness from the operating system. The same seed repeats a run.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first invalid setting: one that [`Config::check`] rejects, or one of the gossip layer.
     pub fn new(mut config: Config, seed: [u8; 32], now: Instant) -> Result<Self, ConfigError> {
         config.check()?;
         let mut rng = Rng::from_seed(seed);

@@ -27,6 +27,15 @@ const COST_PER_BYTE: u64 = 9;
 const PARSE_COST: u64 = 144;
 
 /// A compiled regular expression.
+///
+/// ```
+/// use serfdom_proto::serf::Pattern;
+///
+/// assert!(Pattern::new(r"web-\d")?.matches(b"old-web-1"));
+/// assert!(!Pattern::anchored(r"web-\d")?.matches(b"old-web-1"));
+/// assert!(Pattern::new("(").unwrap_err().is_malformed());
+/// # Ok::<(), serfdom_proto::serf::PatternError>(())
+/// ```
 #[derive(Debug, Clone)]
 pub struct Pattern {
     regex: Regex,
@@ -75,13 +84,21 @@ fn is_malformed(error: &ast::Error) -> bool {
 }
 
 impl Pattern {
-    /// Compiles an expression that may match anywhere in a text. Fails if it is invalid or too large.
+    /// Compiles an expression that may match anywhere in a text.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the expression is invalid, longer than [`PATTERN_MAX`], or too complex to compile.
     pub fn new(expression: &str) -> Result<Self, PatternError> {
         Self::of_peer(COMPILED_MAX, expression.as_bytes(), &mut |_| true)?
             .ok_or_else(PatternError::too_complex)
     }
 
     /// Compiles `^expression$`, as HashiCorp's Serf does. So `a|b` means `(^a)|(b$)`.
+    ///
+    /// # Errors
+    ///
+    /// Fails as [`Pattern::new`] does.
     pub fn anchored(expression: &str) -> Result<Self, PatternError> {
         Self::new(&format!("^{expression}$"))
     }

@@ -8,12 +8,19 @@ use crate::wire::serf::{self, FLAG_ACK, FLAG_NO_BROADCAST};
 /// Name prefix of internal queries. The receiving node answers them itself and reports no event.
 pub const INTERNAL_PREFIX: &str = "_serf_";
 
-/// A query to members of the cluster.
+/// A query to members of the cluster. [`Command::Query`](super::Command::Query) sends it.
 ///
 /// ```
+/// use core::time::Duration;
 /// use serfdom_proto::serf::Query;
-/// let query = Query::new("load").with_payload(*b"1m").to_tag("role", "^web").with_acks();
+///
+/// let query = Query::new("load")
+///     .with_payload(*b"1m")
+///     .to_tag("role", "^web")
+///     .with_acks()
+///     .with_timeout(Duration::from_secs(2));
 /// assert_eq!(query.tags["role"], "^web");
+/// assert!(query.check_filters().is_ok());
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[must_use]

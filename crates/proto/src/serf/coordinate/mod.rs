@@ -28,6 +28,17 @@ pub const COMPONENT_MAX: f64 = 10_000.0;
 pub(crate) const TINY: f64 = 1.0e-6;
 
 /// A network coordinate. It is [valid](Coordinate::check) only if all components are finite.
+///
+/// ```
+/// use serfdom_proto::serf::Coordinate;
+///
+/// let here: Coordinate = Coordinate::default();
+/// let mut there = here;
+/// there.vec[0] = 0.020;
+///
+/// // The heights of both nodes add 20 µs.
+/// assert_eq!(here.distance_to(&there).as_millis(), 20);
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Coordinate<const D: usize = DIMENSIONS> {
     /// Position of the node, in seconds along each axis.
@@ -76,7 +87,12 @@ impl<const D: usize> Coordinate<D> {
         moved
     }
 
-    /// Checks that all components are finite and, unlike HashiCorp's Serf, that error and height are not negative.
+    /// Checks that the coordinate is valid.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`BadCoordinate::NotFinite`] if a component is not finite. Unlike HashiCorp's Serf, returns
+    /// [`BadCoordinate::Negative`] if the error or the height is negative.
     pub fn check(&self) -> Result<(), BadCoordinate> {
         if !self.parts().all(f64::is_finite) {
             return Err(BadCoordinate::NotFinite);
@@ -120,18 +136,28 @@ impl<const D: usize> Default for Coordinate<D> {
 /// Why a coordinate or a measurement was rejected. A rejected one changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum BadCoordinate {
+    /// The payload of the ack cannot be decoded.
     #[error(transparent)]
     Malformed(#[from] Malformed),
+    /// The coordinate has another number of dimensions than that of this node.
     #[error("expected {ours} dimensions, got {theirs}")]
-    Dimensions { theirs: usize, ours: usize },
+    Dimensions {
+        /// Number of dimensions in the coordinate of the peer.
+        theirs: usize,
+        /// Number of dimensions that this node uses.
+        ours: usize,
+    },
+    /// A component is infinite or NaN.
     #[error("a component is not a finite number")]
     NotFinite,
+    /// [`Coordinate::error`] or [`Coordinate::height`] is below zero.
     #[error("the error or the height is negative")]
     Negative,
+    /// A component in the coordinate of a peer exceeds [`COMPONENT_MAX`].
     #[error("the absolute value of a component exceeds {COMPONENT_MAX} s")]
     OutOfRange,
+    /// The measurement has this round-trip time, which exceeds [`RTT_MAX`].
     #[error("round-trip time {0:?} exceeds the limit of {RTT_MAX:?}")]
     RoundTrip(Duration),
 }

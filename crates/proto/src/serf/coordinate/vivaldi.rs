@@ -98,7 +98,11 @@ impl<const D: usize> Vivaldi<D> {
         &self.coordinate
     }
 
-    /// Sets the coordinate, unless it fails [`Coordinate::check`].
+    /// Sets the coordinate.
+    ///
+    /// # Errors
+    ///
+    /// Fails without a change if `coordinate` fails [`Coordinate::check`].
     pub fn set_coordinate(&mut self, coordinate: Coordinate<D>) -> Result<(), BadCoordinate> {
         coordinate.check()?;
         self.coordinate = coordinate;
@@ -110,8 +114,12 @@ impl<const D: usize> Vivaldi<D> {
         self.resets
     }
 
-    /// Updates the coordinate with the round trip time to a peer, and returns the new one. Fails without a change if
-    /// `peer` fails [`Coordinate::check`], or if `rtt` exceeds [`RTT_MAX`].
+    /// Updates the coordinate with the round trip time to a peer, and returns the new one. `latencies` has the
+    /// earlier round trip times to the same peer.
+    ///
+    /// # Errors
+    ///
+    /// Fails without a change if `peer` fails [`Coordinate::check`], or if `rtt` exceeds [`RTT_MAX`].
     pub fn update<const N: usize>(
         &mut self,
         latencies: &mut Latencies<N>,

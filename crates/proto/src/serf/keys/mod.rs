@@ -19,11 +19,14 @@ const REASON_MAX: usize = 256;
 
 /// The operation that a key query requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say everything")]
 pub enum KeyOperation {
+    /// Add a key to the keyring. Nodes then accept messages that are encrypted with it.
     Install,
+    /// Make an installed key the primary one. Nodes then encrypt with it.
     Use,
+    /// Remove a key from the keyring. The primary key cannot be removed.
     Remove,
+    /// Report all keys of the keyring, and the primary one.
     List,
 }
 

@@ -57,14 +57,23 @@ pub struct KeyReport<I = Name> {
 /// A key query did not succeed on all nodes. The messages are those of HashiCorp's Serf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the messages describe the fields")]
 pub enum KeyError {
     /// Some nodes failed; [`KeyReport::messages`] has the reasons.
     #[error("{failed}/{nodes} nodes reported failure")]
-    Failed { failed: usize, nodes: usize },
+    Failed {
+        /// Number of nodes that reported a failure.
+        failed: usize,
+        /// Number of nodes when the query began.
+        nodes: usize,
+    },
     /// Some nodes did not respond.
     #[error("{responded}/{nodes} nodes reported success")]
-    Missing { responded: usize, nodes: usize },
+    Missing {
+        /// Number of nodes that responded. All of them succeeded.
+        responded: usize,
+        /// Number of nodes when the query began.
+        nodes: usize,
+    },
 }
 
 impl<I: Ord> KeyReport<I> {
@@ -75,6 +84,11 @@ impl<I: Ord> KeyReport<I> {
     }
 
     /// Checks that every node responded and succeeded.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`KeyError::Failed`] if a node reported a failure. Otherwise returns [`KeyError::Missing`] if the
+    /// number of responses differs from the number of nodes.
     pub fn check(&self) -> Result<(), KeyError> {
         let (nodes, responded) = (self.num_nodes, self.num_resp);
         match self.num_err {

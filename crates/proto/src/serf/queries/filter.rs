@@ -20,8 +20,13 @@ const LARGE_MAX: usize = 16;
 const COST_MAX: usize = 5_000_000;
 
 impl Query {
-    /// Checks that nodes of this library can evaluate the filters. They do not answer a query that fails this check.
-    /// Such a query can still be sent, because HashiCorp's Serf accepts a few more expressions.
+    /// Checks that nodes of this library can evaluate the filters. They do not answer a query that fails this
+    /// check. Such a query can still be sent, because HashiCorp's Serf accepts a few more expressions.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the query has more than 64 filters, if an expression is invalid, or if the expressions are too
+    /// complex, alone or together.
     pub fn check_filters(&self) -> Result<(), PatternError> {
         let count = self.tags.len() + usize::from(!self.nodes.is_empty());
         if count > FILTERS_MAX {

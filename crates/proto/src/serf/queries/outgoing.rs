@@ -26,12 +26,19 @@ const BYTES_MAX: usize = 64 << 20;
 /// A reply to a query of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum QueryReply<I = Name> {
-    /// The node of this name received the query.
-    Ack { from: I },
-    /// The node of this name responded with this payload.
-    Response { from: I, payload: Vec<u8> },
+    /// A recipient confirms that it received the query.
+    Ack {
+        /// The name of the recipient.
+        from: I,
+    },
+    /// A recipient responded.
+    Response {
+        /// The name of the recipient.
+        from: I,
+        /// The response. Empty if the recipient sent no data.
+        payload: Vec<u8>,
+    },
 }
 
 impl<I> QueryReply<I> {

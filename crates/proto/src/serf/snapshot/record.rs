@@ -38,23 +38,29 @@ impl Clock {
 /// Why a line was skipped. The messages are those of HashiCorp's Serf, where it has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the messages describe most variants")]
 pub enum LineError {
+    /// The line does not begin like any known record.
     #[error("Unrecognized snapshot line")]
     Unrecognized,
+    /// The address of a member is missing, or is not an IP address with a port.
     #[error("Failed to parse address")]
     Address,
+    /// The time of the member clock is not a number of 64 bits.
     #[error("Failed to convert clock time")]
     MemberClock,
+    /// The time of the event clock is not a number of 64 bits.
     #[error("Failed to convert event clock time")]
     EventClock,
+    /// The time of the query clock is not a number of 64 bits.
     #[error("Failed to convert query clock time")]
     QueryClock,
     /// A crash left zero bytes in place of a lost write. The rest of the line could look like another record.
     #[error("Damaged snapshot line")]
     Damaged,
+    /// The line is longer than 32 KiB.
     #[error("Snapshot line is too long")]
     TooLong,
+    /// The members before this one already use 64 MiB of memory.
     #[error("Too many members in snapshot")]
     TooMany,
 }

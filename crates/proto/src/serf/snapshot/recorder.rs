@@ -28,13 +28,19 @@ pub(crate) const KEPT_MAX: usize = 128;
 ///
 /// The next write follows only after that, except for the last one when the node ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Write {
-    /// Append lines, if possible all of them or none. With `sync`, they and all earlier ones must be on disk before
-    /// the result is reported. `lines` is empty if only that is needed.
-    Append { lines: Arc<[u8]>, sync: bool },
+    /// Append lines, if possible all of them or none.
+    Append {
+        /// The lines, each with its line end. Empty if only a sync is needed.
+        lines: Arc<[u8]>,
+        /// Whether these lines and all earlier ones must be on disk before the result is reported.
+        sync: bool,
+    },
     /// Replace the whole file atomically, and sync it to disk.
-    Replace { content: Arc<[u8]> },
+    Replace {
+        /// The new content of the file.
+        content: Arc<[u8]>,
+    },
 }
 
 /// The state of the snapshot file, and the lines that are not written yet.

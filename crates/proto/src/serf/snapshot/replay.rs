@@ -60,6 +60,18 @@ impl fmt::Display for Skipped {
 }
 
 /// Parser for a snapshot file. Takes the file in chunks of any size.
+///
+/// ```
+/// use serfdom_proto::serf::snapshot::Replay;
+///
+/// let mut replay = Replay::new(false);
+/// replay.feed(b"alive: web-1 10.0.0.1:7946\nevent-cl");
+/// replay.feed(b"ock: 7\n");
+///
+/// let snapshot = replay.finish();
+/// assert_eq!(snapshot.known.len(), 1);
+/// assert_eq!(snapshot.event_clock, 7);
+/// ```
 #[derive(Debug, Default)]
 pub struct Replay {
     known: BTreeMap<Name, Address>,
