@@ -1,7 +1,12 @@
 //! Commands for a node, and their outcomes.
 
-use crate::prelude::*;
-use crate::serf::{EventTooLong, Query, QueryKey, RespondError, Tags, TagsTooLong};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::serf::query::{Query, QueryKey, RespondError};
+use crate::serf::tags::{Tags, TagsTooLong};
+use crate::serf::user_event::EventTooLong;
 use crate::swim::{self, Address, CommandId, ExchangeError, Name, Peer};
 
 /// A command for a node.

@@ -1,8 +1,13 @@
 //! Configuration of the Serf layer. The defaults are those of HashiCorp's Serf.
 
-use crate::prelude::*;
+use core::time::Duration;
+
 use crate::sealed::NonExhaustive;
-use crate::serf::{NameError, Policies, Snapshot, Tags, TagsTooLong, USER_EVENT_MAX, tags, validate_name};
+use crate::serf::names::{NameError, validate_name};
+use crate::serf::policy::Policies;
+use crate::serf::snapshot::Snapshot;
+use crate::serf::tags::{self, Tags, TagsTooLong};
+use crate::serf::user_event::USER_EVENT_MAX;
 
 /// The oldest supported Serf protocol version. It has a role instead of tags.
 pub const PROTOCOL_VERSION_MIN: u8 = 2;
@@ -98,8 +103,9 @@ pub struct Config {
     pub validate_node_names: bool,
     /// Whether to disable network coordinates. The node then neither sends its own nor reads those of peers.
     pub disable_coordinates: bool,
-    /// Contents of the snapshot file, if there is one. The Lamport clocks continue from it. The node calls its members
-    /// until one answers, for up to [`Config::reconnect_timeout`]. [`super::Node::config`] returns `None` here.
+    /// Contents of the snapshot file, if there is one. The Lamport clocks continue from it. The node contacts
+    /// its members until one answers, for up to [`Config::reconnect_timeout`]. [`super::Node::config`]
+    /// returns `None` here.
     pub snapshot: Option<Snapshot>,
     /// Callbacks that accept or reject members, and make other decisions.
     pub policies: Policies,

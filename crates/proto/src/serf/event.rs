@@ -1,8 +1,15 @@
 //! Events that a node reports to its driver.
 
-use crate::prelude::*;
-use crate::serf::{Member, Outcome, QueryEvent, QueryKey, QueryOutcome, QueryReply, Write};
-use crate::swim::{Address, CommandId, Name, Notice};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use derive_more::Display;
+
+use crate::serf::command::Outcome;
+use crate::serf::member::{Member, Status};
+use crate::serf::query::{QueryEvent, QueryKey, QueryOutcome, QueryReply};
+use crate::serf::snapshot::Write;
+use crate::swim::{Address, CommandId, Identity, Name, Notice};
 use crate::wire::Key;
 
 /// An event for the driver.
@@ -95,6 +102,29 @@ impl MemberEventKind {
             Self::Update => "member-update",
             Self::Reap => "member-reap",
         }
+    }
+}
+
+/// A change of the member table, before it is reported as a [`MemberEvent`].
+#[derive(Debug, Clone)]
+#[must_use]
+pub(crate) struct MemberChange {
+    pub(crate) kind: MemberEventKind,
+    pub(crate) identity: Arc<Identity>,
+    /// The status right after the change. For a reap, the last status.
+    pub(crate) status: Status,
+    /// Whether a leave intent caused the change: a failed member was declared to have left, or was pruned.
+    pub(crate) is_forced: bool,
+}
+
+impl MemberChange {
+    /// Whether the member has stopped taking part in the cluster with this change.
+    pub(crate) fn is_departure(&self) -> bool {
+        matches!(self.kind, MemberEventKind::Leave | MemberEventKind::Failed)
+    }
+
+    pub(crate) fn to_member(&self) -> Member {
+        Member::new(&self.identity, self.status)
     }
 }
 

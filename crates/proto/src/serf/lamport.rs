@@ -16,6 +16,9 @@ const CATCH_UP: u64 = 1 << 40;
 pub(crate) struct LamportClock(u64);
 
 impl LamportClock {
+    /// The clock of a new node. Its first message has the time 1.
+    pub(crate) const START: Self = Self(1);
+
     /// The current time. The next message to be sent has this time.
     pub(crate) fn time(self) -> u64 {
         self.0
@@ -38,6 +41,11 @@ impl LamportClock {
     pub(crate) fn witness_clock(&mut self, shown: u64, catch_up: bool) {
         let limit = if catch_up { self.limit(CATCH_UP) } else { TRUSTED_MAX };
         self.0 = self.0.max(shown.min(limit));
+    }
+
+    /// Advances the clock beyond the latest time in a snapshot file.
+    pub(crate) fn restore(&mut self, recorded: u64) {
+        self.witness_clock(recorded.saturating_add(1), true);
     }
 
     fn limit(self, step: u64) -> u64 {

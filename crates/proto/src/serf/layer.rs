@@ -1,311 +1,795 @@
-//! The Serf layer: its state, and its [`Delegate`] for the gossip layer.
+//! [`Layer`]: the coordinator of the parts, and the [`Delegate`] of the gossip layer.
 //!
-//! The delegate cannot call back into the gossip layer. It puts events into `outbox` and broadcasts into `queues`.
+//! The layer routes messages, notifications, full states and deadlines to its parts. A part returns what has
+//! happened, and the layer passes that on to the others.
+//!
+//! A delegate cannot call back into the gossip layer. So events, broadcasts and datagrams wait in the
+//! [`Context`], and peers to contact are returned to the node.
 
-use crate::prelude::*;
-use crate::serf::{
-    Config, Cutoff, Defeat, Delivery, DuplicateCache, EarlyMessages, Event, EventBuffer, FirstState,
-    IntentBuffer, KeyQuery, LamportClock, MissingMembers, NameCounts, NodeState, Outbox, PendingQueries,
-    QueueKind, Queues, Recall, ReceivedQueries, Recorder, SilentMembers, Stats, Table, Tuning, Vivaldi,
-    Votes, check_length,
-};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::serf::command::{Failure, Outcome};
+use crate::serf::config::Config;
+use crate::serf::context::Context;
+use crate::serf::coordinate::tracker::CoordinateTracker;
+use crate::serf::deadline::Deadline;
+use crate::serf::delivery::cutoff::{Cutoff, Listing, PeerHistory, Times};
+use crate::serf::delivery::duplicates::Delivery;
+use crate::serf::delivery::early::EarlyMessages;
+use crate::serf::event::{MemberChange, MemberEventKind};
+use crate::serf::events::{Events, NewEvent, check_length};
+use crate::serf::joins::{JoinRequest, Joins};
+use crate::serf::keys::operation::KeyOperation;
+use crate::serf::keys::{KeyAnswer, KeyQueries};
+use crate::serf::member::{NodeState, Status};
+use crate::serf::members::intents::IntentSource;
+use crate::serf::members::name_conflict::{self, NameConflict};
+use crate::serf::members::{LeaveOutcome, Members, admission, left_members};
+use crate::serf::message::{Certificate, Exchange, decode, encode};
+use crate::serf::output::broadcast::QueueKind;
+use crate::serf::persistence::{Persistence, repair_clocks};
+use crate::serf::queries::outgoing::Requester;
+use crate::serf::queries::{InternalQuery, Queries, Receipt, log_respond_error};
+use crate::serf::query::{Query, QueryKey};
+use crate::serf::recovery::Recovery;
+use crate::serf::snapshot::Snapshot;
+use crate::serf::snapshot::record::Clock;
+use crate::serf::stats::Gauges;
 use crate::swim::{
-    Address, Backlog, Claim, Delegate, Instant, LogLimiter, Name, Notice, Notification, Origin, Peer,
-    PeerCertificate, Quota, Recipient, Refusal, Rng, Severity, Suppressed, Topic, TopicLimiter,
-    retransmit_limit,
+    self, Address, Backlog, Claim, CommandId, Delegate, ExchangeError, Gossip, Instant, LoggedName, Name,
+    Notification, Origin, Peer, Reason, Recipient, Refusal, Rng, Severity, State, Topic, retransmit_limit,
 };
-use crate::wire::serf::{self, Join, Leave, Query, QueryResponse, UserEvent};
-use crate::wire::{Malformed, MessageKind, Reader, Value};
+use crate::wire::serf::{self, Join, Leave, PushPull, QueryResponse, UserEvent};
+use crate::wire::{List, Malformed, MessageKind, Reader};
 
-/// Most acks sent to members per second. The limit is far above the usual number of queries. It stops one
-/// datagram with ten thousand queries from causing as many acks.
-const ACK_QUOTA: u32 = 2048;
-/// Most relay messages sent for this node's responses per second, enough for four queries with the highest
-/// relay factor. Relays are the largest amplification that a single query can cause.
-const RELAY_QUOTA: u32 = 1024;
-/// Most bytes of query responses sent per second to all addresses that belong to no known member. A query
-/// carries the address for its responses, so an attacker can enter the address of a third party.
-const UNPROVEN_BYTES: u32 = 4 << 10;
-/// Most tag expressions evaluated per second in queries of members, and as many in queries of others. This
-/// node ignores queries beyond the limit. Matching is not charged: with a long tag, a flood can still fill a core.
-const PATTERN_QUOTA: u32 = 256;
-/// Like [`PATTERN_QUOTA`], for large expressions.
-const LARGE_PATTERN_QUOTA: u32 = 16;
-/// Like [`PATTERN_QUOTA`], for parsing and case folding, in code points: about 50 ms, or 256 expressions of 130 bytes.
-const PATTERN_COST_QUOTA: u32 = 5_000_000;
 /// Largest query or response accepted. Both are sent in datagrams, so no valid one is longer.
 const DATAGRAM_MAX: usize = 64 << 10;
 
-/// The certificate of the peer that sent a message, from transports with certificates.
-pub(crate) type Certificate<'a> = Option<&'a dyn PeerCertificate>;
-
-pub(crate) struct Serf {
-    /// Time of the current input.
-    pub(crate) now: Instant,
-    pub(crate) config: Config,
-    pub(crate) state: NodeState,
-    pub(crate) table: Table,
-    pub(crate) intents: IntentBuffer,
-    pub(crate) member_clock: LamportClock,
-    pub(crate) event_clock: LamportClock,
-    pub(crate) query_clock: LamportClock,
-    /// The latest user events, sent in full states.
-    pub(crate) events: EventBuffer,
-    pub(crate) seen_events: DuplicateCache,
-    pub(crate) seen_queries: DuplicateCache,
-    pub(crate) cutoff: Cutoff,
-    /// Events of full states before this time are ignored.
-    pub(crate) replay_start: u64,
-    pub(crate) early: EarlyMessages,
-    pub(crate) received_queries: ReceivedQueries,
-    pub(crate) pending_queries: PendingQueries,
-    /// Messages to send in their own datagrams.
-    pub(crate) datagrams: Vec<(Peer, Vec<u8>)>,
-    /// Requested keyring changes. The gossip layer holds the keyring, so [`crate::serf::Node`] runs them.
-    pub(crate) key_queries: Vec<KeyQuery>,
-    /// Votes on the owner of this node's name, while a conflict query runs.
-    pub(crate) votes: Option<Votes>,
-    /// A lost vote on this node's name, until this node has pinged the winner.
-    pub(crate) defeat: Option<Defeat>,
-    /// Whether a join or rejoin started by this node has reached a member.
-    pub(crate) has_joined: bool,
-    /// Another node won the conflict about this node's name: this node must shut down.
-    pub(crate) lost_name: bool,
-    pub(crate) acks: Quota,
-    pub(crate) relays: Quota,
-    pub(crate) unproven: Quota,
-    /// Quotas for all tag expressions, for large ones, and for their cost: for queries of others, then of members.
-    pub(crate) patterns: [[Quota; 3]; 2],
-    pub(crate) rng: Rng,
-    pub(crate) queues: Queues,
-    /// Whether the running join of this node ignores older events. None if no join is running.
-    pub(crate) join_ignores_old: Option<bool>,
-    pub(crate) missing: MissingMembers,
-    pub(crate) recall: Recall,
-    pub(crate) first_state: FirstState,
-    pub(crate) silent: SilentMembers,
-    /// Some members of the snapshot. A state with one of them is from the cluster that this node was in.
-    pub(crate) former_peers: Vec<Name>,
-    pub(crate) last_reap: Instant,
+pub(crate) struct Layer {
+    cx: Context,
+    members: Members,
+    conflict: NameConflict,
+    joins: Joins,
+    recovery: Recovery,
+    cutoff: Cutoff,
+    early: EarlyMessages,
+    events: Events,
+    queries: Queries,
+    key_queries: KeyQueries,
     /// None if coordinates are disabled.
-    pub(crate) vivaldi: Option<Vivaldi>,
-    pub(crate) recorder: Recorder,
-    pub(crate) stats: Stats,
-    pub(crate) event_names: NameCounts,
-    pub(crate) query_names: NameCounts,
-    pub(crate) outbox: Outbox,
-    pub(crate) member_lines: LogLimiter,
-    limiter: TopicLimiter,
+    coordinates: Option<CoordinateTracker>,
+    persistence: Persistence,
 }
 
-impl Serf {
-    /// Creates an empty state. Its clocks continue from the snapshot, if there is one.
-    pub(crate) fn new(config: Config, mut rng: Rng, now: Instant) -> Self {
-        let mut clock = LamportClock::default();
-        clock.tick();
-        let enabled = !config.disable_coordinates;
-        let vivaldi = enabled.then(|| Vivaldi::new(Tuning::default(), Rng::from_seed(rng.seed())));
+impl Layer {
+    /// Creates a layer without members. It continues from the snapshot, if there is one.
+    pub(crate) fn new(mut config: Config, mut rng: Rng, now: Instant) -> Self {
+        let snapshot = config.snapshot.take();
+        let coordinate_seed = if config.disable_coordinates { None } else { Some(rng.seed()) };
         let hash_seed = rng.next_u64();
-        let mut serf = Self {
-            now,
-            state: NodeState::Alive,
-            table: Table::new(hash_seed),
-            intents: IntentBuffer::default(),
-            member_clock: clock,
-            event_clock: clock,
-            query_clock: clock,
-            events: EventBuffer::new(config.event_buffer),
-            seen_events: DuplicateCache::new(config.event_buffer, hash_seed),
-            seen_queries: DuplicateCache::new(config.query_buffer, hash_seed),
-            cutoff: if config.replay_events { Cutoff::Final } else { Cutoff::Undecided },
-            replay_start: 0,
+
+        let mut layer = Self {
+            members: Members::new(hash_seed),
+            conflict: NameConflict::default(),
+            joins: Joins::default(),
+            recovery: Recovery::default(),
+            cutoff: Cutoff::new(&config),
             early: EarlyMessages::default(),
-            received_queries: ReceivedQueries::default(),
-            pending_queries: PendingQueries::default(),
-            datagrams: Vec::new(),
-            key_queries: Vec::new(),
-            votes: None,
-            defeat: None,
-            has_joined: false,
-            lost_name: false,
-            acks: Quota::new(ACK_QUOTA),
-            relays: Quota::new(RELAY_QUOTA),
-            unproven: Quota::new(UNPROVEN_BYTES),
-            patterns: [(); 2]
-                .map(|()| [PATTERN_QUOTA, LARGE_PATTERN_QUOTA, PATTERN_COST_QUOTA].map(Quota::new)),
-            rng,
-            queues: Queues::default(),
-            join_ignores_old: None,
-            missing: MissingMembers::default(),
-            recall: Recall::default(),
-            first_state: FirstState::default(),
-            silent: SilentMembers::default(),
-            former_peers: Vec::new(),
-            last_reap: Instant::ZERO,
-            vivaldi,
-            recorder: Recorder::default(),
-            stats: Stats::default(),
-            event_names: NameCounts::default(),
-            query_names: NameCounts::default(),
-            outbox: Outbox::new(&config),
-            member_lines: LogLimiter::default(),
-            limiter: TopicLimiter::default(),
-            config,
+            events: Events::new(&config, hash_seed),
+            queries: Queries::new(&config, hash_seed),
+            key_queries: KeyQueries::default(),
+            coordinates: coordinate_seed.map(|seed| CoordinateTracker::new(Rng::from_seed(seed), hash_seed)),
+            persistence: Persistence::default(),
+            cx: Context::new(config, rng, now),
         };
-        if let Some(snapshot) = serf.config.snapshot.take() {
-            serf.restore_from(snapshot);
+        if let Some(snapshot) = snapshot {
+            layer.restore(snapshot);
         }
-        serf
+        layer
     }
 
-    pub(crate) fn name(&self) -> &Name {
-        &self.config.gossip.name
+    fn restore(&mut self, mut snapshot: Snapshot) {
+        repair_clocks(&mut snapshot);
+        self.members.restore(&snapshot);
+        self.events.restore(&snapshot);
+        self.queries.restore(&snapshot);
+        self.recovery.restore(&self.cx, &snapshot);
+
+        let restored = self.clocks();
+        self.cutoff.restore(self.cx.name(), &snapshot, restored);
+        self.persistence = Persistence::new(&mut self.cx, snapshot);
     }
 
-    pub(crate) fn is_me(&self, name: &[u8]) -> bool {
-        self.name().as_bytes() == name
+    // State
+
+    pub(crate) fn context(&self) -> &Context {
+        &self.cx
     }
+
+    pub(crate) fn context_mut(&mut self) -> &mut Context {
+        &mut self.cx
+    }
+
+    pub(crate) fn members(&self) -> &Members {
+        &self.members
+    }
+
+    pub(crate) fn conflict(&self) -> &NameConflict {
+        &self.conflict
+    }
+
+    pub(crate) fn recovery(&self) -> &Recovery {
+        &self.recovery
+    }
+
+    pub(crate) fn coordinates(&self) -> Option<&CoordinateTracker> {
+        self.coordinates.as_ref()
+    }
+
+    pub(crate) fn persistence(&self) -> &Persistence {
+        &self.persistence
+    }
+
+    #[cfg(test)]
+    pub(crate) fn queries(&self) -> &Queries {
+        &self.queries
+    }
+
+    #[cfg(test)]
+    pub(crate) fn joins_mut(&mut self) -> &mut Joins {
+        &mut self.joins
+    }
+
+    pub(crate) fn take_event_names(&mut self) -> Vec<(Name, u64)> {
+        self.events.take_names()
+    }
+
+    pub(crate) fn take_query_names(&mut self) -> Vec<(Name, u64)> {
+        self.queries.take_names()
+    }
+
+    pub(crate) fn gauges(&self, gossip: &Gossip) -> Gauges {
+        let table = self.members.table();
+        let queues = &self.cx.queues;
+        Gauges {
+            members: table.len(),
+            leaving: table.count(Status::Leaving),
+            failed: table.count(Status::Failed),
+            left: table.count(Status::Left),
+            suspected: gossip.members().count(State::Suspect),
+            rejoining: self.recovery.is_rejoining(),
+            awaits_state: self.recovery.awaits_state(&self.cx, table),
+            rejoined: self.recovery.first_state().has_rejoined(),
+            cut_off: !self.recovery.silent().is_empty(),
+            health_score: gossip.health(),
+            member_time: self.members.time(),
+            event_time: self.events.time(),
+            query_time: self.queries.time(),
+            intent_queue: queues.len(QueueKind::OwnIntent) + queues.len(QueueKind::Intent),
+            event_queue: queues.len(QueueKind::OwnEvent) + queues.len(QueueKind::Event),
+            query_queue: queues.len(QueueKind::OwnQuery) + queues.len(QueueKind::Query),
+            gossip_queue: gossip.queued(),
+            encrypted: !gossip.keyring().is_empty(),
+            coordinate_resets: self.coordinates().map(CoordinateTracker::resets),
+        }
+    }
+
+    fn clocks(&self) -> Times {
+        Times { event: self.events.time(), query: self.queries.time() }
+    }
+
+    // Changes of members
+
+    /// Adds live members from another source, without gossip and events.
+    pub(crate) fn add_members(&mut self, members: &[swim::Member]) {
+        // The node counts as joined, so no push/pull decides which events are new.
+        self.cutoff.make_final();
+        self.members.add_silently(members);
+        self.recovery.state_merged(self.cx.now(), self.members.table(), Listing::ThisNode);
+    }
+
+    fn member_joined(&mut self, member: &swim::Member) {
+        let name = member.name.as_bytes();
+        self.recovery.member_alive(&mut self.cx, &member.identity);
+        if self.members.table().get(name).is_none() {
+            if let Some(removal) = self.members.make_room(self.cx.config()) {
+                self.report_change(&removal);
+            }
+            self.recovery.member_added(name);
+        }
+
+        let change = self.members.mark_joined(&mut self.cx, &member.identity);
+        self.report_change(&change);
+    }
+
+    fn member_gone(&mut self, member: &swim::Member) {
+        let name = member.name.as_bytes();
+        let Some(change) = self.members.mark_gone(&mut self.cx, name, member.state) else { return };
+        if change.kind == MemberEventKind::Failed {
+            self.recovery.member_failed(self.cx.now(), &member.identity);
+        }
+        self.report_change(&change);
+
+        if let Some(removal) = self.members.complete_prune(name) {
+            self.report_change(&removal);
+        }
+    }
+
+    fn member_updated(&mut self, member: &swim::Member) {
+        if let Some(change) = self.members.update(&mut self.cx, &member.identity) {
+            self.report_change(&change);
+        }
+    }
+
+    /// Passes a change of the member table on to the other parts and to the driver.
+    fn report_change(&mut self, change: &MemberChange) {
+        let cx = &mut self.cx;
+        let name = &change.identity.name;
+        if change.is_departure() {
+            self.queries.stop_waiting_for(cx, name);
+        }
+
+        self.members.log_change(cx, change);
+        self.persistence.record_member(cx, self.members.table(), change);
+        cx.outbox.member_event(cx.now(), change);
+
+        self.recovery.member_changed(cx, change);
+        if change.kind == MemberEventKind::Reap
+            && let Some(coordinates) = &mut self.coordinates
+        {
+            coordinates.remove(name);
+        }
+    }
+
+    /// Applies a leave intent. Returns whether it is new and should be gossiped on.
+    fn apply_leave(&mut self, leave: &Leave<'_>) -> bool {
+        let outcome = self.members.apply_leave(&mut self.cx, leave, IntentSource::Message);
+        self.report_leave(leave.node, outcome)
+    }
+
+    /// Passes on what a leave intent about `name` has done. Returns whether the intent is new.
+    fn report_leave(&mut self, name: &[u8], outcome: LeaveOutcome) -> bool {
+        match outcome {
+            LeaveOutcome::Ignored => false,
+            LeaveOutcome::UnknownMember(intent) => {
+                self.recovery.unknown_member_left(&mut self.cx, name);
+                self.members.buffer_intent(&mut self.cx, name, intent)
+            }
+            LeaveOutcome::Applied { change, must_prune } => {
+                if let Some(change) = change {
+                    self.report_change(&change);
+                }
+                if must_prune && let Some(removal) = self.members.prune(name) {
+                    self.report_change(&removal);
+                }
+                true
+            }
+        }
+    }
+
+    fn name_claimed_twice(&mut self, existing: &swim::Member, other: &Address) {
+        if let Some(query) =
+            self.conflict.report(&mut self.cx, self.members.table(), &existing.identity, other)
+        {
+            let started = self.start_query(Requester::NameConflict, &query);
+            self.conflict.begin_vote(&mut self.cx, started);
+        }
+    }
+
+    // Messages
 
     /// Handles a message from a peer. Unreadable messages are counted and logged.
-    pub(crate) fn receive(&mut self, from: &Address, certificate: Certificate<'_>, bytes: &[u8]) {
-        if let Err(err) = self.dispatch(from, certificate, bytes) {
-            self.unreadable(format_args!("message from {from}"), &err);
+    fn receive(&mut self, from: &Address, certificate: Certificate<'_>, bytes: &[u8]) {
+        if let Err(err) = self.route(from, certificate, bytes) {
+            self.cx.reject_malformed(format_args!("message from {from}"), &err);
         }
     }
 
-    /// Handles a message. New messages are forwarded byte for byte, which preserves fields of later versions.
-    fn dispatch(&mut self, from: &Address, peer: Certificate<'_>, bytes: &[u8]) -> Result<(), Malformed> {
+    /// Passes a message to its part. New messages are forwarded byte for byte, which preserves fields of
+    /// later versions.
+    fn route(&mut self, from: &Address, certificate: Certificate<'_>, bytes: &[u8]) -> Result<(), Malformed> {
         let (kind, body) = MessageKind::split(bytes)?;
+        let room = self.cx.queues.room();
         let length_max = match kind {
             MessageKind::Query | MessageKind::QueryResponse | MessageKind::Relay => DATAGRAM_MAX,
             // A longer intent cannot be gossiped, so its subject could not refute it.
-            MessageKind::Leave | MessageKind::Join => self.queues.room,
+            MessageKind::Leave | MessageKind::Join => room,
             _ => usize::MAX,
         };
         if bytes.len() > length_max {
             return Err(Malformed::TooLong(bytes.len()));
         }
-        let via = if bytes.len() > self.queues.room { Delivery::Direct } else { Delivery::Gossiped };
-        let r = &mut Reader::new(body);
-        let (queue, is_news) = match kind {
-            MessageKind::Leave => (QueueKind::Intent, self.leave_intent(&Leave::read(r)?, false)),
-            MessageKind::Join => (QueueKind::Intent, self.join_intent(&Join::read(r)?, false)),
+
+        let via = if bytes.len() > room { Delivery::Direct } else { Delivery::Gossiped };
+        let reader = &mut Reader::new(body);
+        let (queue, must_forward) = match kind {
+            MessageKind::Leave => (QueueKind::Intent, self.apply_leave(&Leave::read(reader)?)),
+            MessageKind::Join => {
+                let join = Join::read(reader)?;
+                (QueueKind::Intent, self.members.apply_join(&mut self.cx, &join, IntentSource::Message))
+            }
             MessageKind::UserEvent => {
-                let event = UserEvent::read(r)?;
+                let event = UserEvent::read(reader)?;
                 check_length(&event)?;
-                (QueueKind::Event, !self.hold_early(from, bytes) && self.user_event(&event, via))
+                if self.hold_if_early(from, bytes) {
+                    return Ok(());
+                }
+                (QueueKind::Event, self.receive_event(&event, via))
             }
             MessageKind::Query => {
-                let query = Query::read(r)?;
-                (QueueKind::Query, !self.hold_early(from, bytes) && self.receive_query(from, &query, via))
+                let query = serf::Query::read(reader)?;
+                if self.hold_if_early(from, bytes) {
+                    return Ok(());
+                }
+                (QueueKind::Query, self.receive_query(from, &query, via))
             }
             MessageKind::QueryResponse => {
-                self.receive_answer(peer, Some(from), &QueryResponse::read(r)?);
+                self.receive_answer(from, certificate, &QueryResponse::read(reader)?);
                 return Ok(());
             }
-            MessageKind::Relay => return self.relay(peer, body),
+            MessageKind::Relay => {
+                return self.queries.relay(&mut self.cx, self.members.table(), certificate, body);
+            }
             // Other kinds are never sent as separate messages.
             other => return Err(Malformed::UnknownSerfKind(other as u8)),
         };
-        if is_news {
-            self.broadcast(queue, bytes, None, Origin::at(from));
+
+        if must_forward {
+            self.cx.broadcast(queue, bytes, None, Origin::at(from));
         }
         Ok(())
     }
 
-    pub(crate) fn unreadable(&mut self, subject: fmt::Arguments<'_>, err: &Malformed) {
-        self.stats.bad_messages += 1;
-        self.notice(Severity::Warn, Topic::BadPacket, format_args!("{subject} refused: {err}"));
+    /// Holds a user event or a query of another node if this node has yet to join. Returns whether it did.
+    fn hold_if_early(&mut self, from: &Address, bytes: &[u8]) -> bool {
+        let is_early = self.cutoff.holds_messages(self.cx.config());
+        if is_early {
+            self.early.hold(&mut self.cx, from, bytes);
+        }
+        is_early
     }
 
-    /// Logs a line under [`Topic::Serf`], unless it exceeds the rate limit of the topic `about`.
-    pub(crate) fn notice(&mut self, severity: Severity, about: Topic, text: fmt::Arguments<'_>) {
-        if let Some(suppressed) = self.limiter.admit(self.now, about) {
-            self.outbox.push(Event::Notice(Notice::new(severity, Topic::Serf, text, suppressed)));
+    fn release_early_messages(&mut self) {
+        for message in self.early.release(self.cx.now()) {
+            self.receive(&message.from, None, &message.bytes);
         }
     }
 
-    /// Logs a line without a rate limit. Only for events that peers cannot trigger at will.
-    pub(crate) fn log(&mut self, severity: Severity, text: fmt::Arguments<'_>) {
-        self.outbox.push(Event::Notice(Notice::new(severity, Topic::Serf, text, Suppressed::default())));
+    /// Returns whether to forward the event.
+    fn receive_event(&mut self, event: &UserEvent<'_>, via: Delivery) -> bool {
+        let admission = self.events.receive(&mut self.cx, &self.cutoff, event, via);
+        self.persistence.record_message(Clock::Event, admission);
+        admission.is_accepted()
+    }
+
+    /// Returns whether to forward the query.
+    fn receive_query(&mut self, from: &Address, query: &serf::Query<'_>, via: Delivery) -> bool {
+        let receipt =
+            self.queries.receive(&mut self.cx, self.members.table(), &self.cutoff, from, query, via);
+        let must_forward = receipt.must_forward;
+        self.report_receipt(receipt);
+        must_forward
+    }
+
+    /// Passes on what a received query has done.
+    fn report_receipt(&mut self, receipt: Receipt) {
+        self.persistence.record_message(Clock::Query, receipt.admission);
+        if let Some(query) = receipt.internal {
+            self.route_internal_query(query);
+        }
+    }
+
+    fn route_internal_query(&mut self, query: InternalQuery) {
+        let cx = &mut self.cx;
+        let table = self.members.table();
+        let name = query.name.as_bytes();
+
+        if let Some(operation) = KeyOperation::from_query_name(name) {
+            self.key_queries.push(query.key, operation, query.payload);
+        } else if name == name_conflict::QUERY_NAME.as_bytes() {
+            if let Some(response) = name_conflict::response(cx, table, &query.payload)
+                && let Err(err) = self.queries.respond(cx, table, query.key, &response)
+            {
+                log_respond_error(cx, "name conflict", err);
+            }
+        } else {
+            let name = LoggedName(name);
+            cx.notice(Severity::Warn, Topic::Serf, format_args!("unhandled internal query '{name}'"));
+        }
+    }
+
+    fn receive_answer(&mut self, from: &Address, certificate: Certificate<'_>, answer: &QueryResponse<'_>) {
+        let table = self.members.table();
+        if let Some(vote) = self.queries.receive_answer(&mut self.cx, table, certificate, from, answer) {
+            self.conflict.add_vote(&mut self.cx, table, &vote.from, vote.payload);
+        }
+    }
+
+    // Full states
+
+    fn write_state(&self, out: &mut Vec<u8>) {
+        let members = self.members.local_state();
+        let events = self.events.local_state();
+        let slots = events.slots();
+
+        let state = PushPull {
+            ltime: self.members.time(),
+            status_ltimes: List::of(&members.status_ltimes),
+            left_members: List::of(&members.left),
+            event_ltime: self.events.time(),
+            events: List::of(&slots),
+            query_ltime: self.queries.time(),
+        };
+        serf::put(out, MessageKind::PushPull, |writer| state.write(writer));
+    }
+
+    /// Whether this node has exchanged states with itself. A list of join addresses may include its own.
+    fn is_own_state(&self, state: &[u8]) -> bool {
+        let mut own = Vec::new();
+        self.write_state(&mut own);
+        own == state
+    }
+
+    /// Merges the state of a peer, after the gossip layer has merged its list.
+    pub(crate) fn merge_state(&mut self, bytes: &[u8], exchange: Exchange) {
+        let state: PushPull<'_> = match decode(MessageKind::PushPull, bytes) {
+            Ok(state) => state,
+            Err(err) => return self.cx.reject_malformed(format_args!("remote state"), &err),
+        };
+        if !self.recovery.first_state().is_merged() && self.is_own_state(bytes) {
+            return;
+        }
+
+        let listing = self.cutoff.listing(self.cx.name(), &state);
+        self.recovery.state_merged(self.cx.now(), self.members.table(), listing);
+
+        self.members.merge_clock(&state, exchange);
+        self.events.merge_clock(&state, exchange);
+        self.queries.merge_clock(&state, exchange);
+
+        self.merge_members(&state);
+        self.update_cutoff(&state, listing, exchange);
+
+        let record = |admission| self.persistence.record_message(Clock::Event, admission);
+        self.events.merge_events(&mut self.cx, &self.cutoff, &state, record);
+        self.release_early_messages();
+    }
+
+    fn merge_members(&mut self, state: &PushPull<'_>) {
+        let left = left_members(state);
+        for (name, ltime) in &left {
+            let outcome = self.members.merge_left(&mut self.cx, name, *ltime);
+            self.report_leave(name, outcome);
+        }
+
+        self.members.merge_others(&mut self.cx, state, &left);
+    }
+
+    /// The local clocks must have witnessed those of the state before.
+    fn update_cutoff(&mut self, state: &PushPull<'_>, listing: Listing, exchange: Exchange) {
+        let peer = PeerHistory::new(state, listing, self.clocks());
+        if self.cutoff.decide(&peer, exchange, self.joins.running()) {
+            self.persistence.record_cutoff(&self.cutoff);
+        }
+
+        let first_state = self.recovery.first_state();
+        if listing == Listing::ThisNode
+            && first_state.is_outgrown(&self.cx, self.members.table(), &self.cutoff)
+        {
+            self.cutoff.correct(&peer);
+            self.persistence.record_replay_start(&self.cutoff);
+        }
+    }
+
+    /// Handles the join of a peer without Serf state.
+    fn merge_empty_state(&mut self) {
+        self.recovery.state_merged(self.cx.now(), self.members.table(), Listing::Neither);
+        self.cutoff.decide_without_state();
+        self.release_early_messages();
+    }
+
+    // Commands
+
+    /// Returns the request if it runs at once.
+    pub(crate) fn request_join(&mut self, request: JoinRequest) -> Option<JoinRequest> {
+        self.joins.request(&mut self.cx, request)
+    }
+
+    /// Completes the running join. Returns the one that runs next.
+    pub(crate) fn end_join(
+        &mut self,
+        id: CommandId,
+        contacted: Vec<Address>,
+        failed: Vec<(Address, ExchangeError)>,
+    ) -> Option<JoinRequest> {
+        if !contacted.is_empty() {
+            self.joins.mark_joined();
+            // A join intent would cancel a leave that has begun in the meantime.
+            if self.cx.is_alive() {
+                self.members.announce_join(&mut self.cx);
+            }
+        }
+
+        self.cx.complete(id, Outcome::Joined { contacted, failed });
+        self.joins.advance(&mut self.cx)
+    }
+
+    pub(crate) fn cancel_joins(&mut self) {
+        self.joins.cancel(&mut self.cx);
+    }
+
+    /// Begins the leave of this node. Returns its leave intent for the other members.
+    pub(crate) fn begin_leave(&mut self) -> Vec<u8> {
+        self.cx.set_state(NodeState::Leaving);
+        self.recovery.cancel_rejoin();
+        self.persistence.record_leave(&self.members);
+
+        let me = self.cx.name().clone();
+        self.declare_leave(&LeaveRequest { name: me, prune: false })
+    }
+
+    /// Applies a new leave intent on this node. Returns the message for the other members.
+    pub(crate) fn declare_leave(&mut self, request: &LeaveRequest) -> Vec<u8> {
+        let ltime = self.members.next_intent_time();
+        let leave = Leave { ltime, node: request.name.as_bytes(), prune: request.prune };
+        self.apply_leave(&leave);
+        encode(MessageKind::Leave, &leave)
+    }
+
+    pub(crate) fn fire_event(&mut self, event: &NewEvent<'_>) -> Result<(), Failure> {
+        let admission = self.events.fire(&mut self.cx, &self.cutoff, event)?;
+        self.persistence.record_message(Clock::Event, admission);
+        Ok(())
+    }
+
+    pub(crate) fn start_query(&mut self, requester: Requester, query: &Query) -> Result<(), Failure> {
+        let started =
+            self.queries.start(&mut self.cx, self.members.table(), &self.cutoff, requester, query)?;
+        self.report_receipt(started.receipt);
+        self.queries.end_if_complete(&mut self.cx, started.id);
+        Ok(())
+    }
+
+    pub(crate) fn close_query(&mut self, id: CommandId) {
+        self.queries.close(&mut self.cx, id);
+    }
+
+    pub(crate) fn respond(&mut self, key: QueryKey, payload: &[u8]) -> Result<(), Failure> {
+        self.queries.respond(&mut self.cx, self.members.table(), key, payload).map_err(Failure::Respond)
+    }
+
+    /// Runs the received key queries on the keyring of the gossip layer.
+    pub(crate) fn run_key_queries(&mut self, gossip: &mut Gossip) {
+        for query in self.key_queries.take() {
+            if let Some(answer) = query.run(&mut self.cx, &self.queries, gossip) {
+                self.send_key_answer(answer);
+            }
+        }
+    }
+
+    pub(crate) fn keys_stored(&mut self, key: QueryKey, result: Result<(), String>) {
+        let answer = KeyAnswer::after_storing(&mut self.cx, &self.queries, key, result);
+        self.send_key_answer(answer);
+    }
+
+    fn send_key_answer(&mut self, answer: KeyAnswer) {
+        let sent = self.queries.respond(&mut self.cx, self.members.table(), answer.key, &answer.payload);
+        answer.log_result(&mut self.cx, sent);
+    }
+
+    /// Handles [`crate::serf::Command::SnapshotWritten`].
+    pub(crate) fn snapshot_written(&mut self, done: bool) {
+        self.persistence.write_ended(&mut self.cx, done);
+    }
+
+    pub(crate) fn request_due_write(&mut self) {
+        self.persistence.request_due_write(&mut self.cx, &self.members);
+    }
+
+    /// Reports the coalesced events, and requests the last write to the snapshot file.
+    pub(crate) fn finish(&mut self) {
+        self.cx.outbox.flush();
+        self.persistence.request_last_write(&mut self.cx, &self.members);
+    }
+
+    pub(crate) fn shut_down(&mut self) {
+        self.cx.set_state(NodeState::Shutdown);
+        self.finish();
+        self.queries.close_all(&mut self.cx);
+    }
+
+    // Peers that the node contacts for a part, and the results
+
+    pub(crate) fn begin_due_reconnect(&mut self) -> Option<Peer> {
+        self.recovery.begin_due_reconnect(&mut self.cx, self.members.table())
+    }
+
+    pub(crate) fn reconnect_failed(&mut self, failures: &[(Address, ExchangeError)]) {
+        self.recovery.reconnect_failed(failures);
+    }
+
+    pub(crate) fn begin_due_recall(&mut self) -> Vec<Peer> {
+        self.recovery.begin_due_recall(&mut self.cx, self.members.table())
+    }
+
+    /// Returns whether to exchange states with the peer.
+    pub(crate) fn recall_answered(&mut self, peer: &Peer) -> bool {
+        self.recovery.recall_answered(&mut self.cx, peer)
+    }
+
+    pub(crate) fn begin_due_fetch(&mut self) -> Option<Peer> {
+        self.recovery.begin_due_fetch(&mut self.cx, self.members.table())
+    }
+
+    pub(crate) fn begin_rejoin_round(&mut self) -> Option<Peer> {
+        self.recovery.begin_rejoin_round(&mut self.cx, &self.members)
+    }
+
+    /// Handles the end of a push/pull with a member of the snapshot. Returns the next one to contact.
+    pub(crate) fn rejoin_attempt_ended(&mut self, contacted: &[Address]) -> Option<Peer> {
+        if !self.recovery.is_rejoining() {
+            return None;
+        }
+        if contacted.is_empty() {
+            return self.recovery.continue_rejoin(&mut self.cx, &self.members);
+        }
+
+        self.joins.mark_joined();
+        self.recovery.complete_rejoin(&mut self.cx, &self.members);
+        None
+    }
+
+    pub(crate) fn begin_winner_ping(&mut self) -> Option<Peer> {
+        self.conflict.begin_ping(self.cx.name())
+    }
+
+    pub(crate) fn winner_ping_ended(&mut self, outcome: &swim::Outcome) {
+        match outcome {
+            swim::Outcome::Pong(_) => self.conflict.winner_answered(&mut self.cx),
+            _ => self.conflict.ping_failed(&mut self.cx),
+        }
+    }
+
+    // Deadlines
+
+    /// The earliest deadline of all parts. `next_task` is that of the node's own tasks.
+    pub(crate) fn next_deadline(&self, next_task: Option<Instant>) -> Option<Deadline> {
+        Deadline::earliest([
+            Deadline::of(self.members.next_reap(self.cx.config()), Reason::Reap),
+            self.recovery.next_deadline(&self.cx),
+            Deadline::of(self.cx.queues.next_check(), Reason::Queue),
+            Deadline::of(self.cx.outbox.due(), Reason::Queue),
+            Deadline::of(self.queries.next_timeout(), Reason::Command),
+            Deadline::of(next_task, Reason::Command),
+            Deadline::of(self.persistence.next_write(), Reason::Record),
+        ])
+    }
+
+    pub(crate) fn reap_if_due(&mut self) {
+        if self.cx.is_due(self.members.next_reap(self.cx.config())) {
+            for removal in self.members.reap(&self.cx) {
+                self.report_change(&removal);
+            }
+        }
+    }
+
+    /// Handles the deadlines that neither change the member table nor contact a peer.
+    pub(crate) fn handle_local_deadlines(&mut self) {
+        let cx = &mut self.cx;
+        let table = self.members.table();
+
+        self.recovery.release_silent_if_due(cx);
+        if cx.queues.begin_check(cx.now()) {
+            cx.prune_queues(table.len());
+        }
+        cx.outbox.flush_due(cx.now());
+
+        while let Some(requester) = self.queries.end_next_expired(cx) {
+            if requester == Requester::NameConflict {
+                self.conflict.end_vote(cx, table, &self.joins);
+            }
+        }
+    }
+
+    /// Sets or cancels the deadlines that depend on the state after an input. `last_answer` is the time at
+    /// which a peer last answered this node.
+    pub(crate) fn schedule_deadlines(&mut self, last_answer: Instant) {
+        let cx = &mut self.cx;
+        let table = self.members.table();
+
+        self.recovery.schedule_fetch(cx, table, &self.cutoff, &self.joins);
+        self.recovery.schedule_release(cx, last_answer);
+        self.recovery.schedule_reconnect(cx, table);
+        cx.queues.schedule_check(cx.now() + cx.config().queue_check_interval);
     }
 }
 
-/// Encodes a message with its type byte.
-pub(crate) fn encode<'a>(kind: MessageKind, body: &impl Value<'a>) -> Vec<u8> {
-    let mut message = Vec::new();
-    serf::put(&mut message, kind, |w| body.write(w));
-    message
+/// A leave intent that this node is asked to declare.
+#[derive(Debug)]
+pub(crate) struct LeaveRequest {
+    pub(crate) name: Name,
+    pub(crate) prune: bool,
 }
 
-/// Decodes a message, which must be of this kind.
-pub(crate) fn decode<'a, T: Value<'a>>(kind: MessageKind, message: &'a [u8]) -> Result<T, Malformed> {
-    match MessageKind::split(message)? {
-        (found, body) if found == kind => T::read(&mut Reader::new(body)),
-        (other, _) => Err(Malformed::UnknownSerfKind(other as u8)),
-    }
-}
-
-impl Delegate for Serf {
+impl Delegate for Layer {
     fn notify(&mut self, now: Instant, notification: Notification<'_>) {
-        self.now = now;
+        self.cx.set_now(now);
         match notification {
             Notification::Joined(member) => self.member_joined(member),
             Notification::Left(member) => self.member_gone(member),
             Notification::Updated(member) => self.member_updated(member),
-            Notification::Conflict { existing, other, .. } => self.conflict(existing, other),
+            Notification::Conflict { existing, other, .. } => self.name_claimed_twice(existing, other),
             Notification::Message { bytes: [], .. } => {}
             Notification::Message { bytes, from, certificate } => {
-                self.stats.messages_received += 1;
-                self.stats.bytes_received += bytes.len() as u64;
+                self.cx.stats.messages_received += 1;
+                self.cx.stats.bytes_received += bytes.len() as u64;
                 self.receive(from, certificate, bytes);
             }
-            Notification::RemoteState { bytes: [], .. } => self.joined_without_state(),
+            Notification::RemoteState { bytes: [], .. } => self.merge_empty_state(),
             Notification::RemoteState { bytes, join, initiated } => {
-                self.merge_remote_state(bytes, join, initiated);
+                self.merge_state(bytes, Exchange { is_join: join, is_initiated: initiated });
             }
-            Notification::PingCompleted { member, rtt, payload } => self.ping_completed(member, rtt, payload),
-            Notification::LostInSilence(member) => self.lost_in_silence(member),
-            Notification::UnknownPeer(peer) => self.unknown_peer(peer),
+            Notification::PingCompleted { member, rtt, payload } => {
+                if let Some(coordinates) = &mut self.coordinates
+                    && let Some(record) = self.members.table().get(member.name.as_bytes())
+                {
+                    coordinates.receive_ack(&mut self.cx, record, rtt, payload);
+                }
+            }
+            Notification::LostInSilence(member) => {
+                self.recovery.member_failed_in_silence(&mut self.cx, self.members.table(), &member.identity);
+            }
+            Notification::UnknownPeer(peer) => {
+                self.recovery.pinged_by_unknown_peer(&self.cx, self.members.table(), peer);
+            }
         }
     }
 
     fn broadcasts(&mut self, to: Recipient, overhead: usize, limit: usize, put: &mut dyn FnMut(&[u8])) {
-        let transmissions = retransmit_limit(self.config.gossip.retransmit_mult, self.table.len());
-        self.queues.take(to, overhead, limit, transmissions, &mut |message| {
-            self.stats.messages_sent += 1;
-            self.stats.bytes_sent += message.len() as u64;
+        let transmissions =
+            retransmit_limit(self.cx.config().gossip.retransmit_mult, self.members.table().len());
+        let stats = &mut self.cx.stats;
+        self.cx.queues.take(to, overhead, limit, transmissions, &mut |message| {
+            stats.messages_sent += 1;
+            stats.bytes_sent += message.len() as u64;
             put(message);
         });
     }
 
     fn has_broadcasts(&self) -> bool {
-        !self.queues.is_empty()
+        !self.cx.queues.is_empty()
     }
 
     fn backlog(&self, overhead: usize) -> Backlog {
-        self.queues.backlog(overhead)
+        self.cx.queues.backlog(overhead)
     }
 
     fn local_state(&mut self, _join: bool, out: &mut Vec<u8>) {
-        self.write_local_state(out);
+        self.write_state(out);
     }
 
     fn accept_alive(&mut self, claim: &Claim<'_>) -> Result<(), Refusal> {
-        self.check_alive(claim).inspect_err(|_| self.stats.refused_claims += 1)
+        let result = admission::check_alive(self.cx.config(), claim);
+        self.cx.stats.refused_claims += u64::from(result.is_err());
+        result
     }
 
     fn accept_merge(&mut self, claims: &[Claim<'_>]) -> Result<(), Refusal> {
-        self.check_merge(claims).inspect_err(|_| self.stats.refused_claims += 1)
+        let result = admission::check_merge(self.cx.config(), claims);
+        self.cx.stats.refused_claims += u64::from(result.is_err());
+        result
     }
 
     fn filters_merges(&self) -> bool {
-        self.config.policies.identity.is_some() || self.config.policies.merge.is_some()
+        let policies = &self.cx.config().policies;
+        policies.identity.is_some() || policies.merge.is_some()
     }
 
-    /// A peer that the identity policy rejects gets the reason, so that it does not count the join as successful.
+    /// A peer that the identity policy rejects gets the reason, so that it does not count the join as
+    /// successful.
     fn explains_refusals(&self) -> bool {
-        self.config.policies.identity.is_some()
+        self.cx.config().policies.identity.is_some()
     }
 
     /// A container or a virtual machine often restarts under its name at another address.
@@ -314,6 +798,8 @@ impl Delegate for Serf {
     }
 
     fn ack_payload(&mut self, out: &mut Vec<u8>) -> bool {
-        self.write_ack(out)
+        let Some(coordinates) = &self.coordinates else { return false };
+        coordinates.write_ack(&mut self.cx, out);
+        true
     }
 }

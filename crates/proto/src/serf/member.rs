@@ -1,7 +1,10 @@
 //! Members as reported to the driver, and the state of the local node.
 
-use crate::prelude::*;
-use crate::serf::{Tags, tags};
+use alloc::sync::Arc;
+
+use derive_more::Display;
+
+use crate::serf::tags::{self, Tags};
 use crate::swim::{Address, Identity, Name};
 
 /// The status of a member in the Serf layer.

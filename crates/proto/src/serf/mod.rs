@@ -1,25 +1,50 @@
 //! A Serf node as a state machine without I/O: tags, intents, member states, user events and queries.
 //!
-//! A [`Node`] contains the gossip layer of [`crate::swim`]. Its driver runs it through [`crate::swim::Machine`].
+//! A [`Node`] contains the gossip layer of [`crate::swim`]. Its driver runs it through
+//! [`crate::swim::Machine`].
 //!
 //! The gossip layer detects failures. The driver resolves names and accesses files. Behaviour and defaults
 //! are those of HashiCorp's Serf; `docs/coming-from-hashicorp-serf.md` lists the differences.
+//!
+//! # Structure
+//!
+//! Two coordinators connect the parts of the layer. A part owns its state. It may read another part, but
+//! never changes one: it returns what has happened, and a coordinator passes that on.
+//!
+//! A module imports only from the rows above its own, and from the modules before it in its row.
+//!
+//! | Modules | Content |
+//! |---|---|
+//! | `names`, `tags`, `member`, `stats`, `pattern`, `query`, `user_event` | plain public types |
+//! | `snapshot`, `policy`, `config`, `command`, `event` | the file format, and the interface of a node |
+//! | `lamport`, `message`, `deadline` | helpers without state of a node |
+//! | `output`, `context` | time, settings, randomness, counters, broadcast queues and events |
+//! | `delivery`, `joins` | which user events and queries are new; the join commands |
+//! | `members` | the member table, intents, reaping and name conflicts |
+//! | `events`, `queries`, `keys`, `coordinate`, `recovery`, `persistence`, `tasks` | the other parts |
+//! | `layer` | routes messages, notifications, full states and deadlines to the parts |
+//! | `node` | routes inputs and commands to the two layers |
 
 mod command;
 mod config;
+mod context;
 pub mod coordinate;
+mod deadline;
 mod delivery;
 mod event;
 mod events;
+mod joins;
 mod keys;
 mod lamport;
 mod layer;
 mod member;
 mod members;
+mod message;
 mod names;
 mod node;
 mod output;
 mod pattern;
+mod persistence;
 mod policy;
 mod queries;
 mod query;
@@ -28,6 +53,7 @@ pub mod snapshot;
 mod stats;
 pub(crate) mod tags;
 mod tasks;
+mod user_event;
 
 #[cfg(test)]
 mod tests;
@@ -36,40 +62,14 @@ pub use command::{Command, Failure, Outcome};
 pub use config::{Config, ConfigError, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 pub use coordinate::Coordinate;
 pub use event::{Event, MemberEvent, MemberEventKind, UserEvent};
-pub use events::{EventTooLong, USER_EVENT_MAX};
-pub use keys::KeyOperation;
+pub use keys::operation::KeyOperation;
 pub use keys::report::{KeyError, KeyReport};
 pub use member::{Member, NodeState, Status, Versions};
 pub use names::NameError;
 pub use node::Node;
 pub use pattern::{PATTERN_MAX, Pattern, PatternError};
 pub use policy::{PING_PAYLOAD_MAX, PingPolicy, Policies};
-pub use queries::incoming::RespondError;
-pub use queries::outgoing::{QueryOutcome, QueryReply};
-pub use query::{INTERNAL_PREFIX, Query, QueryEvent, QueryKey};
+pub use query::{INTERNAL_PREFIX, Query, QueryEvent, QueryKey, QueryOutcome, QueryReply, RespondError};
 pub use stats::{Gauges, Stats};
 pub use tags::{META_MAX, Tags, TagsTooLong};
-
-// Internal names, for the other modules.
-use coordinate::{BadCoordinate, CachedCoordinate, DIMENSIONS, TINY, Tuning, Vivaldi};
-use delivery::cutoff::{Cutoff, EarlyMessages};
-use delivery::duplicates::{Delivery, DuplicateCache};
-use events::{EventBuffer, StoredEvent, check_length};
-use keys::KeyQuery;
-use lamport::{LamportClock, TRUSTED_MAX};
-use layer::{Certificate, Serf, decode, encode};
-use members::intents::{IntentBuffer, IntentKind};
-use members::name_conflict::{Defeat, Votes};
-use members::table::{Record, Table};
-use names::validate_name;
-use output::broadcast::{QueueKind, Queues};
-use output::outbox::Outbox;
-use queries::incoming::{QueryOrigin, ReceivedQueries};
-use queries::outgoing::{PendingQueries, Requester};
-use recovery::cut_off::SilentMembers;
-use recovery::first_state::FirstState;
-use recovery::recall::Recall;
-use recovery::reconnect::{MissingMembers, Rejoin};
-use snapshot::{Clock, Recorder, Snapshot, Write};
-use stats::NameCounts;
-use tasks::{JoinRequest, Task, Tasks};
+pub use user_event::{EventTooLong, USER_EVENT_MAX};

@@ -1,13 +1,33 @@
-//! [`Node`]: the gossip machine with the Serf layer on top, its two calls and its deadlines.
+//! [`Node`]: the gossip machine with the Serf layer on top.
+//!
+//! The node routes inputs and commands to the two layers. It runs the tasks that need both of them.
 
-use crate::prelude::*;
-use crate::serf::{
-    Command, Config, ConfigError, Coordinate, Cutoff, Event, Failure, Gauges, JoinRequest, Member, NodeState,
-    Outcome, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, QueueKind, Record, Rejoin, Requester, Serf, Stats,
-    Status, Tags, Tasks, Vivaldi, tags,
-};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use crate::serf::command::{Command, Failure, Outcome};
+use crate::serf::config::{Config, ConfigError, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
+use crate::serf::context::Context;
+use crate::serf::coordinate::Coordinate;
+use crate::serf::coordinate::tracker::CoordinateTracker;
+use crate::serf::deadline::Deadline;
+use crate::serf::delivery::cutoff::OldEvents;
+use crate::serf::event::Event;
+use crate::serf::events::NewEvent;
+use crate::serf::joins::JoinRequest;
+use crate::serf::layer::{Layer, LeaveRequest};
+use crate::serf::member::{Member, NodeState};
+use crate::serf::members::table::{Record, Table};
+use crate::serf::queries::outgoing::Requester;
+use crate::serf::queries::{cluster_size, default_timeout};
+use crate::serf::stats::{Gauges, Stats};
+use crate::serf::tags::{self, Tags};
+use crate::serf::tasks::leave::PendingLeave;
+use crate::serf::tasks::{Task, Tasks};
 use crate::swim::{
-    self, CommandId, Cx, EVENTS_KEPT, Gossip, Input, Instant, Machine, Name, Output, Reason, Rng, State,
+    self, CommandId, Cx, Gossip, Input, Instant, Machine, Name, Output, Peer, Reason, Rng, Severity, Topic,
 };
 
 /// Version of the gossip protocol. All versions of the Serf protocol use this one.
@@ -47,17 +67,12 @@ const GOSSIP_VERSION: u8 = 2;
 /// # Ok::<(), serfdom_proto::serf::ConfigError>(())
 /// ```
 #[derive(derive_more::Debug)]
-#[debug("Node({gossip:?}, {})", serf.state)]
+#[debug("Node({gossip:?}, {})", layer.context().state())]
 pub struct Node {
-    pub(crate) gossip: Gossip,
-    pub(crate) serf: Serf,
-    pub(crate) tasks: Tasks,
-    /// Calls to the members of the snapshot, while they last.
-    pub(crate) rejoin: Option<Rejoin>,
-    /// The next call to a lost member. None while there is none.
-    reconnect_at: Option<Instant>,
-    /// The next check of the queue lengths. None while the queues are empty.
-    queue_check_at: Option<Instant>,
+    gossip: Gossip,
+    layer: Layer,
+    tasks: Tasks,
+    leave: PendingLeave,
 }
 
 impl Node {
@@ -70,64 +85,61 @@ impl Node {
     /// Returns the first invalid setting: one that [`Config::check`] rejects, or one of the gossip layer.
     pub fn new(mut config: Config, seed: [u8; 32], now: Instant) -> Result<Self, ConfigError> {
         config.check()?;
-        let mut rng = Rng::from_seed(seed);
-        let gossip_seed = rng.seed();
         config.gossip.meta = tags::encode(config.protocol_version, &config.tags)?;
         config.gossip.protocol_version = GOSSIP_VERSION;
         config.gossip.delegate_versions =
             [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, config.protocol_version];
+
         // The gossip layer's keyring holds the only copy of the keys.
         let keys = mem::take(&mut config.gossip.keys);
-        let gossip = swim::Config { keys, ..config.gossip.clone() };
-        let known = config.snapshot.as_ref().map(|snapshot| snapshot.known.clone()).unwrap_or_default();
-        let mut serf = Serf::new(config, rng, now);
-        let gossip = Gossip::new(gossip, gossip_seed, now, &mut serf)?;
-        // One byte is the type of a user message. Encryption is never turned on or off, so the result stays valid.
-        serf.queues.room = gossip.broadcast_max().saturating_sub(1);
-        let tasks = Tasks::default();
-        let mut node = Self { gossip, serf, tasks, rejoin: None, reconnect_at: None, queue_check_at: None };
-        node.begin_rejoin(known);
-        node.serf.record();
+        let gossip_config = swim::Config { keys, ..config.gossip.clone() };
+
+        let mut rng = Rng::from_seed(seed);
+        let gossip_seed = rng.seed();
+        let mut layer = Layer::new(config, rng, now);
+        let gossip = Gossip::new(gossip_config, gossip_seed, now, &mut layer)?;
+
+        // One byte is the type of a user message. Encryption is never turned on or off, so the result stays
+        // valid.
+        layer.context_mut().queues.set_room(gossip.broadcast_max().saturating_sub(1));
+
+        let mut node = Self { gossip, layer, tasks: Tasks::default(), leave: PendingLeave::default() };
+        node.begin_rejoin_round();
+        node.layer.request_due_write();
         Ok(node)
     }
 
     /// Adds live members from another source, without gossip and events. Known members stay unchanged.
     pub fn add_members(&mut self, now: Instant, members: &[swim::Member]) {
-        self.serf.now = now;
-        // The node counts as joined, so no push/pull decides which events are new.
-        self.serf.cutoff = Cutoff::Final;
+        self.cx_mut().set_now(now);
         self.gossip.add_members(members);
-        self.serf.table.reserve(members.len());
-        for member in members {
-            if self.serf.table.find(member.name.as_bytes()).is_none() {
-                self.serf.table.insert(Record::new(member.identity.clone(), Status::Alive));
-            }
-        }
-        self.serf.state_merged(true);
+        self.layer.add_members(members);
         self.after_input();
     }
 
     /// All known members, whatever their status, sorted by name.
     pub fn members(&self) -> Vec<Member> {
-        let mut members: Vec<Member> = self.serf.table.iter().map(|record| record.to_member()).collect();
+        let mut members: Vec<Member> = self.table().iter().map(Record::to_member).collect();
         members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         members
     }
 
     /// The members that failed while this node was cut off, as they were before, sorted by name. Empty unless
-    /// [`Gauges::cut_off`] is set. [`Node::members`] lists them as failed, but they are probably still running.
+    /// [`Gauges::cut_off`] is set. [`Node::members`] lists them as failed, but they are probably still
+    /// running.
     pub fn silent_members(&self) -> Vec<Member> {
-        self.serf.silent.to_vec()
+        self.layer.recovery().silent().to_vec()
     }
 
-    /// Changes whenever [`Node::members`] or [`Node::silent_members`] changes, and when the first state is merged.
+    /// Changes whenever [`Node::members`] or [`Node::silent_members`] changes, and when the first state is
+    /// merged.
     pub fn members_version(&self) -> u64 {
-        self.serf.table.version
+        self.table().version() + self.layer.recovery().version()
     }
 
     /// Returns the member with this name.
     pub fn member(&self, name: &[u8]) -> Option<Member> {
-        self.serf.table.get(name).map(|record| record.to_member())
+        self.table().get(name).map(Record::to_member)
     }
 
     /// The local member. None if the node's own merge policy rejected it, or if it left and was reaped.
@@ -137,45 +149,44 @@ impl Node {
 
     /// Timeout of queries that do not set one. It grows with the number of members.
     pub fn default_query_timeout(&self) -> Duration {
-        self.serf.default_query_timeout(self.serf.table.present().max(1))
+        default_timeout(self.config(), cluster_size(self.table()))
     }
 
     /// Network coordinate of this node. None if coordinates are disabled.
     pub fn coordinate(&self) -> Option<Coordinate> {
-        self.serf.vivaldi.as_ref().map(|vivaldi| *vivaldi.coordinate())
+        self.layer.coordinates().map(CoordinateTracker::local)
     }
 
-    /// The latest known network coordinate of a member, or of this node. None if the round trip to the member was not
-    /// measured yet, if the member was reaped, or if coordinates are disabled.
+    /// The latest known network coordinate of a member, or of this node. None if the round trip to the member
+    /// was not measured yet, if the member was reaped, or if coordinates are disabled.
     pub fn cached_coordinate(&self, name: &[u8]) -> Option<Coordinate> {
-        let local = self.coordinate()?;
-        let cached = || Some(self.serf.table.get(name)?.cached_coordinate.as_ref()?.coordinate);
-        if self.serf.is_me(name) { Some(local) } else { cached() }
+        let coordinates = self.layer.coordinates()?;
+        if self.cx().is_me(name) { Some(coordinates.local()) } else { coordinates.peer(name) }
     }
 
     /// Number of known members, whatever their status.
     pub fn member_count(&self) -> usize {
-        self.serf.table.len()
+        self.table().len()
     }
 
     /// Name of this node.
     pub fn name(&self) -> &Name {
-        self.serf.name()
+        self.cx().name()
     }
 
     /// Tags of this node.
     pub fn tags(&self) -> &Tags {
-        &self.serf.config.tags
+        &self.config().tags
     }
 
     /// Life cycle state of this node.
     pub fn state(&self) -> NodeState {
-        self.serf.state
+        self.cx().state()
     }
 
     /// The current settings. Those of the gossip layer are the initial ones, without the keys.
     pub fn config(&self) -> &Config {
-        &self.serf.config
+        self.cx().config()
     }
 
     /// The gossip layer.
@@ -185,66 +196,68 @@ impl Node {
 
     /// Counters of the Serf layer.
     pub fn stats(&self) -> &Stats {
-        &self.serf.stats
+        &self.cx().stats
     }
 
-    /// Returns how many user events of each name were received since the last call, for at most 64 frequent names.
+    /// Returns how many user events of each name were received since the last call, for at most 64 frequent
+    /// names.
     pub fn take_event_names(&mut self) -> Vec<(Name, u64)> {
-        mem::take(&mut self.serf.event_names.0)
+        self.layer.take_event_names()
     }
 
     /// Like [`Node::take_event_names`], for queries.
     pub fn take_query_names(&mut self) -> Vec<(Name, u64)> {
-        mem::take(&mut self.serf.query_names.0)
+        self.layer.take_query_names()
     }
 
     /// Current gauges: numbers of members, clocks and queue lengths.
     pub fn gauges(&self) -> Gauges {
-        let Serf { table, queues, member_clock, event_clock, query_clock, vivaldi, .. } = &self.serf;
-        Gauges {
-            members: table.len(),
-            leaving: table.count(Status::Leaving),
-            failed: table.count(Status::Failed),
-            left: table.count(Status::Left),
-            suspected: self.gossip.members().count(State::Suspect),
-            rejoining: self.rejoin.is_some(),
-            awaits_state: self.awaits_state(),
-            rejoined: self.serf.first_state.has_rejoined(),
-            cut_off: self.serf.silent.len() > 0,
-            health_score: self.gossip.health(),
-            member_time: member_clock.time(),
-            event_time: event_clock.time(),
-            query_time: query_clock.time(),
-            intent_queue: queues.len(QueueKind::OwnIntent) + queues.len(QueueKind::Intent),
-            event_queue: queues.len(QueueKind::OwnEvent) + queues.len(QueueKind::Event),
-            query_queue: queues.len(QueueKind::OwnQuery) + queues.len(QueueKind::Query),
-            gossip_queue: self.gossip.queued(),
-            encrypted: !self.gossip.keyring().is_empty(),
-            coordinate_resets: vivaldi.as_ref().map(Vivaldi::resets),
-        }
+        self.layer.gauges(&self.gossip)
     }
 
-    /// Flushes coalesced events and requests the last write to the snapshot file. [`Machine::poll`] returns them.
+    /// Flushes coalesced events and requests the last write to the snapshot file. [`Machine::poll`] returns
+    /// them.
     ///
     /// For drivers that end a node without [`Command::Shutdown`]. Later changes are not recorded.
     pub fn finish(&mut self) {
-        self.serf.finish();
+        self.layer.finish();
     }
 
-    pub(crate) fn done(&mut self, id: CommandId, outcome: Outcome) {
-        self.serf.outbox.push(Event::Done { id, outcome });
+    fn cx(&self) -> &Context {
+        self.layer.context()
     }
 
-    pub(crate) fn fail(&mut self, id: CommandId, failure: Failure) {
-        self.done(id, Outcome::Failed(failure));
+    fn cx_mut(&mut self) -> &mut Context {
+        self.layer.context_mut()
     }
 
-    fn command(&mut self, command: Command) {
+    fn table(&self) -> &Table {
+        self.layer.members().table()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn layer(&self) -> &Layer {
+        &self.layer
+    }
+
+    #[cfg(test)]
+    pub(crate) fn layer_mut(&mut self) -> &mut Layer {
+        &mut self.layer
+    }
+
+    // Commands
+
+    fn run_command(&mut self, command: Command) {
         match command {
-            Command::Join { id, peers, ignore_old } => self.join(JoinRequest { id, peers, ignore_old }),
-            Command::Leave { id } => self.leave(id),
-            Command::Shutdown { id } => self.shutdown(id),
-            Command::CloseQuery { id } => self.serf.close_query(id),
+            Command::Join { id, peers, ignore_old } => {
+                let old_events = if ignore_old { OldEvents::Ignore } else { OldEvents::Replay };
+                if let Some(join) = self.layer.request_join(JoinRequest { id, peers, old_events }) {
+                    self.start_push_pull(Task::Join(join.id), join.peers);
+                }
+            }
+            Command::Leave { id } => self.begin_leave(id),
+            Command::Shutdown { id } => self.shut_down(id),
+            Command::CloseQuery { id } => self.layer.close_query(id),
             Command::ForceLeave { id, .. }
             | Command::SetTags { id, .. }
             | Command::Ping { id, .. }
@@ -253,109 +266,274 @@ impl Node {
             | Command::Respond { id, .. }
                 if self.state() == NodeState::Shutdown =>
             {
-                self.fail(id, Failure::Shutdown);
+                self.cx_mut().fail(id, Failure::Shutdown);
             }
-            Command::ForceLeave { id, name, prune } => self.force_leave(id, &name, prune),
+            Command::ForceLeave { id, name, prune } => self.force_leave(id, &LeaveRequest { name, prune }),
             Command::SetTags { id, tags } => self.set_tags(id, tags),
-            Command::Ping { id, peer } => self.ping(id, peer),
+            Command::Ping { id, peer } => {
+                self.start_gossip_command(Task::Ping(id), |id| swim::Command::Ping { id, peer });
+            }
             Command::UserEvent { id, name, payload, coalesce } => {
-                let fired = self.serf.fire_event(&name, &payload, coalesce);
-                self.done(id, fired.map_or_else(Outcome::Failed, |()| Outcome::Ok));
+                let result = self.layer.fire_event(&NewEvent { name: &name, payload: &payload, coalesce });
+                self.report_result(id, result);
             }
             Command::Query { id, query } => {
-                if let Err(err) = self.serf.start_query(Requester::Caller(id), &query) {
-                    self.fail(id, err);
+                if let Err(failure) = self.layer.start_query(Requester::Caller(id), &query) {
+                    self.cx_mut().fail(id, failure);
                 }
             }
             Command::Respond { id, key, payload } => {
-                let sent = self.serf.respond(key, &payload).map_err(Failure::Respond);
-                self.done(id, sent.map_or_else(Outcome::Failed, |()| Outcome::Ok));
+                let result = self.layer.respond(key, &payload);
+                self.report_result(id, result);
             }
-            Command::KeysStored { key, result } => self.serf.respond_to_key_query(key, "store keys", result),
-            Command::SnapshotWritten { done } => {
-                self.serf.recorder.write_ended(self.serf.now, done, &mut self.serf.stats);
+            Command::KeysStored { key, result } => self.layer.keys_stored(key, result),
+            Command::SnapshotWritten { done } => self.layer.snapshot_written(done),
+        }
+    }
+
+    fn report_result(&mut self, id: CommandId, result: Result<(), Failure>) {
+        match result {
+            Ok(()) => self.cx_mut().complete(id, Outcome::Ok),
+            Err(failure) => self.cx_mut().fail(id, failure),
+        }
+    }
+
+    /// Leaves in three steps. The leave intent comes first, so that other members do not treat this node as
+    /// failed. The gossip layer's leave message follows. Then this node still answers peers for
+    /// `leave_propagate_delay`.
+    fn begin_leave(&mut self, id: CommandId) {
+        match self.state() {
+            NodeState::Left => self.cx_mut().complete(id, Outcome::Ok),
+            NodeState::Shutdown => self.cx_mut().fail(id, Failure::CannotLeave),
+            NodeState::Leaving => self.leave.add_command(id),
+            NodeState::Alive => {
+                self.leave.add_command(id);
+                let intent = self.layer.begin_leave();
+                if self.table().has_alive_peers(self.name()) && self.fits_in_datagram(&intent) {
+                    self.start_broadcast(Task::LeaveIntent, &intent);
+                } else {
+                    self.start_gossip_leave();
+                }
             }
         }
     }
+
+    fn end_leave_if_complete(&mut self) {
+        if let Some(end) = self.leave.end(self.cx(), self.layer.persistence()) {
+            let cx = self.layer.context_mut();
+            cx.set_state(NodeState::Left);
+            self.leave.complete(cx, end);
+        }
+    }
+
+    fn force_leave(&mut self, id: CommandId, request: &LeaveRequest) {
+        // The member itself is a recipient: if it is alive, it refutes the leave.
+        let name = request.name.as_bytes();
+        let is_present_peer = !self.cx().is_me(name) && self.table().is_present(name);
+        let has_recipients = is_present_peer || self.table().has_alive_peers(self.name());
+
+        let intent = self.layer.declare_leave(request);
+        if !has_recipients {
+            self.cx_mut().complete(id, Outcome::Ok);
+        } else if self.fits_in_datagram(&intent) {
+            self.start_broadcast(Task::ForceLeave(id), &intent);
+        } else {
+            self.cx_mut().fail(id, Failure::NameTooLong(name.len()));
+        }
+    }
+
+    fn set_tags(&mut self, id: CommandId, tags: Tags) {
+        let meta = match tags::encode(self.config().protocol_version, &tags) {
+            Ok(meta) => meta,
+            Err(too_long) => return self.cx_mut().fail(id, too_long.into()),
+        };
+
+        let timeout = self.config().broadcast_timeout;
+        let update = |id| swim::Command::UpdateMeta { id, meta: meta.clone(), timeout };
+        self.start_gossip_command(Task::SetTags(id), update);
+
+        // The gossip layer rejects new tags if the local policy does, or if this node has left.
+        if *self.gossip.local().meta == *meta {
+            self.cx_mut().set_tags(tags);
+        }
+    }
+
+    fn shut_down(&mut self, id: CommandId) {
+        if self.state() < NodeState::Left {
+            self.cx_mut().log(Severity::Warn, format_args!("Shutdown without a Leave"));
+        }
+
+        self.stop();
+        self.cx_mut().complete(id, Outcome::Ok);
+    }
+
+    /// Ignores all further input, and fails all commands that still wait.
+    fn stop(&mut self) {
+        self.layer.shut_down();
+        self.tasks.cancel(self.layer.context_mut());
+        self.layer.cancel_joins();
+        self.leave.cancel(self.layer.context_mut());
+    }
+
+    // Tasks
+
+    fn start_gossip_command(&mut self, task: Task, command: impl FnOnce(CommandId) -> swim::Command) {
+        let id = self.tasks.insert(task, None);
+        let now = self.cx().now();
+        self.gossip.handle(now, Input::Command(command(id)), &mut self.layer);
+    }
+
+    fn start_push_pull(&mut self, task: Task, peers: Vec<Peer>) {
+        self.start_gossip_command(task, |id| swim::Command::Join { id, peers });
+    }
+
+    fn start_gossip_leave(&mut self) {
+        let timeout = self.config().broadcast_timeout;
+        self.start_gossip_command(Task::GossipLeave, |id| swim::Command::Leave { id, timeout });
+    }
+
+    /// Sends a ping that carries no gossip.
+    fn start_bare_ping(&mut self, task: Task, peer: Peer) {
+        let id = self.tasks.insert(task, None);
+        let now = self.cx().now();
+        self.gossip.ping_on_request(&mut Cx::new(now, &mut self.layer, None), id, peer, false);
+    }
+
+    fn fits_in_datagram(&self, intent: &[u8]) -> bool {
+        intent.len() <= self.cx().queues.room()
+    }
+
+    /// The intent must fit in a datagram.
+    fn start_broadcast(&mut self, task: Task, intent: &[u8]) {
+        let timeout = self.cx().now() + self.config().broadcast_timeout;
+        let id = self.tasks.insert(task, Some(timeout));
+        self.cx_mut().broadcast_awaited(intent, id);
+    }
+
+    fn begin_rejoin_round(&mut self) {
+        if let Some(peer) = self.layer.begin_rejoin_round() {
+            self.start_push_pull(Task::Rejoin, vec![peer]);
+        }
+    }
+
+    /// Handles a broadcast that was sent often enough, or was dropped.
+    fn broadcast_ended(&mut self, id: CommandId) {
+        match self.tasks.remove(id) {
+            Some(Task::ForceLeave(id)) => self.cx_mut().complete(id, Outcome::Ok),
+            Some(Task::LeaveIntent) => self.start_gossip_leave(),
+            _ => {}
+        }
+    }
+
+    fn broadcast_timed_out(&mut self, task: &Task) {
+        match task {
+            Task::ForceLeave(id) => self.cx_mut().fail(*id, Failure::ForceLeaveTimeout),
+            Task::LeaveIntent => {
+                self.cx_mut().log(Severity::Warn, format_args!("timeout while waiting for graceful leave"));
+                self.start_gossip_leave();
+            }
+            _ => {}
+        }
+    }
+
+    fn gossip_command_ended(&mut self, id: CommandId, outcome: swim::Outcome) {
+        use swim::Outcome::{Failed, Joined, Pong};
+
+        let Some(task) = self.tasks.remove(id) else { return };
+        match (task, outcome) {
+            (Task::Join(id), Joined { contacted, failed }) => {
+                if let Some(next) = self.layer.end_join(id, contacted, failed) {
+                    self.start_push_pull(Task::Join(next.id), next.peers);
+                }
+            }
+            (Task::Rejoin, Joined { contacted, .. }) => {
+                if let Some(next) = self.layer.rejoin_attempt_ended(&contacted) {
+                    self.start_push_pull(Task::Rejoin, vec![next]);
+                }
+            }
+            (Task::Reconnect, Joined { failed, .. }) => self.layer.reconnect_failed(&failed),
+            (Task::Recall(peer), Pong(_)) => {
+                let must_reconnect = self.layer.recall_answered(&peer);
+                if must_reconnect {
+                    self.start_push_pull(Task::Reconnect, vec![peer]);
+                }
+            }
+            (Task::PingWinner, outcome) => self.layer.winner_ping_ended(&outcome),
+            (Task::GossipLeave, outcome) => {
+                if let Failed(err) = outcome {
+                    let text = format_args!("timeout waiting for leave broadcast: {err}");
+                    self.cx_mut().notice(Severity::Warn, Topic::Membership, text);
+                }
+                self.leave.begin_propagation(self.layer.context());
+            }
+            (Task::SetTags(id), Failed(swim::Failure::Timeout)) => {
+                self.cx_mut().fail(id, Failure::TagsTimeout)
+            }
+            (Task::Ping(id), Pong(time)) => self.cx_mut().complete(id, Outcome::Pong(time)),
+            (Task::SetTags(id) | Task::Ping(id), Failed(err)) => self.cx_mut().fail(id, Failure::Gossip(err)),
+            (Task::SetTags(id), _) => self.cx_mut().complete(id, Outcome::Ok),
+            _ => {}
+        }
+    }
+
+    // Deadlines
 
     fn handle_deadlines(&mut self) {
-        let now = self.serf.now;
-        let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        if is_due(self.serf.reap_at()) {
-            self.serf.reap();
+        self.layer.reap_if_due();
+
+        if let Some(peer) = self.layer.begin_due_reconnect() {
+            self.start_push_pull(Task::Reconnect, vec![peer]);
         }
-        if self.reconnect_at.take_if(|at| *at <= now).is_some() {
-            self.reconnect();
+        for peer in self.layer.begin_due_recall() {
+            self.start_bare_ping(Task::Recall(peer.clone()), peer);
         }
-        if is_due(self.recall_at()) {
-            self.recall_round();
+        if let Some(peer) = self.layer.begin_due_fetch() {
+            self.start_push_pull(Task::Fetch, vec![peer]);
         }
-        if is_due(self.serf.first_state.fetch_at()) {
-            self.fetch_state();
+
+        self.layer.handle_local_deadlines();
+        while let Some(task) = self.tasks.remove_expired(self.layer.context()) {
+            self.broadcast_timed_out(&task);
         }
-        if is_due(self.serf.silent.release_at()) {
-            self.serf.release_silent();
-        }
-        if self.queue_check_at.take_if(|at| *at <= now).is_some() {
-            self.serf.check_queues();
-        }
-        self.serf.outbox.flush_due(now);
-        self.serf.end_due_queries();
-        self.end_due_broadcasts();
-        if is_due(self.rejoin.as_ref().and_then(|rejoin| rejoin.next_round)) {
-            self.start_rejoin_round();
+        if self.cx().is_due(self.layer.recovery().next_rejoin_round()) {
+            self.begin_rejoin_round();
         }
     }
 
-    /// The next deadline of this layer. A deadline exists only while there is work for it.
-    fn next_deadline(&self) -> Option<(Instant, Reason)> {
-        let serf = &self.serf;
-        let deadlines = [
-            (serf.reap_at(), Reason::Reap),
-            (self.reconnect_at, Reason::Reconnect),
-            (self.rejoin.as_ref().and_then(|rejoin| rejoin.next_round), Reason::Reconnect),
-            (self.recall_at(), Reason::Reconnect),
-            (serf.first_state.fetch_at(), Reason::PushPull),
-            (serf.silent.release_at(), Reason::Reap),
-            (self.queue_check_at, Reason::Queue),
-            (serf.outbox.due(), Reason::Queue),
-            (serf.pending_queries.deadlines.first().map(|(due, _)| due), Reason::Command),
-            (self.tasks_due(), Reason::Command),
-            (serf.recorder.due(), Reason::Record),
-        ];
-        deadlines.into_iter().filter_map(|(due, reason)| Some((due?, reason))).min_by_key(|(due, _)| *due)
+    /// The next deadline of the Serf layer.
+    fn next_deadline(&self) -> Option<Deadline> {
+        let leave = self.leave.next_deadline(self.cx());
+        let next_task = self.tasks.next_timeout().into_iter().chain(leave).min();
+        self.layer.next_deadline(next_task)
     }
 
-    /// Completes finished broadcasts, sends queued datagrams, updates the deadlines, and wakes the gossip layer.
+    /// Runs the work that an input has queued, updates the deadlines, and wakes the gossip layer.
     fn after_input(&mut self) {
         if self.state() == NodeState::Shutdown {
             return;
         }
-        if self.serf.lost_name {
-            return self.stop();
+        if self.layer.conflict().is_name_lost() {
+            self.stop();
+            return;
         }
-        self.end_leave();
-        self.ping_winner();
-        self.schedule_fetch();
-        self.serf.note_last_answer(self.gossip.last_answer());
-        for query in mem::take(&mut self.serf.key_queries) {
-            self.handle_key_query(query);
+
+        self.end_leave_if_complete();
+        if let Some(winner) = self.layer.begin_winner_ping() {
+            self.start_bare_ping(Task::PingWinner, winner);
         }
-        for (to, bytes) in mem::take(&mut self.serf.datagrams) {
-            self.gossip.send_user(&to, &bytes);
+        self.layer.run_key_queries(&mut self.gossip);
+        for datagram in self.cx_mut().take_datagrams() {
+            self.gossip.send_user(&datagram.to, &datagram.message);
         }
-        for id in self.serf.queues.finished() {
-            self.broadcast_ended(id, true);
+        for id in self.cx_mut().queues.finished() {
+            self.broadcast_ended(id);
         }
-        let Self { serf, gossip, .. } = self;
-        let now = serf.now;
-        let has_lost = serf.table.count(Status::Failed) > 0 || !serf.missing.is_empty();
-        self.reconnect_at = (has_lost && serf.state == NodeState::Alive)
-            .then(|| self.reconnect_at.unwrap_or(now + serf.config.reconnect_interval));
-        self.queue_check_at = (!serf.queues.is_empty())
-            .then(|| self.queue_check_at.unwrap_or(now + serf.config.queue_check_interval));
-        serf.record();
-        gossip.wake(now, serf);
+
+        self.layer.schedule_deadlines(self.gossip.last_answer());
+        self.layer.request_due_write();
+
+        let now = self.cx().now();
+        self.gossip.wake(now, &mut self.layer);
     }
 }
 
@@ -364,13 +542,15 @@ impl Machine for Node {
     type Event = Event;
 
     fn handle(&mut self, now: Instant, input: Input<'_, Command>) {
-        self.serf.now = now;
+        self.cx_mut().set_now(now);
+
         let is_timeout = matches!(input, Input::Timeout);
         match input {
-            Input::Command(command) => self.command(command),
+            Input::Command(command) => self.run_command(command),
             _ if self.state() == NodeState::Shutdown => return,
-            input => self.gossip.run(&mut Cx::new(now, &mut self.serf, None), input, |_, _, _| {}),
+            input => self.gossip.run(&mut Cx::new(now, &mut self.layer, None), input, |_, _, _| {}),
         }
+
         if is_timeout {
             self.handle_deadlines();
         }
@@ -379,13 +559,13 @@ impl Machine for Node {
 
     fn poll(&mut self) -> Output<Event> {
         loop {
-            if let Some(event) = self.serf.outbox.events.pop_front() {
+            if let Some(event) = self.cx_mut().outbox.pop() {
                 return Output::Event(event);
             }
-            self.serf.outbox.events.shrink_to(EVENTS_KEPT);
             if self.state() == NodeState::Shutdown {
                 return Output::Timeout(None, Reason::Idle);
             }
+
             match self.gossip.poll() {
                 Output::Event(swim::Event::Done { id, outcome }) => {
                     self.gossip_command_ended(id, outcome);
@@ -395,10 +575,13 @@ impl Machine for Node {
                 Output::Event(_) => {}
                 Output::Datagram(transmit) => return Output::Datagram(transmit),
                 Output::Stream { id, action } => return Output::Stream { id, action },
-                Output::Timeout(gossip, reason) => {
-                    let earlier = self.next_deadline().filter(|(due, _)| gossip.is_none_or(|at| *due < at));
-                    let (due, reason) = earlier.map_or((gossip, reason), |(due, reason)| (Some(due), reason));
-                    return Output::Timeout(due, reason);
+                Output::Timeout(gossip_due, gossip_reason) => {
+                    return match self.next_deadline() {
+                        Some(own) if gossip_due.is_none_or(|at| own.at < at) => {
+                            Output::Timeout(Some(own.at), own.reason)
+                        }
+                        _ => Output::Timeout(gossip_due, gossip_reason),
+                    };
                 }
             }
         }

@@ -3,7 +3,10 @@
 
 mod alphabet;
 
+use alloc::format;
+use alloc::string::String;
 use core::convert::Infallible;
+use core::fmt;
 
 use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::WhichCaptures;
@@ -13,7 +16,6 @@ use regex_syntax::hir::Hir;
 use regex_syntax::hir::translate::TranslatorBuilder;
 
 use self::alphabet::Alphabet;
-use crate::prelude::*;
 
 /// Longest accepted expression, in bytes.
 pub const PATTERN_MAX: usize = 4096;

@@ -1,8 +1,11 @@
 //! Decisions that a program makes in place of the node. A run is repeatable only if policies are deterministic.
 
-use crate::prelude::*;
-use crate::serf::{Member, Serf, Status, TagsTooLong, validate_name};
-use crate::swim::{Address, Claim, META_MAX, Refusal, State};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::serf::member::Member;
+use crate::swim::{Address, Claim, Refusal};
 
 /// Most bytes that a [`PingPolicy`] may add to an ack. More than half of the datagram then remains for gossip.
 pub const PING_PAYLOAD_MAX: usize = 512;
@@ -53,73 +56,4 @@ pub struct Policies {
     pub ping: Option<Arc<dyn PingPolicy>>,
     #[doc(hidden)]
     pub _non_exhaustive: crate::sealed::NonExhaustive,
-}
-
-impl Serf {
-    /// Applies the policies to a node that a peer reports as alive.
-    pub(crate) fn check_alive(&self, claim: &Claim<'_>) -> Result<(), Refusal> {
-        self.check_merge(core::slice::from_ref(claim))?;
-        self.config.policies.alive.as_ref().map_or(Ok(()), |policy| policy(&to_member(claim)?))
-    }
-
-    /// Applies the policies to the member list of a peer.
-    pub(crate) fn check_merge(&self, claims: &[Claim<'_>]) -> Result<(), Refusal> {
-        if self.config.validate_node_names {
-            for claim in claims {
-                validate_name(claim.name).map_err(|err| Refusal(err.to_string()))?;
-            }
-        }
-        if let Some(policy) = &self.config.policies.identity {
-            claims.iter().try_for_each(|claim| policy(claim))?;
-        }
-        let Some(policy) = &self.config.policies.merge else { return Ok(()) };
-        policy(&claims.iter().map(to_member).collect::<Result<Vec<_>, _>>()?)
-    }
-
-    /// Whether to query the cluster for the owner of a name that a node at another address also claims.
-    pub(crate) fn resolves_conflict(&self, member: &crate::swim::Member, claimant: &Address) -> bool {
-        let default = self.config.enable_name_conflict_resolution;
-        let Some(policy) = &self.config.policies.conflict else { return default };
-        let status = self.table.get(member.name.as_bytes()).map_or(Status::None, |record| record.status());
-        policy(&Member::new(&member.identity, status), claimant, default)
-    }
-}
-
-/// Converts a claim to a member. Fails if the address or the tags have an invalid length.
-fn to_member(claim: &Claim<'_>) -> Result<Member, Refusal> {
-    let (host, meta) = (claim.host.len(), claim.meta.len());
-    if !matches!(host, 4 | 16) {
-        return Err(Refusal(format!("IP byte length is invalid: {host} bytes is not either 4 or 16")));
-    }
-    if meta > META_MAX {
-        return Err(Refusal(format!("{TagsTooLong}: {meta} bytes")));
-    }
-    Ok(Member::new(&claim.identity(), if claim.state == State::Left { Status::Left } else { Status::None }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn claim_with_invalid_address_or_long_tags_is_rejected() {
-        let claim = Claim {
-            name: b"foo",
-            host: &[127, 0, 0, 1],
-            port: 7946,
-            meta: b"",
-            versions: &[1, 5, 2, 2, 5, 4],
-            state: State::Alive,
-            incarnation: 1,
-        };
-        let member = to_member(&claim).unwrap();
-        assert_eq!((member.status, member.versions.delegate_cur), (Status::None, 4));
-        assert_eq!(to_member(&Claim { state: State::Left, ..claim }).unwrap().status, Status::Left);
-        for (len, fits) in [(0, false), (2, false), (4, true), (16, true), (17, false)] {
-            assert_eq!(to_member(&Claim { host: &[1; 17][..len], ..claim }).is_ok(), fits, "{len}");
-        }
-        for (len, fits) in [(512, true), (513, false)] {
-            assert_eq!(to_member(&Claim { meta: &[1; 513][..len], ..claim }).is_ok(), fits, "{len}");
-        }
-    }
 }

@@ -1,9 +1,12 @@
-//! The public query types, and the handling of received queries.
+//! Queries and their replies, as a driver sends and receives them.
 
-use crate::prelude::*;
-use crate::serf::{Clock, Delivery, Event, KeyOperation, KeyQuery, QueryOrigin, Serf};
-use crate::swim::{Address, LoggedName, Name, Severity, Topic};
-use crate::wire::serf::{self, FLAG_ACK, FLAG_NO_BROADCAST};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::swim::Name;
 
 /// Name prefix of internal queries. The receiving node answers them itself and reports no event.
 pub const INTERNAL_PREFIX: &str = "_serf_";
@@ -110,55 +113,57 @@ pub struct QueryEvent {
     pub timeout: Duration,
 }
 
-impl Serf {
-    /// Receives a query: answers or reports it if it is new and for this node. Returns whether to forward it.
-    pub(crate) fn receive_query(&mut self, from: &Address, query: &serf::Query<'_>, via: Delivery) -> bool {
-        let &serf::Query { ltime, id, flags, .. } = query;
-        let via = if flags & FLAG_NO_BROADCAST == 0 { via } else { Delivery::Direct };
-        let Some(is_plausible) = self.admit(Clock::Query, ltime, id, via) else { return false };
-        self.stats.queries += 1;
-        self.query_names.count(query.name);
-        let is_member = self.is_member_at(&Address::new(&query.addr, query.port), query.source_node);
-        if self.is_recipient(query.filters, is_member) {
-            self.handle_query(from, query, is_member);
-        }
-        is_plausible && flags & FLAG_NO_BROADCAST == 0
-    }
+/// A reply to a query of this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum QueryReply<I = Name> {
+    /// A recipient confirms that it received the query.
+    Ack {
+        /// The name of the recipient.
+        from: I,
+    },
+    /// A recipient responded.
+    Response {
+        /// The name of the recipient.
+        from: I,
+        /// The response. Empty if the recipient sent no data.
+        payload: Vec<u8>,
+    },
+}
 
-    /// Handles a new query that is for this node. `is_member` is true if it names a member as its sender.
-    fn handle_query(&mut self, from: &Address, query: &serf::Query<'_>, is_member: bool) {
-        let &serf::Query { ltime, id, relay_factor, .. } = query;
-        let (addr, name) = (Address::new(&query.addr, query.port), query.source_node.into());
-        let is_sender = from.same_socket(&addr);
-        let origin = QueryOrigin { ltime, id, addr, is_sender, is_member, name, relay_factor };
-        if query.flags & FLAG_ACK != 0 {
-            // Acks to other addresses are limited in `may_send`. They must not use up the quota for members.
-            if is_member && !self.acks.take(self.now) {
-                self.stats.dropped_answers += 1;
-            } else {
-                self.send_answer(&origin, FLAG_ACK, &[]);
-            }
-        }
-        let internal = query.name.strip_prefix(INTERNAL_PREFIX.as_bytes());
-        if internal == Some(b"ping") {
-            // The ack is the whole answer.
-            return;
-        }
-        let timeout = Duration::from_nanos(query.timeout.try_into().unwrap_or(0));
-        let payload = query.payload.as_deref().unwrap_or_default();
-        let key = self.received_queries.insert(self.now, origin, timeout);
-        let Some(name) = internal else {
-            let (name, source) = (query.name.into(), query.source_node.into());
-            let event = QueryEvent { key, ltime, name, payload: payload.into(), source, timeout };
-            return self.outbox.push(Event::Query(event));
-        };
-        if let Some(operation) = KeyOperation::from_name(name) {
-            self.key_queries.push(KeyQuery { query: key, operation, payload: payload.to_vec().into() });
-        } else if name == b"conflict" {
-            self.answer_conflict_query(key, payload);
-        } else {
-            let name = LoggedName(name);
-            self.notice(Severity::Warn, Topic::Serf, format_args!("unhandled internal query '{name}'"));
-        }
+impl<I> QueryReply<I> {
+    /// The node that replied.
+    pub fn sender(&self) -> &I {
+        let (Self::Ack { from } | Self::Response { from, .. }) = self;
+        from
     }
+}
+
+/// Why a query of this node ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum QueryOutcome {
+    /// Every recipient that is still present has answered.
+    Complete,
+    /// The timeout expired.
+    TimedOut,
+    /// The caller closed the query, the node was shut down, or a new query exceeded the limit of running
+    /// queries.
+    Closed,
+}
+
+/// Why a response was not sent. The messages are those of HashiCorp's Serf.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RespondError {
+    /// The encoded response exceeds `query_response_size_limit`. Nothing was sent; a shorter one is still
+    /// accepted.
+    #[error("response exceeds limit of {0} bytes")]
+    TooLong(usize),
+    /// This node has already responded. Each node may respond once.
+    #[error("response already sent")]
+    AlreadySent,
+    /// The query has timed out, or newer queries have displaced it. Nothing was sent.
+    #[error("response is past the deadline")]
+    PastDeadline,
 }

@@ -1,12 +1,6 @@
 //! Statistics of a node. Counters only grow, so take differences to compute rates.
 
-use crate::prelude::*;
-use crate::swim::{Histogram, Name};
-
-/// Most names in [`NameCounts`]. Clusters use fewer names, and a linear search is still fast.
-const NAMES_MAX: usize = 64;
-/// Longest counted name, in bytes. Longer names are ignored.
-const NAME_MAX: usize = 128;
+use crate::swim::Histogram;
 
 /// Counters of the Serf layer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -72,7 +66,7 @@ pub struct Stats {
     pub dropped_events: u64,
     /// Broadcasts not sent: the queue was full, the message did not fit in a datagram, or its time was too far ahead.
     pub dropped_broadcasts: u64,
-    /// Calls to failed and missing members.
+    /// Attempts to contact failed and missing members.
     pub reconnects: u64,
     /// Distances by which round trips moved the network coordinate.
     pub coordinate_adjustment: Histogram,
@@ -136,45 +130,4 @@ pub struct Gauges {
     pub encrypted: bool,
     /// How often the network coordinate became invalid and was reset to the origin. None if coordinates are disabled.
     pub coordinate_resets: Option<u64>,
-}
-
-/// How often each event or query name was received. Peers choose the names, so a new one replaces the rarest.
-#[derive(Debug, Default)]
-pub(crate) struct NameCounts(pub(crate) Vec<(Name, u64)>);
-
-impl NameCounts {
-    pub(crate) fn count(&mut self, name: &[u8]) {
-        if let Some((_, n)) = self.0.iter_mut().find(|(known, _)| known.as_bytes() == name) {
-            *n += 1;
-        } else if name.len() <= NAME_MAX {
-            if self.0.len() >= NAMES_MAX
-                && let Some((rarest, _)) = self.0.iter().enumerate().min_by_key(|(_, (_, n))| *n)
-            {
-                self.0.remove(rarest);
-            }
-            self.0.push((name.into(), 1));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn new_name_replaces_the_one_with_the_lowest_count() {
-        let mut name_counts = NameCounts::default();
-        name_counts.count(b"deploy");
-        name_counts.count(b"deploy");
-        name_counts.count(&[b'x'; NAME_MAX + 1]);
-        for n in 0..200_u8 {
-            name_counts.count(&[n]);
-        }
-        name_counts.count(b"deploy");
-        let taken = mem::take(&mut name_counts.0);
-        assert_eq!(taken.len(), NAMES_MAX);
-        assert_eq!(taken[0], ("deploy".into(), 3));
-        assert_eq!(taken[NAMES_MAX - 1], (Name::from(&[199][..]), 1));
-        assert_eq!(name_counts.0, []);
-    }
 }

@@ -1,6 +1,9 @@
 //! Tags of a node, and their encoding as metadata of the gossip layer.
 
-use crate::prelude::*;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
 use crate::wire::tags as wire;
 
 /// Tags, sorted by key. Invalid UTF-8 in tags of other nodes is replaced by U+FFFD. To read the original

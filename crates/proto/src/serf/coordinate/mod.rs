@@ -4,28 +4,32 @@
 //! [`Coordinate`] is such a position, and [`Vivaldi`] computes it from measured round-trip times. A
 //! [`crate::serf::Node`] does so with each ping that it sends. Programs can also use their own measurements.
 //!
-//! Computations use `f64` in a fixed order, so they give the same bits on every platform and in HashiCorp's Serf.
+//! Computations use `f64` in a fixed order, so they give the same bits on every platform and in HashiCorp's
+//! Serf.
 
+pub(super) mod tracker;
 mod vivaldi;
 
-use crate::prelude::*;
-use crate::serf::{PING_PAYLOAD_MAX, Serf};
-use crate::swim::{LoggedName, Rng, Severity, Topic};
+use core::array;
+use core::time::Duration;
+
+use crate::swim::Rng;
 use crate::wire::{List, Malformed, coordinate as wire};
 
-pub use crate::serf::coordinate::vivaldi::{Latencies, RTT_MAX, Tuning, Vivaldi};
+pub use self::vivaldi::{Latencies, RTT_MAX, Tuning, Vivaldi};
 
 /// Number of dimensions of the coordinates that Serf nodes exchange.
 pub const DIMENSIONS: usize = 8;
 
 /// Largest absolute value of any component of a peer's coordinate, in seconds: a thousand times [`RTT_MAX`].
 ///
-/// One bad coordinate moves this node by up to a quarter of its distance. Beyond 45,000 s from the origin, gravity
-/// would push the node away instead of pulling it back. This limit keeps peers from moving it that far.
+/// One bad coordinate moves this node by up to a quarter of its distance. Beyond 45,000 s from the origin,
+/// gravity would push the node away instead of pulling it back. This limit keeps peers from moving it that
+/// far.
 pub const COMPONENT_MAX: f64 = 10_000.0;
 
 /// Shortest vector that has a direction, in seconds.
-pub(crate) const TINY: f64 = 1.0e-6;
+const TINY: f64 = 1.0e-6;
 
 /// A network coordinate. It is [valid](Coordinate::check) only if all components are finite.
 ///
@@ -57,8 +61,9 @@ impl<const D: usize> Coordinate<D> {
         Self { vec: [0.0; D], error: tuning.error_max, adjustment: 0.0, height: tuning.height_min }
     }
 
-    /// The estimated round-trip time between two nodes, the same in both directions, in whole nanoseconds. The
-    /// adjustments apply only if the result stays positive. The result saturates, and is zero if it is not a number.
+    /// The estimated round-trip time between two nodes, the same in both directions, in whole nanoseconds.
+    /// The adjustments apply only if the result stays positive. The result saturates, and is zero if it is
+    /// not a number.
     pub fn distance_to(&self, other: &Self) -> Duration {
         let raw = self.raw_distance_to(other);
         let adjusted = raw + self.adjustment + other.adjustment;
@@ -67,12 +72,13 @@ impl<const D: usize> Coordinate<D> {
     }
 
     /// The distance without adjustments, in seconds.
-    pub(crate) fn raw_distance_to(&self, other: &Self) -> f64 {
+    fn raw_distance_to(&self, other: &Self) -> f64 {
         magnitude(&difference(&self.vec, &other.vec)) + self.height + other.height
     }
 
-    /// Returns this coordinate, moved `force` seconds away from `other`, or towards it if `force` is negative. The
-    /// direction is random if both positions are the same. The height does not fall below [`Tuning::height_min`].
+    /// Returns this coordinate, moved `force` seconds away from `other`, or towards it if `force` is
+    /// negative. The direction is random if both positions are the same. The height does not fall below
+    /// [`Tuning::height_min`].
     pub fn apply_force(&self, tuning: &Tuning, force: f64, other: &Self, rng: &mut Rng) -> Self {
         let (direction, length) = direction(&self.vec, &other.vec, rng);
         let mut moved = *self;
@@ -104,15 +110,19 @@ impl<const D: usize> Coordinate<D> {
     }
 
     /// Parses and validates the coordinate in a peer's ack. `None` if the ack has none.
-    pub(crate) fn from_peer(payload: &[u8]) -> Result<Option<Self>, BadCoordinate> {
+    fn from_peer(payload: &[u8]) -> Result<Option<Self>, BadCoordinate> {
         let Some(raw) = wire::Coordinate::split_payload(payload)?.0 else { return Ok(None) };
         if raw.vec.len() != D {
             return Err(BadCoordinate::Dimensions { theirs: raw.vec.len(), ours: D });
         }
+
         let mut vec = [0.0; D];
-        vec.iter_mut().zip(raw.vec.iter()).for_each(|(to, from)| *to = from);
+        for (component, value) in vec.iter_mut().zip(raw.vec.iter()) {
+            *component = value;
+        }
         let coordinate = Self { vec, error: raw.error, adjustment: raw.adjustment, height: raw.height };
         coordinate.check()?;
+
         let is_in_range = coordinate.parts().all(|part| part.abs() <= COMPONENT_MAX);
         if is_in_range { Ok(Some(coordinate)) } else { Err(BadCoordinate::OutOfRange) }
     }
@@ -163,7 +173,7 @@ pub enum BadCoordinate {
 }
 
 fn difference<const D: usize>(a: &[f64; D], b: &[f64; D]) -> [f64; D] {
-    core::array::from_fn(|i| a[i] - b[i])
+    array::from_fn(|i| a[i] - b[i])
 }
 
 fn magnitude<const D: usize>(v: &[f64; D]) -> f64 {
@@ -172,71 +182,30 @@ fn magnitude<const D: usize>(v: &[f64; D]) -> f64 {
 
 /// The unit vector from `b` to `a`, and the distance. If both are the same point, a random unit vector and 0.
 fn direction<const D: usize>(a: &[f64; D], b: &[f64; D], rng: &mut Rng) -> ([f64; D], f64) {
-    let unit = |v: [f64; D]| {
-        Some(magnitude(&v)).filter(|len| *len > TINY).map(|len| (v.map(|x| x * (1.0 / len)), len))
-    };
-    unit(difference(a, b)).unwrap_or_else(|| {
-        let random = unit(core::array::from_fn(|_| rng.unit() - 0.5));
-        (random.map_or_else(|| core::array::from_fn(|i| f64::from(i == 0)), |(v, _)| v), 0.0)
-    })
+    let between = difference(a, b);
+    let distance = magnitude(&between);
+    if distance > TINY {
+        return (normalize(between, distance), distance);
+    }
+
+    let random = array::from_fn(|_| rng.unit() - 0.5);
+    let length = magnitude(&random);
+    if length > TINY {
+        return (normalize(random, length), 0.0);
+    }
+
+    let first_axis = array::from_fn(|axis| if axis == 0 { 1.0 } else { 0.0 });
+    (first_axis, 0.0)
 }
 
-/// The latest coordinate of a peer, and the round-trip times to it. It is dropped with the member's record.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct CachedCoordinate {
-    latencies: Latencies,
-    pub(crate) coordinate: Coordinate,
-}
-
-impl Serf {
-    /// Appends the coordinate of this node and the data of the ping policy to an ack. False if coordinates are off.
-    pub(crate) fn write_ack(&mut self, out: &mut Vec<u8>) -> bool {
-        let Some(vivaldi) = &self.vivaldi else { return false };
-        vivaldi.coordinate().as_wire().write_payload(out);
-        if let Some(policy) = &self.config.policies.ping {
-            // A separate buffer, so that the policy cannot change the coordinate.
-            let mut payload = Vec::new();
-            policy.payload(&mut payload);
-            if payload.len() <= PING_PAYLOAD_MAX {
-                out.extend_from_slice(&payload);
-            } else {
-                self.stats.dropped_ping_payloads += 1;
-            }
-        }
-        true
-    }
-
-    /// Updates the local coordinate and caches the peer's, after a direct and timely ack.
-    pub(crate) fn ping_completed(&mut self, member: &crate::swim::Member, rtt: Duration, payload: &[u8]) {
-        if let Some(policy) = &self.config.policies.ping
-            && let Some(at) = self.table.find(member.name.as_bytes())
-        {
-            let data = wire::Coordinate::split_payload(payload).map_or(&[][..], |(_, rest)| rest);
-            policy.answered(&self.table[at].to_member(), rtt, data);
-        }
-        if let Err(err) = self.update_coordinate(member.name.as_bytes(), rtt, payload) {
-            self.stats.rejected_coordinates += 1;
-            let name = LoggedName(member.name.as_bytes());
-            self.notice(Severity::Warn, Topic::Probe, format_args!("coordinate of '{name}' refused: {err}"));
-        }
-    }
-
-    fn update_coordinate(&mut self, name: &[u8], rtt: Duration, payload: &[u8]) -> Result<(), BadCoordinate> {
-        let (Some(vivaldi), Some(at)) = (&mut self.vivaldi, self.table.find(name)) else { return Ok(()) };
-        let Some(coordinate) = Coordinate::from_peer(payload)? else { return Ok(()) };
-        let before = *vivaldi.coordinate();
-        let cached = &mut self.table[at].cached_coordinate;
-        let mut latencies = cached.as_ref().map(|cached| cached.latencies).unwrap_or_default();
-        let after = vivaldi.update(&mut latencies, &coordinate, rtt)?;
-        **cached.get_or_insert_default() = CachedCoordinate { latencies, coordinate };
-        self.stats.zero_rtts += u64::from(rtt.is_zero());
-        self.stats.coordinate_adjustment.record(before.distance_to(after));
-        Ok(())
-    }
+fn normalize<const D: usize>(vector: [f64; D], length: f64) -> [f64; D] {
+    vector.map(|component| component * (1.0 / length))
 }
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use super::*;
 
     fn rng() -> Rng {

@@ -3,8 +3,11 @@
 //! It simulates springs between the node and its peers. The rest length of a spring is the measured round
 //! trip time. Source: Dabek et al., "Vivaldi: A Decentralized Network Coordinate System" (2004).
 
-use crate::prelude::*;
-use crate::serf::{BadCoordinate, Coordinate, DIMENSIONS, TINY};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::serf::coordinate::{BadCoordinate, Coordinate, DIMENSIONS, TINY};
 use crate::swim::Rng;
 
 /// Longest accepted round trip time. A longer one is caused by an overloaded peer, not by distance.
@@ -57,7 +60,8 @@ impl<const N: usize> Default for Latencies<N> {
 }
 
 impl<const N: usize> Latencies<N> {
-    /// Adds a round trip time, and returns the median in seconds: the upper one for an even number of samples.
+    /// Adds a round trip time, and returns the median in seconds: the upper one for an even number of
+    /// samples.
     pub fn push(&mut self, rtt: Duration) -> f64 {
         if self.count == N {
             self.samples.rotate_left(1);
@@ -114,8 +118,8 @@ impl<const D: usize> Vivaldi<D> {
         self.resets
     }
 
-    /// Updates the coordinate with the round trip time to a peer, and returns the new one. `latencies` has the
-    /// earlier round trip times to the same peer.
+    /// Updates the coordinate with the round trip time to a peer, and returns the new one. `latencies` has
+    /// the earlier round trip times to the same peer.
     ///
     /// # Errors
     ///
@@ -130,10 +134,12 @@ impl<const D: usize> Vivaldi<D> {
         if rtt > RTT_MAX {
             return Err(BadCoordinate::RoundTrip(rtt));
         }
+
         let rtt = latencies.push(rtt);
         self.apply_spring(peer, rtt);
         self.adjust(peer, rtt);
         self.apply_gravity();
+
         if self.coordinate.check().is_err() {
             self.resets += 1;
             self.coordinate = Coordinate::new(&self.tuning);
@@ -149,11 +155,13 @@ impl<const D: usize> Vivaldi<D> {
         let distance = self.coordinate.distance_to(peer).as_secs_f64();
         let rtt = rtt.max(TINY);
         let relative_error = (distance - rtt).abs() / rtt;
+
         // The node with the larger error moves more.
         let weight = self.coordinate.error / (self.coordinate.error + peer.error).max(TINY);
         let gain = error_gain * weight;
         let error = gain * relative_error + self.coordinate.error * (1.0 - gain);
         self.coordinate.error = if error > error_max { error_max } else { error };
+
         let force = force_gain * weight * (rtt - distance);
         self.coordinate = self.coordinate.apply_force(&self.tuning, force, peer, &mut self.rng);
     }

@@ -1,14 +1,19 @@
 //! Duplicate detection for user events and queries. Each message arrives many times and is delivered once.
 //!
-//! The cache recognizes a message by a hash of its time and content. The Lamport time alone is not reliable: a peer can
-//! move the clock of one node to any time, and that node must still accept the messages of all others.
+//! The cache recognizes a message by a hash of its time and content. The Lamport time alone is not reliable:
+//! a peer can move the clock of one node to any time, and that node must still accept the messages of all
+//! others.
 
+use alloc::collections::VecDeque;
 use core::hash::{BuildHasher, Hash};
+use core::time::Duration;
 
+use derive_more::Display;
+use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-use crate::prelude::*;
-use crate::serf::{Clock, Serf};
+use crate::serf::context::Context;
+use crate::serf::lamport::LamportClock;
 use crate::swim::{Instant, Severity, Topic};
 
 /// Cached messages per Lamport time of `event_buffer` or `query_buffer`.
@@ -22,6 +27,7 @@ const WINDOW_PAUSE: Duration = Duration::from_secs(60);
 /// Larger moves of the old limit are ignored. No cluster sends that many messages per minute.
 const WINDOW_STEP: u64 = 1 << 32;
 
+/// How a message arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
     /// By gossip, so other nodes receive it too.
@@ -30,29 +36,128 @@ pub(crate) enum Delivery {
     Direct,
 }
 
+/// The messages that a [`DuplicateFilter`] handles, as log lines name them.
+#[derive(Debug, Clone, Copy, Display)]
+pub(crate) enum Subject {
+    #[display("event")]
+    Event,
+    #[display("query")]
+    Query,
+}
+
+/// The decision of a [`DuplicateFilter`] about a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lookup {
-    /// The message is new, and is now cached.
+#[must_use]
+pub(crate) enum Admission {
+    /// The message is a duplicate, or too old. It is dropped.
+    Rejected,
+    /// The message is new, and the clock has followed its time. It is delivered and may be forwarded.
+    Accepted { ltime: u64 },
+    /// The message is new, but the clock did not follow its time. Such a time is invented: no regular node is
+    /// that far ahead. The message is delivered but not forwarded, because clocks of other implementations
+    /// follow any time.
+    TooFarAhead,
+}
+
+impl Admission {
+    pub(crate) fn is_accepted(self) -> bool {
+        matches!(self, Self::Accepted { .. })
+    }
+}
+
+/// The Lamport clock of user events or of queries, with the latest messages that it has witnessed.
+#[derive(Debug)]
+pub(crate) struct DuplicateFilter {
+    subject: Subject,
+    clock: LamportClock,
+    cache: DuplicateCache,
+}
+
+impl DuplicateFilter {
+    /// Creates a filter that remembers the messages of about `times` Lamport times.
+    pub(crate) fn new(subject: Subject, times: usize, hash_seed: u64) -> Self {
+        Self { subject, clock: LamportClock::START, cache: DuplicateCache::new(times, hash_seed) }
+    }
+
+    /// The Lamport time of the next message of this node.
+    pub(crate) fn time(&self) -> u64 {
+        self.clock.time()
+    }
+
+    pub(crate) fn clock_mut(&mut self) -> &mut LamportClock {
+        &mut self.clock
+    }
+
+    /// Witnesses the time of a message, and remembers the message if it is new. `key` distinguishes messages
+    /// with the same time. Messages before the time `start` are rejected.
+    pub(crate) fn admit(
+        &mut self,
+        cx: &mut Context,
+        start: u64,
+        ltime: u64,
+        key: impl Hash,
+        via: Delivery,
+    ) -> Admission {
+        match via {
+            Delivery::Gossiped => self.clock.witness(ltime),
+            // Other nodes may never receive this message, so their clocks would not follow.
+            Delivery::Direct => self.clock.witness_clock(ltime.saturating_add(1), false),
+        }
+        if ltime < start {
+            return Admission::Rejected;
+        }
+
+        let subject = self.subject;
+        let clock = self.clock.time();
+        match self.cache.admit(cx.now(), clock, ltime, key, via) {
+            Lookup::New if ltime < clock => Admission::Accepted { ltime },
+            Lookup::New => {
+                cx.stats.dropped_broadcasts += 1;
+                let text = format_args!(
+                    "{subject} of time {ltime} is too far ahead of the local time {clock}, not forwarded"
+                );
+                cx.notice(Severity::Warn, Topic::Limit, text);
+                Admission::TooFarAhead
+            }
+            Lookup::Old => {
+                let text = format_args!("received old {subject} of time {ltime} (current: {clock})");
+                cx.notice(Severity::Warn, Topic::Serf, text);
+                Admission::Rejected
+            }
+            Lookup::Known => Admission::Rejected,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lookup {
+    /// The message is new, and has been cached.
     New,
-    /// The message was received before, or is older than [`DuplicateCache::start`].
+    /// The message was received before.
     Known,
     /// The message is so old that an equal one may already be dropped from the cache.
     Old,
 }
 
+#[derive(Debug)]
+struct CachedMessage {
+    hash: u64,
+    ltime: u64,
+}
+
 /// The latest messages. A full cache drops the oldest one.
-/// Direct messages have their own share, so they neither displace gossiped ones nor change which times are old.
-#[derive(Debug, Default)]
-pub(crate) struct DuplicateCache {
+///
+/// Direct messages have their own share, so they neither displace gossiped ones nor change which times are
+/// old.
+#[derive(Debug)]
+struct DuplicateCache {
     /// Size of the buffer, in Lamport times.
     times: usize,
-    hasher: foldhash::fast::FixedState,
+    hasher: FixedState,
     known: HashTable<u64>,
-    /// Hashes and Lamport times, in the order of arrival.
-    gossiped: VecDeque<(u64, u64)>,
-    direct: VecDeque<(u64, u64)>,
-    /// Messages before this time are rejected.
-    pub(crate) start: u64,
+    /// In the order of arrival, as is `direct`.
+    gossiped: VecDeque<CachedMessage>,
+    direct: VecDeque<CachedMessage>,
     /// Messages before this time are old: they may already be dropped from the cache.
     old: u64,
     /// When a message last moved `old`.
@@ -60,16 +165,21 @@ pub(crate) struct DuplicateCache {
 }
 
 impl DuplicateCache {
-    pub(crate) fn new(times: usize, seed: u64) -> Self {
-        // Peers choose the content. With a known seed they could create hash collisions.
-        Self { times, hasher: foldhash::fast::FixedState::with_seed(seed), ..Self::default() }
+    fn new(times: usize, seed: u64) -> Self {
+        Self {
+            times,
+            // Peers choose the content. With a known seed they could create hash collisions.
+            hasher: FixedState::with_seed(seed),
+            known: HashTable::new(),
+            gossiped: VecDeque::new(),
+            direct: VecDeque::new(),
+            old: 0,
+            moved: None,
+        }
     }
 
     /// Looks up a message, and caches it if it is new. `clock` is the clock after it witnessed the message.
     fn admit(&mut self, now: Instant, clock: u64, ltime: u64, key: impl Hash, via: Delivery) -> Lookup {
-        if ltime < self.start {
-            return Lookup::Known;
-        }
         let hash = self.hasher.hash_one((ltime, key));
         if self.known.find(hash, |known| *known == hash).is_some() {
             return Lookup::Known;
@@ -77,65 +187,44 @@ impl DuplicateCache {
         if ltime < self.old {
             return Lookup::Old;
         }
-        let messages = if via == Delivery::Gossiped { &mut self.gossiped } else { &mut self.direct };
-        if messages.len() >= self.times.saturating_mul(PER_TIME)
-            && let Some((oldest, time)) = messages.pop_front()
-        {
-            if let Ok(entry) = self.known.find_entry(oldest, |known| *known == oldest) {
-                entry.remove();
-            }
-            // A time that the clock did not follow is not a valid measure for other messages.
-            if via == Delivery::Gossiped && time < clock {
-                self.old = self.old.max(time.saturating_add(1));
-            }
-        }
-        messages.push_back((hash, ltime));
-        self.known.insert_unique(hash, hash, |known| *known);
-        let step = ltime.saturating_sub(self.times as u64).saturating_sub(self.old);
-        let is_paused = self.moved.is_some_and(|at| now.since(at) < WINDOW_PAUSE);
-        if via == Delivery::Gossiped && ltime < clock && (1..=WINDOW_STEP).contains(&step) && !is_paused {
-            self.old += step;
-            self.moved = Some(now);
+
+        self.insert(CachedMessage { hash, ltime }, clock, via);
+        if via == Delivery::Gossiped && ltime < clock {
+            self.move_old_limit(now, ltime);
         }
         Lookup::New
     }
-}
 
-impl Serf {
-    /// Looks up a user event or a query. Returns `None` if it is not new, otherwise whether to forward it.
-    ///
-    /// A message is not forwarded if the clock did not follow its time. Such a time is invented: no regular
-    /// node is that far ahead. Clocks of other implementations follow any time.
-    pub(crate) fn admit(&mut self, kind: Clock, ltime: u64, key: impl Hash, via: Delivery) -> Option<bool> {
-        let (clock, seen, noun) = match kind {
-            Clock::Query => (&mut self.query_clock, &mut self.seen_queries, "query"),
-            Clock::Event | Clock::Member => (&mut self.event_clock, &mut self.seen_events, "event"),
+    fn insert(&mut self, message: CachedMessage, clock: u64, via: Delivery) {
+        let share = match via {
+            Delivery::Gossiped => &mut self.gossiped,
+            Delivery::Direct => &mut self.direct,
         };
-        match via {
-            Delivery::Gossiped => clock.witness(ltime),
-            // Other nodes may never receive this message, so their clocks would not follow.
-            Delivery::Direct => clock.witness_clock(ltime.saturating_add(1), false),
+
+        if share.len() >= self.times.saturating_mul(PER_TIME)
+            && let Some(oldest) = share.pop_front()
+        {
+            if let Ok(entry) = self.known.find_entry(oldest.hash, |known| *known == oldest.hash) {
+                entry.remove();
+            }
+            // A time that the clock did not follow is not a valid measure for other messages.
+            if via == Delivery::Gossiped && oldest.ltime < clock {
+                self.old = self.old.max(oldest.ltime.saturating_add(1));
+            }
         }
-        let clock = clock.time();
-        match seen.admit(self.now, clock, ltime, key, via) {
-            Lookup::New if ltime < clock => {
-                self.recorder.advance(kind, ltime);
-                Some(true)
-            }
-            Lookup::New => {
-                self.stats.dropped_broadcasts += 1;
-                let text = format_args!(
-                    "{noun} of time {ltime} is too far ahead of the local time {clock}, not forwarded"
-                );
-                self.notice(Severity::Warn, Topic::Limit, text);
-                Some(false)
-            }
-            Lookup::Old => {
-                let text = format_args!("received old {noun} of time {ltime} (current: {clock})");
-                self.notice(Severity::Warn, Topic::Serf, text);
-                None
-            }
-            Lookup::Known => None,
+
+        self.known.insert_unique(message.hash, message.hash, |known| *known);
+        share.push_back(message);
+    }
+
+    /// Moves the old limit to one buffer size behind `latest`, unless [`WINDOW_PAUSE`] or [`WINDOW_STEP`]
+    /// forbids it.
+    fn move_old_limit(&mut self, now: Instant, latest: u64) {
+        let step = latest.saturating_sub(self.times as u64).saturating_sub(self.old);
+        let is_paused = self.moved.is_some_and(|at| now.since(at) < WINDOW_PAUSE);
+        if (1..=WINDOW_STEP).contains(&step) && !is_paused {
+            self.old += step;
+            self.moved = Some(now);
         }
     }
 }
@@ -143,6 +232,7 @@ impl Serf {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::serf::tests::context;
     use Delivery::{Direct, Gossiped};
 
     const NOW: Instant = Instant::ZERO;
@@ -198,10 +288,20 @@ mod tests {
 
     #[test]
     fn messages_before_the_start_are_rejected() {
-        let mut cache = DuplicateCache::new(8, 1);
-        cache.start = 9;
-        assert_eq!(cache.admit(NOW, 9, 8, "a", Gossiped), Lookup::Known);
-        assert_eq!(cache.admit(NOW, 9, 9, "a", Gossiped), Lookup::New);
+        let cx = &mut context();
+        let mut filter = DuplicateFilter::new(Subject::Event, 8, 1);
+        assert_eq!(filter.admit(cx, 9, 8, "a", Gossiped), Admission::Rejected);
+        assert_eq!(filter.admit(cx, 9, 9, "a", Gossiped), Admission::Accepted { ltime: 9 });
+    }
+
+    #[test]
+    fn message_too_far_ahead_is_admitted_once_and_does_not_move_the_clock() {
+        let cx = &mut context();
+        let mut filter = DuplicateFilter::new(Subject::Query, 8, 1);
+        assert_eq!(filter.admit(cx, 0, u64::MAX, "a", Gossiped), Admission::TooFarAhead);
+        assert_eq!(filter.admit(cx, 0, u64::MAX, "a", Gossiped), Admission::Rejected);
+        assert_eq!(filter.time(), 1);
+        assert_eq!(cx.stats.dropped_broadcasts, 1);
     }
 
     #[test]

@@ -1,4 +1,6 @@
-//! Decides which user events and queries are new.
+//! Decides which user events and queries are delivered: each one once, and none from before this node joined.
 
-pub(crate) mod cutoff;
-pub(crate) mod duplicates;
+pub(super) mod cutoff;
+pub(super) mod duplicates;
+pub(super) mod early;
+pub(super) mod name_counts;

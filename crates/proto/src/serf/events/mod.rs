@@ -1,187 +1,216 @@
 //! User events of this node and of other nodes. Each event is stored, reported and forwarded once.
 
-use crate::prelude::*;
-use crate::serf::{Clock, Delivery, Failure, QueueKind, Serf, encode, event};
+mod buffer;
+
+use alloc::borrow::Cow;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use self::buffer::{EventBuffer, StoredEvent, WireEvents};
+use crate::serf::config::Config;
+use crate::serf::context::Context;
+use crate::serf::delivery::cutoff::Cutoff;
+use crate::serf::delivery::duplicates::{Admission, Delivery, DuplicateFilter, Subject};
+use crate::serf::delivery::name_counts::NameCounts;
+use crate::serf::event;
+use crate::serf::message::{Exchange, encode};
+use crate::serf::output::broadcast::QueueKind;
+use crate::serf::snapshot::Snapshot;
+use crate::serf::user_event::{EventTooLong, USER_EVENT_MAX};
 use crate::swim::{Name, Origin, Severity, Topic};
-use crate::wire::serf::UserEvent;
-use crate::wire::{Malformed, MessageKind, serf};
+use crate::wire::serf::{Event, PushPull, UserEvent, UserEvents};
+use crate::wire::{Malformed, MessageKind};
 
-/// Most bytes of the name and payload of a user event together, whatever the configuration. Also applies to peers.
-pub const USER_EVENT_MAX: usize = 9 * 1024;
+/// Lamport times of a peer's event buffer that are sorted at once: eight times its default size. A longer
+/// buffer is processed in parts, because a state with many empty entries would expand in memory.
+const SORTED_MAX: usize = 4096;
 
-/// The user event is too long. The messages are those of HashiCorp's Serf.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum EventTooLong {
-    /// Name and payload exceed this limit, [`crate::serf::Config::user_event_size_limit`].
-    #[error("user event exceeds configured limit of {0} bytes before encoding")]
-    Configured(usize),
-    /// The encoded message exceeds this limit, [`crate::serf::Config::user_event_size_limit`].
-    #[error("encoded user event exceeds configured limit of {0} bytes after encoding")]
-    EncodedConfigured(usize),
-}
-
-/// Most events kept per Lamport time.
-const PER_TIME_MAX: usize = 4096;
-/// Most bytes kept in total. Peers reject full states of 20 MiB, so the limit is far below that.
-const BYTES_MAX: usize = 4 << 20;
-/// Approximate memory of a stored event, besides its name and payload.
-const OVERHEAD_BYTES: usize = 128;
-
-/// A stored event, as sent to peers in full states.
-#[derive(Debug, Clone)]
-pub(crate) struct StoredEvent {
-    name: Name,
-    /// An absent and an empty payload mean the same, but are encoded differently. The original form is kept.
-    payload: Option<Arc<[u8]>>,
-}
-
-impl StoredEvent {
-    pub(crate) fn to_wire(&self) -> serf::Event<'_> {
-        serf::Event { name: self.name.as_bytes(), payload: self.payload.as_deref().map(Cow::Borrowed) }
-    }
-
-    /// The approximate memory of the event, in bytes.
-    fn size(&self) -> usize {
-        self.name.as_bytes().len() + self.payload.as_ref().map_or(0, |payload| payload.len()) + OVERHEAD_BYTES
-    }
-}
-
-/// Events by Lamport time. At a limit, the earliest times are dropped.
+/// The event clock, and the latest user events.
 #[derive(Debug)]
-pub(crate) struct EventBuffer {
-    /// Most Lamport times kept.
-    size: usize,
-    /// Empty on an idle node, to save memory.
-    pub(crate) slots: BTreeMap<u64, VecDeque<StoredEvent>>,
-    bytes: usize,
+pub(crate) struct Events {
+    duplicates: DuplicateFilter,
+    buffer: EventBuffer,
+    names: NameCounts,
 }
 
-impl EventBuffer {
-    pub(crate) fn new(size: usize) -> Self {
-        Self { size, slots: BTreeMap::new(), bytes: 0 }
-    }
-
-    pub(crate) fn push(&mut self, ltime: u64, event: StoredEvent) {
-        let slot = self.slots.entry(ltime).or_default();
-        self.bytes += event.size();
-        slot.push_back(event);
-        if slot.len() > PER_TIME_MAX {
-            self.bytes -= slot.pop_front().map_or(0, |event| event.size());
-        }
-        while self.slots.len() > self.size || self.bytes > BYTES_MAX {
-            let Some((_, slot)) = self.slots.pop_first() else { return };
-            self.bytes -= slot.iter().map(StoredEvent::size).sum::<usize>();
+impl Events {
+    pub(crate) fn new(config: &Config, hash_seed: u64) -> Self {
+        Self {
+            duplicates: DuplicateFilter::new(Subject::Event, config.event_buffer, hash_seed),
+            buffer: EventBuffer::new(config.event_buffer),
+            names: NameCounts::default(),
         }
     }
-}
 
-impl Serf {
+    pub(crate) fn restore(&mut self, snapshot: &Snapshot) {
+        self.duplicates.clock_mut().restore(snapshot.event_clock);
+    }
+
+    /// The time of the event clock.
+    pub(crate) fn time(&self) -> u64 {
+        self.duplicates.time()
+    }
+
+    pub(crate) fn take_names(&mut self) -> Vec<(Name, u64)> {
+        self.names.take()
+    }
+
     /// Fires an event of this node: reports it locally and broadcasts it.
-    pub(crate) fn fire_event(&mut self, name: &Name, payload: &[u8], coalesce: bool) -> Result<(), Failure> {
-        let limit = self.config.user_event_size_limit;
-        if name.as_bytes().len() + payload.len() > limit {
-            return Err(EventTooLong::Configured(limit).into());
+    pub(crate) fn fire(
+        &mut self,
+        cx: &mut Context,
+        cutoff: &Cutoff,
+        new: &NewEvent<'_>,
+    ) -> Result<Admission, EventTooLong> {
+        let limit = cx.config().user_event_size_limit;
+        if new.name.as_bytes().len() + new.payload.len() > limit {
+            return Err(EventTooLong::Configured(limit));
         }
-        let payload = (!payload.is_empty()).then_some(Cow::Borrowed(payload));
-        let ltime = self.event_clock.time();
-        let event = UserEvent { ltime, name: name.as_bytes(), payload, coalesce };
+
+        let event = UserEvent {
+            ltime: self.time(),
+            name: new.name.as_bytes(),
+            payload: if new.payload.is_empty() { None } else { Some(Cow::Borrowed(new.payload)) },
+            coalesce: new.coalesce,
+        };
         let message = encode(MessageKind::UserEvent, &event);
         if message.len() > limit {
-            return Err(EventTooLong::EncodedConfigured(limit).into());
+            return Err(EventTooLong::EncodedConfigured(limit));
         }
+
         // The event is always new, because the clock is later than all times that it has witnessed.
-        self.user_event(&event, Delivery::Gossiped);
-        let (len, room) = (message.len(), self.queues.room);
+        let admission = self.receive(cx, cutoff, &event, Delivery::Gossiped);
+
+        let len = message.len();
+        let room = cx.queues.room();
         if len <= room {
-            self.broadcast(QueueKind::OwnEvent, &message, None, Origin::UNKNOWN);
-            return Ok(());
+            cx.broadcast(QueueKind::OwnEvent, &message, None, Origin::UNKNOWN);
+        } else {
+            // The event is not rejected: full states still distribute it, which configurations with a high
+            // limit rely on.
+            cx.stats.dropped_broadcasts += 1;
+            let name = new.name;
+            let text = format_args!(
+                "user event '{name}' of {len} bytes exceeds the {room} bytes of a datagram: \
+                 it is not gossiped, only full state exchanges distribute it"
+            );
+            cx.notice(Severity::Warn, Topic::Limit, text);
         }
-        // The event is not rejected: full states still distribute it, which configurations with a high limit rely on.
-        self.stats.dropped_broadcasts += 1;
-        let text = format_args!(
-            "user event '{name}' of {len} bytes exceeds the {room} bytes of a datagram: \
-             it is not gossiped, only full state exchanges distribute it"
-        );
-        self.notice(Severity::Warn, Topic::Limit, text);
-        Ok(())
+        Ok(admission)
     }
 
-    /// Handles a user event, and reports it if it is new. Returns whether to forward it.
-    pub(crate) fn user_event(&mut self, event: &UserEvent<'_>, via: Delivery) -> bool {
-        let &UserEvent { ltime, name, ref payload, coalesce } = event;
-        let plain = payload.as_deref().unwrap_or_default();
-        let Some(is_plausible) = self.admit(Clock::Event, ltime, (name, plain), via) else {
-            return false;
-        };
-        self.stats.events += 1;
-        self.event_names.count(name);
+    /// Stores and reports an event if it is new.
+    pub(crate) fn receive(
+        &mut self,
+        cx: &mut Context,
+        cutoff: &Cutoff,
+        event: &UserEvent<'_>,
+        via: Delivery,
+    ) -> Admission {
+        let ltime = event.ltime;
+        let payload = event.payload.as_deref().unwrap_or_default();
+        let admission = self.duplicates.admit(cx, cutoff.start().event, ltime, (event.name, payload), via);
+        if admission == Admission::Rejected {
+            return admission;
+        }
 
-        let name = Name::from(name);
-        let shared: Arc<[u8]> = plain.into();
-        let payload = payload.is_some().then(|| shared.clone());
-        self.events.push(ltime, StoredEvent { name: name.clone(), payload });
+        cx.stats.events += 1;
+        self.names.count(event.name);
+
+        let name = Name::from(event.name);
+        let payload: Arc<[u8]> = payload.into();
+        let stored_payload = if event.payload.is_some() { Some(payload.clone()) } else { None };
+        self.buffer.push(ltime, StoredEvent { name: name.clone(), payload: stored_payload });
+
         // Coalescing keeps only the latest events by Lamport time. An event whose time other nodes may not
         // follow is reported at once, so that it does not displace theirs.
-        let coalesce = coalesce && is_plausible && via == Delivery::Gossiped;
-        self.outbox.user_event(self.now, event::UserEvent { ltime, name, payload: shared, coalesce });
-        is_plausible
+        let coalesce = event.coalesce && admission.is_accepted() && via == Delivery::Gossiped;
+        cx.outbox.user_event(cx.now(), event::UserEvent { ltime, name, payload, coalesce });
+        admission
     }
+
+    /// The events for a full state of this node.
+    pub(crate) fn local_state(&self) -> WireEvents<'_> {
+        self.buffer.to_wire()
+    }
+
+    pub(crate) fn merge_clock(&mut self, state: &PushPull<'_>, exchange: Exchange) {
+        self.duplicates.clock_mut().witness_clock(state.event_ltime, exchange.is_initiated);
+    }
+
+    /// Reports the new events in the full state of a peer. `on_event` receives the decision about each event.
+    pub(crate) fn merge_events(
+        &mut self,
+        cx: &mut Context,
+        cutoff: &Cutoff,
+        state: &PushPull<'_>,
+        mut on_event: impl FnMut(Admission),
+    ) {
+        let mut slots = state.events.iter().flatten().peekable();
+        while slots.peek().is_some() {
+            // The slots of a ring buffer are not in the order of time after it has wrapped.
+            let mut batch: Vec<UserEvents<'_>> = slots.by_ref().take(SORTED_MAX).collect();
+            batch.sort_by_key(|slot| slot.ltime);
+
+            for slot in batch.iter().filter(|slot| slot.ltime >= cutoff.replay_start()) {
+                for Event { name, payload } in slot.events.iter() {
+                    let event = UserEvent { ltime: slot.ltime, name, payload, coalesce: false };
+                    match check_length(&event) {
+                        Ok(()) => on_event(self.receive(cx, cutoff, &event, Delivery::Direct)),
+                        Err(err) => cx.reject_malformed(format_args!("user event in a remote state"), &err),
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// A user event that this node is asked to fire.
+#[derive(Debug)]
+pub(crate) struct NewEvent<'a> {
+    pub(crate) name: &'a Name,
+    pub(crate) payload: &'a [u8],
+    pub(crate) coalesce: bool,
 }
 
 /// Rejects user events that are longer than any node can fire.
 pub(crate) fn check_length(event: &UserEvent<'_>) -> Result<(), Malformed> {
-    let len = event.name.len() + event.payload.as_ref().map_or(0, |payload| payload.len());
+    let payload = event.payload.as_deref().unwrap_or_default();
+    let len = event.name.len() + payload.len();
     if len > USER_EVENT_MAX { Err(Malformed::TooLong(len)) } else { Ok(()) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::string::ToString;
-    use alloc::vec::Vec;
+    use crate::serf::tests::{config, context};
+    use crate::wire::List;
 
-    fn event(name: &str) -> StoredEvent {
-        StoredEvent { name: name.into(), payload: None }
-    }
+    #[test]
+    fn fired_event_is_queued_and_its_echo_is_rejected() {
+        let cx = &mut context();
+        let cutoff = Cutoff::new(&config());
+        let mut events = Events::new(&config(), 1);
 
-    fn times(buffer: &EventBuffer) -> Vec<u64> {
-        buffer.slots.keys().copied().collect()
+        let new = NewEvent { name: &"deploy".into(), payload: b"", coalesce: false };
+        assert_eq!(events.fire(cx, &cutoff, &new), Ok(Admission::Accepted { ltime: 1 }));
+        assert_eq!(cx.queues.len(QueueKind::OwnEvent), 1);
+
+        let echo = UserEvent { ltime: 1, name: b"deploy", payload: None, coalesce: false };
+        assert_eq!(events.receive(cx, &cutoff, &echo, Delivery::Gossiped), Admission::Rejected);
+        assert_eq!(events.take_names(), [("deploy".into(), 1)]);
     }
 
     #[test]
-    fn earliest_times_are_dropped_first() {
-        let mut buffer = EventBuffer::new(3);
-        for ltime in [5, 3, 9, 9, 4] {
-            buffer.push(ltime, event("e"));
-        }
-        assert_eq!((times(&buffer), buffer.bytes), ([4, 5, 9].into(), 4 * (1 + OVERHEAD_BYTES)));
-        assert_eq!(buffer.slots[&9].len(), 2);
-        buffer.push(1, event("e"));
-        assert_eq!((times(&buffer), buffer.bytes), ([4, 5, 9].into(), 4 * (1 + OVERHEAD_BYTES)));
-    }
+    fn events_of_a_full_state_are_merged_in_the_order_of_time() {
+        let cx = &mut context();
+        let mut events = Events::new(&config(), 1);
+        let deploy = [Event { name: b"deploy", payload: None }];
+        let slots = [9, 7].map(|ltime| Some(UserEvents { ltime, events: List::of(&deploy) }));
+        let state = PushPull { events: List::of(&slots), ..PushPull::default() };
 
-    #[test]
-    fn full_ring_keeps_the_latest_events() {
-        let mut buffer = EventBuffer::new(100);
-        for ltime in 0..20 {
-            buffer.push(ltime, event(&"e".repeat(BYTES_MAX / 8 - OVERHEAD_BYTES)));
-        }
-        assert_eq!(times(&buffer), (12..20).collect::<Vec<_>>());
-        buffer.push(20, event(&"e".repeat(BYTES_MAX - OVERHEAD_BYTES)));
-        assert_eq!((times(&buffer), buffer.bytes), ([20].into(), BYTES_MAX));
-    }
-
-    #[test]
-    fn events_per_lamport_time_are_limited() {
-        let mut buffer = EventBuffer::new(8);
-        for n in 0..PER_TIME_MAX + 2 {
-            buffer.push(3, event(&n.to_string()));
-        }
-        assert_eq!(buffer.slots[&3][0].name, "2");
-        assert_eq!(
-            buffer.bytes,
-            (2..PER_TIME_MAX + 2).map(|n| n.to_string().len() + OVERHEAD_BYTES).sum::<usize>()
-        );
+        let mut admissions = Vec::new();
+        events.merge_events(cx, &Cutoff::new(&config()), &state, |admission| admissions.push(admission));
+        assert_eq!(admissions, [Admission::Accepted { ltime: 7 }, Admission::Accepted { ltime: 9 }]);
     }
 }

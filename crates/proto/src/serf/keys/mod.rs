@@ -1,14 +1,28 @@
-//! Key management for the whole cluster. A key query makes each node change its own keyring and report the result.
+//! Key management for the whole cluster. A key query makes each node change its own keyring and report the
+//! result.
+//!
+//! The gossip layer holds the keyring, and it is busy while it delivers a query. So key queries wait until
+//! the current input has been handled.
 
-pub(crate) mod report;
+pub(super) mod operation;
+pub(super) mod report;
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::mem;
 
 use base64ct::{Base64, Encoding};
 use zeroize::Zeroizing;
 
-use crate::prelude::*;
-use crate::serf::keys::report::KeysChanged;
-use crate::serf::{Event, INTERNAL_PREFIX, Node, Query, QueryKey, RespondError, Serf, encode};
-use crate::swim::{KeyChange, KeyringError, Severity, Topic};
+use self::operation::KeyOperation;
+use self::report::KeysChanged;
+use crate::serf::context::Context;
+use crate::serf::event::Event;
+use crate::serf::message::encode;
+use crate::serf::queries::{Queries, log_respond_error};
+use crate::serf::query::{QueryKey, RespondError};
+use crate::swim::{Gossip, KeyChange, Keyring, KeyringError, Severity, Topic};
 use crate::wire::serf::{KeyRequest, KeyResponse};
 use crate::wire::{Key, List, MessageKind, Reader};
 
@@ -17,140 +31,172 @@ const KEY_BYTES_MIN: usize = 25;
 /// Most bytes of an error message, so that the response does not become too long to send.
 const REASON_MAX: usize = 256;
 
-/// The operation that a key query requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyOperation {
-    /// Add a key to the keyring. Nodes then accept messages that are encrypted with it.
-    Install,
-    /// Make an installed key the primary one. Nodes then encrypt with it.
-    Use,
-    /// Remove a key from the keyring. The primary key cannot be removed.
-    Remove,
-    /// Report all keys of the keyring, and the primary one.
-    List,
+/// The key queries that have yet to run.
+#[derive(Debug, Default)]
+pub(crate) struct KeyQueries {
+    waiting: Vec<KeyQuery>,
 }
 
-impl KeyOperation {
-    /// The query for all nodes. `key` is empty for a list. [`super::KeyReport`] collects the responses.
-    pub fn query(self, key: &[u8]) -> Query {
-        let request = encode(MessageKind::KeyRequest, &KeyRequest { key: Some(key.into()) });
-        Query::new(format!("{INTERNAL_PREFIX}{}", self.texts().0)).with_payload(request)
+impl KeyQueries {
+    pub(crate) fn push(&mut self, key: QueryKey, operation: KeyOperation, payload: Zeroizing<Vec<u8>>) {
+        self.waiting.push(KeyQuery { key, operation, payload });
     }
 
-    /// Parses the name of the internal query, without its prefix.
-    pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
-        let all = [Self::Install, Self::Use, Self::Remove, Self::List];
-        all.into_iter().find(|operation| operation.texts().0.as_bytes() == name)
+    pub(crate) fn take(&mut self) -> Vec<KeyQuery> {
+        mem::take(&mut self.waiting)
+    }
+}
+
+/// The response to a key query, which the caller sends.
+#[derive(Debug)]
+#[must_use]
+pub(crate) struct KeyAnswer {
+    pub(crate) key: QueryKey,
+    pub(crate) payload: Vec<u8>,
+    /// Logged once the response has been sent.
+    warning: Option<String>,
+}
+
+impl KeyAnswer {
+    /// The response after the driver has tried to store the keys.
+    pub(crate) fn after_storing(
+        cx: &mut Context,
+        queries: &Queries,
+        key: QueryKey,
+        result: Result<(), String>,
+    ) -> Self {
+        match result {
+            Ok(()) => Self::success(cx, key),
+            Err(reason) => Self::failure(cx, queries, key, "store keys", &reason),
+        }
     }
 
-    /// The name of the query without its prefix, and the operation as text for error logs.
-    fn texts(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Install => ("install-key", "install key"),
-            Self::Use => ("use-key", "change primary key"),
-            Self::Remove => ("remove-key", "remove key"),
-            Self::List => ("list-keys", "list keys"),
+    fn success(cx: &Context, key: QueryKey) -> Self {
+        let payload = encode(MessageKind::KeyResponse, &KeysChanged::new(cx.config()));
+        Self { key, payload, warning: None }
+    }
+
+    /// Logs that `action` has failed, and returns the response with the reason.
+    fn failure(cx: &mut Context, queries: &Queries, key: QueryKey, action: &str, reason: &str) -> Self {
+        let sender = queries.sender_name(key);
+        // The response has no message for an invalid request, but the log needs one.
+        let logged = if reason.is_empty() { "invalid request" } else { reason };
+        let text = format_args!("Failed to {action}: {logged} (requested by '{sender}')");
+        cx.notice(Severity::Error, Topic::Keys, text);
+
+        let message = &reason.as_bytes()[..reason.floor_char_boundary(REASON_MAX)];
+        let payload = encode(MessageKind::KeyResponse, &KeyResponse { message, ..KeyResponse::default() });
+        Self { key, payload, warning: None }
+    }
+
+    /// Logs the result of sending this response.
+    pub(crate) fn log_result(self, cx: &mut Context, sent: Result<(), RespondError>) {
+        if let Err(err) = sent {
+            log_respond_error(cx, "key", err);
+        } else if let Some(warning) = self.warning {
+            cx.log(Severity::Warn, format_args!("{warning}"));
         }
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct KeyQuery {
-    pub(crate) query: QueryKey,
-    pub(crate) operation: KeyOperation,
-    pub(crate) payload: Zeroizing<Vec<u8>>,
+    key: QueryKey,
+    operation: KeyOperation,
+    payload: Zeroizing<Vec<u8>>,
 }
 
-impl Node {
-    /// Runs a key query. If the driver stores the keys, the response is sent after it has done so.
-    pub(crate) fn handle_key_query(&mut self, KeyQuery { query, operation, payload }: KeyQuery) {
-        let (name, action) = operation.texts();
-        self.serf.notice(Severity::Info, Topic::Serf, format_args!("Received {name} query"));
-        if operation == KeyOperation::List {
-            return self.list_keys(query);
+impl KeyQuery {
+    /// Runs the query on the keyring of the gossip layer, and returns the response. If the driver stores the
+    /// keys, [`KeyAnswer::after_storing`] gives the response to a change later.
+    pub(crate) fn run(&self, cx: &mut Context, queries: &Queries, gossip: &mut Gossip) -> Option<KeyAnswer> {
+        let name = self.operation.query_name();
+        cx.notice(Severity::Info, Topic::Serf, format_args!("Received {name} query"));
+        if self.operation == KeyOperation::List {
+            return self.list_keys(cx, queries, gossip.keyring());
         }
-        match self.change_keyring(operation, &payload) {
-            Ok(()) if self.serf.config.store_keys => {
-                let keys = self.gossip.keyring().keys().to_vec();
-                self.serf.outbox.push(Event::KeysChanged { key: query, keys });
-            }
-            result => self.serf.respond_to_key_query(query, action, result),
+
+        if let Err(reason) = self.change_keyring(gossip) {
+            return Some(KeyAnswer::failure(cx, queries, self.key, self.operation.action(), &reason));
         }
+        if !cx.config().store_keys {
+            return Some(KeyAnswer::success(cx, self.key));
+        }
+
+        let keys = gossip.keyring().keys().to_vec();
+        cx.outbox.push(Event::KeysChanged { key: self.key, keys });
+        None
     }
 
-    /// Returns the error message for the node that sent the key query.
-    fn change_keyring(&mut self, operation: KeyOperation, payload: &[u8]) -> Result<(), String> {
+    /// The error is the message for the node that sent the query.
+    fn change_keyring(&self, gossip: &mut Gossip) -> Result<(), String> {
         // The first byte is a message type, which no implementation checks. The payload may also be empty.
-        let request = payload.get(1..).and_then(|body| KeyRequest::read(&mut Reader::new(body)).ok());
+        let request = self.payload.get(1..).and_then(|body| KeyRequest::read(&mut Reader::new(body)).ok());
         // HashiCorp's Serf sends no message if it cannot parse the request.
-        let request = request.ok_or("")?;
-        if self.gossip.keyring().is_empty() {
+        let Some(request) = request else { return Err(String::new()) };
+        if gossip.keyring().is_empty() {
             return Err("No keyring to modify (encryption not enabled)".into());
         }
-        let change = match (operation, Key::new(request.key.as_deref().unwrap_or_default())) {
-            (KeyOperation::Install, key) => KeyChange::Install(key.map_err(|err| err.to_string())?),
+
+        let key = Key::new(request.key.as_deref().unwrap_or_default());
+        let change = match (self.operation, key) {
+            (KeyOperation::Install, Ok(key)) => KeyChange::Install(key),
+            (KeyOperation::Install, Err(err)) => return Err(err.to_string()),
             (KeyOperation::Use, Ok(key)) => KeyChange::Use(key),
             (KeyOperation::Use, Err(_)) => return Err(KeyringError::NotInRing.to_string()),
             (KeyOperation::Remove, Ok(key)) => KeyChange::Remove(key),
             // A key of invalid length cannot be in the keyring, so there is nothing to remove.
-            (KeyOperation::Remove | KeyOperation::List, _) => return Ok(()),
+            (KeyOperation::Remove, Err(_)) | (KeyOperation::List, _) => return Ok(()),
         };
-        self.gossip.change_keyring(change).map_err(|err| err.to_string())
+        gossip.change_keyring(change).map_err(|err| err.to_string())
     }
 
-    /// Responds with all keys of this node, or with as many as fit in a response.
-    fn list_keys(&mut self, query: QueryKey) {
-        let keyring = self.gossip.keyring().keys();
-        let texts: Vec<String> = keyring.iter().map(|key| Base64::encode_string(key.as_bytes())).collect();
+    /// Lists all keys of this node, or as many as fit in a response. None if not even one fits.
+    fn list_keys(&self, cx: &mut Context, queries: &Queries, keyring: &Keyring) -> Option<KeyAnswer> {
+        let texts: Vec<String> =
+            keyring.keys().iter().map(|key| Base64::encode_string(key.as_bytes())).collect();
         let keys: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
         let Some(&primary_key) = keys.first() else {
             let reason = "Keyring is empty (encryption not enabled)";
-            return self.serf.respond_to_key_query(query, KeyOperation::List.texts().1, Err(reason.into()));
+            return Some(KeyAnswer::failure(cx, queries, self.key, self.operation.action(), reason));
         };
-        let limit = self.serf.config.query_response_size_limit;
+
+        let limit = cx.config().query_response_size_limit;
         let total = keys.len();
-        let mut sent = Err(RespondError::TooLong(limit));
-        for first in (1..=total.min(limit / KEY_BYTES_MIN)).rev() {
-            let remark = || format!("truncated key list response, showing first {first} of {total} keys");
-            let message = (first < total).then(remark).unwrap_or_default();
-            let keys = List::of(&keys[..first]);
-            let response = KeyResponse { result: true, message: message.as_bytes(), keys, primary_key };
-            sent = self.serf.respond(query, &encode(MessageKind::KeyResponse, &response));
-            if sent.is_ok() && first < total {
-                self.serf.log(Severity::Warn, format_args!("{message}"));
+        for shown in (1..=total.min(limit / KEY_BYTES_MIN)).rev() {
+            let mut warning = None;
+            if shown < total {
+                warning = Some(format!("truncated key list response, showing first {shown} of {total} keys"));
             }
-            if !matches!(sent, Err(RespondError::TooLong(_))) {
-                break;
+
+            let message = warning.as_deref().unwrap_or_default().as_bytes();
+            let response = KeyResponse { result: true, message, keys: List::of(&keys[..shown]), primary_key };
+            let payload = encode(MessageKind::KeyResponse, &response);
+            if !queries.is_response_too_long(cx, self.key, &payload) {
+                return Some(KeyAnswer { key: self.key, payload, warning });
             }
         }
-        self.serf.log_respond_error("key", sent);
+
+        log_respond_error(cx, "key", RespondError::TooLong(limit));
+        None
     }
 }
 
-impl Serf {
-    /// Responds with the result of `action`, and logs a failure.
-    pub(crate) fn respond_to_key_query(&mut self, query: QueryKey, action: &str, result: Result<(), String>) {
-        let response = match result {
-            Ok(()) => encode(MessageKind::KeyResponse, &KeysChanged::new(self.config.store_keys)),
-            Err(reason) => {
-                let sender = self.received_queries.sender(query);
-                // The response has no message in this case, but the log needs one.
-                let logged = if reason.is_empty() { "invalid request" } else { &reason };
-                let text = format_args!("Failed to {action}: {logged} (requested by '{sender}')");
-                self.notice(Severity::Error, Topic::Keys, text);
+#[cfg(test)]
+mod tests {
+    use super::report::KeyReport;
+    use super::*;
+    use crate::serf::tests::{config, context};
 
-                let message = &reason.as_bytes()[..reason.floor_char_boundary(REASON_MAX)];
-                encode(MessageKind::KeyResponse, &KeyResponse { message, ..KeyResponse::default() })
-            }
-        };
-        let sent = self.respond(query, &response);
-        self.log_respond_error("key", sent);
-    }
+    #[test]
+    fn long_reason_is_cut_between_characters() {
+        let cx = &mut context();
+        let queries = Queries::new(&config(), 1);
+        let answer = KeyAnswer::after_storing(cx, &queries, QueryKey(1), Err("€".repeat(REASON_MAX)));
 
-    pub(crate) fn log_respond_error(&mut self, kind: &str, sent: Result<(), RespondError>) {
-        if let Err(err) = sent {
-            let text = format_args!("failed to respond to {kind} query: {err}");
-            self.notice(Severity::Error, Topic::Serf, text);
-        }
+        let mut report = KeyReport::new(1);
+        assert_eq!(report.add("me", &answer.payload), None);
+        assert_eq!(report.num_err, 1);
+        assert_eq!(report.messages["me"], "€".repeat(REASON_MAX / 3));
     }
 }

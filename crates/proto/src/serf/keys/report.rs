@@ -1,6 +1,11 @@
 //! The responses of all nodes to a key query.
 
-use crate::prelude::*;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::serf::config::Config;
 use crate::swim::Name;
 use crate::wire::serf::KeyResponse;
 use crate::wire::value::messages;
@@ -16,7 +21,8 @@ const IN_FILE: &[u8] = b"file";
 const IN_MEMORY: &[u8] = b"memory";
 
 messages! {
-    /// A [`KeyResponse`] to a successful change. HashiCorp's Serf skips the additional field without a log line.
+    /// A [`KeyResponse`] to a successful change. HashiCorp's Serf skips the additional field without a log
+    /// line.
     pub(super) struct KeysChanged<'a> {
         result: bool = Result,
         message: &'a [u8] = Message,
@@ -28,8 +34,9 @@ messages! {
 }
 
 impl KeysChanged<'_> {
-    pub(super) fn new(is_stored: bool) -> Self {
-        Self { result: true, storage: if is_stored { IN_FILE } else { IN_MEMORY }, ..Self::default() }
+    pub(super) fn new(config: &Config) -> Self {
+        let storage = if config.store_keys { IN_FILE } else { IN_MEMORY };
+        Self { result: true, storage, ..Self::default() }
     }
 }
 
@@ -49,8 +56,8 @@ pub struct KeyReport<I = Name> {
     pub keys: BTreeMap<String, usize>,
     /// Only for a list: each primary key in base64, and the number of nodes that encrypt with it.
     pub primary_keys: BTreeMap<String, usize>,
-    /// The nodes that succeeded without a message, and whether each stores its keys for its next start. `None` if a
-    /// node does not report that. Only responses to a change do, and none of HashiCorp's Serf.
+    /// The nodes that succeeded without a message, and whether each stores its keys for its next start.
+    /// `None` if a node does not report that. Only responses to a change do, and none of HashiCorp's Serf.
     pub stores_keys: BTreeMap<I, Option<bool>>,
 }
 
@@ -79,18 +86,26 @@ pub enum KeyError {
 impl<I: Ord> KeyReport<I> {
     /// A report for this number of nodes, without responses.
     pub fn new(num_nodes: usize) -> Self {
-        let (messages, keys, primary_keys, stores_keys) = Default::default();
-        Self { messages, num_nodes, num_resp: 0, num_err: 0, keys, primary_keys, stores_keys }
+        Self {
+            messages: BTreeMap::new(),
+            num_nodes,
+            num_resp: 0,
+            num_err: 0,
+            keys: BTreeMap::new(),
+            primary_keys: BTreeMap::new(),
+            stores_keys: BTreeMap::new(),
+        }
     }
 
     /// Checks that every node responded and succeeded.
     ///
     /// # Errors
     ///
-    /// Returns [`KeyError::Failed`] if a node reported a failure. Otherwise returns [`KeyError::Missing`] if the
-    /// number of responses differs from the number of nodes.
+    /// Returns [`KeyError::Failed`] if a node reported a failure. Otherwise returns [`KeyError::Missing`] if
+    /// the number of responses differs from the number of nodes.
     pub fn check(&self) -> Result<(), KeyError> {
-        let (nodes, responded) = (self.num_nodes, self.num_resp);
+        let nodes = self.num_nodes;
+        let responded = self.num_resp;
         match self.num_err {
             0 if responded == nodes => Ok(()),
             0 => Err(KeyError::Missing { responded, nodes }),
@@ -100,16 +115,22 @@ impl<I: Ord> KeyReport<I> {
 
     /// Adds the response of a node. Returns its warning, if it succeeded with one.
     pub fn add(&mut self, from: I, payload: &[u8]) -> Option<&str> {
-        let result = self.count_keys(payload);
         self.num_resp += 1;
-        self.num_err += usize::from(result.is_err());
-        let is_warning = result.is_ok();
-        let (Ok(message) | Err(message)) = result;
-        if is_warning && message.is_empty() {
-            self.stores_keys.insert(from, stores_keys(payload));
-            return None;
+        match self.count_keys(payload) {
+            Ok(message) if message.is_empty() => {
+                self.stores_keys.insert(from, stores_keys(payload));
+                None
+            }
+            Ok(warning) => {
+                let entry = self.messages.entry(from).insert_entry(warning);
+                Some(entry.into_mut())
+            }
+            Err(reason) => {
+                self.num_err += 1;
+                self.messages.insert(from, reason);
+                None
+            }
         }
-        Some(self.messages.entry(from).insert_entry(message).into_mut().as_str()).filter(|_| is_warning)
     }
 
     /// Counts the keys in a response. Returns its message, as an error if the node failed.
@@ -121,11 +142,15 @@ impl<I: Ord> KeyReport<I> {
         };
         let response = KeyResponse::read(&mut Reader::new(body))
             .map_err(|err| format!("Failed to decode key query response: {err}"))?;
-        response.keys.iter().for_each(|key| count(&mut self.keys, key));
+
+        for key in response.keys.iter() {
+            count(&mut self.keys, key);
+        }
         // Only responses to a list have a primary key.
         if !response.primary_key.is_empty() {
             count(&mut self.primary_keys, response.primary_key);
         }
+
         let message = String::from_utf8_lossy(response.message).into_owned();
         if response.result { Ok(message) } else { Err(message) }
     }

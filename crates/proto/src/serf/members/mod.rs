@@ -10,205 +10,558 @@
 //!            gone without a leave
 //! ```
 //!
-//! A member that is gone has left if a leave intent or the member itself announced it. Otherwise it has failed.
+//! A member that is gone has left if a leave intent or the member itself announced it. Otherwise it has
+//! failed.
+//!
+//! A full state has the Lamport time of the latest intent of each member. Only for members that left does it
+//! also have the kind of intent. Nothing in it is gossiped on.
 
-pub(crate) mod intents;
-pub(crate) mod name_conflict;
-pub(crate) mod table;
+pub(super) mod admission;
+pub(super) mod intents;
+mod log;
+pub(super) mod name_conflict;
+pub(super) mod table;
 
-use crate::prelude::*;
-use crate::serf::{Config, Event, IntentKind, MemberEventKind, Record, Serf, Status};
-use crate::swim::{self, Address, Instant, LoggedName, Name, Notice, Severity, State, Topic};
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
 
-/// Log lines about member changes in 10 seconds. A large cluster may start at once, but peers can invent members.
-const LINES_MAX: u32 = 10_000;
+use self::intents::{Intent, IntentBuffer, IntentKind, IntentSource};
+use self::log::MemberLog;
+use self::table::{Record, Table};
+use crate::serf::config::Config;
+use crate::serf::context::Context;
+use crate::serf::event::{MemberChange, MemberEventKind};
+use crate::serf::lamport::{LamportClock, TRUSTED_MAX};
+use crate::serf::member::Status;
+use crate::serf::message::{Exchange, encode};
+use crate::serf::output::broadcast::QueueKind;
+use crate::serf::snapshot::Snapshot;
+use crate::swim::{self, Identity, Instant, LoggedName, Name, Origin, Severity, State, Topic};
+use crate::wire::serf::{Join, Leave, PushPull};
+use crate::wire::{MessageKind, tags};
 
-impl Serf {
-    /// The gossip layer reports a member that was unknown or gone. The first one is the local node.
-    pub(crate) fn member_joined(&mut self, member: &swim::Member) {
-        let name = member.name.as_bytes();
-        self.recall.remove(name);
-        self.recall.remove_address(&member.addr);
-        self.end_silence_of(name);
-        let at = match self.table.find(name) {
-            None => {
-                self.make_room();
-                self.missing.remove(name);
-                let intent = self.intents.get(name);
-                let leaves = intent.is_some_and(|intent| intent.kind == IntentKind::Leave);
-                let status = if leaves { Status::Leaving } else { Status::Alive };
-                let mut record = Record::new(member.identity.clone(), status);
-                if let Some(intent) = intent {
-                    record.status_ltime = intent.ltime;
-                    record.from_push_pull = intent.from_push_pull && !leaves;
-                }
-                self.table.insert(record)
+/// What a leave intent has done.
+#[derive(Debug)]
+#[must_use]
+pub(crate) enum LeaveOutcome {
+    /// The intent is old, or this node has refuted it.
+    Ignored,
+    /// The member is not in the table. [`Members::buffer_intent`] stores the intent.
+    UnknownMember(Intent),
+    /// The intent is new.
+    Applied {
+        /// Set if a failed member was declared to have left.
+        change: Option<MemberChange>,
+        /// Whether [`Members::prune`] must follow, after the change has been reported.
+        must_prune: bool,
+    },
+}
+
+/// The members' part of a full state of this node.
+#[derive(Debug)]
+pub(crate) struct MemberState<'a> {
+    /// Each member, with the Lamport time of its latest intent.
+    pub(crate) status_ltimes: Vec<(&'a [u8], u64)>,
+    pub(crate) left: Vec<&'a [u8]>,
+}
+
+/// The member table, the member clock, and the intents that change them.
+#[derive(Debug)]
+pub(crate) struct Members {
+    table: Table,
+    intents: IntentBuffer,
+    clock: LamportClock,
+    last_reap: Instant,
+    log: MemberLog,
+}
+
+impl Members {
+    pub(crate) fn new(hash_seed: u64) -> Self {
+        Self {
+            table: Table::new(hash_seed),
+            intents: IntentBuffer::default(),
+            clock: LamportClock::START,
+            last_reap: Instant::ZERO,
+            log: MemberLog::default(),
+        }
+    }
+
+    pub(crate) fn restore(&mut self, snapshot: &Snapshot) {
+        self.clock.restore(snapshot.member_clock);
+    }
+
+    pub(crate) fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// The time of the member clock.
+    pub(crate) fn time(&self) -> u64 {
+        self.clock.time()
+    }
+
+    /// The latest intent that arrived while this name was not in the table.
+    pub(crate) fn buffered_intent(&self, name: &[u8]) -> Option<&Intent> {
+        self.intents.get(name)
+    }
+
+    pub(crate) fn log_change(&mut self, cx: &mut Context, change: &MemberChange) {
+        self.log.write(cx, change);
+    }
+
+    fn change(&self, kind: MemberEventKind, at: usize) -> MemberChange {
+        let record = &self.table[at];
+        MemberChange { kind, identity: record.identity().clone(), status: record.status(), is_forced: false }
+    }
+
+    // Notifications of the gossip layer
+
+    /// Adds live members without reporting a change. Known members stay unchanged.
+    pub(crate) fn add_silently(&mut self, members: &[swim::Member]) {
+        self.table.reserve(members.len());
+        for member in members {
+            if self.table.find(member.name.as_bytes()).is_none() {
+                self.table.insert(Record::new(member.identity.clone(), Status::Alive));
             }
+        }
+    }
+
+    /// Applies the join of a member that was unknown or gone. The first one is the local node.
+    pub(crate) fn mark_joined(&mut self, cx: &mut Context, identity: &Arc<Identity>) -> MemberChange {
+        let at = match self.table.find(identity.name.as_bytes()) {
+            None => self.table.insert(self.new_record(identity)),
             Some(at) => {
-                let record = &self.table[at];
-                let is_recent = |since| self.now.since(since) < self.config.flap_timeout;
-                let is_flap = record.status() == Status::Failed && record.gone_since().is_some_and(is_recent);
-                self.stats.flaps += u64::from(is_flap);
-                self.table.set_status(at, Status::Alive, self.now);
-                self.table.refresh(at, member);
+                if is_flap(cx, &self.table[at]) {
+                    cx.stats.flaps += 1;
+                }
+                self.table.set_status(at, Status::Alive, cx.now());
+                self.table.set_identity(at, identity.clone());
                 at
             }
         };
-        self.stats.joins += 1;
-        self.check_tags(at);
-        self.report_member(MemberEventKind::Join, at, false);
+
+        cx.stats.joins += 1;
+        warn_of_bad_tags(cx, identity);
+        self.change(MemberEventKind::Join, at)
     }
 
-    /// The gossip layer reports that a member is gone. Decides whether it left or failed.
-    pub(crate) fn member_gone(&mut self, member: &swim::Member) {
-        let Some(at) = self.table.find(member.name.as_bytes()) else { return };
+    /// Creates the record of a new member, with the intent that has arrived before it.
+    fn new_record(&self, identity: &Arc<Identity>) -> Record {
+        let Some(intent) = self.intents.get(identity.name.as_bytes()) else {
+            return Record::new(identity.clone(), Status::Alive);
+        };
+
+        let (status, source) = match intent.kind {
+            IntentKind::Join => (Status::Alive, intent.source),
+            IntentKind::Leave => (Status::Leaving, IntentSource::Message),
+        };
+        let mut record = Record::new(identity.clone(), status);
+        record.set_status_ltime(intent.ltime, source);
+        record
+    }
+
+    /// Decides whether a member that is gone has left or failed. `state` is its state in the gossip layer.
+    pub(crate) fn mark_gone(&mut self, cx: &mut Context, name: &[u8], state: State) -> Option<MemberChange> {
+        let at = self.table.find(name)?;
         match self.table[at].status() {
-            // The member's own leave message in the gossip layer, `State::Left`, can arrive before its leave intent.
-            Status::Alive if member.state != State::Left => {
-                self.mark_gone(at, Status::Failed);
-                self.stats.failed += 1;
-                self.recall.insert(self.now, &member.name, &member.addr);
-                self.report_member(MemberEventKind::Failed, at, false);
+            // The member's own leave message in the gossip layer, `State::Left`, can arrive before its leave
+            // intent.
+            Status::Alive if state != State::Left => {
+                self.table.set_status(at, Status::Failed, cx.now());
+                cx.stats.failed += 1;
+                Some(self.change(MemberEventKind::Failed, at))
             }
             Status::Alive | Status::Leaving => {
-                self.mark_gone(at, Status::Left);
-                self.stats.left += 1;
-                self.report_member(MemberEventKind::Leave, at, false);
-                if self.table[at].prune {
-                    self.erase(at, true);
-                }
+                self.table.set_status(at, Status::Left, cx.now());
+                cx.stats.left += 1;
+                Some(self.change(MemberEventKind::Leave, at))
             }
             status => {
-                let name = LoggedName(member.name.as_bytes());
+                let name = LoggedName(name);
                 let text = format_args!("ignoring the departure of '{name}': its status is already {status}");
-                self.notice(Severity::Warn, Topic::Membership, text);
+                cx.notice(Severity::Warn, Topic::Membership, text);
+                None
             }
         }
     }
 
-    /// The gossip layer reports a member with a new address, new meta data or new versions.
-    pub(crate) fn member_updated(&mut self, member: &swim::Member) {
-        let Some(at) = self.table.find(member.name.as_bytes()) else { return };
-        self.table.refresh(at, member);
-        self.stats.updates += 1;
-        self.check_tags(at);
-        self.report_member(MemberEventKind::Update, at, false);
+    /// Applies a new address, new meta data or new versions of a member.
+    pub(crate) fn update(&mut self, cx: &mut Context, identity: &Arc<Identity>) -> Option<MemberChange> {
+        let at = self.table.find(identity.name.as_bytes())?;
+        self.table.set_identity(at, identity.clone());
+
+        cx.stats.updates += 1;
+        warn_of_bad_tags(cx, identity);
+        Some(self.change(MemberEventKind::Update, at))
     }
 
-    /// Two nodes with different addresses claim one name. The gossip layer keeps the known one.
-    pub(crate) fn conflict(&mut self, existing: &swim::Member, other: &Address) {
-        self.stats.conflicts += 1;
-        let (name, addr) = (&existing.name, &existing.addr);
-        let resolves = self.resolves_conflict(existing, other);
-        if self.is_me(name.as_bytes()) {
-            let text = format_args!(
-                "Node name conflicts with another node at {other}. Names must be unique! \
-                 (Resolution enabled: {resolves})"
-            );
-            self.notice(Severity::Error, Topic::Conflict, text);
-            if resolves {
-                self.start_conflict_query();
+    // Intents
+
+    /// Applies a join intent. Returns whether it is new and should be gossiped on.
+    pub(crate) fn apply_join(&mut self, cx: &mut Context, join: &Join<'_>, source: IntentSource) -> bool {
+        let intent = Intent::new(IntentKind::Join, join.ltime, source);
+        self.clock.witness(intent.ltime);
+        let Some(at) = self.table.find(join.node) else { return self.buffer_intent(cx, join.node, intent) };
+
+        // A leave known only from a push/pull may really have been this join. If it was a leave, the member
+        // will soon be gone, and the leave is reported again.
+        let record = self.table.record_mut(at);
+        let may_be_same = intent.ltime == record.status_ltime()
+            && (record.status_source() == IntentSource::FullState || intent.ltime == TRUSTED_MAX)
+            && record.status() == Status::Leaving;
+        if !may_be_same && !record.is_superseded_by(&intent) {
+            return false;
+        }
+
+        record.set_status_ltime(intent.ltime, source);
+        // The member may have joined again before the gossip layer noticed that it had left.
+        if record.status() == Status::Leaving {
+            record.cancel_prune();
+            self.table.set_status(at, Status::Alive, cx.now());
+        }
+        true
+    }
+
+    /// Applies a leave intent, which the member or an operator sent.
+    pub(crate) fn apply_leave(
+        &mut self,
+        cx: &mut Context,
+        leave: &Leave<'_>,
+        source: IntentSource,
+    ) -> LeaveOutcome {
+        let intent = Intent::new(IntentKind::Leave, leave.ltime, source);
+        self.clock.witness(intent.ltime);
+        let Some(at) = self.table.find(leave.node) else { return LeaveOutcome::UnknownMember(intent) };
+
+        let is_me = cx.is_me(leave.node);
+        let record = self.table.record_mut(at);
+        if is_me && cx.is_alive() {
+            // A leave with the time of this node's own join must be refuted too. A peer that receives the
+            // leave first treats the join as old, and would show this node as leaving permanently.
+            if intent.ltime >= record.status_ltime() {
+                self.refute_leave(cx);
             }
+            return LeaveOutcome::Ignored;
+        }
+
+        // The local node must stay in its own list.
+        let must_prune = leave.prune && !is_me;
+        let status = record.status();
+        let is_new = if intent.ltime == TRUSTED_MAX && record.status_ltime() == TRUSTED_MAX {
+            status == Status::Failed || (must_prune && status == Status::Left)
         } else {
-            let name = LoggedName(name.as_bytes());
-            let text = format_args!("Name conflict for '{name}' both {addr} and {other} are claiming");
-            self.notice(Severity::Warn, Topic::Conflict, text);
+            record.is_superseded_by(&intent)
+        };
+        if !is_new {
+            return LeaveOutcome::Ignored;
+        }
+
+        // Update the time even if the status stays. Otherwise two nodes could exchange the same leave without
+        // end.
+        record.set_status_ltime(intent.ltime, source);
+        let change = match status {
+            Status::None => return LeaveOutcome::Ignored,
+            Status::Alive => {
+                self.table.set_status(at, Status::Leaving, cx.now());
+                None
+            }
+            Status::Failed => Some(self.declare_left(cx.now(), at)),
+            Status::Leaving | Status::Left => None,
+        };
+        LeaveOutcome::Applied { change, must_prune }
+    }
+
+    /// Changes a failed member to left.
+    fn declare_left(&mut self, now: Instant, at: usize) -> MemberChange {
+        // The tombstone starts with this change. Counted from the failure, it could expire at once.
+        self.table.set_status(at, Status::Left, now);
+        MemberChange { is_forced: true, ..self.change(MemberEventKind::Leave, at) }
+    }
+
+    /// Stores an intent about an unknown member. Returns whether it is new and should be gossiped on.
+    pub(crate) fn buffer_intent(&mut self, cx: &mut Context, name: &[u8], intent: Intent) -> bool {
+        let is_new = self.intents.upsert(cx.now(), name, intent);
+        if !self.intents.exceeds_limit() {
+            return is_new;
+        }
+
+        self.intents.purge(|_| false);
+        cx.stats.dropped_intents += 1;
+        let text = format_args!("too many intents about unknown members, dropped the oldest");
+        cx.notice(Severity::Warn, Topic::Limit, text);
+
+        // The intent must not be gossiped on. Under such a load each intent would be dropped before its last
+        // copy arrives, and would count as new again without end.
+        false
+    }
+
+    /// Returns the Lamport time for a new intent of this node, later than all known intents.
+    pub(crate) fn next_intent_time(&mut self) -> u64 {
+        self.clock.tick()
+    }
+
+    /// Broadcasts a join intent of this node. Returns its Lamport time.
+    pub(crate) fn announce_join(&mut self, cx: &mut Context) -> u64 {
+        let me = cx.name().clone();
+        let ltime = self.next_intent_time();
+        let join = Join { ltime, node: me.as_bytes() };
+        self.apply_join(cx, &join, IntentSource::Message);
+
+        // With its name as the subject, it replaces an older one that is still queued. Otherwise a peer that
+        // repeats false leave intents would fill the queues of the whole cluster with refutations.
+        let message = encode(MessageKind::Join, &join);
+        cx.broadcast(QueueKind::OwnIntent, &message, Some(me), Origin::UNKNOWN);
+        ltime
+    }
+
+    fn refute_leave(&mut self, cx: &mut Context) {
+        cx.stats.refuted += 1;
+        let time = self.announce_join(cx);
+
+        let text = format_args!("refuting an older leave intent at time {time}");
+        cx.notice(Severity::Debug, Topic::Refute, text);
+    }
+
+    // Full states
+
+    pub(crate) fn local_state(&self) -> MemberState<'_> {
+        let times = self.table.iter().map(|record| (record.name().as_bytes(), record.status_ltime()));
+        let left = self.table.with_status(Status::Left).map(|record| record.name().as_bytes());
+        MemberState { status_ltimes: times.collect(), left: left.collect() }
+    }
+
+    pub(crate) fn merge_clock(&mut self, state: &PushPull<'_>, exchange: Exchange) {
+        self.clock.witness_clock(state.ltime, exchange.is_initiated);
+    }
+
+    /// Merges the report of a peer that a member has left. `ltime` is the time of the latest intent that the
+    /// peer received. That is the leave, or a later join if the peer has not yet seen the member return.
+    ///
+    /// HashiCorp's Serf adds one to the time, because a leave is later than the join that it ends. This node
+    /// does so only for itself: for another member, a time that is too late would hide that it has returned.
+    pub(crate) fn merge_left(&mut self, cx: &mut Context, node: &[u8], ltime: u64) -> LeaveOutcome {
+        let ltime = ltime.min(TRUSTED_MAX);
+        let mut leave = Leave { ltime, node, prune: false };
+
+        if cx.is_me(node) {
+            // A live node refutes the leave, and its new join must be later for all peers that accepted the
+            // leave. If this node did leave, the time stays as it is.
+            if cx.is_alive() {
+                leave.ltime = ltime.saturating_add(1);
+            }
+            return self.apply_leave(cx, &leave, IntentSource::FullState);
+        }
+        let Some(at) = self.table.find(node) else {
+            return self.apply_leave(cx, &leave, IntentSource::FullState);
+        };
+
+        self.clock.witness(ltime);
+        let record = self.table.record_mut(at);
+        match record.status() {
+            // Both sides agree, so keep the later time. If both added one, this time and the member clocks of
+            // the cluster would rise with each exchange until the tombstone expires.
+            Status::Left => {
+                record.set_status_ltime(record.status_ltime().max(ltime), record.status_source());
+                LeaveOutcome::Ignored
+            }
+            // The member is already down, so it is safe to adopt the peer's leave. Keep its time as received:
+            // incremented at every hop, it could overtake the join of a member that has returned.
+            Status::Failed if ltime >= record.status_ltime() => {
+                record.set_status_ltime(ltime, IntentSource::Message);
+                LeaveOutcome::Applied { change: Some(self.declare_left(cx.now(), at)), must_prune: false }
+            }
+            // The gossip layer has merged the peer's list and still considers the member alive. So the leave
+            // counts only if the peer received a later intent than this node. Adding one to the time could
+            // show a returned member as leaving permanently, because it would not receive the leave and
+            // could not refute it. If the member is really gone, a later exchange reports it again.
+            Status::Alive | Status::Leaving if ltime > record.status_ltime() && ltime < TRUSTED_MAX => {
+                self.apply_leave(cx, &leave, IntentSource::FullState)
+            }
+            Status::None | Status::Alive | Status::Leaving | Status::Failed => LeaveOutcome::Ignored,
         }
     }
 
-    pub(crate) fn mark_gone(&mut self, at: usize, status: Status) {
-        self.table.set_status(at, status, self.now);
-        self.stop_waiting_for(&self.table[at].name.clone());
+    /// Merges the times of the latest intents of the members that are not in `left`.
+    ///
+    /// A later time for this node itself is from a join before a restart, or from a leave that it did not
+    /// receive. Peers that received such a leave show this node as leaving until it refutes.
+    pub(crate) fn merge_others(&mut self, cx: &mut Context, state: &PushPull<'_>, left: &LeftMembers<'_>) {
+        for (node, ltime) in state.status_ltimes.iter() {
+            if left.contains_key(node) {
+                continue;
+            }
+
+            let ltime = ltime.min(TRUSTED_MAX);
+            let has_missed_own_intent = cx.is_me(node)
+                && cx.is_alive()
+                && self.table.get(node).is_some_and(|record| ltime > record.status_ltime());
+            if has_missed_own_intent {
+                self.clock.witness(ltime);
+                self.refute_leave(cx);
+            } else {
+                self.apply_join(cx, &Join { ltime, node }, IntentSource::FullState);
+            }
+        }
     }
 
-    /// The next time to call [`Serf::reap`]. None while no member is failed or left, and no intent is buffered.
-    pub(crate) fn reap_at(&self) -> Option<Instant> {
-        let config = &self.config;
-        // A policy can return any time, and another one at each call.
-        let configured = config.reconnect_timeout.min(config.tombstone_timeout);
-        let shortest = if config.policies.reap.is_some() { Duration::ZERO } else { configured };
-        let member = self.table.first_gone().map(|since| since + shortest.max(config.reap_interval));
+    // Removal
+
+    /// The next time to call [`Members::reap`]. None while no member is failed or left, and no intent is
+    /// buffered.
+    pub(crate) fn next_reap(&self, config: &Config) -> Option<Instant> {
+        let shortest_timeout = match config.policies.reap {
+            // A policy can return any time, and another one at each call.
+            Some(_) => Duration::ZERO,
+            None => config.reconnect_timeout.min(config.tombstone_timeout),
+        };
+        let member = self.table.first_gone().map(|since| since + shortest_timeout.max(config.reap_interval));
         let intent = self.intents.oldest().map(|at| at + config.recent_intent_timeout);
+
         let first = member.into_iter().chain(intent).min()?;
         Some(first.max(self.last_reap + config.reap_interval))
     }
 
     /// Removes members and intents whose timeout has expired.
-    pub(crate) fn reap(&mut self) {
-        self.last_reap = self.now;
-        let expired = self.table.gone().map(|at| &self.table[at]).filter(|record| self.is_expired(record));
-        let expired: Vec<Name> = expired.map(|record| record.name.clone()).collect();
+    pub(crate) fn reap(&mut self, cx: &Context) -> Vec<MemberChange> {
+        self.last_reap = cx.now();
+        self.intents.purge(|at| cx.now().since(at) >= cx.config().recent_intent_timeout);
+
+        // A removal changes indices, so the names are collected first.
+        let gone = self.table.gone().map(|at| &self.table[at]);
+        let expired: Vec<Name> =
+            gone.filter(|record| is_expired(cx, record)).map(|record| record.name().clone()).collect();
+
+        let mut changes = Vec::new();
         for name in expired {
             if let Some(at) = self.table.find(name.as_bytes()) {
-                self.erase(at, false);
+                changes.push(self.remove(at));
             }
         }
-        self.intents.purge(|at| self.now.since(at) >= self.config.recent_intent_timeout);
+        changes
     }
 
-    /// Whether a failed or left member has been kept long enough.
-    fn is_expired(&self, record: &Record) -> bool {
-        let Config { tombstone_timeout, reconnect_timeout, ref policies, .. } = self.config;
-        let default = if record.status() == Status::Left { tombstone_timeout } else { reconnect_timeout };
-        let timeout = policies.reap.as_ref().map_or(default, |policy| policy(&record.to_member(), default));
-        record.gone_since().is_some_and(|since| self.now.since(since) >= timeout)
+    /// Removes the member that has been gone longest if the table is full. The table keeps gone members
+    /// longer than the gossip layer, so a peer could otherwise fill the memory with invented members that
+    /// fail.
+    pub(crate) fn make_room(&mut self, config: &Config) -> Option<MemberChange> {
+        if self.table.len() < config.gossip.limits.max_members {
+            return None;
+        }
+
+        let oldest = self.table.gone().next()?;
+        Some(self.remove(oldest))
     }
 
-    /// Removes a member from the list. A failed one may be in another part of a split cluster, so it is still called.
-    pub(crate) fn erase(&mut self, at: usize, forced: bool) {
-        self.report_member(MemberEventKind::Reap, at, forced);
-        let record = self.table.remove(at);
-        if record.status() == Status::Failed {
-            self.missing.insert(&record.name, &record.addr);
+    /// Removes a member that has left. Any other member is marked for [`Members::complete_prune`]: the gossip
+    /// layer still lists it, and would never report it again if it were removed at once.
+    pub(crate) fn prune(&mut self, name: &[u8]) -> Option<MemberChange> {
+        let at = self.table.find(name)?;
+        self.table.record_mut(at).request_prune();
+        self.complete_prune(name)
+    }
+
+    /// Removes a member if it has left and is marked to be pruned.
+    pub(crate) fn complete_prune(&mut self, name: &[u8]) -> Option<MemberChange> {
+        let at = self.table.find(name)?;
+        let record = &self.table[at];
+        if record.status() != Status::Left || !record.awaits_prune() {
+            return None;
+        }
+
+        Some(MemberChange { is_forced: true, ..self.remove(at) })
+    }
+
+    fn remove(&mut self, at: usize) -> MemberChange {
+        let change = self.change(MemberEventKind::Reap, at);
+        self.table.remove(at);
+        change
+    }
+}
+
+/// The members that have left according to a full state, each with the time of its latest intent.
+pub(crate) type LeftMembers<'a> = BTreeMap<&'a [u8], u64>;
+
+pub(crate) fn left_members<'a>(state: &PushPull<'a>) -> LeftMembers<'a> {
+    let mut left: LeftMembers<'a> = state.left_members.iter().map(|node| (node, 0)).collect();
+    for (node, ltime) in state.status_ltimes.iter() {
+        if let Some(time) = left.get_mut(node) {
+            *time = ltime;
         }
     }
+    left
+}
 
-    pub(crate) fn has_alive_peers(&self) -> bool {
-        let me = self.table.get(self.name().as_bytes()).is_some_and(|me| me.status() == Status::Alive);
-        self.table.count(Status::Alive) > usize::from(me)
+/// Whether the return of this member counts as a flap.
+fn is_flap(cx: &Context, record: &Record) -> bool {
+    let is_recent = |since| cx.now().since(since) < cx.config().flap_timeout;
+    record.status() == Status::Failed && record.gone_since().is_some_and(is_recent)
+}
+
+/// Whether a failed or left member has been kept long enough.
+fn is_expired(cx: &Context, record: &Record) -> bool {
+    let config = cx.config();
+    let configured =
+        if record.status() == Status::Left { config.tombstone_timeout } else { config.reconnect_timeout };
+    let timeout = match &config.policies.reap {
+        Some(policy) => policy(&record.to_member(), configured),
+        None => configured,
+    };
+
+    record.gone_since().is_some_and(|since| cx.now().since(since) >= timeout)
+}
+
+fn warn_of_bad_tags(cx: &mut Context, identity: &Identity) {
+    if let Err(err) = tags::for_each(&identity.meta, |_, _| {}) {
+        cx.stats.bad_tags += 1;
+        let name = LoggedName(identity.name.as_bytes());
+        let text = format_args!("tags of '{name}' are partly unreadable: {err}");
+        cx.notice(Severity::Warn, Topic::RefusedClaim, text);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::serf::tests::{context, members};
+
+    fn leave(members: &mut Members, cx: &mut Context, node: &str) -> LeaveOutcome {
+        let leave = Leave { ltime: 5, node: node.as_bytes(), prune: true };
+        members.apply_leave(cx, &leave, IntentSource::Message)
     }
 
-    /// Whether there is a member of this name that has neither left nor failed.
-    pub(crate) fn is_present(&self, name: &[u8]) -> bool {
-        self.table.get(name).is_some_and(|record| record.status().is_present())
+    #[test]
+    fn leave_of_a_failed_member_returns_a_forced_change_once() {
+        let cx = &mut context();
+        let mut members = members(&["a"]);
+        assert_eq!(members.mark_gone(cx, b"a", State::Dead).unwrap().kind, MemberEventKind::Failed);
+
+        let LeaveOutcome::Applied { change: Some(change), must_prune: true } = leave(&mut members, cx, "a")
+        else {
+            panic!("the leave was not applied");
+        };
+        assert!(change.is_forced && change.status == Status::Left);
+        assert!(matches!(leave(&mut members, cx, "a"), LeaveOutcome::Ignored));
     }
 
-    /// Reports a member event, and logs it within the limit of [`LINES_MAX`].
-    pub(crate) fn report_member(&mut self, kind: MemberEventKind, at: usize, forced: bool) {
-        if let Some(suppressed) = self.member_lines.admit(self.now, LINES_MAX) {
-            let record = &self.table[at];
-            let (name, host) = (LoggedName(record.name.as_bytes()), &record.addr.host);
-            let forced = if forced { " (forced)" } else { "" };
-            let text = match kind {
-                MemberEventKind::Join => format!("EventMemberJoin: {name} {host}"),
-                MemberEventKind::Leave => format!("EventMemberLeave{forced}: {name} {host}"),
-                MemberEventKind::Failed => format!("EventMemberFailed: {name} {host}"),
-                MemberEventKind::Update => format!("EventMemberUpdate: {name}"),
-                MemberEventKind::Reap if forced.is_empty() => format!("EventMemberReap: {name}"),
-                MemberEventKind::Reap => format!("EventMemberReap (forced): {name} {host}"),
-            };
-            self.outbox.push(Event::Notice(Notice::new(Severity::Info, Topic::Serf, text, suppressed)));
-        }
-        self.record_member(kind, at);
-        self.outbox.member_event(self.now, kind, &self.table[at]);
+    #[test]
+    fn live_member_is_pruned_only_after_it_has_left() {
+        let cx = &mut context();
+        let mut members = members(&["a"]);
+        assert!(matches!(leave(&mut members, cx, "a"), LeaveOutcome::Applied { change: None, .. }));
+        assert!(members.prune(b"a").is_none());
+
+        assert_eq!(members.mark_gone(cx, b"a", State::Dead).unwrap().kind, MemberEventKind::Leave);
+        assert_eq!(members.complete_prune(b"a").unwrap().kind, MemberEventKind::Reap);
+        assert!(members.table().get(b"a").is_none());
     }
 
-    /// Removes the member that has been gone longest if the table is full. The table keeps gone members longer than the
-    /// gossip layer, so a peer could otherwise fill the memory with invented members that fail.
-    fn make_room(&mut self) {
-        let oldest = self.table.gone().next();
-        if let Some(at) = oldest.filter(|_| self.table.len() >= self.config.gossip.limits.max_members) {
-            self.erase(at, false);
-        }
-    }
-
-    fn check_tags(&mut self, at: usize) {
-        let identity = self.table[at].identity.clone();
-        if let Err(err) = crate::wire::tags::for_each(&identity.meta, |_, _| {}) {
-            self.stats.bad_tags += 1;
-            let name = LoggedName(identity.name.as_bytes());
-            let text = format_args!("tags of '{name}' are partly unreadable: {err}");
-            self.notice(Severity::Warn, Topic::RefusedClaim, text);
-        }
+    #[test]
+    fn leave_about_this_node_is_refuted_with_a_later_join() {
+        let cx = &mut context();
+        let mut members = members(&[]);
+        assert!(matches!(leave(&mut members, cx, "me"), LeaveOutcome::Ignored));
+        assert_eq!(members.table().get(b"me").unwrap().status_ltime(), 6);
+        assert_eq!(cx.queues.len(QueueKind::OwnIntent), 1);
     }
 }

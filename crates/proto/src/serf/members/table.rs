@@ -1,38 +1,72 @@
-//! All members, failed and left ones included: a dense vector with a hash index by name, and counts by status.
+//! All members, failed and left ones included: a dense vector with a hash index by name, and counts by
+//! status.
 
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::hash::BuildHasher;
+use core::ops::Index;
+use core::slice;
 
+use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-use crate::prelude::*;
-use crate::serf::{CachedCoordinate, Member, Status};
-use crate::swim::{Identity, Instant, Name};
+use crate::serf::member::{Member, Status};
+use crate::serf::members::intents::{Intent, IntentSource};
+use crate::swim::{Address, Identity, Instant, Name, Peer};
 
-#[derive(Debug, Clone, Deref)]
+#[derive(Debug, Clone)]
 pub(crate) struct Record {
     /// Name, address, tags and versions of the member. Shared with the gossip layer.
-    #[deref(forward)]
-    pub(crate) identity: Arc<Identity>,
+    identity: Arc<Identity>,
     status: Status,
-    /// Lamport time of the latest intent about the member.
-    pub(crate) status_ltime: u64,
-    /// Whether that time is from a full state. Full states do not distinguish join times from leave times.
-    pub(crate) from_push_pull: bool,
-    /// Whether to remove the member once it has left.
-    pub(crate) prune: bool,
+    status_ltime: u64,
+    status_source: IntentSource,
+    awaits_prune: bool,
     gone_since: Option<Instant>,
-    /// The latest coordinate. Boxed to save memory: in a large cluster it is unknown for most members.
-    pub(crate) cached_coordinate: Option<Box<CachedCoordinate>>,
 }
 
 impl Record {
-    pub(crate) fn new(identity: Arc<Identity>, status: Status) -> Self {
-        let (status_ltime, from_push_pull, prune, gone_since, cached_coordinate) = Default::default();
-        Self { identity, status, status_ltime, from_push_pull, prune, gone_since, cached_coordinate }
+    pub(super) fn new(identity: Arc<Identity>, status: Status) -> Self {
+        Self {
+            identity,
+            status,
+            status_ltime: 0,
+            status_source: IntentSource::Message,
+            awaits_prune: false,
+            gone_since: None,
+        }
+    }
+
+    pub(crate) fn identity(&self) -> &Arc<Identity> {
+        &self.identity
+    }
+
+    pub(crate) fn name(&self) -> &Name {
+        &self.identity.name
+    }
+
+    pub(crate) fn addr(&self) -> &Address {
+        &self.identity.addr
     }
 
     pub(crate) fn status(&self) -> Status {
         self.status
+    }
+
+    /// Lamport time of the latest intent about the member.
+    pub(crate) fn status_ltime(&self) -> u64 {
+        self.status_ltime
+    }
+
+    /// Where [`Record::status_ltime`] is from.
+    pub(super) fn status_source(&self) -> IntentSource {
+        self.status_source
+    }
+
+    /// Whether the member is removed once it has left.
+    pub(crate) fn awaits_prune(&self) -> bool {
+        self.awaits_prune
     }
 
     /// When the member failed or left. None if it is present.
@@ -43,27 +77,64 @@ impl Record {
     pub(crate) fn to_member(&self) -> Member {
         Member::new(&self.identity, self.status)
     }
+
+    pub(crate) fn to_peer(&self) -> Peer {
+        Peer::new(self.addr().clone(), self.name().clone())
+    }
+
+    /// Whether an intent replaces the latest one about the member.
+    pub(super) fn is_superseded_by(&self, intent: &Intent) -> bool {
+        intent.supersedes(self.status_ltime, self.status_source)
+    }
+
+    pub(super) fn set_status_ltime(&mut self, ltime: u64, source: IntentSource) {
+        self.status_ltime = ltime;
+        self.status_source = source;
+    }
+
+    pub(super) fn request_prune(&mut self) {
+        self.awaits_prune = true;
+    }
+
+    pub(super) fn cancel_prune(&mut self) {
+        self.awaits_prune = false;
+    }
 }
 
-/// The member table. It dereferences to its records. The index of a record is valid until the next removal.
-#[derive(Debug, Default, Deref, derive_more::DerefMut)]
+/// The member table. The index of a record is valid until the next removal.
+#[derive(Debug)]
 pub(crate) struct Table {
-    #[deref(forward)]
-    #[deref_mut(forward)]
     records: Vec<Record>,
+    /// Indices into `records`.
     by_name: HashTable<u32>,
-    hasher: foldhash::fast::FixedState,
+    hasher: FixedState,
+    /// Number of records, indexed by [`Status`].
     counts: [usize; 5],
     /// Failed and left members, by the time of that change.
     gone: BTreeSet<(Instant, Name)>,
-    /// Incremented whenever the public data of a member changes.
-    pub(crate) version: u64,
+    version: u64,
 }
 
 impl Table {
-    pub(crate) fn new(seed: u64) -> Self {
-        // Peers choose the names. With a known seed they could create hash collisions.
-        Self { hasher: foldhash::fast::FixedState::with_seed(seed), version: 1, ..Self::default() }
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            records: Vec::new(),
+            by_name: HashTable::new(),
+            // Peers choose the names. With a known seed they could create hash collisions.
+            hasher: FixedState::with_seed(seed),
+            counts: [0; 5],
+            gone: BTreeSet::new(),
+            version: 1,
+        }
+    }
+
+    /// Increases whenever the public data of a member changes.
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.records.len()
     }
 
     pub(crate) fn count(&self, status: Status) -> usize {
@@ -75,84 +146,164 @@ impl Table {
         self.count(Status::Alive) + self.count(Status::Leaving)
     }
 
-    pub(crate) fn find(&self, name: &[u8]) -> Option<usize> {
-        let same = |at: &u32| self.records[*at as usize].name.as_bytes() == name;
-        self.by_name.find(self.hasher.hash_one(name), same).map(|at| *at as usize)
+    /// Whether there is a member of this name that has neither left nor failed.
+    pub(crate) fn is_present(&self, name: &[u8]) -> bool {
+        self.status(name).is_present()
+    }
+
+    /// Whether a member other than the local node `me` is alive.
+    pub(crate) fn has_alive_peers(&self, me: &Name) -> bool {
+        let is_local_alive = self.status(me.as_bytes()) == Status::Alive;
+        self.count(Status::Alive) > usize::from(is_local_alive)
+    }
+
+    /// Whether a member of this name is on the host of `addr`. The port may differ.
+    pub(crate) fn is_member_at(&self, addr: &Address, name: &[u8]) -> bool {
+        self.get(name).is_some_and(|member| member.addr().same_host(addr))
+    }
+
+    /// The status of a member. [`Status::None`] if the name is unknown.
+    pub(crate) fn status(&self, name: &[u8]) -> Status {
+        self.get(name).map_or(Status::None, Record::status)
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&Record> {
         self.find(name).map(|at| &self.records[at])
     }
 
-    pub(crate) fn with(&self, status: Status) -> impl Iterator<Item = &Record> {
-        self.records.iter().filter(move |r| r.status == status)
+    pub(crate) fn iter(&self) -> slice::Iter<'_, Record> {
+        self.records.iter()
     }
 
-    pub(crate) fn reserve(&mut self, more: usize) {
+    pub(crate) fn with_status(&self, status: Status) -> impl Iterator<Item = &Record> {
+        self.records.iter().filter(move |record| record.status == status)
+    }
+
+    pub(super) fn find(&self, name: &[u8]) -> Option<usize> {
+        let has_name = |at: &u32| self.records[*at as usize].name().as_bytes() == name;
+        self.by_name.find(self.hasher.hash_one(name), has_name).map(|at| *at as usize)
+    }
+
+    pub(super) fn record_mut(&mut self, at: usize) -> &mut Record {
+        &mut self.records[at]
+    }
+
+    /// The time since which the earliest of the failed and left members is gone.
+    pub(super) fn first_gone(&self) -> Option<Instant> {
+        self.gone.first().map(|(since, _)| *since)
+    }
+
+    /// Indices of the failed and left members, in the order in which they failed or left.
+    pub(super) fn gone(&self) -> impl Iterator<Item = usize> {
+        self.gone.iter().filter_map(|(_, name)| self.find(name.as_bytes()))
+    }
+
+    pub(super) fn reserve(&mut self, more: usize) {
         self.records.reserve_exact(more);
-        self.by_name.reserve(more, |at| self.hasher.hash_one(self.records[*at as usize].name.as_bytes()));
+        self.by_name.reserve(more, |at| hash(&self.hasher, &self.records[*at as usize]));
     }
 
-    /// Adds a record. Its name must not be in the table yet.
-    pub(crate) fn insert(&mut self, record: Record) -> usize {
+    /// Adds a record, and returns its index. Its name must not be in the table yet.
+    pub(super) fn insert(&mut self, record: Record) -> usize {
         let at = self.records.len();
+        let name_hash = hash(&self.hasher, &record);
         self.counts[record.status as usize] += 1;
         self.version += 1;
+
         self.records.push(record);
-        let hash = |at: &u32| self.hasher.hash_one(self.records[*at as usize].name.as_bytes());
-        self.by_name.insert_unique(hash(&(at as u32)), at as u32, hash);
+        let rehash = |at: &u32| hash(&self.hasher, &self.records[*at as usize]);
+        self.by_name.insert_unique(name_hash, at as u32, rehash);
         at
     }
 
     /// Changes the status of a member. `now` becomes the time at which it failed or left.
-    pub(crate) fn set_status(&mut self, at: usize, status: Status, now: Instant) {
+    pub(super) fn set_status(&mut self, at: usize, status: Status, now: Instant) {
         let record = &mut self.records[at];
         if let Some(since) = record.gone_since.take() {
-            self.gone.remove(&(since, record.name.clone()));
+            self.gone.remove(&(since, record.name().clone()));
         }
         if !status.is_present() {
             record.gone_since = Some(now);
-            self.gone.insert((now, record.name.clone()));
+            self.gone.insert((now, record.name().clone()));
         }
+
         self.counts[record.status as usize] -= 1;
         self.counts[status as usize] += 1;
         record.status = status;
         self.version += 1;
     }
 
-    /// When the first of the failed and left members failed or left.
-    pub(crate) fn first_gone(&self) -> Option<Instant> {
-        self.gone.first().map(|(since, _)| *since)
-    }
-
-    /// Failed and left members, in the order in which they failed or left.
-    pub(crate) fn gone(&self) -> impl Iterator<Item = usize> {
-        self.gone.iter().filter_map(|(_, name)| self.find(name.as_bytes()))
-    }
-
-    /// Takes over the current identity of a member from the gossip layer.
-    pub(crate) fn refresh(&mut self, at: usize, member: &crate::swim::Member) {
-        self.records[at].identity = member.identity.clone();
+    /// Replaces the identity of a member by one with the same name.
+    pub(super) fn set_identity(&mut self, at: usize, identity: Arc<Identity>) {
+        self.records[at].identity = identity;
         self.version += 1;
     }
 
     /// Removes a record. The last record takes its index.
-    pub(crate) fn remove(&mut self, at: usize) -> Record {
-        let last = self.records.len() - 1;
-        let hash = |at: usize| self.hasher.hash_one(self.records[at].name.as_bytes());
-        let (removed, moved) = (hash(at), hash(last));
-        if let Ok(entry) = self.by_name.find_entry(removed, |index| *index as usize == at) {
+    pub(super) fn remove(&mut self, at: usize) {
+        let removed_hash = hash(&self.hasher, &self.records[at]);
+        if let Ok(entry) = self.by_name.find_entry(removed_hash, |index| *index as usize == at) {
             entry.remove();
         }
-        if let Some(index) = self.by_name.find_mut(moved, |index| *index as usize == last) {
+
+        let last = self.records.len() - 1;
+        let last_hash = hash(&self.hasher, &self.records[last]);
+        if let Some(index) = self.by_name.find_mut(last_hash, |index| *index as usize == last) {
             *index = at as u32;
         }
+
         let record = self.records.swap_remove(at);
         if let Some(since) = record.gone_since {
-            self.gone.remove(&(since, record.name.clone()));
+            self.gone.remove(&(since, record.name().clone()));
         }
         self.counts[record.status as usize] -= 1;
         self.version += 1;
-        record
+    }
+}
+
+impl Index<usize> for Table {
+    type Output = Record;
+
+    fn index(&self, at: usize) -> &Record {
+        &self.records[at]
+    }
+}
+
+fn hash(hasher: &FixedState, record: &Record) -> u64 {
+    hasher.hash_one(record.name().as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::serf::tests::identity;
+
+    fn table(names: &[&str]) -> Table {
+        let mut table = Table::new(1);
+        for name in names {
+            table.insert(Record::new(identity(name, 2), Status::Alive));
+        }
+        table
+    }
+
+    #[test]
+    fn last_record_is_found_after_it_took_the_index_of_a_removed_one() {
+        let mut table = table(&["a", "b", "c"]);
+        table.remove(0);
+        assert_eq!([b"a", b"b", b"c"].map(|name| table.find(name)), [None, Some(1), Some(0)]);
+        assert_eq!(table.present(), 2);
+    }
+
+    #[test]
+    fn gone_members_are_ordered_by_their_latest_change() {
+        let mut table = table(&["a", "b", "c"]);
+        table.set_status(0, Status::Failed, Instant::from_nanos(1));
+        table.set_status(1, Status::Failed, Instant::from_nanos(2));
+        table.set_status(0, Status::Left, Instant::from_nanos(3));
+        assert_eq!(table.gone().collect::<Vec<_>>(), [1, 0]);
+
+        table.set_status(1, Status::Alive, Instant::from_nanos(4));
+        assert_eq!(table.first_gone(), Some(Instant::from_nanos(3)));
+        assert_eq!(table.count(Status::Failed), 0);
     }
 }

@@ -1,10 +1,12 @@
 //! The broadcast queues of the Serf layer, and how they share a datagram. This node's own messages have
 //! separate queues, so that a flood of forwarded messages does not displace them.
 
-use crate::prelude::*;
-use crate::serf::{Config, Serf};
+use alloc::vec::Vec;
+
+use derive_more::Display;
+
 use crate::swim::{
-    Backlog, CommandId, FairScheduler, Name, Order, Origin, Recipient, Severity, Topic, TransmitQueue,
+    Backlog, CommandId, FairScheduler, Instant, Name, Order, Origin, Recipient, TransmitQueue,
 };
 
 /// A queue with more messages is pruned at once, without waiting for the next periodic check. The limit is
@@ -28,23 +30,49 @@ pub(crate) enum QueueKind {
     Event,
 }
 
+impl QueueKind {
+    const ALL: [Self; 6] =
+        [Self::OwnIntent, Self::Intent, Self::OwnQuery, Self::Query, Self::OwnEvent, Self::Event];
+
+    fn order(self) -> Order {
+        match self {
+            Self::OwnIntent | Self::Intent => Order::NewestFirst,
+            Self::OwnQuery | Self::Query | Self::OwnEvent | Self::Event => Order::OldestFirst,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Queues {
+    /// Indexed by [`QueueKind`].
     queues: [TransmitQueue; 6],
+    /// Divides a datagram among all queues but the first.
     fair_share: FairScheduler<5>,
-    /// Size of the longest message that fits in a datagram.
-    pub(crate) room: usize,
+    room: usize,
+    next_check: Option<Instant>,
 }
 
 impl Default for Queues {
     fn default() -> Self {
-        use Order::{NewestFirst, OldestFirst};
-        let orders = [NewestFirst, NewestFirst, OldestFirst, OldestFirst, OldestFirst, OldestFirst];
-        Self { queues: orders.map(TransmitQueue::new), fair_share: FairScheduler::default(), room: 0 }
+        Self {
+            queues: QueueKind::ALL.map(|kind| TransmitQueue::new(kind.order())),
+            fair_share: FairScheduler::default(),
+            room: 0,
+            next_check: None,
+        }
     }
 }
 
 impl Queues {
+    /// Size of the longest message that fits in a datagram.
+    pub(crate) fn room(&self) -> usize {
+        self.room
+    }
+
+    pub(crate) fn set_room(&mut self, room: usize) {
+        self.room = room;
+    }
+
     pub(crate) fn len(&self, queue: QueueKind) -> usize {
         self.queues[queue as usize].len()
     }
@@ -64,12 +92,20 @@ impl Queues {
     ) -> usize {
         let queue = &mut self.queues[queue as usize];
         queue.push(message, subject, origin, waiter);
+
         let is_full = queue.backlog(0).bytes > BURST_BYTES_MAX;
-        queue.prune(if is_full { queue.len() / 8 * 7 } else { BURST_MAX })
+        let kept_max = if is_full { queue.len() / 8 * 7 } else { BURST_MAX };
+        queue.prune(kept_max)
     }
 
-    /// Fills a datagram for `to`. This node's own intents go first. The other queues share the remaining space. Each
-    /// message uses its length and `overhead` bytes of `limit`. It is sent at most `transmissions` times.
+    /// Shortens a queue to `max` messages, and returns how many were dropped.
+    pub(crate) fn prune(&mut self, queue: QueueKind, max: usize) -> usize {
+        self.queues[queue as usize].prune(max)
+    }
+
+    /// Fills a datagram for `to`. This node's own intents go first. The other queues share the remaining
+    /// space. Each message uses its length and `overhead` bytes of `limit`. It is sent at most
+    /// `transmissions` times.
     pub(crate) fn take(
         &mut self,
         to: Recipient,
@@ -80,12 +116,15 @@ impl Queues {
     ) {
         let [own, others @ ..] = &mut self.queues;
         limit -= own.take(to, overhead, limit, transmissions, |message| put(message));
+
         if !to.counts {
             // A member that is considered dead only gets intents, which it needs to refute. If it was
             // restarted, the queued events and queries are older than its start.
-            others[0].take(to, overhead, limit, transmissions, |message| put(message));
+            let [intents, ..] = others;
+            intents.take(to, overhead, limit, transmissions, |message| put(message));
             return;
         }
+
         let waiting = others.each_ref().map(|queue| queue.backlog(overhead).in_phase(to.phase));
         self.fair_share.divide(limit, waiting, |index, room| {
             others[index].take(to, overhead, room, transmissions, |message| put(message))
@@ -102,47 +141,29 @@ impl Queues {
         // Commands only wait for messages of this queue.
         self.queues[QueueKind::OwnIntent as usize].finished().collect()
     }
-}
 
-impl Serf {
-    /// Queues a message for gossip. One that does not fit in a datagram is dropped: it would stay queued forever.
-    pub(crate) fn broadcast(&mut self, queue: QueueKind, bytes: &[u8], subject: Option<Name>, from: Origin) {
-        if bytes.len() <= self.queues.room {
-            let dropped = self.queues.push(queue, bytes, subject, from, None);
-            return self.count_dropped(queue, dropped);
-        }
-        self.stats.dropped_broadcasts += 1;
-        let len = bytes.len();
-        let text = format_args!("{queue} of {len} bytes does not fit in a datagram and is not forwarded");
-        self.notice(Severity::Warn, Topic::Limit, text);
+    /// The next check of the queue lengths. None while the queues are empty.
+    pub(crate) fn next_check(&self) -> Option<Instant> {
+        self.next_check
     }
 
-    pub(crate) fn count_dropped(&mut self, queue: QueueKind, dropped: usize) {
-        if dropped > 0 {
-            self.stats.dropped_broadcasts += dropped as u64;
-            let text = format_args!("{queue} queue is full, dropped messages: {dropped}");
-            self.notice(Severity::Warn, Topic::Limit, text);
+    /// Schedules a check, unless one is scheduled. Cancels it if the queues are empty.
+    pub(crate) fn schedule_check(&mut self, at: Instant) {
+        if self.is_empty() {
+            self.next_check = None;
+        } else {
+            self.next_check.get_or_insert(at);
         }
     }
 
-    /// Logs a warning for long queues, and prunes those above the limit.
-    pub(crate) fn check_queues(&mut self) {
-        use QueueKind::{Event, Intent, OwnEvent, OwnQuery, Query};
-        let Config { queue_depth_warning, max_queue_depth, min_queue_depth, .. } = self.config;
-        let max = depth_max(self.table.len(), max_queue_depth, min_queue_depth);
-        for queue in [Intent, OwnQuery, Query, OwnEvent, Event] {
-            let depth = self.queues.len(queue);
-            if depth >= queue_depth_warning {
-                self.log(Severity::Warn, format_args!("{queue} queue depth: {depth}"));
-            }
-            let dropped = self.queues.queues[queue as usize].prune(max);
-            self.count_dropped(queue, dropped);
-        }
+    /// Removes the scheduled check if it is due. Returns whether it was.
+    pub(crate) fn begin_check(&mut self, now: Instant) -> bool {
+        self.next_check.take_if(|at| *at <= now).is_some()
     }
 }
 
 /// Maximum queue length in a cluster of `members`. `max` and `min` are the configured limits.
-fn depth_max(members: usize, max: usize, min: usize) -> usize {
+pub(crate) fn depth_max(members: usize, max: usize, min: usize) -> usize {
     if min == 0 { max } else { min.max(members.saturating_mul(2)) }
 }
 
@@ -216,7 +237,7 @@ mod tests {
         push(&mut q, QueueKind::OwnIntent, b"a", Some(CommandId(1)));
         push(&mut q, QueueKind::OwnIntent, b"b", Some(CommandId(2)));
         push(&mut q, QueueKind::OwnIntent, b"c", None);
-        assert_eq!(q.queues[QueueKind::OwnIntent as usize].prune(2), 1);
+        assert_eq!(q.prune(QueueKind::OwnIntent, 2), 1);
         assert_eq!(q.finished(), [CommandId(1)]);
         take(&mut q, 3, 100, 2);
         assert_eq!(q.finished(), []);
@@ -251,6 +272,21 @@ mod tests {
             push(&mut q, QueueKind::Event, &[7; 90], None);
         }
         assert!(take(&mut q, 3, 1000, 1).contains(&b"ours".to_vec()));
+    }
+
+    #[test]
+    fn check_is_scheduled_only_while_messages_are_queued() {
+        let mut q = queues(100);
+        let first = Instant::from_nanos(5);
+        q.schedule_check(first);
+        assert_eq!(q.next_check(), None);
+
+        push(&mut q, QueueKind::Event, b"e", None);
+        q.schedule_check(first);
+        q.schedule_check(Instant::from_nanos(9));
+        assert!(!q.begin_check(Instant::ZERO));
+        assert!(q.begin_check(first));
+        assert_eq!(q.next_check(), None);
     }
 
     #[test]

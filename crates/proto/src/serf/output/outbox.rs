@@ -5,11 +5,17 @@
 //! A window opens with the first held event. It closes after its full period, or earlier when no further
 //! event arrives for the quiescent period. Then all held events are reported and removed.
 
-use MemberEventKind::{Failed, Join, Leave, Reap, Update};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
 
-use crate::prelude::*;
-use crate::serf::{Config, Event, Member, MemberEvent, MemberEventKind, Record, Status, UserEvent};
-use crate::swim::{Identity, Instant, Name};
+use crate::serf::config::Config;
+use crate::serf::event::MemberEventKind::{self, Failed, Join, Leave, Reap, Update};
+use crate::serf::event::{Event, MemberChange, MemberEvent, UserEvent};
+use crate::serf::member::Status;
+use crate::swim::{EVENTS_KEPT, Instant, Name};
 
 /// Most bytes of user events held. Each event costs its name, its payload and [`EVENT_BYTES`]. An event that
 /// does not fit closes the window early, so none is lost.
@@ -21,16 +27,16 @@ const EVENT_BYTES: usize = 128;
 #[derive(Debug)]
 pub(crate) struct Outbox {
     /// Events to report now.
-    pub(crate) events: VecDeque<Event>,
+    events: VecDeque<Event>,
     member_window: Window,
     /// The latest change of each member in this window.
-    changes: BTreeMap<Name, Change>,
+    changes: BTreeMap<Name, MemberChange>,
     /// Most changes held. The table has at most this many members at a time. But more names can change within
     /// one window, because members can be removed from the table while their events are held.
     changes_max: usize,
     /// The last reported change of each member. A member whose reap is reported is removed, so there are no
     /// more entries than members known and held.
-    reported: BTreeMap<Name, Change>,
+    reported: BTreeMap<Name, MemberChange>,
     user_window: Window,
     /// The held user events: for each name, those with the latest Lamport time. No list is empty.
     user_events: BTreeMap<Name, Vec<UserEvent>>,
@@ -55,30 +61,44 @@ impl Outbox {
         self.events.push_back(event);
     }
 
-    /// Holds a member event. If coalescing is off, reports it at once.
-    pub(crate) fn member_event(&mut self, now: Instant, kind: MemberEventKind, record: &Record) {
-        if !self.member_window.is_on() {
-            let members = vec![record.to_member()];
-            return self.push(Event::Member(MemberEvent { kind, members }));
+    /// Removes the next event to report.
+    pub(crate) fn pop(&mut self) -> Option<Event> {
+        let event = self.events.pop_front();
+        if event.is_none() {
+            self.events.shrink_to(EVENTS_KEPT);
         }
-        if self.changes.len() >= self.changes_max && !self.changes.contains_key(&record.name) {
+        event
+    }
+
+    /// Holds a member event. If coalescing is off, reports it at once.
+    pub(crate) fn member_event(&mut self, now: Instant, change: &MemberChange) {
+        if !self.member_window.is_on() {
+            let members = vec![change.to_member()];
+            self.push(Event::Member(MemberEvent { kind: change.kind, members }));
+            return;
+        }
+
+        let name = change.identity.name.clone();
+        if self.changes.len() >= self.changes_max && !self.changes.contains_key(&name) {
             self.flush_members();
         }
-        let change = Change { kind, identity: record.identity.clone(), status: record.status() };
-        self.changes.insert(record.name.clone(), change);
+        self.changes.insert(name, change.clone());
         self.member_window.extend(now);
     }
 
     /// Holds a user event that may be coalesced, and reports any other one at once.
     pub(crate) fn user_event(&mut self, now: Instant, event: UserEvent) {
         if !event.coalesce || !self.user_window.is_on() {
-            return self.push(Event::User(event));
+            self.push(Event::User(event));
+            return;
         }
+
         let bytes = cost(&event);
         if self.user_bytes + bytes > USER_BYTES_MAX {
             self.flush_users();
         }
         self.user_window.extend(now);
+
         let held = self.user_events.entry(event.name.clone()).or_default();
         match held.first().map(|first| first.ltime) {
             Some(ltime) if ltime > event.ltime => return,
@@ -113,13 +133,14 @@ impl Outbox {
     }
 
     fn flush_members(&mut self) {
-        self.member_window.ends = None;
+        self.member_window.close();
+
         let mut batches =
             [Join, Leave, Failed, Update, Reap].map(|kind| MemberEvent { kind, members: Vec::new() });
         let is_burst = self.changes.len() > self.reported.len();
         for (name, change) in mem::take(&mut self.changes) {
             for kind in difference(self.reported.get(&name), &change) {
-                batches[*kind as usize].members.push(Member::new(&change.identity, change.status));
+                batches[*kind as usize].members.push(change.to_member());
             }
             if change.kind == Reap {
                 self.reported.remove(&name);
@@ -128,15 +149,22 @@ impl Outbox {
             }
         }
         if is_burst {
-            // Insertions in ascending order leave the nodes of a tree half empty. Building it anew fills them.
+            // Insertions in ascending order leave the nodes of a tree half empty. Building it anew fills
+            // them.
             self.reported = mem::take(&mut self.reported).into_iter().collect();
         }
-        self.events.extend(batches.into_iter().filter(|batch| !batch.members.is_empty()).map(Event::Member));
+
+        for batch in batches {
+            if !batch.members.is_empty() {
+                self.push(Event::Member(batch));
+            }
+        }
     }
 
     fn flush_users(&mut self) {
-        self.user_window.ends = None;
+        self.user_window.close();
         self.user_bytes = 0;
+
         let mut groups: Vec<Vec<UserEvent>> = mem::take(&mut self.user_events).into_values().collect();
         groups.sort_by_key(|group| group[0].ltime);
         self.events.extend(groups.into_iter().flatten().map(Event::User));
@@ -150,13 +178,14 @@ struct Window {
     period: Duration,
     /// Time without events after which the window closes early.
     quiescent: Duration,
-    /// When the period ends, and when the quiescent period ends.
-    ends: Option<(Instant, Instant)>,
+    /// When the period ends. None while the window is closed.
+    period_end: Option<Instant>,
+    quiescent_end: Instant,
 }
 
 impl Window {
     fn new(period: Duration, quiescent: Duration) -> Self {
-        Self { period, quiescent, ends: None }
+        Self { period, quiescent, period_end: None, quiescent_end: Instant::ZERO }
     }
 
     fn is_on(&self) -> bool {
@@ -165,21 +194,17 @@ impl Window {
 
     /// Opens the window if it is closed, and starts the quiescent period again.
     fn extend(&mut self, now: Instant) {
-        let (end, _) = self.ends.unwrap_or((now + self.period, now));
-        self.ends = Some((end, now + self.quiescent));
+        self.period_end.get_or_insert(now + self.period);
+        self.quiescent_end = now + self.quiescent;
+    }
+
+    fn close(&mut self) {
+        self.period_end = None;
     }
 
     fn due(&self) -> Option<Instant> {
-        self.ends.map(|(end, quiet)| end.min(quiet))
+        self.period_end.map(|end| end.min(self.quiescent_end))
     }
-}
-
-/// A change of a member, and its state afterwards.
-#[derive(Debug)]
-struct Change {
-    kind: MemberEventKind,
-    identity: Arc<Identity>,
-    status: Status,
 }
 
 /// The events that lead from the last reported change (rows) to the last change of the window (columns).
@@ -194,7 +219,7 @@ struct Change {
 ///
 /// A member that was reported as alive and is reaped has two events, because many handlers remove a server
 /// from service on `member-leave` and `member-failed` only.
-fn difference(before: Option<&Change>, change: &Change) -> &'static [MemberEventKind] {
+fn difference(before: Option<&MemberChange>, change: &MemberChange) -> &'static [MemberEventKind] {
     let reported = before.map(|before| before.kind);
     let alive = before.filter(|before| matches!(before.kind, Join | Update));
     match change.kind {
@@ -220,7 +245,7 @@ fn cost(event: &UserEvent) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::swim::Address;
+    use crate::swim::{Address, Identity};
     use alloc::format;
     use alloc::string::{String, ToString};
     use alloc::vec;
@@ -260,16 +285,14 @@ mod tests {
                 Leave => Status::Left,
                 Failed | Reap => Status::Failed,
             };
-            let record = record(name, meta, status);
-            self.outbox.member_event(self.now, kind, &record);
+            self.outbox.member_event(self.now, &change(kind, name, meta, status));
         }
 
         /// Counts members as reported: the first ones as alive, the others as failed.
         fn reported(&mut self, alive: &[&str], failed: &[&str]) {
             for (names, kind) in [(alive, Join), (failed, Failed)] {
                 for name in names {
-                    let identity = record(name, b"", Status::Alive).identity;
-                    let change = Change { kind, identity, status: Status::Alive };
+                    let change = change(kind, name, b"", Status::Alive);
                     self.outbox.reported.insert(Name::from(*name), change);
                 }
             }
@@ -305,14 +328,14 @@ mod tests {
         }
     }
 
-    fn record(name: &str, meta: &[u8], status: Status) -> Record {
+    fn change(kind: MemberEventKind, name: &str, meta: &[u8], status: Status) -> MemberChange {
         let identity = Identity {
             name: name.into(),
             addr: Address::new(&[10, 0, 0, 2], 7946),
             meta: meta.into(),
             versions: [0; 6],
         };
-        Record::new(identity.into(), status)
+        MemberChange { kind, identity: identity.into(), status, is_forced: false }
     }
 
     fn user(name: &str, ltime: u64, payload: &[u8], coalesce: bool) -> UserEvent {

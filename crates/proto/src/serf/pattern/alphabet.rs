@@ -3,9 +3,10 @@
 //! A class such as `\pL` compiles to many kilobytes, once for each repetition. But an expression distinguishes only a
 //! few groups of characters. One character can stand for its whole group, in the classes and in the text.
 
-use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 
-use crate::prelude::*;
+use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
 
 /// Most different classes with characters outside of ASCII. Each has one bit in the key of a group.
 const CLASSES_MAX: usize = u64::BITS as usize;
@@ -127,6 +128,9 @@ fn restrict(hir: &Hir, kept: &ClassUnicode) -> Hir {
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString;
+    use alloc::vec;
+
     use regex_automata::meta::Regex;
 
     use super::*;

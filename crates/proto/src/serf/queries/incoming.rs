@@ -1,226 +1,110 @@
-//! Queries of other nodes: which ones can still be answered, and how acks and responses are sent and relayed.
+//! The received queries that this node can still answer.
 
-use crate::prelude::*;
-use crate::serf::{Certificate, QueryKey, Serf, Status, decode, encode};
-use crate::swim::{Address, Host, Instant, LoggedName, Name, Peer, Severity, Topic};
-use crate::wire::serf::{QueryResponse, RelayHeader, UdpAddr};
-use crate::wire::{Malformed, MessageKind, Reader};
+use alloc::collections::BTreeMap;
+use core::time::Duration;
 
-/// Most queries held for answers: this many from members, and as many from other addresses. At 100 queries a second
-/// they last longer than the default timeout in large clusters. At the limit the oldest query is dropped.
+use crate::serf::context::Context;
+use crate::serf::message::encode;
+use crate::serf::query::{QueryKey, RespondError};
+use crate::swim::{Address, Instant, Name};
+use crate::wire::MessageKind;
+use crate::wire::serf::{FLAG_ACK, QueryResponse};
+
+/// Most queries held for answers: this many from members, and as many from other addresses. At 100 queries a
+/// second they last longer than the default timeout in large clusters. At the limit the oldest query is
+/// dropped.
 const RECEIVED_MAX: usize = 4096;
-/// First gossip protocol version whose members can relay.
-const RELAYS_SINCE: u8 = 5;
-/// In smaller clusters all candidates are collected. Random draws could miss some of them.
-const SMALL: usize = 64;
-
-/// Why a response was not sent. The messages are those of HashiCorp's Serf.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum RespondError {
-    /// The encoded response exceeds `query_response_size_limit`. Nothing was sent; a shorter one is still accepted.
-    #[error("response exceeds limit of {0} bytes")]
-    TooLong(usize),
-    /// This node has already responded. Each node may respond once.
-    #[error("response already sent")]
-    AlreadySent,
-    /// The query has timed out, or newer queries have displaced it. Nothing was sent.
-    #[error("response is past the deadline")]
-    PastDeadline,
-}
 
 /// The sender of a query, and where it expects acks and responses.
 #[derive(Debug, Clone)]
-pub(crate) struct QueryOrigin {
-    pub(crate) ltime: u64,
-    pub(crate) id: u32,
-    pub(crate) addr: Address,
+pub(super) struct QueryOrigin {
+    pub(super) ltime: u64,
+    pub(super) id: u32,
+    pub(super) addr: Address,
     /// Whether the query came from `addr`. Otherwise another node forwarded it, or the address is forged.
-    pub(crate) is_sender: bool,
+    pub(super) is_sender: bool,
     /// Whether a member of this name is on the host of `addr`.
-    pub(crate) is_member: bool,
+    pub(super) is_member: bool,
     /// Empty if the query has no name.
-    pub(crate) name: Name,
-    pub(crate) relay_factor: u8,
+    pub(super) name: Name,
+    pub(super) relay_factor: u8,
+}
+
+impl QueryOrigin {
+    pub(super) fn ack<'a>(&self, me: &'a Name) -> QueryResponse<'a> {
+        QueryResponse { flags: FLAG_ACK, ..self.response(me, &[]) }
+    }
+
+    pub(super) fn response<'a>(&self, me: &'a Name, payload: &'a [u8]) -> QueryResponse<'a> {
+        let payload = if payload.is_empty() { None } else { Some(payload.into()) };
+        QueryResponse { ltime: self.ltime, id: self.id, from: me.as_bytes(), flags: 0, payload }
+    }
 }
 
 #[derive(Debug)]
-struct Query {
+struct ReceivedQuery {
     origin: QueryOrigin,
     deadline: Instant,
-    answered: bool,
+    is_answered: bool,
 }
 
 /// Queries that can be answered, in the order of their arrival. Queries of members have a separate limit.
 #[derive(Debug, Default)]
-pub(crate) struct ReceivedQueries {
-    members: BTreeMap<QueryKey, Query>,
-    others: BTreeMap<QueryKey, Query>,
-    last: u64,
+pub(super) struct ReceivedQueries {
+    members: BTreeMap<QueryKey, ReceivedQuery>,
+    others: BTreeMap<QueryKey, ReceivedQuery>,
+    last_key: u64,
 }
 
 impl ReceivedQueries {
-    pub(crate) fn insert(&mut self, now: Instant, origin: QueryOrigin, timeout: Duration) -> QueryKey {
+    pub(super) fn insert(&mut self, now: Instant, origin: QueryOrigin, timeout: Duration) -> QueryKey {
         let queries = if origin.is_member { &mut self.members } else { &mut self.others };
-        let is_expired = |query: &Query| query.deadline < now;
+        let is_expired = |query: &ReceivedQuery| query.deadline < now;
         while queries.len() >= RECEIVED_MAX || queries.values().next().is_some_and(is_expired) {
             queries.pop_first();
         }
-        self.last += 1;
-        let key = QueryKey(self.last);
-        queries.insert(key, Query { origin, deadline: now + timeout, answered: false });
+
+        self.last_key += 1;
+        let key = QueryKey(self.last_key);
+        queries.insert(key, ReceivedQuery { origin, deadline: now + timeout, is_answered: false });
         key
     }
 
-    fn get_mut(&mut self, key: QueryKey) -> Option<&mut Query> {
-        self.members.get_mut(&key).or_else(|| self.others.get_mut(&key))
+    pub(super) fn origin(&self, key: QueryKey) -> Option<&QueryOrigin> {
+        let query = self.members.get(&key).or_else(|| self.others.get(&key))?;
+        Some(&query.origin)
     }
 
-    /// The name of the node that sent a query. Empty if it is unknown.
-    pub(crate) fn sender(&mut self, key: QueryKey) -> Name {
-        self.get_mut(key).map(|query| query.origin.name.clone()).unwrap_or_default()
-    }
-}
+    /// Whether the response with this payload exceeds the size limit. False for a query that is not held.
+    pub(super) fn is_too_long(&self, cx: &Context, key: QueryKey, payload: &[u8]) -> bool {
+        let Some(origin) = self.origin(key) else { return false };
 
-impl Serf {
-    pub(crate) fn respond(&mut self, key: QueryKey, payload: &[u8]) -> Result<(), RespondError> {
-        let limit = self.config.query_response_size_limit;
-        let me = self.name().clone();
-        let query = self.received_queries.get_mut(key).ok_or(RespondError::PastDeadline)?;
-        if encode(MessageKind::QueryResponse, &query.origin.answer(&me, 0, payload)).len() > limit {
-            return Err(RespondError::TooLong(limit));
+        let message = encode(MessageKind::QueryResponse, &origin.response(cx.name(), payload));
+        message.len() > cx.config().query_response_size_limit
+    }
+
+    /// Marks a query as answered, unless it cannot be answered with this payload. Returns its sender.
+    pub(super) fn mark_answered(
+        &mut self,
+        cx: &Context,
+        key: QueryKey,
+        payload: &[u8],
+    ) -> Result<QueryOrigin, RespondError> {
+        if self.is_too_long(cx, key, payload) {
+            return Err(RespondError::TooLong(cx.config().query_response_size_limit));
         }
-        if query.answered {
+
+        let query = self.members.get_mut(&key).or_else(|| self.others.get_mut(&key));
+        let query = query.ok_or(RespondError::PastDeadline)?;
+        if query.is_answered {
             return Err(RespondError::AlreadySent);
         }
-        if self.now > query.deadline {
+        if cx.now() > query.deadline {
             return Err(RespondError::PastDeadline);
         }
-        query.answered = true;
-        let origin = query.origin.clone();
-        self.send_answer(&origin, 0, payload);
-        Ok(())
-    }
 
-    /// Sends an ack or a response to the address in the query, and through relays if the query asks for them.
-    pub(crate) fn send_answer(&mut self, origin: &QueryOrigin, flags: u32, payload: &[u8]) {
-        let me = self.name().clone();
-        let answer = origin.answer(&me, flags, payload);
-        let name = origin.name.as_bytes();
-        if self.is_me(name) && self.is_our_address(&origin.addr) {
-            return self.receive_answer(None, None, &answer);
-        }
-        // A query could name a third party as its sender, and have all members send answers there.
-        if !origin.is_sender && !self.is_member_at(&origin.addr, name) {
-            self.stats.refused_answers += 1;
-            return;
-        }
-        let message = encode(MessageKind::QueryResponse, &answer);
-        if self.may_send(&origin.addr, name, message.len()) {
-            self.relay_to_others(origin, &message);
-            self.datagrams.push((Peer::new(origin.addr.clone(), origin.name.clone()), message));
-        }
-    }
-
-    pub(crate) fn is_our_address(&self, addr: &Address) -> bool {
-        addr.same_socket(&self.config.gossip.advertise)
-    }
-
-    /// Whether a member of this name is on this host. The port may differ.
-    pub(crate) fn is_member_at(&self, addr: &Address, name: &[u8]) -> bool {
-        self.table.get(name).is_some_and(|member| member.addr.same_host(addr))
-    }
-
-    /// Whether `len` bytes may be sent to an address that a peer chose. Addresses of non-members share a small quota.
-    fn may_send(&mut self, addr: &Address, name: &[u8], len: usize) -> bool {
-        let is_member = self.is_member_at(addr, name);
-        if addr.port == 0 || (!is_member && matches!(addr.host, Host::Other(_))) {
-            self.stats.refused_answers += 1;
-            let text = format_args!("cannot send to '{}' at {addr}: invalid address", LoggedName(name));
-            self.notice(Severity::Debug, Topic::Serf, text);
-            return false;
-        }
-        let is_allowed = is_member || self.unproven.take_many(self.now, len);
-        self.stats.dropped_answers += u64::from(!is_allowed);
-        is_allowed
-    }
-
-    /// Sends an answer to as many relays as the query requests.
-    fn relay_to_others(&mut self, origin: &QueryOrigin, answer: &[u8]) {
-        let wanted = usize::from(origin.relay_factor);
-        if wanted == 0 || self.table.len() <= wanted {
-            return;
-        }
-        let QueryOrigin { addr, name, .. } = origin;
-        let addr = UdpAddr { ip: addr.host.as_bytes().into(), port: addr.port.into(), zone: b"" };
-        let mut message = encode(MessageKind::Relay, &RelayHeader { addr, dest_name: name.as_bytes() });
-        message.extend_from_slice(answer);
-        if message.len() > self.config.query_response_size_limit {
-            let len = message.len();
-            self.stats.dropped_relays += 1;
-            let text = format_args!(
-                "response of {len} bytes with its relay header is too long to relay, sent directly only"
-            );
-            return self.notice(Severity::Warn, Topic::Limit, text);
-        }
-        for at in self.choose_relays(origin, wanted) {
-            if !self.relays.take(self.now) {
-                self.stats.dropped_relays += 1;
-                return;
-            }
-            self.stats.relays_asked += 1;
-            let relay = &self.table[at];
-            self.datagrams.push((Peer::new(relay.addr.clone(), relay.name.clone()), message.clone()));
-        }
-    }
-
-    /// Chooses random members as relays. This node and the sender of the query are excluded.
-    fn choose_relays(&mut self, origin: &QueryOrigin, wanted: usize) -> Vec<usize> {
-        let Self { table, rng, config, .. } = self;
-        let fits = |at: &usize| {
-            let member = &table[*at];
-            member.status() == Status::Alive
-                && member.protocol_max() >= RELAYS_SINCE
-                && member.name != config.gossip.name
-                && member.name != origin.name
-        };
-        let (n, mut chosen) = (table.len(), Vec::new());
-        if n < SMALL.max(3 * wanted) {
-            chosen.extend((0..n).filter(fits));
-            rng.shuffle(&mut chosen);
-            chosen.truncate(wanted);
-            return chosen;
-        }
-        for at in (0..3 * n).map(|_| rng.below(n)).filter(fits) {
-            chosen.extend((!chosen.contains(&at)).then_some(at));
-            if chosen.len() == wanted {
-                break;
-            }
-        }
-        chosen
-    }
-
-    /// Forwards an answer of another node. Rejects other kinds, or an attacker could send any message to any address.
-    pub(crate) fn relay(&mut self, certificate: Certificate<'_>, body: &[u8]) -> Result<(), Malformed> {
-        let r = &mut Reader::new(body);
-        let header = RelayHeader::read(r)?;
-        let message = r.rest();
-        let answer = decode(MessageKind::QueryResponse, message)?;
-        let addr = Address::new(&header.addr.ip, u16::try_from(header.addr.port).unwrap_or(0));
-        if self.is_me(header.dest_name) && self.is_our_address(&addr) {
-            self.receive_answer(certificate, None, &answer);
-        } else if self.may_send(&addr, header.dest_name, message.len()) {
-            self.stats.relayed += 1;
-            self.datagrams.push((Peer::new(addr, header.dest_name.into()), message.to_vec()));
-        }
-        Ok(())
-    }
-}
-
-impl QueryOrigin {
-    fn answer<'a>(&self, me: &'a Name, flags: u32, payload: &'a [u8]) -> QueryResponse<'a> {
-        let payload = (!payload.is_empty()).then(|| payload.into());
-        QueryResponse { ltime: self.ltime, id: self.id, from: me.as_bytes(), flags, payload }
+        query.is_answered = true;
+        Ok(query.origin.clone())
     }
 }
 

@@ -3,63 +3,27 @@
 //! Each member may send one ack and one response. A query ends with its timeout. It ends earlier if every
 //! recipient that is still present has sent what the query asked for.
 
-use zeroize::Zeroizing;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 
-use crate::prelude::*;
-use crate::serf::queries::filter;
-use crate::serf::{Certificate, Delivery, Event, Failure, Outcome, Query, QueueKind, Serf};
-use crate::swim::{Address, CommandId, LoggedName, Name, Origin, Severity, Topic, retransmit_limit};
+use crate::serf::command::Failure;
+use crate::serf::context::Context;
+use crate::serf::event::Event;
+use crate::serf::members::table::Table;
+use crate::serf::message::Certificate;
+use crate::serf::query::{Query, QueryOutcome, QueryReply};
+use crate::swim::{Address, CommandId, Instant, LoggedName, Name, Rng, Severity, Topic};
 use crate::time_map::TimeMap;
 use crate::wire::serf::{FLAG_ACK, QueryResponse};
-use crate::wire::{List, MessageKind, serf};
 
-/// First version of the Serf protocol with queries.
-const QUERIES_SINCE: u8 = 4;
-/// Most names stored for running queries, at about 40 bytes each. It allows a hundred concurrent queries in a cluster
-/// of ten thousand nodes, and thousands in a small one. At the limit, a new query ends the oldest one.
+/// Most names stored for running queries, at about 40 bytes each. It allows a hundred concurrent queries in a
+/// cluster of ten thousand nodes, and thousands in a small one. At the limit, a new query ends the oldest
+/// one.
 const NAMES_MAX: usize = 1 << 20;
 /// Cost of a query itself, in names.
 const QUERY_NAMES: usize = 16;
 /// Most response bytes accepted for one query: six times what ten thousand nodes send at most by default.
 const BYTES_MAX: usize = 64 << 20;
-
-/// A reply to a query of this node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum QueryReply<I = Name> {
-    /// A recipient confirms that it received the query.
-    Ack {
-        /// The name of the recipient.
-        from: I,
-    },
-    /// A recipient responded.
-    Response {
-        /// The name of the recipient.
-        from: I,
-        /// The response. Empty if the recipient sent no data.
-        payload: Vec<u8>,
-    },
-}
-
-impl<I> QueryReply<I> {
-    /// The node that replied.
-    pub fn sender(&self) -> &I {
-        let (Self::Ack { from } | Self::Response { from, .. }) = self;
-        from
-    }
-}
-
-/// Why a query of this node ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum QueryOutcome {
-    /// Every recipient that is still present has answered.
-    Complete,
-    /// The timeout expired.
-    TimedOut,
-    /// The caller closed the query, the node was shut down, or a new query exceeded the limit of running queries.
-    Closed,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Requester {
@@ -69,11 +33,33 @@ pub(crate) enum Requester {
     NameConflict,
 }
 
+/// Identifies a query of this node. Earlier queries are ordered first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct QueryId {
+    pub(super) ltime: u64,
+    /// A random number.
+    pub(super) number: u32,
+}
+
+/// The first response of a member to the query of [`Requester::NameConflict`].
 #[derive(Debug)]
-pub(crate) struct PendingQuery {
+pub(crate) struct Vote<'a> {
+    pub(crate) from: Name,
+    pub(crate) payload: &'a [u8],
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ReplyKind {
+    Ack,
+    Response,
+}
+
+#[derive(Debug)]
+pub(super) struct PendingQuery {
     requester: Requester,
     wants_acks: bool,
-    /// Expected responders with missing replies. The query ends when none is left. None: it runs until its timeout.
+    /// Expected responders with missing replies. The query ends when none is left. None: it runs until its
+    /// timeout.
     missing: Option<BTreeSet<Name>>,
     /// Unlike `missing`, this and `responded` include members that were not expected.
     acked: BTreeSet<Name>,
@@ -83,6 +69,18 @@ pub(crate) struct PendingQuery {
 }
 
 impl PendingQuery {
+    /// Without `expected` responders, the query runs until its timeout.
+    pub(super) fn new(requester: Requester, query: &Query, expected: Option<BTreeSet<Name>>) -> Self {
+        Self {
+            requester,
+            wants_acks: query.ack,
+            missing: expected,
+            acked: BTreeSet::new(),
+            responded: BTreeSet::new(),
+            bytes: 0,
+        }
+    }
+
     fn cost(&self) -> usize {
         QUERY_NAMES + self.missing.as_ref().map_or(0, BTreeSet::len) + self.acked.len() + self.responded.len()
     }
@@ -92,205 +90,247 @@ impl PendingQuery {
     }
 
     /// Records a reply. Returns false if it was not requested, or is a duplicate.
-    fn reply(&mut self, from: &Name, is_ack: bool) -> bool {
-        if is_ack && !self.wants_acks {
-            return false;
-        }
-        let replies = if is_ack { &mut self.acked } else { &mut self.responded };
-        let is_news = replies.insert(from.clone());
+    fn add_reply(&mut self, from: &Name, kind: ReplyKind) -> bool {
+        let is_new = match kind {
+            ReplyKind::Ack if !self.wants_acks => return false,
+            ReplyKind::Ack => self.acked.insert(from.clone()),
+            ReplyKind::Response => self.responded.insert(from.clone()),
+        };
+
         let has_all = self.responded.contains(from) && (!self.wants_acks || self.acked.contains(from));
         if has_all && let Some(missing) = &mut self.missing {
             missing.remove(from);
         }
-        is_news
+        is_new
     }
 }
 
+/// The running queries of this node.
 #[derive(Debug, Default)]
-pub(crate) struct PendingQueries {
-    pub(crate) queries: BTreeMap<Key, PendingQuery>,
-    pub(crate) deadlines: TimeMap<Key>,
+pub(super) struct PendingQueries {
+    queries: BTreeMap<QueryId, PendingQuery>,
+    deadlines: TimeMap<QueryId>,
     /// Number of stored names, as counted for [`NAMES_MAX`].
     names: usize,
 }
 
-/// Lamport time and number of a query. The pair is unique.
-type Key = (u64, u32);
-
-impl Serf {
-    /// Timeout of queries that do not set one, with this number of members present.
-    pub(crate) fn default_query_timeout(&self, present: usize) -> Duration {
-        self.config.gossip.gossip_interval * retransmit_limit(self.config.query_timeout_mult, present)
+impl PendingQueries {
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.queries.len()
     }
 
-    /// Starts a query. [`Outcome::QueryStarted`] is reported before any reply.
-    pub(crate) fn start_query(&mut self, requester: Requester, query: &Query) -> Result<(), Failure> {
-        if self.config.protocol_version < QUERIES_SINCE {
-            return Err(Failure::NotSupported);
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        self.deadlines.first().map(|(at, _)| at)
+    }
+
+    /// Draws an id that no running query has. The Lamport clock stops at its maximum, so a time can repeat.
+    pub(super) fn draw_id(&self, rng: &mut Rng, ltime: u64) -> QueryId {
+        loop {
+            let id = QueryId { ltime, number: rng.next_u32() >> 1 };
+            if !self.queries.contains_key(&id) {
+                return id;
+            }
         }
-        // The table lacks the local node if its own policy rejects it.
-        let present = self.table.present().max(1);
-        let timeout =
-            query.timeout.filter(|t| !t.is_zero()).unwrap_or_else(|| self.default_query_timeout(present));
-        let filters = filter::encode(query);
-        let source = self.name().clone();
-        let addr = self.config.gossip.advertise.clone();
-        let ltime = self.query_clock.time();
-        let mut id = self.rng.next_u32() >> 1;
-        // The Lamport clock stops at its maximum, so a time can repeat.
-        while self.pending_queries.queries.contains_key(&(ltime, id)) {
-            id = self.rng.next_u32() >> 1;
+    }
+
+    /// Adds a query. Closes the oldest queries of callers while the names exceed their limit.
+    pub(super) fn insert(
+        &mut self,
+        cx: &mut Context,
+        id: QueryId,
+        query: PendingQuery,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        while self.names + query.cost() > NAMES_MAX {
+            let oldest = self.find(|requester| requester != Requester::NameConflict);
+            let oldest = oldest.ok_or(Failure::TooManyQueries)?;
+            self.end(cx, oldest, QueryOutcome::Closed);
         }
-        let wire = serf::Query {
-            ltime,
-            id,
-            addr: addr.host.as_bytes().into(),
-            port: addr.port,
-            source_node: source.as_bytes(),
-            filters: if filters.is_empty() { List::absent() } else { List::of(&filters) },
-            flags: if query.ack { FLAG_ACK } else { 0 },
-            relay_factor: query.relay_factor,
-            timeout: timeout.as_nanos().try_into().unwrap_or(i64::MAX),
-            name: query.name.as_bytes(),
-            payload: (!query.payload.is_empty()).then(|| query.payload.as_slice().into()),
-        };
-        // The payload may contain an encryption key. A growing vector would leave copies of it in memory.
-        let mut message = Zeroizing::new(Vec::with_capacity(self.queues.room));
-        serf::put(&mut message, MessageKind::Query, |w| wire.write(w));
-        // A query that does not fit in a datagram reaches no other node.
-        let limits = [self.config.query_size_limit, self.queues.room];
-        if let Some(limit) = limits.into_iter().find(|limit| message.len() > *limit) {
-            return Err(Failure::QueryTooLong(limit));
-        }
-        let missing = if query.until_timeout { None } else { self.expected_responders(query) };
-        let (acked, responded) = (BTreeSet::new(), BTreeSet::new());
-        let query = PendingQuery { requester, wants_acks: query.ack, missing, acked, responded, bytes: 0 };
-        while self.pending_queries.names + query.cost() > NAMES_MAX {
-            let mut queries = self.pending_queries.queries.iter();
-            let oldest = queries.find(|(_, query)| query.requester != Requester::NameConflict);
-            let (&key, _) = oldest.ok_or(Failure::TooManyQueries)?;
-            self.end(key, QueryOutcome::Closed);
-        }
-        self.pending_queries.names += query.cost();
-        let key = (ltime, id);
-        self.pending_queries.queries.insert(key, query);
-        self.pending_queries.deadlines.set(key, self.now + timeout);
-        if let Requester::Caller(id) = requester {
-            let outcome = Outcome::QueryStarted { ltime, timeout, present };
-            self.outbox.push(Event::Done { id, outcome });
-        }
-        self.broadcast(QueueKind::OwnQuery, &message, None, Origin::UNKNOWN);
-        // This comes last, because the local node may be the only recipient and answer immediately.
-        self.receive_query(&Address::new(&wire.addr, wire.port), &wire, Delivery::Gossiped);
-        self.end_if_complete(key);
+
+        self.names += query.cost();
+        self.queries.insert(id, query);
+        self.deadlines.set(id, deadline);
         Ok(())
     }
 
-    /// Handles a reply. `sender` is the address of its datagram, or None if it was relayed or is from this node. A peer
-    /// with a certificate can only answer for itself, so relayed replies do not count where names are verified.
-    pub(crate) fn receive_answer(
+    /// Handles a reply, and reports it to the caller of the query. A reply to the conflict query is returned.
+    ///
+    /// `sender` is the address of its datagram, or None if it was relayed or is from this node. Without it, a
+    /// reply is never a vote. A peer with a certificate can only answer for itself, so relayed replies do not
+    /// count where names are verified.
+    pub(super) fn receive<'a>(
         &mut self,
+        cx: &mut Context,
+        table: &Table,
         certificate: Certificate<'_>,
         sender: Option<&Address>,
-        answer: &QueryResponse<'_>,
-    ) {
+        answer: &'a QueryResponse<'_>,
+    ) -> Option<Vote<'a>> {
         if certificate.is_some_and(|certificate| !certificate.carries(answer.from)) {
-            return self.refuse_answer(answer, "the sender's certificate does not contain that name");
+            refuse(cx, answer, "the sender's certificate does not contain that name");
+            return None;
         }
-        let key = (answer.ltime, answer.id);
-        let Some(query) = self.pending_queries.queries.get_mut(&key) else {
-            self.stats.late_answers += 1;
-            return;
+        let query_id = QueryId { ltime: answer.ltime, number: answer.id };
+        let Some(query) = self.queries.get_mut(&query_id) else {
+            cx.stats.late_answers += 1;
+            return None;
         };
-        let Some(member) = self.table.get(answer.from) else {
-            return self.refuse_answer(answer, "the sender is not a member");
+        let Some(member) = table.get(answer.from) else {
+            refuse(cx, answer, "the sender is not a member");
+            return None;
         };
-        let from = member.name.clone();
         // Only the host is compared: NAT can change the port.
-        let is_from_member = || sender.is_some_and(|sender| member.addr.same_host(sender));
+        let is_from_member = || sender.is_some_and(|sender| member.addr().same_host(sender));
         if query.requester == Requester::NameConflict && !is_from_member() {
-            return self.refuse_answer(answer, "the vote was not sent from the address of the member");
+            refuse(cx, answer, "the vote was not sent from the address of the member");
+            return None;
         }
-        let is_ack = answer.flags & FLAG_ACK != 0;
-        let (requester, before) = (query.requester, query.cost());
-        let is_news = query.reply(&from, is_ack);
-        self.pending_queries.names = self.pending_queries.names + query.cost() - before;
-        let count = match (is_ack, is_news) {
-            (true, true) => &mut self.stats.query_acks,
-            (true, false) => &mut self.stats.query_duplicate_acks,
-            (false, true) => &mut self.stats.query_responses,
-            (false, false) => &mut self.stats.query_duplicate_responses,
-        };
-        *count += 1;
-        if !is_news {
-            return;
+
+        let from = member.name().clone();
+        let kind = if answer.flags & FLAG_ACK != 0 { ReplyKind::Ack } else { ReplyKind::Response };
+        self.names -= query.cost();
+        let is_new = query.add_reply(&from, kind);
+        self.names += query.cost();
+
+        match kind {
+            ReplyKind::Ack if is_new => cx.stats.query_acks += 1,
+            ReplyKind::Ack => cx.stats.query_duplicate_acks += 1,
+            ReplyKind::Response if is_new => cx.stats.query_responses += 1,
+            ReplyKind::Response => cx.stats.query_duplicate_responses += 1,
         }
+        if !is_new {
+            return None;
+        }
+
         let payload = answer.payload.as_deref().unwrap_or_default();
         query.bytes += payload.len();
-        match requester {
-            _ if query.bytes > BYTES_MAX => self.stats.dropped_answers += 1,
-            Requester::NameConflict => self.vote(&from, payload),
-            Requester::Caller(id) if is_ack => {
-                self.outbox.push(Event::QueryReply { id, answer: QueryReply::Ack { from } });
-            }
+        match query.requester {
+            _ if query.bytes > BYTES_MAX => cx.stats.dropped_answers += 1,
+            // The conflict query runs until its timeout, so it is never complete.
+            Requester::NameConflict => return Some(Vote { from, payload }),
             Requester::Caller(id) => {
-                let answer = QueryReply::Response { from, payload: payload.to_vec() };
-                self.outbox.push(Event::QueryReply { id, answer });
+                let answer = match kind {
+                    ReplyKind::Ack => QueryReply::Ack { from },
+                    ReplyKind::Response => QueryReply::Response { from, payload: payload.to_vec() },
+                };
+                cx.outbox.push(Event::QueryReply { id, answer });
             }
         }
-        self.end_if_complete(key);
-    }
-
-    fn refuse_answer(&mut self, answer: &QueryResponse<'_>, reason: &str) {
-        self.stats.refused_answers += 1;
-        let from = LoggedName(answer.from);
-        self.notice(Severity::Debug, Topic::Serf, format_args!("response from '{from}' refused: {reason}"));
+        self.end_if_complete(cx, query_id);
+        None
     }
 
     /// Stops waiting for replies of a member that failed or left.
-    pub(crate) fn stop_waiting_for(&mut self, name: &Name) {
-        let PendingQueries { queries, names, .. } = &mut self.pending_queries;
-        for missing in queries.values_mut().filter_map(|query| query.missing.as_mut()) {
-            *names -= usize::from(missing.remove(name));
+    pub(super) fn stop_waiting_for(&mut self, cx: &mut Context, name: &Name) {
+        let mut complete = Vec::new();
+        for (id, query) in &mut self.queries {
+            if let Some(missing) = &mut query.missing
+                && missing.remove(name)
+            {
+                self.names -= 1;
+            }
+            if query.is_complete() {
+                complete.push(*id);
+            }
         }
-        let complete: Vec<Key> =
-            queries.iter().filter(|(_, query)| query.is_complete()).map(|(key, _)| *key).collect();
-        complete.into_iter().for_each(|key| self.end(key, QueryOutcome::Complete));
-    }
 
-    pub(crate) fn end_due_queries(&mut self) {
-        while let Some((_, key, ())) = self.pending_queries.deadlines.pop_if(|due| due <= self.now) {
-            self.end(key, QueryOutcome::TimedOut);
-        }
-    }
-
-    pub(crate) fn close_query(&mut self, id: CommandId) {
-        let mut queries = self.pending_queries.queries.iter();
-        if let Some((&key, _)) = queries.find(|(_, query)| query.requester == Requester::Caller(id)) {
-            self.end(key, QueryOutcome::Closed);
+        for id in complete {
+            self.end(cx, id, QueryOutcome::Complete);
         }
     }
 
-    pub(crate) fn close_queries(&mut self) {
-        while let Some((&key, _)) = self.pending_queries.queries.first_key_value() {
-            self.end(key, QueryOutcome::Closed);
+    pub(super) fn end_if_complete(&mut self, cx: &mut Context, id: QueryId) {
+        if self.queries.get(&id).is_some_and(PendingQuery::is_complete) {
+            self.end(cx, id, QueryOutcome::Complete);
         }
     }
 
-    fn end_if_complete(&mut self, key: Key) {
-        if self.pending_queries.queries.get(&key).is_some_and(PendingQuery::is_complete) {
-            self.end(key, QueryOutcome::Complete);
+    /// Ends the first query whose timeout has expired, and returns its requester.
+    pub(super) fn end_next_expired(&mut self, cx: &mut Context) -> Option<Requester> {
+        let (_, id, ()) = self.deadlines.pop_if(|at| at <= cx.now())?;
+        self.end(cx, id, QueryOutcome::TimedOut)
+    }
+
+    pub(super) fn close(&mut self, cx: &mut Context, command: CommandId) {
+        if let Some(id) = self.find(|requester| requester == Requester::Caller(command)) {
+            self.end(cx, id, QueryOutcome::Closed);
         }
     }
 
-    fn end(&mut self, key: Key, reason: QueryOutcome) {
-        let Some(query) = self.pending_queries.queries.remove(&key) else { return };
-        self.pending_queries.deadlines.cancel(key);
-        self.pending_queries.names -= query.cost();
-        match query.requester {
-            Requester::Caller(id) => self.outbox.push(Event::QueryEnded { id, reason }),
-            Requester::NameConflict if reason == QueryOutcome::TimedOut => self.count_votes(),
-            Requester::NameConflict => {}
+    pub(super) fn close_all(&mut self, cx: &mut Context) {
+        while let Some((&id, _)) = self.queries.first_key_value() {
+            self.end(cx, id, QueryOutcome::Closed);
         }
+    }
+
+    /// The oldest query with a matching requester.
+    fn find(&self, matches: impl Fn(Requester) -> bool) -> Option<QueryId> {
+        self.queries.iter().find(|(_, query)| matches(query.requester)).map(|(id, _)| *id)
+    }
+
+    fn end(&mut self, cx: &mut Context, id: QueryId, reason: QueryOutcome) -> Option<Requester> {
+        let query = self.queries.remove(&id)?;
+        self.deadlines.cancel(id);
+        self.names -= query.cost();
+
+        if let Requester::Caller(id) = query.requester {
+            cx.outbox.push(Event::QueryEnded { id, reason });
+        }
+        Some(query.requester)
+    }
+}
+
+fn refuse(cx: &mut Context, answer: &QueryResponse<'_>, reason: &str) {
+    cx.stats.refused_answers += 1;
+    let from = LoggedName(answer.from);
+    cx.notice(Severity::Debug, Topic::Serf, format_args!("response from '{from}' refused: {reason}"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::serf::tests::{address, context, members};
+
+    const ID: QueryId = QueryId { ltime: 1, number: 7 };
+
+    fn pending(cx: &mut Context, requester: Requester, expected: Option<BTreeSet<Name>>) -> PendingQueries {
+        let mut pending = PendingQueries::default();
+        let query = PendingQuery::new(requester, &Query::new("load"), expected);
+        pending.insert(cx, ID, query, cx.now()).unwrap();
+        pending
+    }
+
+    fn response(from: &[u8]) -> QueryResponse<'_> {
+        QueryResponse { ltime: ID.ltime, id: ID.number, from, flags: 0, payload: None }
+    }
+
+    #[test]
+    fn query_ends_and_frees_its_names_when_each_recipient_has_responded_or_is_gone() {
+        let cx = &mut context();
+        let members = members(&["a", "b"]);
+        let expected = BTreeSet::from(["a".into(), "b".into()]);
+        let mut pending = pending(cx, Requester::Caller(CommandId(1)), Some(expected));
+
+        pending.receive(cx, members.table(), None, None, &response(b"a"));
+        assert_eq!(pending.len(), 1);
+
+        pending.stop_waiting_for(cx, &"b".into());
+        assert_eq!((pending.len(), pending.names, pending.next_timeout()), (0, 0, None));
+    }
+
+    #[test]
+    fn vote_is_returned_once_and_only_from_the_address_of_the_member() {
+        let cx = &mut context();
+        let members = members(&["a"]);
+        let mut pending = pending(cx, Requester::NameConflict, None);
+
+        let vote = response(b"a");
+        for (sender, is_vote) in
+            [(None, false), (Some(address(9)), false), (Some(address(2)), true), (Some(address(2)), false)]
+        {
+            assert_eq!(pending.receive(cx, members.table(), None, sender.as_ref(), &vote).is_some(), is_vote);
+        }
+        assert_eq!(pending.end_next_expired(cx), Some(Requester::NameConflict));
     }
 }

@@ -1,13 +1,19 @@
 //! Detects that this node is cut off: it loses one of several peers, and no peer answers it meanwhile.
 //!
-//! Such a node lists its peers as failed, as in HashiCorp's Serf. But its own connection is the more likely cause, so
-//! it also keeps them as *silent* members. Service discovery can then go on with the last complete list.
+//! Such a node lists its peers as failed, as in HashiCorp's Serf. But its own connection is the more likely
+//! cause, so it also keeps them as *silent* members. Service discovery can then go on with the last complete
+//! list.
 
-use crate::prelude::*;
-use crate::serf::{Member, Serf, Status};
-use crate::swim::{self, Instant, LoggedName, Name, Severity};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
-/// Probe intervals after the first answer in which the silent members can return. The others have really failed.
+use crate::serf::context::Context;
+use crate::serf::member::{Member, Status};
+use crate::serf::members::table::Table;
+use crate::swim::{Identity, Instant, LoggedName, Name, Severity};
+
+/// Probe intervals after the first answer in which the silent members can return. The others have really
+/// failed.
 const RETURN_INTERVALS: u32 = 3;
 
 /// The members that have failed while no peer answered.
@@ -16,71 +22,117 @@ pub(crate) struct SilentMembers {
     members: BTreeMap<Name, Member>,
     /// When the last of them failed.
     last_loss: Instant,
-    /// When they are given up. None until a peer answers again.
     release_at: Option<Instant>,
+    version: u64,
 }
 
 impl SilentMembers {
-    pub(crate) fn len(&self) -> usize {
-        self.members.len()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.is_empty()
     }
 
+    /// The members as they were before they failed, sorted by name.
     pub(crate) fn to_vec(&self) -> Vec<Member> {
         self.members.values().cloned().collect()
     }
 
-    pub(crate) fn release_at(&self) -> Option<Instant> {
+    /// Increases with each removal. An addition follows a failure, which changes the version of the table.
+    pub(super) fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// When the members are given up. None until a peer answers again.
+    pub(super) fn release_at(&self) -> Option<Instant> {
         self.release_at
     }
-}
 
-impl Serf {
-    /// Handles a member that has just failed, while no peer answered.
-    pub(crate) fn lost_in_silence(&mut self, member: &swim::Member) {
-        let has_failed =
-            self.table.get(member.name.as_bytes()).is_some_and(|it| it.status() == Status::Failed);
+    /// Adds a member that has just failed, while no peer answered.
+    pub(super) fn insert(&mut self, cx: &mut Context, table: &Table, member: &Identity) {
+        let has_failed = table.status(member.name.as_bytes()) == Status::Failed;
         // The silence of a single peer is as likely its failure.
-        let had_several_peers = self.has_alive_peers() || self.silent.len() > 0;
+        let had_several_peers = table.has_alive_peers(cx.name()) || !self.is_empty();
         if !has_failed || !had_several_peers {
             return;
         }
 
-        if self.silent.members.is_empty() {
+        if self.is_empty() {
             let name = LoggedName(member.name.as_bytes());
             let text = format_args!(
-                "this node is cut off: '{name}' has failed, and no other member answers either; service discovery \
-                 keeps the last member list"
+                "this node is cut off: '{name}' has failed, and no other member answers either; service \
+                 discovery keeps the last member list"
             );
-            self.log(Severity::Warn, text);
+            cx.log(Severity::Warn, text);
         }
-        self.silent.members.insert(member.name.clone(), Member::new(&member.identity, Status::Alive));
-        self.silent.last_loss = self.now;
-        self.silent.release_at = None;
+
+        self.members.insert(member.name.clone(), Member::new(member, Status::Alive));
+        self.last_loss = cx.now();
+        self.release_at = None;
     }
 
     /// Forgets a silent member that has returned, or that an operator has removed.
-    pub(crate) fn end_silence_of(&mut self, name: &[u8]) {
-        if self.silent.members.remove(name).is_none() {
+    pub(super) fn remove(&mut self, cx: &mut Context, name: &[u8]) {
+        if self.members.remove(name).is_none() {
             return;
         }
 
-        self.table.version += 1;
-        if self.silent.members.is_empty() {
-            self.release_silent();
+        self.version += 1;
+        if self.is_empty() {
+            self.release(cx);
         }
     }
 
     /// Schedules the release if a peer has answered since the last loss.
-    pub(crate) fn note_last_answer(&mut self, last_answer: Instant) {
-        if !self.silent.members.is_empty() && last_answer > self.silent.last_loss {
-            let wait = self.config.gossip.probe_interval.saturating_mul(RETURN_INTERVALS);
-            self.silent.release_at.get_or_insert(last_answer + wait);
+    pub(super) fn schedule_release(&mut self, cx: &Context, last_answer: Instant) {
+        if !self.is_empty() && last_answer > self.last_loss {
+            let wait = cx.config().gossip.probe_interval.saturating_mul(RETURN_INTERVALS);
+            self.release_at.get_or_insert(last_answer + wait);
         }
     }
 
-    pub(crate) fn release_silent(&mut self) {
-        self.silent = SilentMembers::default();
-        self.table.version += 1;
-        self.log(Severity::Info, format_args!("this node is no longer cut off"));
+    /// Gives up all silent members.
+    pub(super) fn release(&mut self, cx: &mut Context) {
+        self.members = BTreeMap::new();
+        self.release_at = None;
+        self.version += 1;
+        cx.log(Severity::Info, format_args!("this node is no longer cut off"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use super::*;
+    use crate::serf::tests::{context, members};
+    use crate::swim::State;
+
+    /// The silent members after the first of these peers has failed.
+    fn after_failure(cx: &mut Context, peers: &[&str]) -> SilentMembers {
+        let mut members = members(peers);
+        let change = members.mark_gone(cx, peers[0].as_bytes(), State::Dead).unwrap();
+
+        let mut silent = SilentMembers::default();
+        silent.insert(cx, members.table(), &change.identity);
+        silent
+    }
+
+    #[test]
+    fn failure_of_the_only_peer_does_not_cut_the_node_off() {
+        assert!(after_failure(&mut context(), &["a"]).is_empty());
+    }
+
+    #[test]
+    fn release_is_scheduled_only_by_an_answer_after_the_loss() {
+        let cx = &mut context();
+        let mut silent = after_failure(cx, &["a", "b"]);
+        assert_eq!(silent.to_vec()[0].status, Status::Alive);
+
+        silent.schedule_release(cx, cx.now());
+        assert_eq!(silent.release_at(), None);
+        silent.schedule_release(cx, cx.now() + Duration::from_secs(1));
+        assert!(silent.release_at().is_some());
+
+        silent.remove(cx, b"a");
+        assert!(silent.is_empty() && silent.release_at().is_none());
     }
 }

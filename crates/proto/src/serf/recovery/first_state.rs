@@ -1,20 +1,25 @@
-//! The first full state of a node. Gossip carries only changes, so a member list is complete only after a push/pull.
+//! The first full state of a node. Gossip carries only changes, so a member list is complete only after a
+//! push/pull.
 //!
 //! A node that has restarted without a join address receives pings and gossip from its former peers. It then
 //! fetches the state from one of them.
 
-use crate::prelude::*;
-use crate::serf::{Node, NodeState, Serf, Status, Task};
+use core::time::Duration;
+
+use crate::serf::context::Context;
+use crate::serf::delivery::cutoff::{Cutoff, Listing};
+use crate::serf::member::Status;
+use crate::serf::members::table::{Record, Table};
 use crate::swim::{Instant, Peer};
 
-/// Pause after the first fetch. It doubles with each further one, [`DOUBLINGS_MAX`] times. Datagrams are easily
-/// forged, so the pause also limits the connections that they can cause.
+/// Pause after the first fetch. It doubles with each further one, [`DOUBLINGS_MAX`] times. Datagrams are
+/// easily forged, so the pause also limits the connections that they can cause.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const DOUBLINGS_MAX: u32 = 7;
 /// A join usually merges its state within this time, so a fetch waits for it.
-const JOIN_TIME: Duration = Duration::from_millis(100);
-/// The first state may come from a peer that has just restarted, too. For this many probe intervals after it, the
-/// ping of an unknown peer still causes a fetch.
+pub(super) const JOIN_TIME: Duration = Duration::from_millis(100);
+/// The first state may come from a peer that has just restarted, too. For this many probe intervals after it,
+/// the ping of an unknown peer still causes a fetch.
 const DOUBT_INTERVALS: u32 = 10;
 
 /// Whether this node has merged a state, and the attempts to fetch one.
@@ -28,7 +33,7 @@ pub(crate) struct FirstState {
     /// Whether a state was merged after the cluster had grown beyond them.
     has_second_state: bool,
     /// An unknown peer that lists this node.
-    caller: Option<Peer>,
+    unknown_peer: Option<Peer>,
     next_fetch: Option<Instant>,
     not_before: Instant,
     /// Fetches since the last merge.
@@ -44,98 +49,102 @@ impl FirstState {
         self.has_rejoined
     }
 
-    pub(crate) fn fetch_at(&self) -> Option<Instant> {
-        self.next_fetch
+    /// Whether the first state may have been that of a restarted peer: it had no events, it did not list this
+    /// node, and further members have appeared soon after it.
+    pub(crate) fn is_outgrown(&self, cx: &Context, table: &Table, cutoff: &Cutoff) -> bool {
+        let has_grown = self.is_merged() && table.len() > self.members;
+        has_grown && cutoff.is_without_history() && !self.has_rejoined && self.is_in_doubt(cx)
     }
-}
 
-impl Serf {
+    fn is_in_doubt(&self, cx: &Context) -> bool {
+        let doubt = cx.config().gossip.probe_interval.saturating_mul(DOUBT_INTERVALS);
+        self.merged_at.is_none_or(|at| cx.now().since(at) < doubt)
+    }
+
     /// Records that the state of a peer was merged. A state without any other member does not count.
-    pub(crate) fn state_merged(&mut self, lists_me: bool) {
-        if self.table.len() <= 1 {
+    pub(super) fn record_merge(&mut self, now: Instant, table: &Table, listing: Listing) {
+        if table.len() <= 1 {
             return;
         }
 
-        let first = &mut self.first_state;
-        first.fetches = 0;
-        first.has_second_state |= first.is_merged() && self.table.len() > first.members;
-        if first.merged_at.is_none() {
-            first.merged_at = Some(self.now);
-            first.has_rejoined = lists_me;
-            first.members = self.table.len();
-            // Watchers of the member list need to learn that it is complete.
-            self.table.version += 1;
+        self.fetches = 0;
+        if !self.is_merged() {
+            self.merged_at = Some(now);
+            self.has_rejoined = listing == Listing::ThisNode;
+            self.members = table.len();
+        } else if table.len() > self.members {
+            self.has_second_state = true;
         }
     }
 
     /// Handles the ping of a peer that lists this node, but is not listed here.
-    pub(crate) fn unknown_peer(&mut self, peer: &Peer) {
-        if self.doubts_first_state() || !self.has_alive_peers() {
-            self.first_state.caller = Some(peer.clone());
+    pub(super) fn record_unknown_peer(&mut self, cx: &Context, table: &Table, peer: &Peer) {
+        if self.is_in_doubt(cx) || !table.has_alive_peers(cx.name()) {
+            self.unknown_peer = Some(peer.clone());
         }
     }
 
-    /// Whether the first state may have been that of a restarted peer: it had no events, it did not list this node, and
-    /// further members have appeared soon after it.
-    pub(crate) fn has_outgrown_first_state(&self) -> bool {
-        let first = &self.first_state;
-        let has_no_events =
-            self.seen_events.start == 1 && self.replay_start <= 1 && self.former_peers.is_empty();
-        let has_grown = first.is_merged() && self.table.len() > first.members;
-        has_grown && has_no_events && !first.has_rejoined && self.doubts_first_state()
+    pub(super) fn next_fetch(&self) -> Option<Instant> {
+        self.next_fetch
     }
 
-    fn doubts_first_state(&self) -> bool {
-        let doubt = self.config.gossip.probe_interval.saturating_mul(DOUBT_INTERVALS);
-        self.first_state.merged_at.is_none_or(|at| self.now.since(at) < doubt)
-    }
-}
-
-impl Node {
-    /// Whether this node has or expects a cluster, but no full state of it.
-    pub(crate) fn awaits_state(&self) -> bool {
-        let serf = &self.serf;
-        let has_cluster = serf.config.awaits_join || self.rejoin.is_some() || serf.has_alive_peers();
-        has_cluster && !serf.first_state.is_merged()
-    }
-
-    /// Sets or cancels the time of the next fetch.
-    pub(crate) fn schedule_fetch(&mut self) {
-        let serf = &mut self.serf;
-        let is_merged = serf.first_state.is_merged();
-        if is_merged && serf.first_state.caller.as_ref().is_some_and(|caller| serf.is_present(caller.name()))
-        {
-            serf.first_state.caller = None;
+    /// Sets or cancels the time of the next fetch. A new one is at least `delay` away.
+    pub(super) fn schedule_fetch(&mut self, cx: &Context, table: &Table, cutoff: &Cutoff, delay: Duration) {
+        if self.is_merged() {
+            self.unknown_peer.take_if(|peer| table.is_present(peer.name()));
         }
+
         let needs_state =
-            !is_merged || (!serf.first_state.has_second_state && serf.has_outgrown_first_state());
-        let has_source = serf.first_state.caller.is_some() || (needs_state && serf.has_alive_peers());
-        let is_enabled = serf.state == NodeState::Alive && !serf.config.gossip.probe_interval.is_zero();
-        if !has_source || !is_enabled {
-            serf.first_state.next_fetch = None;
+            !self.is_merged() || (!self.has_second_state && self.is_outgrown(cx, table, cutoff));
+        let has_source = self.unknown_peer.is_some() || (needs_state && table.has_alive_peers(cx.name()));
+        if !has_source || !cx.is_probing() {
+            self.next_fetch = None;
             return;
         }
 
-        let is_joining = serf.join_ignores_old.is_some() || self.rejoin.is_some();
-        let earliest = if is_joining || is_merged { serf.now + JOIN_TIME } else { serf.now };
-        let first = &mut serf.first_state;
-        first.next_fetch.get_or_insert_with(|| earliest.max(first.not_before));
+        let earliest = self.not_before.max(cx.now() + delay);
+        self.next_fetch.get_or_insert(earliest);
     }
 
-    /// Starts a push/pull with the last unknown peer, or else with a random member.
-    pub(crate) fn fetch_state(&mut self) {
-        let Serf { first_state: first, table, rng, config, now, .. } = &mut self.serf;
-        first.next_fetch = None;
-        first.not_before = *now + PAUSE_MIN * (1 << first.fetches.min(DOUBLINGS_MAX));
-        first.fetches = first.fetches.saturating_add(1);
+    /// Returns the peer for a push/pull: the last unknown one, or else a random member.
+    pub(super) fn begin_fetch(&mut self, cx: &mut Context, table: &Table) -> Option<Peer> {
+        self.next_fetch = None;
+        self.not_before = cx.now() + PAUSE_MIN * (1 << self.fetches.min(DOUBLINGS_MAX));
+        self.fetches = self.fetches.saturating_add(1);
 
-        let peer = first.caller.take().or_else(|| {
-            let mut others = table.with(Status::Alive).filter(|record| record.name != config.gossip.name);
-            let record = others.nth(rng.below(table.count(Status::Alive).saturating_sub(1)))?;
-            Some(Peer::new(record.addr.clone(), record.name.clone()))
-        });
-        if let Some(peer) = peer {
-            self.gossip_join(Task::Fetch, vec![peer]);
+        if let Some(peer) = self.unknown_peer.take() {
+            return Some(peer);
         }
+
+        let chosen = cx.rng.below(table.count(Status::Alive).saturating_sub(1));
+        let mut others = table.with_status(Status::Alive).filter(|record| record.name() != cx.name());
+        others.nth(chosen).map(Record::to_peer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::serf::tests::{config, context_with, members};
+
+    #[test]
+    fn pause_between_fetches_doubles_until_a_state_is_merged() {
+        let mut config = config();
+        config.gossip.probe_interval = Duration::from_secs(1);
+        let cutoff = Cutoff::new(&config);
+        let cx = &mut context_with(config);
+        let members = members(&["a"]);
+        let mut first = FirstState::default();
+
+        for pause in [Duration::ZERO, PAUSE_MIN, 2 * PAUSE_MIN] {
+            first.schedule_fetch(cx, members.table(), &cutoff, Duration::ZERO);
+            assert_eq!(first.next_fetch(), Some(cx.now() + pause));
+            cx.set_now(cx.now() + pause);
+            assert_eq!(first.begin_fetch(cx, members.table()).unwrap().name(), b"a");
+        }
+
+        first.record_merge(cx.now(), members.table(), Listing::ThisNode);
+        first.schedule_fetch(cx, members.table(), &cutoff, Duration::ZERO);
+        assert!(first.has_rejoined() && first.next_fetch().is_none());
     }
 }

@@ -1,12 +1,15 @@
-//! Pings to members that this node has lost recently. A restarted node may have no state and no join address, so only
-//! its former peers can find it. A ping costs far less than the push/pull of `reconnect.rs`, so it can be frequent.
+//! Pings to members that this node has lost recently. A restarted node may have no state and no join address,
+//! so only its former peers can find it. A ping costs far less than the push/pull of `reconnect.rs`, so it
+//! can be frequent.
 //!
-//! In each round, the whole cluster sends about [`PINGS_PER_ROUND`] pings to each lost member. That number halves
-//! every [`HALF_LIFE`]. A ping names the member and carries no gossip. An ack starts a push/pull.
+//! In each round, the whole cluster sends about [`PINGS_PER_ROUND`] pings to each lost member. That number
+//! halves every [`HALF_LIFE`]. A ping names the member and carries no gossip. An ack starts a push/pull.
 
-use crate::prelude::*;
-use crate::serf::{Node, NodeState, Task};
-use crate::swim::{Address, CommandId, Cx, ExchangeError, Instant, LoggedName, Name, Peer, Rng, Severity};
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::swim::{Address, Instant, Name, Peer, Rng};
 
 /// Time between two rounds.
 const ROUND: Duration = Duration::from_millis(500);
@@ -14,7 +17,7 @@ const ROUND: Duration = Duration::from_millis(500);
 const PINGS_PER_ROUND: f64 = 3.0;
 /// Most machines reboot in this time.
 const HALF_LIFE: Duration = Duration::from_secs(5 * 60);
-/// After this many halvings, pings would be rarer than the calls of `reconnect.rs`.
+/// After this many halvings, pings would be rarer than the attempts of `reconnect.rs`.
 const HALVINGS_MAX: u32 = 8;
 /// Most pings of one node in a round.
 const PINGS_MAX: usize = 8;
@@ -41,17 +44,15 @@ impl LostMember {
 
 /// The recently lost members, and the pings to them.
 #[derive(Debug, Default)]
-pub(crate) struct Recall {
+pub(super) struct Recall {
     lost: VecDeque<LostMember>,
     next_round: Instant,
-    /// The pings that wait for an ack.
-    pings: BTreeMap<CommandId, Peer>,
     /// One push/pull starts per round, because it usually brings back all members of a partition.
     has_joined_in_round: bool,
 }
 
 impl Recall {
-    pub(crate) fn insert(&mut self, now: Instant, name: &Name, addr: &Address) {
+    pub(super) fn insert(&mut self, now: Instant, name: &Name, addr: &Address) {
         let len = name.as_bytes().len();
         // Without a name, any node at the address would answer.
         if len == 0 || len + addr.host.as_bytes().len() > LOST_LEN_MAX {
@@ -68,17 +69,28 @@ impl Recall {
         self.lost.push_back(LostMember { name: name.clone(), addr: addr.clone(), since: now, setbacks: 0 });
     }
 
-    pub(crate) fn remove(&mut self, name: &[u8]) {
+    pub(super) fn remove(&mut self, name: &[u8]) {
         self.lost.retain(|member| member.name.as_bytes() != name);
     }
 
     /// Stops the pings to an address that another node uses. That node would log each of them.
-    pub(crate) fn remove_address(&mut self, addr: &Address) {
+    pub(super) fn remove_address(&mut self, addr: &Address) {
         self.lost.retain(|member| member.addr != *addr);
     }
 
+    /// The time of the next round. None while no member is lost.
+    pub(super) fn next_round(&self) -> Option<Instant> {
+        if self.lost.is_empty() { None } else { Some(self.next_round) }
+    }
+
     /// Chooses the members to ping in this round. `present` nodes, this one included, share the work.
-    fn begin_round(&mut self, now: Instant, age_max: Duration, present: usize, rng: &mut Rng) -> Vec<Peer> {
+    pub(super) fn begin_round(
+        &mut self,
+        now: Instant,
+        age_max: Duration,
+        present: usize,
+        rng: &mut Rng,
+    ) -> Vec<Peer> {
         self.next_round = now + ROUND;
         self.has_joined_in_round = false;
         self.lost.retain(|member| member.halvings(now) < HALVINGS_MAX && now.since(member.since) < age_max);
@@ -95,66 +107,25 @@ impl Recall {
         chosen
     }
 
-    /// Handles the end of a ping. Returns the member to exchange states with, if any.
-    fn ping_ended(&mut self, id: CommandId, has_answered: bool) -> Option<Peer> {
-        let peer = self.pings.remove(&id)?;
-        if !has_answered || self.has_joined_in_round {
-            return None;
+    /// Handles the ack of a lost member. Returns whether to exchange states with it.
+    pub(super) fn record_answer(&mut self, name: &[u8]) -> bool {
+        if self.has_joined_in_round {
+            return false;
         }
+        let Some(member) = self.lost.iter_mut().find(|member| member.name.as_bytes() == name) else {
+            return false;
+        };
 
-        let member = self.lost.iter_mut().find(|member| member.name.as_bytes() == peer.name())?;
         member.setbacks += 1;
         self.has_joined_in_round = true;
-        Some(peer)
-    }
-}
-
-impl Node {
-    /// The time of the next round. None while no member is lost, and if this node does not probe.
-    pub(crate) fn recall_at(&self) -> Option<Instant> {
-        let serf = &self.serf;
-        let is_enabled = serf.state == NodeState::Alive && !serf.config.gossip.probe_interval.is_zero();
-        (is_enabled && !serf.recall.lost.is_empty()).then_some(serf.recall.next_round)
-    }
-
-    pub(crate) fn recall_round(&mut self) {
-        let serf = &mut self.serf;
-        let (now, age_max) = (serf.now, serf.config.reconnect_timeout);
-        for peer in serf.recall.begin_round(now, age_max, serf.table.present(), &mut serf.rng) {
-            let id = self.add_task(Task::Recall, None);
-            self.serf.recall.pings.insert(id, peer.clone());
-            self.gossip.ping_on_request(&mut Cx::new(now, &mut self.serf, None), id, peer, false);
-        }
-    }
-
-    pub(crate) fn recall_ping_ended(&mut self, id: CommandId, has_answered: bool) {
-        let Some(peer) = self.serf.recall.ping_ended(id, has_answered) else { return };
-        if self.state() != NodeState::Alive {
-            return;
-        }
-
-        self.serf.stats.reconnects += 1;
-        let text = format_args!("attempting reconnect to {} {}", LoggedName(peer.name()), peer.addr);
-        self.serf.log(Severity::Info, text);
-        self.gossip_join(Task::Reconnect, vec![peer]);
-    }
-
-    /// Handles the failures of a call to a lost member.
-    pub(crate) fn reconnect_failed(&mut self, failures: &[(Address, ExchangeError)]) {
-        for (addr, error) in failures {
-            let is_other_node = matches!(
-                error,
-                ExchangeError::OtherNode(_) | ExchangeError::Remote(_) | ExchangeError::Malformed(_)
-            );
-            if is_other_node {
-                self.serf.recall.remove_address(addr);
-            }
-        }
+        true
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use alloc::format;
+
     use super::*;
 
     fn recall(members: usize) -> Recall {
@@ -196,8 +167,7 @@ mod tests {
         let mut joins = 0;
         for _ in 0..10_000 {
             for peer in recall.begin_round(Instant::ZERO, Duration::MAX, 1, &mut rng) {
-                recall.pings.insert(CommandId(1), peer);
-                joins += u32::from(recall.ping_ended(CommandId(1), true).is_some());
+                joins += u32::from(recall.record_answer(peer.name()));
             }
         }
         assert_eq!(joins, HALVINGS_MAX);

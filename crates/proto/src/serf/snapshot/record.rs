@@ -1,8 +1,9 @@
 //! Parses and writes the lines of a snapshot file.
 
+use alloc::format;
+use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use crate::prelude::*;
 use crate::swim::{Address, Name};
 
 /// Longest line that is read or written, without its line end. The gossip layer rejects names above 16 KiB.

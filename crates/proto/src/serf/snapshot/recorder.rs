@@ -5,10 +5,15 @@
 //!
 //! The first record after a pause is written at once, later ones [`FLUSH_INTERVAL`] after the previous write.
 
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
 use super::record::{self, Clock, Record};
 use super::replay::Snapshot;
-use crate::prelude::*;
-use crate::serf::Stats;
+use crate::serf::stats::Stats;
 use crate::swim::{Address, Instant, Name};
 
 /// Minimum time between two writes. A process that is killed loses the records of this time.
@@ -61,7 +66,7 @@ pub(crate) struct Recorder {
     is_open: bool,
     lines: Vec<u8>,
     /// Number of all lines recorded so far.
-    pub(crate) line_count: u64,
+    line_count: u64,
     /// Whether waiting lines were dropped, so that the next write must be a rewrite.
     overflowed: bool,
     /// Whether the next write must be synced to disk.
@@ -114,6 +119,11 @@ impl Recorder {
         }
     }
 
+    /// Number of all lines recorded so far.
+    pub(crate) fn line_count(&self) -> u64 {
+        self.line_count
+    }
+
     fn is_recording(&self) -> bool {
         self.left.is_none() && self.is_open
     }
@@ -145,7 +155,7 @@ impl Recorder {
     }
 
     /// Records a failed member again, because no other member is present. Otherwise the file would contain no
-    /// member to call after a restart. The record is removed when another member joins.
+    /// member to contact after a restart. The record is removed when another member joins.
     pub(crate) fn keep(&mut self, name: &Name, addr: &Address) {
         if record::can_hold(name) && addr.socket_addr().is_some() {
             self.remember(name, addr);

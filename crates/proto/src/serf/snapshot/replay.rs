@@ -1,7 +1,11 @@
 //! Reads a snapshot file in chunks of any size. The result is the state at its end, and the skipped lines.
 
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::{fmt, mem};
+
 use super::record::{Clock, LINE_MAX, LineError, Record};
-use crate::prelude::*;
 use crate::swim::{Address, Escaped, Name};
 
 /// Most bytes used for the members of a file. About half a million members fit, more than a cluster has.
@@ -169,6 +173,8 @@ impl Replay {
 mod tests {
     use super::*;
     use alloc::borrow::ToOwned as _;
+    use alloc::format;
+    use alloc::string::ToString;
 
     fn replay(bytes: &[u8]) -> Snapshot {
         let mut replay = Replay::new(false);

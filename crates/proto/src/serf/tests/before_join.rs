@@ -8,6 +8,7 @@ use crate::wire::list::List;
 use crate::wire::serf::{self, PushPull, UserEvents};
 
 use super::{Bench, config, event, query};
+use crate::serf::delivery::cutoff::OldEvents;
 use crate::serf::snapshot::Replay;
 use crate::serf::{Command, Config, Event};
 
@@ -33,12 +34,12 @@ impl Bench {
 
     /// Merges the state of a peer. A join that this node initiates belongs to a command.
     fn state_at(&mut self, time: u64, join: bool, initiated: bool) {
-        let running = self.node.serf.join_ignores_old;
+        let running = self.node.layer_mut().joins_mut().running();
         if join && initiated {
-            self.node.serf.join_ignores_old = running.or(Some(true));
+            self.node.layer_mut().joins_mut().set_running(running.or(Some(OldEvents::Ignore)));
         }
         self.exchange(time, join, initiated);
-        self.node.serf.join_ignores_old = running;
+        self.node.layer_mut().joins_mut().set_running(running);
     }
 
     fn exchange(&mut self, time: u64, join: bool, initiated: bool) {
@@ -51,8 +52,8 @@ impl Bench {
             ..PushPull::default()
         };
         let bytes = super::message(serf::MessageKind::PushPull, |w| state.write(w));
-        self.node.serf.now = self.now;
-        self.node.serf.merge_remote_state(&bytes, join, initiated);
+        self.node.layer_mut().context_mut().set_now(self.now);
+        self.merge_bytes(&bytes, join, initiated);
     }
 }
 
@@ -83,7 +84,7 @@ fn new_node_with_replay_accepts_old_events() {
     // The node's own join replays old events, even if a peer has exchanged states before.
     let mut bench = Bench::with(fresh(false));
     bench.first_state(true, false);
-    bench.node.serf.join_ignores_old = Some(false);
+    bench.node.layer_mut().joins_mut().set_running(Some(OldEvents::Replay));
     bench.first_state(true, true);
     assert_eq!(bench.delivered(), ["old"]);
 }
@@ -111,7 +112,7 @@ fn node_restored_from_snapshot_accepts_missed_events() {
 fn node_joined_by_peer_without_state_accepts_missed_events() {
     let mut bench = Bench::with(fresh(false));
     let nothing = crate::swim::Notification::RemoteState { bytes: &[], join: true, initiated: false };
-    crate::swim::Delegate::notify(&mut bench.node.serf, bench.now, nothing);
+    crate::swim::Delegate::notify(bench.node.layer_mut(), bench.now, nothing);
     bench.first_state(false, true);
     assert_eq!(bench.delivered(), ["old"]);
 }

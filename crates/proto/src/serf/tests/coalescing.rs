@@ -119,20 +119,20 @@ fn held_events_are_bounded_by_member_count() {
     for _ in 0..50 {
         for name in ["a", "b", "c"] {
             bench.alive(name);
-            assert!(bench.node.serf.outbox.held_members() <= bench.node.member_count());
+            assert!(bench.node.layer().context().outbox.held_members() <= bench.node.member_count());
             bench.dead(name, "x");
-            assert!(bench.node.serf.outbox.held_members() <= bench.node.member_count());
+            assert!(bench.node.layer().context().outbox.held_members() <= bench.node.member_count());
         }
     }
     bench.wait(SECOND);
     assert_eq!(bench.event_texts(), ["member-join me", "member-failed a b c"]);
-    assert_eq!(bench.node.serf.outbox.reported_members(), 4);
+    assert_eq!(bench.node.layer().context().outbox.reported_members(), 4);
     for (ltime, name) in [(10, "a"), (11, "b"), (12, "c")] {
         bench.prune(name, ltime);
     }
     bench.wait(SECOND);
     assert_eq!(bench.event_texts(), ["member-reap a b c"]);
-    assert_eq!((bench.node.member_count(), bench.node.serf.outbox.reported_members()), (1, 1));
+    assert_eq!((bench.node.member_count(), bench.node.layer().context().outbox.reported_members()), (1, 1));
 }
 
 /// The state of a member. Two alive states can differ in tags or port.

@@ -30,14 +30,14 @@ fn payload(place: &Coordinate) -> Vec<u8> {
 impl Bench {
     /// Completes a ping to member `name`. Its ack has this payload.
     fn pong(&mut self, name: &str, rtt: Duration, payload: &[u8]) {
-        let Node { gossip, serf, .. } = &mut self.node;
-        let member = gossip.members().iter().find(|m| m.name.as_bytes() == name.as_bytes()).unwrap();
-        serf.notify(self.now, Notification::PingCompleted { member, rtt, payload });
+        let members = self.node.gossip().members();
+        let member = &members.iter().find(|m| m.name.as_bytes() == name.as_bytes()).unwrap().clone();
+        self.node.layer_mut().notify(self.now, Notification::PingCompleted { member, rtt, payload });
     }
 
     fn ack(&mut self) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
-        self.node.serf.ack_payload(&mut bytes).then_some(bytes)
+        self.node.layer_mut().ack_payload(&mut bytes).then_some(bytes)
     }
 }
 
@@ -160,8 +160,9 @@ fn late_ack_does_not_restore_coordinate_of_removed_member() {
     bench.alive("a");
     bench.pong("a", RTT, &payload(&place(0.01)));
     let latency_before = bench.node.coordinate();
-    let at = bench.node.serf.table.find(b"a").unwrap();
-    bench.node.serf.erase(at, true);
+    bench.dead("a", "me");
+    bench.prune("a", 5);
+    assert_eq!(bench.node.member(b"a"), None);
     assert_eq!(bench.node.cached_coordinate(b"a"), None);
     bench.pong("a", RTT, &payload(&place(0.01)));
     assert_eq!(bench.node.cached_coordinate(b"a"), None);

@@ -4,7 +4,7 @@ use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 
-use crate::swim::CommandId;
+use crate::swim::{CommandId, Delegate};
 use crate::wire::list::List;
 use crate::wire::msgpack::Reader;
 use crate::wire::serf::{self, MessageKind, PushPull, UserEvents};
@@ -161,9 +161,9 @@ fn event_too_long_for_datagram_is_logged_and_spread_by_push_pull() {
     assert_eq!((bench.node.gauges().event_queue, bench.node.stats().dropped_broadcasts), (0, 1));
 
     let mut state = Vec::new();
-    bench.node.serf.write_local_state(&mut state);
+    bench.node.layer_mut().local_state(false, &mut state);
     let mut peer = Bench::new();
-    peer.node.serf.merge_remote_state(&state, false, false);
+    peer.merge_bytes(&state, false, false);
     assert_eq!(peer.delivered_user_events(), [(1, "long".into())]);
 }
 
@@ -183,9 +183,9 @@ fn replayed_events_are_sorted_by_time() {
         peer.message(&event(ltime, "e", None));
     }
     let mut state = Vec::new();
-    peer.node.serf.write_local_state(&mut state);
+    peer.node.layer_mut().local_state(false, &mut state);
     let mut bench = Bench::new();
-    bench.node.serf.merge_remote_state(&state, true, true);
+    bench.merge_bytes(&state, true, true);
     let times: Vec<u64> = bench.delivered_user_events().into_iter().map(|(ltime, _)| ltime).collect();
     assert_eq!(times, [510, 511, 512, 513, 600]);
 }

@@ -3,11 +3,11 @@
 use core::time::Duration;
 
 use super::Bench;
-use crate::serf::IntentKind;
+use crate::serf::members::intents::IntentKind;
 use crate::serf::{MemberEventKind, Status};
 
 fn buffered(bench: &Bench, name: &str) -> Option<(IntentKind, u64)> {
-    bench.node.serf.intents.get(name.as_bytes()).map(|intent| (intent.kind, intent.ltime))
+    bench.node.layer().members().buffered_intent(name.as_bytes()).map(|intent| (intent.kind, intent.ltime))
 }
 
 /// A node with the member `foo`, whose latest intent has time 12. The clock is at 13.

@@ -412,9 +412,9 @@ fn full_member_table_drops_oldest_dead_member() {
     bench.alive("third");
     bench.member_events();
     // The gossip layer forgets dead members after a while, and then accepts new ones.
-    let mut fourth = bench.node.gossip.local().clone();
+    let mut fourth = bench.node.gossip().local().clone();
     Arc::make_mut(&mut fourth.identity).name = "fourth".into();
-    bench.node.serf.notify(bench.now, Notification::Joined(&fourth));
+    bench.node.layer_mut().notify(bench.now, Notification::Joined(&fourth));
     assert_eq!(bench.member_events(), [(Reap, "first".into()), (Join, "fourth".into())]);
 }
 
@@ -485,7 +485,7 @@ fn alive_policy_hides_members_without_canceling_joins() {
     assert_eq!((bench.status("foo"), bench.status("bar")), (Status::None, Status::Alive));
     assert_eq!((bench.status("me"), bench.node.stats().refused_claims), (Status::Alive, 1));
     // No policy reads the member list of a joining peer, so the node does not build it.
-    assert!(!bench.node.serf.filters_merges());
+    assert!(!bench.node.layer().filters_merges());
     // A refused claim leaves a known member unchanged.
     bench.alive_with("bar", b"\xff\x81\xa3bad\xa1x", 7946);
     assert!(bench.node.member(b"bar").unwrap().tags().is_empty());

@@ -183,7 +183,7 @@ fn message_too_long_for_datagram_is_not_queued() {
 fn longest_message_that_fits_is_sent() {
     let mut bench = Bench::new();
     bench.alive("peer");
-    let room = bench.node.serf.queues.room;
+    let room = bench.node.layer().context().queues.room();
     let header = event(5, "long", Some(&[7; 1000])).len() - 1000;
     let longest = event(5, "long", Some(&alloc::vec![7; room - header]));
     assert_eq!(longest.len(), room);
@@ -198,7 +198,7 @@ fn longest_message_that_fits_is_sent() {
 #[test]
 fn longer_checksum_leaves_less_room() {
     let mut config = super::config();
-    let usual = Bench::with(config.clone()).node.serf.queues.room;
+    let usual = Bench::with(config.clone()).node.layer().context().queues.room();
     config.gossip.checksums = alloc::vec![crate::wire::checksum::Checksum::Xxh3];
-    assert_eq!(Bench::with(config).node.serf.queues.room, usual - 5);
+    assert_eq!(Bench::with(config).node.layer().context().queues.room(), usual - 5);
 }

@@ -1,15 +1,19 @@
 //! Unit tests of a single node. They deliver messages as peers would send them, and inspect internal state.
-//! Tests of whole clusters are in `tests/serf`.
+//! Tests of whole clusters are in `tests/serf`. The tests of the parts use the helper functions here too.
 
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::swim::{Address, CommandId, Delegate, Input, Instant, Machine, Output, Recipient};
+use crate::swim::{Address, CommandId, Delegate, Identity, Input, Instant, Machine, Output, Recipient, Rng};
 use crate::wire::Reader;
 use crate::wire::serf::{self, Join, Leave, MessageKind, Query, UserEvent};
 use crate::wire::swim::{self, Accusation, Alive, Kind};
 
+use crate::serf::context::Context;
+use crate::serf::members::Members;
+use crate::serf::message::Exchange;
 use crate::serf::{Command, Config, Event, MemberEventKind, Node, Outcome, Status};
 
 mod before_join;
@@ -45,6 +49,50 @@ pub(crate) fn config() -> Config {
     gossip.retransmit_mult = 1;
     gossip.compression = false;
     Config { replay_events: true, ..Config::new(gossip) }
+}
+
+/// The address of this host in the test network. The local node is host 1.
+pub(crate) fn address(host: u8) -> Address {
+    Address::new(&[10, 0, 0, host], 7946)
+}
+
+pub(crate) fn identity(name: &str, host: u8) -> Arc<Identity> {
+    let meta = b"\xff\x80"[..].into();
+    Arc::new(Identity { name: name.into(), addr: address(host), meta, versions: [1, 5, 2, 2, 5, 4] })
+}
+
+/// A context for the tests of a single part.
+pub(crate) fn context() -> Context {
+    context_with(config())
+}
+
+pub(crate) fn context_with(config: Config) -> Context {
+    let mut cx = Context::new(config, Rng::from_seed([7; 32]), Instant::from_nanos(1_000_000_000_000));
+    cx.queues.set_room(1300);
+    cx
+}
+
+/// The local node and these live peers, which are on the hosts from 2 on.
+pub(crate) fn members(peers: &[&str]) -> Members {
+    let cx = &mut context();
+    let mut members = Members::new(1);
+    for (name, host) in ["me"].iter().chain(peers).zip(1..) {
+        let _ = members.mark_joined(cx, &identity(name, host));
+    }
+    members
+}
+
+/// Removes all events of a context, and returns the outcomes of commands among them.
+pub(crate) fn take_outcomes(cx: &mut Context) -> Vec<(u64, Outcome)> {
+    outcomes(core::iter::from_fn(|| cx.outbox.pop()))
+}
+
+fn outcomes(events: impl IntoIterator<Item = Event>) -> Vec<(u64, Outcome)> {
+    let outcome = |event| match event {
+        Event::Done { id: CommandId(id), outcome } => Some((id, outcome)),
+        _ => None,
+    };
+    events.into_iter().filter_map(outcome).collect()
 }
 
 impl Bench {
@@ -121,11 +169,16 @@ impl Bench {
         self.message(&leave(node, ltime, true))
     }
 
+    /// Merges an encoded full state. `initiated`: the node began the exchange.
+    pub(crate) fn merge_bytes(&mut self, bytes: &[u8], join: bool, initiated: bool) {
+        self.node.layer_mut().merge_state(bytes, Exchange { is_join: join, is_initiated: initiated });
+    }
+
     /// Drains the broadcast queues.
     pub(crate) fn broadcasts(&mut self) -> Vec<Vec<u8>> {
         let mut all = Vec::new();
-        while self.node.serf.has_broadcasts() {
-            self.node.serf.broadcasts(Recipient::ANY, 3, 1 << 20, &mut |m| all.push(m.to_vec()));
+        while self.node.layer().has_broadcasts() {
+            self.node.layer_mut().broadcasts(Recipient::ANY, 3, 1 << 20, &mut |m| all.push(m.to_vec()));
         }
         self.sent += all.len();
         all
@@ -149,7 +202,9 @@ impl Bench {
     /// Returns the next deadline. Events stay queued.
     pub(crate) fn next_due(&mut self) -> Option<Instant> {
         let (events, due) = self.poll();
-        self.node.serf.outbox.events.extend(events);
+        for event in events {
+            self.node.layer_mut().context_mut().outbox.push(event);
+        }
         due
     }
 
@@ -213,14 +268,7 @@ impl Bench {
     }
 
     pub(crate) fn outcomes(&mut self) -> Vec<(u64, Outcome)> {
-        let events = self.events();
-        events
-            .into_iter()
-            .filter_map(|event| match event {
-                Event::Done { id: CommandId(id), outcome } => Some((id, outcome)),
-                _ => None,
-            })
-            .collect()
+        outcomes(self.events())
     }
 
     pub(crate) fn status(&self, name: &str) -> Status {
@@ -228,7 +276,7 @@ impl Bench {
     }
 
     pub(crate) fn status_time(&self, name: &str) -> u64 {
-        self.node.serf.table.get(name.as_bytes()).unwrap().status_ltime
+        self.node.layer().members().table().get(name.as_bytes()).unwrap().status_ltime()
     }
 
     pub(crate) fn member_time(&self) -> u64 {

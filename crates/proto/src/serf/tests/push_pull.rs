@@ -8,14 +8,16 @@ use crate::wire::msgpack::Reader;
 use crate::wire::serf::{Event, MessageKind, PushPull, UserEvents};
 
 use super::{Bench, event, join, message, query};
-use crate::serf::IntentKind;
+use crate::serf::delivery::cutoff::OldEvents;
 use crate::serf::lamport::TRUSTED_MAX;
+use crate::serf::members::intents::IntentKind;
+use crate::serf::message::decode;
 use crate::serf::{MemberEventKind, Status};
 
 impl Bench {
     pub(crate) fn merge(&mut self, state: &PushPull<'_>, join: bool) {
         let bytes = message(MessageKind::PushPull, |w| state.write(w));
-        self.node.serf.merge_remote_state(&bytes, join, join);
+        self.merge_bytes(&bytes, join, join);
     }
 
     pub(crate) fn merge_times(&mut self, times: &[(&str, u64)]) {
@@ -42,7 +44,7 @@ impl Bench {
 
     fn local_state(&mut self) -> Vec<u8> {
         let mut out = Vec::new();
-        self.node.serf.local_state(false, &mut out);
+        self.node.layer_mut().local_state(false, &mut out);
         out
     }
 
@@ -116,7 +118,7 @@ fn events_in_full_state_keep_their_payloads() {
 
     // A node that merges this state sends the same events.
     let mut other = Bench::new();
-    other.node.serf.merge_remote_state(&bytes, false, false);
+    other.merge_bytes(&bytes, false, false);
     let reported = other.local_state();
     let resent = PushPull::read(&mut Reader::new(&reported[1..])).unwrap();
     assert_eq!(resent.events, state.events);
@@ -140,11 +142,13 @@ fn merging_state_adopts_clocks_intents_and_events() {
     bench.merge(&state, false);
     let gauges = bench.node.gauges();
     assert_eq!((gauges.member_time, gauges.event_time, gauges.query_time), (42, 50, 100));
-    let intent = |name: &[u8]| bench.node.serf.intents.get(name).map(|i| (i.kind, i.ltime));
+    let intent = |name: &[u8]| bench.node.layer().members().buffered_intent(name).map(|i| (i.kind, i.ltime));
     assert_eq!(intent(b"test"), Some((IntentKind::Join, 20)));
     // HashiCorp's Serf adds 1 to the time of the leave. It then ignores a join with that time.
     assert_eq!(intent(b"foo"), Some((IntentKind::Leave, 15)));
-    assert_eq!(bench.node.serf.events.slots.keys().copied().collect::<Vec<_>>(), [45]);
+    let own_state = bench.local_state();
+    let own_state: PushPull<'_> = decode(MessageKind::PushPull, &own_state).unwrap();
+    assert_eq!(own_state.events.iter().flatten().map(|slot| slot.ltime).collect::<Vec<_>>(), [45]);
     assert_eq!(bench.user_events(), [(45, "test".into())]);
     // Nothing from a full state is gossiped.
     assert_eq!(bench.broadcasts(), Vec::<Vec<u8>>::new());
@@ -154,14 +158,17 @@ fn merging_state_adopts_clocks_intents_and_events() {
 fn left_member_without_time_has_leave_at_time_0() {
     let mut bench = Bench::new();
     bench.merge(&PushPull { left_members: List::of(&[b"foo"]), ..PushPull::default() }, false);
-    assert_eq!(bench.node.serf.intents.get(b"foo").map(|i| (i.kind, i.ltime)), Some((IntentKind::Leave, 0)));
+    assert_eq!(
+        bench.node.layer().members().buffered_intent(b"foo").map(|i| (i.kind, i.ltime)),
+        Some((IntentKind::Leave, 0))
+    );
 }
 
 #[test]
 fn malformed_state_changes_nothing() {
     let mut bench = Bench::new();
     for bytes in [&b""[..], b"\x01\x80", b"\x0b", b"\x02", b"\x02\x86\xa5LTime", b"\xffgarbage"] {
-        bench.node.serf.merge_remote_state(bytes, true, true);
+        bench.merge_bytes(bytes, true, true);
     }
     assert_eq!(bench.node.stats().bad_messages, 6);
     let gauges = bench.node.gauges();
@@ -296,8 +303,8 @@ fn exchanges_about_left_member_do_not_advance_its_time() {
     two.leave("gone", 7);
     for _ in 0..10 {
         let (a, b) = (one.local_state(), two.local_state());
-        one.node.serf.merge_remote_state(&b, false, false);
-        two.node.serf.merge_remote_state(&a, false, false);
+        one.merge_bytes(&b, false, false);
+        two.merge_bytes(&a, false, false);
     }
     assert_eq!((one.status_time("gone"), two.status_time("gone")), (7, 7));
     assert_eq!((one.member_time(), two.member_time()), (8, 8));
@@ -306,10 +313,10 @@ fn exchanges_about_left_member_do_not_advance_its_time() {
 #[test]
 fn join_with_ignore_old_skips_older_events() {
     let mut bench = Bench::new();
-    bench.node.serf.join_ignores_old = Some(true);
+    bench.node.layer_mut().joins_mut().set_running(Some(OldEvents::Ignore));
     bench.merge_event(4, "old", 9, true);
     assert_eq!(bench.user_events(), []);
-    bench.node.serf.join_ignores_old = None;
+    bench.node.layer_mut().joins_mut().set_running(None);
     // The limit stays in force after the join.
     bench.merge_event(8, "old", 9, false);
     bench.message(&event(8, "old", None));
@@ -320,7 +327,7 @@ fn join_with_ignore_old_skips_older_events() {
 #[test]
 fn ignore_old_applies_to_joins_only() {
     let mut bench = Bench::new();
-    bench.node.serf.join_ignores_old = Some(true);
+    bench.node.layer_mut().joins_mut().set_running(Some(OldEvents::Ignore));
     bench.merge_event(4, "old", 9, false);
     assert_eq!(bench.user_events(), [(4, "old".into())]);
 }

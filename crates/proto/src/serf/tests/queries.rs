@@ -12,6 +12,7 @@ use crate::wire::msgpack::Reader;
 use crate::wire::serf::{self, FLAG_ACK, Filter, MessageKind, QueryResponse};
 
 use super::{Bench, config, message};
+use crate::serf::queries::default_timeout;
 use crate::serf::{
     Command, Config, Event, Failure, Outcome, Query, QueryEvent, QueryOutcome, QueryReply, RespondError,
 };
@@ -168,7 +169,7 @@ fn is_delivered(bench: &mut Bench, filters: &[Vec<u8>]) -> bool {
     let ltime = bench.node.gauges().query_time;
     let filters: Vec<Cow<'_, [u8]>> = filters.iter().map(|filter| filter.as_slice().into()).collect();
     let bytes = encode(&serf::Query { filters: List::of(&filters), ..wire(ltime) });
-    let may_pass = bytes.len() <= bench.node.serf.queues.room;
+    let may_pass = bytes.len() <= bench.node.layer().context().queues.room();
     assert_eq!(bench.message(&bytes), may_pass, "it is forwarded in any case");
     !bench.received_queries().is_empty()
 }
@@ -219,8 +220,7 @@ fn default_timeout_grows_with_member_count() {
         let mut config = config();
         config.gossip.gossip_interval = Duration::from_nanos(interval);
         config.query_timeout_mult = mult as u32;
-        let node = Bench::with(config).node;
-        assert_eq!(node.serf.default_query_timeout(n as usize), Duration::from_nanos(timeout), "{row}");
+        assert_eq!(default_timeout(&config, n as usize), Duration::from_nanos(timeout), "{row}");
     }
     let mut bench = Bench::new();
     bench.ask(Query::new("q").with_timeout(Duration::ZERO));
@@ -238,7 +238,7 @@ fn too_long_or_unsupported_query_is_rejected() {
     );
     // A query that does not fit in a datagram cannot be gossiped, whatever the configured limit.
     let mut bench = Bench::with(Config { query_size_limit: 9000, ..config() });
-    let room = bench.node.serf.queues.room;
+    let room = bench.node.layer().context().queues.room();
     bench.ask(Query::new("q").with_payload([0; 1200]));
     bench.events();
     assert_eq!(bench.refused(Query::new("q").with_payload([0; 1400])), Failure::QueryTooLong(room));
@@ -416,10 +416,10 @@ fn pending_queries_are_bounded() {
     // At the limit, a new query ends the oldest one.
     let begun = 70_000;
     assert!((0..begun).all(|_| ask(&mut bench)));
-    let running = bench.node.serf.pending_queries.queries.len();
+    let running = bench.node.layer().queries().running();
     assert!((10_000..begun).contains(&running), "{running}");
     bench.wait(SECOND * 4);
-    assert_eq!((bench.received().len(), bench.node.serf.pending_queries.queries.len()), (running, 0));
+    assert_eq!((bench.received().len(), bench.node.layer().queries().running()), (running, 0));
 }
 
 // Queries of one Lamport time differ by their ID.

@@ -236,7 +236,7 @@ fn apply_action(bench: &mut Bench, talk: &mut Talk, what: &Action) {
         }
         Action::StateBytes(bytes) => {
             let bytes = [&[2][..], bytes].concat();
-            bench.node.serf.merge_remote_state(&bytes, false, false);
+            bench.merge_bytes(&bytes, false, false);
         }
         Action::Wait(seconds) => bench.wait(Duration::from_secs(*seconds)),
         Action::ForceLeave(name, prune) => {
@@ -306,7 +306,7 @@ fn play(actions: &[Action]) {
     for event in bench.events() {
         talk.listen(&mut bench, &event);
     }
-    assert!(talk.open.is_empty() && !bench.node.serf.has_broadcasts());
+    assert!(talk.open.is_empty() && !bench.node.layer().has_broadcasts());
     assert!(bench.node.gossip().keyring().primary().is_some());
     assert!(matches!(bench.node.state(), NodeState::Left | NodeState::Shutdown));
 }
@@ -321,7 +321,7 @@ fn check_invariants(
     let v = bench.node.gauges();
     let now = (v.member_time, v.event_time, v.query_time);
     assert!(now.0 >= clocks.0 && now.1 >= clocks.1 && now.2 >= clocks.2);
-    assert!(bench.node.serf.table.iter().all(|r| r.status_ltime <= v.member_time));
+    assert!(bench.node.layer().members().table().iter().all(|r| r.status_ltime() <= v.member_time));
 
     // The counts are correct, and the list is sorted.
     let members = bench.node.members();
@@ -348,12 +348,20 @@ fn check_invariants(
     assert_eq!(believed.len(), members.len());
 
     // Only failed and left members have a `gone_since` time, and all of them have one.
-    for record in bench.node.serf.table.iter() {
+    for record in bench.node.layer().members().table().iter() {
         let is_gone = matches!(record.status(), Status::Failed | Status::Left);
         assert_eq!(record.gone_since().is_some(), is_gone, "{record:?}");
     }
     // Only leaving members wait to be pruned.
-    assert!(bench.node.serf.table.iter().all(|record| !record.prune || record.status() == Status::Leaving));
+    assert!(
+        bench
+            .node
+            .layer()
+            .members()
+            .table()
+            .iter()
+            .all(|record| !record.awaits_prune() || record.status() == Status::Leaving)
+    );
     now
 }
 

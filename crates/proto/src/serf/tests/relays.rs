@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use crate::swim::{Address, Input, Machine, PeerCertificate};
+use crate::swim::{Address, Delegate, Input, Machine, Notification, PeerCertificate};
 use crate::wire::msgpack::Reader;
 use crate::wire::serf::{self, FLAG_ACK, MessageKind, QueryResponse, RelayHeader, UdpAddr};
 use crate::wire::swim::Kind;
@@ -109,8 +109,10 @@ fn relay_factor_of_at_least_the_member_count_disables_relays() {
 #[test]
 fn members_without_relay_support_are_not_asked() {
     let mut bench = Bench::with_members(3);
-    for record in 0..bench.node.serf.table.len() {
-        Arc::make_mut(&mut bench.node.serf.table[record].identity).versions[1] = 4;
+    let members: Vec<_> = bench.node.gossip().members().iter().cloned().collect();
+    for mut member in members {
+        Arc::make_mut(&mut member.identity).versions[1] = 4;
+        bench.node.layer_mut().notify(bench.now, Notification::Updated(&member));
     }
     assert_eq!(bench.relay_ports(&serf::Query { relay_factor: 2, ..wire(5) }), [].into());
 }

@@ -39,7 +39,7 @@ impl Bench {
         for event in events {
             match event {
                 Event::Snapshot(write) => writes.push(write),
-                event => self.node.serf.outbox.push(event),
+                event => self.node.layer_mut().context_mut().outbox.push(event),
             }
         }
         writes
@@ -53,7 +53,7 @@ impl Bench {
                 apply(file, write);
                 self.command(Command::SnapshotWritten { done: true });
             }
-            if writes.is_empty() && self.node.serf.recorder.due().is_none() {
+            if writes.is_empty() && self.node.layer().persistence().next_write().is_none() {
                 return;
             }
             self.wait(FLUSH);

@@ -1,0 +1,190 @@
+//! What every part of the layer needs: time, settings, randomness, counters and outputs.
+
+use alloc::vec::Vec;
+use core::{fmt, mem};
+
+use crate::serf::command::{Failure, Outcome};
+use crate::serf::config::Config;
+use crate::serf::event::Event;
+use crate::serf::member::NodeState;
+use crate::serf::output::broadcast::{QueueKind, Queues, depth_max};
+use crate::serf::output::outbox::Outbox;
+use crate::serf::stats::Stats;
+use crate::serf::tags::Tags;
+use crate::swim::{
+    Address, CommandId, Instant, Name, Notice, Origin, Peer, Rng, Severity, Suppressed, Topic, TopicLimiter,
+};
+use crate::wire::Malformed;
+
+/// A message that is sent in a datagram of its own.
+#[derive(Debug)]
+pub(crate) struct Datagram {
+    pub(crate) to: Peer,
+    pub(crate) message: Vec<u8>,
+}
+
+/// The surroundings of a part. It holds no state of any part.
+///
+/// Parts read the time, the settings and the state of the node. Only the coordinators set them.
+pub(crate) struct Context {
+    /// Time of the current input.
+    now: Instant,
+    config: Config,
+    state: NodeState,
+    pub(crate) rng: Rng,
+    pub(crate) stats: Stats,
+    pub(crate) outbox: Outbox,
+    pub(crate) queues: Queues,
+    datagrams: Vec<Datagram>,
+    limiter: TopicLimiter,
+}
+
+impl Context {
+    pub(crate) fn new(config: Config, rng: Rng, now: Instant) -> Self {
+        let outbox = Outbox::new(&config);
+        Self {
+            now,
+            config,
+            state: NodeState::Alive,
+            rng,
+            stats: Stats::default(),
+            outbox,
+            queues: Queues::default(),
+            datagrams: Vec::new(),
+            limiter: TopicLimiter::default(),
+        }
+    }
+
+    pub(crate) fn now(&self) -> Instant {
+        self.now
+    }
+
+    pub(crate) fn set_now(&mut self, now: Instant) {
+        self.now = now;
+    }
+
+    pub(crate) fn is_due(&self, deadline: Option<Instant>) -> bool {
+        deadline.is_some_and(|at| at <= self.now)
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(crate) fn set_tags(&mut self, tags: Tags) {
+        self.config.tags = tags;
+    }
+
+    pub(crate) fn state(&self) -> NodeState {
+        self.state
+    }
+
+    pub(crate) fn set_state(&mut self, state: NodeState) {
+        self.state = state;
+    }
+
+    /// Whether this node has neither begun to leave nor been shut down.
+    pub(crate) fn is_alive(&self) -> bool {
+        self.state == NodeState::Alive
+    }
+
+    /// Whether this node is alive, and probes its peers.
+    pub(crate) fn is_probing(&self) -> bool {
+        self.is_alive() && !self.config.gossip.probe_interval.is_zero()
+    }
+
+    /// The name of this node.
+    pub(crate) fn name(&self) -> &Name {
+        &self.config.gossip.name
+    }
+
+    pub(crate) fn is_me(&self, name: &[u8]) -> bool {
+        self.name().as_bytes() == name
+    }
+
+    pub(crate) fn is_our_address(&self, addr: &Address) -> bool {
+        addr.same_socket(&self.config.gossip.advertise)
+    }
+
+    /// Reports the outcome of a command.
+    pub(crate) fn complete(&mut self, id: CommandId, outcome: Outcome) {
+        self.outbox.push(Event::Done { id, outcome });
+    }
+
+    pub(crate) fn fail(&mut self, id: CommandId, failure: Failure) {
+        self.complete(id, Outcome::Failed(failure));
+    }
+
+    /// Logs a line under [`Topic::Serf`], unless it exceeds the rate limit of the topic `about`.
+    pub(crate) fn notice(&mut self, severity: Severity, about: Topic, text: fmt::Arguments<'_>) {
+        if let Some(suppressed) = self.limiter.admit(self.now, about) {
+            self.outbox.push(Event::Notice(Notice::new(severity, Topic::Serf, text, suppressed)));
+        }
+    }
+
+    /// Logs a line without a rate limit. Only for events that peers cannot trigger at will.
+    pub(crate) fn log(&mut self, severity: Severity, text: fmt::Arguments<'_>) {
+        self.outbox.push(Event::Notice(Notice::new(severity, Topic::Serf, text, Suppressed::default())));
+    }
+
+    /// Counts and logs a message that cannot be read.
+    pub(crate) fn reject_malformed(&mut self, subject: fmt::Arguments<'_>, err: &Malformed) {
+        self.stats.bad_messages += 1;
+        self.notice(Severity::Warn, Topic::BadPacket, format_args!("{subject} refused: {err}"));
+    }
+
+    /// Queues a message for a single peer.
+    pub(crate) fn send(&mut self, to: Peer, message: Vec<u8>) {
+        self.datagrams.push(Datagram { to, message });
+    }
+
+    pub(crate) fn take_datagrams(&mut self) -> Vec<Datagram> {
+        mem::take(&mut self.datagrams)
+    }
+
+    /// Queues a message for gossip. One that does not fit in a datagram is dropped: it would stay queued
+    /// forever.
+    pub(crate) fn broadcast(&mut self, queue: QueueKind, bytes: &[u8], subject: Option<Name>, from: Origin) {
+        let len = bytes.len();
+        if len > self.queues.room() {
+            self.stats.dropped_broadcasts += 1;
+            let text = format_args!("{queue} of {len} bytes does not fit in a datagram and is not forwarded");
+            self.notice(Severity::Warn, Topic::Limit, text);
+            return;
+        }
+
+        let dropped = self.queues.push(queue, bytes, subject, from, None);
+        self.count_dropped(queue, dropped);
+    }
+
+    /// Queues an intent of this node, which must fit in a datagram. [`Queues::finished`] returns `waiter`
+    /// when the broadcast has ended.
+    pub(crate) fn broadcast_awaited(&mut self, intent: &[u8], waiter: CommandId) {
+        let dropped = self.queues.push(QueueKind::OwnIntent, intent, None, Origin::UNKNOWN, Some(waiter));
+        self.count_dropped(QueueKind::OwnIntent, dropped);
+    }
+
+    /// Logs a warning for long queues, and prunes those above the limit for this number of members.
+    pub(crate) fn prune_queues(&mut self, members: usize) {
+        use QueueKind::{Event, Intent, OwnEvent, OwnQuery, Query};
+
+        let max = depth_max(members, self.config.max_queue_depth, self.config.min_queue_depth);
+        for queue in [Intent, OwnQuery, Query, OwnEvent, Event] {
+            let depth = self.queues.len(queue);
+            if depth >= self.config.queue_depth_warning {
+                self.log(Severity::Warn, format_args!("{queue} queue depth: {depth}"));
+            }
+
+            let dropped = self.queues.prune(queue, max);
+            self.count_dropped(queue, dropped);
+        }
+    }
+
+    fn count_dropped(&mut self, queue: QueueKind, dropped: usize) {
+        if dropped > 0 {
+            self.stats.dropped_broadcasts += dropped as u64;
+            let text = format_args!("{queue} queue is full, dropped messages: {dropped}");
+            self.notice(Severity::Warn, Topic::Limit, text);
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The join commands of this node. One runs at a time, and the others wait.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use crate::serf::command::Failure;
+use crate::serf::context::Context;
+use crate::serf::delivery::cutoff::OldEvents;
+use crate::swim::{CommandId, Peer};
+
+/// Most joins that wait for the running one. Without a limit, a program that repeats joins to unreachable
+/// addresses would keep this node busy for hours after the program has given up.
+const WAITING_MAX: usize = 64;
+
+#[derive(Debug)]
+pub(crate) struct JoinRequest {
+    pub(crate) id: CommandId,
+    pub(crate) peers: Vec<Peer>,
+    pub(crate) old_events: OldEvents,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Joins {
+    running: Option<OldEvents>,
+    waiting: VecDeque<JoinRequest>,
+    has_joined: bool,
+}
+
+impl Joins {
+    /// What the running join does with old events. None if no join is running.
+    pub(crate) fn running(&self) -> Option<OldEvents> {
+        self.running
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_running(&mut self, running: Option<OldEvents>) {
+        self.running = running;
+    }
+
+    /// Whether a join or a rejoin that this node started has reached a member.
+    pub(crate) fn has_joined(&self) -> bool {
+        self.has_joined
+    }
+
+    pub(crate) fn mark_joined(&mut self) {
+        self.has_joined = true;
+    }
+
+    /// Returns the request if it runs at once. Otherwise it waits or fails.
+    pub(crate) fn request(&mut self, cx: &mut Context, request: JoinRequest) -> Option<JoinRequest> {
+        match self.running {
+            Some(_) if self.waiting.len() < WAITING_MAX => self.waiting.push_back(request),
+            Some(_) => cx.fail(request.id, Failure::TooManyJoins),
+            None if !cx.is_alive() => cx.fail(request.id, Failure::CannotJoin),
+            None => {
+                self.running = Some(request.old_events);
+                return Some(request);
+            }
+        }
+        None
+    }
+
+    /// Ends the running join. Returns the one that runs next.
+    pub(crate) fn advance(&mut self, cx: &mut Context) -> Option<JoinRequest> {
+        self.running = None;
+        while let Some(waiting) = self.waiting.pop_front() {
+            if let Some(next) = self.request(cx, waiting) {
+                return Some(next);
+            }
+        }
+        None
+    }
+
+    /// Forgets the running join, and fails the waiting ones.
+    pub(crate) fn cancel(&mut self, cx: &mut Context) {
+        self.running = None;
+        for request in self.waiting.drain(..) {
+            cx.fail(request.id, Failure::Shutdown);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::serf::command::Outcome;
+    use crate::serf::member::NodeState;
+    use crate::serf::tests::{context, take_outcomes};
+
+    fn request(id: u64) -> JoinRequest {
+        JoinRequest { id: CommandId(id), peers: Vec::new(), old_events: OldEvents::Ignore }
+    }
+
+    #[test]
+    fn joins_run_in_order_and_fail_after_a_leave() {
+        let cx = &mut context();
+        let mut joins = Joins::default();
+        assert!(joins.request(cx, request(1)).is_some());
+        assert!(joins.request(cx, request(2)).is_none());
+        assert!(joins.request(cx, request(3)).is_none());
+        assert_eq!(joins.advance(cx).unwrap().id, CommandId(2));
+
+        cx.set_state(NodeState::Leaving);
+        assert!(joins.advance(cx).is_none());
+        assert_eq!(take_outcomes(cx), [(3, Outcome::Failed(Failure::CannotJoin))]);
+        assert_eq!(joins.running(), None);
+    }
+}

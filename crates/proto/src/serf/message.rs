@@ -1,0 +1,35 @@
+//! Whole messages of the Serf layer, with their type byte, and facts about their arrival.
+
+use alloc::vec::Vec;
+
+use crate::swim::PeerCertificate;
+use crate::wire::{Malformed, MessageKind, Reader, Value, serf};
+
+/// The certificate of the peer that sent a message, from transports with certificates.
+pub(crate) type Certificate<'a> = Option<&'a dyn PeerCertificate>;
+
+/// The push/pull in which a full state arrived.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Exchange {
+    /// Whether the exchange is a join of either side. A reconnect to a failed member is one too.
+    pub(crate) is_join: bool,
+    /// Whether this node began the exchange.
+    pub(crate) is_initiated: bool,
+}
+
+/// Encodes a message with its type byte.
+pub(crate) fn encode<'a>(kind: MessageKind, body: &impl Value<'a>) -> Vec<u8> {
+    let mut message = Vec::new();
+    serf::put(&mut message, kind, |writer| body.write(writer));
+    message
+}
+
+/// Decodes a message, which must be of this kind.
+pub(crate) fn decode<'a, T: Value<'a>>(kind: MessageKind, message: &'a [u8]) -> Result<T, Malformed> {
+    let (found, body) = MessageKind::split(message)?;
+    if found != kind {
+        return Err(Malformed::UnknownSerfKind(found as u8));
+    }
+
+    T::read(&mut Reader::new(body))
+}
