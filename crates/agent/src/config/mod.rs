@@ -4,14 +4,12 @@
 
 pub mod address;
 mod diagnostic;
-mod directory;
-mod environment;
-mod file;
 pub(crate) mod interface;
 pub mod keyring;
 mod loader;
 mod normalize;
 mod profile;
+mod read;
 #[cfg(test)]
 mod reference_tests;
 pub(crate) mod reload;

@@ -40,7 +40,8 @@ pub(super) fn load(path: &Path) -> Result<TagsFile, String> {
         tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect();
 
     let doubt = super::normalize::warning("tags", &serde_json::json!(tags));
-    let warnings = [file.warning().map(str::to_owned), super::file::duplicate_warning(&file.text), doubt];
+    let warnings =
+        [file.warning().map(str::to_owned), super::read::file::duplicate_warning(&file.text), doubt];
     let warnings = warnings.into_iter().flatten().map(|text| format!("{}: {text}", path.display())).collect();
     Ok(TagsFile { tags, warnings })
 }

@@ -6,9 +6,9 @@ use std::{fs, io};
 
 use serde_json::Value;
 
-use super::normalize::texts;
-use super::settings::all_keys;
-use super::{Kind, Loader, Location};
+use crate::config::normalize::texts;
+use crate::config::settings::all_keys;
+use crate::config::{Kind, Loader, Location};
 use crate::support::files;
 
 /// Extensions that are made for settings.
@@ -20,7 +20,7 @@ const SEARCHED_MAX: u64 = 1 << 20;
 
 /// The files of a directory, sorted by the bytes of their names: those that end in `.json`, and the others.
 /// Sub-directories are left out. Links to directories are not, so reading them fails.
-pub(super) fn files_in(directory: &Path) -> io::Result<(BTreeSet<PathBuf>, BTreeSet<PathBuf>)> {
+pub(in crate::config) fn files_in(directory: &Path) -> io::Result<(BTreeSet<PathBuf>, BTreeSet<PathBuf>)> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
@@ -33,7 +33,7 @@ pub(super) fn files_in(directory: &Path) -> io::Result<(BTreeSet<PathBuf>, BTree
 
 impl Loader {
     /// Warns of skipped files that seem to have settings. A file that is `given` or that a setting names has its use.
-    pub(super) fn warn_of_skipped_files(&mut self, given: &[PathBuf]) {
+    pub(in crate::config) fn warn_of_skipped_files(&mut self, given: &[PathBuf]) {
         let values = Value::Object(self.values.with_defaults());
         let named = texts(&values).into_iter().map(Path::new).chain(given.iter().map(PathBuf::as_path));
         let used: BTreeSet<_> = named.filter_map(Path::file_name).collect();

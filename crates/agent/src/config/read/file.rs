@@ -10,10 +10,10 @@ use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value, json};
 use serfdom::text::{Encoding, decode, json::cause};
 
-use super::directory::files_in;
-use super::normalize::normalize;
-use super::settings::{all_keys, check};
-use super::{Kind, Loader, Location};
+use crate::config::normalize::normalize;
+use crate::config::read::directory::files_in;
+use crate::config::settings::{all_keys, check};
+use crate::config::{Kind, Loader, Location};
 use crate::support::files::{self, FileError};
 use crate::support::text::{logged_name, nearest};
 
@@ -24,7 +24,7 @@ const ERRORS_MAX: usize = 100;
 
 impl Loader {
     /// Reads a file, or all files of a directory that end in `.json`.
-    pub(super) fn read(&mut self, path: &Path) {
+    pub(in crate::config) fn read(&mut self, path: &Path) {
         let listed = if path.is_dir() { files_in(path) } else { Ok(([path.to_owned()].into(), [].into())) };
         let (paths, skipped) = match listed {
             Ok(listed) => listed,
@@ -47,7 +47,7 @@ impl Loader {
         self.report_at(kind, &Location::File(path.into()), "", text);
     }
 
-    pub(super) fn decode(&mut self, path: &Path, content: &[u8]) {
+    pub(in crate::config) fn decode(&mut self, path: &Path, content: &[u8]) {
         let file = decode(content);
         let warning = match file.encoding {
             Encoding::MarkedUtf8 => Some(
@@ -86,7 +86,7 @@ impl Loader {
 }
 
 /// The warning for a key that occurs twice in an object of this JSON, on any level.
-pub(super) fn duplicate_warning(text: &str) -> Option<String> {
+pub(in crate::config) fn duplicate_warning(text: &str) -> Option<String> {
     if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text) {
         return items.iter().find_map(|item| duplicate_warning(item.get()));
     }

@@ -7,16 +7,16 @@ use std::path::Path;
 use serde_json::{Value, json};
 use serfdom::text::{self, json::describe, variable};
 
-use super::normalize::normalize;
-use super::settings::{SECRETS, Settings, all_keys, check};
-use super::{Kind, Loader, Location};
+use crate::config::normalize::normalize;
+use crate::config::settings::{SECRETS, Settings, all_keys, check};
+use crate::config::{Kind, Loader, Location};
 use crate::support::files;
 use crate::support::text::{list, logged_name, nearest};
 
 impl Loader {
     /// Reads one variable. An empty one is not set. Most unknown ones are ignored, because commands, event
     /// handlers and Kubernetes use the same prefix.
-    pub(super) fn variable(&mut self, variable: &OsStr, value: &OsStr) {
+    pub(in crate::config) fn variable(&mut self, variable: &OsStr, value: &OsStr) {
         let Some(name) = variable.to_str().map(text::trim) else { return };
         if value.is_empty() {
             return;
@@ -79,7 +79,7 @@ impl Loader {
     }
 
     /// Records the variables that would be settings with `-config-env`.
-    pub(super) fn ignore_variables(&mut self, environment: &[(OsString, OsString)]) {
+    pub(in crate::config) fn ignore_variables(&mut self, environment: &[(OsString, OsString)]) {
         for (name, _) in environment.iter().filter(|(_, value)| !value.is_empty()) {
             let Some(name) = name.to_str().map(text::trim) else { continue };
             let key = if name.starts_with("SERF_ENCRYPT") { Some("encrypt_key") } else { key_of(name) };
@@ -88,7 +88,7 @@ impl Loader {
     }
 
     /// Warns of those variables, first of the ones whose loss leaves the agent unprotected.
-    pub(super) fn warn_of_ignored_variables(&mut self, settings: &Settings) {
+    pub(in crate::config) fn warn_of_ignored_variables(&mut self, settings: &Settings) {
         let mut ignored = std::mem::take(&mut self.ignored_variables);
         if settings.encrypt_key.is_empty() && settings.keyring_file.is_empty() {
             let keys = ignored.extract_if(.., |_, key| matches!(*key, "encrypt_key" | "keyring_file"));

@@ -1,0 +1,5 @@
+//! Reads the sources of a configuration.
+
+mod directory;
+mod environment;
+pub(super) mod file;
