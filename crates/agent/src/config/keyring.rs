@@ -10,28 +10,70 @@ use crate::support::files::{self, FileError};
 /// The characters of base64, in the order of their values.
 const ALPHABET: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-/// Decodes padded base64. As in Go, line breaks are allowed anywhere, and the error names the invalid byte.
+/// The length of a group of characters, which encodes three bytes.
+const GROUP: usize = 4;
+
+/// A character of a text, with its offset in bytes.
+struct Symbol {
+    offset: usize,
+    character: char,
+}
+
+/// Decodes padded base64. As in Go, line breaks are allowed anywhere, and unused bits may have any value.
+///
+/// # Errors
+///
+/// The text has another character, or wrong padding. The error is that of Go, which names the invalid byte.
 pub fn decode_base64(text: &str) -> Result<Vec<u8>, String> {
-    let mut input = text.char_indices().filter(|(_, it)| !matches!(it, '\r' | '\n')).peekable();
-    let (mut bytes, mut bits, mut count) = (Vec::with_capacity(text.len()), 0_usize, 0_usize);
-    while let Some(value) = input.next_if_map(|it| ALPHABET.find(it.1).ok_or(it)) {
-        (bits, count) = (bits << 6 | value, (count + 1) % 4);
-        // In a group of four characters, each but the first completes a byte.
-        if count != 1 {
-            bytes.push((bits >> (2 * ((4 - count) % 4))) as u8);
+    // `base64ct` rejects unused bits, and its error has no offset.
+    let mut values = Vec::new();
+    let mut rest = Vec::new();
+    for (offset, character) in text.char_indices() {
+        match ALPHABET.find(character) {
+            Some(value) if rest.is_empty() => values.push(value as u8),
+            _ if matches!(character, '\r' | '\n') => {}
+            _ if rest.len() == GROUP => break,
+            _ => rest.push(Symbol { offset, character }),
         }
     }
-    // Padding may replace the third and fourth character of a group, and ends the text.
-    let invalid = match (count, &input.take(3).collect::<Vec<_>>()[..]) {
-        (0, []) | (2, [(_, '='), (_, '=')]) | (3, [(_, '=')]) => return Ok(bytes),
+
+    if let Some(offset) = invalid_offset(text, values.len() % GROUP, &rest) {
+        return Err(format!("illegal base64 data at input byte {offset}"));
+    }
+
+    let mut bytes = Vec::new();
+    for group in values.chunks(GROUP) {
+        let mut bits = 0_u32;
+        for (index, &value) in group.iter().enumerate() {
+            bits |= u32::from(value) << (18 - 6 * index);
+        }
+        // Each character but the first completes a byte.
+        bytes.extend(&bits.to_be_bytes()[1..group.len()]);
+    }
+    Ok(bytes)
+}
+
+/// The offset that Go reports, if the end of a text is invalid. `filled` is the number of characters in an
+/// incomplete last group, and `rest` follows them. Padding may replace the third and the fourth character of
+/// a group, and ends the text.
+fn invalid_offset(text: &str, filled: usize, rest: &[Symbol]) -> Option<usize> {
+    let Some(first) = rest.first() else {
         // An incomplete group is reported at its start. As in Go, line breaks are not taken into account.
-        (_, []) => text.len() - count,
-        (2, [(_, '=')]) => text.len(),
-        (2, [(_, '='), (_, '='), (at, _)]) | (3, [(_, '='), (at, _), ..]) => *at,
-        (2, [(_, '='), (at, _), ..]) => at - 1,
-        (_, [(at, _), ..]) => *at,
+        return if filled == 0 { None } else { Some(text.len() - filled) };
     };
-    Err(format!("illegal base64 data at input byte {invalid}"))
+    if filled < 2 || first.character != '=' {
+        return Some(first.offset);
+    }
+
+    let padding = GROUP - filled;
+    if padding == 2 {
+        let Some(second) = rest.get(1) else { return Some(text.len()) };
+        if second.character != '=' {
+            return Some(second.offset - 1);
+        }
+    }
+
+    rest.get(padding).map(|after_padding| after_padding.offset)
 }
 
 /// The remedy for a text that is not base64, if it has one of the usual mistakes.
@@ -51,7 +93,12 @@ pub(crate) fn is_missing(path: &Path) -> bool {
     matches!(path.try_exists(), Ok(false))
 }
 
-/// Reads at least one key from a file, with the primary key first. The error is the text for the operator.
+/// Reads at least one key from a file, with the primary key first.
+///
+/// # Errors
+///
+/// The file cannot be read, is not a JSON list of keys in base64, is empty, or has a key whose length is not
+/// 16, 24 or 32 bytes. The error is the text for the operator.
 pub fn load_keyring(path: &Path) -> Result<Vec<Key>, String> {
     path.metadata().map_err(|error| FileError::of("stat", path)(error).to_string())?;
     let text = files::read_text(path).map_err(|error| format!("Failed to read keyring file: {error}"))?.text;
