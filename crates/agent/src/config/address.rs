@@ -1,11 +1,14 @@
 //! Addresses in a configuration: `HOST`, `HOST:PORT`, `[IPV6]:PORT`, and a bare IPv6 address.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serfdom::address::{self, HostPort, mistake_in_host};
 use serfdom::text::clean;
 use serfdom_client::{AddressError, split_host_port};
+
+/// Stands for an invalid address.
+pub(super) const UNSPECIFIED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// What happens to host names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +22,10 @@ pub enum HostNames {
 /// Resolves `HOST:PORT`. With a default port, the port is optional. An empty host is 0.0.0.0.
 ///
 /// If a name has several addresses, the first IPv4 address is used, because most other members do the same.
+///
+/// # Errors
+///
+/// The text is not an address, the port is invalid or missing, or the host name cannot be resolved.
 pub fn resolve(text: &str, default_port: Option<u16>, names: HostNames) -> Result<SocketAddr, AddressError> {
     let text = clean(text);
     let (host, port) = match (default_port, split_host_port(text)) {

@@ -41,7 +41,16 @@ pub enum Kind {
     Listen,
 }
 
-/// An error, a warning or a note about a configuration.
+/// An error that prevents a start, but only a part of a reload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// `log_level` names no level.
+    LogLevel,
+    /// The tags exceed their size limit.
+    TagSize,
+}
+
+/// An error, a warning or a note about a configuration. Its `Display` is a line of `-check-config`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
     /// The severity.
@@ -54,9 +63,38 @@ pub struct Diagnostic {
     pub text: String,
     /// What to do. Empty for some errors, because scripts compare the whole output.
     pub(super) remedy: String,
+    /// `None` for all other errors, and for warnings and notes.
+    pub(super) fault: Option<Fault>,
 }
 
 impl Diagnostic {
+    pub(super) fn new(
+        kind: Kind,
+        location: Option<Location>,
+        key: &str,
+        text: impl fmt::Display,
+        remedy: &str,
+    ) -> Self {
+        Self {
+            kind,
+            key: key.to_owned(),
+            location,
+            text: text.to_string(),
+            remedy: remedy.to_owned(),
+            fault: None,
+        }
+    }
+
+    /// The key of the setting, without the index of an item.
+    pub(super) fn setting(&self) -> &str {
+        self.key.split_once('[').map_or(self.key.as_str(), |(setting, _)| setting)
+    }
+
+    /// Whether a configuration file could not be read or decoded, so that some of its values are missing.
+    pub(super) fn is_file_error(&self) -> bool {
+        matches!(self.kind, Kind::Read | Kind::Decode)
+    }
+
     /// Whether the agent cannot start.
     pub fn is_error(&self) -> bool {
         self.kind >= Kind::Read
@@ -64,7 +102,7 @@ impl Diagnostic {
 
     /// The message at the start of an agent. Scripts read its first line. The second has place and remedy.
     pub fn startup_message(&self) -> String {
-        let Self { kind, key, location, text, remedy } = self;
+        let Self { kind, key, location, text, remedy, .. } = self;
         let path = match location {
             Some(Location::File(path) | Location::Position(path, ..)) => path.display(),
             _ => Path::new("").display(),

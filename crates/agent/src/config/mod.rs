@@ -1,25 +1,31 @@
 //! The agent's configuration: reads files, environment variables and flags, and evaluates them.
 //!
-//! [`load`] does all of it, for a start, a reload and `serf agent -check-config`. It collects all errors and warnings.
+//! [`load`] does all of it, for a start, a reload and `serf agent -check-config`. It takes the [`Sources`],
+//! and returns the [`Config`] with all errors and warnings as [`Diagnostic`]s. An agent starts only without
+//! errors. `docs/configuration.md` in the repository describes the keys.
 
 pub mod address;
+mod collector;
 mod diagnostic;
+mod evaluate;
 pub(crate) mod interface;
 pub mod keyring;
-mod loader;
+mod keys;
+mod members;
 mod normalize;
 mod profile;
 mod read;
 #[cfg(test)]
 mod reference_tests;
 pub(crate) mod reload;
+mod row;
 mod settings;
 pub mod tags;
 #[cfg(test)]
 mod tests;
+mod value_type;
 mod values;
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt;
 use std::net::SocketAddr;
@@ -30,15 +36,35 @@ pub use serfdom::duration;
 
 pub use self::address::HostNames;
 pub use self::diagnostic::{Diagnostic, Kind, Location};
-use self::loader::Loader;
+#[doc(hidden)]
+pub use self::keys::flag_default;
 pub use self::profile::Profile;
-use self::settings::RELOADED;
+use self::settings::PrivateSettings;
 pub use self::settings::Settings;
+use self::values::Values;
+use crate::checks::Check;
 pub use crate::checks::CheckSettings;
 use crate::model::handlers::EventHandlers;
 pub use crate::model::handlers::{HandlerObject, HandlerSettings};
+use crate::templates::Template;
 
-/// The configuration of an agent.
+/// The configuration of an agent. [`load`] creates it.
+///
+/// [`Config::settings`] has the values as written. The other fields have the results of their evaluation, so
+/// a change of a setting does not change them.
+///
+/// ```
+/// use serfdom_agent::config::{HostNames, Profile, Sources, load};
+///
+/// let flags = vec![("profile", "profile", "wan".into()), ("http-addr", "http_addr", ":8080".into())];
+/// let sources = Sources { flags, ..Sources::default() };
+/// let config = load(&sources, HostNames::Skip).into_config()?;
+///
+/// assert_eq!(config.profile, Profile::Wan);
+/// assert_eq!(config.settings.http_addr, ":8080");
+/// assert_eq!(config.http_addr, Some("127.0.0.1:8080".parse()?));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, derive_more::Debug)]
 pub struct Config {
     /// The settings as written, with defaults.
@@ -51,7 +77,7 @@ pub struct Config {
     pub log_level: log::Level,
     /// Whether the log and all other output is one JSON object per line.
     pub is_log_json: bool,
-    /// The event handlers.
+    /// The event handlers, with their time limits.
     pub event_handlers: EventHandlers,
     /// The address of the RPC listener.
     pub rpc_addr: RpcAddress,
@@ -59,10 +85,15 @@ pub struct Config {
     pub http_addr: Option<SocketAddr>,
     /// The address of the DNS server. `None`: the server is disabled.
     pub dns_addr: Option<SocketAddr>,
-    pub(crate) checks: Vec<crate::checks::Check>,
-    pub(crate) templates: Vec<crate::templates::Template>,
+    pub(crate) checks: Vec<Check>,
+    pub(crate) templates: Vec<Template>,
+    /// The settings that are not fields of `settings`, with defaults.
     #[debug(skip)]
-    values: values::Values,
+    #[allow(dead_code, reason = "the table has rows only in tests")]
+    pub(crate) private: PrivateSettings,
+    /// The values of all keys with their sources, for `-check-config` and for the comparison of a reload.
+    #[debug(skip)]
+    values: Values,
 }
 
 /// The address of the RPC listener.
@@ -74,17 +105,21 @@ pub enum RpcAddress {
     Unix(PathBuf),
 }
 
-impl Config {
-    /// The settings that differ in a later configuration, but that a running agent does not change.
-    pub(crate) fn need_restart(&self, later: &Self) -> Vec<String> {
-        let [old, new] = [self, later].map(|config| config.values.with_defaults());
-        let keys: BTreeSet<_> = old.keys().chain(new.keys()).collect();
-        let differs = |key: &&String| old.get(*key) != new.get(*key) && !RELOADED.contains(&key.as_str());
-        keys.into_iter().filter(differs).cloned().collect()
-    }
-}
-
 /// The sources of a configuration. The agent keeps them to reload it.
+///
+/// ```
+/// use serfdom_agent::config::{HostNames, Sources, load};
+///
+/// let sources = Sources {
+///     environment: vec![("SERF_NODE_NAME".into(), "web-1".into()), ("SERF_PROFILE".into(), "wan".into())],
+///     flags: vec![("node", "node_name", "web-2".into())],
+///     ..Sources::default()
+/// };
+/// let settings = load(&sources, HostNames::Skip).config.settings;
+///
+/// assert_eq!(settings.node_name, "web-2");
+/// assert_eq!(settings.profile, "wan");
+/// ```
 #[derive(Clone, derive_more::Debug, Default)]
 #[debug("Sources({files:?})")] // Flags and variables may have secret values.
 pub struct Sources {
@@ -103,6 +138,10 @@ impl Sources {
     /// The item of `flags` for a command line without `-config-env`.
     pub const IGNORE_ENVIRONMENT: (&'static str, &'static str, Value) =
         ("config-env", "", Value::Bool(false));
+
+    fn ignores_environment(&self) -> bool {
+        self.flags.contains(&Self::IGNORE_ENVIRONMENT)
+    }
 }
 
 /// A configuration with all errors and warnings. Its `Display` is the output of `serf agent -check-config`.
@@ -115,23 +154,39 @@ pub struct Loaded {
 }
 
 /// Reads and evaluates a configuration. It binds no address and writes no file.
+///
+/// It blocks while it reads files and resolves host names. The result has all errors, not only the first.
+///
+/// ```
+/// use serfdom_agent::config::{HostNames, Sources, load};
+///
+/// let flags = vec![("profile", "profile", "moon".into())];
+/// let loaded = load(&Sources { flags, ..Sources::default() }, HostNames::Skip);
+///
+/// let error = loaded.into_config().unwrap_err();
+/// assert_eq!(error.key, "profile");
+/// assert_eq!(error.text, "Unknown profile: moon");
+/// ```
 pub fn load(sources: &Sources, names: HostNames) -> Loaded {
-    let mut loader = Loader::new(sources);
-    Loaded { config: loader.config(names), diagnostics: loader.diagnostics }
+    let mut collector = read::all(sources);
+    let config = evaluate::agent(&mut collector, sources, names);
+    Loaded { config, diagnostics: collector.into_diagnostics() }
 }
 
-/// Returns the settings of the node for a simulation, or the first error in them or in the files. The configuration
-/// may be for another machine. A placeholder replaces a configured key, so that messages have the right length.
+/// Returns the profile and the settings of the node for a simulation. The configuration may be for another
+/// machine. A placeholder replaces a configured key, so that messages have the right length.
+///
+/// # Errors
+///
+/// The first error in the sources, or in the settings of the node.
 pub fn cluster_config(sources: &Sources) -> Result<(Profile, serfdom::Config), Diagnostic> {
-    let mut loader = Loader::new(sources);
-    let settings = loader.settings();
-    let (profile, mut node) = loader.node(&settings);
-    if !settings.encrypt_key.is_empty() || !settings.keyring_file.is_empty() {
-        node.gossip.keys = serfdom::Key::new(&[0; 32]).into_iter().collect();
+    let mut collector = read::all(sources);
+    let simulated = evaluate::simulated_node(&mut collector);
+
+    match collector.into_diagnostics().into_iter().find(Diagnostic::is_error) {
+        Some(error) => Err(error),
+        None => Ok(simulated),
     }
-    // Simulated nodes have arbitrary addresses.
-    node.gossip.allowed_networks.clear();
-    loader.diagnostics.into_iter().find(Diagnostic::is_error).map_or(Ok((profile, node)), Err)
 }
 
 impl Loaded {

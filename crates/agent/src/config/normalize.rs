@@ -3,15 +3,17 @@
 use serde_json::{Map, Value, json};
 use serfdom::text::{self, is_invisible};
 
-use super::settings::check;
+use super::keys;
 
 /// Removes the spaces around a text, and evaluates `null` and the case of keys inside lists and objects. The
 /// items of a list keep their positions.
 pub(super) fn normalize(key: &str, mut value: Value) -> Result<Value, String> {
     match &mut value {
-        Value::String(written) => *written = text::setting(key, written).to_owned(),
+        Value::String(written) if !keys::is_verbatim(key) => {
+            *written = text::setting(key, written).to_owned()
+        }
         Value::Array(items) => {
-            let takes_text = check(key, &json!([""])).is_ok();
+            let takes_text = keys::accepts(key, &json!([""]));
             for item in items {
                 match item {
                     Value::Object(members) => *members = object(std::mem::take(members))?,
@@ -50,7 +52,7 @@ pub(super) fn warning(key: &str, value: &Value) -> Option<String> {
     if texts(value).into_iter().any(has_escape_after_drive) {
         return Some(format!("a path contains a control character: {}", text::json::BACKSLASH));
     }
-    if !text::is_verbatim(key) {
+    if !keys::is_verbatim(key) {
         return None;
     }
 

@@ -1,60 +1,58 @@
-//! The tables of all settings in the manual. They consist of the doc comments in `settings.rs` and the help
-//! texts of the library.
+//! The tables of all settings in the manual. They are generated from the rows of agent and library.
 
-use serde_json::Value;
-
-use super::Profile;
-use super::settings::{DEFAULTS, EMPTY, RELOADED};
+use super::keys;
+use super::profile::Profile;
+use super::row::{Owner, Row};
+use super::settings::EXAMPLE;
+use super::value_type::ValueType;
 
 /// The page with the tables.
 const PAGE: &str = "docs/configuration.md";
 const UPDATE: &str = "WRITE_DOCS=1 cargo test -p serfdom-agent --lib reference";
 
-/// The keys of the agent, each with its doc comment.
-fn descriptions() -> Vec<(String, String)> {
-    let source = include_str!("settings.rs");
-    let fields = source.split("pub struct Settings {").nth(1).and_then(|text| text.split("\n}").next());
-    let (mut keys, mut help, mut renamed) = (Vec::new(), String::new(), None);
-    for line in fields.expect("the fields").lines().map(str::trim) {
-        if let Some(text) = line.strip_prefix("/// ") {
-            help += if help.is_empty() { "" } else { " " };
-            help += text;
-        } else if let Some(rest) = line.strip_prefix("#[serde(rename = \"") {
-            renamed = rest.split('"').next();
-        } else if let Some(rest) = line.strip_prefix("pub ") {
-            let name = renamed.take().or_else(|| rest.split(':').next());
-            // The tables have no sentences.
-            let text = std::mem::take(&mut help);
-            let (initial, rest) = text.split_at(text.len().min(1));
-            let help = initial.to_lowercase() + rest.trim_end_matches('.');
-            keys.push((name.expect("a name").to_owned(), help));
-        }
-    }
-    keys
-}
-
 /// The table of the keys outside of `gossip`, in Markdown.
 fn settings() -> String {
-    let mut rows = "| key | value | default | reload | |\n|---|---|---|---|---|\n".to_owned();
-    let own = descriptions();
-    assert!(own.iter().map(|(key, _)| key).eq(EMPTY.keys()), "each field is found");
-    for (key, help) in &own {
-        let node = serfdom::Settings::keys().iter().find(|node| node.key == key);
-        let values = node.map_or_else(|| values(&EMPTY[key]).to_owned(), serfdom::Setting::values);
-        let help = node.map_or(help.as_str(), |node| node.help);
-        let default = DEFAULTS.iter().find(|(with_default, _)| with_default == key);
-        let unset = if EMPTY[key].is_boolean() { "false" } else { "" };
-        let default = default.map_or(unset, |(_, value)| value);
-        let reload = if RELOADED.contains(&key.as_str()) { "yes" } else { "–" };
-        rows += &format!("| `{key}` | {values} | {default} | {reload} | {help} |\n");
+    let mut table = "| key | value | default | reload | |\n|---|---|---|---|---|\n".to_owned();
+    for row in keys::rows().filter(|row| !row.key.starts_with(EXAMPLE)) {
+        table += &line_of(row);
     }
+
     for node in serfdom::Settings::keys() {
-        if !node.key.contains('.') && !EMPTY.contains_key(node.key) {
-            let (values, default) = (node.values(), default_of(node));
-            rows += &format!("| `{}` | {values} | {default} | – | {} |\n", node.key, node.help);
+        if !node.key.contains('.') && keys::row(node.key).is_none() {
+            table += &format!(
+                "| `{}` | {} | {} | – | {} |\n",
+                node.key,
+                node.values(),
+                default_of(node),
+                node.help
+            );
         }
     }
-    rows
+    table
+}
+
+fn line_of(row: &Row) -> String {
+    let values;
+    let help;
+    if row.owner == Owner::Agent {
+        values = type_name(row.value_type).to_owned();
+        help = without_sentence_form(row.help);
+    } else {
+        let node = serfdom::Settings::keys().iter().find(|node| node.key == row.key).expect(row.key);
+        values = node.values();
+        help = node.help.to_owned();
+    }
+
+    let unset = if row.value_type == ValueType::Boolean { "false" } else { "" };
+    let default = row.default.unwrap_or(unset);
+    let reload = if row.reloads { "yes" } else { "–" };
+    format!("| `{}` | {values} | {default} | {reload} | {help} |\n", row.key)
+}
+
+/// A doc comment without its capital letter and its full stop, because the tables have no sentences.
+fn without_sentence_form(comment: &str) -> String {
+    let (initial, rest) = comment.trim().split_at(1);
+    initial.to_lowercase() + rest.trim_end_matches('.')
 }
 
 /// The table of the keys in `gossip`, in Markdown.
@@ -81,14 +79,14 @@ fn default_of(setting: &serfdom::Setting) -> String {
     }
 }
 
-fn values(empty: &Value) -> &'static str {
-    match empty {
-        Value::String(text) if text.is_empty() => "string",
-        Value::String(_) => "duration",
-        Value::Bool(_) => "true or false",
-        Value::Array(_) => "list",
-        Value::Object(_) => "object",
-        _ => "number",
+fn type_name(value_type: ValueType) -> &'static str {
+    match value_type {
+        ValueType::Text => "string",
+        ValueType::Boolean => "true or false",
+        ValueType::Number => "number",
+        ValueType::Duration => "duration",
+        ValueType::Tags => "object",
+        ValueType::List | ValueType::Handlers => "list",
     }
 }
 

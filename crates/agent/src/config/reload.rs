@@ -1,11 +1,12 @@
 //! Compares the configuration of a running agent with a new one, and plans the changes.
 
+use std::collections::BTreeSet;
+
 use log::Level;
 use serfdom::Tags;
 
-use super::diagnostic::{Diagnostic, Kind};
-use super::settings::RELOADED;
-use super::{Config, Loaded};
+use super::diagnostic::{Diagnostic, Fault};
+use super::{Config, Loaded, keys};
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
 use crate::templates::Template;
@@ -46,20 +47,19 @@ impl SignalSettings {
 
 /// Plans a reload. `started` is the configuration of the start. After an error, nothing may change.
 pub(crate) fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic> {
-    let restart_for = started.need_restart(&loaded.config);
+    let restart_for = changes_that_need_a_restart(started, &loaded.config);
+
     let mut log_level = Ok(loaded.config.log_level);
     let mut next_start_errors = Vec::new();
     for error in loaded.errors() {
-        let key = error.key.split('[').next().unwrap_or_default();
-        let is_changed = restart_for.iter().any(|changed| changed.starts_with(key));
-        if error.kind >= Kind::Value && !is_changed && !RELOADED.contains(&key) {
-            next_start_errors.push(error.clone());
-            continue;
-        }
-        match (error.kind, error.key.as_str()) {
-            (Kind::Value, "log_level") => log_level = Err(error.clone()),
-            (Kind::Start, "tags") => {}
-            _ => return Err(error.clone()),
+        match error.fault {
+            Some(Fault::LogLevel) => log_level = Err(error.clone()),
+            // The agent rejects the tags together with the checks when it applies the plan.
+            Some(Fault::TagSize) => {}
+            None if concerns_only_the_next_start(error, &restart_for) => {
+                next_start_errors.push(error.clone())
+            }
+            None => return Err(error.clone()),
         }
     }
 
@@ -77,4 +77,28 @@ pub(crate) fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic>
         restart_for,
         next_start_errors,
     })
+}
+
+/// The keys that differ in a later configuration, but that a running agent does not change, sorted.
+fn changes_that_need_a_restart(started: &Config, later: &Config) -> Vec<String> {
+    let old = started.values.with_defaults();
+    let new = later.values.with_defaults();
+
+    let mut changed = BTreeSet::new();
+    for key in keys::all() {
+        if !keys::reloads(key) && old.get(key) != new.get(key) {
+            changed.insert(key.to_owned());
+        }
+    }
+    changed.into_iter().collect()
+}
+
+/// Whether an error is about a setting that is unchanged, and that the running agent does not evaluate again.
+fn concerns_only_the_next_start(error: &Diagnostic, changed: &[String]) -> bool {
+    if error.is_file_error() {
+        return false;
+    }
+
+    let Some(key) = keys::all().find(|key| *key == error.setting()) else { return false };
+    !keys::reloads(key) && !changed.iter().any(|other| other == key)
 }

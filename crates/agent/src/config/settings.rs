@@ -1,163 +1,132 @@
-//! The settings of the agent: one field for each key of a configuration file.
+//! The settings of the agent: one row for each key of a configuration file.
+//!
+//! Decoding, defaults, variables, the defaults of flags, `-check-config`, the reload and the tables in
+//! `docs/configuration.md` all follow these rows. `row.rs` describes their form and their properties.
+//!
+//! A new setting is a new row of [`PrivateSettings`], because a new field of [`Settings`] would break its
+//! users. The library must accept an agent's file, so a test requires the key in its `IGNORED_KEYS`.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::{Map, Number, Value, json};
 use serfdom::duration::GoDuration;
 
-use super::{CheckSettings, HandlerSettings};
-use crate::support::duration_text;
+use super::row::{Protection, Row, Secrecy, settings};
+use crate::checks::CheckSettings;
+use crate::model::handlers::HandlerSettings;
 use crate::templates::TemplateSettings;
 
-/// The settings that the agent evaluates. The library evaluates all others: see [`serfdom::Settings::keys`].
-///
-/// An empty text and zero mean that a setting is not set. The descriptions are also the tables in the manual;
-/// keys without one are described by [`serfdom::Setting`].
-#[derive(Clone, derive_more::Debug, Default, Deserialize, Serialize)]
-#[debug("Settings({node_name})")] // Some values are secret.
-#[serde(default)]
-#[allow(missing_docs, reason = "serfdom::Setting describes the keys that it also has")]
-pub struct Settings {
-    pub node_name: String,
-    pub role: String,
-    pub tags: BTreeMap<String, String>,
-    /// File that stores tags across restarts; not together with `tags`.
-    pub tags_file: String,
-    pub bind: String,
-    /// Network interface to bind to; an address in `bind` must belong to it.
-    pub interface: String,
-    pub advertise: String,
-    pub encrypt_key: String,
-    pub keyring_file: String,
-    pub keyring_create: bool,
-    pub profile: String,
-    pub snapshot_path: String,
-    #[serde(with = "duration_text")]
-    pub broadcast_timeout: GoDuration,
-    /// Lowest level to print: `trace`, `debug`, `info`, `warn`, `err`.
-    pub log_level: String,
-    /// `text` or `json`; see [Log](running.md#log).
-    pub log_format: String,
-    /// [address for commands](running.md#address-for-commands): `HOST:PORT` or `unix:PATH`.
-    pub rpc_addr: String,
-    /// Token that clients must present.
-    pub rpc_auth: String,
-    /// Address of the [HTTP API](http-api.md); disabled if not set.
-    pub http_addr: String,
-    /// Address of the [DNS server](guides/dns.md); disabled if not set.
-    pub dns_addr: String,
-    /// Domain that the DNS server answers for.
-    pub dns_domain: String,
-    /// [checks](checks.md) of the services on this node.
-    pub checks: Vec<CheckSettings>,
-    /// [templates](templates.md) for files that follow the cluster.
-    pub templates: Vec<TemplateSettings>,
-    /// Deliver user events from before the join.
-    pub replay_on_join: bool,
-    /// Members to join at the start; the agent exits if none answers.
-    pub start_join: Vec<String>,
-    /// Members to [join in the background](running.md#join-a-cluster).
-    pub retry_join: Vec<String>,
-    /// Failed retries of the first `retry_join` before the agent exits; by default, no limit.
-    #[serde(deserialize_with = "whole_number")]
-    pub retry_max_attempts: i64,
-    /// Time between these retries, at least 1 s.
-    #[serde(with = "duration_text")]
-    pub retry_interval: GoDuration,
-    /// Commands to run for events; see [event handlers](event-handlers.md).
-    pub event_handlers: Vec<HandlerSettings>,
-    /// How long event handlers wait for one another; `0s`: they do not wait.
-    #[serde(with = "duration_text")]
-    pub event_handler_patience: GoDuration,
-    /// The agent kills an event handler after this time.
-    #[serde(with = "duration_text")]
-    pub event_handler_timeout: GoDuration,
-    /// Pass events to event handlers as JSON.
-    pub event_handler_json: bool,
-    /// Leave the cluster on SIGTERM.
-    pub leave_on_terminate: bool,
-    /// Stop without a leave on SIGINT.
-    pub skip_leave_on_interrupt: bool,
-    /// Cluster name for [multicast DNS](running.md#multicast-dns).
-    pub discover: String,
-    /// Network interface for multicast DNS; by default, `interface`.
-    #[serde(rename = "mdns.interface")]
-    pub mdns_interface: String,
-    /// Send no multicast DNS questions over IPv4.
-    #[serde(rename = "mdns.disable_ipv4")]
-    pub mdns_disable_ipv4: bool,
-    /// Send no multicast DNS questions over IPv6.
-    #[serde(rename = "mdns.disable_ipv6")]
-    pub mdns_disable_ipv6: bool,
-    /// Also send the log to syslog.
-    pub enable_syslog: bool,
-    /// Syslog facility.
-    pub syslog_facility: String,
-    /// Statsite server for [metrics](metrics.md).
-    pub statsite_addr: String,
-    /// Statsd server for metrics.
-    pub statsd_addr: String,
-    /// No effect; accepted for old files.
-    #[serde(rename = "MsgpackUseNewTimeFormat")]
-    pub msgpack_use_new_time_format: bool,
-}
-
-/// Settings whose values are secret.
-pub(super) const SECRETS: [&str; 2] = ["encrypt_key", "rpc_auth"];
-
-/// The settings that have a default.
-pub(super) const DEFAULTS: [(&str, &str); 10] = [
-    ("dns_domain", "serf"),
-    ("bind", "0.0.0.0"),
-    ("log_level", "INFO"),
-    ("log_format", "text"),
-    ("rpc_addr", "127.0.0.1:7373"),
-    ("retry_interval", "30s"),
-    // Longer than most scripts run, which keeps the order of HashiCorp's Serf. A hung script blocks others this long.
-    ("event_handler_patience", "30s"),
-    ("profile", "lan"),
-    ("syslog_facility", "LOCAL0"),
-    ("broadcast_timeout", "5s"),
-];
-
-/// The settings whose changes a running agent applies.
-#[rustfmt::skip]
-pub(crate) const RELOADED: [&str; 13] = [
-    "checks", "templates", "role", "tags", "log_level", "retry_join", "MsgpackUseNewTimeFormat",
-    "event_handlers", "event_handler_patience", "event_handler_timeout", "event_handler_json",
-    "leave_on_terminate", "skip_leave_on_interrupt",
-];
-
-/// All keys of [`Settings`], with empty values.
-pub(super) static EMPTY: LazyLock<Map<String, Value>> =
-    LazyLock::new(|| serde_json::from_value(json!(Settings::default())).unwrap_or_default());
-
-/// All keys with their parents: those of the agent, then those of the library.
-pub(super) fn all_keys() -> impl Iterator<Item = &'static str> {
-    EMPTY.keys().map(String::as_str).chain(serfdom::Settings::keys().iter().map(|setting| setting.key))
-}
-
-/// Checks a value for a key of the agent or the library. Returns whether it sets the key: an empty text, and
-/// most zeros, leave the default.
-pub(super) fn check(key: &str, value: &Value) -> Result<bool, String> {
-    if let Some(empty) = EMPTY.get(key) {
-        let settings = Settings::deserialize(json!({ key: value })).map_err(|error| error.to_string())?;
-        // Without a default, `false` and a patience of zero could not replace an earlier value.
-        let can_be_zero = value.is_boolean() || key == "event_handler_patience" && value != "";
-        Ok(can_be_zero || json!(settings)[key] != *empty)
-    } else {
-        let mut settings = serfdom::Settings::new();
-        match settings.set(key, value.clone()) {
-            Ok(()) => Ok(settings.get(key).is_some()),
-            Err(serfdom::InvalidValue::Duration(error)) => Err(error.to_string()),
-            Err(error) => Err(error.to_string()),
-        }
+settings! {
+    /// The settings that the agent reads. The library evaluates all others: see [`serfdom::Settings::keys`].
+    ///
+    /// An empty text and zero mean that a setting is not set. [`load`](super::load) replaces such a value
+    /// with the default that its field states. [`Settings::default`] and deserialization leave it empty.
+    ///
+    /// The key of a field is its name, unless stated otherwise. Links to `.md` files refer to the folder
+    /// `docs` of the repository.
+    #[debug("Settings({node_name})")] // Some values are secret.
+    pub struct Settings {
+        /// Name of this node. If it is not set, [`load`](super::load) uses the host name.
+        node_name: String, library, verbatim;
+        /// Value of the tag `role`. Deprecated: use `tags`.
+        role: String, library, verbatim, reloads;
+        /// Tags of this node, without those of `role` and `tags_file`.
+        tags: BTreeMap<String, String>, library, verbatim, reloads;
+        /// File that stores tags across restarts; not together with `tags`.
+        tags_file: String, verbatim;
+        /// Address for gossip. It may have a host name.
+        bind: String = "0.0.0.0", shared, flag_shows("0.0.0.0:7946");
+        /// Network interface to bind to; an address in `bind` must belong to it.
+        interface: String;
+        /// Address that other members use for this node. It may have a host name.
+        advertise: String, shared;
+        /// Key for gossip, in base64.
+        encrypt_key: String, shared, secret(Secrecy::Key), protects(Protection::Gossip);
+        /// File that stores the keys for gossip.
+        keyring_file: String, library, verbatim, protects(Protection::Gossip);
+        /// Whether the agent creates a missing `keyring_file` with `encrypt_key`.
+        keyring_create: bool, library;
+        /// Name of a [`Profile`](super::Profile), in lower case.
+        profile: String = "lan", shared;
+        /// File that stores members and clocks.
+        snapshot_path: String, library, verbatim;
+        /// Longest wait until a leave or a change of tags has spread. It is raised to 1 s if it is shorter.
+        broadcast_timeout: GoDuration = "5s", library;
+        /// Lowest level to print: `trace`, `debug`, `info`, `warn`, `err`.
+        log_level: String = "INFO", reloads, flag_shows("info");
+        /// `text` or `json`; see [Log](running.md#log).
+        log_format: String = "text";
+        /// [address for commands](running.md#address-for-commands): `HOST:PORT` or `unix:PATH`.
+        rpc_addr: String = "127.0.0.1:7373", for_commands;
+        /// Token that clients must present.
+        rpc_auth: String, verbatim, secret(Secrecy::Token), protects(Protection::Clients), for_commands;
+        /// Address of the [HTTP API](http-api.md); disabled if not set.
+        http_addr: String;
+        /// Address of the [DNS server](guides/dns.md); disabled if not set.
+        dns_addr: String;
+        /// Domain that the DNS server answers for.
+        dns_domain: String = "serf";
+        /// [checks](checks.md) of the services on this node.
+        checks: Vec<CheckSettings>, secret(Secrecy::UrlPasswords), reloads;
+        /// [templates](templates.md) for files that follow the cluster.
+        templates: Vec<TemplateSettings>, reloads;
+        /// Deliver user events from before the join.
+        replay_on_join: bool;
+        /// Members to join at the start; the agent exits if none answers.
+        start_join: Vec<String>, addresses;
+        /// Members to [join in the background](running.md#join-a-cluster).
+        retry_join: Vec<String>, addresses, reloads;
+        /// Failed retries of the first `retry_join` before the agent exits; by default, no limit.
+        retry_max_attempts: i64;
+        /// Time between these retries, at least 1 s.
+        retry_interval: GoDuration = "30s";
+        /// Commands to run for events; see [event handlers](event-handlers.md).
+        event_handlers: Vec<HandlerSettings>, reloads;
+        // The default is longer than most scripts run, which keeps the order of HashiCorp's Serf. A hung
+        // script blocks others this long.
+        /// How long event handlers wait for one another; `0s`: they do not wait.
+        event_handler_patience: GoDuration = "30s", zero_is_value, reloads;
+        /// The agent kills an event handler after this time.
+        event_handler_timeout: GoDuration, reloads;
+        /// Pass events to event handlers as JSON.
+        event_handler_json: bool, reloads;
+        /// Leave the cluster on SIGTERM.
+        leave_on_terminate: bool, reloads;
+        /// Stop without a leave on SIGINT.
+        skip_leave_on_interrupt: bool, reloads;
+        /// Cluster name for [multicast DNS](running.md#multicast-dns).
+        discover: String, verbatim;
+        /// Network interface for multicast DNS; by default, `interface`.
+        mdns_interface as "mdns.interface": String;
+        /// Send no multicast DNS questions over IPv4.
+        mdns_disable_ipv4 as "mdns.disable_ipv4": bool;
+        /// Send no multicast DNS questions over IPv6.
+        mdns_disable_ipv6 as "mdns.disable_ipv6": bool;
+        /// Also send the log to syslog.
+        enable_syslog: bool;
+        /// Syslog facility.
+        syslog_facility: String = "LOCAL0";
+        /// Statsite server for [metrics](metrics.md).
+        statsite_addr: String;
+        /// Statsd server for metrics.
+        statsd_addr: String;
+        /// No effect; accepted for old files.
+        msgpack_use_new_time_format as "MsgpackUseNewTimeFormat": bool, reloads;
     }
 }
 
-/// A number without its fraction, as in HashiCorp's Serf.
-fn whole_number<'de, D: Deserializer<'de>>(input: D) -> Result<i64, D::Error> {
-    Ok(Number::deserialize(input)?.as_f64().unwrap_or_default() as i64)
+settings! {
+    /// The settings that are not fields of [`Settings`]. The agent reads them from `Config::private`.
+    #[debug("PrivateSettings")] // Some values may be secret.
+    pub(crate) struct PrivateSettings {
+        /// For tests: a number that has a default and reloads.
+        #[cfg(test)]
+        example_limit as "example.limit": i64 = 7, zero_is_value, reloads;
+        /// For tests: a secret.
+        #[cfg(test)]
+        example_token as "example.token": String, verbatim, secret(Secrecy::Token);
+    }
 }
+
+/// The parent of the keys that exist only in tests.
+#[cfg(test)]
+pub(super) const EXAMPLE: &str = "example";

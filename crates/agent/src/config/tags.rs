@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serfdom::text::json::describe;
 
+use super::{members, normalize};
 use crate::support::files::{self, FileError};
 use crate::support::json;
 
@@ -13,6 +14,10 @@ type Tags = BTreeMap<String, String>;
 
 /// Parses tags, each as `KEY=VALUE`. The key ends at the first equals sign and must not be empty. The value may be
 /// empty. If a key occurs more than once, the last value is used.
+///
+/// # Errors
+///
+/// A text has no equals sign, or nothing before it. The error is the text for the operator.
 pub fn parse_all<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Result<Tags, String> {
     let parse = |text: T| match text.as_ref().split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
@@ -39,9 +44,8 @@ pub(super) fn load(path: &Path) -> Result<TagsFile, String> {
     let tags: Tags =
         tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect();
 
-    let doubt = super::normalize::warning("tags", &serde_json::json!(tags));
-    let warnings =
-        [file.warning().map(str::to_owned), super::read::file::duplicate_warning(&file.text), doubt];
+    let doubt = normalize::warning("tags", &serde_json::json!(tags));
+    let warnings = [file.warning().map(str::to_owned), members::duplicate_warning(&file.text), doubt];
     let warnings = warnings.into_iter().flatten().map(|text| format!("{}: {text}", path.display())).collect();
     Ok(TagsFile { tags, warnings })
 }

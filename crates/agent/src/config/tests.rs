@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::settings::EMPTY;
-use super::{HostNames, Loaded, Loader, Location, Settings, Sources, load};
+use super::settings::EXAMPLE;
+use super::{HostNames, Loaded, Settings, Sources, cluster_config, keys, load};
 use crate::support::files::testing::Directory;
 
 fn flag(
@@ -121,7 +121,9 @@ fn keys_match_in_any_case_but_only_once() {
 
 #[test]
 fn every_key_is_known_to_agent_and_library_and_can_be_null() {
-    for key in EMPTY.keys().filter(|key| !key.contains('.')).map(String::as_str).chain(["mdns", "gossip"]) {
+    let plain = keys::rows().map(|row| row.key).filter(|key| !key.contains('.'));
+    let objects = keys::objects().into_iter().filter(|key| *key != EXAMPLE);
+    for key in plain.chain(objects) {
         let text = format!("{{\"{key}\": null}}");
         assert_eq!(first_line(&text), "Configuration is valid!", "{key}");
         serfdom::Settings::new().json(&text).expect(key);
@@ -399,27 +401,6 @@ fn damaged_files_are_errors() {
 }
 
 #[test]
-fn corrupt_files_cause_errors_with_their_place_and_no_panic() {
-    let text = r#"{"tags": {"é": "1"}, "bind": "a", "retry_join": ["x", "y"], "mdns": {"interface": null},
-        "gossip": {"cidrs_allowed": ["::/0"], "probe_interval": "1s"}, "retry_max_attempts": 3.5}"#;
-    let decoded = |bytes: &[u8]| {
-        let mut loader = Loader::default();
-        loader.decode(Path::new("a.json"), bytes);
-        loader.diagnostics
-    };
-    assert_eq!(decoded(text.as_bytes()), []);
-    for at in 0..text.len() {
-        let error = decoded(&text.as_bytes()[..at]).pop().expect("an error");
-        assert!(error.is_error() && matches!(error.location, Some(Location::Position(..))), "{error}");
-        for byte in *b"\"{}[],:\\\0x1\xff" {
-            let mut corrupt = text.as_bytes().to_vec();
-            corrupt[at] = byte;
-            decoded(&corrupt);
-        }
-    }
-}
-
-#[test]
 fn secret_that_all_users_can_read_is_a_warning() {
     let directory = Directory::new();
     let ring = directory.write("ring", r#"["MDEyMzQ1Njc4OWFiY2RlZg=="]"#);
@@ -455,21 +436,6 @@ fn check_creates_no_files() {
 }
 
 #[test]
-fn addresses_with_same_port_overlap() {
-    for (one, other, expected) in [
-        ("127.0.0.1:7373", "127.0.0.1:7373", true),
-        ("127.0.0.1:7373", "127.0.0.1:7374", false),
-        ("127.0.0.1:7373", "127.0.0.2:7373", false),
-        ("127.0.0.1:7373", "0.0.0.0:7373", true),
-        ("[::]:7373", "127.0.0.1:7373", true),
-        ("127.0.0.1:0", "127.0.0.1:0", false),
-    ] {
-        let addresses = [one, other].map(|it| it.parse().expect("an address"));
-        assert_eq!(super::loader::overlap(addresses[0], addresses[1]), expected, "{one} {other}");
-    }
-}
-
-#[test]
 fn invalid_checks_templates_and_handlers_are_reported_with_their_place() {
     let (check, template) = (json!({"name": "a", "run": "x"}), json!({"from": "DIR/a.json", "to": "x"}));
     for (settings, wanted) in [
@@ -497,4 +463,73 @@ fn invalid_checks_templates_and_handlers_are_reported_with_their_place() {
         let line = first_line(&settings.to_string());
         assert!(line.starts_with("a.json:1:") && line.contains(wanted), "{line}");
     }
+}
+
+#[test]
+fn private_setting_has_its_default_and_is_read_from_all_sources() {
+    let directory = Directory::private();
+    let file = directory.write("a.json", r#"{"Example": {"limit": 0, "token": " s3cret"}}"#);
+    let secret = directory.write("secret", "from a file\n");
+    let private = |sources: &Sources| load(sources, HostNames::Skip).into_config().expect("valid").private;
+
+    let mut sources = Sources::default();
+    assert_eq!(private(&sources).example_limit, 7);
+
+    sources.files.push(file);
+    assert_eq!(private(&sources).example_limit, 0);
+    assert_eq!(private(&sources).example_token, " s3cret");
+
+    sources.environment.push(("SERF_EXAMPLE_LIMIT".into(), "8".into()));
+    sources.environment.push(("SERF_EXAMPLE_TOKEN_FILE".into(), secret.into()));
+    assert_eq!(private(&sources).example_limit, 8);
+    assert_eq!(private(&sources).example_token, "from a file");
+
+    sources.flags.push(flag("limit", "example.limit", 9));
+    assert_eq!(private(&sources).example_limit, 9);
+}
+
+#[test]
+fn private_setting_is_validated_and_shown_without_its_secret() {
+    let (lines, loaded) =
+        checked(&[("a.json", r#"{"example": {"limit": 3, "token": "s3cret"}}"#)], Vec::new());
+    let shown = ["    example.limit = 3  (a.json:1:23)", "    example.token = (not shown)  (a.json:1:35)"];
+    assert_eq!(lines[3..], shown);
+    assert!(!format!("{loaded:?} {:?}", loaded.config.private).contains("s3cret"));
+
+    assert_eq!(
+        first_line(r#"{"example": {"limit": true}}"#),
+        "a.json:1:23: 'example.limit': invalid type: boolean `true`, expected a JSON number"
+    );
+    assert!(first_line(r#"{"example": {"limt": 1}}"#).ends_with("did you mean 'limit'?"));
+}
+
+#[test]
+fn keys_of_the_library_reach_the_node_and_joins_stay_with_the_agent() {
+    let text = r#"{"role": "web", "snapshot_path": "DIR/s", "bind": "web-1:80", "replay_on_join": true,
+                   "retry_join": ["a"], "gossip": {"gossip_nodes": 9}}"#;
+    let config = checked(&[("a.json", text)], Vec::new()).1.into_config().expect("valid");
+
+    assert_eq!(config.node.tags["role"], "web");
+    assert!(config.node.snapshot_path.is_some());
+    assert_eq!(config.node.gossip.gossip_nodes, 9);
+    assert_eq!(config.node.bind.port(), 80);
+    assert!(config.node.replay_events);
+    assert!(config.node.join.retry.is_empty());
+}
+
+#[test]
+fn simulation_accepts_addresses_and_keys_of_another_machine() {
+    let flags = vec![
+        flag("bind", "bind", "10.0.0.1:80"),
+        flag("advertise", "advertise", "web-1"),
+        flag("iface", "interface", "nope0"),
+        flag("keyring-file", "keyring_file", "no.keyring"),
+    ];
+    let (_, node) = cluster_config(&sources(&[], flags)).expect("valid");
+    assert_eq!(node.bind.to_string(), "10.0.0.1:80");
+    assert_eq!(node.advertise, None);
+    assert_eq!(node.gossip.keys.len(), 1);
+
+    let unknown = sources(&[], vec![flag("profile", "profile", "moon")]);
+    assert_eq!(cluster_config(&unknown).expect_err("unknown").key, "profile");
 }

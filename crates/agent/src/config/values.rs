@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use serfdom::address::split_list;
 
-use super::settings::{DEFAULTS, SECRETS, check};
-use super::{Diagnostic, Kind, Location};
+use super::diagnostic::{Diagnostic, Kind, Location};
+use super::keys;
+use super::row::Secrecy;
 
 /// The value of a setting.
 #[derive(Clone, Default)]
@@ -33,7 +35,7 @@ impl Values {
     /// Checks and adds a value from a later source. It replaces the earlier value if it is set. Lists and objects are
     /// merged. `locations` has one item, or one for each item of a list.
     pub(super) fn insert(&mut self, key: &str, value: &Value, locations: &[Location]) -> Result<(), String> {
-        let is_set = check(key, value)?;
+        let is_set = keys::validate(key, value)?;
         let (value, locations) = split_addresses(key, value, locations);
         if is_set && let Some(location) = locations.first() {
             self.note_overrides(key, &value, location);
@@ -91,9 +93,23 @@ impl Values {
 
     /// The values that are set, and the defaults of the others.
     pub(super) fn with_defaults(&self) -> Map<String, Value> {
-        let defaults = DEFAULTS.into_iter().map(|(key, value)| (key.to_owned(), value.into()));
-        let set = self.entries.iter().filter(|(_, entry)| entry.is_set);
-        defaults.chain(set.map(|(key, entry)| (key.clone(), entry.value.clone()))).collect()
+        let mut values = Map::new();
+        for row in keys::rows() {
+            if let Some(default) = row.default_value() {
+                values.insert(row.key.to_owned(), default);
+            }
+        }
+
+        for (key, entry) in self.entries.iter().filter(|(_, entry)| entry.is_set) {
+            values.insert(key.clone(), entry.value.clone());
+        }
+        values
+    }
+
+    /// Fills one of the structs of `settings.rs` with the values and defaults of its rows.
+    pub(super) fn decode<T: DeserializeOwned + Default>(&self) -> T {
+        // Each value was validated when it was inserted.
+        serde_json::from_value(self.with_defaults().into()).unwrap_or_default()
     }
 
     /// Where a key is set last, or an item of a list, such as `event_handlers[1]`.
@@ -110,10 +126,11 @@ fn split_addresses(key: &str, value: &Value, locations: &[Location]) -> (Value, 
     let Value::Array(items) = value else {
         return (value.clone(), locations.iter().take(1).cloned().collect());
     };
+    let has_addresses = keys::row(key).is_some_and(|row| row.has_addresses);
     let mut split: Vec<(Value, Location)> = Vec::new();
     for (item, location) in items.iter().zip(locations.iter().cycle()) {
-        match (key, item) {
-            ("start_join" | "retry_join", Value::String(text)) => {
+        match item {
+            Value::String(text) if has_addresses => {
                 split.extend(split_list(text).into_iter().map(|address| (address.into(), location.clone())));
             }
             _ => split.push((item.clone(), location.clone())),
@@ -128,8 +145,7 @@ fn tag_note(key: &str, location: &Location, name: &str, earlier: &Location) -> D
 }
 
 fn note(key: &str, location: &Location, text: String) -> Diagnostic {
-    let location = Some(location.clone());
-    Diagnostic { kind: Kind::Note, key: key.into(), location, text, remedy: String::new() }
+    Diagnostic::new(Kind::Note, Some(location.clone()), key, text, "")
 }
 
 /// Hides `USER:PASSWORD` in the URLs of a list of checks.
@@ -149,10 +165,10 @@ fn without_passwords(mut checks: Value) -> Value {
 impl fmt::Display for Values {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (key, Entry { value, is_set, locations, .. }) in &self.entries {
-            let value = match key.as_str() {
-                key if SECRETS.contains(&key) => "(not shown)".into(),
-                "checks" => without_passwords(value.clone()).to_string(),
-                _ => value.to_string(),
+            let value = match keys::row(key).map_or(Secrecy::Public, |row| row.secrecy) {
+                Secrecy::Key | Secrecy::Token => "(not shown)".into(),
+                Secrecy::UrlPasswords => without_passwords(value.clone()).to_string(),
+                Secrecy::Public => value.to_string(),
             };
             let mut locations: Vec<_> = locations.iter().map(ToString::to_string).collect();
             locations.dedup();

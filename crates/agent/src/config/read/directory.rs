@@ -6,10 +6,12 @@ use std::{fs, io};
 
 use serde_json::Value;
 
+use super::file;
+use crate::config::collector::Collector;
+use crate::config::diagnostic::{Kind, Location};
+use crate::config::keys;
 use crate::config::normalize::texts;
-use crate::config::settings::all_keys;
-use crate::config::{Kind, Loader, Location};
-use crate::support::files;
+use crate::support::files::{self, FileError};
 
 /// Extensions that are made for settings.
 const FORMATS: [&str; 8] = ["json", "jsonc", "json5", "jsn", "yaml", "yml", "toml", "hcl"];
@@ -18,31 +20,66 @@ const GENERAL: [&str; 9] = ["", "txt", "rtf", "js", "conf", "config", "cfg", "in
 /// Maximum size of a skipped file that is searched for settings, in bytes. Larger ones are logs or data.
 const SEARCHED_MAX: u64 = 1 << 20;
 
-/// The files of a directory, sorted by the bytes of their names: those that end in `.json`, and the others.
-/// Sub-directories are left out. Links to directories are not, so reading them fails.
-pub(in crate::config) fn files_in(directory: &Path) -> io::Result<(BTreeSet<PathBuf>, BTreeSet<PathBuf>)> {
-    let mut paths = Vec::new();
+/// Reads the files of a directory that end in `.json`, and adds the others to `skipped`.
+pub(super) fn read(collector: &mut Collector, directory: &Path, skipped: &mut SkippedFiles) {
+    let location = Location::File(directory.into());
+    let paths = match files_in(directory) {
+        Ok(paths) => paths,
+        Err(error) => {
+            let error = FileError::of("readdir", directory)(error);
+            return collector.report_source(Kind::Read, &location, error, "");
+        }
+    };
+
+    if !paths.iter().any(|path| is_json(path)) {
+        collector.report_source(Kind::Warning, &location, "no file in this directory ends in .json", "");
+    }
+
+    for path in paths {
+        if is_json(&path) {
+            file::read(collector, &path);
+        } else {
+            skipped.paths.insert(path);
+        }
+    }
+}
+
+/// The files of a directory, sorted by the bytes of their names. Sub-directories are left out. Links to
+/// directories are not, so reading them fails.
+fn files_in(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    let mut paths = BTreeSet::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if !entry.file_type()?.is_dir() {
-            paths.push(entry.path());
+            paths.insert(entry.path());
         }
     }
-    Ok(paths.into_iter().partition(|path| path.as_os_str().as_encoded_bytes().ends_with(b".json")))
+    Ok(paths)
 }
 
-impl Loader {
-    /// Warns of skipped files that seem to have settings. A file that is `given` or that a setting names has its use.
-    pub(in crate::config) fn warn_of_skipped_files(&mut self, given: &[PathBuf]) {
-        let values = Value::Object(self.values.with_defaults());
-        let named = texts(&values).into_iter().map(Path::new).chain(given.iter().map(PathBuf::as_path));
-        let used: BTreeSet<_> = named.filter_map(Path::file_name).collect();
+fn is_json(path: &Path) -> bool {
+    path.as_os_str().as_encoded_bytes().ends_with(b".json")
+}
 
-        for path in std::mem::take(&mut self.skipped_files) {
+/// The files in configuration directories that do not end in `.json`.
+#[derive(Default)]
+pub(super) struct SkippedFiles {
+    paths: BTreeSet<PathBuf>,
+}
+
+impl SkippedFiles {
+    /// Warns of those that seem to have settings. A file that is `given` or that a setting names has its use.
+    pub(super) fn warn(self, collector: &mut Collector, given: &[PathBuf]) {
+        let values = Value::Object(collector.values().with_defaults());
+        let named = texts(&values).into_iter().map(Path::new);
+        let given = given.iter().map(PathBuf::as_path);
+        let used: BTreeSet<_> = named.chain(given).filter_map(Path::file_name).collect();
+
+        for path in self.paths {
             if !used.contains(path.file_name().unwrap_or_default()) && has_settings(&path) {
-                let text = "the file is skipped, because its name does not end in .json".to_owned();
+                let text = "the file is skipped, because its name does not end in .json";
                 let remedy = "if it has settings for the agent, save them as JSON under such a name";
-                self.report_with_remedy(Kind::Warning, &Location::File(path.into()), text, remedy);
+                collector.report_source(Kind::Warning, &Location::File(path.into()), text, remedy);
             }
         }
     }
@@ -69,6 +106,6 @@ fn sets_a_key(text: &str) -> bool {
         let before = before.trim_end_matches([' ', '"', '\'']);
         let word = before.rsplit(['\n', ' ', '\t', '{', '"', '\'']).next().unwrap_or_default();
         let word = word.strip_prefix("SERF_").unwrap_or(word);
-        all_keys().chain(["gossip"]).any(|key| key.eq_ignore_ascii_case(word))
+        keys::all().chain(["gossip"]).any(|key| key.eq_ignore_ascii_case(word))
     })
 }

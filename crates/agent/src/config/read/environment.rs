@@ -1,167 +1,159 @@
 //! Settings from environment variables, such as `SERF_NODE_NAME` for `node_name`.
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use serfdom::text::{self, json::describe, variable};
+use serfdom::text::json::describe;
+use serfdom::text::{self, variable};
 
+use crate::config::collector::Collector;
+use crate::config::diagnostic::{Kind, Location};
+use crate::config::keys::{self, Variable, variable_name};
 use crate::config::normalize::normalize;
-use crate::config::settings::{SECRETS, Settings, all_keys, check};
-use crate::config::{Kind, Loader, Location};
+use crate::config::row::{Row, Secrecy};
+use crate::config::value_type::ValueType;
 use crate::support::files;
-use crate::support::text::{list, logged_name, nearest};
+use crate::support::text::{logged_name, nearest};
 
-impl Loader {
-    /// Reads one variable. An empty one is not set. Most unknown ones are ignored, because commands, event
-    /// handlers and Kubernetes use the same prefix.
-    pub(in crate::config) fn variable(&mut self, variable: &OsStr, value: &OsStr) {
-        let Some(name) = variable.to_str().map(text::trim) else { return };
-        if value.is_empty() {
-            return;
-        }
-        let location = Location::Variable(logged_name(name.as_bytes()));
-        let Some(key) = key_of(name) else { return self.unknown_variable(name, &location) };
-
-        // The order of variables is arbitrary, so neither form of a secret may override the other.
-        if matches!(self.values.location(key), Some(Location::Variable(_))) {
-            return self.report_at(
-                Kind::Value,
-                &location,
-                key,
-                "Two environment variables set this key; remove one",
-            );
-        }
-        let is_file = SECRETS.contains(&key) && name.ends_with("_FILE");
-        if let Err(error) = self.known_variable(key, value, is_file, &location) {
-            self.report_at(Kind::Value, &location, key, format!("Invalid environment variable: {error}"));
-        }
+/// Reads one variable. An empty one is not set. Most unknown ones are ignored, because commands, event
+/// handlers and Kubernetes use the same prefix.
+pub(super) fn read(collector: &mut Collector, name: &OsStr, value: &OsStr) {
+    let Some(name) = name.to_str().map(text::trim) else { return };
+    if value.is_empty() {
+        return;
     }
 
-    fn known_variable(
-        &mut self,
-        key: &str,
-        value: &OsStr,
-        is_file: bool,
-        location: &Location,
-    ) -> Result<(), String> {
-        let value = match value.to_str() {
-            Some(path) if is_file => read_secret(variable::value(key, path).as_ref())?,
-            None if is_file => read_secret(value.as_ref())?,
-            None => return Err("the value is not UTF-8".into()),
-            Some(written) if variable::value(key, written).is_empty() => return Ok(()),
-            Some(written) => {
-                if let Some(text) = warning(key, written) {
-                    self.report_at(Kind::Warning, location, key, text);
-                }
-                decode(key, written)?
+    let location = Location::Variable(logged_name(name.as_bytes()));
+    let Some(variable) = keys::variable(name) else {
+        return report_unknown(collector, name, &location);
+    };
+
+    // The order of variables is arbitrary, so neither form of a secret may override the other.
+    if matches!(collector.values().location(variable.key), Some(Location::Variable(_))) {
+        let text = "Two environment variables set this key; remove one";
+        return collector.report_at(Kind::Value, &location, variable.key, text);
+    }
+
+    if let Err(error) = insert(collector, variable, value, &location) {
+        let text = format!("Invalid environment variable: {error}");
+        collector.report_at(Kind::Value, &location, variable.key, text);
+    }
+}
+
+fn insert(
+    collector: &mut Collector,
+    variable: Variable,
+    value: &OsStr,
+    location: &Location,
+) -> Result<(), String> {
+    let key = variable.key;
+    let value = match value.to_str() {
+        Some(path) if variable.names_file => read_secret(unquoted(key, path).as_ref())?,
+        None if variable.names_file => read_secret(value.as_ref())?,
+        None => return Err("the value is not UTF-8".into()),
+        Some(written) if unquoted(key, written).is_empty() => return Ok(()),
+        Some(written) => {
+            if let Some(text) = ambiguity_warning(key, written) {
+                collector.report_at(Kind::Warning, location, key, text);
             }
-        };
-        self.insert(key, &normalize(key, value)?, std::slice::from_ref(location))
-    }
-
-    fn unknown_variable(&mut self, written: &str, location: &Location) {
-        let capitals = written.to_ascii_uppercase();
-        let Some(name) = capitals.strip_prefix("SERF_") else { return };
-        let removed = name.strip_prefix("GOSSIP_").map(|key| format!("gossip.{key}"));
-
-        if let Some(text) = removed.and_then(|key| serfdom::Settings::removed_key_warning(&key)) {
-            self.report_at(Kind::Warning, location, "", text);
-        } else if written.starts_with("SERF_ENCRYPT") {
-            // Such a mistake would leave the cluster open.
-            let text = "Unknown environment variable; use SERF_ENCRYPT_KEY or SERF_ENCRYPT_KEY_FILE";
-            self.report_at(Kind::Value, location, "", text);
-        } else if let Some(meant) = suggestion(name) {
-            let text = format!("unknown environment variable; did you mean SERF_{meant}?");
-            self.report_at(Kind::Warning, location, "", text);
+            decode(key, written)?
         }
-    }
+    };
 
-    /// Records the variables that would be settings with `-config-env`.
-    pub(in crate::config) fn ignore_variables(&mut self, environment: &[(OsString, OsString)]) {
-        for (name, _) in environment.iter().filter(|(_, value)| !value.is_empty()) {
-            let Some(name) = name.to_str().map(text::trim) else { continue };
-            let key = if name.starts_with("SERF_ENCRYPT") { Some("encrypt_key") } else { key_of(name) };
-            self.ignored_variables.extend(key.map(|key| (logged_name(name.as_bytes()), key)));
-        }
-    }
+    let value = normalize(key, value)?;
+    collector.insert(key, &value, std::slice::from_ref(location))
+}
 
-    /// Warns of those variables, first of the ones whose loss leaves the agent unprotected.
-    pub(in crate::config) fn warn_of_ignored_variables(&mut self, settings: &Settings) {
-        let mut ignored = std::mem::take(&mut self.ignored_variables);
-        if settings.encrypt_key.is_empty() && settings.keyring_file.is_empty() {
-            let keys = ignored.extract_if(.., |_, key| matches!(*key, "encrypt_key" | "keyring_file"));
-            self.warn_of_ignored("gossip is NOT ENCRYPTED: ", keys.map(|(name, _)| name).collect());
-        }
-        if settings.rpc_auth.is_empty() {
-            let tokens = ignored.extract_if(.., |_, key| *key == "rpc_auth");
-            self.warn_of_ignored("clients need NO TOKEN: ", tokens.map(|(name, _)| name).collect());
-        }
+/// Reports a variable that is no setting, if it seems to be meant as one.
+fn report_unknown(collector: &mut Collector, written: &str, location: &Location) {
+    let capitals = written.to_ascii_uppercase();
+    let Some(name) = capitals.strip_prefix("SERF_") else { return };
 
-        // Commands read these variables, too.
-        ignored.retain(|_, key| !matches!(*key, "rpc_addr" | "rpc_auth"));
-        self.warn_of_ignored("", ignored.into_keys().collect());
-    }
-
-    fn warn_of_ignored(&mut self, effect: &str, names: Vec<String>) {
-        if !names.is_empty() {
-            let verb = if names.len() == 1 { "is" } else { "are" };
-            let remedy = "the agent reads variables only with -config-env or SERF_CONFIG_ENV=true";
-            self.warning("", format!("{effect}{} {verb} ignored; {remedy}", list(names)));
-        }
+    if let Some(key) = name.strip_prefix("GOSSIP_")
+        && let Some(text) = serfdom::Settings::removed_key_warning(&format!("gossip.{key}"))
+    {
+        collector.report_source(Kind::Warning, location, text, "");
+    } else if written.starts_with("SERF_ENCRYPT") {
+        // Such a mistake would leave the cluster open.
+        let text = "Unknown environment variable; use SERF_ENCRYPT_KEY or SERF_ENCRYPT_KEY_FILE";
+        collector.report_source(Kind::Value, location, text, "");
+    } else if let Some(meant) = suggestion(name) {
+        let text = format!("unknown environment variable; did you mean SERF_{meant}?");
+        collector.report_source(Kind::Warning, location, text, "");
     }
 }
 
-/// The key that a variable sets, directly or through a file.
-fn key_of(variable: &str) -> Option<&'static str> {
-    let name = variable.strip_prefix("SERF_")?;
-    let secret = SECRETS.into_iter().find(|key| variable_name(key) + "_FILE" == name);
-    secret.or_else(|| all_keys().find(|key| variable_name(key) == name))
-}
-
-/// The name of the variable for a key, without the prefix.
-fn variable_name(key: &str) -> String {
-    key.to_uppercase().replace('.', "_")
-}
-
-/// Finds the name that an operator may have meant: a similar one, or the full form of a flag such as `NODE`.
+/// Finds the name that an operator may have meant: the full form of a flag such as `NODE`, or a similar name.
 fn suggestion(name: &str) -> Option<String> {
-    let name =
-        name.strip_suffix("_FILE").filter(|name| key_of(&format!("SERF_{name}")).is_some()).unwrap_or(name);
-    let longer = all_keys().filter(|key| variable_name(key).split('_').any(|word| word == name));
-    let names: Vec<_> = all_keys().map(variable_name).collect();
-    let similar = || nearest(name, names.iter().map(String::as_str)).map(str::to_owned);
-    longer.min_by_key(|key| key.len()).map(variable_name).or_else(similar)
+    let name = match name.strip_suffix("_FILE") {
+        Some(stem) if keys::variable(&format!("SERF_{stem}")).is_some() => stem,
+        _ => name,
+    };
+    let names: Vec<_> = keys::all().map(variable_name).collect();
+
+    let full_forms = names.iter().filter(|full| full.split('_').any(|word| word == name));
+    if let Some(shortest) = full_forms.min_by_key(|full| full.len()) {
+        return Some(shortest.clone());
+    }
+    nearest(name, names.iter().map(String::as_str)).map(str::to_owned)
 }
 
 /// Reads a secret from a file, as Docker and Kubernetes provide it.
 fn read_secret(path: &Path) -> Result<Value, String> {
     let content = files::read(path).map_err(|error| error.to_string())?;
-    text::secret(&content).map(Value::from).map_err(|error| format!("{} {error}", path.display()))
+    let secret = text::secret(&content).map_err(|error| format!("{} {error}", path.display()))?;
+    Ok(secret.into())
 }
 
-/// Converts a text to the type of its key.
+/// The text of a variable without spaces and quotes around it. An empty result means "not set".
+///
+/// A secret of only spaces and quotes stays as it is, so that a mistake does not remove the protection.
+fn unquoted<'a>(key: &str, written: &'a str) -> &'a str {
+    let cleaned = text::clean(written);
+    let is_secret = keys::row(key).is_some_and(Row::is_secret);
+    if cleaned.is_empty() && is_secret { written } else { cleaned }
+}
+
+/// Converts a text to the type of its key. The library does not publish the types of its keys, so the values
+/// that a key accepts decide.
 fn decode(key: &str, written: &str) -> Result<Value, String> {
-    let text = variable::value(key, written);
-    let accepts = |value: Value| check(key, &value).is_ok();
-    Ok(if accepts(json!(text)) {
-        json!(text)
-    } else if key == "event_handlers" && !text.starts_with("[\"") && !text.starts_with("[{") {
+    let text = unquoted(key, written);
+    if keys::accepts(key, &json!(text)) {
+        return Ok(json!(text));
+    }
+
+    let row = keys::row(key);
+    let value_type = row.map(|row| row.value_type);
+    if value_type == Some(ValueType::Handlers) && !text.starts_with("[\"") && !text.starts_with("[{") {
         // A command may contain commas, and begin with a bracket.
-        serde_json::from_str(text).map_or_else(|_| json!([handler(written)]), Value::Array)
-    } else if variable::is_json(text) {
-        serde_json::from_str(text).map_err(|error| describe(text, &error))?
-    } else if key == "tags" {
+        return match serde_json::from_str(text) {
+            Ok(items) => Ok(Value::Array(items)),
+            Err(_) => Ok(json!([handler(written)])),
+        };
+    }
+    if variable::is_json(text) {
+        return serde_json::from_str(text).map_err(|error| describe(text, &error));
+    }
+
+    if value_type == Some(ValueType::Tags) {
         let tags = variable::tags(text).map_err(|item| format!("Invalid tag: '{item}'"))?;
-        json!(BTreeMap::from_iter(tags))
-    } else if accepts(json!([])) {
-        variable::list(key, text).into()
-    } else if let Some(boolean) = variable::boolean(text).filter(|_| accepts(json!(true))) {
-        boolean.into()
-    } else {
-        serde_json::from_str(text).unwrap_or_else(|_| json!(text))
-    })
+        return Ok(json!(BTreeMap::from_iter(tags)));
+    }
+    if row.is_some_and(|row| row.has_addresses) {
+        // An address may have the name of a node, which may contain spaces.
+        return Ok(variable::items(text).collect());
+    }
+    if keys::accepts(key, &json!([])) {
+        return Ok(variable::list(key, text).into());
+    }
+    if let Some(boolean) = variable::boolean(text)
+        && keys::accepts(key, &json!(true))
+    {
+        return Ok(boolean.into());
+    }
+    Ok(serde_json::from_str(text).unwrap_or_else(|_| json!(text)))
 }
 
 /// An event handler. Quotes around a command without a filter stay, because they may be meant for the shell.
@@ -172,14 +164,20 @@ fn handler(written: &str) -> &str {
 }
 
 /// The warning for a text with two plausible meanings.
-fn warning(key: &str, written: &str) -> Option<String> {
-    let text = variable::value(key, written);
+fn ambiguity_warning(key: &str, written: &str) -> Option<String> {
+    let row = keys::row(key)?;
+    let text = unquoted(key, written);
+
     let has_quotes = text.len() < text::trim(written).len();
-    match key {
-        "tags" => variable::tags_warning(text),
-        "rpc_auth" if has_quotes => Some("the quotes around the token are not part of it".into()),
-        "event_handlers" if handler(written) != text && text.contains(' ') && !variable::is_json(text) => {
-            Some("the shell takes the text in quotes as the name of one program; remove them if it has arguments".into())
+    if row.secrecy == Secrecy::Token && has_quotes {
+        return Some("the quotes around the token are not part of it".into());
+    }
+
+    match row.value_type {
+        ValueType::Tags => variable::tags_warning(text),
+        ValueType::Handlers if handler(written) != text && text.contains(' ') && !variable::is_json(text) => {
+            let problem = "the shell takes the text in quotes as the name of one program";
+            Some(format!("{problem}; remove them if it has arguments"))
         }
         _ => None,
     }
@@ -187,8 +185,10 @@ fn warning(key: &str, written: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::config::{HostNames, Sources, load};
+    use serde_json::json;
+
+    use super::decode;
+    use crate::config::{HostNames, Sources, keys, load};
     use crate::support::files::testing::Directory;
 
     fn sources(variables: &[(&str, &str)]) -> Sources {
@@ -214,7 +214,7 @@ mod tests {
             ("gossip.gossip_nodes", "4", json!(4)),
             ("gossip.cidrs_allowed", "10.0.0.0/8", json!(["10.0.0.0/8"])),
         ] {
-            assert_eq!(check(key, &value), Ok(true), "{key}");
+            assert_eq!(keys::validate(key, &value), Ok(true), "{key}");
             assert_eq!(decode(key, text), Ok(value), "{key}");
         }
     }

@@ -1,106 +1,73 @@
-//! Configuration files: finds them, and decodes them into values with their places.
+//! Configuration files: decodes them into values with their places.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::{fmt, iter};
 
-use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value, json};
-use serfdom::text::{Encoding, decode, json::cause};
+use serfdom::text::json::cause;
+use serfdom::text::{self, Encoding};
 
+use crate::config::collector::Collector;
+use crate::config::diagnostic::{Kind, Location};
+use crate::config::keys;
+use crate::config::members::{self, Member};
 use crate::config::normalize::normalize;
-use crate::config::read::directory::files_in;
-use crate::config::settings::{all_keys, check};
-use crate::config::{Kind, Loader, Location};
-use crate::support::files::{self, FileError};
+use crate::support::files;
 use crate::support::text::{logged_name, nearest};
 
-/// Keys whose value is an object with further keys.
-const OBJECTS: [&str; 2] = ["mdns", "gossip"];
 /// After this many errors, the rest of a file is skipped.
 const ERRORS_MAX: usize = 100;
 
-impl Loader {
-    /// Reads a file, or all files of a directory that end in `.json`.
-    pub(in crate::config) fn read(&mut self, path: &Path) {
-        let listed = if path.is_dir() { files_in(path) } else { Ok(([path.to_owned()].into(), [].into())) };
-        let (paths, skipped) = match listed {
-            Ok(listed) => listed,
-            Err(error) => return self.report_file(Kind::Read, path, FileError::of("readdir", path)(error)),
-        };
-        self.skipped_files.extend(skipped);
-        if paths.is_empty() {
-            self.report_file(Kind::Warning, path, "no file in this directory ends in .json");
-        }
-        for path in &paths {
-            match files::read(path) {
-                Ok(text) => self.decode(path, &text),
-                Err(error) if error.step == "open" => self.report_file(Kind::Read, path, error),
-                Err(error) => self.report_file(Kind::Decode, path, error),
-            }
-        }
-    }
-
-    fn report_file(&mut self, kind: Kind, path: &Path, text: impl fmt::Display) {
-        self.report_at(kind, &Location::File(path.into()), "", text);
-    }
-
-    pub(in crate::config) fn decode(&mut self, path: &Path, content: &[u8]) {
-        let file = decode(content);
-        let warning = match file.encoding {
-            Encoding::MarkedUtf8 => Some(
-                "the file begins with a byte order mark, which HashiCorp's agent rejects; save it without one",
-            ),
-            Encoding::Wide => {
-                Some("the file is UTF-16 or UTF-32, which HashiCorp's agent rejects; save it as UTF-8")
-            }
-            _ => file.warning(),
-        };
-        if let Some(warning) = warning {
-            self.report_file(Kind::Warning, path, warning);
-        }
-
-        let text = file.text.as_str();
-        let place = |it: &serde_json::Error| Location::Position(path.into(), it.line(), it.column().max(1));
-        let mut input = Deserializer::from_str(text);
-        let members = match input.deserialize_option(Members) {
-            Ok(members) => members,
-            Err(error) => {
-                let remedy = cause(text, &error).unwrap_or_default();
-                return self.report_with_remedy(
-                    Kind::Decode,
-                    &place(&error),
-                    without_position(&error),
-                    remedy,
-                );
-            }
-        };
-        File { loader: self, path: path.into(), text, errors: 0, last: (0, 1, 1) }.object("", "", &members);
-        if let Err(error) = input.end() {
-            let text = "text after the configuration object is ignored";
-            self.report_at(Kind::Warning, &place(&error), "", text);
+/// Reads one file.
+pub(super) fn read(collector: &mut Collector, path: &Path) {
+    match files::read(path) {
+        Ok(content) => decode(collector, path, &content),
+        Err(error) => {
+            let kind = if error.step == "open" { Kind::Read } else { Kind::Decode };
+            collector.report_source(kind, &Location::File(path.into()), error, "");
         }
     }
 }
 
-/// The warning for a key that occurs twice in an object of this JSON, on any level.
-pub(in crate::config) fn duplicate_warning(text: &str) -> Option<String> {
-    if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text) {
-        return items.iter().find_map(|item| duplicate_warning(item.get()));
-    }
-    let mut keys = BTreeSet::new();
-    for (key, value) in Deserializer::from_str(text).deserialize_option(Members).ok()? {
-        let key: String = serde_json::from_str(key.get()).ok()?;
-        if !keys.insert(key.clone()) {
-            return Some(format!("duplicate key '{}'; the last value is used", logged_name(key.as_bytes())));
+fn decode(collector: &mut Collector, path: &Path, content: &[u8]) {
+    let file = text::decode(content);
+    let warning = match file.encoding {
+        Encoding::MarkedUtf8 => Some(
+            "the file begins with a byte order mark, which HashiCorp's agent rejects; save it without one",
+        ),
+        Encoding::Wide => {
+            Some("the file is UTF-16 or UTF-32, which HashiCorp's agent rejects; save it as UTF-8")
         }
-        if let Some(warning) = duplicate_warning(value.get()) {
-            return Some(warning);
-        }
+        _ => file.warning(),
+    };
+    if let Some(warning) = warning {
+        collector.report_source(Kind::Warning, &Location::File(path.into()), warning, "");
     }
-    None
+
+    let text = file.text.as_str();
+    let mut input = Deserializer::from_str(text);
+    let members = match members::read(&mut input) {
+        Ok(members) => members,
+        Err(error) => {
+            let location = location_of(&error, path);
+            let remedy = cause(text, &error).unwrap_or_default();
+            return collector.report_source(Kind::Decode, &location, without_position(&error), remedy);
+        }
+    };
+
+    let mut decoder = Decoder { collector, path: path.into(), text, errors: 0, cursor: Cursor::START };
+    decoder.decode_object("", "", &members);
+
+    if let Err(error) = input.end() {
+        let text = "text after the configuration object is ignored";
+        collector.report_source(Kind::Warning, &location_of(&error, path), text, "");
+    }
+}
+
+fn location_of(error: &serde_json::Error, path: &Path) -> Location {
+    Location::Position(path.into(), error.line(), error.column().max(1))
 }
 
 /// The message of an error without its position, which refers to a part of the file.
@@ -109,152 +76,234 @@ fn without_position(error: &serde_json::Error) -> String {
     error.to_string().trim_end_matches(&position).to_owned()
 }
 
-/// Reads the members of a JSON object as written: in their order, and with duplicates. `null` has no members.
-struct Members;
+/// A place in a text.
+#[derive(Clone, Copy)]
+struct Cursor {
+    /// In bytes, from 0.
+    offset: usize,
+    line: usize,
+    /// In characters, from 1.
+    column: usize,
+}
 
-impl<'de> Visitor<'de> for Members {
-    type Value = Vec<(&'de RawValue, &'de RawValue)>;
+impl Cursor {
+    const START: Self = Self { offset: 0, line: 1, column: 1 };
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object with settings")
-    }
+    fn move_to(&mut self, text: &str, offset: usize) {
+        if offset < self.offset {
+            *self = Self::START;
+        }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        iter::from_fn(|| map.next_entry().transpose()).collect()
-    }
-
-    fn visit_some<D: serde::Deserializer<'de>>(self, input: D) -> Result<Self::Value, D::Error> {
-        input.deserialize_map(self)
-    }
-
-    fn visit_none<E>(self) -> Result<Self::Value, E> {
-        Ok(Vec::new())
+        for character in text.get(self.offset..offset).unwrap_or_default().chars() {
+            if character == '\n' {
+                self.line += 1;
+                self.column = 1;
+            } else {
+                self.column += 1;
+            }
+        }
+        self.offset = offset;
     }
 }
 
 /// A file that is being decoded.
-struct File<'a> {
-    loader: &'a mut Loader,
+struct Decoder<'a> {
+    collector: &'a mut Collector,
     path: Arc<Path>,
     text: &'a str,
     errors: usize,
-    /// Offset, line and column of the last location. Most locations follow it, so lines are counted from there.
-    last: (usize, usize, usize),
+    /// The last location. Most locations follow it, so lines are counted from there.
+    cursor: Cursor,
 }
 
-impl File<'_> {
+impl Decoder<'_> {
     /// Decodes the members of an object. Keys match in any case. If a key is repeated, the last value is
     /// used. `parent` is the canonical prefix of the keys, `written` the prefix as written.
-    fn object(&mut self, parent: &str, written: &str, members: &[(&RawValue, &RawValue)]) {
-        // Keys with invalid escapes are unknown keys.
-        let decode = |key: &RawValue| serde_json::from_str::<String>(key.get()).unwrap_or_default();
-        let keys: Vec<_> = members.iter().map(|(key, _)| decode(key)).collect();
-        let last: BTreeMap<_, _> = keys.iter().zip(0..).map(|it| (it.0.to_ascii_lowercase(), it)).collect();
+    fn decode_object(&mut self, parent: &str, written: &str, members: &[Member<'_>]) {
+        let known = keys_in(parent);
+        let objects = keys::objects();
+
+        let mut member_keys = Vec::new();
+        let mut last_indices = BTreeMap::new();
+        for (index, member) in members.iter().enumerate() {
+            // Keys with invalid escapes are unknown keys.
+            let key: String = serde_json::from_str(member.key.get()).unwrap_or_default();
+            last_indices.insert(key.to_ascii_lowercase(), index);
+            member_keys.push(key);
+        }
+
         let mut repeated = BTreeSet::new();
-        for (at, (key, &(raw_key, raw))) in keys.iter().zip(members).enumerate() {
+        for (index, member) in members.iter().enumerate() {
             if self.errors >= ERRORS_MAX {
                 return;
             }
-            let shown = logged_name(format!("{written}{key}").as_bytes());
+
+            let key = &member_keys[index];
             if let Some(text) = serfdom::Settings::removed_key_warning(&format!("{parent}{key}")) {
-                let location = self.location(raw_key);
-                self.loader.report_at(Kind::Warning, &location, "", text);
+                self.warn(member.key, text);
                 continue;
             }
-            let Some(name) = keys_in(parent).find(|name| name.eq_ignore_ascii_case(key)) else {
+
+            let shown = logged_name(format!("{written}{key}").as_bytes());
+            let Some(&name) = known.iter().find(|name| name.eq_ignore_ascii_case(key)) else {
                 let hint = nearest_key(key, parent).map(|key| format!("; did you mean '{key}'?"));
-                self.error(raw_key, "", format!("'{shown}' is not a known key{}", hint.unwrap_or_default()));
+                self.reject(
+                    member.key,
+                    "",
+                    format!("'{shown}' is not a known key{}", hint.unwrap_or_default()),
+                );
                 continue;
             };
-            let (last_key, last_at) = last[&key.to_ascii_lowercase()];
+
+            let last_index = last_indices[&key.to_ascii_lowercase()];
+            let last_key = &member_keys[last_index];
             if last_key != key {
                 let text = format!("'{shown}' is the same key as '{written}{last_key}'; remove one of them");
-                self.error(raw_key, "", text);
-            } else if at < last_at {
+                self.reject(member.key, "", text);
+            } else if index < last_index {
                 if repeated.insert(name) {
-                    let text = format!("duplicate key '{shown}'; the last value is used");
-                    let location = self.location(raw_key);
-                    self.loader.report_at(Kind::Warning, &location, "", text);
+                    self.warn(member.key, format!("duplicate key '{shown}'; the last value is used"));
                 }
-            } else if parent.is_empty() && OBJECTS.contains(&name) {
-                match raw.deserialize_option(Members) {
-                    Ok(members) => self.object(&format!("{name}."), &format!("{shown}."), &members),
-                    Err(error) => self.error(raw, &shown, without_position(&error)),
+            } else if parent.is_empty() && objects.contains(&name) {
+                match members::read(member.value) {
+                    Ok(inner) => self.decode_object(&format!("{name}."), &format!("{shown}."), &inner),
+                    Err(error) => self.reject(member.value, &shown, without_position(&error)),
                 }
             } else {
-                self.value(&format!("{parent}{name}"), raw);
+                self.decode_value(&format!("{parent}{name}"), member.value);
             }
         }
     }
 
-    fn value(&mut self, key: &str, raw: &RawValue) {
+    fn decode_value(&mut self, key: &str, raw: &RawValue) {
         let value: Value = match serde_json::from_str(raw.get()) {
             Ok(Value::Null) => return,
             Ok(value) => value,
-            Err(error) => return self.error(raw, key, without_position(&error)),
+            Err(error) => return self.reject(raw, key, without_position(&error)),
         };
         let value = match normalize(key, value) {
             Ok(value) => value,
-            Err(text) => return self.error(raw, key, text),
+            Err(text) => return self.reject(raw, key, text),
         };
+
+        // The items of a list, or the whole value.
         let parts: Vec<&RawValue> = serde_json::from_str(raw.get()).unwrap_or_else(|_| vec![raw]);
-        let locations: Vec<_> = parts.iter().map(|part| self.location(part)).collect();
-        let Err(text) = self.loader.insert(key, &value, &locations) else {
-            if let (Some(text), Some(location)) = (duplicate_warning(raw.get()), locations.first()) {
-                self.loader.report_at(Kind::Warning, location, key, text);
-            }
-            return;
-        };
-        match invalid_item(key, &value) {
-            Some((index, item)) => {
-                self.error(parts.get(index).unwrap_or(&raw), &format!("{key}[{item}]"), text)
-            }
-            None => self.error(raw, key, text),
+        let locations: Vec<_> = parts.iter().map(|part| self.locate(part)).collect();
+
+        if let Err(text) = self.collector.insert(key, &value, &locations) {
+            return match invalid_item(key, &value) {
+                Some(item) => {
+                    let part = parts.get(item.part).unwrap_or(&raw);
+                    self.reject(part, &format!("{key}[{}]", item.name), text);
+                }
+                None => self.reject(raw, key, text),
+            };
+        }
+
+        if let Some(text) = members::duplicate_warning(raw.get())
+            && let Some(location) = locations.first()
+        {
+            self.collector.report_at(Kind::Warning, location, key, text);
         }
     }
 
-    fn error(&mut self, part: &RawValue, key: &str, text: String) {
-        self.errors += 1;
-        let location = self.location(part);
-        self.loader.report_at(Kind::Decode, &location, key, text);
+    fn warn(&mut self, part: &RawValue, text: String) {
+        let location = self.locate(part);
+        self.collector.report_source(Kind::Warning, &location, text, "");
     }
 
-    fn location(&mut self, part: &RawValue) -> Location {
+    fn reject(&mut self, part: &RawValue, key: &str, text: String) {
+        self.errors += 1;
+        let location = self.locate(part);
+        self.collector.report_at(Kind::Decode, &location, key, text);
+    }
+
+    fn locate(&mut self, part: &RawValue) -> Location {
         // Raw values borrow from the text, so the difference of the addresses is the offset.
         let offset = part.get().as_ptr().addr().saturating_sub(self.text.as_ptr().addr());
-        let (from, mut line, mut column) = if offset < self.last.0 { (0, 1, 1) } else { self.last };
-        for character in self.text.get(from..offset).unwrap_or_default().chars() {
-            (line, column) = if character == '\n' { (line + 1, 1) } else { (line, column + 1) };
-        }
-        self.last = (offset, line, column);
-        Location::Position(self.path.clone(), line, column)
+        self.cursor.move_to(self.text, offset);
+        Location::Position(self.path.clone(), self.cursor.line, self.cursor.column)
     }
 }
 
-/// The item that makes a list or object invalid: its index (0 in an object), and its index or name as a text.
-fn invalid_item(key: &str, value: &Value) -> Option<(usize, String)> {
-    let is_valid = |value: Value| check(key, &value).is_ok();
+/// An item of a list, or a member of an object.
+struct Item {
+    /// The index in a list. An object has only the part 0.
+    part: usize,
+    /// The index or the name, as messages show it.
+    name: String,
+}
+
+/// The item that makes a list or an object invalid.
+fn invalid_item(key: &str, value: &Value) -> Option<Item> {
     match value {
-        Value::Array(items) if is_valid(json!([])) => {
-            items.iter().position(|item| !is_valid(json!([item]))).map(|index| (index, index.to_string()))
+        Value::Array(items) if keys::accepts(key, &json!([])) => {
+            let index = items.iter().position(|item| !keys::accepts(key, &json!([item])))?;
+            Some(Item { part: index, name: index.to_string() })
         }
-        Value::Object(members) if is_valid(json!({})) => {
-            let (name, _) = members.iter().find(|(name, item)| !is_valid(json!({ *name: item })))?;
-            Some((0, name.clone()))
+        Value::Object(members) if keys::accepts(key, &json!({})) => {
+            let (name, _) =
+                members.iter().find(|(name, item)| !keys::accepts(key, &json!({ *name: item })))?;
+            Some(Item { part: 0, name: name.clone() })
         }
         _ => None,
     }
 }
 
 /// The keys in an object, without their parent, such as `gossip.`.
-fn keys_in(parent: &str) -> impl Iterator<Item = &'static str> {
-    all_keys().chain(OBJECTS).filter_map(move |key| key.strip_prefix(parent)).filter(|key| !key.contains('.'))
+fn keys_in(parent: &str) -> Vec<&'static str> {
+    let below = keys::all().chain(keys::objects()).filter_map(|key| key.strip_prefix(parent));
+    below.filter(|key| !key.contains('.')).collect()
 }
 
-/// Suggests a key for an unknown one: the same key in another object, then a similar key.
+/// Suggests a key for an unknown one: the same key in another object, a similar key in this object, or a
+/// similar key in another object.
 fn nearest_key(key: &str, parent: &str) -> Option<&'static str> {
-    let name = |full: &'static str| full.split_once('.').map_or(full, |(_, name)| name);
-    let elsewhere = || all_keys().filter(|full| full.strip_suffix(name(full)) != Some(parent));
-    let find = |wanted: &str| elsewhere().find(|full| name(full).eq_ignore_ascii_case(wanted));
-    find(key).or_else(|| nearest(key, keys_in(parent))).or_else(|| find(nearest(key, elsewhere().map(name))?))
+    let is_elsewhere = |full: &&str| full.strip_suffix(without_parent(full)) != Some(parent);
+    let elsewhere: Vec<_> = keys::all().filter(is_elsewhere).collect();
+    let find_elsewhere =
+        |name: &str| elsewhere.iter().copied().find(|full| without_parent(full).eq_ignore_ascii_case(name));
+
+    if let Some(same) = find_elsewhere(key) {
+        return Some(same);
+    }
+    if let Some(similar) = nearest(key, keys_in(parent)) {
+        return Some(similar);
+    }
+    let similar = nearest(key, elsewhere.iter().copied().map(without_parent))?;
+    find_elsewhere(similar)
+}
+
+fn without_parent(key: &str) -> &str {
+    key.split_once('.').map_or(key, |(_, name)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::decode;
+    use crate::config::collector::Collector;
+    use crate::config::diagnostic::Location;
+
+    #[test]
+    fn corrupt_files_cause_errors_with_their_place_and_no_panic() {
+        let text = r#"{"tags": {"é": "1"}, "bind": "a", "retry_join": ["x", "y"], "mdns": {"interface": null},
+            "gossip": {"cidrs_allowed": ["::/0"], "probe_interval": "1s"}, "retry_max_attempts": 3.5}"#;
+        let decoded = |bytes: &[u8]| {
+            let mut collector = Collector::default();
+            decode(&mut collector, Path::new("a.json"), bytes);
+            collector.into_diagnostics()
+        };
+        assert_eq!(decoded(text.as_bytes()), []);
+        for at in 0..text.len() {
+            let error = decoded(&text.as_bytes()[..at]).pop().expect("an error");
+            assert!(error.is_error() && matches!(error.location, Some(Location::Position(..))), "{error}");
+            for byte in *b"\"{}[],:\\\0x1\xff" {
+                let mut corrupt = text.as_bytes().to_vec();
+                corrupt[at] = byte;
+                decoded(&corrupt);
+            }
+        }
+    }
 }

@@ -1,0 +1,118 @@
+//! The files that keep the state of the node: tags, keyring and snapshot. This module writes none of them.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use serfdom::{Key, Tags};
+
+use crate::config::collector::Collector;
+use crate::config::diagnostic::{Kind, Location};
+use crate::config::settings::Settings;
+use crate::config::{keyring, tags};
+use crate::support::files::{self, FileError};
+use crate::support::platform::files::check_directory_access;
+use crate::support::text::os_error;
+
+/// Replaces the tags with those in the tags file, if there is one.
+pub(super) fn load_tags(collector: &mut Collector, settings: &Settings, tags: &mut Tags) {
+    if settings.tags_file.is_empty() {
+        return;
+    }
+    if !tags.is_empty() {
+        let text = "Tags config not allowed while using tag files";
+        let remedy = "the file stores the tags: remove all other tags, or do not set a tags file";
+        return collector.report(Kind::Setup, "tags_file", text, remedy);
+    }
+
+    let path = Path::new(&settings.tags_file);
+    let remedy = "it must be a readable file with an object of strings, such as {\"role\": \"web\"}";
+    let Some(file) = collector.ok_or_report(Kind::Setup, "tags_file", tags::load(path), remedy) else {
+        return;
+    };
+    *tags = file.tags;
+
+    for text in file.warnings {
+        collector.warn("tags_file", text);
+    }
+    if let Err(error) = validate_directory(path) {
+        collector.warn("tags_file", format!("the file cannot be created: {}", os_error(&error)));
+    }
+}
+
+/// The bytes of `encrypt_key`. `None` if it is not set, or is not base64.
+pub(super) fn configured_key(collector: &mut Collector, settings: &Settings) -> Option<Vec<u8>> {
+    match keyring::decode_base64(&settings.encrypt_key) {
+        Ok(bytes) if bytes.is_empty() => None,
+        Ok(bytes) => Some(bytes),
+        Err(error) => {
+            // Without a remedy for the flag: scripts compare the last line.
+            let is_flag = collector.values().location("encrypt_key") == Some(&Location::Flag("encrypt"));
+            let remedy = if is_flag { None } else { keyring::mistake_in_key(&settings.encrypt_key) };
+            let text = format!("Invalid encryption key: {error}");
+            collector.reject("encrypt_key", text, remedy.unwrap_or_default());
+            None
+        }
+    }
+}
+
+/// The keys for gossip: those in the keyring file, or the configured one.
+pub(super) fn keys(collector: &mut Collector, settings: &Settings, configured: Option<Vec<u8>>) -> Vec<Key> {
+    if !settings.keyring_file.is_empty() {
+        if !settings.encrypt_key.is_empty() && !settings.keyring_create {
+            let text = "Encryption key not allowed while using a keyring";
+            let remedy = "the file stores the keys: remove the encryption key, or do not set a keyring file";
+            collector.report(Kind::Setup, "keyring_file", text, remedy);
+            return Vec::new();
+        }
+
+        let path = Path::new(&settings.keyring_file);
+        let will_be_created = configured.is_some() && keyring::is_missing(path);
+        if !will_be_created {
+            let loaded = keyring::load_keyring(path);
+            let remedy = "it must be a readable file with a JSON list of keys from `serf keygen`";
+            return collector.ok_or_report(Kind::Setup, "keyring_file", loaded, remedy).unwrap_or_default();
+        }
+
+        if let Err(error) = validate_directory(path).map_err(FileError::of("open", path)) {
+            let text = format!("Failed to write keyring file: {error}");
+            collector.report(Kind::Setup, "keyring_file", text, "create its directory, or set another file");
+        }
+    }
+
+    let Some(bytes) = configured else { return Vec::new() };
+    match Key::new(&bytes) {
+        Ok(key) => vec![key],
+        Err(error) => {
+            collector.report(Kind::Start, "encrypt_key", format!("Failed to create memberlist: {error}"), "");
+            Vec::new()
+        }
+    }
+}
+
+pub(super) fn validate_snapshot(collector: &mut Collector, settings: &Settings) {
+    if settings.snapshot_path.is_empty() {
+        return;
+    }
+
+    let path = Path::new(&settings.snapshot_path);
+    if let Err(error) = validate_file(path).map_err(FileError::of("open", path)) {
+        let text = format!("Failed to setup snapshot: failed to open snapshot: {error}");
+        collector.report(Kind::Start, "snapshot_path", text, "create its directory, or set another file");
+    }
+}
+
+/// Checks that the agent can read and write this file, or create it.
+fn validate_file(path: &Path) -> io::Result<()> {
+    match path.metadata() {
+        Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
+        Ok(found) if !found.is_file() => Err(io::Error::other("not a regular file")),
+        Ok(_) => File::options().read(true).append(true).open(path).map(drop),
+        Err(_) => validate_directory(path),
+    }
+}
+
+/// Checks that the agent can create a file at this path, unless it exists.
+pub(super) fn validate_directory(path: &Path) -> io::Result<()> {
+    if path.exists() { Ok(()) } else { check_directory_access(files::directory_of(path)) }
+}

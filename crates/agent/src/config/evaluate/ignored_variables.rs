@@ -1,0 +1,60 @@
+//! Warnings about the variables that would be settings with `-config-env`.
+
+use std::collections::BTreeSet;
+
+use serfdom::text::trim;
+
+use crate::config::collector::Collector;
+use crate::config::row::Protection;
+use crate::config::settings::Settings;
+use crate::config::{Sources, keys};
+use crate::support::text::{list, logged_name};
+
+/// Warns of these variables, first of the ones whose loss leaves the agent unprotected.
+pub(super) fn warn(collector: &mut Collector, sources: &Sources, settings: &Settings) {
+    if !sources.ignores_environment() || !collector.is_complete() {
+        return;
+    }
+
+    let is_encrypted = !settings.encrypt_key.is_empty() || !settings.keyring_file.is_empty();
+    let has_token = !settings.rpc_auth.is_empty();
+
+    let mut for_gossip = BTreeSet::new();
+    let mut for_clients = BTreeSet::new();
+    let mut others = BTreeSet::new();
+    for (name, _) in sources.environment.iter().filter(|(_, value)| !value.is_empty()) {
+        let Some(name) = name.to_str().map(trim) else { continue };
+        let Some(key) = key_of(name) else { continue };
+        let row = keys::row(key);
+
+        let names = match row.and_then(|row| row.protects) {
+            Some(Protection::Gossip) if !is_encrypted => &mut for_gossip,
+            Some(Protection::Clients) if !has_token => &mut for_clients,
+            _ if row.is_some_and(|row| row.is_for_commands) => continue,
+            _ => &mut others,
+        };
+        names.insert(logged_name(name.as_bytes()));
+    }
+
+    warn_of(collector, "gossip is NOT ENCRYPTED: ", for_gossip);
+    warn_of(collector, "clients need NO TOKEN: ", for_clients);
+    warn_of(collector, "", others);
+}
+
+/// The key that a variable is meant for. A misspelt variable for the encryption key counts, too.
+fn key_of(name: &str) -> Option<&'static str> {
+    if name.starts_with("SERF_ENCRYPT") {
+        return Some("encrypt_key");
+    }
+    keys::variable(name).map(|variable| variable.key)
+}
+
+fn warn_of(collector: &mut Collector, effect: &str, names: BTreeSet<String>) {
+    if names.is_empty() {
+        return;
+    }
+
+    let verb = if names.len() == 1 { "is" } else { "are" };
+    let remedy = "the agent reads variables only with -config-env or SERF_CONFIG_ENV=true";
+    collector.warn("", format!("{effect}{} {verb} ignored; {remedy}", list(names)));
+}

@@ -1,0 +1,129 @@
+//! The addresses of the listeners for RPC, HTTP and DNS.
+
+use std::net::SocketAddr;
+
+use serfdom_client::Address;
+
+use super::files::validate_directory;
+use crate::config::RpcAddress;
+use crate::config::address::{self, HostNames, UNSPECIFIED};
+use crate::config::collector::Collector;
+use crate::config::diagnostic::{Kind, listener_name};
+use crate::config::settings::Settings;
+use crate::model::names::is_hostname;
+use crate::support::platform::socket;
+use crate::support::text::os_error;
+
+/// The port of an `http_addr` without one.
+const HTTP_PORT: u16 = 7374;
+/// The port of a `dns_addr` without one.
+const DNS_PORT: u16 = 8600;
+
+/// The addresses of all listeners. `None`: the listener is disabled.
+pub(super) struct Addresses {
+    pub(super) rpc: RpcAddress,
+    pub(super) http: Option<SocketAddr>,
+    pub(super) dns: Option<SocketAddr>,
+}
+
+pub(super) fn addresses(collector: &mut Collector, settings: &Settings, names: HostNames) -> Addresses {
+    let mut resolver = Resolver { collector, names, listeners: Vec::new() };
+
+    let rpc = resolver.add_rpc(&settings.rpc_addr);
+    let http = resolver.add_optional("http_addr", &settings.http_addr, HTTP_PORT);
+    let dns = resolver.add_optional("dns_addr", &settings.dns_addr, DNS_PORT);
+    Addresses { rpc, http, dns }
+}
+
+pub(super) fn validate_dns_domain(collector: &mut Collector, settings: &Settings) {
+    let domain = &settings.dns_domain;
+    if !is_hostname(domain.strip_suffix('.').unwrap_or(domain)) {
+        let remedy = "set a short name such as serf or cluster.internal";
+        collector.reject("dns_domain", format!("Invalid DNS domain {domain:?}"), remedy);
+    }
+}
+
+struct Listener {
+    key: &'static str,
+    address: SocketAddr,
+}
+
+/// Resolves one address after another, and reports those that an earlier listener uses.
+struct Resolver<'a> {
+    collector: &'a mut Collector,
+    names: HostNames,
+    listeners: Vec<Listener>,
+}
+
+impl Resolver<'_> {
+    fn add_rpc(&mut self, text: &str) -> RpcAddress {
+        let resolved = rpc_address(text, self.names);
+        let remedy = address::remedy(text, "write HOST:PORT, or unix:PATH with an existing directory");
+        let Some(rpc) = self.collector.ok_or_report(Kind::Listen, "rpc_addr", resolved, remedy) else {
+            return RpcAddress::Tcp(UNSPECIFIED);
+        };
+
+        if let RpcAddress::Tcp(address) = rpc {
+            self.listeners.push(Listener { key: "rpc_addr", address });
+        }
+        rpc
+    }
+
+    fn add_optional(&mut self, key: &'static str, text: &str, default_port: u16) -> Option<SocketAddr> {
+        if text.is_empty() {
+            return None;
+        }
+
+        let resolved = address::resolve_listener(text, default_port, self.names);
+        let remedy = address::remedy(text, "write HOST:PORT, HOST, or :PORT for this machine only");
+        let address = self.collector.ok_or_report(Kind::Listen, key, resolved, remedy)?;
+
+        if let Some(other) = self.listeners.iter().find(|other| overlap(other.address, address)) {
+            let text = format!("{address} is already used by the {} listener", listener_name(other.key));
+            self.collector.report(Kind::Listen, key, text, "set another port");
+        }
+
+        self.listeners.push(Listener { key, address });
+        Some(address)
+    }
+}
+
+fn rpc_address(text: &str, names: HostNames) -> Result<RpcAddress, String> {
+    match Address::parse(text).map_err(|error| format!("listen unix: {error}"))? {
+        Address::Tcp(address) => match address::resolve(address, None, names) {
+            Ok(address) => Ok(RpcAddress::Tcp(address)),
+            Err(error) => Err(format!("listen tcp: {error}")),
+        },
+        Address::Unix(path) => match socket::check_path(path).and_then(|()| validate_directory(path)) {
+            Ok(()) => Ok(RpcAddress::Unix(path.to_owned())),
+            Err(error) => Err(format!("listen unix {}: bind: {}", path.display(), os_error(&error))),
+        },
+    }
+}
+
+/// Whether two sockets, one at each address, would conflict.
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let has_same_port = one.port() == other.port() && one.port() != 0;
+    let has_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
+    has_same_port && (one.ip() == other.ip() || has_wildcard)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::overlap;
+
+    #[test]
+    fn addresses_with_same_port_overlap() {
+        for (one, other, expected) in [
+            ("127.0.0.1:7373", "127.0.0.1:7373", true),
+            ("127.0.0.1:7373", "127.0.0.1:7374", false),
+            ("127.0.0.1:7373", "127.0.0.2:7373", false),
+            ("127.0.0.1:7373", "0.0.0.0:7373", true),
+            ("[::]:7373", "127.0.0.1:7373", true),
+            ("127.0.0.1:0", "127.0.0.1:0", false),
+        ] {
+            let addresses = [one, other].map(|text| text.parse().expect("an address"));
+            assert_eq!(overlap(addresses[0], addresses[1]), expected, "{one} {other}");
+        }
+    }
+}
