@@ -32,7 +32,7 @@ pub(crate) const COMMAND: Command = Command {
         user, user:NAME, query, query:NAME and *.",
     #[rustfmt::skip]
     flags: &[
-        Flag::text("bind", "ADDRESS").or("0.0.0.0:7946").sets("bind")
+        Flag::text("bind", "ADDRESS").sets("bind")
             .help("Listen for other members on this address: HOST, HOST:PORT, IPV6 or [IPV6]:PORT."),
         Flag::text("iface", "NAME").sets("interface")
             .help("Bind to the address of this network interface. With -bind, the interface must have that address. \
@@ -65,24 +65,24 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("replay").sets("replay_on_join").help("Also deliver user events that were sent before the join."),
         Flag::list("retry-join", "ADDRESS").sets("retry_join")
             .help("Join this member in the background, and again after all other members have failed."),
-        Flag::text("retry-interval", "DURATION").or("30s").sets("retry_interval")
+        Flag::text("retry-interval", "DURATION").sets("retry_interval")
             .help("Wait this long between attempts of -retry-join, at least 1s."),
         Flag::integer("retry-max").sets("retry_max_attempts")
             .help("Exit if no address of -retry-join has answered after this many retries. Default: no limit."),
         Flag::switch("rejoin").sets("rejoin_after_leave")
             .help("Rejoin the cluster at startup, even after `serf leave`. Needs -snapshot."),
-        Flag::text("log-level", "LEVEL").or("info").sets("log_level")
+        Flag::text("log-level", "LEVEL").sets("log_level")
             .help("Print log lines of this level and above: trace, debug, info, warn or err."),
-        Flag::text("log-format", "FORMAT").or("text").sets("log_format")
+        Flag::text("log-format", "FORMAT").sets("log_format")
             .help("Print all output as text, or as json with one object per line."),
         Flag::text("node", "NAME").sets("node_name")
             .help("Use this name for the node. It must be unique in the cluster. Default: the host name."),
-        Flag::text("profile", "PROFILE").or("lan").sets("profile")
+        Flag::text("profile", "PROFILE").sets("profile")
             .help("Use the timings for this network: lan, wan, local (one machine), or fast (one rack; detects \
                 failures within a second; must be set on all nodes)."),
         Flag::integer("protocol").or("-1").sets("protocol")
             .help("Use this version of the Serf protocol, 2 to 5. Default: 5."),
-        Flag::text("rpc-addr", "ADDRESS").or("127.0.0.1:7373").sets("rpc_addr")
+        Flag::text("rpc-addr", "ADDRESS").sets("rpc_addr")
             .help("Listen for commands on this address: HOST:PORT, or unix:PATH for a socket that only the agent's own \
                 user can use."),
         Flag::text("http-addr", "HOST:PORT").sets("http_addr")
@@ -100,7 +100,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("role", "ROLE").sets("role").help("Set the role tag. Deprecated: use -tag role=ROLE."),
         Flag::switch("syslog").sets("enable_syslog").help("Also send the log to syslog."),
         Flag::switch("disable-compression").help("Do not compress messages to other members."),
-        Flag::text("broadcast-timeout", "DURATION").or("5s").sets("broadcast_timeout")
+        Flag::text("broadcast-timeout", "DURATION").sets("broadcast_timeout")
             .help("Wait at most this long until a leave or a change of tags has reached other members, at least 1s."),
     ],
     connects: false,
@@ -220,6 +220,20 @@ mod tests {
                 .find(|it| it.text.contains("unknown key") || it.text.contains("invalid type"));
             assert_eq!(unknown, None, "{flag}: {key}");
         }
+    }
+
+    #[test]
+    fn default_in_the_help_has_the_same_effect_as_no_flag() {
+        let effect = |line: &str| {
+            let config = load(&read(line).expect(line), HostNames::Skip).into_config().expect(line);
+            format!("{config:?} {}", config.settings.retry_interval)
+        };
+        let without_flags = effect("");
+
+        for flag in COMMAND.flags().filter(|flag| flag.key.is_some() && flag.kind != Kind::List) {
+            assert_eq!(effect(&format!("-{}={}", flag.name, flag.default)), without_flags, "{}", flag.name);
+        }
+        assert_eq!(COMMAND.flag("bind").expect("a flag").default, "0.0.0.0:7946");
     }
 
     #[test]
