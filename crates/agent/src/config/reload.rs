@@ -102,3 +102,170 @@ fn concerns_only_the_next_start(error: &Diagnostic, changed: &[String]) -> bool 
     let Some(key) = keys::all().find(|key| *key == error.setting()) else { return false };
     !keys::reloads(key) && !changed.iter().any(|other| other == key)
 }
+
+#[cfg(test)]
+mod tests {
+    use log::Level;
+    use serde_json::{Value, json};
+
+    use super::{Plan, SignalSettings, plan};
+    use crate::config::diagnostic::{Diagnostic, Kind};
+    use crate::config::{Config, HostNames, Loaded, Sources, load};
+    use crate::support::files::testing::Directory;
+
+    fn loaded(settings: &Value) -> Loaded {
+        let directory = Directory::private();
+        let file = directory.write("a.json", &settings.to_string());
+        load(&Sources { files: vec![file], ..Sources::default() }, HostNames::Skip)
+    }
+
+    fn started(settings: &Value) -> Config {
+        loaded(settings).into_config().expect("a valid configuration")
+    }
+
+    fn reload(before: &Value, after: &Value) -> Result<Plan, Diagnostic> {
+        plan(&started(before), loaded(after))
+    }
+
+    #[test]
+    fn plan_has_all_settings_that_reload() {
+        let after = json!({
+            "log_level": "debug", "role": "web", "tags": {"rack": "7"}, "retry_join": ["a, b"],
+            "event_handlers": ["true"], "event_handler_patience": "0s", "event_handler_timeout": "2s",
+            "event_handler_json": true, "leave_on_terminate": true, "skip_leave_on_interrupt": true,
+            "checks": [{"name": "web", "run": "true"}],
+            "templates": [{"name": "list", "from": "no.template"}],
+            "MsgpackUseNewTimeFormat": true,
+        });
+        let plan = reload(&json!({}), &after).expect("accepted");
+
+        assert_eq!(plan.log_level, Ok(Level::Debug));
+        assert_eq!(json!(plan.tags), json!({"rack": "7", "role": "web"}));
+        assert_eq!(plan.retry_join, ["a", "b"]);
+        assert_eq!(plan.event_handlers, started(&after).event_handlers);
+        assert_eq!(plan.event_handlers.list.len(), 1);
+        assert_eq!(plan.checks[0].name, "web");
+        assert_eq!(plan.templates.len(), 1);
+        assert_eq!(plan.signals, SignalSettings { leave_on_interrupt: false, leave_on_terminate: true });
+        assert!(plan.restart_for.is_empty(), "{:?}", plan.restart_for);
+        assert_eq!(plan.next_start_errors, []);
+    }
+
+    #[test]
+    fn removed_settings_return_to_their_defaults() {
+        let before = json!({"log_level": "debug", "tags": {"a": "1"}, "leave_on_terminate": true});
+        let plan = reload(&before, &json!({})).expect("accepted");
+
+        assert_eq!(plan.log_level, Ok(Level::Info));
+        assert_eq!(json!(plan.tags), json!({}));
+        assert_eq!(plan.signals, SignalSettings { leave_on_interrupt: true, leave_on_terminate: false });
+    }
+
+    #[test]
+    fn added_changed_and_removed_keys_need_a_restart() {
+        let before = json!({"node_name": "a", "protocol": 4, "dns_domain": "same"});
+        let after = json!({"node_name": "b", "gossip": {"gossip_nodes": 4}, "dns_domain": "same"});
+        let plan = reload(&before, &after).expect("accepted");
+
+        assert_eq!(plan.restart_for, ["gossip.gossip_nodes", "node_name", "protocol"]);
+    }
+
+    #[test]
+    fn default_that_is_written_out_is_no_change() {
+        let after = json!({"syslog_facility": "LOCAL0", "rpc_auth": "", "retry_interval": "0s"});
+        let plan = reload(&json!({}), &after).expect("accepted");
+
+        assert!(plan.restart_for.is_empty(), "{:?}", plan.restart_for);
+    }
+
+    #[test]
+    fn private_settings_follow_their_rows() {
+        let plan = reload(&json!({}), &json!({"example": {"limit": 1, "token": "x"}})).expect("accepted");
+
+        assert_eq!(plan.restart_for, ["example.token"]);
+    }
+
+    #[test]
+    fn tags_stay_if_either_configuration_has_a_tags_file() {
+        let directory = Directory::new();
+        let with_file = json!({"tags_file": directory.write("tags", r#"{"a": "1"}"#)});
+        let with_tags = json!({"tags": {"b": "2"}});
+
+        assert_eq!(reload(&with_file, &with_file).expect("accepted").tags, None);
+        assert_eq!(reload(&with_file, &with_tags).expect("accepted").tags, None);
+        assert_eq!(reload(&with_tags, &with_file).expect("accepted").tags, None);
+    }
+
+    #[test]
+    fn error_in_a_file_rejects_the_reload() {
+        // The invalid value is not stored, so `bind` seems to be unchanged.
+        for after in [json!([]), json!({"unknown": 1}), json!({"bind": 5}), json!({"log_level": 5})] {
+            let error = reload(&json!({}), &after).expect_err("rejected");
+            assert_eq!(error.kind, Kind::Decode, "{after}");
+        }
+
+        let missing = Sources { files: vec!["no.json".into()], ..Sources::default() };
+        let error = plan(&started(&json!({})), load(&missing, HostNames::Skip)).expect_err("rejected");
+        assert_eq!(error.kind, Kind::Read);
+    }
+
+    #[test]
+    fn invalid_change_rejects_the_reload() {
+        for (after, key) in [
+            (json!({"checks": [{"name": "a"}]}), "checks[0]"),
+            (json!({"templates": [{"from": "x"}]}), "templates[0]"),
+            (json!({"event_handlers": ["true", "a=b"]}), "event_handlers[1]"),
+            (json!({"encrypt_key": "x"}), "encrypt_key"),
+            (json!({"keyring_file": "no.keyring"}), "keyring_file"),
+            (json!({"protocol": 9}), "protocol"),
+            (json!({"dns_addr": ":7373"}), "dns_addr"),
+            (json!({"gossip": {"probe_interval": "10ms"}}), "gossip.probe_interval"),
+            (json!({"log_level": "loud", "log_format": "xml"}), "log_format"),
+        ] {
+            assert_eq!(reload(&json!({}), &after).expect_err(key).key, key);
+        }
+    }
+
+    #[test]
+    fn error_without_a_key_rejects_the_reload() {
+        let misspelt =
+            Sources { environment: vec![("SERF_ENCRYPT".into(), "x".into())], ..Sources::default() };
+        let error = plan(&started(&json!({})), load(&misspelt, HostNames::Skip)).expect_err("rejected");
+
+        assert!(error.text.starts_with("Unknown environment variable"), "{error}");
+    }
+
+    #[test]
+    fn unchanged_setting_that_has_become_invalid_concerns_only_the_next_start() {
+        let directory = Directory::new();
+        let ring = directory.write("ring", r#"["MDEyMzQ1Njc4OWFiY2RlZg=="]"#);
+        let running = started(&json!({"keyring_file": ring}));
+        directory.write("ring", "damaged");
+
+        let after = json!({"keyring_file": ring, "node_name": "other", "tags": {"a": "1"}});
+        let plan = plan(&running, loaded(&after)).expect("accepted");
+
+        let keys: Vec<_> = plan.next_start_errors.iter().map(|error| error.key.as_str()).collect();
+        assert_eq!(keys, ["keyring_file"]);
+        assert_eq!(plan.restart_for, ["node_name"]);
+        assert_eq!(json!(plan.tags), json!({"a": "1"}));
+    }
+
+    #[test]
+    fn unknown_log_level_is_skipped() {
+        let plan = reload(&json!({}), &json!({"log_level": "loud", "retry_join": ["a"]})).expect("accepted");
+
+        assert_eq!(plan.log_level.expect_err("unknown").key, "log_level");
+        assert_eq!(plan.retry_join, ["a"]);
+    }
+
+    #[test]
+    fn long_tags_do_not_reject_the_reload() {
+        let after = json!({"tags": {"a": "x".repeat(600)}, "retry_join": ["a"]});
+        let plan = reload(&json!({}), &after).expect("accepted");
+
+        assert_eq!(plan.tags.expect("no tags file")["a"].len(), 600);
+        assert_eq!(plan.retry_join, ["a"]);
+        assert_eq!(plan.next_start_errors, []);
+    }
+}
