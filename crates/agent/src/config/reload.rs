@@ -268,4 +268,21 @@ mod tests {
         assert_eq!(plan.retry_join, ["a"]);
         assert_eq!(plan.next_start_errors, []);
     }
+
+    #[test]
+    fn long_tags_do_not_reject_a_reload_with_checks() {
+        // 500 bytes fit alone, but not with the name of the check.
+        for length in [500, 600] {
+            let check = json!({"name": "web", "run": "true"});
+            let after = json!({"tags": {"a": "x".repeat(length)}, "checks": [check], "retry_join": ["a"]});
+            assert!(loaded(&after).error().is_some(), "a start fails");
+
+            let plan = reload(&json!({}), &after).expect("accepted");
+
+            assert_eq!(plan.tags.expect("no tags file")["a"].len(), length);
+            assert_eq!(plan.checks.len(), 1);
+            assert_eq!(plan.retry_join, ["a"]);
+            assert_eq!(plan.next_start_errors, []);
+        }
+    }
 }
