@@ -46,7 +46,7 @@ pub enum Kind {
 pub(super) enum Fault {
     /// `log_level` names no level.
     LogLevel,
-    /// The tags exceed their size limit.
+    /// The tags exceed their size limit, alone or with the names of the checks.
     TagSize,
 }
 

@@ -4,6 +4,7 @@ use serfdom::proto::serf::{self, PROTOCOL_VERSION_MIN};
 
 use crate::checks::{Check, CheckSettings, all_failing};
 use crate::config::collector::Collector;
+use crate::config::diagnostic::{Fault, Kind};
 use crate::config::settings::Settings;
 use crate::model::handlers::EventHandlers;
 use crate::model::health::with_failing;
@@ -45,7 +46,7 @@ pub(super) fn checks(collector: &mut Collector, settings: &Settings, node: &serf
     if !checks.is_empty() && !fit(&with_failing(&node.tags, &all_failing(&checks))) {
         let text = "The tags leave no room for the names of failing checks";
         let remedy = "shorten tags or names: together they may have 512 bytes";
-        collector.reject("checks", text, remedy);
+        collector.report_fault(Fault::TagSize, Kind::Value, "checks", text, remedy);
     }
     checks
 }
