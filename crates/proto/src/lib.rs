@@ -35,16 +35,10 @@
 extern crate alloc;
 
 mod prelude;
+mod sealed;
 pub mod serf;
 #[cfg(feature = "serde")]
 mod serialize;
 pub mod swim;
 mod time_map;
 pub mod wire;
-
-/// The type of a hidden field in settings. Other crates cannot name it, so they start from a profile, and a new setting
-/// breaks no program. Unlike `#[non_exhaustive]`, it allows `Config { x, ..profile }`.
-mod sealed {
-    #[derive(Debug, Clone, Copy, Default)]
-    pub struct NonExhaustive;
-}

@@ -17,11 +17,3 @@ macro_rules! serialize_as_text {
 }
 
 serialize_as_text!(Name, Address, MemberEventKind);
-
-pub(crate) fn bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_bytes(bytes)
-}
-
-pub(crate) fn tags<S: Serializer>(meta: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    crate::serf::tags::decode(meta).serialize(serializer)
-}

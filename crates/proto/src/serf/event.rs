@@ -138,10 +138,15 @@ pub struct UserEvent {
     /// The name of the event.
     pub name: Name,
     /// The payload. Empty if none was sent.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::serialize::bytes"))]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "serialize_bytes"))]
     pub payload: Arc<[u8]>,
     /// Whether only the latest event of this name matters. Always `false` if the event arrived by push/pull.
     pub coalesce: bool,
+}
+
+#[cfg(feature = "serde")]
+fn serialize_bytes<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 #[cfg(test)]

@@ -83,7 +83,7 @@ pub struct Member<I = Name, A = Address> {
     /// The address at which other members reach it.
     pub addr: A,
     /// The encoded tags as received; see [`Member::tags`]. Serialized as the decoded `tags`.
-    #[cfg_attr(feature = "serde", serde(rename = "tags", serialize_with = "crate::serialize::tags"))]
+    #[cfg_attr(feature = "serde", serde(rename = "tags", serialize_with = "serialize_tags"))]
     pub meta: Arc<[u8]>,
     /// The status of the member.
     pub status: Status,
@@ -129,4 +129,9 @@ impl From<[u8; 6]> for Versions {
         let [protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur] = versions;
         Self { protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur }
     }
+}
+
+#[cfg(feature = "serde")]
+fn serialize_tags<S: serde::Serializer>(meta: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serde::Serialize::serialize(&tags::decode(meta), serializer)
 }
