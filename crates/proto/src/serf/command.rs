@@ -13,6 +13,8 @@ use crate::swim::{self, Address, CommandId, ExchangeError, Name, Peer};
 ///
 /// The caller chooses the `id`. Exactly one [`Event::Done`](super::Event::Done) with this id reports the
 /// [`Outcome`]. `CloseQuery`, `KeysStored` and `SnapshotWritten` have no outcome.
+///
+/// On a node that has shut down, commands end with a [`Failure`], usually [`Failure::Shutdown`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Command {
@@ -41,6 +43,7 @@ pub enum Command {
     /// error.
     ///
     /// Ends with [`Outcome::Ok`] when the intent has been gossiped, or with [`Failure::ForceLeaveTimeout`].
+    /// A name that does not fit into a datagram ends with [`Failure::NameTooLong`].
     ForceLeave {
         /// The id under which the outcome is reported.
         id: CommandId,
@@ -52,6 +55,7 @@ pub enum Command {
     /// Replace all tags of this node. They apply at once.
     ///
     /// Ends with [`Outcome::Ok`] when they have been gossiped, or with [`Failure::TagsTimeout`].
+    /// Tags that are not applied end with [`Failure::TagsTooLong`] or [`Failure::Gossip`].
     SetTags {
         /// The id under which the outcome is reported.
         id: CommandId,

@@ -1,5 +1,4 @@
-//! The environment of the parts: time, settings, randomness, timers, counters and outputs. It holds no state
-//! of the protocol.
+//! The environment of the parts: time, settings, randomness, timers, counters and outputs.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -106,7 +106,7 @@ pub struct Stats {
     pub push_pulls: u64,
     /// Durations of finished push/pulls that this node started, with any result.
     pub push_pull_time: Histogram,
-    /// Full states sent, as requests or as replies.
+    /// Full states built for a request or a reply.
     pub states_sent: u64,
     /// Bytes of the full states sent, before compression and encryption.
     pub state_bytes_sent: u64,

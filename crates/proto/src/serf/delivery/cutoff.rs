@@ -9,6 +9,8 @@
 //!       └─────────────────────────────────────────────────────────────────────▲
 //!          first join of this node, a snapshot with history, or added members
 //! ```
+//!
+//! With `replay_events`, the cutoff is final from the start.
 
 use alloc::vec::Vec;
 

@@ -36,6 +36,7 @@ const SILENT_INTERVALS: u32 = 2;
 /// Most accusations that are repeated after a silence. A node suspects at most one member per probe.
 const REPEATED_MAX: usize = 16;
 /// Maximum number of requests per second to refute a stored state, for nodes whose address is not proven.
+/// HashiCorp's Serf has no such limit.
 const REFUTATION_REQUESTS: u32 = 16;
 
 /// Decides which accusations and refutations are sent directly.

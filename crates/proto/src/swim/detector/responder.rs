@@ -19,7 +19,7 @@ use crate::wire::swim::{IndirectPing, Ping};
 
 /// Bytes per second that all addresses without a known member get beyond the bytes they sent. The source
 /// address of a datagram is easily forged: without this limit, an attacker could amplify traffic to a third
-/// party.
+/// party. HashiCorp's Serf has no such limit.
 const UNPROVEN_BYTES: u32 = 256;
 /// Largest ack that this node relays, in bytes.
 const RELAYED_ACK_LEN: usize = 32;

@@ -34,7 +34,7 @@ use crate::wire::swim::{ErrReply, Kind, Ping, UserHeader};
 /// Push/pull replies written at the same time, as in memberlist.
 const REPLIES_MAX: usize = 127;
 /// Hosts without a known member share one 64th of [`crate::swim::Limits::max_stream_bytes`]: 2 MiB by
-/// default.
+/// default. HashiCorp's Serf has no such limit.
 const UNKNOWN_HOSTS_PART: usize = 64;
 
 /// The table of open streams.

@@ -1,4 +1,4 @@
-//! Members that left or died and are no longer in the table.
+//! Members that left or died and are no longer in the table. HashiCorp's Serf has no such record.
 
 use core::time::Duration;
 
