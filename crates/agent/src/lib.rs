@@ -38,7 +38,7 @@ pub use api::listen_error::ListenError;
 pub use api::rpc::WARNINGS_SECTION;
 pub use api::rpc::queries::check_query_filters;
 pub use process::run;
-pub use support::files::exposure_warning;
+pub use support::exposure::exposure_warning;
 pub use tasks::mdns::DiscoveryError;
 
 pub use self::core::tags::TagsError;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use serfdom::Status;
 use serfdom_agent::config::{Config, HostNames, Loaded, RpcAddress, Sources, load};
-use serfdom_agent::{Agent, ReloadError, StartError, StopReason};
+use serfdom_agent::{Agent, ReloadError, StartError, StopReason, TagsError};
 use serfdom_client::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -229,6 +229,23 @@ async fn invalid_reload_changes_nothing() {
     let error = agent.reload(new).await.expect_err("the handler is invalid");
     assert!(matches!(error, ReloadError::Invalid(_)), "{error}");
     assert_eq!(tag(&agent, "a", "role").as_deref(), Some("web"));
+}
+
+#[tokio::test]
+async fn reload_with_long_tags_applies_all_but_tags_and_checks() {
+    let mut agent = start("a", &[("tags", json!({"role": "web"}))]).await;
+
+    let new = [
+        ("tags", json!({"role": "x".repeat(600)})),
+        ("checks", json!([{"name": "web", "run": "false"}])),
+        ("event_handlers", json!(["user=new-handler"])),
+    ];
+    let error = agent.reload(loaded("a", &new)).await.expect_err("the tags are too long");
+    assert!(matches!(error, ReloadError::Tags(TagsError::TooLong)), "{error}");
+
+    assert_eq!(tag(&agent, "a", "role").as_deref(), Some("web"));
+    let stats = client(&agent).await.stats().await.expect("statistics");
+    assert!(format!("{stats:?}").contains("new-handler"), "{stats:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

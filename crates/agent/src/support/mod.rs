@@ -1,6 +1,7 @@
 //! Helpers that do not depend on an agent: text, files, the shell, the log, and the operating system.
 
 pub(crate) mod duration_text;
+pub(crate) mod exposure;
 pub(crate) mod files;
 pub(crate) mod hints;
 pub(crate) mod json;

@@ -9,7 +9,7 @@ use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, Location};
 use crate::config::keys;
 use crate::config::settings::Settings;
-use crate::support::files::exposure_warning;
+use crate::support::exposure::exposure_warning;
 
 /// Minimum of `retry_interval` and `broadcast_timeout`.
 const WAIT_MIN: Duration = Duration::from_secs(1);
