@@ -40,5 +40,4 @@ pub mod serf;
 #[cfg(feature = "serde")]
 mod serialize;
 pub mod swim;
-mod time_map;
 pub mod wire;

@@ -13,8 +13,8 @@ use crate::swim::machine::{Output, Reason};
 use crate::swim::rng::Rng;
 use crate::swim::stats::Stats;
 use crate::swim::time::Instant;
+use crate::swim::time_map::TimeMap;
 use crate::swim::timer::Timer;
-use crate::time_map::TimeMap;
 
 /// The part of an interval in which all nodes probe, in percent. Another node probes a member in each
 /// interval, so the member waits up to 1.2 intervals for its next probe. With phases from the whole interval,

@@ -14,7 +14,7 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `time`, `rng`, `limits`, `quota`, `stats`, `log`, `identity`, `certificate` | basic types |
+//! | `time`, `time_map`, `rng`, `limits`, `quota`, `stats`, `log`, `identity`, `certificate` | basic types |
 //! | `origin`, `broadcast`, `member`, `suspicion`, `config`, `machine`, `delegate`, `command` | interface |
 //! | `timer`, `message`, `env`, `cx` | what each part gets and returns |
 //! | `link` | keys, nonces, codecs and buffers: seals and opens datagrams and streams |
@@ -55,6 +55,7 @@ mod rng;
 mod stats;
 pub mod suspicion;
 mod time;
+mod time_map;
 mod timer;
 
 pub use broadcast::{Backlog, Phase, Recipient};
@@ -77,6 +78,7 @@ pub use origin::Origin;
 pub use rng::Rng;
 pub use stats::{Histogram, Stats};
 pub use time::Instant;
+pub(crate) use time_map::TimeMap;
 
 // The additional interface for the Serf layer.
 pub(crate) use cx::Cx;

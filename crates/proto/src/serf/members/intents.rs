@@ -9,8 +9,8 @@
 //! then not leaving, and a failed one may be declared to have left.
 
 use crate::serf::lamport::TRUSTED_MAX;
+use crate::swim::TimeMap;
 use crate::swim::{Instant, Name};
-use crate::time_map::TimeMap;
 
 /// Memory limit of [`IntentBuffer`] in bytes. About 40,000 intents fit, several times the size of the largest
 /// clusters.

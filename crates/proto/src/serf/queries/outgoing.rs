@@ -12,8 +12,8 @@ use crate::serf::event::Event;
 use crate::serf::members::table::Table;
 use crate::serf::message::Certificate;
 use crate::serf::query::{Query, QueryOutcome, QueryReply};
+use crate::swim::TimeMap;
 use crate::swim::{Address, CommandId, Instant, LoggedName, Name, Rng, Severity, Topic};
-use crate::time_map::TimeMap;
 use crate::wire::serf::{FLAG_ACK, QueryResponse};
 
 /// Most names stored for running queries, at about 40 bytes each. It allows a hundred concurrent queries in a

@@ -23,8 +23,8 @@ use crate::swim::members::view::View;
 use crate::swim::message::{Outgoing, Piggyback, direct_accusation, encode_alive};
 use crate::swim::quota::Quota;
 use crate::swim::time::Instant;
+use crate::swim::time_map::TimeMap;
 use crate::swim::timer::Timer;
-use crate::time_map::TimeMap;
 use crate::wire::swim::{Kind, Ping};
 
 /// Most stored claimants. The oldest one is dropped first; it returns later, when it pings a member.

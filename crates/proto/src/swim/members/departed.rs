@@ -5,7 +5,7 @@ use core::time::Duration;
 use crate::swim::identity::Name;
 use crate::swim::limits::ACCUSER_MAX;
 use crate::swim::time::Instant;
-use crate::time_map::TimeMap;
+use crate::swim::time_map::TimeMap;
 
 /// How long the incarnation of a member that left or died is stored. Serf lists such members for the same
 /// time.

@@ -25,8 +25,8 @@ use crate::swim::limits::USUAL_CLAIM_MAX;
 use crate::swim::log::{Severity, Topic};
 use crate::swim::origin::Origin;
 use crate::swim::time::Instant;
+use crate::swim::time_map::TimeMap;
 use crate::swim::timer::Timer;
-use crate::time_map::TimeMap;
 
 /// Maximum number of simultaneous dials.
 const DIALS_MAX: usize = 32;

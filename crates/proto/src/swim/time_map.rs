@@ -1,9 +1,9 @@
 //! A map whose entries are also ordered by a time, such as a deadline or an arrival.
 
+use alloc::collections::BTreeMap;
 use core::borrow::Borrow;
 
-use crate::prelude::*;
-use crate::swim::Instant;
+use crate::swim::time::Instant;
 
 /// Entries with equal times keep the order of their insertion.
 #[derive(Debug)]
@@ -56,8 +56,15 @@ impl<K: Ord + Clone, V> TimeMap<K, V> {
 
     /// Removes the entry with the earliest time, if `condition` accepts that time.
     pub(crate) fn pop_if(&mut self, condition: impl FnOnce(Instant) -> bool) -> Option<(Instant, K, V)> {
-        let ((time, _), key) = self.by_time.first_entry().filter(|it| condition(it.key().0))?.remove_entry();
-        self.by_key.remove(&key).map(|(_, value)| (time, key, value))
+        let first = self.by_time.first_entry()?;
+        let (time, _) = *first.key();
+        if !condition(time) {
+            return None;
+        }
+
+        let key = first.remove();
+        let (_, value) = self.by_key.remove(&key)?;
+        Some((time, key, value))
     }
 }
 
