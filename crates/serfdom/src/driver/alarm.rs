@@ -23,6 +23,9 @@ struct Timer {
 
 impl Alarm {
     pub(super) fn new(runtime: Arc<dyn Runtime>) -> Self {
+        // Tokio panics if its timers are disabled. The caller of the start must see that, not the driver's
+        // task at its first deadline.
+        drop(runtime.sleep_until(std::time::Instant::now()));
         Self { runtime, timer: None }
     }
 
@@ -76,5 +79,15 @@ mod tests {
         alarm.set(Some(clock::now()));
         alarm.set(None);
         assert!(alarm.poll(cx).is_pending());
+    }
+
+    #[test]
+    #[should_panic(expected = "timers are disabled")]
+    fn runtime_without_timers_fails_at_the_start() {
+        let tokio = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+        let _ = tokio.block_on(crate::Serf::start(crate::Config {
+            bind: ([127, 0, 0, 1], 0).into(),
+            ..crate::Config::local("a")
+        }));
     }
 }

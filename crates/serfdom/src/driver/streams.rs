@@ -11,7 +11,7 @@ use crate::driver::stream_task::{Report, TaskContext, TaskGuard};
 use crate::net::{Connecting, Dialer, Listener};
 use crate::runtime::Runtime;
 
-/// Capacity of the queue of reports. With reads of at most 16 KiB, this limits the waiting bytes to 1 MiB.
+/// Capacity of the queue of reports. With `READ_MAX` of a stream's task, it limits the waiting bytes to 1 MiB.
 const REPORTS_MAX: usize = 64;
 /// Limit for accepted connections, including those that are closing. Further ones wait in the kernel. The
 /// default settings never reach it: machines close connections above their own limit, and [`CLOSING_MAX`]

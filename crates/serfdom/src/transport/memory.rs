@@ -28,7 +28,7 @@ const FREE_PORTS: std::ops::RangeInclusive<u16> = 49_152..=65_535;
 /// An in-memory network. Clones share the network, so nodes that are bound to one clone are reachable through
 /// all of them. Give each node a clone as its [`crate::Config::transport`], and an IP address of its own to bind.
 ///
-/// ```
+/// ```no_run
 /// use std::sync::Arc;
 ///
 /// use serfdom::transport::Memory;

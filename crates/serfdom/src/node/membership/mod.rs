@@ -207,7 +207,8 @@ impl Membership {
     /// Measures the round-trip time to a peer.
     ///
     /// # Errors
-    /// No ack arrived within the probe timeout, or the member has shut down.
+    /// No ack arrived within the probe timeout, the peer has no name despite `require_node_names`, or the
+    /// member has shut down.
     pub async fn ping(&self, peer: Peer) -> Result<Duration, MembershipError> {
         let outcome = self.execute(|id| Command::Ping { id, peer }).await?;
         let Outcome::Pong(rtt) = outcome else { return Err(Closed.into()) };
@@ -227,8 +228,8 @@ impl Membership {
     /// Sends a message of up to 20 MiB over a stream, and waits until it has been handed to the network.
     ///
     /// # Errors
-    /// The message is too long, and nothing was sent. Or the stream broke, and the peer may or may not have
-    /// received the message. Or the member has shut down.
+    /// The message is too long or the peer has no name despite `require_node_names`, and nothing was sent. Or
+    /// the stream broke, and the peer may or may not have received the message. Or the member has shut down.
     pub async fn send_reliable(&self, to: Peer, message: impl Into<Vec<u8>>) -> Result<(), MembershipError> {
         let bytes = message.into();
         self.execute(|id| Command::SendReliable { id, to, bytes }).await?;

@@ -301,8 +301,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// gossiped.
     ///
     /// # Errors
-    /// The tags are too long or the node has left, and nothing changed. Or they were not gossiped in time;
-    /// the node keeps gossiping them. Or the node has shut down.
+    /// The tags are too long, the node's policy rejects them or the node has left, and nothing changed. Or they
+    /// were not gossiped in time; the node keeps gossiping them. Or the node has shut down.
     pub async fn set_tags(&self, tags: Tags) -> Result<(), Error> {
         self.execute(|id| Command::SetTags { id, tags }).await?;
         Ok(())
@@ -384,8 +384,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// node of another cluster may join this one.
     ///
     /// # Errors
-    /// No ack arrived within the probe timeout; the peer does not become suspect because of that. Or the node
-    /// has shut down.
+    /// No ack arrived within the probe timeout; the peer does not become suspect because of that. Or the peer
+    /// has no name despite `require_node_names`. Or the node has shut down.
     pub async fn ping(&self, peer: Peer) -> Result<Duration, Error> {
         let outcome = self.execute(|id| Command::Ping { id, peer }).await?;
         let Outcome::Pong(rtt) = outcome else { return Err(Closed.into()) };
