@@ -90,8 +90,11 @@ pub struct Module {
 }
 
 impl Module {
-    /// Carries out a request. Returns null if it has no result. Fails without changing the cluster if the request or
-    /// one of its values is invalid, or if a node rejects it.
+    /// Carries out a request. Returns null if it has no result.
+    ///
+    /// # Errors
+    ///
+    /// The request or one of its values is invalid, or a node rejects it. The cluster is then unchanged.
     pub fn call(&mut self, request: &[u8]) -> Result<Value> {
         let invalid = |reason| format!("invalid request: {reason}");
         let fields: Map<String, Value> = serde_json::from_slice(request).map_err(invalid)?;
