@@ -6,7 +6,7 @@
 //! A delegate cannot call back into the gossip layer. So events, broadcasts and datagrams wait in the
 //! [`Context`], and peers to contact are returned to the node.
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::serf::command::{Failure, Outcome};
@@ -21,7 +21,7 @@ use crate::serf::event::{MemberChange, MemberEventKind};
 use crate::serf::events::{Events, NewEvent, check_length};
 use crate::serf::joins::{JoinRequest, Joins};
 use crate::serf::keys::operation::KeyOperation;
-use crate::serf::keys::{KeyAnswer, KeyQueries};
+use crate::serf::keys::{KeyAnswer, KeyQueries, KeyStep};
 use crate::serf::member::{NodeState, Status};
 use crate::serf::members::intents::IntentSource;
 use crate::serf::members::name_conflict::{self, NameConflict};
@@ -562,7 +562,12 @@ impl Layer {
     /// Runs the received key queries on the keyring of the gossip layer.
     pub(crate) fn run_key_queries(&mut self, gossip: &mut Gossip) {
         for query in self.key_queries.take() {
-            if let Some(answer) = query.run(&mut self.cx, &self.queries, gossip) {
+            let mut step = query.begin(&mut self.cx, &self.queries, gossip.keyring());
+            if let KeyStep::Change(change) = step {
+                let result = gossip.change_keyring(change).map_err(|err| err.to_string());
+                step = query.end_change(&mut self.cx, &self.queries, gossip.keyring(), result);
+            }
+            if let KeyStep::Answer(answer) = step {
                 self.send_key_answer(answer);
             }
         }

@@ -22,7 +22,7 @@ use crate::serf::event::Event;
 use crate::serf::message::encode;
 use crate::serf::queries::{Queries, log_respond_error};
 use crate::serf::query::{QueryKey, RespondError};
-use crate::swim::{Gossip, KeyChange, Keyring, KeyringError, Severity, Topic};
+use crate::swim::{KeyChange, Keyring, KeyringError, Severity, Topic};
 use crate::wire::serf::{KeyRequest, KeyResponse};
 use crate::wire::{Key, List, MessageKind, Reader};
 
@@ -106,49 +106,76 @@ pub(crate) struct KeyQuery {
     payload: Zeroizing<Vec<u8>>,
 }
 
+/// What a key query needs next.
+#[must_use]
+pub(crate) enum KeyStep {
+    Answer(KeyAnswer),
+    /// The caller applies the change, and passes the result to [`KeyQuery::end_change`].
+    Change(KeyChange),
+    /// There is nothing to send now. If the driver stores the keys, [`KeyAnswer::after_storing`] follows.
+    Nothing,
+}
+
 impl KeyQuery {
-    /// Runs the query on the keyring of the gossip layer, and returns the response. If the driver stores the
-    /// keys, [`KeyAnswer::after_storing`] gives the response to a change later.
-    pub(crate) fn run(&self, cx: &mut Context, queries: &Queries, gossip: &mut Gossip) -> Option<KeyAnswer> {
+    pub(crate) fn begin(&self, cx: &mut Context, queries: &Queries, keyring: &Keyring) -> KeyStep {
         let name = self.operation.query_name();
         cx.notice(Severity::Info, Topic::Serf, format_args!("Received {name} query"));
         if self.operation == KeyOperation::List {
-            return self.list_keys(cx, queries, gossip.keyring());
+            return self.list_keys(cx, queries, keyring).map_or(KeyStep::Nothing, KeyStep::Answer);
         }
 
-        if let Err(reason) = self.change_keyring(gossip) {
-            return Some(KeyAnswer::failure(cx, queries, self.key, self.operation.action(), &reason));
+        match self.requested_change(keyring) {
+            Ok(Some(change)) => KeyStep::Change(change),
+            Ok(None) => self.end_change(cx, queries, keyring, Ok(())),
+            Err(reason) => self.end_change(cx, queries, keyring, Err(reason)),
         }
-        if !cx.config().store_keys {
-            return Some(KeyAnswer::success(cx, self.key));
-        }
-
-        let keys = gossip.keyring().keys().to_vec();
-        cx.outbox.push(Event::KeysChanged { key: self.key, keys });
-        None
     }
 
-    /// The error is the message for the node that sent the query.
-    fn change_keyring(&self, gossip: &mut Gossip) -> Result<(), String> {
+    /// Returns no further change. The error is the message for the node that sent the query.
+    pub(crate) fn end_change(
+        &self,
+        cx: &mut Context,
+        queries: &Queries,
+        keyring: &Keyring,
+        result: Result<(), String>,
+    ) -> KeyStep {
+        if let Err(reason) = result {
+            return KeyStep::Answer(KeyAnswer::failure(
+                cx,
+                queries,
+                self.key,
+                self.operation.action(),
+                &reason,
+            ));
+        }
+        if !cx.config().store_keys {
+            return KeyStep::Answer(KeyAnswer::success(cx, self.key));
+        }
+
+        cx.outbox.push(Event::KeysChanged { key: self.key, keys: keyring.keys().to_vec() });
+        KeyStep::Nothing
+    }
+
+    /// `None` if the request is valid and changes nothing.
+    fn requested_change(&self, keyring: &Keyring) -> Result<Option<KeyChange>, String> {
         // The first byte is a message type, which no implementation checks. The payload may also be empty.
         let request = self.payload.get(1..).and_then(|body| KeyRequest::read(&mut Reader::new(body)).ok());
         // HashiCorp's Serf sends no message if it cannot parse the request.
         let Some(request) = request else { return Err(String::new()) };
-        if gossip.keyring().is_empty() {
+        if keyring.is_empty() {
             return Err("No keyring to modify (encryption not enabled)".into());
         }
 
         let key = Key::new(request.key.as_deref().unwrap_or_default());
-        let change = match (self.operation, key) {
-            (KeyOperation::Install, Ok(key)) => KeyChange::Install(key),
-            (KeyOperation::Install, Err(err)) => return Err(err.to_string()),
-            (KeyOperation::Use, Ok(key)) => KeyChange::Use(key),
-            (KeyOperation::Use, Err(_)) => return Err(KeyringError::NotInRing.to_string()),
-            (KeyOperation::Remove, Ok(key)) => KeyChange::Remove(key),
+        match (self.operation, key) {
+            (KeyOperation::Install, Ok(key)) => Ok(Some(KeyChange::Install(key))),
+            (KeyOperation::Install, Err(err)) => Err(err.to_string()),
+            (KeyOperation::Use, Ok(key)) => Ok(Some(KeyChange::Use(key))),
+            (KeyOperation::Use, Err(_)) => Err(KeyringError::NotInRing.to_string()),
+            (KeyOperation::Remove, Ok(key)) => Ok(Some(KeyChange::Remove(key))),
             // A key of invalid length cannot be in the keyring, so there is nothing to remove.
-            (KeyOperation::Remove, Err(_)) | (KeyOperation::List, _) => return Ok(()),
-        };
-        gossip.change_keyring(change).map_err(|err| err.to_string())
+            (KeyOperation::Remove, Err(_)) | (KeyOperation::List, _) => Ok(None),
+        }
     }
 
     /// Lists all keys of this node, or as many as fit in a response. None if not even one fits.
