@@ -188,6 +188,11 @@ impl Cluster {
         self.testbed.kill(at);
     }
 
+    /// Ends a node without a leave. Its host stays silent, so only a suspicion detects the failure.
+    pub(crate) fn power_off(&mut self, at: At) {
+        self.testbed.power_off(at);
+    }
+
     /// Suspends a node: neither deadlines nor messages reach it.
     pub(crate) fn stop(&mut self, at: At) {
         self.testbed.stall(at, Stall::Frozen);

@@ -20,7 +20,7 @@ fn failed_member_is_reaped() {
     }
     c.join(1, 0);
     c.until("both know both", |c| c.alive(0) == 2);
-    c.kill(1);
+    c.power_off(1);
     c.until("it is forgotten", |c| c.node(0).member_count() == 1);
     assert_eq!(c.history(0, "b"), [Join, Failed, Reap]);
     assert!(c.lines(0).contains(&"EventMemberFailed: b 10.0.0.2"));
@@ -30,7 +30,7 @@ fn failed_member_is_reaped() {
 #[test]
 fn restarted_member_is_reconnected_automatically() {
     let mut c = Cluster::joined(2, 2);
-    c.kill(1);
+    c.power_off(1);
     c.until("it failed", |c| c.status(0, "b") == Status::Failed);
     c.run(SECOND);
     c.start(1);
@@ -50,7 +50,7 @@ fn failed_member_can_return_on_another_port() {
     let b = c.add("b");
     c.join(b, a);
     c.until("both know both", |c| c.alive(a) == 2);
-    c.kill(b);
+    c.power_off(b);
     c.until("it failed", |c| c.status(a, "b") == Status::Failed);
     c.run(SECOND);
     c.start_with(b, |config| config.gossip.advertise = Address::new(&[10, 0, 0, 2], 7947));
@@ -63,8 +63,8 @@ fn failed_member_can_return_on_another_port() {
 #[test]
 fn cluster_tries_each_failed_member_about_once_per_interval() {
     let mut c = Cluster::joined(4, 10);
-    c.kill(8);
-    c.kill(9);
+    c.power_off(8);
+    c.power_off(9);
     c.until("they failed", |c| (0..8).all(|i| c.node(i).gauges().failed == 2));
     let tries = |c: &Cluster| (0..8).map(|i| c.node(i).stats().reconnects).sum::<u64>();
     let before = tries(&c);
@@ -77,7 +77,7 @@ fn cluster_tries_each_failed_member_about_once_per_interval() {
 #[test]
 fn left_node_does_not_reconnect_to_failed_members() {
     let mut c = Cluster::joined(5, 3);
-    c.kill(2);
+    c.power_off(2);
     c.until("it failed", |c| c.status(0, "c") == Status::Failed);
     c.leave(0);
     let tried = c.node(0).stats().reconnects;
@@ -88,7 +88,7 @@ fn left_node_does_not_reconnect_to_failed_members() {
 #[test]
 fn quickly_restarted_member_is_only_updated() {
     let mut c = Cluster::joined(6, 2);
-    c.kill(1);
+    c.power_off(1);
     c.start_with(1, |config| {
         config.protocol_version = 3;
         config.tags.insert("foo".into(), "bar".into());
@@ -150,7 +150,7 @@ fn partition_heals_after_the_failed_members_were_reaped() {
 fn calls_to_reaped_members_do_not_grow_with_cluster_size() {
     for n in [4, 16] {
         let mut c = fast_reaping_cluster(1, n + 6);
-        (n..n + 6).for_each(|at| c.kill(at));
+        (n..n + 6).for_each(|at| c.power_off(at));
         c.until("they are reaped", |c| (0..n).all(|i| c.node(i).member_count() == n));
         let calls = |c: &Cluster| (0..n).map(|i| c.node(i).stats().reconnects).sum::<u64>();
         let before = calls(&c);
@@ -164,7 +164,7 @@ fn calls_to_reaped_members_do_not_grow_with_cluster_size() {
 #[test]
 fn reused_address_of_reaped_member_does_not_merge_clusters() {
     let mut c = fast_reaping_cluster(2, 3);
-    c.kill(2);
+    c.power_off(2);
     c.until("it is reaped", |c| c.node(0).member_count() == 2 && c.node(1).member_count() == 2);
     let (x, y) = (c.add_with(quick("x", 3)), c.add("y"));
     c.join(y, x);
@@ -179,7 +179,7 @@ fn pruned_member_is_not_called_again() {
     // The member is pruned before it is reaped, and after.
     for is_reaped in [false, true] {
         let mut c = fast_reaping_cluster(3, 3);
-        c.kill(2);
+        c.power_off(2);
         let gone = if is_reaped { Status::None } else { Status::Failed };
         c.until("it is gone", |c| c.status(0, "c") == gone && c.status(1, "c") == gone);
         c.force_leave(0, "c", true);
@@ -210,7 +210,7 @@ fn idle_cluster_has_empty_queues_and_constant_clocks() {
 fn tombstone_does_not_advance_clocks() {
     let mut c = Cluster::joined_with_frequent_push_pulls(9, 4);
     c.leave(3);
-    c.kill(3);
+    c.power_off(3);
     c.run(30 * SECOND);
     let time = c.node(0).gauges().member_time;
     c.run(60 * SECOND);

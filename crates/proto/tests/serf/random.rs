@@ -157,7 +157,11 @@ impl Play {
     fn kill(&mut self, at: At) {
         self.check_invariants(at);
         self.asked.retain(|(owner, _)| *owner != at);
-        self.c.kill(at);
+        if self.moves.is_multiple_of(2) {
+            self.c.kill(at);
+        } else {
+            self.c.power_off(at);
+        }
     }
 
     /// Restarts a node, perhaps at another address. It joins all nodes that are up.

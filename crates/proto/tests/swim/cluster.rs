@@ -427,7 +427,6 @@ fn restarted_member_rejoins_at_once_after_long_absence() {
     net.suspend(5);
     net.pass(secs(300.0));
     assert!((0..5).all(|at| net.state(at, 5).is_none()));
-    net.resume(5);
     net.restart(5, config(5));
     assert_eq!(net.join(5, 0), Ok(1));
     net.until(secs(2.0), "it is back", |net| (0..6).all(|i| has_members(net, i, 6)));

@@ -48,9 +48,9 @@ impl Net {
         Self::seeded(n, 0)
     }
 
-    /// The same, with another seed.
+    /// The same, with another seed for the nodes. That of the network stays.
     pub(crate) fn seeded(n: usize, seed: u8) -> Self {
-        let mut testbed = Testbed::new(seed.into());
+        let mut testbed = Testbed::new(0);
         testbed.network_mut().link =
             Link { latency: Latency::Fixed(LATENCY), jitter: Duration::ZERO, ..Link::lan() };
 
@@ -104,6 +104,8 @@ impl Net {
     /// Replaces the process of a node. Its streams are reset.
     pub(crate) fn restart(&mut self, node: usize, config: Config) {
         let process = self.create_process(config, [200 + node as u8; 32], Box::new(()));
+        // A suspended process must not run again before it is replaced.
+        self.testbed.network_mut().faults.remove(&node);
         self.testbed.start(node, process);
         self.collect_events();
     }
