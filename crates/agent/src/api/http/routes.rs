@@ -76,7 +76,8 @@ pub(super) fn router() -> Router {
     let error = Content::new(Some(Ref::from_schema_name("Error")));
     let error = ResponseBuilder::new().description("An error.").content("application/json", error).build();
     for (path, item) in &mut document.paths.paths {
-        for operation in [&mut item.get, &mut item.post].into_iter().flatten() {
+        let operations = [&mut item.get, &mut item.post, &mut item.put, &mut item.patch, &mut item.delete];
+        for operation in operations.into_iter().flatten() {
             operation.responses.responses.insert("default".to_owned(), error.clone().into());
             if deprecated::PATHS.contains(&path.as_str()) {
                 operation.deprecated = Some(Deprecated::True);
