@@ -56,6 +56,13 @@ impl Latency {
 }
 
 /// The properties of a link from one node to another. Shares are between 0 and 1.
+///
+/// ```
+/// use serfdom_sim::{Link, Sim};
+///
+/// let mut sim = Sim::new(1);
+/// sim.network.link = Link { mtu: Some(1200), ..Link::lossy(0.05) };
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Link {
     /// The latency of each packet.
@@ -100,6 +107,14 @@ impl Link {
 }
 
 /// Faults of one node's network connection.
+///
+/// ```
+/// use serfdom_sim::{Fault, Sim};
+///
+/// let mut sim = Sim::new(1);
+/// let deaf = sim.add(Sim::lan(0)).unwrap();
+/// sim.network.faults.insert(deaf, Fault { loss_in: 1.0, ..Fault::default() });
+/// ```
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Fault {
     /// Share of outgoing packets that are lost.

@@ -33,7 +33,7 @@ use crate::support::duration_text;
 use crate::support::files::FileError;
 use crate::support::shell;
 
-/// The source of the data for templates.
+/// The source of the data for templates. [`Template`] has an example.
 pub trait Cluster {
     /// The current members.
     fn catalog(&self) -> Arc<Catalog>;
@@ -132,6 +132,32 @@ impl TemplateSettings {
 }
 
 /// A template with its settings. [`TemplateSettings::load`] creates it.
+///
+/// ```no_run
+/// use std::sync::Arc;
+///
+/// use serfdom_agent::catalog::{Catalog, RoundTrips};
+/// use serfdom_agent::templates::{Cluster, TemplateSettings};
+///
+/// /// Members that never change.
+/// struct Fixed(Arc<Catalog>);
+///
+/// impl Cluster for Fixed {
+///     fn catalog(&self) -> Arc<Catalog> {
+///         self.0.clone()
+///     }
+///
+///     async fn round_trips(&self) -> Result<RoundTrips, String> {
+///         Ok(RoundTrips::new())
+///     }
+/// }
+///
+/// # async fn example(catalog: Catalog) -> Result<(), Box<dyn std::error::Error>> {
+/// let template = TemplateSettings { from: "hosts.j2".into(), ..TemplateSettings::default() }.load()?;
+/// print!("{}", template.render(&Fixed(Arc::new(catalog))).await?);
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Template {
     pub(crate) settings: TemplateSettings,

@@ -75,6 +75,14 @@ impl NodeState {
 /// A snapshot of a member's state. Cloning is cheap because the data is shared.
 ///
 /// `I` and `A` are the types of the name and the address. The defaults hold them as sent on the wire.
+///
+/// ```
+/// use serfdom_proto::serf::{Member, Status};
+///
+/// fn is_live_web_server(member: &Member) -> bool {
+///     member.status == Status::Alive && member.tags().get("role").is_some_and(|role| role == "web")
+/// }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Member<I = Name, A = Address> {

@@ -28,6 +28,21 @@ pub trait PingPolicy: Send + Sync {
 }
 
 /// The policies of a program. Without a policy, the node accepts all members and follows its settings.
+///
+/// ```
+/// use std::sync::Arc;
+///
+/// use serfdom_proto::serf::{Member, Policies};
+/// use serfdom_proto::swim::Refusal;
+///
+/// let has_role = |member: &Member| {
+///     if member.tags().contains_key("role") {
+///         return Ok(());
+///     }
+///     Err(Refusal(format!("{} has no role", member.name)))
+/// };
+/// let policies = Policies { alive: Some(Arc::new(has_role)), ..Policies::default() };
+/// ```
 #[derive(Clone, Default, derive_more::Debug)]
 #[debug("Policies {{ .. }}")]
 #[expect(clippy::type_complexity, reason = "an alias would hide the arguments")]

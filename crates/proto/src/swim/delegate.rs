@@ -12,6 +12,26 @@ use crate::swim::member::{Member, State};
 use crate::swim::time::Instant;
 
 /// The layer above. All methods have defaults that do nothing, so a program that needs only membership implements none.
+///
+/// ```
+/// use serfdom_proto::swim::{Address, Config, Delegate, Gossip, Instant, Notification};
+///
+/// struct JoinCounter(usize);
+///
+/// impl Delegate for JoinCounter {
+///     fn notify(&mut self, _now: Instant, notification: Notification<'_>) {
+///         if let Notification::Joined(_) = notification {
+///             self.0 += 1;
+///         }
+///     }
+/// }
+///
+/// let mut joins = JoinCounter(0);
+/// let config = Config::lan("a".into(), Address::new(&[10, 0, 0, 1], 7946));
+/// Gossip::new(config, [1; 32], Instant::ZERO, &mut joins)?;
+/// assert_eq!(joins.0, 1, "the local node has joined");
+/// # Ok::<(), serfdom_proto::swim::ConfigError>(())
+/// ```
 #[expect(unused_variables, reason = "the defaults do nothing")]
 pub trait Delegate {
     /// Reports an event. Events are reported in the order in which they happen.

@@ -14,7 +14,7 @@ use crate::swim::time::Instant;
 /// The capacity that a drained event queue keeps. A full state of a large cluster queues thousands of events at once.
 pub(crate) const EVENTS_KEPT: usize = 256;
 
-/// A state machine that a driver can run.
+/// A state machine that a driver can run. The [front page](crate) has the loop of a driver as an example.
 pub trait Machine {
     /// The commands of the program.
     type Command;

@@ -23,7 +23,7 @@ pub use self::smol::Smol;
 #[cfg(feature = "tokio")]
 pub use self::tokio::Tokio;
 
-/// Runs tasks, and provides timers and sockets.
+/// Runs tasks, and provides timers and sockets. The implementations `Tokio` and `Smol` have examples.
 pub trait Runtime: fmt::Debug + Send + Sync + 'static {
     /// Runs a task to completion in the background.
     fn spawn(&self, task: Boxed<()>);

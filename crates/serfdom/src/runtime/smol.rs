@@ -15,7 +15,18 @@ use super::Runtime;
 use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket, would_block};
 
 /// The global executor of [smol](https://docs.rs/smol). It has its own threads: `SMOL_THREADS` sets their
-/// number, which defaults to 1. To use it, set [`crate::Config::runtime`] to `Some(Arc::new(Smol))`.
+/// number, which defaults to 1.
+///
+/// ```no_run
+/// use std::sync::Arc;
+///
+/// use serfdom::runtime::Smol;
+/// use serfdom::{Config, Serf};
+///
+/// let config = Config { runtime: Some(Arc::new(Smol)), ..Config::lan("web-1") };
+/// let (serf, events) = smol::block_on(Serf::start(config))?;
+/// # Ok::<(), serfdom::StartError>(())
+/// ```
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Smol;
 

@@ -29,6 +29,30 @@ pub use self::tls::Tls;
 pub use self::udp_tcp::UdpTcp;
 
 /// Carries datagrams and connections between nodes. All nodes of a cluster must use the same transport.
+///
+/// This transport wraps the default one:
+///
+/// ```
+/// use std::net::SocketAddr;
+/// use std::sync::Arc;
+///
+/// use serfdom::Config;
+/// use serfdom::runtime::Runtime;
+/// use serfdom::transport::{BindError, Sockets, Transport, UdpTcp};
+///
+/// #[derive(Debug)]
+/// struct Announcing(UdpTcp);
+///
+/// impl Transport for Announcing {
+///     fn bind(&self, addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
+///         let sockets = self.0.bind(addr, runtime)?;
+///         println!("gossip at {}", sockets.local);
+///         Ok(sockets)
+///     }
+/// }
+///
+/// let config = Config { transport: Arc::new(Announcing(UdpTcp)), ..Config::lan("web-1") };
+/// ```
 pub trait Transport: fmt::Debug + Send + Sync + 'static {
     /// Binds an address for sending and receiving, with sockets of this runtime. Port 0 selects a free port.
     ///

@@ -8,6 +8,19 @@ use serfdom_proto::swim::{Address, Escaped, Name};
 use crate::node::serf::query_event::QueryEvent;
 
 /// Something that happened in the cluster.
+///
+/// ```
+/// use serfdom::Event;
+///
+/// fn print(event: &Event) {
+///     match event {
+///         Event::Member(change) => println!("{}: {} members", change.kind, change.members.len()),
+///         Event::User(event) => println!("event {} with {} bytes", event.name, event.payload.len()),
+///         Event::Lagged(count) => println!("missed {count} events"),
+///         _ => {}
+///     }
+/// }
+/// ```
 #[derive(Debug, Clone, PartialEq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]
