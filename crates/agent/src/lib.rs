@@ -10,7 +10,7 @@
 //! A program that needs only a node, without RPC, HTTP, DNS and scripts, uses the crate [`serfdom`].
 #![forbid(unsafe_code)]
 
-// The layers, from the lowest. A module imports only from those before it: `.ci/layers` checks that.
+// The layers, from the lowest. A module imports only from those before it. `.ci/layers` finds cycles.
 mod support;
 
 mod model;
