@@ -98,6 +98,11 @@ impl Discovery {
             Some(name) => log::info!(target: "agent", "Starting mDNS listener on interface {name}"),
             None => log::info!(target: "agent", "Starting mDNS listener"),
         }
+        if !service.has_instance_name() {
+            let problem =
+                "the cluster name leaves no room for the node name, so no member can find this node";
+            log::warn!(target: "agent.mdns", "{problem}: shorten 'discover'");
+        }
 
         let listeners =
             match [Domain::IPV4, Domain::IPV6].map(|domain| socket::listen(domain, interface.as_ref())) {

@@ -60,7 +60,7 @@ pub(super) struct Service {
     all_services: Name,
     /// The name that all members of the cluster share.
     name: Name,
-    /// The name of this node, below `name`.
+    /// The name of this node, below `name`. It is `name` itself if that leaves no room for another label.
     instance: Name,
     host: Name,
     address: SocketAddr,
@@ -95,11 +95,16 @@ impl Service {
     pub(super) fn new(cluster: &str, node: &str, host: &str, address: SocketAddr) -> Option<Self> {
         let all_services = literal_name(ALL_SERVICES)?;
         let name = service_name(cluster)?;
-        let instance = shortened_name(node, "serf", &name)?;
+        let instance = shortened_name(node, "serf", &name).unwrap_or_else(|| name.clone());
         let host = shortened_name(host, "localhost", &Name::root())?;
         let text = Txt::build_from_slice(format!("Serf '{cluster}' cluster").as_bytes()).ok()?;
 
         Some(Self { all_services, name, instance, host, address, text })
+    }
+
+    /// Whether this node has a name of its own. Other members cannot find it without one.
+    pub(super) fn has_instance_name(&self) -> bool {
+        self.instance != self.name
     }
 
     /// Returns the answer to a query, or `None` if the query is not about this node. No record is repeated.

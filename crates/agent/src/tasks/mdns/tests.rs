@@ -281,6 +281,18 @@ fn node_name_is_shortened_to_fit_before_a_long_cluster_name() {
 }
 
 #[test]
+fn longest_cluster_name_starts_without_announcing_the_node() {
+    let cluster = "cluster.".repeat(29) + "last";
+    assert!(service_name(&cluster).is_some() && service_name(&format!("{cluster}x")).is_none());
+    let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let one = Service::new(&cluster, "one", "h", at(1)).expect("the configuration accepts this name");
+    let other = Service::new(&cluster, "other", "h", at(2)).expect("the configuration accepts this name");
+
+    assert!(!one.has_instance_name() && web().has_instance_name());
+    assert_eq!(members(&other, &answer(&one, &other.query())).addresses, []);
+}
+
+#[test]
 fn backslash_in_a_cluster_name_is_no_escape() {
     let name = service_name("a\\.b").expect("it fits");
     assert_eq!(name.iter().filter(|label| !label.is_root()).count(), 4);
