@@ -34,9 +34,7 @@ pub(super) async fn join_for_client(
 /// Joins the members at these addresses. Fails if no address answers, or the node has left.
 pub(crate) async fn join(serf: &Serf, addresses: &[String], replay: bool) -> Result<Joined, Error> {
     log::info!(target: "agent", "joining: [{}] replay: {replay}", printable(&addresses.join(" ")));
-    let result = if replay { serf.join_and_replay(addresses).await } else { serf.join(addresses).await };
-
-    let result = result.map_err(with_hints);
+    let result = join_quietly(serf, addresses, replay).await.map_err(with_hints);
     match &result {
         Ok(joined) => log::info!(target: "agent", "joined: {} nodes", joined.contacted.len()),
         Err(error) => log::warn!(target: "agent", "error joining: {}", on_one_line(error)),
@@ -44,9 +42,13 @@ pub(crate) async fn join(serf: &Serf, addresses: &[String], replay: bool) -> Res
     result
 }
 
-/// Joins one address without a line in the log.
-pub(crate) async fn join_quietly(serf: &Serf, address: &str, replay: bool) -> Result<Joined, Error> {
-    if replay { serf.join_and_replay([address]).await } else { serf.join([address]).await }
+/// Like [`join`], without hints and without a line in the log.
+pub(crate) async fn join_quietly(
+    serf: &Serf,
+    addresses: &[impl AsRef<str>],
+    replay: bool,
+) -> Result<Joined, Error> {
+    if replay { serf.join_and_replay(addresses).await } else { serf.join(addresses).await }
 }
 
 /// Escapes the texts of other members, and adds a hint to failures at [`RPC_PORT`].

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use serfdom::proto::serf::USER_EVENT_MAX;
 use serfdom::proto::swim::LoggedName;
+use serfdom_client::Text;
 pub use serfdom_client::os_error;
 
 /// Returns the bytes in double quotes. Escapes invisible characters and invalid UTF-8, as Go does.
@@ -31,14 +32,7 @@ pub fn quote(bytes: &[u8]) -> String {
 
 /// Converts bytes to text. As in Go and in RPC clients, each byte of invalid UTF-8 becomes U+FFFD.
 pub(crate) fn lossy(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        for _ in chunk.invalid() {
-            text.push(char::REPLACEMENT_CHARACTER);
-        }
-    }
-    text
+    Text::from(bytes).to_string()
 }
 
 /// Escapes the characters that a terminal would interpret.

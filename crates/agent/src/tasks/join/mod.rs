@@ -64,7 +64,7 @@ async fn call_unreached(serf: &Serf, unreached: &mut Vec<String>, replay: bool) 
     }
 
     let at = (random() * unreached.len() as f64) as usize;
-    match join_quietly(serf, &unreached[at], replay).await {
+    match join_quietly(serf, &[&unreached[at]], replay).await {
         Ok(_) => {
             let address = unreached.swap_remove(at);
             log::info!(target: "agent", "joined {} in the background", printable(&address));

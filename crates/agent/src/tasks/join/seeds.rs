@@ -94,7 +94,7 @@ impl Seeds {
             None => address.to_string(),
         };
 
-        if let Err(error) = join_quietly(&self.serf, &target, self.replay).await {
+        if let Err(error) = join_quietly(&self.serf, &[&target], self.replay).await {
             log::debug!(target: "agent", "error joining: {}", on_one_line(&error));
             if let Some(seed) = self.seeds.get_mut(&address) {
                 *seed = seed.after_failed_join(Instant::now());
