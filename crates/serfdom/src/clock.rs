@@ -30,6 +30,28 @@ pub(crate) fn system_time(at: Instant) -> Option<std::time::Instant> {
     ORIGIN.system.checked_add(at.since(ORIGIN.machine))
 }
 
+/// Converts past times of a machine to dates.
+pub(crate) struct Dates {
+    /// The date of [`Instant::ZERO`].
+    zero: SystemTime,
+}
+
+impl Dates {
+    /// A smaller difference between the clocks is ignored. So one time has the same date in each conversion.
+    const DRIFT_MAX: Duration = Duration::from_millis(500);
+
+    /// Compares the clocks. The system's date may have been set since the process has started.
+    pub(crate) fn now() -> Self {
+        let zero = SystemTime::now().checked_sub(now().since(Instant::ZERO)).unwrap_or(UNIX_EPOCH);
+        let drift = zero.duration_since(UNIX_EPOCH).unwrap_or_else(|earlier| earlier.duration());
+        Self { zero: if drift > Self::DRIFT_MAX { zero } else { UNIX_EPOCH } }
+    }
+
+    pub(crate) fn of(&self, at: Instant) -> SystemTime {
+        self.zero + at.since(Instant::ZERO)
+    }
+}
+
 /// The end of a timeout that starts at this moment, on the system's clock. A peer can send any timeout. One
 /// beyond the range of the clock is replaced by about 136 years.
 pub(crate) fn system_deadline(timeout: Duration) -> std::time::Instant {

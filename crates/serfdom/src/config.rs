@@ -9,6 +9,7 @@ use derive_more::{Deref, DerefMut};
 use serfdom_proto::serf;
 use serfdom_proto::swim::{self, Name};
 
+use crate::condition::TransitionObserver;
 use crate::resolve::{Resolver, SystemResolver};
 use crate::runtime::Runtime;
 use crate::stats::MetricsObserver;
@@ -35,8 +36,8 @@ const EVENT_QUEUE: usize = 2048;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// The fields below determine `store_keys`, `snapshot`, `gossip.advertise`, `gossip.bind_port` and
-/// `gossip.verify_names`. A node overwrites those at its start.
+/// The fields below determine `store_keys`, `snapshot`, `report_transitions`, `gossip.advertise`, `gossip.bind_port`
+/// and `gossip.verify_names`. A node overwrites those at its start.
 #[derive(Debug, Clone, Deref, DerefMut)]
 pub struct Config {
     /// The address to bind, for datagrams and streams. Port 0 picks a free port. A wildcard address listens
@@ -67,6 +68,8 @@ pub struct Config {
     pub rejoin_after_leave: bool,
     /// Called after every iteration of the driver loop with the current statistics. None by default.
     pub metrics: Option<MetricsObserver>,
+    /// Called for each change of a member. None by default.
+    pub transitions: Option<TransitionObserver>,
     /// The settings of the protocol. Write `config.tags` for `config.serf.tags`.
     #[deref]
     #[deref_mut]
@@ -187,6 +190,7 @@ impl Config {
             snapshot_path: None,
             rejoin_after_leave: false,
             metrics: None,
+            transitions: None,
             serf: serf::Config::new(gossip),
             _non_exhaustive: NonExhaustive,
         }

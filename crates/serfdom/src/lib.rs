@@ -35,6 +35,7 @@
 //! | join a cluster at the start, and retry | [`JoinConfig`] |
 //! | read settings from a file or the environment | `Settings`, with the feature `config` |
 //! | list members and their tags | [`Serf::members`], [`Serf::watch_members`], [`Serf::set_tags`] |
+//! | avoid unreachable members, and see why one has failed | [`Serf::conditions`], [`TransitionObserver`] |
 //! | receive events | [`Serf::start`], [`Serf::subscribe`], [`Event`] |
 //! | send user events | [`Serf::user_event`] |
 //! | send queries, and answer them | [`Serf::query`], [`QueryEvent::respond`] |
@@ -93,6 +94,7 @@ mod driver;
 mod store;
 
 // 5. The configuration, which selects parts of the lower layers.
+mod condition;
 mod config;
 #[cfg(feature = "config")]
 mod settings;
@@ -101,6 +103,7 @@ mod stats;
 // 6. The handles, which put a node together.
 mod node;
 
+pub use condition::{Condition, Transition, TransitionObserver};
 pub use config::{Config, DEFAULT_PORT, JoinConfig, MembershipConfig};
 pub use driver::diagnostics::DriverStats;
 pub use driver::requests::Closed;
@@ -128,8 +131,9 @@ pub use store::snapshot::SnapshotError;
 // The types of the protocol that most programs need.
 #[doc(inline)]
 pub use serfdom_proto::serf::{
-    ConfigError, Coordinate, Failure, KeyError, KeyReport, Member, MemberEvent, MemberEventKind, NodeState,
-    PingPolicy, Policies, Query, QueryOutcome, QueryReply, Status, Tags, UserEvent,
+    Cause, ConfigError, Coordinate, Failure, KeyError, KeyReport, Member, MemberEvent, MemberEventKind,
+    NodeState, PingPolicy, Policies, Query, QueryOutcome, QueryReply, Status, Tags, TransitionKind,
+    UserEvent,
 };
 #[doc(inline)]
 pub use serfdom_proto::swim::{

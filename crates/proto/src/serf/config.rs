@@ -103,6 +103,8 @@ pub struct Config {
     pub validate_node_names: bool,
     /// Whether to disable network coordinates. The node then neither sends its own nor reads those of peers.
     pub disable_coordinates: bool,
+    /// Whether the node reports each change of a member as [`crate::serf::Event::Transition`]. Off by default.
+    pub report_transitions: bool,
     /// Contents of the snapshot file, if there is one. The Lamport clocks continue from it. The node contacts
     /// its members until one answers, for up to [`Config::reconnect_timeout`]. [`super::Node::config`]
     /// returns `None` here.
@@ -148,6 +150,7 @@ impl Config {
             enable_name_conflict_resolution: true,
             validate_node_names: false,
             disable_coordinates: false,
+            report_transitions: false,
             snapshot: None,
             policies: Policies::default(),
             _non_exhaustive: NonExhaustive,

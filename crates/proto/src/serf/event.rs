@@ -1,11 +1,13 @@
 //! Events that a node reports to its driver.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use derive_more::Display;
 
 use crate::serf::command::Outcome;
+use crate::serf::condition::Transition;
 use crate::serf::member::{Member, Status};
 use crate::serf::query::{QueryEvent, QueryKey, QueryOutcome, QueryReply};
 use crate::serf::snapshot::Write;
@@ -63,6 +65,8 @@ pub enum Event {
     Snapshot(Write),
     /// A message for the log.
     Notice(Notice),
+    /// A member has changed, and [`crate::serf::Config::report_transitions`] is set.
+    Transition(Box<Transition>),
 }
 
 /// The same change of one or more members. Without coalescing there is always exactly one member.

@@ -6,10 +6,12 @@
 //! A delegate cannot call back into the gossip layer. So events, broadcasts and datagrams wait in the
 //! [`Context`], and peers to contact are returned to the node.
 
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::serf::command::{Failure, Outcome};
+use crate::serf::condition::{Cause, Transition, TransitionKind};
 use crate::serf::config::Config;
 use crate::serf::context::Context;
 use crate::serf::coordinate::tracker::CoordinateTracker;
@@ -17,14 +19,17 @@ use crate::serf::deadline::Deadline;
 use crate::serf::delivery::cutoff::{Cutoff, Listing, PeerHistory, Times};
 use crate::serf::delivery::duplicates::Delivery;
 use crate::serf::delivery::early::EarlyMessages;
-use crate::serf::event::{MemberChange, MemberEventKind};
+use crate::serf::event::{Event, MemberChange, MemberEventKind};
 use crate::serf::events::{Events, NewEvent, check_length};
+use crate::serf::flapping::Flapping;
 use crate::serf::joins::{JoinRequest, Joins};
 use crate::serf::keys::operation::KeyOperation;
 use crate::serf::keys::{KeyAnswer, KeyQueries, KeyStep};
-use crate::serf::member::{NodeState, Status};
+use crate::serf::mark;
+use crate::serf::member::{Member, NodeState, Status};
 use crate::serf::members::intents::IntentSource;
 use crate::serf::members::name_conflict::{self, NameConflict};
+use crate::serf::members::table::Record;
 use crate::serf::members::{LeaveOutcome, Members, admission, left_members};
 use crate::serf::message::{Certificate, Exchange, decode, encode};
 use crate::serf::output::broadcast::QueueKind;
@@ -37,8 +42,9 @@ use crate::serf::snapshot::Snapshot;
 use crate::serf::snapshot::record::Clock;
 use crate::serf::stats::Gauges;
 use crate::swim::{
-    self, Address, Backlog, Claim, CommandId, Delegate, ExchangeError, Gossip, Instant, LoggedName, Name,
-    Notification, Origin, Peer, Reason, Recipient, Refusal, Rng, Severity, State, Topic, retransmit_limit,
+    self, Address, Backlog, Claim, CommandId, Delegate, ExchangeError, Finding, Gossip, Identity, Instant,
+    LoggedName, Name, Notification, Origin, Peer, Reason, Recipient, Refusal, Rng, Severity, State, Topic,
+    retransmit_limit,
 };
 use crate::wire::serf::{self, Join, Leave, PushPull, QueryResponse, UserEvent};
 use crate::wire::{List, Malformed, MessageKind, Reader};
@@ -49,6 +55,7 @@ const DATAGRAM_MAX: usize = 64 << 10;
 pub(crate) struct Layer {
     cx: Context,
     members: Members,
+    flapping: Flapping,
     conflict: NameConflict,
     joins: Joins,
     recovery: Recovery,
@@ -71,6 +78,7 @@ impl Layer {
 
         let mut layer = Self {
             members: Members::new(hash_seed),
+            flapping: Flapping::default(),
             conflict: NameConflict::default(),
             joins: Joins::default(),
             recovery: Recovery::default(),
@@ -158,6 +166,7 @@ impl Layer {
             failed: table.count(Status::Failed),
             left: table.count(Status::Left),
             suspected: gossip.members().count(State::Suspect),
+            unreachable: table.unreachable(),
             rejoining: self.recovery.is_rejoining(),
             awaits_state: self.recovery.awaits_state(&self.cx, table),
             rejoined: self.recovery.first_state().has_rejoined(),
@@ -185,7 +194,7 @@ impl Layer {
     pub(crate) fn add_members(&mut self, members: &[swim::Member]) {
         // The node counts as joined, so no push/pull decides which events are new.
         self.cutoff.make_final();
-        self.members.add_silently(members);
+        self.members.add_silently(self.cx.now(), members);
         self.recovery.state_merged(self.cx.now(), self.members.table(), Listing::ThisNode);
     }
 
@@ -199,13 +208,19 @@ impl Layer {
             self.recovery.member_added(name);
         }
 
+        let previous = self.members.table().get(name).map(Record::to_member);
         let change = self.members.mark_joined(&mut self.cx, &member.identity);
-        self.report_change(&change);
+        self.report_change_from(previous, &change);
+
+        let is_flapping = self.flapping.record_answer(&self.cx, &member.name);
+        if is_flapping {
+            self.set_reachability(&member.name, Cause::Flapping);
+        }
     }
 
-    fn member_gone(&mut self, member: &swim::Member) {
+    fn member_gone(&mut self, member: &swim::Member, cause: Cause) {
         let name = member.name.as_bytes();
-        let Some(change) = self.members.mark_gone(&mut self.cx, name, member.state) else { return };
+        let Some(change) = self.members.mark_gone(&mut self.cx, name, cause) else { return };
         if change.kind == MemberEventKind::Failed {
             self.recovery.member_failed(self.cx.now(), &member.identity);
         }
@@ -217,13 +232,46 @@ impl Layer {
     }
 
     fn member_updated(&mut self, member: &swim::Member) {
+        let previous = self.members.table().get(member.name.as_bytes()).map(Record::to_member);
         if let Some(change) = self.members.update(&mut self.cx, &member.identity) {
-            self.report_change(&change);
+            self.report_change_from(previous, &change);
         }
     }
 
-    /// Passes a change of the member table on to the other parts and to the driver.
+    fn member_unreachable(&mut self, name: &Name, finding: &Finding) {
+        self.flapping.record_outage(&self.cx, name);
+        self.set_reachability(name, Cause::of(finding));
+    }
+
+    fn member_answered(&mut self, name: &Name) {
+        let is_flapping = self.flapping.record_answer(&self.cx, name);
+        self.set_reachability(name, if is_flapping { Cause::Flapping } else { Cause::Answered });
+    }
+
+    fn set_reachability(&mut self, name: &Name, cause: Cause) {
+        let has_changed = self.members.set_reachability(&mut self.cx, name.as_bytes(), cause);
+        if has_changed {
+            self.report_transition(TransitionKind::State, name, None);
+        }
+    }
+
+    fn report_transition(&mut self, kind: TransitionKind, name: &Name, previous: Option<Member>) {
+        if self.cx.config().report_transitions
+            && let Some(record) = self.members.table().get(name.as_bytes())
+        {
+            let transition =
+                Transition { kind, member: record.to_member(), previous, condition: record.condition() };
+            self.cx.outbox.push(Event::Transition(Box::new(transition)));
+        }
+    }
+
     fn report_change(&mut self, change: &MemberChange) {
+        self.report_change_from(None, change);
+    }
+
+    /// Passes a change of the member table on to the other parts and to the driver. `previous` is the member
+    /// before a join or an update.
+    fn report_change_from(&mut self, previous: Option<Member>, change: &MemberChange) {
         let cx = &mut self.cx;
         let name = &change.identity.name;
         if change.is_departure() {
@@ -235,10 +283,22 @@ impl Layer {
         cx.outbox.member_event(cx.now(), change);
 
         self.recovery.member_changed(cx, change);
-        if change.kind == MemberEventKind::Reap
-            && let Some(coordinates) = &mut self.coordinates
-        {
-            coordinates.remove(name);
+        match change.kind {
+            MemberEventKind::Reap => self.member_reaped(change),
+            MemberEventKind::Update => self.report_transition(TransitionKind::Update, name, previous),
+            _ => self.report_transition(TransitionKind::State, name, previous),
+        }
+    }
+
+    fn member_reaped(&mut self, change: &MemberChange) {
+        self.flapping.remove(&change.identity.name);
+        if let Some(coordinates) = &mut self.coordinates {
+            coordinates.remove(&change.identity.name);
+        }
+
+        if self.cx.config().report_transitions {
+            let transition = Transition::of_reap(change.to_member(), change.is_forced, self.cx.now());
+            self.cx.outbox.push(Event::Transition(Box::new(transition)));
         }
     }
 
@@ -662,6 +722,7 @@ impl Layer {
     pub(crate) fn next_deadline(&self, next_task: Option<Instant>) -> Option<Deadline> {
         Deadline::earliest([
             Deadline::of(self.members.next_reap(self.cx.config()), Reason::Reap),
+            Deadline::of(self.flapping.next_return(), Reason::Suspicion),
             self.recovery.next_deadline(&self.cx),
             Deadline::of(self.cx.queues.next_check(), Reason::Queue),
             Deadline::of(self.cx.outbox.due(), Reason::Queue),
@@ -676,6 +737,13 @@ impl Layer {
             for removal in self.members.reap(&self.cx) {
                 self.report_change(&removal);
             }
+        }
+    }
+
+    /// Returns the flapping members whose delay has ended to service.
+    pub(crate) fn end_due_delays(&mut self) {
+        while let Some(name) = self.flapping.take_due_return(self.cx.now()) {
+            self.set_reachability(&name, Cause::Answered);
         }
     }
 
@@ -722,7 +790,13 @@ impl Delegate for Layer {
         self.cx.set_now(now);
         match notification {
             Notification::Joined(member) => self.member_joined(member),
-            Notification::Left(member) => self.member_gone(member),
+            Notification::Dead { member, finding } => self.member_gone(member, Cause::of(finding)),
+            Notification::Left(member) if member.state == State::Left => {
+                self.member_gone(member, Cause::Left)
+            }
+            Notification::Left(_) => {}
+            Notification::Unreachable { member, finding } => self.member_unreachable(&member.name, finding),
+            Notification::Reachable(member) => self.member_answered(&member.name),
             Notification::Updated(member) => self.member_updated(member),
             Notification::Conflict { existing, other, .. } => self.name_claimed_twice(existing, other),
             Notification::Message { bytes: [], .. } => {}
@@ -800,6 +874,10 @@ impl Delegate for Layer {
     /// A container or a virtual machine often restarts under its name at another address.
     fn releases_dead_names(&self) -> bool {
         true
+    }
+
+    fn detects_unreachable(&self, member: &Identity) -> bool {
+        mark::has_reachability(&member.meta)
     }
 
     fn ack_payload(&mut self, out: &mut Vec<u8>) -> bool {

@@ -15,17 +15,18 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `names`, `tags`, `member`, `stats`, `pattern`, `query`, `user_event` | plain public types |
+//! | `names`, `tags`, `member`, `condition`, `stats`, `pattern`, `query`, `user_event` | plain public types |
 //! | `snapshot`, `policy`, `config`, `command`, `event` | the file format, and the interface of a node |
-//! | `lamport`, `message`, `deadline` | helpers without state of a node |
+//! | `lamport`, `message`, `mark`, `deadline` | helpers without state of a node |
 //! | `output`, `context` | time, settings, randomness, counters, broadcast queues and events |
 //! | `delivery`, `joins` | which user events and queries are new; the join commands |
 //! | `members` | the member table, intents, reaping and name conflicts |
-//! | `events`, `queries`, `keys`, `coordinate`, `recovery`, `persistence`, `tasks` | the other parts |
+//! | `events`, `queries`, `keys`, `coordinate`, `flapping`, `recovery`, `persistence`, `tasks` | the other parts |
 //! | `layer` | routes messages, notifications, full states and deadlines to the parts |
 //! | `node` | routes inputs and commands to the two layers |
 
 mod command;
+mod condition;
 mod config;
 mod context;
 pub mod coordinate;
@@ -33,10 +34,12 @@ mod deadline;
 mod delivery;
 mod event;
 mod events;
+mod flapping;
 mod joins;
 mod keys;
 mod lamport;
 mod layer;
+mod mark;
 mod member;
 mod members;
 mod message;
@@ -59,6 +62,7 @@ mod user_event;
 mod tests;
 
 pub use command::{Command, Failure, Outcome};
+pub use condition::{Cause, Condition, Transition, TransitionKind};
 pub use config::{Config, ConfigError, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 pub use coordinate::Coordinate;
 pub use event::{Event, MemberEvent, MemberEventKind, UserEvent};

@@ -8,6 +8,7 @@ use core::mem;
 use core::time::Duration;
 
 use crate::serf::command::{Command, Failure, Outcome};
+use crate::serf::condition::Condition;
 use crate::serf::config::{Config, ConfigError, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 use crate::serf::context::Context;
 use crate::serf::coordinate::Coordinate;
@@ -18,12 +19,13 @@ use crate::serf::event::Event;
 use crate::serf::events::NewEvent;
 use crate::serf::joins::JoinRequest;
 use crate::serf::layer::{Layer, LeaveRequest};
+use crate::serf::mark;
 use crate::serf::member::{Member, NodeState};
 use crate::serf::members::table::{Record, Table};
 use crate::serf::queries::outgoing::Requester;
 use crate::serf::queries::{cluster_size, default_timeout};
 use crate::serf::stats::{Gauges, Stats};
-use crate::serf::tags::{self, Tags};
+use crate::serf::tags::Tags;
 use crate::serf::tasks::leave::PendingLeave;
 use crate::serf::tasks::{Task, Tasks};
 use crate::swim::{
@@ -85,7 +87,7 @@ impl Node {
     /// Returns the first invalid setting: one that [`Config::check`] rejects, or one of the gossip layer.
     pub fn new(mut config: Config, seed: [u8; 32], now: Instant) -> Result<Self, ConfigError> {
         config.check()?;
-        config.gossip.meta = tags::encode(config.protocol_version, &config.tags)?;
+        config.gossip.meta = mark::meta(&config, &config.tags)?;
         config.gossip.protocol_version = GOSSIP_VERSION;
         config.gossip.delegate_versions =
             [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, config.protocol_version];
@@ -131,7 +133,20 @@ impl Node {
         self.layer.recovery().silent().to_vec()
     }
 
-    /// Changes whenever [`Node::members`] or [`Node::silent_members`] changes, and when the first state is
+    /// Like [`Node::members`], with the condition of each member.
+    pub fn conditions(&self) -> Vec<(Member, Condition)> {
+        let mut members: Vec<_> =
+            self.table().iter().map(|record| (record.to_member(), record.condition())).collect();
+        members.sort_unstable_by(|(a, _), (b, _)| a.name.cmp(&b.name));
+        members
+    }
+
+    /// The condition of the member with this name.
+    pub fn condition(&self, name: &[u8]) -> Option<Condition> {
+        self.table().get(name).map(Record::condition)
+    }
+
+    /// Changes whenever [`Node::conditions`] or [`Node::silent_members`] changes, and when the first state is
     /// merged.
     pub fn members_version(&self) -> u64 {
         self.table().version() + self.layer.recovery().version()
@@ -343,7 +358,7 @@ impl Node {
     }
 
     fn set_tags(&mut self, id: CommandId, tags: Tags) {
-        let meta = match tags::encode(self.config().protocol_version, &tags) {
+        let meta = match mark::meta(self.config(), &tags) {
             Ok(meta) => meta,
             Err(too_long) => return self.cx_mut().fail(id, too_long.into()),
         };
@@ -480,6 +495,7 @@ impl Node {
 
     fn handle_deadlines(&mut self) {
         self.layer.reap_if_due();
+        self.layer.end_due_delays();
 
         if let Some(peer) = self.layer.begin_due_reconnect() {
             self.start_push_pull(Task::Reconnect, vec![peer]);

@@ -14,6 +14,8 @@ pub struct Stats {
     pub left: u64,
     /// Members that failed.
     pub failed: u64,
+    /// Members that became unreachable.
+    pub unreachable: u64,
     /// Members that changed their tags, address or versions.
     pub updates: u64,
     /// New user events.
@@ -102,6 +104,8 @@ pub struct Gauges {
     pub left: usize,
     /// Members that the gossip layer suspects.
     pub suspected: usize,
+    /// Members that are unreachable; see [`crate::serf::Condition::is_unreachable`].
+    pub unreachable: usize,
     /// Whether the node still tries to rejoin the members of its snapshot.
     pub rejoining: bool,
     /// Whether the member list is incomplete: the node has or expects a cluster, but has merged no full state yet.

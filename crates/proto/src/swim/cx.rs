@@ -83,9 +83,12 @@ fn to_event(notification: &Notification<'_>) -> Option<Event> {
         Notification::PingCompleted { member, rtt, payload } => {
             Event::PingCompleted { member: member.clone(), rtt, payload: payload.to_vec() }
         }
-        Notification::RemoteState { .. } | Notification::LostInSilence(_) | Notification::UnknownPeer(_) => {
-            return None;
-        }
+        Notification::RemoteState { .. }
+        | Notification::LostInSilence(_)
+        | Notification::UnknownPeer(_)
+        | Notification::Dead { .. }
+        | Notification::Unreachable { .. }
+        | Notification::Reachable(_) => return None,
     };
     Some(event)
 }

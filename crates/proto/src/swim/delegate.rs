@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use crate::swim::broadcast::{Backlog, Recipient};
 use crate::swim::certificate::PeerCertificate;
+use crate::swim::finding::Finding;
 use crate::swim::identity::{Address, Identity, Peer};
 use crate::swim::member::{Member, State};
 use crate::swim::time::Instant;
@@ -88,6 +89,12 @@ pub trait Delegate {
     /// Whether a node at another address may take over the name of a dead member as soon as it refutes the death.
     /// Applies only while [`crate::swim::Config::dead_node_reclaim`] is zero.
     fn releases_dead_names(&self) -> bool {
+        false
+    }
+
+    /// Whether a member observes others on request, and reads reports of unreachable members. If that is false for
+    /// the local node, it never receives [`Notification::Unreachable`].
+    fn detects_unreachable(&self, member: &Identity) -> bool {
         false
     }
 
@@ -197,4 +204,20 @@ pub enum Notification<'a> {
     LostInSilence(&'a Member),
     /// A node that is unknown or dead here has pinged this node by name. So it lists this node as a member.
     UnknownPeer(&'a Peer),
+    /// Precedes the `Left` of a member that was declared dead.
+    Dead {
+        /// The dead member.
+        member: &'a Member,
+        /// The reason.
+        finding: &'a Finding,
+    },
+    /// Several observers cannot reach a member. `Reachable` or `Left` follows.
+    Unreachable {
+        /// The member, which is alive or suspect.
+        member: &'a Member,
+        /// The reason.
+        finding: &'a Finding,
+    },
+    /// An unreachable member has answered again.
+    Reachable(&'a Member),
 }

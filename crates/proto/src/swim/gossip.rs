@@ -26,6 +26,7 @@ use crate::swim::exchange::request::{Ended, IDENTIFY_SEQ, Purpose, Reply, Reques
 use crate::swim::exchange::schedule::PushPullSchedule;
 use crate::swim::exchange::stream_limit::StreamLimit;
 use crate::swim::exchange::streams::{Connected, Streams, encode_error, report_bad_request};
+use crate::swim::finding::Evidence;
 use crate::swim::identity::{Address, Peer};
 use crate::swim::link::codecs::{Encoding, codecs_for_reply};
 use crate::swim::link::exposure::warn_of_exposure;
@@ -37,7 +38,7 @@ use crate::swim::member::{Member, Slot, State};
 use crate::swim::members::table::Members;
 use crate::swim::members::update::{AliveOutcome, Change, Unreachable, Update};
 use crate::swim::members::view::View;
-use crate::swim::message::{Outgoing, Piggyback, alive_claim, encode, record_claim};
+use crate::swim::message::{Outgoing, Piggyback, alive_claim, encode, read_evidence, record_claim};
 use crate::swim::origin::Origin;
 use crate::swim::pending::PendingCommands;
 use crate::swim::rng::Rng;
@@ -459,7 +460,7 @@ impl Gossip {
             Kind::Nack => self.receive_nack(cx, from, Nack::read(reader)?),
             Kind::Alive => self.receive_alive(cx, from, &Alive::read(reader)?),
             Kind::Suspect => self.receive_suspect(cx, from, &Accusation::read(reader)?),
-            Kind::Dead => self.receive_dead(cx, from, &Accusation::read(reader)?),
+            Kind::Dead => self.receive_dead(cx, from, &Accusation::read(reader)?, read_evidence(body)),
             Kind::User => cx.notify_message(from, body),
             _ => return Err(Malformed::UnexpectedKind(kind)),
         }
@@ -529,9 +530,15 @@ impl Gossip {
         self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation: false });
     }
 
-    fn receive_dead(&mut self, cx: &mut Cx<'_>, from: &Address, accusation: &Accusation<'_>) {
+    fn receive_dead(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: &Address,
+        accusation: &Accusation<'_>,
+        evidence: Evidence,
+    ) {
         let has_missed_refutation = accusation.incarnation < self.view.local().incarnation;
-        self.apply_dead(cx, accusation);
+        self.apply_dead(cx, accusation, evidence);
         self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
     }
 
@@ -576,8 +583,8 @@ impl Gossip {
         }
     }
 
-    fn apply_dead(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>) {
-        if let Some(update) = self.view.apply_dead(&mut self.env, cx, accusation) {
+    fn apply_dead(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>, evidence: Evidence) {
+        if let Some(update) = self.view.apply_dead(&mut self.env, cx, accusation, evidence) {
             self.spread(cx, update);
         }
     }
@@ -614,7 +621,7 @@ impl Gossip {
 
     fn handle_change(&mut self, cx: &mut Cx<'_>, change: Change) {
         match change {
-            Change::Alive | Change::SuspectedLocally | Change::Confirmed => {}
+            Change::Alive(_) | Change::SuspectedLocally | Change::Confirmed => {}
             Change::Moved(slot) => self.checks.forget_port(slot),
             Change::SuspectedByPeer(slot) => self.begin_check(cx, slot),
             Change::Gone(slot) => {
@@ -999,7 +1006,7 @@ impl Gossip {
                 }
                 // Dead members become suspect first, so that they can refute.
                 State::Suspect | State::Dead => self.apply_suspect(cx, &accusation_by(me.as_bytes())),
-                State::Left => self.apply_dead(cx, &accusation_by(claim.name)),
+                State::Left => self.apply_dead(cx, &accusation_by(claim.name), Evidence::Unknown),
             }
         }
 

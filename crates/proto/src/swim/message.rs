@@ -4,11 +4,13 @@ use alloc::vec::Vec;
 
 use crate::swim::config::Config;
 use crate::swim::delegate::Claim;
+use crate::swim::finding::Evidence;
 use crate::swim::identity::{Name, Peer};
 use crate::swim::member::State;
 use crate::swim::origin::Origin;
+use crate::wire::msgpack::Reader;
 use crate::wire::swim::{self, Accusation, Alive, Kind, NodeState, Ping, Source};
-use crate::wire::value::Value;
+use crate::wire::value::{Value, messages};
 
 /// A message for one peer.
 #[derive(Debug)]
@@ -35,6 +37,33 @@ pub(crate) struct Broadcast {
     pub(crate) message: Vec<u8>,
     /// The peer that does not need the message.
     pub(crate) origin: Origin,
+}
+
+messages! {
+    /// An [`Accusation`] with its [`Evidence`]. HashiCorp's Serf ignores the further key.
+    #[derive(Copy)]
+    pub(crate) struct Verdict<'a> {
+        pub(crate) incarnation: u32 = Incarnation,
+        pub(crate) node: &'a [u8] = Node,
+        pub(crate) from: &'a [u8] = From,
+        pub(crate) evidence: u8 = Evidence if is_set,
+    }
+}
+
+impl<'a> Verdict<'a> {
+    pub(crate) fn new(accusation: &Accusation<'a>, evidence: Evidence) -> Self {
+        let Accusation { incarnation, node, from } = *accusation;
+        Self { incarnation, node, from, evidence: evidence as u8 }
+    }
+
+    pub(crate) fn accusation(&self) -> Accusation<'a> {
+        Accusation { incarnation: self.incarnation, node: self.node, from: self.from }
+    }
+}
+
+/// The evidence in the body of a dead message. A value of another type is no reason to reject the message.
+pub(crate) fn read_evidence(body: &[u8]) -> Evidence {
+    Evidence::from_wire(Verdict::read(&mut Reader::new(body)).map_or(0, |verdict| verdict.evidence))
 }
 
 pub(crate) fn encode<'a>(kind: Kind, message: &impl Value<'a>) -> Vec<u8> {

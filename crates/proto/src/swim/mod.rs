@@ -15,7 +15,7 @@
 //! | Modules | Content |
 //! |---|---|
 //! | `time`, `time_map`, `rng`, `limits`, `quota`, `stats`, `log`, `identity`, `certificate` | basic types |
-//! | `origin`, `broadcast`, `member`, `suspicion`, `config`, `machine`, `delegate`, `command` | interface |
+//! | `origin`, `broadcast`, `member`, `finding`, `suspicion`, `config`, `machine`, `delegate`, `command` | interface |
 //! | `timer`, `message`, `env`, `cx` | what each part gets and returns |
 //! | `link` | keys, nonces, codecs and buffers: seals and opens datagrams and streams |
 //! | `members` | the table, the rules for claims, suspicions, departed members, verification |
@@ -36,6 +36,7 @@ mod detector;
 mod dissemination;
 mod env;
 mod exchange;
+mod finding;
 #[cfg(test)]
 mod fixtures;
 mod gossip;
@@ -65,6 +66,7 @@ pub use config::{Config, ConfigError, LABEL_MAX, Limits, META_MAX, PROTOCOL_MAX,
 pub use delegate::{Claim, Delegate, Notification, Refusal};
 pub use dissemination::queue::{Order, TransmitQueue, retransmit_limit, urgent_transmissions};
 pub use exchange::schedule::push_pull_scale;
+pub use finding::{Evidence, Finding};
 pub use gossip::Gossip;
 pub use identity::{Address, Host, Identity, Interner, LoggedName, Name, Peer};
 pub use ipnet::IpNet;

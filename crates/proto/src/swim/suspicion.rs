@@ -65,6 +65,11 @@ impl Suspicion {
         self.has_evidence = true;
     }
 
+    /// Whether this node has evidence that the process is gone.
+    pub(crate) fn has_evidence(&self) -> bool {
+        self.has_evidence
+    }
+
     /// Starts the timeout anew. The confirmations stay.
     pub(crate) fn restart(&mut self, now: Instant) {
         self.began = now;

@@ -30,6 +30,7 @@ use core::time::Duration;
 use self::intents::{Intent, IntentBuffer, IntentKind, IntentSource};
 use self::log::MemberLog;
 use self::table::{Record, Table};
+use crate::serf::condition::{Cause, Condition};
 use crate::serf::config::Config;
 use crate::serf::context::Context;
 use crate::serf::event::{MemberChange, MemberEventKind};
@@ -38,7 +39,7 @@ use crate::serf::member::Status;
 use crate::serf::message::{Exchange, encode};
 use crate::serf::output::broadcast::QueueKind;
 use crate::serf::snapshot::Snapshot;
-use crate::swim::{self, Identity, Instant, LoggedName, Name, Origin, Severity, State, Topic};
+use crate::swim::{self, Identity, Instant, LoggedName, Name, Origin, Severity, Topic};
 use crate::wire::serf::{Join, Leave, PushPull};
 use crate::wire::{MessageKind, tags};
 
@@ -108,6 +109,11 @@ impl Members {
 
     pub(crate) fn log_change(&mut self, cx: &mut Context, change: &MemberChange) {
         self.log.write(cx, change);
+        if change.kind == MemberEventKind::Failed
+            && let Some(record) = self.table.get(change.identity.name.as_bytes())
+        {
+            self.log.write_cause(cx, record);
+        }
     }
 
     fn change(&self, kind: MemberEventKind, at: usize) -> MemberChange {
@@ -118,11 +124,11 @@ impl Members {
     // Notifications of the gossip layer
 
     /// Adds live members without reporting a change. Known members stay unchanged.
-    pub(crate) fn add_silently(&mut self, members: &[swim::Member]) {
+    pub(crate) fn add_silently(&mut self, now: Instant, members: &[swim::Member]) {
         self.table.reserve(members.len());
         for member in members {
             if self.table.find(member.name.as_bytes()).is_none() {
-                self.table.insert(Record::new(member.identity.clone(), Status::Alive));
+                self.table.insert(Record::new(member.identity.clone(), now));
             }
         }
     }
@@ -130,12 +136,12 @@ impl Members {
     /// Applies the join of a member that was unknown or gone. The first one is the local node.
     pub(crate) fn mark_joined(&mut self, cx: &mut Context, identity: &Arc<Identity>) -> MemberChange {
         let at = match self.table.find(identity.name.as_bytes()) {
-            None => self.table.insert(self.new_record(identity)),
+            None => self.insert(cx.now(), identity),
             Some(at) => {
                 if is_flap(cx, &self.table[at]) {
                     cx.stats.flaps += 1;
                 }
-                self.table.set_status(at, Status::Alive, cx.now());
+                self.table.set_status(at, Status::Alive, Cause::Joined, cx.now());
                 self.table.set_identity(at, identity.clone());
                 at
             }
@@ -146,34 +152,35 @@ impl Members {
         self.change(MemberEventKind::Join, at)
     }
 
-    /// Creates the record of a new member, with the intent that has arrived before it.
-    fn new_record(&self, identity: &Arc<Identity>) -> Record {
-        let Some(intent) = self.intents.get(identity.name.as_bytes()) else {
-            return Record::new(identity.clone(), Status::Alive);
-        };
+    /// Adds a new member, with the intent that has arrived before it. Returns its index.
+    fn insert(&mut self, now: Instant, identity: &Arc<Identity>) -> usize {
+        let at = self.table.insert(Record::new(identity.clone(), now));
+        let Some(intent) = self.intents.get(identity.name.as_bytes()) else { return at };
 
-        let (status, source) = match intent.kind {
-            IntentKind::Join => (Status::Alive, intent.source),
-            IntentKind::Leave => (Status::Leaving, IntentSource::Message),
-        };
-        let mut record = Record::new(identity.clone(), status);
-        record.set_status_ltime(intent.ltime, source);
-        record
+        match intent.kind {
+            IntentKind::Join => self.table.record_mut(at).set_status_ltime(intent.ltime, intent.source),
+            IntentKind::Leave => {
+                self.table.record_mut(at).set_status_ltime(intent.ltime, IntentSource::Message);
+                self.table.set_status(at, Status::Leaving, Cause::Left, now);
+            }
+        }
+        at
     }
 
-    /// Decides whether a member that is gone has left or failed. `state` is its state in the gossip layer.
-    pub(crate) fn mark_gone(&mut self, cx: &mut Context, name: &[u8], state: State) -> Option<MemberChange> {
+    /// Decides whether a member that is gone has left or failed. `cause` is that of the gossip layer:
+    /// [`Cause::Left`], or the reason for its death.
+    pub(crate) fn mark_gone(&mut self, cx: &mut Context, name: &[u8], cause: Cause) -> Option<MemberChange> {
         let at = self.table.find(name)?;
         match self.table[at].status() {
-            // The member's own leave message in the gossip layer, `State::Left`, can arrive before its leave
-            // intent.
-            Status::Alive if state != State::Left => {
-                self.table.set_status(at, Status::Failed, cx.now());
+            // The member's own leave message in the gossip layer can arrive before its leave intent.
+            Status::Alive if cause != Cause::Left => {
+                self.table.set_status(at, Status::Failed, cause, cx.now());
                 cx.stats.failed += 1;
                 Some(self.change(MemberEventKind::Failed, at))
             }
             Status::Alive | Status::Leaving => {
-                self.table.set_status(at, Status::Left, cx.now());
+                let cause = if cause == Cause::Left { cause } else { self.table[at].cause().clone() };
+                self.table.set_status(at, Status::Left, cause, cx.now());
                 cx.stats.left += 1;
                 Some(self.change(MemberEventKind::Leave, at))
             }
@@ -194,6 +201,29 @@ impl Members {
         cx.stats.updates += 1;
         warn_of_bad_tags(cx, identity);
         Some(self.change(MemberEventKind::Update, at))
+    }
+
+    /// Takes a member out of service, or back into it. Returns false if that changes nothing.
+    pub(crate) fn set_reachability(&mut self, cx: &mut Context, name: &[u8], cause: Cause) -> bool {
+        let Some(at) = self.table.find(name) else { return false };
+        let record = &self.table[at];
+        let is_unreachable = cause != Cause::Answered;
+        if !record.status().is_present() || !(is_unreachable || record.is_unreachable()) {
+            return false;
+        }
+
+        if is_unreachable && !record.is_unreachable() {
+            cx.stats.unreachable += 1;
+        }
+        // The cause of a leave stays: it becomes that of the status `left`.
+        let is_leaving = record.status() == Status::Leaving;
+        let cause = if is_leaving { record.cause().clone() } else { cause };
+        self.table.set_condition(at, Condition { is_unreachable, since: cx.now(), cause });
+
+        if !is_leaving {
+            self.log.write_cause(cx, &self.table[at]);
+        }
+        !is_leaving
     }
 
     // Intents
@@ -218,7 +248,7 @@ impl Members {
         // The member may have joined again before the gossip layer noticed that it had left.
         if record.status() == Status::Leaving {
             record.cancel_prune();
-            self.table.set_status(at, Status::Alive, cx.now());
+            self.table.set_status(at, Status::Alive, Cause::Joined, cx.now());
         }
         true
     }
@@ -263,19 +293,21 @@ impl Members {
         let change = match status {
             Status::None => return LeaveOutcome::Ignored,
             Status::Alive => {
-                self.table.set_status(at, Status::Leaving, cx.now());
+                // An intent does not name its author. An unreachable member has not sent it.
+                let cause = if record.is_unreachable() { Cause::Forced } else { Cause::Left };
+                self.table.set_status(at, Status::Leaving, cause, cx.now());
                 None
             }
-            Status::Failed => Some(self.declare_left(cx.now(), at)),
+            Status::Failed => Some(self.declare_left(cx.now(), at, Cause::Forced)),
             Status::Leaving | Status::Left => None,
         };
         LeaveOutcome::Applied { change, must_prune }
     }
 
     /// Changes a failed member to left.
-    fn declare_left(&mut self, now: Instant, at: usize) -> MemberChange {
+    fn declare_left(&mut self, now: Instant, at: usize, cause: Cause) -> MemberChange {
         // The tombstone starts with this change. Counted from the failure, it could expire at once.
-        self.table.set_status(at, Status::Left, now);
+        self.table.set_status(at, Status::Left, cause, now);
         MemberChange { is_forced: true, ..self.change(MemberEventKind::Leave, at) }
     }
 
@@ -369,7 +401,8 @@ impl Members {
             // incremented at every hop, it could overtake the join of a member that has returned.
             Status::Failed if ltime >= record.status_ltime() => {
                 record.set_status_ltime(ltime, IntentSource::Message);
-                LeaveOutcome::Applied { change: Some(self.declare_left(cx.now(), at)), must_prune: false }
+                let change = self.declare_left(cx.now(), at, Cause::Reported { reporter: None });
+                LeaveOutcome::Applied { change: Some(change), must_prune: false }
             }
             // The gossip layer has merged the peer's list and still considers the member alive. So the leave
             // counts only if the peer received a later intent than this node. Adding one to the time could
@@ -534,7 +567,10 @@ mod tests {
     fn leave_of_a_failed_member_returns_a_forced_change_once() {
         let cx = &mut context();
         let mut members = members(&["a"]);
-        assert_eq!(members.mark_gone(cx, b"a", State::Dead).unwrap().kind, MemberEventKind::Failed);
+        assert_eq!(
+            members.mark_gone(cx, b"a", Cause::Reported { reporter: None }).unwrap().kind,
+            MemberEventKind::Failed
+        );
 
         let LeaveOutcome::Applied { change: Some(change), must_prune: true } = leave(&mut members, cx, "a")
         else {
@@ -551,7 +587,10 @@ mod tests {
         assert!(matches!(leave(&mut members, cx, "a"), LeaveOutcome::Applied { change: None, .. }));
         assert!(members.prune(b"a").is_none());
 
-        assert_eq!(members.mark_gone(cx, b"a", State::Dead).unwrap().kind, MemberEventKind::Leave);
+        assert_eq!(
+            members.mark_gone(cx, b"a", Cause::Reported { reporter: None }).unwrap().kind,
+            MemberEventKind::Leave
+        );
         assert_eq!(members.complete_prune(b"a").unwrap().kind, MemberEventKind::Reap);
         assert!(members.table().get(b"a").is_none());
     }

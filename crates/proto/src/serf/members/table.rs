@@ -1,6 +1,7 @@
 //! All members, failed and left ones included: a dense vector with a hash index by name, and counts by
 //! status.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,6 +12,7 @@ use core::slice;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
+use crate::serf::condition::{Cause, Condition};
 use crate::serf::member::{Member, Status};
 use crate::serf::members::intents::{Intent, IntentSource};
 use crate::swim::{Address, Identity, Instant, Name, Peer};
@@ -23,18 +25,25 @@ pub(crate) struct Record {
     status_ltime: u64,
     status_source: IntentSource,
     awaits_prune: bool,
-    gone_since: Option<Instant>,
+    is_unreachable: bool,
+    /// When the status or the reachability last changed.
+    since: Instant,
+    /// `None` for [`Cause::Joined`], so that most records need no memory for it.
+    cause: Option<Box<Cause>>,
 }
 
 impl Record {
-    pub(super) fn new(identity: Arc<Identity>, status: Status) -> Self {
+    /// The record of a member that has just joined.
+    pub(super) fn new(identity: Arc<Identity>, now: Instant) -> Self {
         Self {
             identity,
-            status,
+            status: Status::Alive,
             status_ltime: 0,
             status_source: IntentSource::Message,
             awaits_prune: false,
-            gone_since: None,
+            is_unreachable: false,
+            since: now,
+            cause: None,
         }
     }
 
@@ -71,7 +80,19 @@ impl Record {
 
     /// When the member failed or left. None if it is present.
     pub(crate) fn gone_since(&self) -> Option<Instant> {
-        self.gone_since
+        if self.status.is_present() { None } else { Some(self.since) }
+    }
+
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.is_unreachable
+    }
+
+    pub(crate) fn cause(&self) -> &Cause {
+        self.cause.as_deref().unwrap_or(&Cause::Joined)
+    }
+
+    pub(crate) fn condition(&self) -> Condition {
+        Condition { is_unreachable: self.is_unreachable, since: self.since, cause: self.cause().clone() }
     }
 
     pub(crate) fn to_member(&self) -> Member {
@@ -110,6 +131,8 @@ pub(crate) struct Table {
     hasher: FixedState,
     /// Number of records, indexed by [`Status`].
     counts: [usize; 5],
+    /// Number of unreachable members.
+    unreachable: usize,
     /// Failed and left members, by the time of that change.
     gone: BTreeSet<(Instant, Name)>,
     version: u64,
@@ -123,6 +146,7 @@ impl Table {
             // Peers choose the names. With a known seed they could create hash collisions.
             hasher: FixedState::with_seed(seed),
             counts: [0; 5],
+            unreachable: 0,
             gone: BTreeSet::new(),
             version: 1,
         }
@@ -139,6 +163,11 @@ impl Table {
 
     pub(crate) fn count(&self, status: Status) -> usize {
         self.counts[status as usize]
+    }
+
+    /// Number of unreachable members.
+    pub(crate) fn unreachable(&self) -> usize {
+        self.unreachable
     }
 
     /// Number of members that are alive or leaving.
@@ -216,20 +245,33 @@ impl Table {
         at
     }
 
-    /// Changes the status of a member. `now` becomes the time at which it failed or left.
-    pub(super) fn set_status(&mut self, at: usize, status: Status, now: Instant) {
+    /// Changes the status of a member. A member that has failed or left is no longer unreachable.
+    pub(super) fn set_status(&mut self, at: usize, status: Status, cause: Cause, now: Instant) {
         let record = &mut self.records[at];
-        if let Some(since) = record.gone_since.take() {
+        if let Some(since) = record.gone_since() {
             self.gone.remove(&(since, record.name().clone()));
         }
         if !status.is_present() {
-            record.gone_since = Some(now);
             self.gone.insert((now, record.name().clone()));
         }
 
         self.counts[record.status as usize] -= 1;
         self.counts[status as usize] += 1;
         record.status = status;
+
+        let is_unreachable = record.is_unreachable && status.is_present();
+        self.set_condition(at, Condition { is_unreachable, since: now, cause });
+    }
+
+    /// Changes the condition of a member that is present, or has just changed its status.
+    pub(super) fn set_condition(&mut self, at: usize, condition: Condition) {
+        let record = &mut self.records[at];
+        self.unreachable -= usize::from(record.is_unreachable);
+        self.unreachable += usize::from(condition.is_unreachable);
+
+        record.is_unreachable = condition.is_unreachable;
+        record.since = condition.since;
+        record.cause = if condition.cause == Cause::Joined { None } else { Some(Box::new(condition.cause)) };
         self.version += 1;
     }
 
@@ -239,7 +281,7 @@ impl Table {
         self.version += 1;
     }
 
-    /// Removes a record. The last record takes its index.
+    /// Removes the record of a member that has failed or left. The last record takes its index.
     pub(super) fn remove(&mut self, at: usize) {
         let removed_hash = hash(&self.hasher, &self.records[at]);
         if let Ok(entry) = self.by_name.find_entry(removed_hash, |index| *index as usize == at) {
@@ -253,7 +295,7 @@ impl Table {
         }
 
         let record = self.records.swap_remove(at);
-        if let Some(since) = record.gone_since {
+        if let Some(since) = record.gone_since() {
             self.gone.remove(&(since, record.name().clone()));
         }
         self.counts[record.status as usize] -= 1;
@@ -281,7 +323,7 @@ mod tests {
     fn table(names: &[&str]) -> Table {
         let mut table = Table::new(1);
         for name in names {
-            table.insert(Record::new(identity(name, 2), Status::Alive));
+            table.insert(Record::new(identity(name, 2), Instant::ZERO));
         }
         table
     }
@@ -297,12 +339,12 @@ mod tests {
     #[test]
     fn gone_members_are_ordered_by_their_latest_change() {
         let mut table = table(&["a", "b", "c"]);
-        table.set_status(0, Status::Failed, Instant::from_nanos(1));
-        table.set_status(1, Status::Failed, Instant::from_nanos(2));
-        table.set_status(0, Status::Left, Instant::from_nanos(3));
+        table.set_status(0, Status::Failed, Cause::Joined, Instant::from_nanos(1));
+        table.set_status(1, Status::Failed, Cause::Joined, Instant::from_nanos(2));
+        table.set_status(0, Status::Left, Cause::Joined, Instant::from_nanos(3));
         assert_eq!(table.gone().collect::<Vec<_>>(), [1, 0]);
 
-        table.set_status(1, Status::Alive, Instant::from_nanos(4));
+        table.set_status(1, Status::Alive, Cause::Joined, Instant::from_nanos(4));
         assert_eq!(table.first_gone(), Some(Instant::from_nanos(3)));
         assert_eq!(table.count(Status::Failed), 0);
     }

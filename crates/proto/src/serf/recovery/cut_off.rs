@@ -103,13 +103,13 @@ mod tests {
     use core::time::Duration;
 
     use super::*;
+    use crate::serf::condition::Cause;
     use crate::serf::tests::{context, members};
-    use crate::swim::State;
 
     /// The silent members after the first of these peers has failed.
     fn after_failure(cx: &mut Context, peers: &[&str]) -> SilentMembers {
         let mut members = members(peers);
-        let change = members.mark_gone(cx, peers[0].as_bytes(), State::Dead).unwrap();
+        let change = members.mark_gone(cx, peers[0].as_bytes(), Cause::Reported { reporter: None }).unwrap();
 
         let mut silent = SilentMembers::default();
         silent.insert(cx, members.table(), &change.identity);

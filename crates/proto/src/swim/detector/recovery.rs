@@ -233,6 +233,7 @@ fn refutable_death(env: &Env, member: &Member, sender: &Peer) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::swim::finding::Evidence;
     use crate::swim::fixtures::{address, cx, env, identity, peer, slot, view};
     use crate::wire::swim::Accusation;
 
@@ -261,7 +262,7 @@ mod tests {
         assert!(recovery.record_claimant(&env, &view, slot(&view, 1), address(9)));
         assert!(recovery.invite_claimants(&env, view.members()).is_empty());
 
-        view.apply_dead(&mut env, &mut cx(&mut ()), &ACCUSATION);
+        view.apply_dead(&mut env, &mut cx(&mut ()), &ACCUSATION, Evidence::Unknown);
         let invited = recovery.invite_claimants(&env, view.members());
 
         assert_eq!(invited[0].to, Peer::new(address(9), "n1".into()));

@@ -15,8 +15,8 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use slab::Slab;
 
-use crate::swim::identity::{Address, Identity, Peer};
-use crate::swim::limits::USUAL_CLAIM_MAX;
+use crate::swim::identity::{Address, Identity, Name, Peer};
+use crate::swim::limits::{ACCUSER_MAX, USUAL_CLAIM_MAX};
 use crate::swim::member::{Member, Slot, State};
 use crate::swim::origin::fnv1a;
 use crate::swim::rng::Rng;
@@ -146,6 +146,14 @@ impl Members {
     /// Finds a member by its name.
     pub fn get(&self, name: &[u8]) -> Option<&Member> {
         self.find(name).map(|slot| &self[slot])
+    }
+
+    /// The name of an accuser, to be stored. A name that no member has is cut after [`ACCUSER_MAX`] bytes.
+    pub(crate) fn share_name(&self, name: &[u8]) -> Name {
+        match self.get(name) {
+            Some(member) => member.name.clone(),
+            None => name[..name.len().min(ACCUSER_MAX)].into(),
+        }
     }
 
     /// Finds the member with the name and the address of this peer.

@@ -16,7 +16,7 @@ pub(crate) struct Update {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
     /// A member is alive: it is new, or has a new incarnation.
-    Alive,
+    Alive(Slot),
     /// A member is alive at another address than before.
     Moved(Slot),
     /// This node has begun a suspicion in its own name.

@@ -23,6 +23,7 @@ use crate::swim::config::Config;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::{Claim, Notification};
 use crate::swim::env::Env;
+use crate::swim::finding::{Evidence, Finding};
 use crate::swim::identity::{Address, Identity, LoggedName, Peer};
 use crate::swim::limits::{ACCUSER_MAX, CLAIM_MAX};
 use crate::swim::log::{Severity, Topic};
@@ -34,7 +35,7 @@ use crate::swim::members::suspicions::Suspicions;
 use crate::swim::members::table::{Forgotten, Members};
 use crate::swim::members::update::{AliveOutcome, Change, Expiry, Symptom, Unreachable, Update};
 use crate::swim::members::verification::{StoredClaim, Verifier};
-use crate::swim::message::{Broadcast, direct_accusation, encode, encode_alive};
+use crate::swim::message::{Broadcast, Verdict, direct_accusation, encode, encode_alive};
 use crate::swim::origin::Origin;
 use crate::swim::suspicion::Suspicion;
 use crate::swim::time::Instant;
@@ -185,7 +186,8 @@ impl View {
         self.has_left = true;
         let name = self.local().name.clone();
         let incarnation = self.local().incarnation;
-        self.apply_dead(env, cx, &Accusation { incarnation, node: name.as_bytes(), from: name.as_bytes() })
+        let leave = Accusation { incarnation, node: name.as_bytes(), from: name.as_bytes() };
+        self.apply_dead(env, cx, &leave, Evidence::Unknown)
     }
 
     /// Refutes a wrong claim about this node with a higher incarnation. `claimed` must be limited already.
@@ -361,7 +363,7 @@ impl View {
             cx.notify(Notification::Updated(member));
         }
 
-        let change = if has_moved { Change::Moved(slot) } else { Change::Alive };
+        let change = if has_moved { Change::Moved(slot) } else { Change::Alive(slot) };
         let broadcast =
             Broadcast { subject: member.name.clone(), message: encode_alive(claim), origin: cx.origin };
         Update { change, broadcast }
@@ -407,7 +409,7 @@ impl View {
         }
 
         if self.suspicions.confirm(env, slot, accusation.from) {
-            let broadcast = self.broadcast_of(cx, slot, Kind::Suspect, &accusation);
+            let broadcast = self.broadcast_of(cx, slot, encode(Kind::Suspect, &accusation));
             return Some(Update { change: Change::Confirmed, broadcast });
         }
         if self.members[slot].state != State::Alive {
@@ -424,7 +426,7 @@ impl View {
 
         let is_own = accusation.from == env.config().name.as_bytes();
         let change = if is_own { Change::SuspectedLocally } else { Change::SuspectedByPeer(slot) };
-        Some(Update { change, broadcast: self.broadcast_of(cx, slot, Kind::Suspect, &accusation) })
+        Some(Update { change, broadcast: self.broadcast_of(cx, slot, encode(Kind::Suspect, &accusation)) })
     }
 
     /// Accuses a member in the name of this node.
@@ -473,9 +475,14 @@ impl View {
             env.stats.degraded_timeouts += 1;
         }
 
+        let (evidence, reason) = if suspicion.has_evidence() {
+            (Evidence::Refusal, "connection refused")
+        } else {
+            (Evidence::Silence, "suspect timeout reached")
+        };
         let name = self.members[slot].name.clone();
         let text = format_args!(
-            "Marking {} as failed, suspect timeout reached ({confirmations} peer confirmations)",
+            "Marking {} as failed, {reason} ({confirmations} peer confirmations)",
             LoggedName(name.as_bytes())
         );
         env.log(Severity::Info, Topic::Membership, text);
@@ -483,7 +490,7 @@ impl View {
         let me = self.local().name.clone();
         let incarnation = self.members[slot].incarnation;
         let death = Accusation { incarnation, node: name.as_bytes(), from: me.as_bytes() };
-        let update = self.apply_dead(env, cx, &death)?;
+        let update = self.apply_dead(env, cx, &death, evidence)?;
         let member = &self.members[slot];
         if is_unwitnessed {
             cx.notify(Notification::LostInSilence(member));
@@ -505,6 +512,7 @@ impl View {
         env: &mut Env,
         cx: &mut Cx<'_>,
         accusation: &Accusation<'_>,
+        evidence: Evidence,
     ) -> Option<Update> {
         self.verifier.withdraw(accusation.node, accusation.incarnation);
 
@@ -522,9 +530,15 @@ impl View {
         let state = if accusation.node == accusation.from { State::Left } else { State::Dead };
         self.set_state(env, slot, state);
         env.stats.dead += 1;
-        cx.notify(Notification::Left(&self.members[slot]));
 
-        let broadcast = self.broadcast_of(cx, slot, Kind::Dead, &accusation);
+        let member = &self.members[slot];
+        if state == State::Dead {
+            let finding = Finding { evidence, reporter: self.members.share_name(accusation.from) };
+            cx.notify(Notification::Dead { member, finding: &finding });
+        }
+        cx.notify(Notification::Left(member));
+
+        let broadcast = self.broadcast_of(cx, slot, encode(Kind::Dead, &Verdict::new(&accusation, evidence)));
         Some(Update { change: Change::Gone(slot), broadcast })
     }
 
@@ -544,12 +558,12 @@ impl View {
     }
 
     /// The broadcast that passes on an accusation.
-    fn broadcast_of(&self, cx: &Cx<'_>, slot: Slot, kind: Kind, accusation: &Accusation<'_>) -> Broadcast {
+    fn broadcast_of(&self, cx: &Cx<'_>, slot: Slot, message: Vec<u8>) -> Broadcast {
         let member = &self.members[slot];
         // Messages are not sent back to their origin, but the accused must receive the accusation to refute
         // it. The sender of a datagram is easily forged.
         let origin = if cx.origin == Origin::at(&member.addr) { Origin::UNKNOWN } else { cx.origin };
-        Broadcast { subject: member.name.clone(), message: encode(kind, accusation), origin }
+        Broadcast { subject: member.name.clone(), message, origin }
     }
 
     // Steps that all claims share.
@@ -631,7 +645,9 @@ mod tests {
         let mut env = env();
         let mut view = view(&mut env, 2);
 
-        let update = view.apply_dead(&mut env, &mut cx(&mut ()), &accusation("n0", 7, "n1")).unwrap();
+        let update = view
+            .apply_dead(&mut env, &mut cx(&mut ()), &accusation("n0", 7, "n1"), Evidence::Unknown)
+            .unwrap();
 
         assert_eq!(update.change, Change::Refuted);
         assert_eq!(update.broadcast.message, encode_alive(&Claim::alive(&identity(0), 8)));
@@ -654,7 +670,7 @@ mod tests {
         let mut env = env();
         let mut view = view(&mut env, 3);
         for node in ["n1", "n2"] {
-            view.apply_dead(&mut env, &mut cx(&mut ()), &accusation(node, 1, "n0"));
+            view.apply_dead(&mut env, &mut cx(&mut ()), &accusation(node, 1, "n0"), Evidence::Unknown);
         }
         env.set_time(env.now() + Duration::from_secs(1));
 

@@ -5,6 +5,7 @@ use serfdom_proto::serf::{self, Command, Node, Outcome, QueryKey};
 use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::watch;
 
+use crate::condition::TransitionObserver;
 use crate::driver::diagnostics::DriverStats;
 use crate::driver::handler::{Effect, EventHandler};
 use crate::driver::requests::RequestSender;
@@ -17,13 +18,19 @@ use crate::node::serf::subscribers::Subscribers;
 use crate::node::serf::types::TypeFilter;
 use crate::stats::{MetricsObserver, MetricsSnapshot, Stats};
 
+/// The callbacks of the program.
+pub(super) struct Observers {
+    pub(super) metrics: Option<MetricsObserver>,
+    pub(super) transitions: Option<TransitionObserver>,
+}
+
 pub(super) struct SerfHandler {
     requests: RequestSender<Self>,
     queries: RunningQueries,
     subscribers: Subscribers,
     members_version: watch::Sender<u64>,
     types: TypeFilter,
-    metrics: Option<MetricsObserver>,
+    observers: Observers,
     files: FileWriters,
 }
 
@@ -32,7 +39,7 @@ impl SerfHandler {
         requests: RequestSender<Self>,
         subscribers: Subscribers,
         types: TypeFilter,
-        metrics: Option<MetricsObserver>,
+        observers: Observers,
         files: FileWriters,
     ) -> Self {
         Self {
@@ -41,7 +48,7 @@ impl SerfHandler {
             subscribers,
             members_version: watch::Sender::new(0),
             types,
-            metrics,
+            observers,
             files,
         }
     }
@@ -109,6 +116,11 @@ impl EventHandler for SerfHandler {
                 self.subscribers.publish(&Event::NameLost { ours, all });
                 return Effect::Stop;
             }
+            serf::Event::Transition(transition) => {
+                if let Some(observer) = &self.observers.transitions {
+                    observer.observe(*transition);
+                }
+            }
             serf::Event::Snapshot(write) => self.write_snapshot(write),
             serf::Event::KeysChanged { key, keys } => self.write_keyring(key, keys),
             _ => {}
@@ -124,7 +136,7 @@ impl EventHandler for SerfHandler {
             is_new
         });
 
-        if let Some(observer) = &self.metrics {
+        if let Some(observer) = &self.observers.metrics {
             let stats = Stats::of(node, driver, self.types.rejected());
             let events = node.take_event_names();
             let queries = node.take_query_names();

@@ -22,6 +22,8 @@ use serfdom_proto::serf::{Command, Coordinate, Member, Node, NodeState, Outcome,
 use serfdom_proto::swim::{Address, CommandId, Name, Peer};
 use tokio::sync::RwLock;
 
+use crate::clock::Dates;
+use crate::condition::Condition;
 use crate::config::Config;
 use crate::driver::Driver;
 use crate::driver::requests::Closed;
@@ -70,9 +72,10 @@ use crate::store::flush::Flush;
 ///
 /// # Callbacks
 ///
-/// [`Policies`](crate::Policies) and the [`MetricsObserver`](crate::MetricsObserver) run while their node is
-/// locked. A method that reads the state of the node, such as [`Serf::members`], would wait forever if they
-/// called it. It panics instead, which stops the node.
+/// [`Policies`](crate::Policies), the [`MetricsObserver`](crate::MetricsObserver) and the
+/// [`TransitionObserver`](crate::TransitionObserver) run while their node is locked. A method that reads the
+/// state of the node, such as [`Serf::members`], would wait forever if they called it. It panics instead, which
+/// stops the node.
 #[derive(Clone)]
 pub struct Serf<I = Name, A = Address> {
     inner: Arc<Inner<I, A>>,
@@ -210,6 +213,43 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         self.inner.members.get()
     }
 
+    /// Like [`Serf::members`], with the condition of each member: whether it is unreachable, and since when and why
+    /// it is in its state. Each call builds the list anew. After a change of a condition, [`Serf::members`] returns
+    /// a new list, too.
+    ///
+    /// ```
+    /// use serfdom::{Serf, Status};
+    ///
+    /// async fn follow_backends(serf: &Serf) {
+    ///     let mut watch = serf.watch_members();
+    ///     while watch.changed().await.is_some() {
+    ///         let mut backends = serf.conditions();
+    ///         backends.retain(|(member, condition)| member.status == Status::Alive && !condition.is_unreachable);
+    ///         println!("{} backends", backends.len());
+    ///     }
+    /// }
+    /// ```
+    ///
+    /// # Panics
+    /// If a [callback](Serf#callbacks) of this node calls it.
+    pub fn conditions(&self) -> Vec<(Member<I, A>, Condition)> {
+        let members = self.read(Node::conditions);
+        let dates = Dates::now();
+        let convert =
+            |(member, condition)| Some((convert_member(&member)?, Condition::of(condition, &dates)));
+        members.into_iter().filter_map(convert).collect()
+    }
+
+    /// The condition of the member with this name, if it is known.
+    ///
+    /// # Panics
+    /// If a [callback](Serf#callbacks) of this node calls it.
+    pub fn condition(&self, name: impl Into<I>) -> Option<Condition> {
+        let name = name.into().to_name();
+        let condition = self.read(|node| node.condition(name.as_bytes()))?;
+        Some(Condition::of(condition, &Dates::now()))
+    }
+
     /// The members that failed while this node was cut off, as they were before, sorted by name.
     ///
     /// A node is cut off if it loses one of several peers and no peer answers it meanwhile. [`Serf::members`]
@@ -223,7 +263,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         members.iter().filter_map(convert_member).collect()
     }
 
-    /// Returns a watch that waits for changes of the member list. The first one may already have happened.
+    /// Returns a watch that waits for changes of the member list, or of a [condition](Serf::conditions). The first
+    /// one may already have happened.
     pub fn watch_members(&self) -> MemberWatch<I, A> {
         self.inner.members.watch()
     }

@@ -16,7 +16,7 @@ use crate::node::endpoint::{self, Binding};
 use crate::node::error::StartError;
 use crate::node::serf::event::Event;
 use crate::node::serf::files::{self, OpenFiles};
-use crate::node::serf::handler::SerfHandler;
+use crate::node::serf::handler::{Observers, SerfHandler};
 use crate::node::serf::joiner::{OldEvents, SerfJoiner};
 use crate::node::serf::member_list::MemberList;
 use crate::node::serf::subscribers::{Subscribers, subscription};
@@ -66,6 +66,7 @@ fn run<I: Identity, A: NodeAddress>(
     let protocol = serf::Config {
         gossip,
         store_keys: files.has_keyring(),
+        report_transitions: config.transitions.is_some(),
         snapshot: files.take_restored(),
         ..config.serf
     };
@@ -77,7 +78,8 @@ fn run<I: Identity, A: NodeAddress>(
     let requests = RequestQueue::new();
     let (subscriber, events) = subscription(config.event_queue);
     let subscribers = Subscribers::new(subscriber);
-    let handler = SerfHandler::new(requests.sender(), subscribers, types.clone(), config.metrics, writers);
+    let observers = Observers { metrics: config.metrics, transitions: config.transitions };
+    let handler = SerfHandler::new(requests.sender(), subscribers, types.clone(), observers, writers);
     let changes = handler.watch_members();
 
     let driver = Driver::start(node, handler, requests, sockets, endpoint.runtime());

@@ -1,0 +1,63 @@
+//! The mark after a node's encoded tags. It announces the messages that the node reads beyond those of
+//! HashiCorp's Serf.
+//!
+//! The mark has two bytes of magic and one byte of capability bits. HashiCorp's agents ignore it, but pass it
+//! on with the tags. So it reaches all members, and disappears when another program takes over the name.
+
+use alloc::vec::Vec;
+
+use crate::serf::config::Config;
+use crate::serf::tags::{self, META_MAX, Tags, TagsTooLong};
+
+/// The first byte occurs neither in UTF-8 nor at the start of a MessagePack value.
+const MAGIC: [u8; 2] = [0xc1, b'S'];
+/// The node observes members on request, and passes on reports of unreachable members.
+const REACHABILITY: u8 = 1;
+/// In older versions of the Serf protocol, all bytes of the meta data are the role.
+const MARK_SINCE: u8 = 3;
+
+/// The meta data of a node with these tags. Tags that leave no room get no mark.
+pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong> {
+    let mut meta = tags::encode(config.protocol_version, tags)?;
+    let mark = [MAGIC[0], MAGIC[1], REACHABILITY];
+
+    let is_wanted = config.protocol_version >= MARK_SINCE && config.gossip.observers > 0;
+    if is_wanted && meta.len() + mark.len() <= META_MAX {
+        meta.extend(mark);
+    }
+    Ok(meta)
+}
+
+/// Whether a member with this meta data takes part in the detection of unreachable members.
+pub(super) fn has_reachability(meta: &[u8]) -> bool {
+    let Some((capabilities, rest)) = meta.split_last() else { return false };
+    rest.ends_with(&MAGIC) && capabilities & REACHABILITY != 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::swim::{self, Address};
+
+    fn config() -> Config {
+        Config::new(swim::Config::lan("a".into(), Address::new(&[10, 0, 0, 1], 7946)))
+    }
+
+    #[test]
+    fn mark_takes_no_room_from_the_tags() {
+        for (len, is_marked) in [(0, true), (502, true), (503, false), (505, false)] {
+            let tags = Tags::from([("k".into(), "v".repeat(len))]);
+            let meta = meta(&config(), &tags).unwrap();
+
+            assert_eq!(has_reachability(&meta), is_marked, "{len}");
+            assert_eq!(tags::decode(&meta), tags);
+        }
+    }
+
+    #[test]
+    fn role_of_protocol_2_gets_no_mark() {
+        let config = Config { protocol_version: 2, ..config() };
+
+        assert_eq!(meta(&config, &Tags::from([("role".into(), "web".into())])).unwrap(), b"web");
+    }
+}
