@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
-use serfdom_sim::measure::{Change, push_pull_interval, rest, spread};
+use serfdom_sim::measure::{Change, Rest, push_pull_interval, rest, spread, unreachable};
 use serfdom_sim::{Link, Profile, Sim, profile};
 
 use crate::sweep::{Sweep, max, mean};
@@ -40,9 +40,10 @@ pub(crate) fn pairs<A: Copy, B: Copy>(a: &[A], b: &[B]) -> Vec<(A, B)> {
 pub(crate) struct Spread {
     #[command(flatten)]
     clusters: Clusters,
-    /// Changes. After `kill`, the host refuses connections. After `power-loss`, it does not respond
-    #[arg(long, value_delimiter = ',', default_value = "kill,power-loss,event,leave,join", value_parser = parse_change)]
-    changes: Vec<(&'static str, Change)>,
+    /// Changes. After `kill`, the host refuses connections. After `power-loss`, it does not respond. `unreachable`
+    /// is a power loss, too, but measures the first verdict instead of the failure
+    #[arg(long, value_delimiter = ',', default_value = "kill,unreachable,power-loss,event,leave,join", value_parser = parse_change)]
+    changes: Vec<(&'static str, Subject)>,
     /// Share of lost packets
     #[arg(long, default_value_t = 0.0)]
     loss: f64,
@@ -50,26 +51,38 @@ pub(crate) struct Spread {
     sweep: Sweep,
 }
 
-const CHANGES: [(&str, Change); 5] = [
-    ("kill", Change::Kill),
-    ("power-loss", Change::PowerLoss),
-    ("event", Change::Event),
-    ("leave", Change::Leave),
-    ("join", Change::Join),
+/// What the nodes learn of.
+#[derive(Debug, Clone, Copy)]
+enum Subject {
+    Change(Change),
+    Unreachable,
+}
+
+const CHANGES: [(&str, Subject); 6] = [
+    ("kill", Subject::Change(Change::Kill)),
+    ("unreachable", Subject::Unreachable),
+    ("power-loss", Subject::Change(Change::PowerLoss)),
+    ("event", Subject::Change(Change::Event)),
+    ("leave", Subject::Change(Change::Leave)),
+    ("join", Subject::Change(Change::Join)),
 ];
 
-fn parse_change(name: &str) -> Result<(&'static str, Change), &'static str> {
+fn parse_change(name: &str) -> Result<(&'static str, Subject), &'static str> {
     let change = CHANGES.into_iter().find(|(known, _)| *known == name);
-    change.ok_or("expected kill, power-loss, event, leave or join")
+    change.ok_or("expected kill, unreachable, power-loss, event, leave or join")
 }
 
 impl Spread {
     pub(crate) fn run(&self) {
         self.sweep.sweep(
             &pairs(&self.changes, &self.clusters.sizes),
-            |((_, change), nodes), seed| {
+            |((_, subject), nodes), seed| {
                 let mut sim = self.clusters.converged(seed, *nodes, Link::lossy(self.loss));
-                spread(&mut sim, *change, Duration::from_secs(600))
+                let limit = Duration::from_secs(600);
+                match subject {
+                    Subject::Change(change) => spread(&mut sim, *change, limit),
+                    Subject::Unreachable => unreachable(&mut sim, limit),
+                }
             },
             |((change, _), nodes), runs| {
                 vec![
@@ -148,6 +161,14 @@ pub(crate) struct Steady {
     sweep: Sweep,
 }
 
+struct SteadyRun {
+    rest: Rest,
+    /// How often a node has listed another one as unreachable.
+    unreachable: u64,
+    /// Simulated seconds per second of CPU time.
+    speed: Option<f64>,
+}
+
 impl Steady {
     pub(crate) fn run(&self) {
         self.sweep.sweep(
@@ -157,18 +178,21 @@ impl Steady {
                 let (cpu, began) = (cpu_seconds(), sim.now());
                 let rest = rest(&mut sim, self.time);
                 let simulated = sim.now().since(began).as_secs_f64();
-                (rest, cpu_seconds().zip(cpu).map(|(now, before)| simulated / (now - before)))
+                let speed = cpu_seconds().zip(cpu).map(|(now, before)| simulated / (now - before));
+                let unreachable = sim.nodes().map(|node| node.stats().unreachable).sum();
+                SteadyRun { rest, unreachable, speed }
             },
             |nodes, runs| {
                 let interval = push_pull_interval(&Sim::profiled(0, self.clusters.profile), *nodes);
                 let push_pulls = |bytes: u64| Some(bytes as f64 / interval.as_secs_f64());
                 vec![
                     ("nodes", json!(nodes)),
-                    ("datagrams/s/node", mean(runs, |(rest, _)| Some(rest.datagrams))),
-                    ("bytes/s/node", mean(runs, |(rest, _)| Some(rest.bytes))),
-                    ("push/pulls, bytes/s/node", mean(runs, |(rest, _)| push_pulls(rest.push_pull_bytes))),
-                    ("false failure reports", mean(runs, |(rest, _)| Some(rest.failure_reports as f64))),
-                    ("simulated s/CPU s", mean(runs, |(_, speed)| *speed)),
+                    ("datagrams/s/node", mean(runs, |run| Some(run.rest.datagrams))),
+                    ("bytes/s/node", mean(runs, |run| Some(run.rest.bytes))),
+                    ("push/pulls, bytes/s/node", mean(runs, |run| push_pulls(run.rest.push_pull_bytes))),
+                    ("false failure reports", mean(runs, |run| Some(run.rest.failure_reports as f64))),
+                    ("false unreachable reports", mean(runs, |run| Some(run.unreachable as f64))),
+                    ("simulated s/CPU s", mean(runs, |run| run.speed)),
                 ]
             },
         );

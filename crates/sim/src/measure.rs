@@ -50,21 +50,14 @@ impl Spread {
 pub fn spread(sim: &mut Sim, change: Change, limit: Duration) -> Spread {
     let nodes = sim.node_count();
     if matches!(change, Change::Kill | Change::PowerLoss) {
-        // Within three probes, each node has connected to the members that it observes. The crash comes at a
-        // random fraction of a second, because probes start at whole seconds.
-        let probes = sim.node(0).map_or(Duration::ZERO, |node| 3 * node.gossip().config().probe_interval);
-        let fraction = sim.seed().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
-        sim.run(probes.max(3 * SECOND) + Duration::from_millis(fraction));
+        run_until_crash(sim);
     } else {
         sim.run(2 * SECOND);
     }
     let subject = match change {
         Change::Event | Change::Leave => 0,
         Change::Join => sim.add(Sim::lan(nodes)).expect("the LAN profile is valid"),
-        Change::Kill | Change::PowerLoss => {
-            let is_alive = |of: &NodeIndex| (0..nodes).all(|at| sim.status(at, *of) == Status::Alive);
-            (0..nodes).map(|i| (nodes / 2 + i) % nodes).find(is_alive).unwrap_or(nodes / 2)
-        }
+        Change::Kill | Change::PowerLoss => choose_victim(sim),
     };
     let (name, wanted) = (sim.name(subject), sim.node_count() - 1);
     while sim.take_event().is_some() {}
@@ -92,6 +85,48 @@ pub fn spread(sim: &mut Sim, change: Change, limit: Duration) -> Spread {
         times.extend((at != subject && is_report(&event)).then(|| sim.now().since(began)));
     }
     Spread { times, wanted }
+}
+
+/// Cuts the power of a host, and waits until all other nodes have taken it out of service, or until the time limit.
+/// They list it as unreachable long before they report its failure.
+///
+/// # Panics
+///
+/// If there are fewer than two nodes.
+pub fn unreachable(sim: &mut Sim, limit: Duration) -> Spread {
+    run_until_crash(sim);
+    let victim = choose_victim(sim);
+    sim.power_off(victim);
+
+    let began = sim.now();
+    let wanted = sim.node_count() - 1;
+    let mut informed = BTreeSet::new();
+    let mut times = Vec::new();
+    while times.len() < wanted && sim.step(began + limit) {
+        while sim.take_event().is_some() {}
+
+        let at = sim.last_recipient();
+        let is_out_of_service = sim.is_unreachable(at, victim) || sim.status(at, victim) == Status::Failed;
+        if is_out_of_service && informed.insert(at) {
+            times.push(sim.now().since(began));
+        }
+    }
+    Spread { times, wanted }
+}
+
+/// Within three probes, each node has connected to the members that it observes. The crash comes at a random
+/// fraction of a second, because probes start at whole seconds.
+fn run_until_crash(sim: &mut Sim) {
+    let probes = sim.node(0).map_or(Duration::ZERO, |node| 3 * node.gossip().config().probe_interval);
+    let fraction = sim.seed().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
+    sim.run(probes.max(3 * SECOND) + Duration::from_millis(fraction));
+}
+
+/// A node that all nodes list as alive, if there is one.
+fn choose_victim(sim: &Sim) -> NodeIndex {
+    let nodes = sim.node_count();
+    let is_alive = |of: &NodeIndex| (0..nodes).all(|at| sim.status(at, *of) == Status::Alive);
+    (0..nodes).map(|i| (nodes / 2 + i) % nodes).find(is_alive).unwrap_or(nodes / 2)
 }
 
 /// The names of the members in an event, if it is a member event of this kind.

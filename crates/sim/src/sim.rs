@@ -331,6 +331,12 @@ impl Sim {
         self.node(at).and_then(|node| node.member(name)).map_or(Status::None, |member| member.status)
     }
 
+    /// Whether the node `at` lists the node `of` as unreachable.
+    pub fn is_unreachable(&self, at: NodeIndex, of: NodeIndex) -> bool {
+        let name = self.config(of).gossip.name.as_bytes();
+        self.node(at).and_then(|node| node.condition(name)).is_some_and(|condition| condition.is_unreachable)
+    }
+
     /// The node `of` in the gossip layer of the node `at`, which also has its incarnation and suspicion.
     pub fn gossip_member(&self, at: NodeIndex, of: NodeIndex) -> Option<&swim::Member> {
         self.node(at)?.gossip().members().get(self.config(of).gossip.name.as_bytes())

@@ -70,8 +70,12 @@ pub struct Config {
     pub probe_timeout: Duration,
     /// Time between probes, and the time limit of each probe. Zero disables probes.
     pub probe_interval: Duration,
-    /// Number of observers of each member. They check the member when a peer cannot reach it. 0 disables these checks.
+    /// Number of observers of each member. They check the member when a peer cannot reach it. 0 disables these checks,
+    /// and this node then lists no member as unreachable.
     pub observers: usize,
+    /// How much longer an observer waits before it confirms that a member is unreachable. Zero by default: a host
+    /// accepts TCP connections for a paused process. Raise it if streams connect only while the process runs.
+    pub pause_tolerance: Duration,
     /// Whether a ping to a suspected member carries the suspicion, for a prompt refutation (Lifeguard's buddy system).
     pub buddy: bool,
     /// Disables pings over streams, which are sent when a member does not answer datagrams.
@@ -181,6 +185,7 @@ impl Config {
             probe_interval: Duration::from_secs(1),
             // More observers than a suspicion needs confirmations: in a mixed cluster, not every observer checks.
             observers: 6,
+            pause_tolerance: Duration::ZERO,
             buddy: true,
             disable_stream_pings: false,
             stream_ping_exempt: Vec::new(),

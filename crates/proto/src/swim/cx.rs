@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use crate::swim::certificate::PeerCertificate;
 use crate::swim::command::Event;
 use crate::swim::delegate::{Delegate, Notification};
-use crate::swim::identity::Address;
+use crate::swim::identity::{Address, Identity};
 use crate::swim::origin::Origin;
 use crate::swim::time::Instant;
 use crate::wire::swim::Source;
@@ -49,6 +49,11 @@ impl<'a> Cx<'a> {
     pub(super) fn notify_message(&mut self, from: &Address, bytes: &[u8]) {
         let certificate = self.certificate.clone();
         self.notify(Notification::Message { from, certificate: certificate.as_deref(), bytes });
+    }
+
+    /// See [`Delegate::detects_unreachable`].
+    pub(super) fn detects_unreachable(&self, member: &Identity) -> bool {
+        self.delegate.detects_unreachable(member)
     }
 
     /// Whether the peer may make claims for the node of this name. Always true without a certificate.

@@ -18,7 +18,9 @@ use crate::swim::detector::ping::StreamPing;
 use crate::swim::detector::probe::{ProbeEnd, Prober, RelayChoice};
 use crate::swim::detector::recovery::{AccusingPeer, Recovery, stream_ping_sender};
 use crate::swim::detector::responder::{Responder, admit_ping};
+use crate::swim::detector::round_trips::RoundTrips;
 use crate::swim::dissemination::disseminator::Disseminator;
+use crate::swim::dissemination::reports::ReportQueue;
 use crate::swim::env::Env;
 use crate::swim::exchange::join::Joins;
 use crate::swim::exchange::push_pull::{self, Initiator, StateHeader};
@@ -38,9 +40,14 @@ use crate::swim::member::{Member, Slot, State};
 use crate::swim::members::table::Members;
 use crate::swim::members::update::{AliveOutcome, Change, Unreachable, Update};
 use crate::swim::members::view::View;
-use crate::swim::message::{Outgoing, Piggyback, alive_claim, encode, read_evidence, record_claim};
+use crate::swim::message::{Outgoing, Piggyback, Verdict, alive_claim, encode, read_evidence, record_claim};
 use crate::swim::origin::Origin;
 use crate::swim::pending::PendingCommands;
+use crate::swim::reachability::Pings;
+use crate::swim::reachability::inquiry::{Confirmed, Inquiries, Progress, choose_observers, is_inquirer};
+use crate::swim::reachability::messages::{encode_report, read_report, requests_observation};
+use crate::swim::reachability::observation::{self, Observations};
+use crate::swim::reachability::verdicts::Verdicts;
 use crate::swim::rng::Rng;
 use crate::swim::stats::Stats;
 use crate::swim::time::Instant;
@@ -89,6 +96,11 @@ pub struct Gossip {
     checks: CrashChecks,
     responder: Responder,
     recovery: Recovery,
+    round_trips: RoundTrips,
+    inquiries: Inquiries,
+    observations: Observations,
+    verdicts: Verdicts,
+    reports: ReportQueue,
     streams: Streams,
     joins: Joins,
     push_pulls: PushPullSchedule,
@@ -141,6 +153,11 @@ impl Gossip {
             checks: CrashChecks::default(),
             responder: Responder::new(),
             recovery: Recovery::new(),
+            round_trips: RoundTrips::default(),
+            inquiries: Inquiries::default(),
+            observations: Observations::new(),
+            verdicts: Verdicts::default(),
+            reports: ReportQueue::default(),
             streams: Streams::default(),
             joins: Joins::default(),
             push_pulls: PushPullSchedule::default(),
@@ -212,7 +229,11 @@ impl Gossip {
         match timer {
             Timer::ProbeTick => self.handle_probe_tick(cx),
             Timer::ProbeUnanswered => self.dial_probe_target(),
-            Timer::ProbeTimeout => self.ping_indirectly(cx, RelayChoice::Random),
+            Timer::ProbeRepeat => self.repeat_probe(cx),
+            Timer::ProbeTimeout => {
+                self.ping_indirectly(cx, RelayChoice::Random);
+                self.inquire_into_probe_target(cx);
+            }
             Timer::ProbeDeadline => {
                 let end = self.prober.end_at_deadline(&mut self.env, self.view.members());
                 self.finish_probe(cx, end);
@@ -223,6 +244,16 @@ impl Gossip {
             }
             Timer::Check(seq) => self.time_out_check(cx, seq),
             Timer::Ping(seq) => self.pending.time_out_ping(&mut self.env, seq),
+            Timer::Inquiry(slot) => self.advance_inquiry(cx, slot),
+            Timer::Observation(slot) => {
+                let pings = self.observations.time_out(&mut self.env, self.view.members(), slot, due);
+                self.send_pings(cx, pings);
+            }
+            Timer::Verdict(slot) => {
+                let accusation = self.verdicts.time_out(&mut self.env, cx, &self.view, slot);
+                self.send_all(cx, accusation);
+            }
+            Timer::Reports => self.send_reports(cx),
             Timer::Suspicion(slot) => self.expire_suspicion(cx, slot, due),
             Timer::GossipTick => self.run_gossip_round(cx, Phase::Repair),
             Timer::UrgentGossip => self.run_gossip_round(cx, Phase::Urgent),
@@ -455,9 +486,18 @@ impl Gossip {
         let reader = &mut Reader::new(body);
         match kind {
             Kind::Ping => self.receive_ping(cx, from, &Ping::read(reader)?),
-            Kind::IndirectPing => self.receive_indirect_ping(cx, from, &IndirectPing::read(reader)?),
+            Kind::IndirectPing => {
+                let request = IndirectPing::read(reader)?;
+                let is_observed = requests_observation(body) && self.observe(cx, &request);
+                if !is_observed {
+                    self.receive_indirect_ping(cx, from, &request);
+                }
+            }
             Kind::Ack => self.receive_ack(cx, from, &Ack::read(reader)?),
-            Kind::Nack => self.receive_nack(cx, from, Nack::read(reader)?),
+            Kind::Nack => match read_report(body) {
+                Some(verdict) => self.receive_report(cx, from, verdict),
+                None => self.receive_nack(cx, from, Nack::read(reader)?),
+            },
             Kind::Alive => self.receive_alive(cx, from, &Alive::read(reader)?),
             Kind::Suspect => self.receive_suspect(cx, from, &Accusation::read(reader)?),
             Kind::Dead => self.receive_dead(cx, from, &Accusation::read(reader)?, read_evidence(body)),
@@ -621,11 +661,22 @@ impl Gossip {
 
     fn handle_change(&mut self, cx: &mut Cx<'_>, change: Change) {
         match change {
-            Change::Alive(_) | Change::SuspectedLocally | Change::Confirmed => {}
-            Change::Moved(slot) => self.checks.forget_port(slot),
-            Change::SuspectedByPeer(slot) => self.begin_check(cx, slot),
+            Change::SuspectedLocally | Change::Confirmed => {}
+            Change::Alive(slot) => self.end_verdict(cx, slot),
+            Change::Moved(slot) => {
+                self.checks.forget_port(slot);
+                self.round_trips.forget(slot);
+                self.end_verdict(cx, slot);
+            }
+            Change::SuspectedByPeer(slot) => {
+                self.begin_check(cx, slot);
+                if self.detects_unreachable(cx) && is_inquirer(cx, &self.view, slot) {
+                    self.inquire(cx, slot);
+                }
+            }
             Change::Gone(slot) => {
-                self.recovery.schedule_invitation(&mut self.env, &self.view.members()[slot])
+                self.recovery.schedule_invitation(&mut self.env, &self.view.members()[slot]);
+                self.end_verdict(cx, slot);
             }
             Change::Refuted => self.prober.change_health(self.env.config(), 1),
         }
@@ -637,6 +688,7 @@ impl Gossip {
             // Without recipients, the broadcasts about forgotten members would accumulate.
             self.disseminator.withdraw(&forgotten.member.name);
             self.checks.forget_port(forgotten.slot);
+            self.round_trips.forget(forgotten.slot);
         }
     }
 
@@ -666,8 +718,16 @@ impl Gossip {
             self.forget_gone(self.env.config().gossip_to_the_dead);
         }
 
-        if let Some(ping) = self.prober.begin(&mut self.env, &self.view) {
+        if let Some(ping) = self.prober.begin(&mut self.env, &self.view, &self.round_trips) {
             self.send(cx, ping);
+        }
+    }
+
+    fn repeat_probe(&mut self, cx: &mut Cx<'_>) {
+        let Some(repeat) = self.prober.repeat(&mut self.env, self.view.members()) else { return };
+        self.send(cx, repeat.ping);
+        if repeat.is_inquiry_due {
+            self.inquire_into_probe_target(cx);
         }
     }
 
@@ -721,11 +781,13 @@ impl Gossip {
         self.streams.dial_ping(&mut self.env, ping.to, Purpose::Ping(ping.seq), ping.due)
     }
 
-    /// Handles a refused connection for the stream ping of a probe or a check.
+    /// Handles a refused connection for the stream ping of a probe, an inquiry or a check.
     fn handle_refused_ping(&mut self, cx: &mut Cx<'_>, seq: u32) {
         if let Some(target) = self.prober.target_of(seq) {
             self.ping_indirectly(cx, RelayChoice::Observers);
             self.begin_check(cx, target);
+        } else if let Some(slot) = self.inquiries.member_of(seq) {
+            self.inquiries.record_refusal(slot);
         } else if let Some(unreachable) = self.checks.record_refusal(&mut self.env, self.view.members(), seq)
         {
             self.suspect_unreachable(cx, unreachable);
@@ -755,8 +817,12 @@ impl Gossip {
         };
 
         self.send(cx, relayed.ping);
-        if let Some(slot) = relayed.unreachable_member {
-            self.begin_check(cx, slot);
+        let Some(slot) = relayed.unreachable_member else { return };
+        self.begin_check(cx, slot);
+
+        let requester = self.view.members().get(request.source.node);
+        if requester.is_some_and(|requester| !cx.detects_unreachable(requester)) {
+            self.inquire(cx, slot);
         }
     }
 
@@ -766,6 +832,10 @@ impl Gossip {
         } else if self.checks.contains(ack.seq) {
             self.record_answer(cx);
             self.end_check(ack.seq);
+        } else if let Some(slot) = self.inquiries.member_of(ack.seq) {
+            self.inquiries.end(&mut self.env, slot);
+        } else if let Some((slot, sent)) = self.observations.ping_of(ack.seq) {
+            self.record_contact(cx, slot, Some(self.env.now().since(sent)));
         } else if self.pending.has_ping(ack.seq) {
             self.pending.end_ping(&mut self.env, ack.seq);
         } else if let Some(relayed) = self.responder.end_relay(&mut self.env, self.view.members(), ack.seq) {
@@ -784,6 +854,7 @@ impl Gossip {
         if let Some(seq) = self.checks.seq_of(&self.view.members()[target]) {
             self.end_check(seq);
         }
+        self.record_contact(cx, target, end.round_trip);
         self.record_answer(cx);
         self.finish_probe(cx, end);
     }
@@ -792,12 +863,118 @@ impl Gossip {
         if self.prober.target_of(nack.seq).is_some() {
             self.prober.record_nack(from);
             self.record_answer(cx);
+        } else if let Some(slot) = self.inquiries.member_of(nack.seq)
+            && let Some(confirmed) = self.inquiries.record_nack(&mut self.env, slot, from)
+        {
+            self.declare_unreachable(cx, confirmed);
         }
     }
 
     fn record_answer(&mut self, cx: &mut Cx<'_>) {
         let accusations = self.recovery.record_answer(&self.env, &self.view);
         self.send_all(cx, accusations);
+    }
+}
+
+// Unreachable members.
+impl Gossip {
+    fn detects_unreachable(&self, cx: &Cx<'_>) -> bool {
+        cx.detects_unreachable(self.view.local())
+    }
+
+    fn inquire_into_probe_target(&mut self, cx: &mut Cx<'_>) {
+        if let Some(target) = self.prober.take_inquiry() {
+            self.inquire(cx, target);
+        }
+    }
+
+    /// Begins an inquiry into a member that has not answered this node or a peer.
+    fn inquire(&mut self, cx: &mut Cx<'_>, slot: Slot) {
+        if !self.detects_unreachable(cx) || slot == self.view.me() || self.verdicts.contains(slot) {
+            return;
+        }
+
+        let observers = choose_observers(&self.env, cx, &self.view, slot);
+        let ack_wait = self.round_trips.ack_wait(self.env.config(), slot);
+        let pings = self.inquiries.begin(&mut self.env, self.view.members(), slot, observers, ack_wait);
+        self.send_pings(cx, pings);
+    }
+
+    fn advance_inquiry(&mut self, cx: &mut Cx<'_>, slot: Slot) {
+        match self.inquiries.time_out(&mut self.env, self.view.members(), slot) {
+            Some(Progress::Pings(pings)) => self.send_pings(cx, pings),
+            Some(Progress::Confirmed(confirmed)) => self.declare_unreachable(cx, confirmed),
+            None => {}
+        }
+    }
+
+    /// Observes a member for the inquiry of a peer. Returns false if this node is not one of its observers.
+    fn observe(&mut self, cx: &mut Cx<'_>, request: &IndirectPing<'_>) -> bool {
+        let Some(request) = observation::Request::new(self.env.config(), cx, &self.view, request) else {
+            return false;
+        };
+
+        let round_trip = self.round_trips.get(request.target);
+        let pings = self.observations.request(&mut self.env, self.view.members(), request, round_trip);
+        self.send_pings(cx, pings);
+        true
+    }
+
+    fn send_pings(&mut self, cx: &mut Cx<'_>, pings: Pings) {
+        self.send_all(cx, pings.datagrams);
+        if let Some(ping) = pings.stream {
+            self.dial_ping(ping);
+        }
+    }
+
+    /// Records that a member has sent an ack, or that its host has accepted a connection.
+    fn record_contact(&mut self, cx: &mut Cx<'_>, slot: Slot, round_trip: Option<Duration>) {
+        if let Some(time) = round_trip {
+            self.round_trips.record(self.env.config(), slot, time);
+        }
+
+        self.inquiries.end(&mut self.env, slot);
+        let acks = self.observations.end_with_answer(&mut self.env, slot);
+        self.send_all(cx, acks);
+    }
+
+    fn declare_unreachable(&mut self, cx: &mut Cx<'_>, confirmed: Confirmed) {
+        let member = self.view.members()[confirmed.slot].clone();
+        let me = self.view.local().name.clone();
+        let accusation =
+            Accusation { incarnation: member.incarnation, node: member.name.as_bytes(), from: me.as_bytes() };
+        self.apply_verdict(cx, Verdict::new(&accusation, confirmed.evidence));
+    }
+
+    fn receive_report(&mut self, cx: &mut Cx<'_>, from: &Address, verdict: Verdict<'_>) {
+        if verdict.node == self.env.config().name.as_bytes() {
+            self.receive_suspect(cx, from, &verdict.accusation());
+        } else if self.detects_unreachable(cx) {
+            self.apply_verdict(cx, verdict);
+        }
+    }
+
+    fn apply_verdict(&mut self, cx: &mut Cx<'_>, verdict: Verdict<'_>) {
+        let Some(slot) = self.verdicts.apply(&mut self.env, cx, &self.view, &verdict) else { return };
+        self.inquiries.end(&mut self.env, slot);
+
+        let subject = self.view.members()[slot].name.clone();
+        self.reports.push(&mut self.env, &self.link, subject, &encode_report(verdict));
+    }
+
+    /// Ends all work on the reachability of a member that has a new incarnation, or is gone.
+    fn end_verdict(&mut self, cx: &mut Cx<'_>, slot: Slot) {
+        self.inquiries.end(&mut self.env, slot);
+        self.observations.cancel(&mut self.env, slot);
+        self.verdicts.end(&mut self.env, cx, &self.view, slot);
+        self.reports.withdraw(&self.view.members()[slot].name);
+    }
+
+    fn send_reports(&mut self, cx: &Cx<'_>) {
+        let is_unreachable = |slot| self.verdicts.contains(slot);
+        for datagram in self.reports.run_round(&mut self.env, cx, &self.view, &self.link, is_unreachable) {
+            self.link.send_parts(&mut self.env, &datagram.to, &datagram.parts, Encoding::COMMON);
+        }
     }
 }
 
@@ -841,17 +1018,22 @@ impl Gossip {
 
     /// Writes the request of a stream that has connected.
     fn send_request(&mut self, cx: &mut Cx<'_>, id: StreamId) -> Option<Ended> {
-        let Connected { purpose, peer, mut message } = self.streams.mark_connected(&mut self.env, id)?;
-        let members = self.view.members();
-        let member = members.find_peer(&peer);
+        let Connected { purpose, peer, mut message, began } =
+            self.streams.mark_connected(&mut self.env, id)?;
+        let member = self.view.members().find_peer(&peer);
 
         if let Some(slot) = member {
             self.checks.record_open_port(slot);
+            self.prober.record_connection(slot);
+            // The streams of a join share their start.
+            let round_trip = if purpose.is_push_pull() { None } else { Some(self.env.now().since(began)) };
+            self.record_contact(cx, slot, round_trip);
         }
         if let Purpose::Ping(seq) = purpose {
             self.checks.end_with_connection(&mut self.env, seq);
         }
 
+        let members = self.view.members();
         if purpose.is_push_pull() {
             let header = StateHeader { join: purpose != Purpose::Sync, codecs: self.env.config().codecs() };
             message = push_pull::encode_state(&mut self.env, cx, members, header);

@@ -21,6 +21,7 @@
 //! | `members` | the table, the rules for claims, suspicions, departed members, verification |
 //! | `dissemination` | the broadcast queue, gossip rounds, piggybacking |
 //! | `detector` | probes and health, crash checks, acks and relays, recovery |
+//! | `reachability` | inquiries, observations and verdicts on unreachable members |
 //! | `exchange` | streams and their limits, joins, push/pull |
 //! | `pending` | commands that wait for a broadcast or an ack |
 //! | `gossip` | the coordinator |
@@ -52,6 +53,7 @@ mod message;
 mod origin;
 mod pending;
 mod quota;
+mod reachability;
 mod rng;
 mod stats;
 pub mod suspicion;

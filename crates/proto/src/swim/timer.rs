@@ -10,6 +10,8 @@ pub(crate) enum Timer {
     ProbeTick,
     /// The probed member has not answered at once: ping it over a stream as well.
     ProbeUnanswered,
+    /// The ack is late: ping the probed member again.
+    ProbeRepeat,
     /// The time for a direct ack is over.
     ProbeTimeout,
     ProbeDeadline,
@@ -19,6 +21,14 @@ pub(crate) enum Timer {
     Check(u32),
     /// The timeout of a ping that a command requested.
     Ping(u32),
+    /// The next round of an inquiry (`reachability/inquiry.rs`).
+    Inquiry(Slot),
+    /// The next ping or the end of an observation (`reachability/observation.rs`).
+    Observation(Slot),
+    /// The next accusation of an unreachable member, or the lapse of the verdict.
+    Verdict(Slot),
+    /// The next round with reports of unreachable members.
+    Reports,
     Suspicion(Slot),
     GossipTick,
     /// The next urgent round, which does not wait for the gossip tick.
@@ -39,8 +49,9 @@ impl Timer {
             Self::ProbeTick | Self::Verification => Reason::Probe,
             Self::ProbeUnanswered | Self::ProbeTimeout | Self::ProbeDeadline => Reason::Ack,
             Self::Relay(_) | Self::Check(_) | Self::Ping(_) => Reason::Ack,
-            Self::Suspicion(_) | Self::Claimants => Reason::Suspicion,
-            Self::GossipTick | Self::UrgentGossip => Reason::Gossip,
+            Self::ProbeRepeat | Self::Inquiry(_) | Self::Observation(_) => Reason::Ack,
+            Self::Suspicion(_) | Self::Verdict(_) | Self::Claimants => Reason::Suspicion,
+            Self::GossipTick | Self::UrgentGossip | Self::Reports => Reason::Gossip,
             Self::PushPull => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
             Self::Command(_) | Self::JoinAgain(_) => Reason::Command,

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serfdom_proto::swim::{self, Address, Name};
 
@@ -12,6 +13,9 @@ use crate::node::join::JoinTargets;
 use crate::resolve::{Resolver, resolve_all};
 use crate::runtime::{self, Runtime};
 use crate::transport::{Sockets, advertise};
+
+/// A member may pause for this long without becoming unreachable, also if its transport has a handshake.
+const PAUSE_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// The name and the addresses of a bound node, with its runtime and its resolver. A clone does not keep the
 /// node running.
@@ -49,6 +53,9 @@ pub(super) fn bind(config: MembershipConfig) -> Result<Binding, StartError> {
     gossip.advertise = advertise.clone();
     gossip.bind_port = local_addr.port();
     gossip.verify_names = config.transport.verifies_names();
+    if config.transport.has_handshake() {
+        gossip.pause_tolerance = gossip.pause_tolerance.max(PAUSE_TOLERANCE);
+    }
 
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| StartError::Randomness(error.into()))?;

@@ -66,6 +66,12 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
     fn verifies_names(&self) -> bool {
         false
     }
+
+    /// Whether a connection needs a handshake with the peer's process. A paused peer then looks like a host without
+    /// power, so the node sets [`serfdom_proto::swim::Config::pause_tolerance`] to at least 2 s.
+    fn has_handshake(&self) -> bool {
+        false
+    }
 }
 
 /// The bound sockets of a node.

@@ -84,6 +84,10 @@ impl Tls {
 }
 
 impl Transport for Tls {
+    fn has_handshake(&self) -> bool {
+        true
+    }
+
     fn verifies_names(&self) -> bool {
         self.credentials.binds_names
     }

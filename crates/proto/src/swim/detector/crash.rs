@@ -122,8 +122,7 @@ impl CrashChecks {
     /// [`CrashChecks::begin`] must follow when they are sent.
     pub(crate) fn prepare(&self, env: &mut Env, view: &View, slot: Slot) -> Option<CheckPings> {
         let member = &view.members()[slot];
-        let is_observed = !member.state.is_gone() && observed(env.config(), view).any(|other| other == slot);
-        if !is_observed || self.seq_of(member).is_some() {
+        if !observes(env.config(), view, slot) || self.seq_of(member).is_some() {
             return None;
         }
 
@@ -228,6 +227,11 @@ impl CrashChecks {
 /// The members that this node observes.
 fn observed(config: &Config, view: &View) -> impl Iterator<Item = Slot> {
     view.members().neighbours(view.me(), RingDirection::Backwards).take(config.observers)
+}
+
+/// Whether this node observes a member. No node observes a member that is gone.
+pub(crate) fn observes(config: &Config, view: &View, slot: Slot) -> bool {
+    observed(config, view).any(|other| other == slot)
 }
 
 /// The result of a refused check. A member that has restarted has a higher incarnation, and is not accused.

@@ -15,3 +15,4 @@ pub(super) mod recovery;
 mod relays;
 mod requester;
 pub(super) mod responder;
+pub(super) mod round_trips;

@@ -22,11 +22,11 @@ pub(crate) struct StreamPing {
 }
 
 /// The wait for an ack before this node dials the stream port, or counts a refusal as evidence.
-pub(super) fn first_wait(config: &Config) -> Duration {
+pub(crate) fn first_wait(config: &Config) -> Duration {
     config.probe_timeout / 10
 }
 
-pub(super) fn answers_streams(config: &Config, member: &Member) -> bool {
+pub(crate) fn answers_streams(config: &Config, member: &Member) -> bool {
     !config.disable_stream_pings
         && member.protocol_max() >= STREAM_PING_SINCE
         && !config.stream_ping_exempt.contains(&member.name)

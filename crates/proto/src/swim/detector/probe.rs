@@ -1,11 +1,15 @@
-//! Probes. In every interval this node pings one member. Without an ack, it also pings the member over a
-//! stream and through other members. A member that still does not respond becomes suspect.
+//! Probes. In every interval this node pings one member. Without an ack, it repeats the ping, and also pings
+//! the member over a stream and through other members. A member that still does not respond becomes suspect.
+//!
+//! A repetition costs two datagrams, and a wrong suspicion two broadcasts. So the repetitions keep packet loss
+//! from causing much more traffic.
 //!
 //! ```text
 //!   tick ─► direct ping ──ack──► done, healthier
 //!               │ probe_timeout / 10
 //!               ▼
 //!           stream ping ──refused──► indirect pings by the observers (`crash.rs`)
+//!           repeated pings; an inquiry begins with the second one (`reachability`)
 //!               │ probe_timeout
 //!               ▼
 //!           indirect pings by random members ──ack──► done, healthier
@@ -19,12 +23,14 @@
 
 use alloc::vec::Vec;
 use core::mem;
+use core::time::Duration;
 
 use crate::swim::command::ExchangeResult;
 use crate::swim::config::Config;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Notification;
 use crate::swim::detector::ping::{StreamPing, answers_streams, first_wait, ping_of};
+use crate::swim::detector::round_trips::RoundTrips;
 use crate::swim::env::Env;
 use crate::swim::identity::{Address, LoggedName};
 use crate::swim::log::{Severity, Topic};
@@ -40,6 +46,10 @@ use crate::wire::swim::{Ack, IndirectPing, Kind};
 
 /// First gossip protocol version whose nodes send nacks.
 const NACK_SINCE: u8 = 4;
+/// Most repetitions of the direct ping. With 30 % of all packets lost, about one probe in 400 uses them up.
+const REPEATS_MAX: u32 = 8;
+/// The repetition with which the inquiry begins. The first one makes up for most lost packets.
+const INQUIRY_REPEAT: u32 = 2;
 
 /// Runs one probe at a time, and keeps the health score of the local node.
 #[derive(Debug, Default)]
@@ -60,6 +70,13 @@ struct Probe {
     incarnation: u32,
     sent: Instant,
     deadline: Instant,
+    /// The time between two direct pings.
+    ack_wait: Duration,
+    repeats: u32,
+    /// The sequence number of the repeated pings. Their acks give no round-trip time.
+    repeat_seq: Option<u32>,
+    /// False once the inquiry has begun, or the target has accepted a connection.
+    needs_inquiry: bool,
     has_asked_relays: bool,
     expected_nacks: usize,
     /// The relays that sent a nack.
@@ -78,6 +95,13 @@ pub(crate) enum RelayChoice {
     Random,
 }
 
+/// A repeated ping.
+#[derive(Debug)]
+pub(crate) struct Repeat {
+    pub(crate) ping: Outgoing,
+    pub(crate) is_inquiry_due: bool,
+}
+
 /// What is left to do after a probe.
 #[derive(Debug, Default)]
 pub(crate) struct ProbeEnd {
@@ -85,6 +109,8 @@ pub(crate) struct ProbeEnd {
     pub(crate) unreachable: Option<Unreachable>,
     /// The stream of the probe, if it is still open.
     pub(crate) stream: Option<StreamId>,
+    /// The round-trip time, if the first ping was answered.
+    pub(crate) round_trip: Option<Duration>,
     /// Whether the next probe begins at once, because its tick has passed.
     pub(crate) is_next_due: bool,
 }
@@ -108,7 +134,7 @@ impl Prober {
     /// The target of the running probe, if the probe has this sequence number.
     pub(crate) fn target_of(&self, seq: u32) -> Option<Slot> {
         let probe = self.probe.as_ref()?;
-        if probe.seq == seq { Some(probe.target) } else { None }
+        if probe.seq == seq || probe.repeat_seq == Some(seq) { Some(probe.target) } else { None }
     }
 
     /// Sets the probe tick while other members are known, and cancels it otherwise.
@@ -141,7 +167,7 @@ impl Prober {
     }
 
     /// Begins a probe, if another member is present. Returns its direct ping.
-    pub(crate) fn begin(&mut self, env: &mut Env, view: &View) -> Option<Outgoing> {
+    pub(crate) fn begin(&mut self, env: &mut Env, view: &View, round_trips: &RoundTrips) -> Option<Outgoing> {
         let target = next_target(env, view)?;
         let member = &view.members()[target];
         let seq = env.next_seq();
@@ -158,6 +184,10 @@ impl Prober {
         if dial_at < timeout.min(deadline) && answers_streams(env.config(), member) {
             env.timers.set(Timer::ProbeUnanswered, dial_at);
         }
+        let ack_wait = round_trips.ack_wait(env.config(), target);
+        if env.config().observers > 0 && !ack_wait.is_zero() && sent + ack_wait < deadline {
+            env.timers.set(Timer::ProbeRepeat, sent + ack_wait);
+        }
         if timeout < deadline {
             env.timers.set(Timer::ProbeTimeout, timeout);
         }
@@ -169,6 +199,10 @@ impl Prober {
             incarnation: member.incarnation,
             sent,
             deadline,
+            ack_wait,
+            repeats: 0,
+            repeat_seq: None,
+            needs_inquiry: true,
             has_asked_relays: false,
             expected_nacks: 0,
             nacks: Vec::new(),
@@ -177,6 +211,43 @@ impl Prober {
             has_relayed_ack: false,
         });
         Some(ping_of(env.config(), member, seq))
+    }
+
+    /// Repeats the direct ping, unless the target is gone.
+    pub(crate) fn repeat(&mut self, env: &mut Env, members: &Members) -> Option<Repeat> {
+        let probe = self.probe.as_mut()?;
+        let target = &members[probe.target];
+        if target.state.is_gone() {
+            return None;
+        }
+
+        probe.repeats += 1;
+        if probe.repeats < REPEATS_MAX && env.now() + probe.ack_wait < probe.deadline {
+            env.set_timer(Timer::ProbeRepeat, probe.ack_wait);
+        }
+
+        let seq = *probe.repeat_seq.get_or_insert_with(|| env.next_seq());
+        let mut ping = ping_of(env.config(), target, seq);
+        if ping.piggyback == Piggyback::Broadcasts {
+            // The target may be down, and they would be lost.
+            ping.piggyback = Piggyback::Nothing;
+        }
+        Some(Repeat { ping, is_inquiry_due: probe.repeats == INQUIRY_REPEAT })
+    }
+
+    /// Returns the target if it needs an inquiry, once for each probe.
+    pub(crate) fn take_inquiry(&mut self) -> Option<Slot> {
+        let probe = self.probe.as_mut()?;
+        if mem::take(&mut probe.needs_inquiry) { Some(probe.target) } else { None }
+    }
+
+    /// Records that the host of a member has accepted a connection.
+    pub(crate) fn record_connection(&mut self, slot: Slot) {
+        if let Some(probe) = &mut self.probe
+            && probe.target == slot
+        {
+            probe.needs_inquiry = false;
+        }
     }
 
     /// The stream ping for a target that has not sent an ack within [`first_wait`].
@@ -263,12 +334,20 @@ impl Prober {
     ) -> ProbeEnd {
         let Some(probe) = self.probe.take() else { return ProbeEnd::default() };
 
+        let mut end = self.finish(env, &probe, -1);
+        if ack.seq != probe.seq {
+            // The stream was dialled with the repetition. The peer would log its abortion as an error.
+            end.stream = None;
+            return end;
+        }
+
         let rtt = env.now().since(probe.sent);
         if !probe.has_asked_relays && rtt <= env.config().probe_timeout {
             let payload = ack.payload.as_deref().unwrap_or_default();
             cx.notify(Notification::PingCompleted { member: &members[probe.target], rtt, payload });
+            end.round_trip = Some(rtt);
         }
-        self.finish(env, &probe, -1)
+        end
     }
 
     /// Ends the probe without an ack. The target is unreachable, unless it answered the stream ping.
@@ -299,9 +378,10 @@ impl Prober {
         self.change_health(env.config(), health_change);
 
         env.timers.cancel(Timer::ProbeUnanswered);
+        env.timers.cancel(Timer::ProbeRepeat);
         env.timers.cancel(Timer::ProbeTimeout);
         env.timers.cancel(Timer::ProbeDeadline);
-        ProbeEnd { unreachable: None, stream: probe.stream, is_next_due: mem::take(&mut self.is_overdue) }
+        ProbeEnd { stream: probe.stream, is_next_due: mem::take(&mut self.is_overdue), ..ProbeEnd::default() }
     }
 }
 
@@ -338,7 +418,7 @@ mod tests {
         let mut env = env();
         let view = view(&mut env, 6);
         let mut prober = Prober::default();
-        prober.begin(&mut env, &view).unwrap();
+        prober.begin(&mut env, &view, &RoundTrips::default()).unwrap();
         let target = prober.target().unwrap();
 
         let requests = prober.ask_relays(&mut env, &view, RelayChoice::Random);
@@ -360,7 +440,7 @@ mod tests {
         let mut env = env();
         let view = view(&mut env, 2);
         let mut prober = Prober::default();
-        prober.begin(&mut env, &view).unwrap();
+        prober.begin(&mut env, &view, &RoundTrips::default()).unwrap();
 
         prober.attach_stream(StreamId(2));
         prober.record_stream_result(StreamId(2), &Ok(()));
@@ -376,7 +456,7 @@ mod tests {
         let view = view(&mut env, 2);
         let mut prober = Prober::default();
         assert!(prober.record_tick());
-        prober.begin(&mut env, &view).unwrap();
+        prober.begin(&mut env, &view, &RoundTrips::default()).unwrap();
 
         assert!(!prober.record_tick());
         let end = prober.end_with_ack(&mut env, &mut cx(&mut ()), view.members(), &Ack::default());

@@ -75,6 +75,8 @@ pub(crate) struct Connected {
     pub(crate) peer: Peer,
     /// The request. It is empty for a push/pull, whose state is built only now so that it is current.
     pub(crate) message: Vec<u8>,
+    /// See [`Request::began`].
+    pub(crate) began: Instant,
 }
 
 impl Stream {
@@ -173,8 +175,12 @@ impl Streams {
     pub(crate) fn mark_connected(&mut self, env: &mut Env, id: StreamId) -> Option<Connected> {
         let stream = self.open.get_mut(&id)?;
         let Role::Dialling { purpose, message } = &mut stream.role else { return None };
-        let connected =
-            Connected { purpose: *purpose, peer: stream.peer.clone(), message: mem::take(message) };
+        let connected = Connected {
+            purpose: *purpose,
+            peer: stream.peer.clone(),
+            message: mem::take(message),
+            began: stream.began,
+        };
 
         stream.role = Role::Requesting(connected.purpose);
         if connected.purpose.is_push_pull() {

@@ -123,6 +123,10 @@ impl Quic {
 }
 
 impl Transport for Quic {
+    fn has_handshake(&self) -> bool {
+        true
+    }
+
     fn verifies_names(&self) -> bool {
         self.credentials.binds_names
     }
