@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serfdom_proto::serf::QueryReply::{Ack, Response};
-use serfdom_proto::serf::{Command, Event, MemberEvent, MemberEventKind as Kind, NodeState, Status};
+use serfdom_proto::serf::{
+    Cause, Command, Event, MemberEvent, MemberEventKind as Kind, NodeState, Status, Transition,
+    TransitionKind,
+};
 use serfdom_proto::swim::{CommandId, Instant, Name, State};
 
 use crate::hostile::{Claim, Counter, EVENT, Forged, MEMBER, QUERY};
@@ -14,6 +17,9 @@ use crate::sim::Sim;
 
 /// Time in which all nodes should receive a refutation.
 const REFUTATION_TIME: Duration = Duration::from_secs(3);
+
+/// Time after a fault in which an inquiry may still confirm it, and its report may spread.
+const VERDICT_TIME: Duration = Duration::from_secs(3);
 
 /// A broken rule.
 #[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
@@ -194,6 +200,7 @@ impl Checker {
                 ensure!(valid, [at], "{at} reports {event:?}, which was not sent, or with the time {time:?}");
                 ensure!(process.events.insert(event.payload.to_vec()), [at], "{at} reports {event:?} again");
             }
+            Event::Transition(transition) => self.check_verdict(sim, at, transition)?,
             Event::NameLost { ours, all } => {
                 let moved = self.members[&sim.name(at)].moved;
                 ensure!(moved, [at], "{at} shuts down: only {ours} of {all} votes confirm its name");
@@ -209,6 +216,24 @@ impl Checker {
             }
             _ => {}
         }
+        Ok(())
+    }
+
+    /// Checks that no running member becomes unreachable in a cluster without faults.
+    fn check_verdict(&self, sim: &Sim, at: NodeIndex, transition: &Transition) -> Verdict {
+        let Transition { kind, member, condition, .. } = transition;
+        let is_verdict =
+            *kind == TransitionKind::State && condition.is_unreachable && condition.cause != Cause::Flapping;
+        let is_calm = self.calm_since.is_some_and(|calm| calm + VERDICT_TIME <= sim.now());
+        let Some(&MemberHistory { node: Some(of), moved: false, .. }) = self.members.get(&member.name) else {
+            return Ok(());
+        };
+
+        ensure!(
+            !(is_verdict && is_calm && sim.is_up(of)),
+            [at, of],
+            "{at} lists {of} as unreachable without a fault"
+        );
         Ok(())
     }
 
@@ -265,6 +290,7 @@ impl Checker {
             for &of in &live {
                 let (status, member) = (sim.status(at, of), node.member(sim.name(of).as_bytes()));
                 ensure!(status == Status::Alive, [at, of], "{at} lists {of} as {status}, but it is running");
+                ensure!(!sim.is_unreachable(at, of), [at, of], "{at} still lists {of} as unreachable");
                 let actual = sim.node(of).map(|node| (node.tags().clone(), sim.addr(of)));
                 let is_current = member.map(|member| (member.tags(), member.addr.clone())) == actual;
                 ensure!(is_current, [at, of], "{at} has outdated tags or an outdated address of {of}");

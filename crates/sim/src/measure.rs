@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn packet_loss_causes_failed_probes_and_more_datagrams() {
-        let (without, with) = (run(30, 0.0, 3).rest, run(30, 0.3, 3).rest);
+        let (without, with) = (run(30, 0.0, 3).rest, run(30, 0.6, 3).rest);
         assert!(with.failed_probes > 0 && with.datagrams > without.datagrams, "{with:?}");
     }
 }

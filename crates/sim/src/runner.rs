@@ -97,6 +97,7 @@ impl Runner<'_> {
         self.sim.network.link = scenario.link;
         for at in 0..scenario.nodes {
             let mut config = Sim::lan(at);
+            config.report_transitions = true;
             config.snapshot = scenario.files.then(|| serf::snapshot::Replay::new(false).finish());
             if scenario.forgetful {
                 (config.reconnect_timeout, config.tombstone_timeout) = (90 * SECOND, 60 * SECOND);
@@ -156,7 +157,10 @@ impl Runner<'_> {
             reporting.extend((kind != MemberEventKind::Reap && self.check.is_node(name)).then_some(at));
             ensure!(reporting.len() <= *most, [at], "{at} reports {kind} of {name}, but no node has changed");
         }
-        (self.tracer)(self.sim.now(), TraceEvent::Event(at, event));
+        // Member events and log lines show the same changes in fewer words.
+        if !matches!(event, Event::Transition(_)) {
+            (self.tracer)(self.sim.now(), TraceEvent::Event(at, event));
+        }
         self.check.check_event(&self.sim, at, event)?;
         match event {
             Event::Done { outcome: Outcome::Joined { contacted, failed }, .. }

@@ -43,4 +43,8 @@ impl Transport for BoundTransport {
     fn verifies_names(&self) -> bool {
         self.transport.verifies_names()
     }
+
+    fn has_handshake(&self) -> bool {
+        self.transport.has_handshake()
+    }
 }

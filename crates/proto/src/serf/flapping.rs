@@ -24,6 +24,8 @@ pub(crate) struct Flapping {
 struct History {
     /// The number of flaps in a row.
     flaps: u32,
+    /// When the member last became unreachable.
+    outage_at: Instant,
     /// When the member has returned to service, or will. `None` while it does not answer.
     returns_at: Option<Instant>,
 }
@@ -34,6 +36,7 @@ impl Flapping {
         self.delayed.remove(name);
 
         let history = self.members.entry(name.clone()).or_default();
+        history.outage_at = cx.now();
         let Some(returned) = history.returns_at.take() else { return };
         let stable = cx.config().gossip.probe_interval.saturating_mul(STABLE_INTERVALS);
         history.flaps = if cx.now().since(returned) < stable { history.flaps.saturating_add(1) } else { 0 };
@@ -42,6 +45,10 @@ impl Flapping {
     /// Records that a member answers again. Returns true if its return to service is delayed.
     pub(crate) fn record_answer(&mut self, cx: &Context, name: &Name) -> bool {
         let Some(history) = self.members.get_mut(name) else { return false };
+        if cx.now().since(history.outage_at) > delay(cx, u32::MAX) {
+            // A member that was down for longer than the longest delay has not flapped.
+            history.flaps = 0;
+        }
         let returns_at = *history.returns_at.get_or_insert_with(|| cx.now() + delay(cx, history.flaps));
 
         let is_delayed = returns_at > cx.now();
@@ -76,7 +83,7 @@ fn delay(cx: &Context, flaps: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::serf::tests::context;
+    use crate::serf::tests::{config, context_with};
 
     /// Runs an outage that begins `pause` seconds after the last return. Returns the delay in milliseconds.
     fn outage(flapping: &mut Flapping, cx: &mut Context, pause: u64) -> u128 {
@@ -93,6 +100,24 @@ mod tests {
         assert_eq!(flapping.take_due_return(due), Some(name));
         cx.set_now(due);
         delay.as_millis()
+    }
+
+    fn context() -> Context {
+        let mut config = config();
+        config.gossip.probe_interval = Duration::from_secs(1);
+        context_with(config)
+    }
+
+    #[test]
+    fn long_outage_ends_the_flapping() {
+        let cx = &mut context();
+        let mut flapping = Flapping::default();
+        assert_eq!([1, 1].map(|pause| outage(&mut flapping, cx, pause)), [0, 500]);
+
+        flapping.record_outage(cx, &"a".into());
+        cx.set_now(cx.now() + Duration::from_secs(33));
+
+        assert!(!flapping.record_answer(cx, &"a".into()));
     }
 
     #[test]

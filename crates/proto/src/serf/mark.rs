@@ -7,7 +7,9 @@
 use alloc::vec::Vec;
 
 use crate::serf::config::Config;
+use crate::serf::context::Context;
 use crate::serf::tags::{self, META_MAX, Tags, TagsTooLong};
+use crate::swim::{Severity, Topic};
 
 /// The first byte occurs neither in UTF-8 nor at the start of a MessagePack value.
 const MAGIC: [u8; 2] = [0xc1, b'S'];
@@ -21,11 +23,26 @@ pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong>
     let mut meta = tags::encode(config.protocol_version, tags)?;
     let mark = [MAGIC[0], MAGIC[1], REACHABILITY];
 
-    let is_wanted = config.protocol_version >= MARK_SINCE && config.gossip.observers > 0;
-    if is_wanted && meta.len() + mark.len() <= META_MAX {
+    if is_wanted(config) && meta.len() + mark.len() <= META_MAX {
         meta.extend(mark);
     }
     Ok(meta)
+}
+
+fn is_wanted(config: &Config) -> bool {
+    config.protocol_version >= MARK_SINCE && config.gossip.observers > 0
+}
+
+/// Logs a warning if the meta data of this node has no room for the mark.
+pub(super) fn warn_if_missing(cx: &mut Context, meta: &[u8]) {
+    if is_wanted(cx.config()) && !has_reachability(meta) {
+        let len = meta.len();
+        let max = META_MAX - MAGIC.len() - 1;
+        let text = format_args!(
+            "the tags take {len} bytes, so this node lists no member as unreachable: shorten them to {max} bytes"
+        );
+        cx.notice(Severity::Warn, Topic::Config, text);
+    }
 }
 
 /// Whether a member with this meta data takes part in the detection of unreachable members.
@@ -37,6 +54,7 @@ pub(super) fn has_reachability(meta: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::serf::tests::context_with;
     use crate::swim::{self, Address};
 
     fn config() -> Config {
@@ -51,6 +69,10 @@ mod tests {
 
             assert_eq!(has_reachability(&meta), is_marked, "{len}");
             assert_eq!(tags::decode(&meta), tags);
+
+            let cx = &mut context_with(config());
+            warn_if_missing(cx, &meta);
+            assert_eq!(cx.outbox.pop().is_none(), is_marked, "{len}");
         }
     }
 

@@ -101,6 +101,8 @@ impl Node {
         let mut layer = Layer::new(config, rng, now);
         let gossip = Gossip::new(gossip_config, gossip_seed, now, &mut layer)?;
 
+        mark::warn_if_missing(layer.context_mut(), &gossip.config().meta);
+
         // One byte is the type of a user message. Encryption is never turned on or off, so the result stays
         // valid.
         layer.context_mut().queues.set_room(gossip.broadcast_max().saturating_sub(1));
@@ -370,6 +372,7 @@ impl Node {
         // The gossip layer rejects new tags if the local policy does, or if this node has left.
         if *self.gossip.local().meta == *meta {
             self.cx_mut().set_tags(tags);
+            mark::warn_if_missing(self.cx_mut(), &meta);
         }
     }
 

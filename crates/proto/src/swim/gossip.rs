@@ -44,7 +44,7 @@ use crate::swim::message::{Outgoing, Piggyback, Verdict, alive_claim, encode, re
 use crate::swim::origin::Origin;
 use crate::swim::pending::PendingCommands;
 use crate::swim::reachability::Pings;
-use crate::swim::reachability::inquiry::{Confirmed, Inquiries, Progress, choose_observers, is_inquirer};
+use crate::swim::reachability::inquiry::{Confirmed, Inquiries, Progress, Subject, Trigger, is_inquirer};
 use crate::swim::reachability::messages::{encode_report, read_report, requests_observation};
 use crate::swim::reachability::observation::{self, Observations};
 use crate::swim::reachability::verdicts::Verdicts;
@@ -154,7 +154,7 @@ impl Gossip {
             responder: Responder::new(),
             recovery: Recovery::new(),
             round_trips: RoundTrips::default(),
-            inquiries: Inquiries::default(),
+            inquiries: Inquiries::new(),
             observations: Observations::new(),
             verdicts: Verdicts::default(),
             reports: ReportQueue::default(),
@@ -671,7 +671,7 @@ impl Gossip {
             Change::SuspectedByPeer(slot) => {
                 self.begin_check(cx, slot);
                 if self.detects_unreachable(cx) && is_inquirer(cx, &self.view, slot) {
-                    self.inquire(cx, slot);
+                    self.inquire(cx, slot, Trigger::Peer);
                 }
             }
             Change::Gone(slot) => {
@@ -822,7 +822,7 @@ impl Gossip {
 
         let requester = self.view.members().get(request.source.node);
         if requester.is_some_and(|requester| !cx.detects_unreachable(requester)) {
-            self.inquire(cx, slot);
+            self.inquire(cx, slot, Trigger::Peer);
         }
     }
 
@@ -840,6 +840,8 @@ impl Gossip {
             self.pending.end_ping(&mut self.env, ack.seq);
         } else if let Some(relayed) = self.responder.end_relay(&mut self.env, self.view.members(), ack.seq) {
             self.send(cx, relayed);
+        } else if let Some(slot) = self.verdicts.member_of(ack.seq) {
+            self.verdicts.record_ack(&mut self.env, slot);
         }
     }
 
@@ -855,6 +857,7 @@ impl Gossip {
             self.end_check(seq);
         }
         self.record_contact(cx, target, end.round_trip);
+        self.verdicts.record_ack(&mut self.env, target);
         self.record_answer(cx);
         self.finish_probe(cx, end);
     }
@@ -864,7 +867,7 @@ impl Gossip {
             self.prober.record_nack(from);
             self.record_answer(cx);
         } else if let Some(slot) = self.inquiries.member_of(nack.seq)
-            && let Some(confirmed) = self.inquiries.record_nack(&mut self.env, slot, from)
+            && let Some(confirmed) = self.inquiries.record_nack(&mut self.env, &self.verdicts, slot, from)
         {
             self.declare_unreachable(cx, confirmed);
         }
@@ -884,24 +887,22 @@ impl Gossip {
 
     fn inquire_into_probe_target(&mut self, cx: &mut Cx<'_>) {
         if let Some(target) = self.prober.take_inquiry() {
-            self.inquire(cx, target);
+            self.inquire(cx, target, Trigger::Probe);
         }
     }
 
-    /// Begins an inquiry into a member that has not answered this node or a peer.
-    fn inquire(&mut self, cx: &mut Cx<'_>, slot: Slot) {
-        if !self.detects_unreachable(cx) || slot == self.view.me() || self.verdicts.contains(slot) {
+    fn inquire(&mut self, cx: &mut Cx<'_>, slot: Slot, trigger: Trigger) {
+        if !self.detects_unreachable(cx) || self.verdicts.contains(slot) {
             return;
         }
 
-        let observers = choose_observers(&self.env, cx, &self.view, slot);
-        let ack_wait = self.round_trips.ack_wait(self.env.config(), slot);
-        let pings = self.inquiries.begin(&mut self.env, self.view.members(), slot, observers, ack_wait);
+        let subject = Subject { slot, trigger, ack_wait: self.round_trips.ack_wait(self.env.config(), slot) };
+        let pings = self.inquiries.begin(&mut self.env, cx, &self.view, subject);
         self.send_pings(cx, pings);
     }
 
     fn advance_inquiry(&mut self, cx: &mut Cx<'_>, slot: Slot) {
-        match self.inquiries.time_out(&mut self.env, self.view.members(), slot) {
+        match self.inquiries.time_out(&mut self.env, self.view.members(), &self.verdicts, slot) {
             Some(Progress::Pings(pings)) => self.send_pings(cx, pings),
             Some(Progress::Confirmed(confirmed)) => self.declare_unreachable(cx, confirmed),
             None => {}
@@ -960,6 +961,10 @@ impl Gossip {
 
         let subject = self.view.members()[slot].name.clone();
         self.reports.push(&mut self.env, &self.link, subject, &encode_report(verdict));
+
+        for other in self.inquiries.begin_sweep(&self.env, &self.view, &self.verdicts) {
+            self.inquire(cx, other, Trigger::Sweep);
+        }
     }
 
     /// Ends all work on the reachability of a member that has a new incarnation, or is gone.
@@ -1025,8 +1030,10 @@ impl Gossip {
         if let Some(slot) = member {
             self.checks.record_open_port(slot);
             self.prober.record_connection(slot);
-            // The streams of a join share their start.
-            let round_trip = if purpose.is_push_pull() { None } else { Some(self.env.now().since(began)) };
+            // The streams of a join share their start. A longer time shows that TCP has repeated a packet.
+            let time = self.env.now().since(began);
+            let is_round_trip = !purpose.is_push_pull() && time <= self.env.config().probe_timeout;
+            let round_trip = if is_round_trip { Some(time) } else { None };
             self.record_contact(cx, slot, round_trip);
         }
         if let Purpose::Ping(seq) = purpose {

@@ -554,3 +554,51 @@ fn one_datagram_causes_at_most_255_acks() {
     let decoded = rig.sent.iter().flat_map(|(_, decoded)| decoded);
     assert_eq!(decoded.filter(|message| matches!(message, Decoded::Ack { .. })).count(), 255);
 }
+
+/// The sequence numbers of the pings for a member.
+fn pings_to(rig: &Rig, name: &str) -> Vec<u32> {
+    let pings = rig.sent.iter().flat_map(|(_, decoded)| decoded);
+    pings
+        .filter_map(|ping| {
+            if let Decoded::Ping { seq, node, .. } = ping
+                && node == name
+            {
+                Some(*seq)
+            } else {
+                None
+            }
+        })
+        .collect()
+}
+
+#[test]
+fn late_ping_is_repeated_eight_times_and_the_suspicion_keeps_its_time() {
+    let mut rig = Rig::among(5, Config { observers: 6, ..config() });
+    let (_, node) = rig.next_probe();
+    rig.forget();
+
+    rig.millis(49);
+    assert!(pings_to(&rig, &node).is_empty());
+    rig.millis(950);
+    assert_eq!(pings_to(&rig, &node).len(), 8);
+
+    assert_eq!(rig.state(&node), State::Alive);
+    rig.millis(1);
+    assert_eq!(rig.state(&node), State::Suspect);
+}
+
+#[test]
+fn ack_to_a_repeated_ping_ends_the_probe_without_a_round_trip_or_an_aborted_stream() {
+    let mut rig = Rig::among(5, Config { observers: 6, ..config() });
+    let (_, node) = rig.next_probe();
+    rig.forget();
+    rig.millis(50);
+    let (stream, _) = rig.dialled()[0];
+
+    rig.receive(&ack(pings_to(&rig, &node)[0], None));
+    rig.millis(900);
+
+    assert_eq!((pings_to(&rig, &node).len(), rig.relays().len()), (1, 0));
+    assert_eq!(rig.above.notifications(), []);
+    assert!(!rig.is_closed(stream));
+}

@@ -59,7 +59,7 @@ fn member_whose_firewall_refuses_connections_is_not_declared_failed() {
     sim.run(10 * SECOND);
     sim.network.link.loss = 0.1;
     for step in 0..150 {
-        sim.stall_for(step % 6, Stall::Frozen, Duration::from_millis(700));
+        sim.stall_for(step % 6, Stall::Frozen, Duration::from_millis(1200));
         let until = sim.now() + 2 * SECOND;
         while let Some((at, event)) = sim.advance(until) {
             let is_failure =

@@ -223,7 +223,7 @@ impl Members {
         if !is_leaving {
             self.log.write_cause(cx, &self.table[at]);
         }
-        !is_leaving
+        true
     }
 
     // Intents

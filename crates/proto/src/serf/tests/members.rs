@@ -146,7 +146,7 @@ fn member_log_lines_are_limited_but_events_are_not() {
     bench.events();
     bench.dead("node-0", "me");
     let line = "EventMemberFailed: node-0 10.0.0.2 (101 similar lines suppressed)";
-    assert_eq!(bench.notices(), [line]);
+    assert_eq!(bench.notices(), [line, "member 'node-0' has failed: reported by me"]);
 }
 
 #[test]

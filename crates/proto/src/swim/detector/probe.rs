@@ -25,7 +25,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use crate::swim::command::ExchangeResult;
+use crate::swim::command::{ExchangeError, ExchangeResult};
 use crate::swim::config::Config;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Notification;
@@ -217,7 +217,7 @@ impl Prober {
     pub(crate) fn repeat(&mut self, env: &mut Env, members: &Members) -> Option<Repeat> {
         let probe = self.probe.as_mut()?;
         let target = &members[probe.target];
-        if target.state.is_gone() {
+        if target.state.is_gone() || probe.repeats == REPEATS_MAX {
             return None;
         }
 
@@ -270,6 +270,10 @@ impl Prober {
         {
             probe.stream = None;
             probe.stream_answered |= result.is_ok();
+            if *result == Err(ExchangeError::Closed) {
+                // Another node has the address now, and would log each ping.
+                probe.repeats = REPEATS_MAX;
+            }
         }
     }
 

@@ -19,12 +19,9 @@ pub(crate) struct RoundTrips {
 }
 
 impl RoundTrips {
-    /// Stores a measurement. One above the probe timeout shows a pause or a lost packet, and is ignored.
+    /// Stores a measurement. One above the probe timeout counts as the probe timeout, which bounds all waits.
     pub(crate) fn record(&mut self, config: &Config, slot: Slot, time: Duration) {
-        if time > config.probe_timeout {
-            return;
-        }
-
+        let time = time.min(config.probe_timeout);
         self.last.insert(slot, time);
         let mean = self.mean.unwrap_or(time);
         self.mean = Some(mean - mean / MEAN_WEIGHT + time / MEAN_WEIGHT);
@@ -60,9 +57,11 @@ mod tests {
 
         round_trips.record(&config(), far, ms(160));
         round_trips.record(&config(), near, ms(0));
-        round_trips.record(&config(), near, ms(501));
 
         let waits = [near, far, unknown].map(|slot| round_trips.ack_wait(&config(), slot));
         assert_eq!(waits, [ms(50), ms(320), ms(280)]);
+
+        round_trips.record(&config(), far, ms(9000));
+        assert_eq!(round_trips.get(far), Some(ms(500)));
     }
 }

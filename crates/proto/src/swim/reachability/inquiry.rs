@@ -1,8 +1,7 @@
 //! Inquiries. This node pings and dials a silent member, and asks the member's observers to do the same.
 //!
-//! Any ack or connection ends an inquiry. Nacks of two observers confirm it. One nack is enough if no other
-//! answer follows for a round, because further observers may be down, too. A node that is cut off receives no
-//! nack, and so accuses no member.
+//! Any ack or connection ends an inquiry. Nacks of half of the observers confirm it. So a node that is cut off
+//! accuses no member, and neither do a few nodes behind one bad link.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -17,43 +16,77 @@ use crate::swim::member::Slot;
 use crate::swim::members::table::{Members, RingDirection};
 use crate::swim::members::view::View;
 use crate::swim::message::{Outgoing, Piggyback};
+use crate::swim::quota::Quota;
 use crate::swim::reachability::messages::encode_request;
 use crate::swim::reachability::pings::{Pings, is_late, step};
+use crate::swim::reachability::verdicts::Verdicts;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
 
-/// Rounds of pings and requests. The later ones replace lost datagrams, and observers that are down.
+/// Rounds with a dial and requests. The later ones replace lost packets, and observers that are down.
 const ROUNDS: usize = 4;
 /// Observers that each round asks.
 const ASKED_PER_ROUND: usize = 3;
-/// Nacks that confirm an inquiry at once.
-const NACKS_WANTED: usize = 2;
 /// An inquiry waits this many probe timeouts. An observer waits for at most three.
 const TIMEOUTS: u32 = 4;
-/// Most inquiries at a time. Probes start about one per second, but peers can cause more.
-const INQUIRIES_MAX: usize = 32;
+/// Most inquiries per second that messages of peers cause. Each one may keep a few dials open.
+const FOR_PEERS_PER_SECOND: u32 = 16;
 /// Nodes that inquire into a suspicion of a peer.
 const INQUIRERS: usize = 2;
+/// Members that this node pings in a sweep.
+const SWEPT: usize = 3;
 
-/// The running inquiries, by member.
-#[derive(Debug, Default)]
-pub(crate) struct Inquiries(BTreeMap<Slot, Inquiry>);
+/// The running inquiries.
+#[derive(Debug)]
+pub(crate) struct Inquiries {
+    running: BTreeMap<Slot, Inquiry>,
+    for_peers: Quota,
+    /// The earliest time of the next sweep.
+    next_sweep: Instant,
+}
+
+/// Why an inquiry begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trigger {
+    /// The member has not answered a probe of this node.
+    Probe,
+    /// A peer suspects the member, or has requested an indirect ping.
+    Peer,
+    /// Another member is unreachable. Most members answer, so the inquiry begins with a ping alone.
+    Sweep,
+}
+
+/// The member of a new inquiry.
+#[derive(Debug)]
+pub(crate) struct Subject {
+    pub(crate) slot: Slot,
+    pub(crate) trigger: Trigger,
+    /// The time after which an ack of the member is late.
+    pub(crate) ack_wait: Duration,
+}
 
 #[derive(Debug)]
 struct Inquiry {
     /// The sequence number of all pings and requests.
     seq: u32,
     /// The observers, in the order in which they are asked.
-    observers: Vec<Peer>,
+    observers: Vec<Observer>,
     rounds: usize,
     /// The time between two rounds.
     interval: Duration,
+    began: Instant,
     /// The deadline of the timer.
     due: Instant,
     end: Instant,
     /// The senders of the nacks.
     nacks: Vec<Address>,
     evidence: Evidence,
+}
+
+#[derive(Debug)]
+struct Observer {
+    slot: Slot,
+    peer: Peer,
 }
 
 /// A member that this node and its observers cannot reach.
@@ -71,20 +104,27 @@ pub(crate) enum Progress {
 }
 
 impl Inquiries {
-    /// Begins an inquiry, if this node can dial the member and the member has an observer. `ack_wait` is the
-    /// time after which an ack of the member is late.
-    pub(crate) fn begin(
-        &mut self,
-        env: &mut Env,
-        members: &Members,
-        slot: Slot,
-        observers: Vec<Peer>,
-        ack_wait: Duration,
-    ) -> Pings {
+    pub(crate) fn new() -> Self {
+        Self {
+            running: BTreeMap::new(),
+            for_peers: Quota::new(FOR_PEERS_PER_SECOND),
+            next_sweep: Instant::ZERO,
+        }
+    }
+
+    /// Begins an inquiry, if this node can dial the member and the member has another observer.
+    pub(crate) fn begin(&mut self, env: &mut Env, cx: &Cx<'_>, view: &View, subject: Subject) -> Pings {
+        let Subject { slot, trigger, ack_wait } = subject;
         let config = env.config();
-        let member = &members[slot];
-        let is_possible = !member.state.is_gone() && answers_streams(config, member) && !observers.is_empty();
-        if !is_possible || self.0.contains_key(&slot) || self.0.len() >= INQUIRIES_MAX {
+        let member = &view.members()[slot];
+        let is_possible = slot != view.me() && !member.state.is_gone() && answers_streams(config, member);
+        if !is_possible || self.running.contains_key(&slot) {
+            return Pings::default();
+        }
+
+        let observers = choose_observers(env, cx, view, slot);
+        let exceeds_quota = trigger == Trigger::Peer && !self.for_peers.take(env.now());
+        if observers.is_empty() || exceeds_quota {
             return Pings::default();
         }
 
@@ -95,115 +135,148 @@ impl Inquiries {
             observers,
             rounds: 0,
             interval,
+            began: env.now(),
             due: env.now(),
             end,
             nacks: Vec::new(),
             evidence: Evidence::Silence,
         };
 
-        let pings = inquiry.run_round(env, members, slot);
-        self.0.insert(slot, inquiry);
+        let pings = match trigger {
+            Trigger::Probe | Trigger::Peer => inquiry.run_round(env, view.members(), slot),
+            Trigger::Sweep => inquiry.ping(env, view.members(), slot),
+        };
+        self.running.insert(slot, inquiry);
         pings
+    }
+
+    /// Returns the members for a sweep, at most once in each probe interval. Hosts often lose power together.
+    /// Their probers are then down or busy too, so each node tests the members before it in the ring.
+    pub(crate) fn begin_sweep(&mut self, env: &Env, view: &View, verdicts: &Verdicts) -> Vec<Slot> {
+        if env.now() < self.next_sweep {
+            return Vec::new();
+        }
+        self.next_sweep = env.now() + env.config().probe_interval.max(env.config().probe_timeout);
+
+        let previous = view.members().neighbours(view.me(), RingDirection::Backwards);
+        previous.filter(|slot| !verdicts.contains(*slot)).take(SWEPT).collect()
     }
 
     /// The member of the inquiry with this sequence number.
     pub(crate) fn member_of(&self, seq: u32) -> Option<Slot> {
-        self.0.iter().find(|(_, inquiry)| inquiry.seq == seq).map(|(slot, _)| *slot)
+        self.running.iter().find(|(_, inquiry)| inquiry.seq == seq).map(|(slot, _)| *slot)
     }
 
     /// Ends the inquiry into a member, if there is one.
     pub(crate) fn end(&mut self, env: &mut Env, slot: Slot) {
-        if self.0.remove(&slot).is_some() {
+        if self.running.remove(&slot).is_some() {
             env.timers.cancel(Timer::Inquiry(slot));
         }
     }
 
     /// Records that the host of a member has refused the stream of its inquiry.
     pub(crate) fn record_refusal(&mut self, slot: Slot) {
-        if let Some(inquiry) = self.0.get_mut(&slot) {
+        if let Some(inquiry) = self.running.get_mut(&slot) {
             inquiry.evidence = Evidence::Refusal;
         }
     }
 
     /// Records that an observer cannot reach a member.
-    pub(crate) fn record_nack(&mut self, env: &mut Env, slot: Slot, from: &Address) -> Option<Confirmed> {
-        let inquiry = self.0.get_mut(&slot)?;
+    pub(crate) fn record_nack(
+        &mut self,
+        env: &mut Env,
+        verdicts: &Verdicts,
+        slot: Slot,
+        from: &Address,
+    ) -> Option<Confirmed> {
+        let inquiry = self.running.get_mut(&slot)?;
         if is_late(env, inquiry.due) {
             self.end(env, slot);
             return None;
         }
-        if inquiry.nacks.contains(from) {
+
+        // An observer that only relays the request does not wait for a paused member.
+        let is_early = env.now().since(inquiry.began) < env.config().pause_tolerance;
+        if is_early || inquiry.nacks.contains(from) {
             return None;
         }
 
         inquiry.nacks.push(from.clone());
-        if inquiry.nacks.len() < NACKS_WANTED.min(inquiry.observers.len()) {
-            inquiry.set_timer(env, slot, env.now() + inquiry.interval);
-            return None;
-        }
-
-        let confirmed = Confirmed { slot, evidence: inquiry.evidence };
+        let confirmed = inquiry.confirm(verdicts, slot)?;
         self.end(env, slot);
         Some(confirmed)
     }
 
     /// Handles the deadline of an inquiry.
-    pub(crate) fn time_out(&mut self, env: &mut Env, members: &Members, slot: Slot) -> Option<Progress> {
-        let mut inquiry = self.0.remove(&slot)?;
-        if is_late(env, inquiry.due) {
+    pub(crate) fn time_out(
+        &mut self,
+        env: &mut Env,
+        members: &Members,
+        verdicts: &Verdicts,
+        slot: Slot,
+    ) -> Option<Progress> {
+        let mut inquiry = self.running.remove(&slot)?;
+        if is_late(env, inquiry.due) || env.now() >= inquiry.end {
             return None;
         }
-        if !inquiry.nacks.is_empty() {
-            return Some(Progress::Confirmed(Confirmed { slot, evidence: inquiry.evidence }));
-        }
-        if env.now() >= inquiry.end {
-            return None;
+        if let Some(confirmed) = inquiry.confirm(verdicts, slot) {
+            return Some(Progress::Confirmed(confirmed));
         }
 
-        let pings = inquiry.run_round(env, members, slot);
-        self.0.insert(slot, inquiry);
+        let pings = if inquiry.rounds < ROUNDS {
+            inquiry.run_round(env, members, slot)
+        } else {
+            inquiry.ping(env, members, slot)
+        };
+        self.running.insert(slot, inquiry);
         Some(Progress::Pings(pings))
     }
 }
 
 impl Inquiry {
-    /// Sets the next deadline, and returns the pings and requests of a round. After the last round, the
-    /// deadlines only show whether this node is late.
-    fn run_round(&mut self, env: &mut Env, members: &Members, slot: Slot) -> Pings {
-        self.set_timer(env, slot, env.now() + self.interval);
-        if self.rounds == ROUNDS {
-            return Pings::default();
-        }
+    /// Sets the next deadline, and returns a ping.
+    fn ping(&mut self, env: &mut Env, members: &Members, slot: Slot) -> Pings {
+        self.due = env.now() + self.interval;
+        env.timers.set(Timer::Inquiry(slot), self.due);
+        Pings::to(env.config(), &members[slot], self.seq)
+    }
 
+    /// Like [`Inquiry::ping`], with a dial and with requests to the next observers.
+    fn run_round(&mut self, env: &mut Env, members: &Members, slot: Slot) -> Pings {
         let member = &members[slot];
-        let mut pings = Pings::to(env.config(), member, self.seq);
+        let mut pings = self.ping(env, members, slot);
         pings.stream = Some(StreamPing { to: member.peer(), seq: self.seq, due: self.end });
 
         let in_turn = self.observers.iter().cycle().skip(self.rounds * ASKED_PER_ROUND);
         for observer in in_turn.take(ASKED_PER_ROUND.min(self.observers.len())) {
             let message = encode_request(env.config(), member, self.seq);
-            pings.datagrams.push(Outgoing { to: observer.clone(), message, piggyback: Piggyback::Nothing });
+            pings.datagrams.push(Outgoing {
+                to: observer.peer.clone(),
+                message,
+                piggyback: Piggyback::Nothing,
+            });
         }
 
         self.rounds += 1;
         pings
     }
 
-    fn set_timer(&mut self, env: &mut Env, slot: Slot, due: Instant) {
-        self.due = due;
-        env.timers.set(Timer::Inquiry(slot), due);
+    /// Observers that are unreachable themselves do not count.
+    fn confirm(&self, verdicts: &Verdicts, slot: Slot) -> Option<Confirmed> {
+        let observers = self.observers.iter().filter(|observer| !verdicts.contains(observer.slot)).count();
+        let wanted = observers.div_ceil(2).max(1);
+        if self.nacks.len() >= wanted { Some(Confirmed { slot, evidence: self.evidence }) } else { None }
     }
 }
 
 /// The observers of a member, other than this node. Those that answer sooner and dial come first.
-pub(crate) fn choose_observers(env: &Env, cx: &Cx<'_>, view: &View, slot: Slot) -> Vec<Peer> {
+fn choose_observers(env: &Env, cx: &Cx<'_>, view: &View, slot: Slot) -> Vec<Observer> {
     let members = view.members();
     let observers = members.neighbours(slot, RingDirection::Forwards).take(env.config().observers);
 
-    let mut observers: Vec<_> =
-        observers.filter(|other| *other != view.me()).map(|other| &members[other]).collect();
-    observers.sort_by_key(|observer| !cx.detects_unreachable(observer));
-    observers.into_iter().map(|observer| observer.peer()).collect()
+    let mut others: Vec<Slot> = observers.filter(|observer| *observer != view.me()).collect();
+    others.sort_by_key(|observer| !cx.detects_unreachable(&members[*observer]));
+    others.into_iter().map(|slot| Observer { slot, peer: members[slot].peer() }).collect()
 }
 
 /// Whether this node inquires into a member that a peer suspects. That peer may run HashiCorp's Serf, and has
@@ -218,83 +291,121 @@ pub(crate) fn is_inquirer(cx: &Cx<'_>, view: &View, slot: Slot) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use alloc::collections::BTreeSet;
+
     use super::*;
-    use crate::swim::fixtures::{address, env, peer, slot, view};
+    use crate::swim::fixtures::{address, cx, env, peer, slot, view};
+    use crate::swim::message::Verdict;
 
     const WAIT: Duration = Duration::from_millis(50);
 
-    fn begin(env: &mut Env, view: &View) -> (Inquiries, Pings) {
-        let mut inquiries = Inquiries::default();
-        let pings = inquiries.begin(env, view.members(), slot(view, 1), (2..8).map(peer).collect(), WAIT);
-        (inquiries, pings)
+    /// A node in a cluster of seven, with inquiries into `n1`. That member has five other observers.
+    struct Inquirer {
+        env: Env,
+        view: View,
+        verdicts: Verdicts,
+        inquiries: Inquiries,
     }
 
-    fn time_out(inquiries: &mut Inquiries, env: &mut Env, view: &View) -> Option<Progress> {
-        env.set_time(env.now() + 2 * WAIT);
-        inquiries.time_out(env, view.members(), slot(view, 1))
-    }
+    impl Inquirer {
+        fn new() -> Self {
+            let mut env = env();
+            let view = view(&mut env, 7);
+            Self { env, view, verdicts: Verdicts::default(), inquiries: Inquiries::new() }
+        }
 
-    #[test]
-    fn second_round_asks_the_other_observers() {
-        let mut env = env();
-        let view = view(&mut env, 8);
-        let recipients = |pings: Pings| pings.datagrams.into_iter().map(|ping| ping.to).collect::<Vec<_>>();
+        fn begin(&mut self, trigger: Trigger) -> Pings {
+            let subject = Subject { slot: slot(&self.view, 1), trigger, ack_wait: WAIT };
+            self.inquiries.begin(&mut self.env, &cx(&mut ()), &self.view, subject)
+        }
 
-        let (mut inquiries, first) = begin(&mut env, &view);
-        let Some(Progress::Pings(second)) = time_out(&mut inquiries, &mut env, &view) else { panic!() };
+        fn time_out(&mut self) -> Option<Progress> {
+            self.env.set_time(self.env.now() + 2 * WAIT);
+            self.inquiries.time_out(&mut self.env, self.view.members(), &self.verdicts, slot(&self.view, 1))
+        }
 
-        assert_eq!(recipients(first), [1, 2, 3, 4].map(peer));
-        assert_eq!(recipients(second), [1, 5, 6, 7].map(peer));
-    }
-
-    #[test]
-    fn nacks_of_two_different_observers_confirm_at_once() {
-        let mut env = env();
-        let view = view(&mut env, 8);
-        let (mut inquiries, _) = begin(&mut env, &view);
-
-        let results = [2, 2, 3].map(|from| inquiries.record_nack(&mut env, slot(&view, 1), &address(from)));
-
-        assert_eq!(
-            results,
-            [None, None, Some(Confirmed { slot: slot(&view, 1), evidence: Evidence::Silence })]
-        );
+        /// Returns whether the nack confirms the inquiry.
+        fn nack(&mut self, from: u8) -> bool {
+            self.inquiries
+                .record_nack(&mut self.env, &self.verdicts, slot(&self.view, 1), &address(from))
+                .is_some()
+        }
     }
 
     #[test]
-    fn single_nack_confirms_after_a_round() {
-        let mut env = env();
-        let view = view(&mut env, 8);
-        let (mut inquiries, _) = begin(&mut env, &view);
+    fn two_rounds_ask_all_observers() {
+        let mut node = Inquirer::new();
 
-        inquiries.record_nack(&mut env, slot(&view, 1), &address(2));
+        let first = node.begin(Trigger::Probe);
+        let Some(Progress::Pings(second)) = node.time_out() else { panic!("no second round") };
 
-        assert!(matches!(time_out(&mut inquiries, &mut env, &view), Some(Progress::Confirmed(_))));
+        assert!(first.stream.is_some() && first.datagrams.len() == 1 + ASKED_PER_ROUND);
+        let recipients: BTreeSet<_> =
+            first.datagrams.iter().chain(&second.datagrams).map(|ping| ping.to.addr.clone()).collect();
+        assert_eq!(recipients, (1..7).map(address).collect());
+    }
+
+    #[test]
+    fn sweep_begins_with_a_ping_alone() {
+        let pings = Inquirer::new().begin(Trigger::Sweep);
+
+        assert!(pings.stream.is_none());
+        assert_eq!(pings.datagrams.into_iter().map(|ping| ping.to).collect::<Vec<_>>(), [peer(1)]);
+    }
+
+    #[test]
+    fn nacks_of_half_of_the_observers_confirm() {
+        let mut node = Inquirer::new();
+        let _ = node.begin(Trigger::Probe);
+
+        assert_eq!([2, 2, 3, 4].map(|from| node.nack(from)), [false, false, false, true]);
+    }
+
+    #[test]
+    fn unreachable_observers_do_not_count() {
+        let mut node = Inquirer::new();
+        let _ = node.begin(Trigger::Probe);
+        assert_eq!([2, 3].map(|from| node.nack(from)), [false, false]);
+
+        let verdict = Verdict { incarnation: 1, node: b"n6", from: b"n2", evidence: 1 };
+        node.verdicts.apply(&mut node.env, &mut cx(&mut ()), &node.view, &verdict);
+
+        assert!(matches!(node.time_out(), Some(Progress::Confirmed(_))));
     }
 
     #[test]
     fn inquiry_without_nacks_ends_unconfirmed() {
-        let mut env = env();
-        let view = view(&mut env, 8);
-        let (mut inquiries, _) = begin(&mut env, &view);
+        let mut node = Inquirer::new();
+        let _ = node.begin(Trigger::Probe);
 
-        while let Some(progress) = time_out(&mut inquiries, &mut env, &view) {
+        while let Some(progress) = node.time_out() {
             assert!(matches!(progress, Progress::Pings(_)));
         }
 
-        assert_eq!(env.now(), Instant::ZERO + Duration::from_secs(2));
+        assert_eq!(node.env.now(), Instant::ZERO + Duration::from_secs(2));
     }
 
     #[test]
     fn late_node_ignores_the_nacks() {
-        let mut env = env();
-        let view = view(&mut env, 8);
-        let (mut inquiries, _) = begin(&mut env, &view);
-        env.set_time(env.now() + 4 * WAIT);
+        let mut node = Inquirer::new();
+        let _ = node.begin(Trigger::Probe);
+        node.env.set_time(node.env.now() + 4 * WAIT);
 
-        let results = [2, 3].map(|from| inquiries.record_nack(&mut env, slot(&view, 1), &address(from)));
+        assert_eq!([2, 3, 4].map(|from| node.nack(from)), [false; 3]);
+        assert!(node.env.timers.first().is_none());
+    }
 
-        assert_eq!(results, [None, None]);
-        assert!(env.timers.first().is_none());
+    #[test]
+    fn peers_cause_a_limited_number_of_inquiries() {
+        let mut node = Inquirer::new();
+
+        let mut dials = 0;
+        for _ in 0..100 {
+            dials += node.begin(Trigger::Peer).stream.iter().count();
+            node.inquiries.end(&mut node.env, slot(&node.view, 1));
+        }
+
+        assert_eq!(dials, FOR_PEERS_PER_SECOND as usize);
+        assert!(node.begin(Trigger::Probe).stream.is_some());
     }
 }

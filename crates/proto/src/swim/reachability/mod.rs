@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   a probe is late twice ─► inquiry: ping, dial, and ask the observers ──ack or connection──► reachable
-//!                                          │ two observers send a nack
+//!                                          │ half of the observers send a nack
 //!                                          ▼
 //!                            verdict: a report goes to all members ──refutation──► reachable
 //! ```

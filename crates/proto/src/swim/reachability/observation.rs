@@ -27,7 +27,9 @@ use crate::wire::swim::{Ack, IndirectPing, Kind, Nack};
 const PINGS: u32 = 4;
 /// Round trips of silence before the nack.
 const ROUND_TRIPS: u32 = 3;
-/// Most requesters of one observation. A member has one prober, and two further inquirers.
+/// An observation accepts answers for this many probe timeouts: about as long as a probe does.
+const TIMEOUTS: u32 = 2;
+/// Most requesters of one observation. A member has one prober, and a few nodes that sweep it.
 const REQUESTERS_MAX: usize = 8;
 /// Most requests per second. With half of all packets lost, a node receives about three.
 const REQUESTS_PER_SECOND: u32 = 128;
@@ -123,7 +125,7 @@ impl Observations {
             requesters: [requester].into(),
             pings: BTreeMap::new(),
             interval: silence / PINGS,
-            end: env.now() + silence.max(env.config().probe_timeout),
+            end: env.now() + silence.max(env.config().probe_timeout.saturating_mul(TIMEOUTS)),
             has_sent_nacks: false,
         };
         let pings = observation.ping(env, members, target);
@@ -250,7 +252,7 @@ mod tests {
         let mut observations = Observations::new();
         let _ = request(&mut observations, &mut env, &view, 7);
 
-        assert_eq!(time_out(&mut observations, &mut env, &view, 51 * MS), []);
+        assert!(time_out(&mut observations, &mut env, &view, 51 * MS).is_empty());
         assert!(env.timers.first().is_none());
     }
 

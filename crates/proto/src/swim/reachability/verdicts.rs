@@ -5,7 +5,10 @@
 //! message, so it also works for HashiCorp's nodes.
 
 use alloc::collections::BTreeMap;
+use core::mem;
+use core::time::Duration;
 
+use crate::swim::config::Config;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Notification;
 use crate::swim::detector::crash::observes;
@@ -14,11 +17,11 @@ use crate::swim::finding::{Evidence, Finding};
 use crate::swim::limits::ACCUSER_MAX;
 use crate::swim::member::{Slot, State};
 use crate::swim::members::view::View;
-use crate::swim::message::{Outgoing, Verdict, direct_accusation};
+use crate::swim::message::{Outgoing, Piggyback, Verdict, encode, encode_ping};
 use crate::swim::reachability::pings::step;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
-use crate::wire::swim::Kind;
+use crate::wire::swim::{Accusation, Kind};
 
 /// Probe intervals after which a verdict lapses, unless the member is suspected. Such a member answers its
 /// probes, maybe only over streams, where no accusation reaches it.
@@ -31,8 +34,13 @@ pub(crate) struct Verdicts(BTreeMap<Slot, Entry>);
 #[derive(Debug)]
 struct Entry {
     lapses_at: Instant,
-    /// Whether this node is the reporter.
-    is_own: bool,
+    /// Whether this node sends accusations although it may be no observer: it is the reporter, or has had an ack.
+    is_watched: bool,
+    /// The sequence number of the pings.
+    seq: u32,
+    /// Whether the member has sent an ack since the last deadline.
+    has_answered: bool,
+    lost_refutations: u32,
 }
 
 impl Verdicts {
@@ -55,13 +63,19 @@ impl Verdicts {
             return None;
         }
 
-        let config = env.config();
-        let lapses_at = env.now() + config.probe_interval.saturating_mul(LAPSE_INTERVALS);
-        self.0.insert(slot, Entry { lapses_at, is_own: verdict.from == config.name.as_bytes() });
+        let interval = env.config().probe_interval.max(pause(env.config()));
+        let entry = Entry {
+            lapses_at: env.now() + interval.saturating_mul(LAPSE_INTERVALS),
+            is_watched: verdict.from == env.config().name.as_bytes(),
+            seq: env.next_seq(),
+            has_answered: false,
+            lost_refutations: 0,
+        };
+        self.0.insert(slot, entry);
 
         // All observers receive the report at once. Different phases shorten the wait of a returning member.
-        let interval = config.probe_timeout;
-        let phase = env.rng.duration(interval);
+        let longest = pause(env.config());
+        let phase = env.rng.duration(longest);
         env.set_timer(Timer::Verdict(slot), phase);
 
         let evidence = Evidence::from_wire(verdict.evidence);
@@ -83,7 +97,22 @@ impl Verdicts {
         }
     }
 
-    /// Handles the deadline of a verdict. Returns the accusation for the member, if this node sends one.
+    /// The member whose pings have this sequence number.
+    pub(crate) fn member_of(&self, seq: u32) -> Option<Slot> {
+        self.0.iter().find(|(_, entry)| entry.seq == seq).map(|(slot, _)| *slot)
+    }
+
+    /// Records an ack of a member. Its refutation should follow.
+    pub(crate) fn record_ack(&mut self, env: &mut Env, slot: Slot) {
+        if let Some(entry) = self.0.get_mut(&slot)
+            && !entry.has_answered
+        {
+            entry.has_answered = true;
+            env.set_timer(Timer::Verdict(slot), pause(env.config()));
+        }
+    }
+
+    /// Handles the deadline of a verdict. Returns the ping with the accusation, if this node sends one.
     pub(crate) fn time_out(
         &mut self,
         env: &mut Env,
@@ -91,28 +120,42 @@ impl Verdicts {
         view: &View,
         slot: Slot,
     ) -> Option<Outgoing> {
-        let entry = self.0.get(&slot)?;
+        let entry = self.0.get_mut(&slot)?;
         let member = &view.members()[slot];
         if env.now() >= entry.lapses_at && member.state != State::Suspect {
             self.end(env, cx, view, slot);
             return None;
         }
 
-        let pause = env.config().probe_timeout.max(step(env.config()));
-        if !entry.is_own && !observes(env.config(), view, slot) {
-            env.timers.set(Timer::Verdict(slot), entry.lapses_at.max(env.now() + pause));
-            return None;
+        if mem::take(&mut entry.has_answered) {
+            // The refutation was lost. The member ignores the old incarnation now, so the accusation needs a
+            // higher one.
+            entry.lost_refutations = entry.lost_refutations.saturating_add(1);
+            entry.is_watched = true;
         }
 
-        env.set_timer(Timer::Verdict(slot), pause);
-        Some(direct_accusation(env.config(), Kind::Suspect, member.incarnation, member.peer()))
+        let next = env.now() + pause(env.config());
+        if !entry.is_watched && !observes(env.config(), view, slot) {
+            env.timers.set(Timer::Verdict(slot), entry.lapses_at.max(next));
+            return None;
+        }
+        env.timers.set(Timer::Verdict(slot), next);
+
+        let node = member.name.as_bytes();
+        let incarnation = member.incarnation.saturating_add(entry.lost_refutations);
+        let accusation = Accusation { incarnation, node, from: env.config().name.as_bytes() };
+        let piggyback = Piggyback::Accusation(encode(Kind::Suspect, &accusation));
+        Some(Outgoing { to: member.peer(), message: encode_ping(env.config(), entry.seq, node), piggyback })
     }
+}
+
+/// The time between two accusations of one node.
+fn pause(config: &Config) -> Duration {
+    config.probe_timeout.max(step(config))
 }
 
 #[cfg(test)]
 mod tests {
-    use core::time::Duration;
-
     use super::*;
     use crate::swim::fixtures::{cx, env, peer, slot, view};
 
@@ -135,6 +178,24 @@ mod tests {
 
         assert_eq!(invalid.map(&mut apply), [None; 5]);
         assert_eq!([VERDICT; 2].map(&mut apply), [Some(slot(&view, 1)), None]);
+    }
+
+    #[test]
+    fn ack_without_a_refutation_raises_the_accused_incarnation() {
+        let mut env = env();
+        let view = view(&mut env, 3);
+        let mut verdicts = Verdicts::default();
+        let slot = verdicts.apply(&mut env, &mut cx(&mut ()), &view, &VERDICT).unwrap();
+
+        for (has_answered, incarnation) in [(false, 1), (true, 2), (false, 2), (true, 3)] {
+            if has_answered {
+                verdicts.record_ack(&mut env, slot);
+            }
+            let ping = verdicts.time_out(&mut env, &mut cx(&mut ()), &view, slot).unwrap();
+
+            let accusation = Accusation { incarnation, node: b"n1", from: b"n0" };
+            assert_eq!(ping.piggyback, Piggyback::Accusation(encode(Kind::Suspect, &accusation)));
+        }
     }
 
     #[test]
