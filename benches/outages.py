@@ -294,18 +294,21 @@ def measure(what: str, program: str, runs: int) -> int:
     return short_lists
 
 
+def enter_namespaces() -> None:
+    """Runs the script again as process 1 of new namespaces. Its end removes all agents and networks."""
+    if os.getpid() != 1:
+        unshare = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
+        sys.exit(subprocess.run([*unshare, sys.executable, *sys.argv], check=False).returncode)
+    run("mkdir -p /run/netns && mount -t tmpfs none /run/netns")
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("what", choices=["kills", "outages", "lists"])
     parser.add_argument("programs", metavar="PROGRAM", nargs="+", type=os.path.abspath)
     parser.add_argument("--runs", type=int, default=20, help="repetitions of each case (default: 20)")
     arguments = parser.parse_args()
-    if os.getpid() != 1:
-        # The end of process 1 removes all agents and namespaces.
-        unshare = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
-        return subprocess.run([*unshare, sys.executable, *sys.argv], check=False).returncode
-
-    run("mkdir -p /run/netns && mount -t tmpfs none /run/netns")
+    enter_namespaces()
     with tempfile.TemporaryDirectory() as directory:
         os.chdir(directory)
         short_lists = [measure(arguments.what, program, arguments.runs) for program in arguments.programs]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serfdom_proto::serf::{Command, Event, Query};
 use serfdom_proto::swim::Address;
+use serfdom_proto::wire::swim::{self, Accusation, Kind};
 use serfdom_sim::{Attack, Base, Claim, Number, RawMessage, Sim};
 
 /// Time limit for an event. It covers two push/pulls, in case gossip does not reach the node.
@@ -96,5 +97,53 @@ pub(crate) fn seeds() -> Vec<(String, Vec<u8>)> {
             }
         }
     }
+    seeds.extend(reachability_seeds(&sim));
     seeds
+}
+
+/// A report of each node as unreachable, and a request to observe it. The second node sends them.
+fn reachability_seeds(sim: &Sim) -> Vec<(String, Vec<u8>)> {
+    let mut seeds = Vec::new();
+    for about in 0..2 {
+        let mut input = Vec::new();
+        for message in [report(sim, about), observation_request(sim, about)] {
+            let length = u16::try_from(message.len()).expect("a short message");
+            input.push(0);
+            input.extend(length.to_le_bytes());
+            input.extend(message);
+        }
+        seeds.push((format!("reachability of node {about}"), input));
+    }
+    seeds
+}
+
+fn report(sim: &Sim, about: usize) -> Vec<u8> {
+    let mut message = Vec::new();
+    swim::put(&mut message, Kind::Nack, |writer| {
+        writer.map(1);
+        writer.str(b"Unreachable");
+        Accusation { incarnation: 1, node: sim.name(about).as_bytes(), from: sim.name(1).as_bytes() }
+            .write(writer);
+    });
+    message
+}
+
+fn observation_request(sim: &Sim, about: usize) -> Vec<u8> {
+    let mut message = Vec::new();
+    swim::put(&mut message, Kind::IndirectPing, |writer| {
+        writer.map(7);
+        writer.str(b"Observe");
+        writer.bool(true);
+        for (node, [name, host, port]) in
+            [(about, ["Node", "Target", "Port"]), (1, ["SourceNode", "SourceAddr", "SourcePort"])]
+        {
+            writer.str(name.as_bytes());
+            writer.str(sim.name(node).as_bytes());
+            writer.str(host.as_bytes());
+            writer.bytes(sim.addr(node).host.as_bytes());
+            writer.str(port.as_bytes());
+            writer.uint(sim.addr(node).port.into());
+        }
+    });
+    message
 }

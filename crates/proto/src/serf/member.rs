@@ -90,7 +90,7 @@ pub struct Member<I = Name, A = Address> {
     pub name: I,
     /// The address at which other members reach it.
     pub addr: A,
-    /// The encoded tags as received; see [`Member::tags`]. Serialized as the decoded `tags`.
+    /// The encoded tags as received; see [`Member::tags`]. Further bytes may follow them. Serialized as the decoded `tags`.
     #[cfg_attr(feature = "serde", serde(rename = "tags", serialize_with = "serialize_tags"))]
     pub meta: Arc<[u8]>,
     /// The status of the member.

@@ -99,7 +99,35 @@ impl fmt::Debug for Endpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::Memory;
+    use crate::transport::{BindError, Memory, Transport};
+
+    #[derive(Debug)]
+    struct WithHandshake(Memory);
+
+    impl Transport for WithHandshake {
+        fn bind(&self, addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
+            self.0.bind(addr, runtime)
+        }
+
+        fn has_handshake(&self) -> bool {
+            true
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_transport_with_a_handshake_gets_a_pause_tolerance() {
+        let tolerance = |transport: Arc<dyn Transport>| {
+            let config = MembershipConfig {
+                bind: "10.0.0.1:0".parse().unwrap(),
+                transport,
+                ..MembershipConfig::lan("a")
+            };
+            bind(config).unwrap().gossip.pause_tolerance
+        };
+
+        assert_eq!(tolerance(Arc::new(Memory::new())), Duration::ZERO);
+        assert_eq!(tolerance(Arc::new(WithHandshake(Memory::new()))), PAUSE_TOLERANCE);
+    }
 
     #[tokio::test]
     async fn gossip_settings_get_the_bound_port_and_the_advertised_address() {

@@ -279,7 +279,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("gossip.indirect_checks", Size(0, 64, |c| &mut c.gossip.indirect_checks),
         "members that are asked to probe a silent member"),
     row("gossip.observers", Size(0, 64, |c| &mut c.gossip.observers),
-        "members that check a member when a peer cannot reach it; 0 disables these checks"),
+        "members that check a member when a peer cannot reach it; with 0, the node lists no member as unreachable"),
     row("gossip.disable_tcp_pings", Switch(|c| &mut c.gossip.disable_stream_pings),
         "do not probe silent members over TCP"),
     row("gossip.disable_tcp_pings_for_node", List("list of node names",

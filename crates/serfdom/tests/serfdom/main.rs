@@ -3,6 +3,7 @@
 
 mod cluster;
 mod combinations;
+mod conditions;
 mod events;
 mod faulty;
 mod identity;

@@ -6,6 +6,7 @@
 //! | [`crash::CrashChecks`] | checks the observed members over streams |
 //! | [`responder::Responder`] | answers pings, and relays indirect pings |
 //! | [`recovery::Recovery`] | sends a returning node the accusation that it must refute |
+//! | [`round_trips::RoundTrips`] | stores the measured round-trip times, which the waits follow |
 
 mod acks;
 pub(super) mod crash;
