@@ -25,7 +25,7 @@ use crate::config::address::resolve;
 use crate::config::{Config, HostNames};
 use crate::support::text::logged_name;
 use crate::telemetry::Telemetry;
-use crate::telemetry::history::Incident;
+use crate::telemetry::incidents::Incident;
 
 /// Maximum number of live members, of failed members and of addresses in one run. All are probed at the same time.
 const PEERS_MAX: usize = 32;

@@ -5,7 +5,7 @@
 
 mod changes;
 mod collector;
-pub(crate) mod history;
+pub(crate) mod incidents;
 mod prometheus;
 #[cfg(test)]
 mod tests;
@@ -19,7 +19,7 @@ use tokio::{runtime::Handle, sync::watch};
 
 use self::collector::Collector;
 pub(crate) use self::collector::Collectors;
-use self::history::{History, Incident};
+use self::incidents::{Incident, Incidents};
 
 /// Maximum number of names of events for which there are separate metrics, and of names of queries and scripts.
 /// Peers choose these names, and collectors keep a file for each. Further names count as [`OTHER`].
@@ -43,7 +43,7 @@ struct State {
     history: VecDeque<Reading>,
     /// The host name, which becomes part of the names of gauges. `None` if no collector is configured.
     host: Option<String>,
-    faults: History,
+    faults: Incidents,
 }
 
 /// The statistics of the node and the agent at one time.
@@ -146,7 +146,7 @@ impl Telemetry {
     /// The recent faults of the node, up to these statistics.
     pub(crate) fn incidents(&self, stats: &Stats) -> Vec<Incident> {
         self.0.send_modify(|state| state.faults.record(stats));
-        self.0.borrow().faults.incidents(Instant::now())
+        self.0.borrow().faults.recent(Instant::now())
     }
 
     pub(crate) fn count(&self, count: impl FnOnce(&mut AgentStats)) {

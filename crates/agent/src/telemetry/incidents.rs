@@ -1,4 +1,4 @@
-//! Recent faults of the local node that no probe can find later. The history is updated when the node wakes up,
+//! Recent faults of the local node that no probe can find later. They are recorded when the node wakes up,
 //! so it needs no timer.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -19,7 +19,7 @@ pub(crate) enum Incident {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct History {
+pub(super) struct Incidents {
     clocks: Option<Clocks>,
     jump: Option<Jump>,
     stalls: Counter,
@@ -55,7 +55,7 @@ impl Counter {
     }
 }
 
-impl History {
+impl Incidents {
     pub(super) fn record(&mut self, stats: &serfdom::Stats) {
         let now = Instant::now();
         let system = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -77,7 +77,7 @@ impl History {
         }
     }
 
-    pub(super) fn incidents(&self, now: Instant) -> Vec<Incident> {
+    pub(super) fn recent(&self, now: Instant) -> Vec<Incident> {
         let recent = |at: Instant| if now - at < RETENTION { Some((now - at).as_secs()) } else { None };
 
         let mut incidents = Vec::new();
@@ -102,16 +102,16 @@ mod tests {
 
     #[test]
     fn clock_jump_is_reported_until_the_retention_ends() {
-        let mut history = History::default();
+        let mut incidents = Incidents::default();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
 
-        history.compare_clocks(Clocks { monotonic: at(0), system: 1000.0 });
-        history.compare_clocks(Clocks { monotonic: at(500), system: 1501.0 });
-        assert_eq!(history.incidents(at(500)), []);
+        incidents.compare_clocks(Clocks { monotonic: at(0), system: 1000.0 });
+        incidents.compare_clocks(Clocks { monotonic: at(500), system: 1501.0 });
+        assert_eq!(incidents.recent(at(500)), []);
 
-        history.compare_clocks(Clocks { monotonic: at(501), system: 1442.0 });
-        assert_eq!(history.incidents(at(503)), [Incident::ClockJumped { ago: 2, seconds: -60 }]);
-        assert_eq!(history.incidents(at(501) + RETENTION), []);
+        incidents.compare_clocks(Clocks { monotonic: at(501), system: 1442.0 });
+        assert_eq!(incidents.recent(at(503)), [Incident::ClockJumped { ago: 2, seconds: -60 }]);
+        assert_eq!(incidents.recent(at(501) + RETENTION), []);
     }
 }
