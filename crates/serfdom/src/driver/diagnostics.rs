@@ -15,6 +15,8 @@ pub struct DriverStats {
     pub wakes: u64,
     /// Wake-ups more than 500 ms after their time. The machine was overloaded, or a task blocked the thread.
     pub stalls: u64,
+    /// The sum of the delays of those wake-ups. A stall can begin before the wake-up is due, and is then longer.
+    pub stalled_time: Duration,
     /// Datagrams rejected by the kernel, for example because there is no route or they are too long.
     pub send_errors: u64,
     /// Datagrams dropped because too many were waiting for the kernel.
@@ -44,8 +46,9 @@ impl Diagnostics {
         self.stats.wakes += 1;
     }
 
-    pub(super) fn count_stall(&mut self) {
+    pub(super) fn record_stall(&mut self, delay: Duration) {
         self.stats.stalls += 1;
+        self.stats.stalled_time += delay;
     }
 
     pub(super) fn count_dropped_datagram(&mut self) {

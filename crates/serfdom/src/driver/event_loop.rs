@@ -177,8 +177,10 @@ impl<H: EventHandler> EventLoop<H> {
         self.diagnostics.count_wake();
 
         // A deadline can lie in the past when the machine sets it. That is no stall.
-        if self.deadline.is_some_and(|deadline| deadline.at.max(self.woke_at) + STALL < now) {
-            self.diagnostics.count_stall();
+        if let Some(due) = self.deadline.map(|deadline| deadline.at.max(self.woke_at))
+            && due + STALL < now
+        {
+            self.diagnostics.record_stall(now.since(due));
         }
         self.woke_at = now;
     }
