@@ -17,6 +17,7 @@ mod model;
 mod telemetry;
 
 mod checks;
+mod history;
 pub mod templates;
 
 pub mod config;
@@ -80,8 +81,9 @@ pub mod logging {
 }
 
 pub mod members {
-    //! Members as JSON, for the command line and the HTTP API.
+    //! Members and their history as JSON, for the command line and the HTTP API.
 
+    pub use crate::history::document::HistoryDocument;
     pub use crate::model::members::{MemberDocument, Protocol, RoundTrip, address};
 }
 

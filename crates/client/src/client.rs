@@ -444,6 +444,17 @@ impl Client {
         self.call(Request::Doctor(DoctorRequest { address: address.into() })).await
     }
 
+    /// Returns the latest changes of all members, or those of one member with its current state. Returns `None` if the
+    /// agent keeps no history: it is HashiCorp's, or an older version.
+    ///
+    /// # Errors
+    /// [`Error::Agent`] if the member is neither listed nor in the history, and the [shared errors](Client#errors).
+    pub async fn history(&self, node: Option<Text>) -> Result<Option<HistoryResponse>, Error> {
+        let tags = node.map(|node| Pairs::from_iter([(node, "")]));
+        let request = MembersFilteredRequest { tags, status: HISTORY_STATUS.into(), name: Text::default() };
+        Ok(self.call::<HistoryEnvelope>(Request::MembersFiltered(request)).await?.history)
+    }
+
     async fn call<V: Value>(&self, request: Request) -> Result<V, Error> {
         decode(&self.send(request, None).await?.1)
     }

@@ -90,6 +90,46 @@ records! {
         remedy: Text = "Remedy", "What the operator can do.";
     }
 
+    /// The response to `members-filtered` with [`HISTORY_STATUS`].
+    #[non_exhaustive]
+    HistoryEnvelope {
+        history: Option<HistoryResponse> = "History", "`None` after an error, or if the agent keeps no history.";
+    }
+
+    /// The latest changes that an agent has seen.
+    #[non_exhaustive]
+    HistoryResponse {
+        entries: Vec<HistoryEntry> = "Entries", "The changes, the oldest first.";
+        dropped: u64 = "Dropped", "Number of entries of all members that the agent has dropped at its limits.";
+        current: Option<MemberState> = "Current", "The state of the requested member, if it is in the member list.";
+    }
+
+    /// A change of a member, of one of its checks or of its drain, or a stall of the agent.
+    #[non_exhaustive]
+    HistoryEntry {
+        time: Text = "Time", "When the agent saw the change: RFC 3339, in its time zone.";
+        node: Text = "Node", "The name of the member. A name of more than 256 bytes is shortened.";
+        change: Text = "Change", "What has changed, such as `failed`, `check-failing` or `drained`.";
+        cause: Option<Text> = "Cause", "For a change of the member's state, one word such as `refused` or `silent`.";
+        reporter: Option<Text> = "Reporter", "The node that has declared the member unreachable or failed.";
+        check: Option<Text> = "Check", "The name of the check that has changed.";
+        seconds: Option<f64> = "Seconds", "The duration of a stall.";
+        reason: Text = "Reason", "The reason as a phrase for operators. May be empty.";
+    }
+
+    /// The current state of a member, with its time and reason.
+    #[non_exhaustive]
+    MemberState {
+        status: Text = "Status", "`alive`, `leaving`, `left` or `failed`.";
+        unreachable: bool = "Unreachable", "Whether the member is out of service because it does not answer, or flaps.";
+        since: Text = "Since", "When `status` or `unreachable` last changed: RFC 3339, in the agent's time zone.";
+        cause: Text = "Cause", "The cause of that change, as in a [`HistoryEntry`].";
+        reporter: Option<Text> = "Reporter", "The node that has declared the member unreachable or failed.";
+        reason: Text = "Reason", "The cause as a phrase for operators.";
+        failing: Vec<Text> = "Failing", "The names of the member's failing checks.";
+        drained: bool = "Drained", "Whether the member is drained.";
+    }
+
     /// A member of the cluster, as the agent sees it.
     Member {
         name: Text = "Name", "The name of the member.";
@@ -212,6 +252,13 @@ records! {
         stop: u64 = "Stop", "The `seq` of the request that opened the subscription.";
     }
 }
+
+/// As the status in `members-filtered`, it requests the history. Other agents take it for an expression that matches no
+/// member, and keep the connection open.
+///
+/// The first key of the request's `tags` selects one member. Its `name` stays empty: other agents would compile it as a
+/// regular expression.
+pub const HISTORY_STATUS: &str = "serfdom:history";
 
 /// The response to `stats`: sections of name and value pairs. All values are strings.
 pub type StatsResponse = Pairs<Pairs<Text>>;

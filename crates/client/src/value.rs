@@ -132,6 +132,7 @@ values! { |reader, writer, value|
     Vec<Text>: decode_array(reader), encode_array(value, writer);
     Vec<crate::message::Member>: decode_array(reader), encode_array(value, writer);
     Vec<crate::message::Finding>: decode_array(reader), encode_array(value, writer);
+    Vec<crate::message::HistoryEntry>: decode_array(reader), encode_array(value, writer);
 }
 
 fn narrow(wide: i64) -> Result<i32, Malformed> {

@@ -9,9 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom::Serf;
 use serfdom::proto::swim::suspicion;
 use serfdom::transport::advertise;
+use serfdom::{MetricsObserver, Serf};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -27,6 +27,7 @@ use crate::api::rpc::{self, RpcServer};
 use crate::config::{Config, RpcAddress, keyring};
 use crate::core::tags::{RestoreError, TagStore};
 use crate::core::{Core, Parts};
+use crate::history::History;
 use crate::support::hints::advertise_warning;
 use crate::support::logging::Log;
 use crate::support::platform::open_files;
@@ -49,6 +50,7 @@ pub(crate) struct Starting {
     tags: TagStore,
     telemetry: Telemetry,
     collectors: Collectors,
+    history: History,
     checks: Checks,
 }
 
@@ -87,9 +89,10 @@ impl Starting {
 
         let (telemetry, collectors) =
             telemetry::start(&config.settings.statsd_addr, &config.settings.statsite_addr);
-        let checks = Checks::start(telemetry.clone(), config.checks.clone());
+        let history = History::new(config.node.serf.gossip.name.clone());
+        let checks = Checks::start(telemetry.clone(), history.clone(), config.checks.clone());
         let bound = Bound { config, gossip: gossip.address(), rpc };
-        Ok(Self { bound, gossip, http, dns, log, tags, telemetry, collectors, checks })
+        Ok(Self { bound, gossip, http, dns, log, tags, telemetry, collectors, history, checks })
     }
 
     pub(crate) fn bound(&self) -> &Bound {
@@ -118,13 +121,14 @@ impl Starting {
         self,
         before_clients: impl FnOnce(&Bound) -> Result<(), StartError>,
     ) -> Result<Agent, StartError> {
-        let Self { bound, gossip, http, dns, log, tags, telemetry, collectors, mut checks } = self;
+        let Self { bound, gossip, http, dns, log, tags, telemetry, collectors, history, mut checks } = self;
         let config = &bound.config;
         check_open_files(config);
 
         let failing = checks.failing();
         let mut node_config = config.node.clone();
-        node_config.metrics = Some(telemetry.observer());
+        node_config.metrics = Some(metrics_observer(telemetry.clone(), history.clone()));
+        node_config.transitions = Some(history.observer());
         node_config.transport = Arc::new(gossip);
         node_config.serf.tags = tags.at_start(failing.clone());
         let (serf, events) = Serf::start(node_config).await?;
@@ -133,7 +137,8 @@ impl Starting {
 
         let retry_addresses = watch::Sender::new(config.settings.retry_join.clone());
         let retry_join = retry_addresses.subscribe();
-        let parts = Parts { serf: serf.clone(), telemetry: telemetry.clone(), log, tags, retry_join };
+        let parts =
+            Parts { serf: serf.clone(), telemetry: telemetry.clone(), history, log, tags, retry_join };
         let core = Arc::new(Core::new(config, parts));
 
         let Opened { config, discovery, rpc } = match open(bound, &serf, &core, before_clients) {
@@ -168,6 +173,13 @@ impl Starting {
         };
         Ok(Agent { config, node, core, servers, tasks, stop_reason: None })
     }
+}
+
+fn metrics_observer(telemetry: Telemetry, history: History) -> MetricsObserver {
+    MetricsObserver::new(move |snapshot| {
+        telemetry.observe(snapshot);
+        history.record_stalled_time(snapshot.stats.driver.stalled_time);
+    })
 }
 
 /// The result of [`open`].

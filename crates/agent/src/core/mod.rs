@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use log::Level;
 use serfdom::{Coordinate, Events, Member, Name, NodeState, QueryResponses, Serf, Tags};
-use serfdom_client::message::DoctorResponse;
+use serfdom_client::message::{DoctorResponse, HistoryResponse};
 use tokio::sync::{Mutex, watch};
 
 use self::catalog::LiveCatalog;
@@ -30,6 +30,7 @@ use self::rendering::{NamedTemplates, RenderError};
 use self::tags::{Changed, TagStore, TagsError};
 use crate::config::Config;
 use crate::doctor::{self, Doctor};
+use crate::history::{CheckErrors, History, UnknownMember};
 use crate::model::handlers::EventHandlers;
 use crate::support::logging::{Log, Watch};
 use crate::support::text::{logged_name, logged_payload};
@@ -40,6 +41,7 @@ use crate::templates::Template;
 pub(crate) struct Core {
     serf: Serf,
     telemetry: Telemetry,
+    history: History,
     log: Option<Log>,
     tags: TagStore,
     catalog: Arc<LiveCatalog>,
@@ -56,6 +58,7 @@ pub(crate) struct Core {
 pub(crate) struct Parts {
     pub(crate) serf: Serf,
     pub(crate) telemetry: Telemetry,
+    pub(crate) history: History,
     /// `None` if the program that runs the agent has a logger of its own.
     pub(crate) log: Option<Log>,
     pub(crate) tags: TagStore,
@@ -79,11 +82,12 @@ pub(crate) enum Removal {
 
 impl Core {
     pub(crate) fn new(config: &Config, parts: Parts) -> Self {
-        let Parts { serf, telemetry, log, tags, retry_join } = parts;
+        let Parts { serf, telemetry, history, log, tags, retry_join } = parts;
         let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
         Self {
             serf,
             telemetry,
+            history,
             log,
             tags,
             catalog,
@@ -155,6 +159,15 @@ impl Core {
     /// `None` if the member does not exist, has not been probed yet, or has no coordinates.
     pub(crate) fn coordinate(&self, member: &[u8]) -> Option<Coordinate> {
         self.serf.cached_coordinate(member)
+    }
+
+    /// The latest changes of all members, or of one with its current state.
+    pub(crate) fn history(
+        &self,
+        member: Option<Name>,
+        errors: CheckErrors,
+    ) -> Result<HistoryResponse, UnknownMember> {
+        self.history.report(&self.serf, member, errors)
     }
 
     /// Joins the members at these addresses. Returns the number of nodes that have answered.

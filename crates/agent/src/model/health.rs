@@ -1,6 +1,7 @@
 //! Whether a member is in service. Members announce it in two tags, which HashiCorp's agents pass on.
 
-use serfdom::Tags;
+use serfdom::{Member, Tags};
+use serfdom_proto::wire::tags::find;
 
 /// The tag with the names of a member's failing checks, separated by commas. It is absent while all checks pass.
 pub const FAILING_TAG: &str = "failing";
@@ -29,6 +30,16 @@ impl Health {
     pub(crate) fn is_in_service(self) -> bool {
         !self.is_failing && !self.is_drained
     }
+}
+
+/// The names of the failing checks of a member. Unlike [`Health::of`], it needs no decoded tags.
+pub(crate) fn failing_checks(member: &Member) -> impl Iterator<Item = &[u8]> {
+    let names = find(&member.meta, FAILING_TAG.as_bytes()).unwrap_or_default();
+    names.split(|&byte| byte == b',').filter(|name| !name.is_empty())
+}
+
+pub(crate) fn is_drained(member: &Member) -> bool {
+    find(&member.meta, DRAINED_TAG.as_bytes()) == Some(DRAINED.as_bytes())
 }
 
 /// Adds the tag with the names of the failing checks, unless `failing` is empty.

@@ -14,6 +14,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use crate::checks::Check;
 use crate::core::Core;
 use crate::core::tags::TagsError;
+use crate::history::History;
 use crate::telemetry::Telemetry;
 
 /// Minimum time between two changes of the tag. Each change is gossiped to all members.
@@ -25,6 +26,7 @@ type States = BTreeMap<String, State>;
 /// The running checks of an agent. Dropping this stops them.
 pub(crate) struct Checks {
     telemetry: Telemetry,
+    history: History,
     checks: Vec<Check>,
     states: watch::Sender<States>,
     runners: JoinSet<()>,
@@ -35,10 +37,11 @@ pub(crate) struct Checks {
 impl Checks {
     /// Starts the checks. Each fails until its first result, so that the node receives no traffic before its services
     /// are ready. [`Self::update_tag`] must follow.
-    pub(crate) fn start(telemetry: Telemetry, checks: Vec<Check>) -> Self {
+    pub(crate) fn start(telemetry: Telemetry, history: History, checks: Vec<Check>) -> Self {
         let states = checks.iter().map(|check| (check.name.clone(), State::without_result(true))).collect();
         let mut this = Self {
             telemetry,
+            history,
             checks,
             states: watch::Sender::new(states),
             runners: JoinSet::new(),
@@ -84,8 +87,9 @@ impl Checks {
             let state_of = |check: &Check| states.get(&check.name).copied().unwrap_or(new);
             *states = checks.iter().map(|check| (check.name.clone(), state_of(check))).collect();
         });
-        let is_kept = |name: &String| checks.iter().any(|check| check.name == *name);
+        let is_kept = |name: &str| checks.iter().any(|check| check.name == name);
         self.telemetry.count(|agent| agent.checks.retain(|name, _| is_kept(name)));
+        self.history.retain_check_errors(is_kept);
 
         self.checks = checks;
         self.start_runners();
@@ -97,7 +101,12 @@ impl Checks {
     fn start_runners(&mut self) {
         self.runners = JoinSet::new();
         for check in &self.checks {
-            self.runners.spawn(run(check.clone(), self.states.clone(), self.telemetry.clone()));
+            self.runners.spawn(run(
+                check.clone(),
+                self.states.clone(),
+                self.telemetry.clone(),
+                self.history.clone(),
+            ));
         }
     }
 
@@ -146,7 +155,7 @@ impl State {
     }
 }
 
-async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry) {
+async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry, history: History) {
     let name = &check.name;
     let mut ticks = interval(check.every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -155,6 +164,9 @@ async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry) 
         ticks.tick().await;
         let result = check.attempt().await;
         let has_failed = result.is_err();
+        if let Err(error) = &result {
+            history.set_check_error(name, error);
+        }
 
         let has_changed = states.send_if_modified(|states| {
             let Some(state) = states.get_mut(name) else { return false };

@@ -1,6 +1,6 @@
 //! Metrics of the agent and its node: for Prometheus, statsd and statsite, and in the output of SIGUSR1.
 //!
-//! The node passes its statistics to a [`MetricsObserver`] after every iteration of its driver loop. They only
+//! The node passes its statistics to [`Telemetry::observe`] after every iteration of its driver loop. They only
 //! grow, so all values are computed from a [`Reading`], or from the difference between two. No timer is needed.
 
 mod changes;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use serfdom::proto::swim::Histogram;
-use serfdom::{MetricsObserver, MetricsSnapshot, Name, Stats};
+use serfdom::{MetricsSnapshot, Name, Stats};
 use tokio::{runtime::Handle, sync::watch};
 
 use self::collector::Collector;
@@ -137,10 +137,9 @@ pub(crate) fn start(statsd: &str, statsite: &str) -> (Telemetry, Collectors) {
 }
 
 impl Telemetry {
-    /// Creates the observer that records the statistics of the node.
-    pub(crate) fn observer(&self) -> MetricsObserver {
-        let state = self.0.clone();
-        MetricsObserver::new(move |snapshot| state.send_modify(|state| state.observe(snapshot)))
+    /// Records the statistics of the node.
+    pub(crate) fn observe(&self, snapshot: &MetricsSnapshot<'_>) {
+        self.0.send_modify(|state| state.observe(snapshot));
     }
 
     /// The recent faults of the node, up to these statistics.

@@ -32,8 +32,8 @@ fn full_reading() -> Reading {
 
 #[test]
 fn every_statistic_of_the_node_is_exported() {
-    // These repeat another statistic, or mean nothing to an operator.
-    const OMITTED: [&str; 3] = ["serf.conflicts", "driver.wakes", "gauges.rejoined"];
+    // These repeat another statistic, or mean nothing to an operator. The history has the duration of each stall.
+    const OMITTED: [&str; 4] = ["serf.conflicts", "driver.wakes", "driver.stalled_time", "gauges.rejoined"];
     let (prometheus, statsd) = (include_str!("prometheus.rs"), include_str!("changes.rs"));
     let reading = Reading::default();
     for (part, text) in [

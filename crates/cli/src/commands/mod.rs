@@ -8,6 +8,7 @@ mod doctor;
 mod drain;
 mod event;
 mod force_leave;
+mod history;
 mod info;
 mod input;
 mod inventory;
@@ -50,6 +51,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &drain::COMMAND,
     &event::COMMAND,
     &force_leave::COMMAND,
+    &history::COMMAND,
     &info::COMMAND,
     &inventory::COMMAND,
     &join::COMMAND,

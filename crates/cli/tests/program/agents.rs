@@ -188,10 +188,15 @@ impl Agent {
 
     /// Starts `serf monitor` for the agent.
     pub(crate) fn monitor(&self) -> Monitor {
+        self.monitor_with(&[])
+    }
+
+    pub(crate) fn monitor_with(&self, flags: &[&str]) -> Monitor {
         let path = self.dir.join("monitor");
         let out = std::fs::File::create(&path).expect("a file for the output");
         let child = Command::new(Program::Ours.path())
             .args(["monitor", &format!("-rpc-addr={}", self.rpc)])
+            .args(flags)
             .stdin(Stdio::null())
             .stdout(out)
             .spawn()
@@ -273,6 +278,14 @@ impl Agent {
         }
     }
 
+    /// Kills the agent after a peer has probed it. Only then does that peer take a refused connection for a crash, which
+    /// saves the time of a suspicion.
+    pub(crate) fn kill_after_probe_by(&mut self, peer: &Self) {
+        let what = format!("{} has probed {}", peer.name, self.name);
+        until(&what, || peer.cli("rtt", &[&self.name]).status.success().then_some(()));
+        self.kill();
+    }
+
     pub(crate) fn signal(&self, signal: &str) {
         let pid = self.child.as_ref().expect("it runs").id().to_string();
         let done = Command::new("kill").args([signal, &pid]).status().expect("kill is there");
@@ -307,11 +320,12 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
+    pub(crate) fn output(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(&self.path).unwrap_or_default()).into_owned()
+    }
+
     pub(crate) fn wait_for(&self, text: &str) {
-        until(&format!("the monitor shows {text:?}"), || {
-            let shown = std::fs::read(&self.path).unwrap_or_default();
-            String::from_utf8_lossy(&shown).contains(text).then_some(())
-        });
+        until(&format!("the monitor shows {text:?}"), || self.output().contains(text).then_some(()));
     }
 }
 

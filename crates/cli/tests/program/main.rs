@@ -11,6 +11,7 @@ mod event_handlers;
 mod extensions;
 mod fake_agent;
 mod files;
+mod history;
 mod hostile_clients;
 mod http;
 mod http_checks;

@@ -385,6 +385,7 @@ fn invalid_response_ends_every_command_without_a_panic() {
         ("tags", &["-set=a=b"], true),
         // This command first requests the list of members.
         ("force-leave", &["x"], false),
+        ("history", &[], false),
         ("info", &[], false),
         ("join", &["x"], false),
         ("keys", &["-list"], false),

@@ -6,6 +6,7 @@ mod auth;
 mod deprecated;
 mod error;
 mod events;
+mod history;
 mod members;
 mod queries;
 mod routes;

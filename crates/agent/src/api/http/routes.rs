@@ -19,7 +19,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::auth::AuthError;
 use super::error::{ApiResult, ErrorDocument, bad_request, error_document};
-use super::{Context, deprecated, events, members, queries, service_discovery, status};
+use super::{Context, deprecated, events, history, members, queries, service_discovery, status};
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::support::text::{printable, quote};
 use crate::telemetry::OTHER;
@@ -58,6 +58,7 @@ pub(super) fn router() -> Router {
         .routes(routes!(queries::send_query))
         .routes(routes!(members::coordinates))
         .routes(routes!(members::rtt))
+        .routes(routes!(history::history))
         .routes(routes!(status::info))
         .routes(routes!(service_discovery::prometheus_targets))
         .routes(routes!(service_discovery::traefik_services))

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use serfdom::{KeyReport, Name};
 use serfdom_client::message::{
     Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest, GetCoordinateResponse,
-    JoinRequest, JoinResponse, KeyRequest, KeyResponse, MembersFilteredRequest, MembersResponse,
-    StatsResponse, TagsRequest,
+    HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest, KeyResponse, MembersFilteredRequest,
+    MembersResponse, StatsResponse, TagsRequest,
 };
 use serfdom_client::{Pairs, Text, reply, reply_with};
 
@@ -16,6 +16,7 @@ use crate::core::keys::{EncodedKey, KeyCommand, KeyOutcome};
 use crate::core::member_filter::Filter;
 use crate::core::tags::Changed;
 use crate::core::{Core, Removal};
+use crate::history::CheckErrors;
 
 /// The section of a `stats` response that has the warnings about the previous request of the same connection.
 ///
@@ -72,6 +73,20 @@ pub(super) async fn user_event(core: &Core, seq: u64, request: EventRequest) -> 
 
 pub(super) async fn doctor(core: &Core, seq: u64, request: DoctorRequest) -> Vec<u8> {
     reply_with(seq, "", &core.diagnose(&request.address.to_string()).await)
+}
+
+/// Responds to the request that [`HISTORY_STATUS`](serfdom_client::message::HISTORY_STATUS) describes.
+pub(super) fn history(core: &Core, seq: u64, request: &MembersFilteredRequest) -> Vec<u8> {
+    let member = request.tags.iter().flatten().next().map(|(name, _)| Name::from(name.as_bytes()));
+
+    let mut body = HistoryEnvelope::default();
+    match core.history(member, CheckErrors::Included) {
+        Ok(history) => {
+            body.history = Some(history);
+            reply_with(seq, "", &body)
+        }
+        Err(error) => reply_with(seq, error.to_string(), &body),
+    }
 }
 
 pub(super) fn coordinate(core: &Core, seq: u64, request: &GetCoordinateRequest) -> Vec<u8> {

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_client::message::{MembersFilteredRequest, MembersResponse};
+use serfdom_client::message::{HISTORY_STATUS, MembersFilteredRequest, MembersResponse};
 use serfdom_client::{BadMessage, CloseReason, Connection, Request, Step, reply, reply_with};
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::swim::Kind;
@@ -134,6 +134,9 @@ impl Session {
             Request::Members => return self.list_members(seq, None).await,
             Request::MembersFiltered(filter) if filter.status == CATALOG_STATUS => {
                 commands::catalog(core, seq).await
+            }
+            Request::MembersFiltered(filter) if filter.status == HISTORY_STATUS => {
+                commands::history(core, seq, &filter)
             }
             Request::MembersFiltered(filter) => return self.list_members(seq, Some(&filter)).await,
 

@@ -1,0 +1,36 @@
+//! The latest changes of members, checks and drains.
+
+use axum::{Json, http::StatusCode};
+use axum_extra::extract::Query;
+use serde::Deserialize;
+use serfdom::Name;
+use utoipa::IntoParams;
+
+use super::Context;
+use super::error::ApiResult;
+use crate::history::CheckErrors;
+use crate::history::document::HistoryDocument;
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct HistoryFilter {
+    /// Name of a member. The response then also has its current state. Default: all members.
+    node: Option<String>,
+}
+
+/// List the latest changes of members, checks and drains
+///
+/// Returns the same document as `serf history -format=json`, except that it has no errors of checks.
+#[utoipa::path(get, path = "/v1/history", params(HistoryFilter),
+    responses((status = 200, description = "The changes, the oldest first.", body = HistoryDocument)))]
+pub(super) async fn history(cx: Context, Query(filter): Query<HistoryFilter>) -> ApiResult {
+    let node = filter.node.filter(|node| !node.is_empty()).map(Name::from);
+
+    // Without a token, every client can read this.
+    let response = || match cx.core().history(node, CheckErrors::Omitted) {
+        Ok(history) => Ok(Json(HistoryDocument::of(&history))),
+        Err(error) => Err((StatusCode::NOT_FOUND, error.to_string())),
+    };
+    Ok(cx.expensive(response).await)
+}

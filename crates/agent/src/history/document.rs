@@ -1,0 +1,113 @@
+//! The history as JSON, for the command line and the HTTP API.
+
+use serde::Serialize;
+use serfdom_client::Text;
+use serfdom_client::message::{HistoryEntry, HistoryResponse, MemberState};
+use utoipa::ToSchema;
+
+/// The latest changes that an agent has seen. Invalid UTF-8 in names is replaced by U+FFFD.
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[schema(as = History)]
+pub struct HistoryDocument {
+    /// The changes, the oldest first.
+    entries: Vec<EntryDocument>,
+    /// Number of entries of all members that the agent has dropped at its limits.
+    dropped: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    current: Option<StateDocument>,
+}
+
+/// One change of a member.
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[schema(as = HistoryEntry)]
+struct EntryDocument {
+    /// When the agent saw the change, in its time zone.
+    #[schema(format = DateTime)]
+    time: String,
+    /// Name of the member. A name of more than 256 bytes is shortened.
+    node: String,
+    /// `joined`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, `removed`, `check-failing`,
+    /// `check-passing`, `drained`, `undrained` or `stalled`.
+    change: String,
+    /// For a change of the member's state: `joined`, `answered`, `flapping`, `silent`, `refused`, `reported`, `left`,
+    /// `forced` or `expired`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<String>,
+    /// The node that has declared the member unreachable or failed, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reporter: Option<String>,
+    /// Name of the check that has changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    check: Option<String>,
+    /// Duration of a stall.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seconds: Option<f64>,
+    /// The reason as a phrase for operators. May be empty.
+    reason: String,
+}
+
+/// The current state of the requested member. Absent if it has been removed.
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[schema(as = MemberState)]
+struct StateDocument {
+    /// `alive`, `leaving`, `left` or `failed`.
+    status: String,
+    /// Whether the member is out of service because it does not answer, or flaps.
+    unreachable: bool,
+    /// When `status` or `unreachable` last changed.
+    #[schema(format = DateTime)]
+    since: String,
+    /// The cause of that change, with the words of an entry.
+    cause: String,
+    /// The node that has declared the member unreachable or failed, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reporter: Option<String>,
+    /// The cause as a phrase for operators.
+    reason: String,
+    /// Names of the member's failing checks.
+    failing: Vec<String>,
+    /// Whether the member is drained.
+    drained: bool,
+}
+
+impl HistoryDocument {
+    /// Converts a history from the RPC protocol.
+    #[must_use]
+    pub fn of(history: &HistoryResponse) -> Self {
+        Self {
+            entries: history.entries.iter().map(EntryDocument::of).collect(),
+            dropped: history.dropped,
+            current: history.current.as_ref().map(StateDocument::of),
+        }
+    }
+}
+
+impl EntryDocument {
+    fn of(entry: &HistoryEntry) -> Self {
+        Self {
+            time: entry.time.to_string(),
+            node: entry.node.to_string(),
+            change: entry.change.to_string(),
+            cause: entry.cause.as_ref().map(Text::to_string),
+            reporter: entry.reporter.as_ref().map(Text::to_string),
+            check: entry.check.as_ref().map(Text::to_string),
+            seconds: entry.seconds,
+            reason: entry.reason.to_string(),
+        }
+    }
+}
+
+impl StateDocument {
+    fn of(state: &MemberState) -> Self {
+        Self {
+            status: state.status.to_string(),
+            unreachable: state.unreachable,
+            since: state.since.to_string(),
+            cause: state.cause.to_string(),
+            reporter: state.reporter.as_ref().map(Text::to_string),
+            reason: state.reason.to_string(),
+            failing: state.failing.iter().map(Text::to_string).collect(),
+            drained: state.drained,
+        }
+    }
+}

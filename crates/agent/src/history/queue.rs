@@ -1,0 +1,75 @@
+//! The latest entries of one topic.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::entry::{Entry, Subject};
+
+/// Maximum number of entries of one topic. An entry takes about 1 KiB if all its texts have their maximum length.
+pub(super) const ENTRIES_MAX: usize = 1000;
+/// Maximum number of those for one member or check. So one that flaps cannot replace the entries of the others.
+pub(super) const SUBJECT_ENTRIES_MAX: usize = 50;
+
+#[derive(Default)]
+pub(super) struct Queue {
+    /// The oldest first.
+    entries: VecDeque<Entry>,
+    /// The number of entries of each subject that has some. It saves a search for most new entries.
+    counts: BTreeMap<Subject, usize>,
+    dropped: u64,
+}
+
+impl Queue {
+    /// Adds an entry. At a limit, it replaces the oldest entry of its subject, or else the oldest of all.
+    pub(super) fn push(&mut self, entry: Entry) {
+        let count = self.counts.entry(entry.subject.clone()).or_default();
+        *count += 1;
+        let mut replaced = None;
+        if *count > SUBJECT_ENTRIES_MAX {
+            replaced = self.entries.iter().position(|other| other.subject == entry.subject);
+        } else if self.entries.len() == ENTRIES_MAX {
+            replaced = Some(0);
+        }
+
+        if let Some(position) = replaced {
+            self.drop_entry(position);
+        }
+        self.entries.push_back(entry);
+    }
+
+    fn drop_entry(&mut self, position: usize) {
+        let Some(Entry { subject, .. }) = self.entries.remove(position) else { return };
+        self.dropped += 1;
+
+        match self.counts.get_mut(&subject) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.counts.remove(&subject)),
+        }
+    }
+
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter()
+    }
+
+    /// The number of entries that newer ones have replaced.
+    pub(super) fn dropped(&self) -> u64 {
+        self.dropped
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn subject_without_entries_is_forgotten() {
+        let mut queue = Queue::default();
+        for n in 0..3 * ENTRIES_MAX {
+            queue.push(Entry::of_stall(&(n / 2).to_string().into(), Duration::ZERO));
+        }
+
+        assert_eq!(queue.counts.len(), ENTRIES_MAX / 2);
+        assert_eq!(queue.counts.values().sum::<usize>(), ENTRIES_MAX);
+    }
+}

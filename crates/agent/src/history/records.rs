@@ -1,0 +1,51 @@
+//! Converts entries and states to the records that clients receive.
+
+use std::time::SystemTime;
+
+use chrono::{DateTime, Local, SecondsFormat};
+use serfdom::{Condition, Member, Name};
+use serfdom_client::Text;
+use serfdom_client::message::{HistoryEntry, MemberState};
+
+use super::CheckErrors;
+use super::entry::Entry;
+use crate::model::health::{failing_checks, is_drained};
+
+pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
+    let mut record = HistoryEntry::default();
+    record.time = time_text(entry.time);
+    record.node = name_text(&entry.subject.node);
+    record.change = entry.change.as_str().into();
+    record.cause = entry.cause.map(Text::from);
+    record.reporter = entry.reporter.as_ref().map(name_text);
+    record.check = entry.subject.check.as_ref().map(name_text);
+    record.seconds = entry.duration.map(|duration| duration.as_millis() as f64 / 1000.0);
+
+    record.reason = match &entry.error {
+        Some(error) if errors == CheckErrors::Included => error.as_str().into(),
+        _ => entry.reason.as_bytes().into(),
+    };
+    record
+}
+
+pub(super) fn state_record(member: &Member, condition: &Condition) -> MemberState {
+    let mut record = MemberState::default();
+    record.status = member.status.as_str().into();
+    record.unreachable = condition.is_unreachable;
+    record.since = time_text(condition.since);
+    record.cause = condition.cause.as_str().into();
+    record.reporter = condition.cause.reporter().map(name_text);
+    record.reason = condition.cause.to_string().into();
+    record.failing = failing_checks(member).map(Text::from).collect();
+    record.drained = is_drained(member);
+    record
+}
+
+fn name_text(name: &Name) -> Text {
+    name.as_bytes().into()
+}
+
+/// The time has the agent's zone, like its log. A client may have another one.
+fn time_text(time: SystemTime) -> Text {
+    DateTime::<Local>::from(time).to_rfc3339_opts(SecondsFormat::Millis, true).into()
+}

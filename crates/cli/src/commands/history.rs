@@ -1,0 +1,196 @@
+//! `serf history`: lists the latest changes of members, checks and drains.
+
+use chrono::DateTime;
+use serfdom_agent::members::HistoryDocument;
+use serfdom_client::message::{HistoryEntry, HistoryResponse, MemberState};
+
+use super::*;
+use crate::table::for_people;
+
+pub(crate) const COMMAND: Command = Command {
+    name: "history",
+    synopsis: "List the latest changes of members, with their reasons",
+    usage: "[options] [NODE]",
+    about: "List what the agent has seen since its start, the oldest first: members that joined, became unreachable, \
+        failed or left, changes of their checks and drains, and the agent's own stalls. With NODE, list only the \
+        changes of this member, and its current state.\n\
+        The times have the agent's time zone, like its log. The agent keeps 1,000 entries of each topic, such as \
+        failures or checks, and at most 50 of them for one member or check.",
+    flags: &[FORMAT],
+    has_trailing_flags: true,
+    document: r#"{
+  "entries": [{
+    "time": "2026-11-21T03:12:09.482+01:00", "node": "web-2", "change": "failed",
+    "cause": "silent", "reporter": "db-1", "reason": "silent, reported by db-1"
+  }],
+  "dropped": 0,
+  "current": {
+    "status": "failed", "unreachable": false, "since": "2026-11-21T03:12:09.482+01:00",
+    "cause": "silent", "reporter": "db-1", "reason": "silent, reported by db-1", "failing": [], "drained": false
+  }
+}"#,
+    output: "`change` is `joined`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, `removed`, \
+        `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. A change of a check has `check`, and a \
+        stall has `seconds`. `reason` is for people, and its words may change.\n\
+        `dropped` counts the entries of all members that newer ones have replaced. `current` is present if NODE is in \
+        the member list.",
+    failure: "NODE is unknown, the agent keeps no history, or it was not reached.",
+    examples: &[
+        ("serf history", "List the changes of all members."),
+        ("serf history web-2", "Find out since when and why a member is out of service."),
+    ],
+    run: |flags, out| block_on(run(flags, out)),
+    ..Command::PLAIN
+};
+
+const NO_HISTORY: &str = "Error: this agent keeps no history: it is HashiCorp's, or an older version; `serf monitor` shows its log";
+
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    if flags.arguments.len() > 1 {
+        return Err(Failure::Usage("Name at most one member.".into()));
+    }
+    let node = flags.arguments.first();
+
+    let agent = connect(flags).await?;
+    let Ok(response) = timeout(TIMEOUT, agent.history(node.cloned())).await else {
+        return Err(format!("Error retrieving the history: no response within {TIMEOUT:?}").into());
+    };
+    let history = response.map_err(failed("Error retrieving the history"))?.ok_or(NO_HISTORY)?;
+
+    out.report(text(&history, node.is_some(), out), &HistoryDocument::of(&history));
+    if history.dropped > 0 {
+        note(&format!(
+            "older entries are missing. The agent has dropped {} of all members.",
+            history.dropped
+        ));
+    }
+    Ok(())
+}
+
+/// The table of the entries. For one member, a line with its current state follows.
+fn text(history: &HistoryResponse, is_of_one_member: bool, out: &Output) -> Vec<u8> {
+    let mut parts = Vec::new();
+    if !history.entries.is_empty() {
+        let heading: &[&str] = if out.is_terminal { &["TIME", "NODE", "CHANGE", "DETAILS"] } else { &[] };
+        let rows: Vec<_> = history.entries.iter().map(row).collect();
+        parts.push(for_people(heading, &rows, out.colours));
+    }
+
+    if is_of_one_member {
+        let state = history.current.as_ref().map_or_else(|| "no longer a member".to_owned(), state_text);
+        parts.push(escape_control(format!("Current state: {state}")).into_bytes());
+    }
+    parts.join(&b"\n\n"[..])
+}
+
+fn row(entry: &HistoryEntry) -> Vec<Cell> {
+    let style = match entry.change.as_bytes() {
+        b"failed" | b"check-failing" => Style::Red,
+        b"unreachable" | b"flapping" | b"drained" | b"stalled" => Style::Yellow,
+        b"joined" | b"reachable" | b"check-passing" | b"undrained" => Style::Green,
+        _ => Style::Plain,
+    };
+    let details = match &entry.check {
+        Some(check) if entry.reason.is_empty() => check.to_string(),
+        Some(check) => format!("{check}: {}", entry.reason),
+        None => entry.reason.to_string(),
+    };
+
+    let change = Cell(entry.change.as_bytes().to_vec(), style);
+    vec![log_time(&entry.time).into(), (&entry.node).into(), change, details.into()]
+}
+
+fn state_text(state: &MemberState) -> String {
+    let status = if state.unreachable { "unreachable".into() } else { state.status.to_string() };
+    let mut text = format!("{status} since {}: {}", log_time(&state.since), state.reason);
+
+    if !state.failing.is_empty() {
+        let checks: Vec<_> = state.failing.iter().map(Text::to_string).collect();
+        text += &format!("; failing checks: {}", checks.join(", "));
+    }
+    if state.drained {
+        text += "; drained";
+    }
+    text
+}
+
+/// Formats a time of the agent as its log does, with milliseconds.
+fn log_time(time: &Text) -> String {
+    let time = time.to_string();
+    match DateTime::parse_from_rfc3339(&time) {
+        Ok(parsed) => parsed.format("%Y/%m/%d %H:%M:%S%.3f").to_string(),
+        Err(_) => time,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIME: &str = "2026-11-21T03:12:09.482+01:00";
+
+    fn entry(node: &str, change: &str, reason: &str) -> HistoryEntry {
+        let mut entry = HistoryEntry::default();
+        entry.time = TIME.into();
+        entry.node = node.into();
+        entry.change = change.into();
+        entry.reason = reason.into();
+        entry
+    }
+
+    fn state(status: &str) -> MemberState {
+        let mut state = MemberState::default();
+        state.status = status.into();
+        state.since = TIME.into();
+        state.cause = "silent".into();
+        state.reporter = Some("db-1".into());
+        state.reason = "silent, reported by db-1".into();
+        state
+    }
+
+    fn shown(history: &HistoryResponse, is_of_one_member: bool, is_terminal: bool) -> String {
+        let out = Output { is_terminal, ..Output::default() };
+        String::from_utf8(text(history, is_of_one_member, &out)).expect("text")
+    }
+
+    #[test]
+    fn document_matches_the_example() {
+        let mut failure = entry("web-2", "failed", "silent, reported by db-1");
+        failure.cause = Some("silent".into());
+        failure.reporter = Some("db-1".into());
+        let mut history = HistoryResponse::default();
+        history.entries = vec![failure];
+        history.current = Some(state("failed"));
+
+        assert_eq!(json!(HistoryDocument::of(&history)), testing::example(&COMMAND));
+    }
+
+    #[test]
+    fn table_has_the_agents_time_and_one_printable_line_for_each_entry() {
+        let mut check = entry("a", "check-failing", "exit status 1");
+        check.check = Some("web".into());
+        let mut history = HistoryResponse::default();
+        history.entries = vec![check, entry("b|\n\x1b", "drained", "")];
+
+        let rows = "2026/11/21 03:12:09.482  a         check-failing  web: exit status 1\n\
+                    2026/11/21 03:12:09.482  b|\\n\\x1b  drained";
+        assert_eq!(shown(&history, false, false), rows);
+        assert!(shown(&history, false, true).starts_with("TIME "));
+    }
+
+    #[test]
+    fn member_without_entries_still_has_its_state() {
+        let mut unreachable = state("alive");
+        unreachable.unreachable = true;
+        unreachable.failing = vec!["disk".into(), "web\n".into()];
+        unreachable.drained = true;
+        let mut history = HistoryResponse::default();
+        history.current = Some(unreachable);
+
+        assert_eq!(
+            shown(&history, true, true),
+            "Current state: unreachable since 2026/11/21 03:12:09.482: silent, reported by db-1; \
+             failing checks: disk, web\\n; drained"
+        );
+    }
+}

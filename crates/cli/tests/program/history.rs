@@ -1,0 +1,145 @@
+//! `serf history` and `/v1/history`.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::agents::{Agent, Program, converge, hashicorp_serf_is_installed, until};
+use crate::fake_agent::output_and_code;
+use crate::http::{get, send, served};
+
+fn history(agent: &Agent, node: &str) -> Value {
+    let out = agent.cli("history", &[node, "-format=json"]);
+    serde_json::from_slice(&out.stdout).unwrap_or_else(|_| panic!("{out:?}"))
+}
+
+/// The entries of a member, without those that depend on the load of the machine.
+fn entries(agent: &Agent, node: &str) -> Vec<Value> {
+    let mut entries = history(agent, node)["entries"].as_array().expect("a list").clone();
+    let varying = ["stalled", "unreachable", "reachable", "flapping"];
+    entries.retain(|entry| !varying.iter().any(|change| entry["change"] == *change));
+    entries
+}
+
+/// Waits until the latest entry of a member has this change, and returns it.
+fn wait_change(agent: &Agent, node: &str, change: &str) -> Value {
+    until(&format!("{node} is {change} in the history of {}", agent.name), || {
+        entries(agent, node).pop().filter(|entry| entry["change"] == change)
+    })
+}
+
+fn run(agent: &Agent, command: &str, args: &[&str]) -> String {
+    output_and_code(&agent.cli(command, args))
+}
+
+#[test]
+fn failure_leave_and_removal_are_listed_with_their_reasons() {
+    let mut a = Agent::new(Program::Ours, "a", &[]);
+    a.environment.push(("TZ", "TEST-5:30".into()));
+    a.start(&[]);
+    let mut b = Agent::started(Program::Ours, "b", &[]);
+    b.join(&a);
+
+    b.kill_after_probe_by(&a);
+    let failure = wait_change(&a, "b", "failed");
+    // The first connection to the member may still have been on its way.
+    assert!(failure["cause"] == "refused" || failure["cause"] == "silent", "{failure}");
+    assert_eq!(failure["reporter"], "a");
+    assert!(failure["time"].as_str().is_some_and(|time| time.ends_with("+05:30")), "{failure}");
+    let text = run(&a, "history", &["b"]);
+    assert!(text.contains("\n\nCurrent state: failed since 2"), "{text}");
+    assert!(text.ends_with(", reported by a\n(0)"), "{text}");
+
+    b.start(&[]);
+    b.join(&a);
+    assert_eq!(wait_change(&a, "b", "joined")["reason"], "returned after a failure");
+    b.signal("-INT");
+    assert_eq!(wait_change(&a, "b", "left")["cause"], "left");
+
+    let mut c = Agent::started(Program::Ours, "c", &[]);
+    c.join(&a);
+    c.kill_after_probe_by(&a);
+    wait_change(&a, "c", "failed");
+    assert_eq!(run(&a, "force-leave", &["-prune", "c"]), "(0)");
+    wait_change(&a, "c", "removed");
+    let changes: Vec<_> = entries(&a, "c").iter().map(|entry| entry["change"].clone()).collect();
+    assert_eq!(changes, ["joined", "failed", "forced-out", "removed"]);
+    assert!(run(&a, "history", &["c"]).ends_with("\n\nCurrent state: no longer a member\n(0)"));
+
+    let all = run(&a, "history", &[]);
+    assert!(all.contains("this agent started\n") && all.contains("by force-leave -prune\n"), "{all}");
+    assert_eq!(
+        run(&a, "history", &["d"]),
+        "Error retrieving the history: unknown member \"d\": `serf members` lists the names\n(1)"
+    );
+}
+
+#[test]
+fn check_and_drain_are_listed_by_all_members_and_the_error_only_over_rpc() {
+    let check = json!({"name": "web", "run": "! cat broken", "every": "100ms", "falls": 1});
+    let config = json!({"checks": [check]}).to_string();
+    let (a, http) = served("a", "-http-addr=:0", &["-config-file=config.json"], &[("config.json", &config)]);
+    let b = Agent::started(Program::Ours, "b", &[]);
+    b.join(&a);
+    converge(&[&a, &b]);
+
+    a.write("broken", "secret");
+    let own = wait_change(&a, "a", "check-failing");
+    assert_eq!([&own["check"], &own["reason"]], ["web", "exit status 1: secret"]);
+    let seen = wait_change(&b, "a", "check-failing");
+    assert_eq!([&seen["check"], &seen["reason"]], ["web", ""]);
+
+    assert!(a.cli("drain", &["on"]).status.success());
+    wait_change(&b, "a", "drained");
+    assert!(run(&b, "history", &["a"]).ends_with("; failing checks: web; drained\n(0)"));
+
+    let reply = get(&http, "/v1/history?node=a");
+    assert!(reply.body.contains("check-failing") && !reply.body.contains("secret"), "{reply:?}");
+    assert_eq!(reply.json()["current"]["failing"], json!(["web"]));
+    assert!(!reply.body.contains(r#""node":"b""#));
+    assert!(get(&http, "/v1/history").body.contains(r#""node":"b""#));
+    assert_eq!(get(&http, "/v1/history?node=c").status, 404);
+}
+
+#[test]
+fn history_needs_the_token() {
+    let config = [("config.json", r#"{"rpc_auth": "token"}"#)];
+    let (a, http) = served("a", "-http-addr=:0", &["-config-file=config.json"], &config);
+
+    assert_eq!(get(&http, "/v1/history").status, 401);
+    assert_eq!(send(&http, "GET /v1/history", &["Authorization: Bearer token"], "").status, 200);
+    until("the token is accepted", || a.cli("history", &["-rpc-auth=token"]).status.success().then_some(()));
+    assert_eq!(run(&a, "history", &[]), "Error retrieving the history: Authentication required\n(1)");
+}
+
+#[test]
+fn stopped_agent_lists_its_stall() {
+    // A node without peers has no deadline that it could miss.
+    let [a, b] = ["a", "b"].map(|name| Agent::started(Program::Ours, name, &[]));
+    b.join(&a);
+    converge(&[&a, &b]);
+
+    a.signal("-STOP");
+    sleep(Duration::from_secs(2)); // the stall: one probe interval until a deadline, and one second beyond it
+    a.signal("-CONT");
+
+    until("the stall is listed", || {
+        let is_stall = |entry: &Value| entry["change"] == "stalled" && entry["seconds"].as_f64() > Some(0.5);
+        history(&a, "a")["entries"].as_array()?.iter().any(is_stall).then_some(())
+    });
+}
+
+#[test]
+fn hashicorp_agent_is_reported_to_keep_no_history() {
+    if !hashicorp_serf_is_installed("hashicorp_agent_is_reported_to_keep_no_history") {
+        return;
+    }
+    let theirs = Agent::started(Program::Go, "theirs", &[]);
+
+    for args in [&[][..], &["theirs"], &["not a regular expression ("]] {
+        let text = run(&theirs, "history", args);
+        assert!(text.starts_with("Error: this agent keeps no history") && text.ends_with("(1)"), "{text}");
+    }
+    assert!(!theirs.log().contains("[ERR]"));
+}
