@@ -19,6 +19,7 @@ mod http_clients;
 mod join;
 mod life_cycle;
 mod mixed_clusters;
+mod monitor;
 mod output_formats;
 mod process;
 mod restarts;

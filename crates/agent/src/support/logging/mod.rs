@@ -6,6 +6,7 @@
 pub(crate) mod format;
 pub(crate) mod log_limiter;
 mod queue;
+mod recent;
 pub(crate) mod stdout;
 pub(crate) mod syslog;
 
@@ -17,8 +18,10 @@ use log::Level;
 use serde_json::Map;
 use tokio::sync::broadcast::{self, error::RecvError};
 
-/// Number of recent lines that the log keeps, of all levels.
-const RECENT_MAX: usize = 512;
+use self::recent::Recent;
+
+/// The subsystems of the servers. Below the level of warnings, their lines report connections and requests.
+const SERVERS: [&str; 3] = ["agent.ipc", "agent.http", "agent.dns"];
 /// Number of lines that may wait for a slow watcher, including those for other watchers. Older ones are dropped.
 const WATCHER_QUEUE_MAX: usize = 1024;
 /// Number of lines that are held back during the start. Only long attempts to join at trace level reach it.
@@ -62,7 +65,7 @@ struct State {
     print: fn(&str),
     /// Text that is held back from the console. `None` after the release.
     held: Option<VecDeque<String>>,
-    recent: VecDeque<Line>,
+    recent: Recent<Line>,
     watchers: broadcast::Sender<Line>,
     /// The lowest level that a watcher gets. Lines below it do not fill the queues of the watchers.
     watched: Option<Level>,
@@ -76,7 +79,7 @@ impl Log {
             syslog: None,
             print,
             held: Some(VecDeque::new()),
-            recent: VecDeque::with_capacity(RECENT_MAX),
+            recent: Recent::new(),
             watchers: broadcast::Sender::new(WATCHER_QUEUE_MAX),
             watched: None,
         };
@@ -116,7 +119,7 @@ impl Log {
         }
         state.watched = state.watched.max(Some(level));
 
-        let backlog = state.recent.iter().filter(|line| line.level <= level).cloned().collect();
+        let backlog = state.recent.lines().filter(|line| line.level <= level).cloned().collect();
         Watch { level, backlog, lines: state.watchers.subscribe(), dropped: 0 }
     }
 
@@ -148,7 +151,8 @@ impl Log {
             }
         }
 
-        push_bounded(&mut state.recent, line.clone(), RECENT_MAX);
+        let is_routine = level > Level::Warn && SERVERS.contains(&subsystem);
+        state.recent.push(line.clone(), is_routine);
         if Some(level) <= state.watched {
             // An error means that all watchers are gone.
             let _ = state.watchers.send(line);
@@ -223,6 +227,7 @@ mod tests {
 
     use log::Log as _;
 
+    use super::recent::{RECENT_MAX, ROUTINE_MAX};
     use super::*;
 
     thread_local!(static OUTPUT: RefCell<String> = const { RefCell::new(String::new()) });
@@ -264,7 +269,7 @@ mod tests {
     fn long_line_is_cut() {
         let log = test_log();
         log.write(Level::Info, "agent", &"é".repeat(LINE_MAX));
-        let kept = log.state().recent[0].text.len();
+        let kept = log.watch(Level::Info).backlog[0].text.len();
         assert!((LINE_MAX..LINE_MAX + 100).contains(&kept), "{kept}");
     }
 
@@ -298,6 +303,23 @@ mod tests {
         assert_eq!((seen.len(), seen[0].as_str()), (RECENT_MAX + 2, "11"));
         assert_eq!(seen[RECENT_MAX - 1..], ["old", "new", "newest"]);
         assert_eq!(waiting(&mut some).await, ["old", "newest"]);
+    }
+
+    #[test]
+    fn routine_lines_about_clients_replace_only_each_other() {
+        let log = test_log();
+        log.write(Level::Info, "serf", "failed");
+        log.write(Level::Warn, "agent.ipc", "wrong token");
+        for _ in 0..RECENT_MAX {
+            log.write(Level::Info, "agent.ipc", "accepted");
+            log.write(Level::Debug, "agent.http", "request");
+        }
+        log.write(Level::Info, "serf", "joined");
+
+        let backlog = log.watch(Level::Debug).backlog;
+        let texts: Vec<_> = backlog.iter().filter_map(|line| line.text.rsplit(": ").next()).collect();
+        assert_eq!(texts[..3], ["failed", "wrong token", "accepted"]);
+        assert_eq!(texts[ROUTINE_MAX + 1..], ["request", "joined"]);
     }
 
     #[tokio::test]
