@@ -106,3 +106,20 @@ fn leave_is_handled_during_first_join() {
     assert_eq!(agent.cli("leave", &[]).stdout, b"Graceful leave complete\n");
     assert_eq!(agent.exit_code(), Some(0), "{}", agent.log());
 }
+
+#[test]
+fn failed_member_that_answers_a_join_is_not_logged_as_this_node() {
+    let mut b = Agent::started(Program::Ours, "b", &[]);
+    let flags = ["-config-file=config.json", "-retry-interval=1s", &format!("-retry-join={}", b.gossip)];
+    let mut a = Agent::new(Program::Ours, "a", &flags);
+    a.write("config.json", r#"{"gossip": {"cidrs_allowed": ["127.64.0.0/10", "127.128.0.0/10"]}}"#);
+    a.start(&[]);
+    b.kill_after_probe_by(&a);
+    a.wait_status("b", "failed");
+
+    // The new address is not allowed, so the member stays failed.
+    b.start(&["-advertise=127.1.2.3:7946"]);
+
+    a.wait_log(" answered, ");
+    assert!(a.log().contains("the address of 'b' answered, but that member is still failed, retrying in "));
+}

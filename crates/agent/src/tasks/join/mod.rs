@@ -7,14 +7,14 @@ use std::future::pending;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use serfdom::{Error, JoinFailure, Joined, NodeState, Serf, Status};
+use serfdom::{Address, Error, JoinFailure, Joined, Member, NodeState, Serf, Status};
 use tokio::sync::watch;
 
 use self::seeds::Seeds;
 use crate::config::Config;
 use crate::config::duration::GoDuration;
 use crate::core::join::{join, join_quietly, on_one_line};
-use crate::support::text::printable;
+use crate::support::text::{logged_name, printable};
 
 /// The longest pause between two attempts to rejoin the cluster, unless `retry_interval` is longer.
 const REJOIN_INTERVAL_MAX: Duration = Duration::from_secs(5 * 60);
@@ -177,9 +177,9 @@ impl RetryJoin {
             seeds.note(&result);
             match result {
                 Ok(joined) if is_any_alive(&self.others()) => log_joined(&joined),
-                Ok(_) => {
-                    let wait = GoDuration::from(wait);
-                    log::info!(target: "agent", "only this node itself answered, retrying in {wait}");
+                Ok(joined) => {
+                    let reason = self.why_still_alone(&joined);
+                    log::info!(target: "agent", "{reason}, retrying in {}", GoDuration::from(wait));
                 }
                 Err(error @ Error::NotJoined(_)) => log_failed(&error, wait),
                 Err(_) => return,
@@ -187,6 +187,26 @@ impl RetryJoin {
 
             seeds.wait(wait).await;
             pause = (pause * 2).min(REJOIN_INTERVAL_MAX.max(self.interval));
+        }
+    }
+
+    /// Why no other member is alive after a join that a node has answered.
+    fn why_still_alone(&self, joined: &Joined) -> String {
+        let has_answered = |member: &Member| {
+            let is_its_address =
+                |address: &Address| address.same_host(&member.addr) && address.port == member.addr.port;
+            joined.contacted.iter().any(is_its_address)
+        };
+
+        let members = self.serf.members();
+        match members.iter().find(|member| member.name != *self.serf.name() && has_answered(member)) {
+            Some(Member { name, status, .. }) => {
+                format!(
+                    "the address of '{}' answered, but that member is still {status}",
+                    logged_name(name.as_bytes())
+                )
+            }
+            None => "only this node itself answered".to_owned(),
         }
     }
 
