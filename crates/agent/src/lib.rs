@@ -51,6 +51,7 @@ pub mod catalog {
     pub use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
     pub use crate::model::health::{DRAINED_TAG, FAILING_TAG};
     pub use crate::model::names::identifier;
+    pub use crate::model::outages::Outages;
     pub use crate::model::selector::{InvalidSelector, Selector};
     pub use crate::model::view::{Catalog, Entry};
 }

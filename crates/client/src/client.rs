@@ -244,6 +244,17 @@ impl Client {
         Ok(self.call::<MembersResponse>(Request::MembersFiltered(filter)).await?.members)
     }
 
+    /// Like [`members_filtered`](Self::members_filtered), with the conditions of the members that are unreachable or
+    /// not alive. Older agents and HashiCorp's send no conditions.
+    ///
+    /// # Errors
+    /// Those of [`members_filtered`](Self::members_filtered).
+    pub async fn conditions(&self, mut filter: MembersFilteredRequest) -> Result<ConditionsResponse, Error> {
+        let tags = filter.tags.iter().flatten().cloned();
+        filter.tags = Some(tags.chain([(CONDITIONS_TAG.into(), "(?s).*".into())]).collect());
+        self.call(Request::MembersFiltered(filter)).await
+    }
+
     /// Makes the agent join a cluster through these addresses. Returns the number of nodes reached. With
     /// `replay`, the agent also delivers user events from before the join.
     ///

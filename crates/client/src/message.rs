@@ -69,6 +69,22 @@ records! {
         members: Vec<Member> = "Members", "The members, in unspecified order.";
     }
 
+    /// The response to `members-filtered` with [`CONDITIONS_TAG`].
+    #[non_exhaustive]
+    ConditionsResponse {
+        members: Vec<Member> = "Members", "The members, in unspecified order.";
+        conditions: Pairs<Condition> = "Conditions", "By name, for members that are unreachable or not `alive`.";
+    }
+
+    /// Since when a member is in its state, and why.
+    #[non_exhaustive]
+    Condition {
+        is_unreachable: bool = "Unreachable", "Whether several members cannot reach it, or it is flapping.";
+        since: u64 = "Since", "The last change of status or reachability, in milliseconds since 1970.";
+        cause: Text = "Cause", "One word for programs, such as `silent` or `flapping`.";
+        reason: Text = "Reason", "A phrase for operators, such as `silent, reported by web-2`.";
+    }
+
     /// The body of `doctor`.
     DoctorRequest {
         address: Text = "Address", "The gossip address or the member to examine. Empty: the members.";
@@ -259,6 +275,10 @@ records! {
 /// The first key of the request's `tags` selects one member. Its `name` stays empty: other agents would compile it as a
 /// regular expression.
 pub const HISTORY_STATUS: &str = "serfdom:history";
+
+/// As a tag in the filter of `members-filtered`, it requests a [`ConditionsResponse`]. Older agents and HashiCorp's
+/// take it for an ordinary tag, so its expression must match every value.
+pub const CONDITIONS_TAG: &str = "serfdom:conditions";
 
 /// The response to `stats`: sections of name and value pairs. All values are strings.
 pub type StatsResponse = Pairs<Pairs<Text>>;

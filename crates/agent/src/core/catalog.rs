@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use log::Level;
-use serfdom::{Member, Serf};
+use serfdom::{Condition, Member, Serf};
 
 use super::settling::Settling;
 use crate::config::Config;
 use crate::model::catalog::{AWAITS_JOIN, Catalog, RoundTrips};
 use crate::model::names::{LABEL_MAX, stable_hash};
 use crate::model::node::Node;
+use crate::model::outages::Outages;
 use crate::model::tags::{has_control_character, is_invalid_port};
 use crate::model::view;
 use crate::support::logging::log_limiter::LogLimiter;
@@ -41,6 +42,13 @@ struct Cached {
     catalog: Arc<Catalog>,
 }
 
+/// The members for service discovery at one time.
+pub(crate) struct Published {
+    pub(crate) members: Vec<Member>,
+    /// The unreachable ones among them.
+    pub(crate) unreachable: Vec<(Member, Condition)>,
+}
+
 /// The agent has no full member list. The error makes clients keep the members that they have.
 #[derive(Debug, thiserror::Error)]
 #[error("{AWAITS_JOIN}")]
@@ -69,7 +77,9 @@ impl LiveCatalog {
             return catalog.clone();
         }
 
-        let catalog = self.build(&self.published_members());
+        let published = self.published_members();
+        let outages = Outages::of(&published.unreachable);
+        let catalog = Arc::new(self.build(&published.members).with_outages(outages));
         state.warnings = self.report_warnings(&catalog, &state.warnings);
         state.cached = Some(Cached { source: members, catalog: catalog.clone() });
         catalog
@@ -83,14 +93,18 @@ impl LiveCatalog {
     }
 
     /// The members of [`Self::complete`].
-    pub(crate) async fn complete_members(&self) -> Result<Arc<[Member]>, Incomplete> {
+    pub(crate) async fn complete_members(&self) -> Result<Published, Incomplete> {
         self.settled().await;
         if self.is_incomplete() { Err(Incomplete) } else { Ok(self.published_members()) }
     }
 
     /// The catalog with the statuses of `serf members`, also while the node is cut off.
     pub(crate) fn listed(&self) -> Arc<Catalog> {
-        if self.serf.silent_members().is_empty() { self.get() } else { self.build(&self.serf.members()) }
+        if self.serf.silent_members().is_empty() {
+            self.get()
+        } else {
+            Arc::new(self.build(&self.serf.members()))
+        }
     }
 
     /// Waits for the short time after the start in which the member list only seems complete. A client then
@@ -105,21 +119,27 @@ impl LiveCatalog {
         coordinates.map(|(name, coordinate)| (name.to_string(), local.distance_to(&coordinate))).collect()
     }
 
-    fn published_members(&self) -> Arc<[Member]> {
-        let members = self.serf.members();
+    fn published_members(&self) -> Published {
+        let listed = self.serf.conditions();
         let silent = self.serf.silent_members();
-        if silent.is_empty() {
-            return members;
-        }
-
         let is_silent =
             |member: &Member| silent.binary_search_by(|other| other.name.cmp(&member.name)).is_ok();
-        let others = members.iter().filter(|member| !is_silent(member));
-        others.chain(&silent).cloned().collect()
+
+        let mut members = Vec::with_capacity(listed.len());
+        let mut unreachable = Vec::new();
+        for (member, condition) in listed.into_iter().filter(|(member, _)| !is_silent(member)) {
+            if condition.is_unreachable {
+                unreachable.push((member.clone(), condition));
+            }
+            members.push(member);
+        }
+
+        members.extend(silent);
+        Published { members, unreachable }
     }
 
-    fn build(&self, members: &[Member]) -> Arc<Catalog> {
-        Arc::new(Catalog::new(self.serf.name().to_string(), members, self.is_incomplete()))
+    fn build(&self, members: &[Member]) -> Catalog {
+        Catalog::new(self.serf.name().to_string(), members, self.is_incomplete())
     }
 
     /// Whether the member list is incomplete, or may be.
@@ -170,6 +190,19 @@ impl Cluster for LiveCatalog {
     /// The view is not kept, so that only a rendering takes the memory of a second copy.
     fn catalog(&self) -> Arc<view::Catalog> {
         Arc::new(view::Catalog::of(&self.get()))
+    }
+
+    fn catalog_with_outages(&self) -> (Arc<view::Catalog>, Outages) {
+        let catalog = self.get();
+        (Arc::new(view::Catalog::of(&catalog)), catalog.outages().clone())
+    }
+
+    /// Each outage counts when it begins, and again when it ends. That needs no catalog.
+    fn reachability_changes(&self) -> u64 {
+        let stats = self.serf.stats();
+        let begun = stats.serf.unreachable;
+        let ended = begun.saturating_sub(stats.gauges.unreachable as u64);
+        begun + ended
     }
 
     fn awaits_join(&self) -> bool {

@@ -16,7 +16,7 @@ pub(crate) mod tags;
 use std::sync::Arc;
 
 use log::Level;
-use serfdom::{Coordinate, Events, Member, Name, NodeState, QueryResponses, Serf, Tags};
+use serfdom::{Condition, Coordinate, Events, Member, Name, NodeState, QueryResponses, Serf, Tags};
 use serfdom_client::message::{DoctorResponse, HistoryResponse};
 use tokio::sync::{Mutex, watch};
 
@@ -136,6 +136,13 @@ impl Core {
     /// All members, sorted by name. The list is shared until it changes.
     pub(crate) fn members(&self) -> Arc<[Member]> {
         self.serf.members()
+    }
+
+    /// The members that pass the filter, each with its condition, sorted by name.
+    pub(crate) async fn conditions(&self, filter: &Filter) -> Result<Vec<(Member, Condition)>, MatchError> {
+        let (members, conditions): (Vec<_>, Vec<_>) = self.serf.conditions().into_iter().unzip();
+        let selected = self.matcher.select(filter, &members).await?;
+        Ok(selected.into_iter().map(|at| (members[at].clone(), conditions[at].clone())).collect())
     }
 
     /// Returns the positions of the members that pass the filter.

@@ -10,6 +10,7 @@ use serfdom::Member;
 
 use super::names::{Candidate, make_unique};
 use super::node::Node;
+use super::outages::Outages;
 use super::selector::Selector;
 
 /// The reason for the operator while the agent has no full member list.
@@ -23,6 +24,7 @@ pub type RoundTrips = HashMap<String, Duration>;
 pub(crate) struct Catalog {
     local: String,
     nodes: Vec<Node>,
+    outages: Outages,
     awaits_join: bool,
 }
 
@@ -36,7 +38,16 @@ impl Catalog {
             .map(|node| Candidate { is_alive: node.is_alive(), hostname: &mut node.hostname });
         make_unique(candidates.collect());
 
-        Self { local, nodes, awaits_join }
+        Self { local, nodes, outages: Outages::default(), awaits_join }
+    }
+
+    pub(crate) fn with_outages(self, outages: Outages) -> Self {
+        Self { outages, ..self }
+    }
+
+    /// The unreachable members. Service discovery applies them to each selection. Event handlers ignore them.
+    pub(crate) fn outages(&self) -> &Outages {
+        &self.outages
     }
 
     /// The name of the local node.
@@ -53,7 +64,7 @@ impl Catalog {
         &self.nodes
     }
 
-    /// The [available](Node::is_available) members that match the selector.
+    /// The [available](Node::is_available) members that match the selector, unreachable ones included.
     pub(crate) fn available<'a>(&'a self, selector: &'a Selector) -> impl Iterator<Item = &'a Node> {
         self.nodes.iter().filter(|node| node.is_available() && selector.matches(&node.tags))
     }

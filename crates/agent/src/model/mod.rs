@@ -7,6 +7,7 @@ pub(crate) mod health;
 pub(crate) mod members;
 pub(crate) mod names;
 pub(crate) mod node;
+pub(crate) mod outages;
 pub(crate) mod selector;
 pub(crate) mod tags;
 #[cfg(test)]

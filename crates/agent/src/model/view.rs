@@ -83,7 +83,8 @@ impl Catalog {
         }
     }
 
-    /// The [available](Entry::is_available) members that match the selector.
+    /// The [available](Entry::is_available) members that match the selector. Unreachable ones are included:
+    /// [`Outages::withdrawn`](super::outages::Outages::withdrawn) names those that leave the selection.
     pub fn available<'a>(&'a self, selector: &'a Selector) -> impl Iterator<Item = &'a Entry> {
         self.entries.iter().filter(|entry| entry.is_available() && selector.matches(&entry.tags))
     }

@@ -9,3 +9,4 @@ pub(crate) mod logging;
 pub(crate) mod platform;
 pub(crate) mod shell;
 pub(crate) mod text;
+pub(crate) mod time_text;

@@ -15,16 +15,26 @@ use super::errors::describe;
 use super::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
 use super::{filters, worker};
 use crate::model::catalog::{RoundTrips, round_trip};
+use crate::model::outages::{Outage, Outages, withdrawn};
 use crate::model::selector::Selector;
 use crate::model::tags::{has_control_character, parse_port};
 use crate::model::view::{Catalog, Entry};
 use crate::support::files;
-use crate::support::text::logged_name;
+use crate::support::text::{logged_name, printable};
+use crate::support::time_text::rfc3339;
 
 /// The input of the engine. Without a cluster, only the syntax is checked.
-pub(super) type Job = (Source, Option<(Arc<Catalog>, RoundTrips)>);
+pub(super) type Job = (Source, Option<Input>);
 /// The output of the engine: the text, and whether it depends on round-trip times.
 pub(super) type Rendered = (String, bool);
+
+/// The cluster that a template describes.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Input {
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) outages: Outages,
+    pub(super) round_trips: RoundTrips,
+}
 
 /// The text of a template with valid syntax.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -60,8 +70,8 @@ pub(super) fn render(
     let template = engine.template_from_named_str(&path, &text).map_err(describe)?;
 
     let mut output = LimitedOutput::default();
-    if let Some((catalog, round_trips)) = cluster {
-        let rendered = template.render_captured_to(context(catalog, &round_trips), &mut output);
+    if let Some(input) = cluster {
+        let rendered = template.render_captured_to(context(input), &mut output);
         if output.is_exceeded {
             return Err(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20));
         }
@@ -101,11 +111,14 @@ fn print_on_one_line(out: &mut Output<'_>, _: &mut State<'_, '_>, value: &Value)
 }
 
 /// The variables and functions that describe the cluster.
-fn context(catalog: Arc<Catalog>, round_trips: &RoundTrips) -> Value {
+fn context(Input { catalog, outages, round_trips }: Input) -> Value {
     let times: Vec<_> =
-        catalog.entries.iter().map(|it| round_trip(&catalog.local, &it.name, round_trips)).collect();
+        catalog.entries.iter().map(|it| round_trip(&catalog.local, &it.name, &round_trips)).collect();
     let Catalog { local, entries, .. } = Arc::unwrap_or_clone(catalog);
-    let member = |(entry, rtt)| Arc::new(Member { entry, rtt, tags: OnceLock::new() });
+    let member = |(entry, rtt): (Entry, _)| {
+        let outage = outages.get(&entry.name).cloned();
+        Arc::new(Member { is_available: entry.is_available(), entry, outage, rtt, tags: OnceLock::new() })
+    };
     let all: Arc<[_]> = zip(entries, times).map(member).collect();
     let node = all.iter().find(|member| member.entry.name == local).cloned();
     let rtt = |member: &Member| member.rtt.map_or(Value::UNDEFINED, |it| (it.as_secs_f64() * 1e3).into());
@@ -116,7 +129,7 @@ fn context(catalog: Arc<Catalog>, round_trips: &RoundTrips) -> Value {
     };
     Value::from_pairs([
         ("node", node.map(Value::from_dyn_object).unwrap_or_default()),
-        ("members", select(all.clone(), Entry::is_available)),
+        ("members", select(all.clone(), |member| member.is_available)),
         ("all_members", select(all, |_| true)),
         ("rtt", Value::from_function(rtt)),
         ("nearest", Value::from_function(nearest)),
@@ -124,7 +137,7 @@ fn context(catalog: Arc<Catalog>, round_trips: &RoundTrips) -> Value {
 }
 
 /// A function that returns the included members with the tags in its keyword arguments.
-fn select(all: Arc<[Arc<Member>]>, include: fn(&Entry) -> bool) -> Value {
+fn select(all: Arc<[Arc<Member>]>, include: fn(&Member) -> bool) -> Value {
     Value::from_function(move |state: &State<'_, '_>, tags: Kwargs| -> Result<Value, Error> {
         state.consume_fuel(all.len() as u64 / 4)?;
         let pairs = tags.args().map(|key| match tags.get::<Value>(key)? {
@@ -134,15 +147,31 @@ fn select(all: Arc<[Arc<Member>]>, include: fn(&Entry) -> bool) -> Value {
             value => Ok((key.to_owned(), value.to_string())),
         });
         let selector = Selector(pairs.collect::<Result<_, Error>>()?);
-        let selected = all.iter().filter(|it| selector.matches(&it.entry.tags) && include(&it.entry));
-        Ok(selected.cloned().map(Value::from_dyn_object).collect())
+
+        let matches = |it: &&Arc<Member>| selector.matches(&it.entry.tags);
+        let mut selected: Vec<_> = all.iter().filter(matches).cloned().collect();
+        withdraw_unreachable(&mut selected);
+        selected.retain(|member| include(member));
+        Ok(selected.into_iter().map(Value::from_dyn_object).collect())
     })
 }
 
+/// Replaces the members that leave this selection by copies that are not available. Other selections may keep them.
+fn withdraw_unreachable(selected: &mut [Arc<Member>]) {
+    let available = selected.iter().enumerate().filter(|(_, member)| member.is_available);
+    let ranks = available.map(|(at, member)| (at, member.outage.as_ref().map(|outage| outage.rank)));
+
+    for at in withdrawn(ranks) {
+        Arc::make_mut(&mut selected[at]).is_available = false;
+    }
+}
+
 /// A member as a template sees it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Member {
     entry: Entry,
+    is_available: bool,
+    outage: Option<Outage>,
     rtt: Option<Duration>,
     /// The tags are converted once, because nested loops read them very often.
     tags: OnceLock<Value>,
@@ -157,7 +186,10 @@ impl Object for Member {
             "hostname" => entry.hostname.as_str().into(),
             "addr" => entry.ip.to_string().into(),
             "status" => entry.status.as_str().into(),
-            "available" => entry.is_available().into(),
+            "available" => self.is_available.into(),
+            "unreachable" => self.outage.is_some().into(),
+            "unreachable_since" => rfc3339(self.outage.as_ref()?.rank.since).into(),
+            "unreachable_reason" => printable(&self.outage.as_ref()?.reason).into(),
             "tags" => self.tags.get_or_init(|| Value::from_pairs(&entry.tags)).clone(),
             "endpoint" => endpoint(parse_port(entry.tags.get("port")?)?).into(),
             key => endpoint(entry.port(key.strip_prefix("endpoint_")?)?).into(),

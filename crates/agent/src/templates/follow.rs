@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use tokio::sync::{OnceCell, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::pending::{clear_pending, is_pending};
-use super::{Cluster, Outcome, Template, TemplateError, TemplateSettings};
+use super::{Cluster, Outcome, Template, TemplateError, TemplateSettings, WAIT_DEFAULT};
 use crate::support::shell;
 
 /// Pause before a failed update is repeated. It doubles up to [`REFRESH_INTERVAL`].
@@ -40,6 +40,9 @@ pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> 
 
 /// Calls [`update`] at the start and after changes, until the sender of `changes` is dropped. An update that has
 /// begun is completed. `report` receives each outcome, and whether it is news that is worth a log line.
+///
+/// A change of reachability ends the wait for further changes, because requests fail meanwhile. The command still runs
+/// at most once per `wait`. A `wait` above the default shows that the command is costly, and is never shortened.
 pub async fn follow(
     group: &[Template],
     cluster: &impl Cluster,
@@ -50,13 +53,26 @@ pub async fn follow(
     let wait_max = group.iter().map(|it| it.settings.wait_max.to_std()).min().unwrap_or_default().max(wait);
     let uses_round_trips = group.iter().any(|it| it.source.as_ref().is_ok_and(|it| it.uses_round_trips));
     let (mut previous, mut retry) = (Vec::new(), None);
+    let mut reachability = cluster.reachability_changes();
+    let mut earliest_update = Instant::now();
     loop {
-        let quiet = async { while let Ok(Ok(())) = timeout(wait, changes.changed()).await {} };
+        let quiet = async {
+            while wait > WAIT_DEFAULT || cluster.reachability_changes() == reachability {
+                let Ok(Ok(())) = timeout(wait, changes.changed()).await else { return };
+            }
+            sleep_until(earliest_update).await;
+        };
         let _ = timeout(wait_max, quiet).await;
         if changes.has_changed().is_err() {
             return;
         }
+
+        reachability = cluster.reachability_changes();
         let outcomes = update(group, cluster).await;
+        if outcomes.iter().any(|outcome| *outcome != Ok(false)) {
+            earliest_update = Instant::now() + wait.min(WAIT_DEFAULT);
+        }
+
         for (n, (template, outcome)) in group.iter().zip(&outcomes).enumerate() {
             report(template, outcome, previous.get(n).is_none_or(|previous| is_news(previous, outcome)));
         }

@@ -21,22 +21,36 @@ use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
 use tokio::task::spawn_blocking;
 
-use self::engine::Source;
+use self::engine::{Input, Source};
 pub use self::follow::{follow, update};
 use self::target::Candidate;
 pub use self::worker::enable_workers;
 use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
 use crate::model::names::validate_name;
+use crate::model::outages::Outages;
 use crate::model::selector::Selector;
 use crate::model::view::Catalog;
 use crate::support::duration_text;
 use crate::support::files::FileError;
 use crate::support::shell;
 
+/// The default of [`TemplateSettings::wait`].
+const WAIT_DEFAULT: Duration = Duration::from_millis(500);
+
 /// The source of the data for templates. [`Template`] has an example.
 pub trait Cluster {
     /// The current members.
     fn catalog(&self) -> Arc<Catalog>;
+
+    /// The current members, and the unreachable ones at the same time. By default none is unreachable.
+    fn catalog_with_outages(&self) -> (Arc<Catalog>, Outages) {
+        (self.catalog(), Outages::default())
+    }
+
+    /// A number that grows whenever the set of unreachable members changes. [`follow()`] then shortens its wait.
+    fn reachability_changes(&self) -> u64 {
+        0
+    }
 
     /// Whether the members may be incomplete. By default it reads [`Self::catalog`].
     fn awaits_join(&self) -> bool {
@@ -72,7 +86,8 @@ pub struct TemplateSettings {
     pub check: String,
     /// The command to run after the file has changed.
     pub then: String,
-    /// How long the members must be unchanged before the file is updated. Default: 500 ms.
+    /// How long the members must be unchanged before the file is updated. Default: 500 ms. Unless it is longer than
+    /// that, a change of reachability ends the wait.
     #[serde(with = "duration_text")]
     pub wait: GoDuration,
     /// The longest delay of an update while members keep changing. It is at least `wait`. Default: 5 s.
@@ -86,8 +101,8 @@ pub struct TemplateSettings {
 impl Default for TemplateSettings {
     fn default() -> Self {
         let (name, from, to, needs, check, then) = Default::default();
-        let [wait, wait_max, timeout] = [500, 5_000, 30_000].map(|ms| Duration::from_millis(ms).into());
-        Self { name, from, to, needs, check, then, wait, wait_max, timeout }
+        let [wait_max, timeout] = [5, 30].map(|seconds| Duration::from_secs(seconds).into());
+        Self { name, from, to, needs, check, then, wait: WAIT_DEFAULT.into(), wait_max, timeout }
     }
 }
 
@@ -206,17 +221,21 @@ impl Template {
     /// error or exceeds its limits.
     pub async fn render(&self, cluster: &impl Cluster) -> Result<String, TemplateError> {
         // Read before the first `await`, so that it is the catalog that the caller has just examined.
-        let (catalog, source) = (cluster.catalog(), self.source.clone()?);
+        let (catalog, outages) = cluster.catalog_with_outages();
+        let source = self.source.clone()?;
         let round_trips = OptionFuture::from(source.uses_round_trips.then(|| cluster.round_trips())).await;
         let unreadable = |error| TemplateError::Render(format!("cannot read round-trip times: {error}"));
         let round_trips = round_trips.transpose().map_err(unreadable)?.unwrap_or_default();
         for (selector, needed) in &self.needs {
-            let found = catalog.available(selector).count();
+            let names: Vec<_> = catalog.available(selector).map(|entry| entry.name.as_str()).collect();
+            let found = names.len() - outages.withdrawn(names).len();
             if found < *needed {
                 return Err(TemplateError::Needs(selector.clone(), found, *needed));
             }
         }
-        let rendered = spawn_blocking(move || worker::run((source, Some((catalog, round_trips))))).await;
+
+        let input = Input { catalog, outages, round_trips };
+        let rendered = spawn_blocking(move || worker::run((source, Some(input)))).await;
         Ok(rendered.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TemplateError::Render)?.0)
     }
 

@@ -344,6 +344,99 @@ async fn failed_update_is_repeated_with_growing_pauses_and_logged_once() {
     assert_eq!(updates(json!({"needs": {"*": 9}}), 0).await, [(500, true), (2000, false), (4500, false)]);
 }
 
+/// Four members. The value of the channel has the unreachable ones, and the number of changes.
+struct Outage(watch::Sender<(Outages, u64)>);
+
+impl Outage {
+    fn of(unreachable: &[&str]) -> Self {
+        Self(watch::Sender::new((testing::outages(unreachable), 0)))
+    }
+}
+
+impl Cluster for Outage {
+    fn catalog(&self) -> Arc<Catalog> {
+        catalog(&[
+            "a 10.0.0.1 alive role=web",
+            "b 10.0.0.2 alive role=web",
+            "c 10.0.0.3 alive role=web dc=east",
+            "d 10.0.0.4 alive role=web dc=east drained=true",
+        ])
+    }
+
+    fn catalog_with_outages(&self) -> (Arc<Catalog>, Outages) {
+        (self.catalog(), self.0.borrow().0.clone())
+    }
+
+    fn reachability_changes(&self) -> u64 {
+        self.0.borrow().1
+    }
+
+    async fn round_trips(&self) -> Result<RoundTrips, String> {
+        Ok(RoundTrips::new())
+    }
+}
+
+#[tokio::test]
+async fn unreachable_members_leave_at_most_half_of_each_call() {
+    let cluster = Outage::of(&["b 2 silent", "c 1 silent"]);
+    for (expression, wanted) in [
+        ("members() | map(attribute='name') | join", "ab"),
+        ("members(dc='east') | map(attribute='name') | join", "c"),
+        ("all_members() | selectattr('available') | map(attribute='name') | join", "ab"),
+        ("all_members(dc='east') | selectattr('available') | map(attribute='name') | join", "c"),
+        ("all_members() | selectattr('unreachable') | map(attribute='name') | join", "bc"),
+        ("all_members()[2].status", "alive"),
+        ("all_members()[2].unreachable_since", "1970-01-01T00:00:01.000Z"),
+        ("all_members()[2].unreachable_reason", "silent"),
+        ("node.unreachable_reason | default('none')", "none"),
+    ] {
+        let fixture = Fixture::new(&format!("{{{{ {expression} }}}}"), json!({}));
+        assert_eq!(fixture.group[0].render(&cluster).await.as_deref(), Ok(wanted), "{expression}");
+    }
+}
+
+#[tokio::test]
+async fn needs_counts_only_the_members_that_stay() {
+    let fixture = Fixture::new(NAMES, json!({"needs": {"*": 3}}));
+    let result = fixture.group[0].render(&Outage::of(&["b 2 silent", "c 1 silent"])).await;
+    assert_eq!(result, Err(TemplateError::Needs(Selector::default(), 2, 3)));
+}
+
+/// A member is unreachable from 3.0 s to 3.1 s of virtual time. Returns the time of each update in ms, and its result.
+async fn updates_during_a_short_outage(settings: Value) -> Vec<(u128, String)> {
+    let fixture = Fixture::new(NAMES, settings);
+    let cluster = Outage::of(&[]);
+    let start = Instant::now();
+    let (changed, receiver) = watch::channel(());
+
+    let change = async {
+        for (pause, unreachable, changes) in [(3000, &["b 1 silent"][..], 1), (100, &[], 2)] {
+            sleep(Duration::from_millis(pause)).await;
+            cluster.0.send_replace((testing::outages(unreachable), changes));
+            changed.send_replace(());
+        }
+        sleep(Duration::from_secs(6)).await;
+        drop(changed);
+    };
+    let mut updates = Vec::new();
+    let report =
+        |_: &Template, _: &Outcome, _| updates.push((start.elapsed().as_millis(), fixture.read("out")));
+    tokio::join!(follow(&fixture.group, &cluster, receiver, report), change);
+    updates
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_of_reachability_ends_the_wait_once_per_wait() {
+    let updates = updates_during_a_short_outage(json!({})).await;
+    assert_eq!(updates, [(500, "abc".into()), (3000, "ac".into()), (3500, "abc".into())]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_wait_hides_a_short_outage() {
+    let updates = updates_during_a_short_outage(json!({"wait": "2s"})).await;
+    assert_eq!(updates, [(2000, "abc".into()), (5100, "abc".into())]);
+}
+
 #[tokio::test]
 async fn ten_thousand_members_are_within_the_limits() {
     let lines: Vec<_> = (0..10_000).map(|n| format!("m{n} 10.0.0.1 alive role=web port=80")).collect();

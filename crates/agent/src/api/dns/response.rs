@@ -204,6 +204,7 @@ impl<'z> Response<'z> {
                     Rtype::AAAA => self.zone.retain_family(&mut hosts, Family::Ipv6),
                     _ => {}
                 }
+                self.zone.withdraw_unreachable(&mut hosts, (rtype == Rtype::SRV).then_some(service));
 
                 let ordered: Hosts<'_> = match order {
                     Order::NearestFirst => &mut in_order(&hosts, by_distance()),

@@ -9,7 +9,7 @@ use domain::rdata::AllRecordData;
 
 use super::*;
 use crate::model::catalog::Catalog;
-use crate::model::testing::{catalog, member};
+use crate::model::testing::{catalog, catalog_with_outages, member};
 
 const UDP: Transport = Transport::Udp(usize::MAX);
 const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 53));
@@ -74,6 +74,32 @@ fn summary(zone: &Zone, question: &str) -> String {
     answers.sort();
     assert_eq!(response.header_counts().nscount() == 1, response.header().aa() && answers.is_empty());
     format!("{} {}", response.opt_rcode(), answers.join(", ")).trim().to_owned()
+}
+
+#[test]
+fn unreachable_members_leave_at_most_half_of_each_answer() {
+    let members = [
+        "a 10.0.0.1 alive role=web port=80",
+        "b 10.0.0.2 alive role=web dc=east port=80",
+        "c 10.0.0.3 alive role=web dc=east port_admin=81",
+        "d 10.0.0.4 alive role=web",
+        "e fd00::5 alive role=web",
+        "f 10.0.0.6 alive role=web dc=east drained=true",
+    ];
+    let zone = zone_of(catalog_with_outages(&members, &["b 3 silent", "c 2 silent", "e 1 silent"]));
+
+    for (question, wanted) in [
+        ("web.role.serf A", "NOERROR 10.0.0.1, 10.0.0.4"),
+        ("nearest.web.role.serf A", "NOERROR 10.0.0.1, 10.0.0.4"),
+        ("web.role.serf AAAA", "NOERROR fd00::5"),
+        ("web.role.serf SRV", "NOERROR 1 1 80 a.node.serf"),
+        ("_admin._tcp.web.role.serf SRV", "NOERROR 1 1 80 a.node.serf, 1 1 80 b.node.serf"),
+        ("east.dc.serf A", "NOERROR 10.0.0.2"),
+        ("c.node.serf A", "NOERROR 10.0.0.3"),
+        ("3.0.0.10.in-addr.arpa PTR", "NOERROR c.node.serf."),
+    ] {
+        assert_eq!(summary(&zone, question), wanted, "{question}");
+    }
 }
 
 #[test]

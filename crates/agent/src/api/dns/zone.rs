@@ -10,6 +10,7 @@ use domain::base::iana::OptRcode;
 
 use crate::model::catalog::{Catalog, RoundTrips, round_trip};
 use crate::model::node::Node;
+use crate::model::outages::{Rank, withdrawn};
 
 /// The label of the name server below the domain.
 const NAME_SERVER: &str = "ns";
@@ -44,6 +45,8 @@ pub(super) struct Host {
     /// Whether another member has the same address.
     pub(super) shares_ip: bool,
     is_available: bool,
+    /// Present if the member is unreachable.
+    outage: Option<Rank>,
     /// The port for all services, if the member has no named ports. It saves a search of the tags for each
     /// record.
     only_port: Option<u16>,
@@ -127,6 +130,7 @@ impl Zone {
             ip: node.ip,
             shares_ip: false,
             is_available,
+            outage: self.catalog.outages().rank(&node.name),
             only_port,
         });
 
@@ -191,6 +195,19 @@ impl Zone {
         } else if in_family < self.hosts.len() {
             hosts.retain(|&host| Family::of(self.hosts[host].ip) == family);
         }
+    }
+
+    /// Removes unreachable members, as far as the guard allows. With a service, only members that have its port count.
+    pub(super) fn withdraw_unreachable(&self, hosts: &mut Vec<usize>, service: Option<&str>) {
+        if self.catalog.outages().is_empty() {
+            return;
+        }
+        if let Some(service) = service {
+            hosts.retain(|&host| self.port(host, service).is_some());
+        }
+
+        let withdrawn = withdrawn(hosts.iter().map(|&host| (host, self.hosts[host].outage)));
+        hosts.retain(|host| !withdrawn.contains(host));
     }
 
     /// All members, the nearest first. Members without an estimate are last.

@@ -1,6 +1,6 @@
 //! The catalog as documents for other programs: in the formats that Prometheus and Traefik poll, or by a template.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ pub(super) struct PrometheusQuery {
     r#where: String,
     /// A port number, or NAME for the port in the tag `port_NAME`. Default: the port in the tag `port`.
     port: String,
-    /// Also list members that have failed, fail a check or are drained, so that alerts on `up` see them.
+    /// Also list members that have failed, are unreachable, fail a check or are drained, so that alerts on `up` see
+    /// them.
     all: bool,
 }
 
@@ -38,7 +39,7 @@ pub(super) struct PrometheusQuery {
 struct TargetGroup {
     /// One address, as `IP:PORT`.
     targets: Vec<String>,
-    /// `__meta_serf_name`, `_address`, `_status`, `_available`, and `_tag_KEY` for each tag.
+    /// `__meta_serf_name`, `_address`, `_status`, `_available`, `_unreachable`, and `_tag_KEY` for each tag.
     labels: BTreeMap<String, String>,
 }
 
@@ -52,11 +53,15 @@ pub(super) async fn prometheus_targets(cx: Context, Query(query): Query<Promethe
     let catalog = complete_catalog(&cx).await?;
 
     let document = || {
+        let targets: Vec<_> = catalog.nodes().iter().filter_map(|node| endpoints.of(node)).collect();
+        let withdrawn = withdrawn(&catalog, &targets);
+
         let mut groups = Vec::new();
-        for node in catalog.nodes() {
-            let is_listed = node.is_available() || (query.all && node.status != Status::Left);
-            if is_listed && let Some(endpoint) = endpoints.of(node) {
-                groups.push(TargetGroup { targets: vec![endpoint.to_string()], labels: labels(node) });
+        for Target { node, endpoint } in targets {
+            let is_available = node.is_available() && !withdrawn.contains(node.name.as_str());
+            if is_available || (query.all && node.status != Status::Left) {
+                let labels = labels(&catalog, node, is_available);
+                groups.push(TargetGroup { targets: vec![endpoint.to_string()], labels });
             }
         }
         Json(groups)
@@ -64,7 +69,13 @@ pub(super) async fn prometheus_targets(cx: Context, Query(query): Query<Promethe
     Ok(cx.expensive(document).await)
 }
 
-fn labels(node: &Node) -> BTreeMap<String, String> {
+/// The names of the unreachable members that leave these targets.
+fn withdrawn<'a>(catalog: &Catalog, targets: &[Target<'a>]) -> BTreeSet<&'a str> {
+    let available = targets.iter().filter(|target| target.node.is_available());
+    catalog.outages().withdrawn(available.map(|target| target.node.name.as_str()))
+}
+
+fn labels(catalog: &Catalog, node: &Node, is_available: bool) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
     for (key, value) in &node.tags {
         labels.insert(format!("__meta_serf_tag_{}", identifier(key)), value.clone());
@@ -72,7 +83,10 @@ fn labels(node: &Node) -> BTreeMap<String, String> {
     labels.insert("__meta_serf_name".into(), node.name.clone());
     labels.insert("__meta_serf_address".into(), node.ip.to_string());
     labels.insert("__meta_serf_status".into(), node.status.to_string());
-    labels.insert("__meta_serf_available".into(), node.is_available().to_string());
+    labels.insert("__meta_serf_available".into(), is_available.to_string());
+
+    let is_unreachable = catalog.outages().get(&node.name).is_some();
+    labels.insert("__meta_serf_unreachable".into(), is_unreachable.to_string());
     labels
 }
 
@@ -103,12 +117,8 @@ pub(super) async fn traefik_services(cx: Context, Query(query): Query<TraefikQue
         let mut services = BTreeMap::<_, Vec<_>>::new();
         for node in catalog.nodes() {
             let Some(name) = node.tags.get(by).filter(|name| is_hostname(name)) else { continue };
-            let Some(endpoint) = endpoints.of(node) else { continue };
-            // A service without available members stays, so that Traefik responds with 503 instead of 404.
-            let servers = services.entry(name).or_default();
-            if node.is_available() {
-                servers.push(json!({"url": format!("http://{endpoint}")}));
-            }
+            let Some(target) = endpoints.of(node) else { continue };
+            services.entry(name).or_default().push(target);
         }
 
         // Traefik rejects an empty object at any other level, and then keeps its previous servers.
@@ -116,10 +126,29 @@ pub(super) async fn traefik_services(cx: Context, Query(query): Query<TraefikQue
             return Json(json!({}));
         }
 
-        let service = |(name, servers)| (name, json!({"loadBalancer": {"servers": servers}}));
-        Json(json!({"http": {"services": services.into_iter().map(service).collect::<Value>()}}))
+        let services = services.iter().map(|(name, targets)| (*name, traefik_service(&catalog, targets)));
+        Json(json!({"http": {"services": services.collect::<Value>()}}))
     };
     Ok(cx.expensive(document).await)
+}
+
+/// A service without available members stays, so that Traefik responds with 503 instead of 404.
+fn traefik_service(catalog: &Catalog, targets: &[Target<'_>]) -> Value {
+    let withdrawn = withdrawn(catalog, targets);
+
+    let mut servers = Vec::new();
+    for Target { node, endpoint } in targets {
+        if node.is_available() && !withdrawn.contains(node.name.as_str()) {
+            servers.push(json!({"url": format!("http://{endpoint}")}));
+        }
+    }
+    json!({"loadBalancer": {"servers": servers}})
+}
+
+/// A selected member, with the address of its service.
+struct Target<'a> {
+    node: &'a Node,
+    endpoint: SocketAddr,
 }
 
 /// The members that a client selects, and their port.
@@ -141,13 +170,13 @@ impl<'a> Endpoints<'a> {
         Ok(Self { selector, port })
     }
 
-    /// The address of a member, if the member is selected and has the port.
-    fn of(&self, node: &Node) -> Option<SocketAddr> {
+    /// A member with its address, if the member is selected and has the port.
+    fn of<'n>(&self, node: &'n Node) -> Option<Target<'n>> {
         if !self.selector.matches(&node.tags) {
             return None;
         }
         let port = parse_port(self.port).or_else(|| node.port(self.port))?;
-        Some(SocketAddr::new(node.ip, port))
+        Some(Target { node, endpoint: SocketAddr::new(node.ip, port) })
     }
 }
 

@@ -4,13 +4,14 @@ use std::fmt::Display;
 
 use serfdom::{KeyReport, Name};
 use serfdom_client::message::{
-    Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest, GetCoordinateResponse,
-    HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest, KeyResponse, MembersFilteredRequest,
-    MembersResponse, StatsResponse, TagsRequest,
+    CONDITIONS_TAG, Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest,
+    GetCoordinateResponse, HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest, KeyResponse,
+    MembersFilteredRequest, MembersResponse, StatsResponse, TagsRequest,
 };
 use serfdom_client::{Pairs, Text, reply, reply_with};
 
-use super::records::{member_record, utf8_pairs};
+use super::records::{conditions_response, member_record, utf8_pairs};
+use crate::core::catalog::Published;
 use crate::core::info::Scripts;
 use crate::core::keys::{EncodedKey, KeyCommand, KeyOutcome};
 use crate::core::member_filter::Filter;
@@ -101,9 +102,12 @@ pub(super) fn coordinate(core: &Core, seq: u64, request: &GetCoordinateRequest) 
 }
 
 /// Responds with the members that service discovery publishes, if they are complete.
-pub(super) async fn catalog(core: &Core, seq: u64) -> Vec<u8> {
+pub(super) async fn catalog(core: &Core, seq: u64, request: &MembersFilteredRequest) -> Vec<u8> {
     match core.catalog().complete_members().await {
-        Ok(members) => {
+        Ok(Published { members, unreachable }) if requests_conditions(request) => {
+            reply_with(seq, "", &conditions_response(&members, &unreachable))
+        }
+        Ok(Published { members, .. }) => {
             let members = members.iter().map(member_record).collect();
             reply_with(seq, "", &MembersResponse { members })
         }
@@ -111,9 +115,24 @@ pub(super) async fn catalog(core: &Core, seq: u64) -> Vec<u8> {
     }
 }
 
+pub(super) fn requests_conditions(request: &MembersFilteredRequest) -> bool {
+    request.tags.as_ref().is_some_and(|tags| tags.get(CONDITIONS_TAG).is_some())
+}
+
+/// Responds with the members that match the filter, and their conditions.
+pub(super) async fn conditions(core: &Core, seq: u64, request: &MembersFilteredRequest) -> Vec<u8> {
+    match core.conditions(&member_filter(request)).await {
+        Ok(listed) => {
+            let members = listed.iter().map(|(member, _)| member);
+            reply_with(seq, "", &conditions_response(members, &listed))
+        }
+        Err(error) => reply_with(seq, error.to_string(), &MembersResponse::default()),
+    }
+}
+
 pub(super) fn member_filter(request: &MembersFilteredRequest) -> Filter {
     let mut filter = Filter::new(request.name.as_bytes(), request.status.as_bytes());
-    for (key, expression) in request.tags.iter().flatten() {
+    for (key, expression) in request.tags.iter().flatten().filter(|(key, _)| *key != CONDITIONS_TAG) {
         filter.require_tag(key.as_bytes(), expression.as_bytes());
     }
     filter

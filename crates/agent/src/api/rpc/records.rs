@@ -1,9 +1,12 @@
 //! Conversions between the node's types and the records of the RPC protocol.
 
 use std::net::IpAddr;
+use std::time::UNIX_EPOCH;
 
-use serfdom::{Event, Tags};
-use serfdom_client::message::{EventRecord, Member, MemberEventRecord, QueryEventRecord, UserEventRecord};
+use serfdom::{Event, Status, Tags};
+use serfdom_client::message::{
+    Condition, ConditionsResponse, EventRecord, Member, MemberEventRecord, QueryEventRecord, UserEventRecord,
+};
 use serfdom_client::{Pairs, Text};
 use serfdom_proto::wire::tags;
 
@@ -39,6 +42,35 @@ pub(super) fn member_record(member: &serfdom::Member) -> Member {
         delegate_max: member.versions.delegate_max,
         delegate_cur: member.versions.delegate_cur,
     }
+}
+
+/// Converts members and conditions. The condition of a member that is alive and reachable is left out.
+pub(super) fn conditions_response<'a>(
+    members: impl IntoIterator<Item = &'a serfdom::Member>,
+    conditions: &[(serfdom::Member, serfdom::Condition)],
+) -> ConditionsResponse {
+    let mut records = Vec::new();
+    for (member, condition) in conditions {
+        if condition.is_unreachable || member.status != Status::Alive {
+            records.push((member.name.as_bytes(), condition_record(condition)));
+        }
+    }
+
+    let mut response = ConditionsResponse::default();
+    response.members = members.into_iter().map(member_record).collect();
+    response.conditions = records.into_iter().collect();
+    response
+}
+
+fn condition_record(condition: &serfdom::Condition) -> Condition {
+    let since = condition.since.duration_since(UNIX_EPOCH).unwrap_or_default();
+
+    let mut record = Condition::default();
+    record.is_unreachable = condition.is_unreachable;
+    record.since = since.as_millis() as u64;
+    record.cause = condition.cause.as_str().into();
+    record.reason = condition.cause.to_string().into();
+    record
 }
 
 /// Converts an event. A query has the ID 0. Returns `None` for an event that clients do not receive.

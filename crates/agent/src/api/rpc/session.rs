@@ -133,7 +133,10 @@ impl Session {
 
             Request::Members => return self.list_members(seq, None).await,
             Request::MembersFiltered(filter) if filter.status == CATALOG_STATUS => {
-                commands::catalog(core, seq).await
+                commands::catalog(core, seq, &filter).await
+            }
+            Request::MembersFiltered(filter) if commands::requests_conditions(&filter) => {
+                commands::conditions(core, seq, &filter).await
             }
             Request::MembersFiltered(filter) if filter.status == HISTORY_STATUS => {
                 commands::history(core, seq, &filter)
