@@ -9,10 +9,12 @@ import os
 import random
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import urllib.request
 from contextlib import ExitStack, chdir
@@ -276,6 +278,33 @@ def page_reconnects_after_restart(page, _):
     page.check_console("net::ERR_")
 
 
+def table_follows_reachability_without_an_event(page, _):
+    def forward(relay, address):
+        while True:
+            relay.sendto(relay.recv(4096), address)
+
+    # The suspicion outlasts the test.
+    gossip = {"suspicion_mult": 1000}
+    local = Agent("edge-1", gossip=gossip)
+    Agent("edge-2", local, gossip=gossip)
+    # The member advertises a relay without a TCP port. While it is stopped, it is as silent as a host without power.
+    relay = socket.socket(type=socket.SOCK_DGRAM)
+    relay.bind((f"{NETWORK}.254", 7946))
+    silent = Agent("edge-3", local, gossip=gossip, advertise=f"{NETWORK}.254:7946")
+    threading.Thread(target=forward, args=(relay, (silent.ip, 7946)), daemon=True).start()
+    page.open(local)
+    page.shows("#counts", "3 ● available")
+
+    silent.process.send_signal(signal.SIGSTOP)
+    page.shows("#rows tr:first-child", "edge-3 ◌ unreachable since ")
+    page.shows("#rows .reason", ", reported by edge-")
+    page.shows("#summary", "1 unreachable")
+
+    silent.process.send_signal(signal.SIGCONT)
+    page.shows("#counts", "3 ● available")
+    assert not page.texts("#rows .reason")
+
+
 def long_lists_are_bounded(page, local):
     page.open(local)
     # Only the member list is simulated.
@@ -321,7 +350,8 @@ def run_tests(page):
     for test in (table_follows_join_drain_check_and_failure, search_and_counts_filter_members,
                  query_shows_responses_of_matching_members, event_is_fired_or_error_is_shown,
                  accessibility_tree_has_names, hostile_text_stays_text, narrow_screen_has_no_horizontal_scrolling,
-                 token_is_required_and_not_stored, page_reconnects_after_restart, long_lists_are_bounded):
+                 token_is_required_and_not_stored, page_reconnects_after_restart,
+                 table_follows_reachability_without_an_event, long_lists_are_bounded):
         run(test, local)
 
 

@@ -37,10 +37,13 @@ fn table(p: &mut Page, reading: &Reading) {
     p.gauge("serf_members", "Members by status, as in 'serf members'.").by("status",
         [("alive", alive), ("leaving", gauges.leaving), ("left", gauges.left), ("failed", gauges.failed)]);
     p.gauge("serf_suspected_members", "Members that may have failed and can still refute it.").value(gauges.suspected);
+    p.gauge("serf_unreachable_members", "Members that are unreachable or flapping, and have not failed.")
+        .value(gauges.unreachable);
     p.counter("serf_member_joins_total", "Members that joined or rejoined.").value(serf.joins);
     p.counter("serf_member_flaps_total", "Members that rejoined shortly after a failure.").value(serf.flaps);
     p.counter("serf_member_leaves_total", "Members that left.").value(serf.left);
     p.counter("serf_member_failures_total", "Members that failed.").value(serf.failed);
+    p.counter("serf_member_outages_total", "Members that became unreachable.").value(serf.unreachable);
     p.counter("serf_member_updates_total", "Members that changed their tags, address or versions.").value(serf.updates);
     p.counter("serf_member_invalid_tags_total", "Joins and updates with unreadable tags.").value(serf.bad_tags);
     p.counter("serf_member_policy_rejections_total", "Members and member lists rejected by a policy.")

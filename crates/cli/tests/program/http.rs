@@ -149,7 +149,14 @@ fn members_match_those_of_the_command_line() {
         ("?name=b&status=alive", &["-name=b", "-status=alive"]),
     ] {
         let reply = get(&http, &format!("/v1/members{query}"));
-        assert_eq!((reply.status, reply.json()), (200, document(args)), "{query}");
+        let mut listed = reply.json();
+        for member in listed["members"].as_array_mut().expect("a list") {
+            let member = member.as_object_mut().expect("an object");
+            assert!(member.remove("since").is_some_and(|since| since.is_string()));
+            let condition = ["unreachable", "cause", "reporter", "reason"].map(|key| member.remove(key));
+            assert_eq!(condition, [json!(false), json!("joined"), Value::Null, json!("joined")].map(Some));
+        }
+        assert_eq!((reply.status, listed), (200, document(args)), "{query}");
         assert!(reply.has("content-type: application/json"), "{reply:?}");
     }
     assert_eq!(get(&http, "/v1/members?name=absent").json(), json!({"members": []}));

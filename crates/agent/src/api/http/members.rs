@@ -6,7 +6,7 @@ use axum::response::IntoResponse;
 use axum::{Json, http::StatusCode};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
-use serfdom::{Coordinate, Name};
+use serfdom::{Condition, Coordinate, Member, Name};
 use utoipa::{IntoParams, ToSchema};
 
 use super::Context;
@@ -14,7 +14,8 @@ use super::deprecated::json_line;
 use super::error::{ApiResult, bad_request, unavailable};
 use crate::core::member_filter::{self, MatchError};
 use crate::model::members::{MemberDocument, RoundTrip};
-use crate::support::text::quote;
+use crate::support::text::{lossy, quote};
+use crate::support::time_text::rfc3339;
 
 /// Which members to list. A member must match all conditions.
 #[derive(Default, Deserialize, IntoParams)]
@@ -56,24 +57,55 @@ fn whole(expression: &str) -> Vec<u8> {
 
 #[derive(Serialize, ToSchema)]
 struct Members {
-    members: Vec<MemberDocument>,
+    members: Vec<ListedMember>,
+}
+
+/// A member, with the time and the reason of its state.
+#[derive(Serialize, ToSchema)]
+struct ListedMember {
+    #[serde(flatten)]
+    member: MemberDocument,
+    /// Whether several members cannot reach it, or it is flapping. Its status is still `alive` or `leaving`.
+    unreachable: bool,
+    /// When the status or the reachability last changed on this agent.
+    #[schema(format = DateTime)]
+    since: String,
+    /// The cause of that change: `joined`, `answered`, `flapping`, `silent`, `refused`, `reported`, `left` or
+    /// `forced`. Later versions may add others.
+    cause: &'static str,
+    /// The member that has declared it unreachable or failed, if that is known.
+    reporter: Option<String>,
+    /// Cause and reporter as a phrase for operators.
+    reason: String,
+}
+
+impl ListedMember {
+    fn of((member, condition): &(Member, Condition)) -> Self {
+        Self {
+            member: MemberDocument::of_member(member),
+            unreachable: condition.is_unreachable,
+            since: rfc3339(condition.since),
+            cause: condition.cause.as_str(),
+            reporter: condition.cause.reporter().map(|name| lossy(name.as_bytes())),
+            reason: condition.cause.to_string(),
+        }
+    }
 }
 
 /// List members
 ///
-/// Returns the same document as `serf members -format=json`, except that an empty list is `[]`, not `null`.
+/// Returns the document of `serf members -format=json`, with the time and the reason of each state. An empty list is
+/// `[]`, not `null`.
 #[utoipa::path(get, path = "/v1/members", params(Filter),
     responses((status = 200, description = "The members, sorted by name.", body = Members)))]
 pub(super) async fn members(cx: Context, Query(filter): Query<Filter>) -> ApiResult {
     let filter = filter.parse()?;
-    let members = cx.core().members();
-    let selected = cx.core().select_members(&filter, &members).await.map_err(|error| match error {
+    let members = cx.core().conditions(&filter).await.map_err(|error| match error {
         MatchError::Expression(_) | MatchError::TooMany(_) => bad_request(error),
         MatchError::TooSlow => unavailable(error),
     })?;
 
-    let document = |position| MemberDocument::of_member(&members[position]);
-    Ok(cx.expensive(|| Json(Members { members: selected.into_iter().map(document).collect() })).await)
+    Ok(cx.expensive(|| Json(Members { members: members.iter().map(ListedMember::of).collect() })).await)
 }
 
 #[derive(Deserialize, IntoParams)]
