@@ -1,25 +1,28 @@
 //! Requests the catalog of an agent, for the commands that publish its members.
 
-use serfdom_agent::catalog::{AWAITS_JOIN, CATALOG_STATUS, Catalog};
+use serfdom_agent::catalog::{AWAITS_JOIN, CATALOG_STATUS, Catalog, Outages};
 use serfdom_client::message::MembersFilteredRequest;
 use serfdom_client::{Client, Error};
 
 use super::{Result, failed};
 
 /// Requests the members as the agent's own service discovery has them. `local` is the name of its node.
-/// HashiCorp's agent has no catalog, so its member list counts as complete.
-pub(super) async fn request_catalog(client: &Client, local: String) -> Result<Catalog> {
+/// HashiCorp's agent has no catalog, so its member list counts as complete. It reports no unreachable members.
+pub(super) async fn request_catalog(client: &Client, local: String) -> Result<(Catalog, Outages)> {
     let filter =
         MembersFilteredRequest { status: CATALOG_STATUS.into(), ..MembersFilteredRequest::default() };
-    let awaits_join = match client.members_filtered(filter).await {
-        Ok(members) if !members.is_empty() => return Ok(Catalog::new(local, members, false)),
+    let awaits_join = match client.conditions(filter).await {
+        Ok(response) if !response.members.is_empty() => {
+            let outages = Outages::of_records(&response.conditions);
+            return Ok((Catalog::new(local, response.members, false), outages));
+        }
         Ok(_) => false,
         Err(Error::Agent(text)) if text == AWAITS_JOIN => true,
         Err(error) => return Err(failed("Error retrieving members")(error)),
     };
 
     let members = client.members().await.map_err(failed("Error retrieving members"))?;
-    Ok(Catalog::new(local, members, awaits_join))
+    Ok((Catalog::new(local, members, awaits_join), Outages::default()))
 }
 
 /// Fails unless the catalog is complete. A short list would remove members from the files of other programs.

@@ -1,6 +1,6 @@
 //! `serf inventory`: prints the members as a dynamic inventory for Ansible.
 
-use serfdom_agent::catalog::{Entry, identifier};
+use serfdom_agent::catalog::{Entry, Outages, identifier};
 
 use super::catalog::{request_catalog, require_complete};
 use super::*;
@@ -9,11 +9,12 @@ pub(crate) const COMMAND: Command = Command {
     name: "inventory",
     synopsis: "Print the members as an inventory for Ansible",
     about: "Print the members that are alive, pass their checks and are not drained, as a dynamic inventory for \
-        Ansible. Each member is in the group serf, and in tag_KEY_VALUE for each of its tags.",
+        Ansible. Each member is in the group serf, and in tag_KEY_VALUE for each of its tags.\n\
+        Unreachable members are left out, but never more than half of a group.",
     flags: &[
         Flag::switch("list").help("Print all groups and hosts. This is the default."),
         Flag::text("host", "NODE").help("Print only the variables of this host."),
-        Flag::switch("all").help("Also list live members that fail a check or are drained."),
+        Flag::switch("all").help("Also list live members that are unreachable, fail a check or are drained."),
     ],
     output: "The output is JSON. Each host has the variables `ansible_host`, `serf_name` and `serf_tags`. Ansible does \
         not evaluate templates in them.",
@@ -24,7 +25,7 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let mut catalog = request_catalog(&connect(flags).await?, String::new()).await?;
+    let (mut catalog, outages) = request_catalog(&connect(flags).await?, String::new()).await?;
     require_complete(&catalog)?;
     let all = flags.is_on("all");
     for entry in catalog.entries.iter_mut().filter(|entry| is_reserved(&entry.hostname)) {
@@ -33,7 +34,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let mut hosts = catalog.entries.iter().filter(|it| it.is_available() || all && it.status == "alive");
     let document = match flags.given_text("host") {
         Some(name) => hosts.find(|host| host.hostname == name).map_or_else(|| json!({}), variables),
-        None => inventory(hosts),
+        None if all => inventory(hosts, &Outages::default()),
+        None => inventory(hosts, &outages),
     };
     out.json(serfdom_agent::json::to_string_pretty(&document));
     Ok(())
@@ -46,16 +48,26 @@ fn is_reserved(name: &str) -> bool {
     name.starts_with("tag_") || ["all", "ungrouped", "serf", "localhost", "127.0.0.1"].contains(&name)
 }
 
-fn inventory<'a>(hosts: impl Iterator<Item = &'a Entry> + Clone) -> Value {
-    let mut groups = BTreeMap::from([("serf".to_owned(), BTreeSet::new())]);
+fn inventory<'a>(hosts: impl Iterator<Item = &'a Entry> + Clone, outages: &Outages) -> Value {
+    let mut groups = BTreeMap::from([("serf".to_owned(), BTreeMap::new())]);
     for host in hosts.clone() {
         let by_tag = host.tags.iter().map(|(key, value)| identifier(&format!("tag_{key}_{value}")));
         for group in by_tag.chain(["serf".to_owned()]) {
-            groups.entry(group).or_default().insert(&host.hostname);
+            groups.entry(group).or_default().insert(&host.hostname, host.name.as_str());
         }
     }
+
+    let mut listed = BTreeSet::new();
+    for group in groups.values_mut() {
+        let withdrawn = outages.withdrawn(group.values().copied());
+        group.retain(|_, name| !withdrawn.contains(name));
+        listed.extend(group.keys().copied());
+    }
+
+    let hosts = hosts.filter(|host| listed.contains(&host.hostname));
     let variables: Value = hosts.map(|host| (&host.hostname, variables(host))).collect();
-    let groups = groups.into_iter().map(|(name, hosts)| (name, json!({"hosts": hosts})));
+    let groups =
+        groups.into_iter().map(|(name, hosts)| (name, json!({"hosts": Vec::from_iter(hosts.keys())})));
     groups.chain([("_meta".to_owned(), json!({"hostvars": variables}))]).collect()
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serfdom_agent::catalog::{Catalog, RoundTrips};
+use serfdom_agent::catalog::{Catalog, Outages, RoundTrips};
 use serfdom_agent::platform::{Signal, SignalKind};
 use serfdom_agent::templates::{Cluster, Template, TemplateSettings, follow, update};
 use tokio::sync::watch;
@@ -27,7 +27,9 @@ pub(crate) const COMMAND: Command = Command {
             .help("Run this shell command on the new file, whose path is in $SERF_FILE. Keep the old file if it \
                 fails."),
         Flag::text("then", "SCRIPT").help("Run this shell command after the file has changed. Repeat it if it fails."),
-        Flag::duration("wait").or("500ms").help("Update the file when the members have not changed for this long."),
+        Flag::duration("wait").or("500ms")
+            .help("Update the file when the members have not changed for this long. Up to 500ms, a change of \
+                reachability ends the wait."),
         Flag::duration("wait-max").or("5s").help("Delay an update for at most this long."),
         Flag::duration("timeout").or("30s").help("Kill -check and -then after this time."),
         Flag::switch("once").help("Update the file once and exit."),
@@ -57,8 +59,9 @@ const POLL_FACTOR: u32 = 20;
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let template = load(flags)?;
     let client = connect(flags).await?;
-    let catalog = Arc::new(request_catalog(&client).await?);
-    let agent = RemoteAgent(watch::Sender::new((client, catalog)));
+    let (catalog, outages) = request_catalog(&client).await?;
+    let latest = Latest { client, catalog: Arc::new(catalog), outages, reachability_changes: 0 };
+    let agent = RemoteAgent(watch::Sender::new(latest));
     if flags.is_on("dry") || flags.text("to").is_empty() {
         require_complete(&agent.catalog())?;
         return template.render(&agent).await.map(|text| out.text(text)).map_err(failed("Error"));
@@ -126,14 +129,22 @@ fn log_error(text: &str) {
     error_line(&with_time(text));
 }
 
-async fn request_catalog(client: &Client) -> Result<Catalog> {
+async fn request_catalog(client: &Client) -> Result<(Catalog, Outages)> {
     let request = async { catalog::request_catalog(client, node_name(client).await?.to_string()).await };
     let result = timeout(TIMEOUT, request).await;
     result.map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))?
 }
 
+struct RemoteAgent(watch::Sender<Latest>);
+
 /// The connection to an agent, and its latest members.
-struct RemoteAgent(watch::Sender<(Client, Arc<Catalog>)>);
+#[derive(Clone)]
+struct Latest {
+    client: Client,
+    catalog: Arc<Catalog>,
+    outages: Outages,
+    reachability_changes: u64,
+}
 
 impl RemoteAgent {
     /// Requests the members again and again, and reports each change. Reconnects after an error.
@@ -141,8 +152,9 @@ impl RemoteAgent {
         let mut pause = POLL_INTERVAL;
         loop {
             sleep(pause).await;
-            let ((mut client, old), start) = (self.0.borrow().clone(), Instant::now());
-            let (mut catalog, has_reconnected) = match request_catalog(&client).await {
+            let old = self.0.borrow().clone();
+            let (mut client, start) = (old.client, Instant::now());
+            let ((mut catalog, outages), has_reconnected) = match request_catalog(&client).await {
                 Ok(catalog) => {
                     pause = (start.elapsed() * POLL_FACTOR).clamp(POLL_INTERVAL, TIMEOUT);
                     (catalog, false)
@@ -154,17 +166,20 @@ impl RemoteAgent {
                 continue;
             }
             // HashiCorp's agent lists only itself after a restart, until it has joined again.
-            let expects_others = old.awaits_join || has_reconnected && old.entries.len() > 1;
+            let expects_others = old.catalog.awaits_join || has_reconnected && old.catalog.entries.len() > 1;
             catalog.awaits_join |= expects_others && catalog.entries.len() <= 1;
-            let has_changed = catalog != *old;
-            self.0.send_replace((client, Arc::new(catalog)));
+
+            let has_changed = catalog != *old.catalog || outages != old.outages;
+            let is_reachability_new = !outages.names().eq(old.outages.names());
+            let reachability_changes = old.reachability_changes + u64::from(is_reachability_new);
+            self.0.send_replace(Latest { client, catalog: Arc::new(catalog), outages, reachability_changes });
             changed.send_if_modified(|()| has_changed);
         }
     }
 }
 
 /// Replaces a lost connection. Returns the first members that the new one delivers.
-async fn recover(flags: &Flags, client: &mut Client) -> Catalog {
+async fn recover(flags: &Flags, client: &mut Client) -> (Catalog, Outages) {
     let mut reported = String::new();
     loop {
         let attempt = async {
@@ -188,11 +203,20 @@ async fn recover(flags: &Flags, client: &mut Client) -> Catalog {
 
 impl Cluster for RemoteAgent {
     fn catalog(&self) -> Arc<Catalog> {
-        self.0.borrow().1.clone()
+        self.0.borrow().catalog.clone()
+    }
+
+    fn catalog_with_outages(&self) -> (Arc<Catalog>, Outages) {
+        let latest = self.0.borrow();
+        (latest.catalog.clone(), latest.outages.clone())
+    }
+
+    fn reachability_changes(&self) -> u64 {
+        self.0.borrow().reachability_changes
     }
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {
-        let (client, catalog) = self.0.borrow().clone();
+        let Latest { client, catalog, .. } = self.0.borrow().clone();
         let mut coordinates = BTreeMap::new();
         for name in catalog.entries.iter().map(|entry| &entry.name) {
             let found =

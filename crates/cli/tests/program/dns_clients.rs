@@ -24,7 +24,7 @@ fn served(flag: &str) -> (Agent, SocketAddr) {
     (agent, server)
 }
 
-fn query(name: &str, rtype: u8, additional: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn query(name: &str, rtype: u8, additional: &[&[u8]]) -> Vec<u8> {
     let mut query = vec![0, 7, 0, 0, 0, 1, 0, 0, 0, 0, 0, additional.len() as u8];
     for label in name.split('.') {
         query.push(label.len() as u8);
@@ -36,7 +36,7 @@ fn query(name: &str, rtype: u8, additional: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Returns the response, which must come from the address that was asked.
-fn ask(server: SocketAddr, query: &[u8]) -> Vec<u8> {
+pub(crate) fn ask(server: SocketAddr, query: &[u8]) -> Vec<u8> {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout can be set");
     socket.send_to(query, server).expect("sent");
@@ -48,7 +48,7 @@ fn ask(server: SocketAddr, query: &[u8]) -> Vec<u8> {
 }
 
 /// The response code and the number of answers.
-fn outcome(response: &[u8]) -> (u8, u8) {
+pub(crate) fn outcome(response: &[u8]) -> (u8, u8) {
     (response[3] & 0xf, response[7])
 }
 

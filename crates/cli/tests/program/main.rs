@@ -29,4 +29,5 @@ mod startup;
 mod stored_formats;
 mod template_targets;
 mod text_input;
+mod unreachable;
 mod warnings;

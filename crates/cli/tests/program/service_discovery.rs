@@ -12,7 +12,7 @@ use crate::http::get;
 
 const NAMES: &str = "{% for m in members() %}{{ m.name }};{% endfor %}";
 
-fn configured(name: &str, config: &Value) -> Agent {
+pub(crate) fn configured(name: &str, config: &Value) -> Agent {
     let mut agent = Agent::new(Program::Ours, name, &["-config-file=config.json", "-http-addr=:0"]);
     agent.write("config.json", &config.to_string());
     agent.write("names.j2", NAMES);
@@ -37,7 +37,7 @@ pub(crate) fn address(agent: &Agent, listener: &str) -> String {
     rest.split('\'').next().expect("an address").to_owned()
 }
 
-fn run(agent: &Agent, command: &str, arguments: &str) -> (bool, String) {
+pub(crate) fn run(agent: &Agent, command: &str, arguments: &str) -> (bool, String) {
     let output = agent.cli(command, &arguments.split(' ').collect::<Vec<_>>());
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
 }
@@ -47,16 +47,16 @@ fn wait_tags(agent: &Agent, name: &str, tags: &str) {
     until(&format!("{member:?}"), || agent.members().contains(&member).then_some(()));
 }
 
-fn wait_file(agent: &Agent, file: &str, content: &str) {
+pub(crate) fn wait_file(agent: &Agent, file: &str, content: &str) {
     until(&format!("{file} is {content}"), || (agent.read(file) == content).then_some(()));
 }
 
-fn wait_metric(agent: &Agent, line: &str) {
+pub(crate) fn wait_metric(agent: &Agent, line: &str) {
     until(line, || get(&address(agent, "HTTP"), "/metrics").body.lines().any(|it| it == line).then_some(()));
 }
 
 /// HashiCorp's agent if it is installed, otherwise ours.
-fn other_program(test: &str) -> Program {
+pub(crate) fn other_program(test: &str) -> Program {
     if hashicorp_serf_is_installed(test) { Program::Go } else { Program::Ours }
 }
 
@@ -220,7 +220,7 @@ fn rolling_query_stops_if_its_results_cannot_be_written() {
     assert!(String::from_utf8_lossy(&output.stderr).contains("1 of 2 nodes"), "{output:?}");
 }
 
-struct KillOnDrop(Child);
+pub(crate) struct KillOnDrop(pub(crate) Child);
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
