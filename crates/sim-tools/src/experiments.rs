@@ -28,6 +28,16 @@ impl Clusters {
     pub(crate) fn converged(&self, seed: u64, nodes: usize, link: Link) -> Sim {
         Sim::converged(seed, nodes, &Sim::profiled(0, self.profile), link).expect("profiles are valid")
     }
+
+    /// Running nodes that list only themselves.
+    pub(crate) fn unconnected(&self, seed: u64, nodes: usize, link: Link) -> Sim {
+        let mut sim = Sim::new(seed);
+        sim.network.link = link;
+        for at in 0..nodes {
+            sim.add(Sim::profiled(at, self.profile)).expect("profiles are valid");
+        }
+        sim
+    }
 }
 
 /// All pairs of an element of `a` and one of `b`.

@@ -1,6 +1,7 @@
 //! `serf-sim`: random scenarios and experiments in simulated clusters, for developers of the protocol.
 #![forbid(unsafe_code)]
 
+mod bootstrap;
 mod coordinates;
 mod experiments;
 mod explore;
@@ -18,6 +19,7 @@ enum Command {
     Explore(explore::Explore),
     Replay(explore::Replay),
     Spread(experiments::Spread),
+    Bootstrap(bootstrap::Bootstrap),
     Partition(experiments::Partition),
     Steady(experiments::Steady),
     Lifeguard(lifeguard::Lifeguard),
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
         Command::Explore(explore) => return explore.run(),
         Command::Replay(replay) => return replay.run(),
         Command::Spread(spread) => spread.run(),
+        Command::Bootstrap(bootstrap) => bootstrap.run(),
         Command::Partition(partition) => partition.run(),
         Command::Steady(steady) => steady.run(),
         Command::Lifeguard(lifeguard) => lifeguard.run(),
