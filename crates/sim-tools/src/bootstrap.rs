@@ -148,6 +148,17 @@ mod tests {
     }
 
     #[test]
+    fn all_nodes_join_a_seed_that_accepts_only_half_of_them_at_once() {
+        let mut sim = unconnected(40);
+        sim.start_with(SEED_NODE, |config| config.gossip.limits.max_streams = 20).unwrap();
+
+        let measured = measure(&mut sim, Duration::ZERO);
+
+        assert!(sim.node(SEED_NODE).unwrap().gossip().stats().dropped_streams > 0);
+        assert!(measured.failed_joins == 0 && measured.agreement.unwrap() < 3.0, "{measured:?}");
+    }
+
+    #[test]
     fn joins_are_repeated_until_the_time_limit_if_the_seed_is_down() {
         let mut sim = unconnected(2);
         sim.kill(SEED_NODE);

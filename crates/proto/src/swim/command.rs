@@ -20,6 +20,9 @@ pub struct CommandId(pub u64);
 #[non_exhaustive]
 pub enum Command {
     /// Exchange full states with these peers, a few at the same time. Ends with [`Outcome::Joined`].
+    ///
+    /// If no peer has answered, those that closed their streams are tried again, at most three times within
+    /// seven gossip intervals.
     Join {
         /// The number that [`Event::Done`] returns.
         id: CommandId,

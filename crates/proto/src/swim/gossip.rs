@@ -269,6 +269,7 @@ impl Gossip {
                 }
             }
             Timer::JoinAgain(id) => self.repeat_join(id),
+            Timer::JoinRetry(id) => self.advance_join(id),
             Timer::Command(id) => {
                 self.pending.end_broadcast(&mut self.env, id, Outcome::Failed(Failure::Timeout));
             }
@@ -1237,7 +1238,7 @@ impl Gossip {
                 push_pull::report_failed_sync(&mut self.env, &request.peer.addr, &error);
             }
             (Purpose::Identify(id) | Purpose::Join(id), result) => {
-                self.joins.record_result(id, request.peer.addr, result);
+                self.joins.record_result(id, request, result);
                 self.advance_join(id);
             }
         }

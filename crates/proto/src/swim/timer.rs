@@ -41,6 +41,8 @@ pub(crate) enum Timer {
     Command(CommandId),
     /// The second state exchange of a join is due.
     JoinAgain(CommandId),
+    /// A join contacts the peers again that have closed its streams.
+    JoinRetry(CommandId),
 }
 
 impl Timer {
@@ -54,7 +56,7 @@ impl Timer {
             Self::GossipTick | Self::UrgentGossip | Self::Reports => Reason::Gossip,
             Self::PushPull => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
-            Self::Command(_) | Self::JoinAgain(_) => Reason::Command,
+            Self::Command(_) | Self::JoinAgain(_) | Self::JoinRetry(_) => Reason::Command,
         }
     }
 }

@@ -1,7 +1,11 @@
 //! Joins: a push/pull with each of several peers.
+//!
+//! A peer closes streams at its limits, for example if hundreds of nodes join it at once. A join that has
+//! reached no peer therefore tries such peers again, after a random pause.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use core::mem;
 
 use crate::swim::command::{CommandId, ExchangeError, ExchangeResult, Outcome};
 use crate::swim::env::Env;
@@ -11,6 +15,9 @@ use crate::swim::timer::Timer;
 
 /// Peers that one join contacts at the same time, so that an unreachable address delays the others little.
 const JOIN_WIDTH: usize = 8;
+/// Most retries of one join. The first pause is at most one gossip interval, and this limit doubles with each
+/// retry. So a peer that closes every stream delays the failure of a join by at most 7 gossip intervals.
+const RETRIES_MAX: u32 = 3;
 
 /// The running join commands.
 #[derive(Debug, Default)]
@@ -25,6 +32,27 @@ struct Join {
     repeated: Option<Request>,
     contacted: Vec<Address>,
     failed: Vec<(Address, ExchangeError)>,
+    /// The peers that have closed their streams without a reply, since the last retry.
+    interrupted: Vec<Peer>,
+    retries: u32,
+}
+
+impl Join {
+    fn needs_retry(&self) -> bool {
+        self.contacted.is_empty() && !self.interrupted.is_empty() && self.retries < RETRIES_MAX
+    }
+
+    /// Queues the interrupted peers again, and sets the timer for the end of the pause.
+    fn schedule_retry(&mut self, env: &mut Env, id: CommandId) {
+        let peers = mem::take(&mut self.interrupted);
+        self.failed.retain(|(addr, _)| peers.iter().all(|peer| peer.addr != *addr));
+        self.waiting = peers.into();
+
+        let pause_max = env.config().gossip_interval.saturating_mul(1 << self.retries);
+        let pause = env.rng.duration(pause_max);
+        env.set_timer(Timer::JoinRetry(id), pause);
+        self.retries += 1;
+    }
 }
 
 impl Joins {
@@ -36,11 +64,13 @@ impl Joins {
             repeated: None,
             contacted: Vec::new(),
             failed: Vec::new(),
+            interrupted: Vec::new(),
+            retries: 0,
         };
         self.0.insert(id, join);
     }
 
-    /// Returns the peers to contact now. Finishes the command if no peer is left.
+    /// Returns the peers to contact now. If no peer is left, schedules a retry or finishes the command.
     pub(crate) fn advance(&mut self, env: &mut Env, id: CommandId) -> Vec<Peer> {
         let mut peers = Vec::new();
         let Some(join) = self.0.get_mut(&id) else { return peers };
@@ -56,18 +86,27 @@ impl Joins {
             }
         }
 
-        if join.active == 0
-            && let Some(Join { contacted, failed, .. }) = self.0.remove(&id)
-        {
+        if join.active > 0 {
+            return peers;
+        }
+
+        if join.needs_retry() {
+            join.schedule_retry(env, id);
+        } else if let Some(Join { contacted, failed, .. }) = self.0.remove(&id) {
             env.finish_command(id, Outcome::Joined { contacted, failed });
         }
         peers
     }
 
     /// Records the result for one peer of a join.
-    pub(crate) fn record_result(&mut self, id: CommandId, addr: Address, result: ExchangeResult) {
+    pub(crate) fn record_result(&mut self, id: CommandId, request: Request, result: ExchangeResult) {
         let Some(join) = self.0.get_mut(&id) else { return };
         join.active -= 1;
+
+        let addr = request.peer.addr.clone();
+        if request.has_connected && matches!(result, Err(ExchangeError::Closed | ExchangeError::Io(_))) {
+            join.interrupted.push(request.peer);
+        }
         match result {
             Ok(()) => join.contacted.push(addr),
             Err(error) => join.failed.push((addr, error)),
@@ -101,10 +140,62 @@ impl Joins {
 mod tests {
     use super::*;
     use crate::swim::command::Event;
+    use crate::swim::exchange::request::Purpose;
     use crate::swim::fixtures::{address, env, outputs, peer};
-    use crate::swim::machine::Output;
+    use crate::swim::machine::{Output, StreamId};
+    use crate::swim::time::Instant;
 
     const ID: CommandId = CommandId(1);
+
+    /// A request whose stream has connected.
+    fn request(node: u8) -> Request {
+        let purpose = Purpose::Join(ID);
+        Request { stream: StreamId(2), purpose, peer: peer(node), began: Instant::ZERO, has_connected: true }
+    }
+
+    fn outcome(env: &mut Env) -> Outcome {
+        let Output::Event(Event::Done { outcome, .. }) = env.poll() else { panic!("the join has not ended") };
+        outcome
+    }
+
+    #[test]
+    fn only_a_peer_that_closes_its_stream_is_retried_and_its_last_error_is_reported() {
+        let mut env = env();
+        let mut joins = Joins::default();
+        let reset = || ExchangeError::Io("reset".into());
+        let no_route = || ExchangeError::Io("no route".into());
+        joins.insert(ID, (1..=3).map(peer).collect());
+        joins.advance(&mut env, ID);
+
+        joins.record_result(ID, Request { has_connected: false, ..request(1) }, Err(no_route()));
+        joins.record_result(ID, request(2), Err(ExchangeError::Timeout));
+        joins.record_result(ID, request(3), Err(ExchangeError::Closed));
+        for _ in 0..RETRIES_MAX {
+            assert_eq!(joins.advance(&mut env, ID), []);
+            assert!(matches!(env.timers.pop_if(|_| true), Some((_, Timer::JoinRetry(ID), ()))));
+            assert_eq!(joins.advance(&mut env, ID), [peer(3)]);
+            joins.record_result(ID, request(3), Err(reset()));
+        }
+        joins.advance(&mut env, ID);
+
+        let failed = [(address(1), no_route()), (address(2), ExchangeError::Timeout), (address(3), reset())];
+        assert_eq!(outcome(&mut env), Outcome::Joined { contacted: Vec::new(), failed: failed.into() });
+    }
+
+    #[test]
+    fn join_that_has_reached_a_peer_is_not_retried() {
+        let mut env = env();
+        let mut joins = Joins::default();
+        joins.insert(ID, (1..=2).map(peer).collect());
+        joins.advance(&mut env, ID);
+
+        joins.record_result(ID, request(1), Err(ExchangeError::Closed));
+        joins.record_result(ID, request(2), Ok(()));
+        joins.advance(&mut env, ID);
+
+        let failed = [(address(1), ExchangeError::Closed)].into();
+        assert_eq!(outcome(&mut env), Outcome::Joined { contacted: [address(2)].into(), failed });
+    }
 
     #[test]
     fn join_contacts_a_few_peers_at_a_time_and_ends_after_the_last() {
@@ -113,19 +204,18 @@ mod tests {
         joins.insert(ID, (1..=9).map(peer).collect());
         assert_eq!(joins.advance(&mut env, ID).len(), JOIN_WIDTH);
 
-        joins.record_result(ID, address(1), Err(ExchangeError::Timeout));
+        joins.record_result(ID, request(1), Err(ExchangeError::Timeout));
         assert_eq!(joins.advance(&mut env, ID), [peer(9)]);
 
         for node in 2..=9 {
             assert!(outputs(&mut env).is_empty());
-            joins.record_result(ID, address(node), Ok(()));
+            joins.record_result(ID, request(node), Ok(()));
             assert_eq!(joins.advance(&mut env, ID), []);
         }
 
-        let Output::Event(Event::Done { outcome, .. }) = env.poll() else { panic!("the join has not ended") };
         let contacted = (2..=9).map(address).collect();
         assert_eq!(
-            outcome,
+            outcome(&mut env),
             Outcome::Joined { contacted, failed: [(address(1), ExchangeError::Timeout)].into() }
         );
     }

@@ -48,6 +48,8 @@ pub(crate) struct Request {
     pub(crate) peer: Peer,
     /// When this node dialled. The streams of a join to one peer count as one exchange.
     pub(crate) began: Instant,
+    /// Whether the dial has succeeded.
+    pub(crate) has_connected: bool,
 }
 
 /// A request that has ended. Its stream is closed.

@@ -88,7 +88,8 @@ impl Stream {
     /// The request of a stream that this node has dialled.
     fn into_request(self, id: StreamId) -> Option<Request> {
         let (Role::Dialling { purpose, .. } | Role::Requesting(purpose)) = self.role else { return None };
-        Some(Request { stream: id, purpose, peer: self.peer, began: self.began })
+        let has_connected = matches!(self.role, Role::Requesting(_));
+        Some(Request { stream: id, purpose, peer: self.peer, began: self.began, has_connected })
     }
 
     /// How much the stream `id` uses of the resource that `limit` restricts.
