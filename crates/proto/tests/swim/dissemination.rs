@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serfdom_proto::swim::{Command, StreamEvent};
+use serfdom_proto::swim::{Command, Config, StreamEvent};
 
 use crate::net::address;
 use crate::rig::{Decoded, NodeClaim, Rig, compound, push_pull, rig_config};
@@ -58,5 +58,20 @@ fn push_pulls_after_joins(joins: usize) -> usize {
 
 #[test]
 fn push_pull_follows_if_cluster_grows_by_more_than_an_eighth() {
-    assert_eq!((push_pulls_after_joins(5), push_pulls_after_joins(60)), (0, 1));
+    assert_eq!((push_pulls_after_joins(5), push_pulls_after_joins(30)), (0, 1));
+}
+
+#[test]
+fn push_pull_does_not_wait_for_a_long_queue_and_is_repeated_after_it() {
+    let mut rig = Rig::among(40, Config { probe_interval: Duration::ZERO, ..rig_config() });
+    rig.pass(Duration::from_secs(2));
+    let members: Vec<NodeClaim> = (50..1050).map(|i| NodeClaim::of(i, 1)).collect();
+    rig.request(&push_pull(true, &members, b""));
+    rig.forget();
+
+    rig.pass(2 * rig.gossip.config().gossip_interval);
+    assert_eq!(rig.dialled().len(), 1);
+
+    rig.pass(Duration::from_secs(5));
+    assert_eq!(rig.dialled().len(), 2);
 }

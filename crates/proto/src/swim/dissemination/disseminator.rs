@@ -74,9 +74,9 @@ impl Disseminator {
         self.queue.len()
     }
 
-    /// Whether a membership change has urgent transmissions left.
-    pub(crate) fn has_urgent_changes(&self) -> bool {
-        self.queue.backlog(0).urgent > 0
+    /// The size of the membership changes with urgent transmissions left, in bytes.
+    pub(crate) fn urgent_changes_size(&self) -> usize {
+        self.queue.backlog(PART_OVERHEAD).urgent
     }
 
     /// Queues a message about a node, in place of an older one. A message that fits into no gossip datagram

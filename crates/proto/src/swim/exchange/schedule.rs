@@ -23,6 +23,8 @@ pub fn push_pull_scale(n: usize) -> u32 {
 pub(crate) struct PushPullSchedule {
     /// Number of known members at the last push/pull that this node began.
     known_before: usize,
+    /// Whether growth has caused a push/pull before the urgent transmissions were done. Another one follows then.
+    is_unsettled: bool,
 }
 
 impl PushPullSchedule {
@@ -61,23 +63,45 @@ impl PushPullSchedule {
     /// more than [`GROWTH_MIN`] and an eighth. Gossip may have missed some of them: nodes that join at the
     /// same time do not list each other while their joins spread, and many joins delay each other.
     ///
-    /// Waits until the urgent transmissions are done: they may still deliver the missing members.
+    /// Waits until the urgent transmissions are done: they may still deliver the missing members. If the
+    /// urgent changes exceed one gossip round, that can take seconds. Growth then also causes push/pulls
+    /// before the end.
     pub(crate) fn advance_after_growth(
         &mut self,
         env: &mut Env,
         members: &Members,
         disseminator: &Disseminator,
     ) {
-        let has_grown = members.known() > self.known_before + GROWTH_MIN + self.known_before / 8;
-        if !has_grown || env.config().push_pull_interval.is_zero() || disseminator.has_urgent_changes() {
+        let config = env.config();
+        if config.push_pull_interval.is_zero() {
             return;
         }
 
-        self.reset_growth(members);
-        let interval = env.config().gossip_interval;
-        let due = env.now() + interval + env.rng.duration(interval);
-        env.timers.set(Timer::PushPull, due);
+        let has_grown = members.known() > self.known_before + GROWTH_MIN + self.known_before / 8;
+        let urgent = disseminator.urgent_changes_size();
+        let is_congested = urgent > config.packet_size.saturating_mul(config.gossip_nodes);
+
+        if urgent == 0 && (has_grown || self.is_unsettled) {
+            self.reset_growth(members);
+            self.is_unsettled = false;
+            let due = soon(env);
+            env.timers.set(Timer::PushPull, due);
+        } else if is_congested && has_grown {
+            self.reset_growth(members);
+            self.is_unsettled = true;
+            // Further growth must not postpone the push/pull.
+            let due = soon(env);
+            if env.timers.get(&Timer::PushPull).is_none_or(|(set, ())| set > due) {
+                env.timers.set(Timer::PushPull, due);
+            }
+        }
     }
+}
+
+/// A random time between one and two gossip intervals from now.
+fn soon(env: &mut Env) -> Instant {
+    let interval = env.config().gossip_interval;
+    env.now() + interval + env.rng.duration(interval)
 }
 
 /// Sets the timer to one scaled interval after `from`.
