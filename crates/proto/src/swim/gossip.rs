@@ -1183,7 +1183,7 @@ impl Gossip {
         push_pull::check_state(&self.env, cx, self.view.members(), state)?;
 
         let me = self.env.config().name.clone();
-        let was_alone = self.view.members().known() <= 1;
+        let known_before = self.view.members().known();
         let mut merged = Merged::Completely;
         for node in state.nodes() {
             let Some(claim) = record_claim(self.env.config(), &node) else { continue };
@@ -1200,7 +1200,7 @@ impl Gossip {
             }
         }
 
-        if initiator == Initiator::Local && was_alone {
+        if push_pull::has_joined_larger_cluster(known_before, self.view.members()) {
             // The members of the joined cluster list each other already, so broadcasts about them are not
             // urgent.
             self.disseminator.end_urgent_phase(&self.env, &self.view);

@@ -75,3 +75,31 @@ fn push_pull_does_not_wait_for_a_long_queue_and_is_repeated_after_it() {
     rig.pass(Duration::from_secs(5));
     assert_eq!(rig.dialled().len(), 2);
 }
+
+/// Lets a peer send a state with `added` new members to a node that lists `known`, including itself. Returns the number of
+/// datagrams in the next second.
+fn datagrams_after_state(known: usize, added: usize) -> usize {
+    let config = Config { probe_interval: Duration::ZERO, ..rig_config() };
+    let mut rig = Rig::among(known, config);
+    rig.pass(Duration::from_secs(2));
+
+    let members: Vec<NodeClaim> = (50..50 + added).map(|i| NodeClaim::of(i, 1)).collect();
+    rig.request(&push_pull(true, &members, b""));
+    assert_eq!(rig.gossip.members().present(), known + added);
+
+    rig.forget();
+    rig.pass(Duration::from_secs(1));
+    rig.sent.len()
+}
+
+#[test]
+fn members_of_a_much_larger_cluster_wait_for_ordinary_rounds() {
+    // Five ordinary rounds of three datagrams, and the urgent rounds about the node itself.
+    assert!(datagrams_after_state(1, 200) <= 15 + 9);
+    assert!(datagrams_after_state(2, 200) <= 15 + 9);
+}
+
+#[test]
+fn members_of_a_cluster_of_similar_size_are_gossiped_at_once() {
+    assert!(datagrams_after_state(40, 200) > 60);
+}

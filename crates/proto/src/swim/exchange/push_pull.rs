@@ -18,6 +18,10 @@ use crate::wire::msgpack::{Dialect, Writer};
 use crate::wire::stream::PushPull;
 use crate::wire::swim::{self, Kind, NodeState, PushPullHeader};
 
+/// See [`has_joined_larger_cluster`]. Beyond this factor, less than 2 % of the gossip about the new members
+/// reaches a node that lacks them.
+const LARGER_CLUSTER_FACTOR: usize = 64;
+
 /// The node that sent the request of a push/pull.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Initiator {
@@ -87,6 +91,13 @@ pub(crate) fn check_state(
         cx.delegate.accept_merge(&claims).map_err(ExchangeError::MergeRefused)?;
     }
     Ok(())
+}
+
+/// Whether nearly all `members` came from the state that was just merged. The node listed `known_before` of them,
+/// including itself.
+pub(crate) fn has_joined_larger_cluster(known_before: usize, members: &Members) -> bool {
+    let was_alone = known_before <= 1;
+    was_alone || members.known() > known_before.saturating_mul(LARGER_CLUSTER_FACTOR)
 }
 
 /// Ends a merge after the claims of the state are applied: passes the rest to the layer above.
