@@ -1,15 +1,15 @@
 //! The streams of one client: events, the log, and the replies to its queries. Each has a task of its own.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, iter};
 
 use futures_util::future::BoxFuture;
 use serfdom::{Event, Events};
 use serfdom_client::message::{EventRecord, LogRecord, QueryRequest};
-use serfdom_client::{Text, Value, record};
+use serfdom_client::{Text, record};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -31,6 +31,9 @@ const STREAMS_MAX: usize = 64;
 const QUERIES_MAX: usize = 256;
 /// Maximum size of the filters of an event stream as text, in bytes. Each event is compared with all of them.
 const FILTERS_SIZE_MAX: usize = 4096;
+/// The records of waiting events are written together until they have this many bytes. Each write to a socket costs
+/// several times as much CPU time as the event itself.
+const BATCH_SIZE: usize = 16 << 10;
 /// While a client reads nothing, dropped messages are reported at this interval.
 const DROP_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -201,16 +204,15 @@ impl Stream {
     }
 
     async fn send_events(mut self, mut events: Events, filters: &[EventFilter], received: &ReceivedQueries) {
-        while let Some(event) = self.next(events.recv()).await.flatten() {
-            if EventFilter::admitted_kind(filters, &event).is_none() {
+        while let Some(first) = self.next(events.recv()).await.flatten() {
+            let waiting = iter::once(first).chain(iter::from_fn(|| events.try_recv()));
+            let admitted = waiting.filter(|event| EventFilter::admitted_kind(filters, event).is_some());
+            let records = encode_batch(self.seq, admitted, received);
+            if records.is_empty() {
                 continue;
             }
-            let Some(mut record) = event_record(&event) else { continue };
-            if let (EventRecord::Query(record), Event::Query(query)) = (&mut record, &event) {
-                record.id = received.add(query);
-            }
 
-            if let Err(error) = self.send(&record, "event", || events.dropped()).await {
+            if let Err(error) = self.send(&records, "event", || events.dropped()).await {
                 let from = &self.client.from;
                 log::error!(target: "agent.ipc", "Failed to stream event to ipc.client: {from}: {error}");
                 return;
@@ -220,7 +222,7 @@ impl Stream {
 
     async fn send_log(mut self, mut lines: Watch) {
         while let Some(line) = self.next(lines.next()).await {
-            let record = LogRecord { log: Text::from(&*line.text) };
+            let record = record(self.seq, &LogRecord { log: Text::from(&*line.text) });
             if self.send(&record, "logs", || lines.dropped()).await.is_err() {
                 return;
             }
@@ -236,12 +238,11 @@ impl Stream {
         }
     }
 
-    /// Sends a message. Counts and logs messages that were dropped because the client reads too slowly. `dropped`
+    /// Sends encoded records. Counts and logs messages that were dropped because the client reads too slowly. `dropped`
     /// returns their number since the start of the stream.
-    async fn send(&mut self, body: &impl Value, kind: &str, dropped: impl Fn() -> u64) -> io::Result<()> {
+    async fn send(&mut self, records: &[u8], kind: &str, dropped: impl Fn() -> u64) -> io::Result<()> {
         let client = &self.client;
-        let record = record(self.seq, body);
-        let mut written = pin!(client.write(&record));
+        let mut written = pin!(client.write(records));
 
         loop {
             let count = dropped() - self.reported;
@@ -258,5 +259,48 @@ impl Stream {
                 return result;
             }
         }
+    }
+}
+
+/// Encodes the records of the stream `seq`, until they have [`BATCH_SIZE`] bytes. Takes no further event then.
+fn encode_batch(seq: u64, events: impl Iterator<Item = Event>, received: &ReceivedQueries) -> Vec<u8> {
+    let mut records = Vec::new();
+    for event in events {
+        let Some(mut body) = event_record(&event) else { continue };
+        if let (EventRecord::Query(body), Event::Query(query)) = (&mut body, &event) {
+            body.id = received.add(query);
+        }
+
+        records.extend_from_slice(&record(seq, &body));
+        if records.len() >= BATCH_SIZE {
+            break;
+        }
+    }
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use serfdom_proto::serf::UserEvent;
+
+    use super::*;
+
+    fn event(ltime: u64) -> Event {
+        let payload = vec![0; BATCH_SIZE / 2].into();
+        Event::User(UserEvent { ltime, name: "deploy".into(), payload, coalesce: false })
+    }
+
+    fn encoded(ltime: u64) -> Vec<u8> {
+        record(7, &event_record(&event(ltime)).expect("clients receive user events"))
+    }
+
+    #[test]
+    fn full_batch_leaves_further_events_for_the_next_one() {
+        let received = ReceivedQueries::default();
+        let mut events = [event(1), Event::Lagged(5), event(2), event(3)].into_iter();
+
+        assert_eq!(encode_batch(7, &mut events, &received), [encoded(1), encoded(2)].concat());
+        assert_eq!(encode_batch(7, &mut events, &received), encoded(3));
+        assert!(encode_batch(7, &mut events, &received).is_empty());
     }
 }
