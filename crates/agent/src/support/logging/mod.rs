@@ -9,16 +9,18 @@ mod queue;
 mod recent;
 pub(crate) mod stdout;
 pub(crate) mod syslog;
+mod timestamp;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use chrono::Local;
+use chrono::{Local, Utc};
 use log::Level;
 use serde_json::Map;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use self::recent::Recent;
+use self::timestamp::Timestamps;
 
 /// The subsystems of the servers. Below the level of warnings, their lines report connections and requests.
 const SERVERS: [&str; 3] = ["agent.ipc", "agent.http", "agent.dns"];
@@ -63,6 +65,7 @@ struct State {
     /// Gets the lines of the console, without waiting for the release.
     syslog: Option<syslog::Syslog>,
     print: fn(&str),
+    timestamps: Timestamps,
     /// Text that is held back from the console. `None` after the release.
     held: Option<VecDeque<String>>,
     recent: Recent<Line>,
@@ -78,6 +81,7 @@ impl Log {
             level: Level::Info,
             syslog: None,
             print,
+            timestamps: Timestamps::default(),
             held: Some(VecDeque::new()),
             recent: Recent::new(),
             watchers: broadcast::Sender::new(WATCHER_QUEUE_MAX),
@@ -130,20 +134,23 @@ impl Log {
 
     fn write(&self, level: Level, subsystem: &str, message: &str) {
         let message = message[..message.floor_char_boundary(LINE_MAX)].trim_end_matches('\n');
-        let now = Local::now();
-        let time = now.naive_local().format("%Y/%m/%d %H:%M:%S");
-        let name = level_name(level);
-        let line = Line { level, text: format!("{time} [{name}] {subsystem}: {message}").into() };
-
         let state = &mut *self.state();
+
+        let now = Utc::now();
+        let time = state.timestamps.format(now);
+        // Unlike `format!`, `concat` allocates only once.
+        let text = [time, " [", level_name(level), "] ", subsystem, ": ", message].concat();
+        let line = Line { level, text: text.into() };
+
         if level <= state.level {
             if let Some(syslog) = &state.syslog {
-                syslog.send(level, now.naive_local(), &format!("{subsystem}: {message}"));
+                let local_time = now.with_timezone(&Local).naive_local();
+                syslog.send(level, local_time, &format!("{subsystem}: {message}"));
             }
             let text = if format::is_json() {
-                format::json_line(now.to_utc(), level, subsystem, message, Map::new())
+                format::json_line(now, level, subsystem, message, Map::new())
             } else {
-                format!("    {}\n", line.text)
+                ["    ", &line.text, "\n"].concat()
             };
             match &mut state.held {
                 Some(held) => push_bounded(held, text, HELD_MAX),

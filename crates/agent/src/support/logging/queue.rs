@@ -18,6 +18,15 @@ enum Task {
     Notify(Sender<()>),
 }
 
+/// What the thread of a queue does after a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Next {
+    /// It passes another text at once. The sink may keep this one, and write both together.
+    Text,
+    /// It may wait, or rely on the output. The sink must write all texts that it has kept.
+    Pause,
+}
+
 #[derive(Debug)]
 pub(super) struct Queue {
     tasks: Sender<Task>,
@@ -35,7 +44,7 @@ struct Counts {
 impl Queue {
     /// Starts a thread that passes each text to `sink`, which may block. If it returns false, the text counts
     /// as dropped.
-    pub(super) fn to(name: &str, sink: impl FnMut(&str) -> bool + Send + 'static) -> Self {
+    pub(super) fn to(name: &str, sink: impl FnMut(&str, Next) -> bool + Send + 'static) -> Self {
         let (tasks, queued) = channel();
         let counts = Arc::new(Counts::default());
         let queue = Self { tasks, counts: counts.clone() };
@@ -80,12 +89,17 @@ impl Queue {
 }
 
 /// Runs until the queue is dropped.
-fn run_tasks(tasks: Receiver<Task>, counts: &Counts, mut sink: impl FnMut(&str) -> bool) {
-    for task in tasks {
+fn run_tasks(tasks: Receiver<Task>, counts: &Counts, mut sink: impl FnMut(&str, Next) -> bool) {
+    let mut following = None;
+    while let Some(task) = following.take().or_else(|| tasks.recv().ok()) {
+        following = tasks.try_recv().ok();
+        let is_text_waiting = matches!(following, Some(Task::Write { condition: None, .. }));
+
         match task {
             Task::Write { text, condition } => {
+                let next = if condition.is_none() && is_text_waiting { Next::Text } else { Next::Pause };
                 let is_due = condition.is_none_or(|holds| holds());
-                if is_due && !sink(&text) {
+                if is_due && !sink(&text, next) {
                     counts.dropped.fetch_add(1, Relaxed);
                 }
                 counts.size.fetch_sub(text.len(), Relaxed);
@@ -106,7 +120,7 @@ mod tests {
         let (open, gate) = channel();
         let (sender, written) = channel();
         (
-            Queue::to("test", move |text| gate.recv().is_ok() && sender.send(text.to_owned()).is_ok()),
+            Queue::to("test", move |text, _| gate.recv().is_ok() && sender.send(text.to_owned()).is_ok()),
             open,
             written,
         )
@@ -129,6 +143,25 @@ mod tests {
         (0..2).for_each(|_| open.send(()).expect("the thread runs"));
         queue.flush(WAIT_MAX);
         assert_eq!(written.try_iter().collect::<Vec<_>>(), ["dropped 12", "next"]);
+    }
+
+    #[test]
+    fn sink_may_keep_a_text_only_if_a_plain_text_follows() {
+        let plain = |text: &str| Task::Write { text: text.into(), condition: None };
+        let conditional = Task::Write { text: "c".into(), condition: Some(Box::new(|| true)) };
+        let (tasks, queued) = channel();
+        for task in [plain("a"), plain("b"), conditional, plain("d"), Task::Notify(channel().0), plain("e")] {
+            tasks.send(task).expect("the channel is open");
+        }
+        drop(tasks);
+
+        let mut seen = Vec::new();
+        run_tasks(queued, &Counts::default(), |_, next| {
+            seen.push(next);
+            true
+        });
+
+        assert_eq!(seen, [Next::Text, Next::Pause, Next::Pause, Next::Pause, Next::Pause]);
     }
 
     #[test]

@@ -1,19 +1,26 @@
 //! Standard output through a [`Queue`]. A stopped terminal or a pipe without a reader must not block the node.
 
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use log::Level;
 
 use super::format::console_line;
-use super::queue::Queue;
+use super::queue::{Next, Queue};
+
+/// Lines that are waiting are written together, up to this many bytes. Linux does not interleave a write of this
+/// size to a pipe with the writes of other processes.
+const BATCH_SIZE_MAX: usize = 4096;
 
 static STDOUT: LazyLock<Queue> = LazyLock::new(|| {
-    Queue::to("stdout", |text| {
-        let mut stdout = io::stdout();
+    let mut stdout = BufWriter::with_capacity(BATCH_SIZE_MAX, io::stdout());
+    Queue::to("stdout", move |text, next| {
         // There is no other output to report an error to.
-        let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
+        let _ = stdout.write_all(text.as_bytes());
+        if next == Next::Pause {
+            let _ = stdout.flush();
+        }
         true
     })
 });

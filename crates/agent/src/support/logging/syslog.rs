@@ -60,7 +60,7 @@ impl Syslog {
         let connection = Connection::to_any(&paths).ok_or(SyslogError::NoDaemon)?;
         let mut daemon = Daemon { paths, connection: Some(connection) };
 
-        let queue = Queue::to("syslog", move |message| daemon.deliver(message));
+        let queue = Queue::to("syslog", move |message, _| daemon.deliver(message));
         Ok(Self { facility, queue })
     }
 
