@@ -1,13 +1,15 @@
-//! The clock of all state machines in this process.
+//! The clock of the state machines.
 //!
-//! It counts nanoseconds since the Unix epoch, but it reads the system's date only once. So it is monotonic.
-//! A common epoch lets nodes with synchronized clocks coordinate their probes, so that each member is probed
-//! once per interval.
+//! It counts nanoseconds since the Unix epoch, but it reads the system's date only once in a process. So it is
+//! monotonic. A common epoch lets nodes with synchronized clocks coordinate their probes, so that each member is
+//! probed once per interval. The clock advances with [`Runtime::now`], so it follows a runtime on virtual time.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serfdom_proto::swim::Instant;
+
+use crate::runtime::Runtime;
 
 /// One moment on both clocks.
 struct Origin {
@@ -20,13 +22,44 @@ static ORIGIN: LazyLock<Origin> = LazyLock::new(|| {
     Origin { system: std::time::Instant::now(), machine: Instant::ZERO + since_epoch }
 });
 
-/// The current time for a machine.
-pub(crate) fn now() -> Instant {
-    ORIGIN.machine + ORIGIN.system.elapsed()
+/// The clock of the nodes on one runtime.
+#[derive(Clone)]
+pub(crate) struct Clock(Arc<dyn Runtime>);
+
+impl Clock {
+    pub(crate) fn new(runtime: &Arc<dyn Runtime>) -> Self {
+        Self(runtime.clone())
+    }
+
+    /// The current time for a machine.
+    pub(crate) fn now(&self) -> Instant {
+        machine_time(self.0.now())
+    }
+
+    /// The end of a timeout that starts at this moment, on the runtime's clock. A peer can send any timeout. One
+    /// beyond the range of the clock is replaced by about 136 years.
+    pub(crate) fn deadline(&self, timeout: Duration) -> std::time::Instant {
+        const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
+
+        let now = self.0.now();
+        now.checked_add(timeout).or_else(|| now.checked_add(NEVER)).unwrap_or(now)
+    }
+}
+
+/// Converts a time of a runtime. It lies before the origin if the runtime was paused before the first node started.
+fn machine_time(at: std::time::Instant) -> Instant {
+    match at.checked_duration_since(ORIGIN.system) {
+        Some(later) => ORIGIN.machine + later,
+        None => Instant::ZERO + ORIGIN.machine.since(Instant::ZERO).saturating_sub(ORIGIN.system - at),
+    }
 }
 
 /// Converts a time of a machine. None if it is beyond the range of the system's clock.
 pub(crate) fn system_time(at: Instant) -> Option<std::time::Instant> {
+    if at < ORIGIN.machine {
+        // Some systems have no times before their boot.
+        return Some(ORIGIN.system.checked_sub(ORIGIN.machine.since(at)).unwrap_or(ORIGIN.system));
+    }
     ORIGIN.system.checked_add(at.since(ORIGIN.machine))
 }
 
@@ -42,7 +75,9 @@ impl Dates {
 
     /// Compares the clocks. The system's date may have been set since the process has started.
     pub(crate) fn now() -> Self {
-        let zero = SystemTime::now().checked_sub(now().since(Instant::ZERO)).unwrap_or(UNIX_EPOCH);
+        // Virtual time is no drift, so this reads the real clock.
+        let now = machine_time(std::time::Instant::now());
+        let zero = SystemTime::now().checked_sub(now.since(Instant::ZERO)).unwrap_or(UNIX_EPOCH);
         let drift = zero.duration_since(UNIX_EPOCH).unwrap_or_else(|earlier| earlier.duration());
         Self { zero: if drift > Self::DRIFT_MAX { zero } else { UNIX_EPOCH } }
     }
@@ -52,18 +87,32 @@ impl Dates {
     }
 }
 
-/// The end of a timeout that starts at this moment, on the system's clock. A peer can send any timeout. One
-/// beyond the range of the clock is replaced by about 136 years.
-pub(crate) fn system_deadline(timeout: Duration) -> std::time::Instant {
-    const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
-
-    let now = std::time::Instant::now();
-    now.checked_add(timeout).or_else(|| now.checked_add(NEVER)).unwrap_or(now)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn times_on_both_sides_of_the_origin_convert_exactly() {
+        let step = Duration::from_micros(1500);
+        let before = ORIGIN.system.checked_sub(step).unwrap();
+        let after = ORIGIN.system + step;
+
+        assert_eq!(machine_time(after).since(machine_time(before)), 2 * step);
+        assert_eq!(system_time(machine_time(before)), Some(before));
+        assert_eq!(system_time(machine_time(after)), Some(after));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clock_follows_virtual_time_and_counts_from_1970() {
+        const DAY: Duration = Duration::from_secs(24 * 3600);
+        let clock = Clock::new(&crate::runtime::current().unwrap());
+
+        let start = clock.now();
+        assert!(start.since(Instant::ZERO).abs_diff(UNIX_EPOCH.elapsed().unwrap()) < DAY);
+
+        tokio::time::advance(7 * DAY).await;
+        assert_eq!(clock.now().since(start), 7 * DAY);
+    }
 
     #[test]
     fn deadline_beyond_clock_range_is_none_or_far_away() {

@@ -45,6 +45,7 @@
 //! | decide which nodes may be members, and more | [`Policies`] |
 //! | use gossip without Serf | [`Membership`], with an optional [`Delegate`] |
 //! | use custom types for names or addresses | [`Serf`] with parameters: [`Identity`], [`NodeAddress`] |
+//! | test on virtual time, and cut links | [`transport::Memory`] |
 //! | replace tokio, the network or name resolution | [`runtime`], [`transport`], [`Resolver`] |
 //!
 //! | feature | adds |
@@ -66,10 +67,9 @@
 // The crate is layered. A module imports only from the layers with a lower number, and from the modules of
 // its own layer without a cycle. It names the module that defines an item, not the re-exports at the end.
 
-// 1. Plain support: text, addresses, time, and the traits for the program's types.
+// 1. Plain support: text, addresses, and the traits for the program's types.
 #[doc(hidden)]
 pub mod address;
-mod clock;
 #[cfg(feature = "config")]
 #[doc(hidden)]
 pub mod duration;
@@ -82,6 +82,7 @@ mod testing;
 pub mod text;
 
 // 2. The network: `net` has its interface, `runtime` the sockets and timers, and the others use both.
+mod clock;
 pub mod net;
 mod resolve;
 pub mod runtime;

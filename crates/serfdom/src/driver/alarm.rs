@@ -5,13 +5,14 @@ use std::task::{Context, Poll};
 
 use serfdom_proto::swim::Instant;
 
-use crate::clock;
+use crate::clock::{self, Clock};
 use crate::net::Boxed;
 use crate::runtime::Runtime;
 
 /// A timer that fires once, at a time of the machines' clock.
 pub(super) struct Alarm {
     runtime: Arc<dyn Runtime>,
+    clock: Clock,
     /// None if the alarm is off, or has fired.
     timer: Option<Timer>,
 }
@@ -25,8 +26,8 @@ impl Alarm {
     pub(super) fn new(runtime: Arc<dyn Runtime>) -> Self {
         // Tokio panics if its timers are disabled. The caller of the start must see that, not the driver's
         // task at its first deadline.
-        drop(runtime.sleep_until(std::time::Instant::now()));
-        Self { runtime, timer: None }
+        drop(runtime.sleep_until(runtime.now()));
+        Self { clock: Clock::new(&runtime), runtime, timer: None }
     }
 
     /// Replaces the time of the alarm. None turns it off.
@@ -48,7 +49,7 @@ impl Alarm {
         let Some(timer) = &mut self.timer else { return Poll::Pending };
 
         // Runtimes round timers up to milliseconds, so check the clock too.
-        if timer.at <= clock::now() || timer.sleep.as_mut().poll(cx).is_ready() {
+        if timer.at <= self.clock.now() || timer.sleep.as_mut().poll(cx).is_ready() {
             self.timer = None;
             return Poll::Ready(());
         }
@@ -69,14 +70,14 @@ mod tests {
         let mut alarm = Alarm::new(runtime::current().unwrap());
         let cx = &mut Context::from_waker(Waker::noop());
 
-        alarm.set(Some(clock::now() + Duration::from_secs(3600)));
+        alarm.set(Some(alarm.clock.now() + Duration::from_secs(3600)));
         assert!(alarm.poll(cx).is_pending());
 
-        alarm.set(Some(clock::now()));
+        alarm.set(Some(alarm.clock.now()));
         assert!(alarm.poll(cx).is_ready());
         assert!(alarm.poll(cx).is_pending());
 
-        alarm.set(Some(clock::now()));
+        alarm.set(Some(alarm.clock.now()));
         alarm.set(None);
         assert!(alarm.poll(cx).is_pending());
     }

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use serfdom_proto::swim::{Input, Instant, Machine, Transmit};
 
-use crate::clock;
+use crate::clock::Clock;
 use crate::driver::backoff::Backoff;
 use crate::driver::diagnostics::Diagnostics;
 use crate::net::{Datagrams, is_delivery_error, would_block};
@@ -24,6 +24,7 @@ pub(super) struct DatagramSocket {
     unsent: VecDeque<Transmit>,
     paused_until: Option<Instant>,
     backoff: Backoff,
+    clock: Clock,
 }
 
 /// Why [`DatagramSocket::receive`] has returned.
@@ -36,13 +37,14 @@ pub(super) enum Received {
 }
 
 impl DatagramSocket {
-    pub(super) fn new(socket: Box<dyn Datagrams>) -> Self {
+    pub(super) fn new(socket: Box<dyn Datagrams>, clock: Clock) -> Self {
         Self {
             socket,
             receive_buffer: vec![0; DATAGRAM_MAX].into(),
             unsent: VecDeque::new(),
             paused_until: None,
             backoff: Backoff::new(),
+            clock,
         }
     }
 
@@ -66,7 +68,7 @@ impl DatagramSocket {
         machine: &mut impl Machine,
         diagnostics: &mut Diagnostics,
     ) -> Received {
-        if self.paused_until.is_some_and(|until| clock::now() < until) {
+        if self.paused_until.is_some_and(|until| self.clock.now() < until) {
             return Received::All;
         }
         self.paused_until = None;
@@ -80,13 +82,13 @@ impl DatagramSocket {
                         Some(certificate) => Input::CertifiedDatagram { from, certificate, bytes },
                         None => Input::Datagram { from, bytes },
                     };
-                    machine.handle(clock::now(), input);
+                    machine.handle(self.clock.now(), input);
                 }
                 Err(error) if would_block(&error) => return Received::All,
                 Err(error) if is_delivery_error(&error) => {}
                 Err(error) => {
-                    diagnostics.record_receive_error(&error);
-                    self.paused_until = Some(clock::now() + self.backoff.next_pause());
+                    diagnostics.record_receive_error(self.clock.now(), &error);
+                    self.paused_until = Some(self.clock.now() + self.backoff.next_pause());
                     return Received::All;
                 }
             }
@@ -123,7 +125,7 @@ impl DatagramSocket {
                     return;
                 }
                 // The machine's probes detect unreachable members.
-                Err(error) => diagnostics.record_send_error(&transmit.to, &error),
+                Err(error) => diagnostics.record_send_error(self.clock.now(), &transmit.to, &error),
             }
             machine.recycle(transmit.bytes);
         }
@@ -159,6 +161,11 @@ mod tests {
         }
     }
 
+    fn failing(kind: ErrorKind) -> DatagramSocket {
+        let clock = Clock::new(&crate::runtime::current().unwrap());
+        DatagramSocket::new(Box::new(Failing(kind)), clock)
+    }
+
     struct Idle;
 
     impl Machine for Idle {
@@ -172,9 +179,9 @@ mod tests {
         }
     }
 
-    #[test]
-    fn full_queue_drops_its_oldest_datagrams() {
-        let mut socket = DatagramSocket::new(Box::new(Failing(ErrorKind::WouldBlock)));
+    #[tokio::test]
+    async fn full_queue_drops_its_oldest_datagrams() {
+        let mut socket = failing(ErrorKind::WouldBlock);
         let mut diagnostics = Diagnostics::default();
 
         for port in 0..UNSENT_MAX as u16 + 3 {
@@ -186,9 +193,9 @@ mod tests {
         assert_eq!(socket.unsent[0].to.port, 3);
     }
 
-    #[test]
-    fn failed_receive_pauses_the_socket() {
-        let mut socket = DatagramSocket::new(Box::new(Failing(ErrorKind::OutOfMemory)));
+    #[tokio::test]
+    async fn failed_receive_pauses_the_socket() {
+        let mut socket = failing(ErrorKind::OutOfMemory);
         let mut diagnostics = Diagnostics::default();
 
         assert_eq!(socket.receive(8, &mut Idle, &mut diagnostics), Received::All);
@@ -196,9 +203,9 @@ mod tests {
         assert!(socket.paused_until().is_some());
     }
 
-    #[test]
-    fn report_of_an_undelivered_datagram_is_no_failure() {
-        let mut socket = DatagramSocket::new(Box::new(Failing(ErrorKind::ConnectionRefused)));
+    #[tokio::test]
+    async fn report_of_an_undelivered_datagram_is_no_failure() {
+        let mut socket = failing(ErrorKind::ConnectionRefused);
         let mut diagnostics = Diagnostics::default();
 
         assert_eq!(socket.receive(8, &mut Idle, &mut diagnostics), Received::Limit);

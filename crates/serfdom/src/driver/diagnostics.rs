@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use serfdom_proto::swim::{Address, Histogram, LogLimiter, Notice, Severity, Topic};
+use serfdom_proto::swim::{Address, Histogram, Instant, LogLimiter, Notice, Severity, Topic};
 
-use crate::{clock, error_text};
+use crate::error_text;
 
 /// Counters of a driver, since its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -63,16 +63,16 @@ impl Diagnostics {
         self.stats.round_time.record(time);
     }
 
-    pub(super) fn record_send_error(&mut self, to: &Address, error: &io::Error) {
+    pub(super) fn record_send_error(&mut self, now: Instant, to: &Address, error: &io::Error) {
         self.stats.send_errors += 1;
         let cause = error_text::call("sendto", error);
-        self.queue_socket_error(format!("Failed to send UDP packet to {to}: {cause}"));
+        self.queue_socket_error(now, format!("Failed to send UDP packet to {to}: {cause}"));
     }
 
-    pub(super) fn record_receive_error(&mut self, error: &io::Error) {
+    pub(super) fn record_receive_error(&mut self, now: Instant, error: &io::Error) {
         self.stats.receive_errors += 1;
         let cause = error_text::call("recvfrom", error);
-        self.queue_socket_error(format!("Error reading UDP packet: {cause}"));
+        self.queue_socket_error(now, format!("Error reading UDP packet: {cause}"));
     }
 
     /// Keeps a line for [`Self::write_log`].
@@ -88,8 +88,8 @@ impl Diagnostics {
     }
 
     /// Queues at most one line in 10 seconds.
-    fn queue_socket_error(&mut self, text: String) {
-        if let Some(suppressed) = self.socket_errors.admit(clock::now(), 1) {
+    fn queue_socket_error(&mut self, now: Instant, text: String) {
+        if let Some(suppressed) = self.socket_errors.admit(now, 1) {
             self.queue_notice(Notice::new(Severity::Error, Topic::BadPacket, text, suppressed));
         }
     }
@@ -114,8 +114,8 @@ mod tests {
     fn all_socket_errors_are_counted_but_only_the_first_is_logged() {
         let mut diagnostics = Diagnostics::default();
         let error = io::Error::other("no route");
-        diagnostics.record_send_error(&Address::new(&[127, 0, 0, 1], 7946), &error);
-        diagnostics.record_receive_error(&error);
+        diagnostics.record_send_error(Instant::ZERO, &Address::new(&[127, 0, 0, 1], 7946), &error);
+        diagnostics.record_receive_error(Instant::ZERO, &error);
 
         assert_eq!(diagnostics.stats().send_errors, 1);
         assert_eq!(diagnostics.stats().receive_errors, 1);

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use serfdom_proto::swim::{CommandId, Input, Instant, Machine, Output, Reason, StreamEvent, StreamId};
 
-use crate::clock;
+use crate::clock::Clock;
 use crate::driver::alarm::Alarm;
 use crate::driver::datagrams::{DatagramSocket, Received};
 use crate::driver::diagnostics::Diagnostics;
@@ -46,6 +46,7 @@ pub(super) struct EventLoop<H: EventHandler> {
     streams: Streams,
     datagrams: DatagramSocket,
     alarm: Alarm,
+    clock: Clock,
     deadline: Option<Deadline>,
     /// The start of the latest iteration.
     woke_at: Instant,
@@ -82,12 +83,14 @@ impl<H: EventHandler> EventLoop<H> {
         sockets: Sockets,
         runtime: &Arc<dyn Runtime>,
     ) -> Self {
+        let clock = Clock::new(runtime);
         Self {
             streams: Streams::new(runtime.clone(), sockets.listener, sockets.dialer),
-            datagrams: DatagramSocket::new(sockets.datagrams),
+            datagrams: DatagramSocket::new(sockets.datagrams, clock.clone()),
             alarm: Alarm::new(runtime.clone()),
             deadline: None,
-            woke_at: clock::now(),
+            woke_at: clock.now(),
+            clock,
             diagnostics: Diagnostics::default(),
             handler,
             subscriptions,
@@ -135,7 +138,7 @@ impl<H: EventHandler> EventLoop<H> {
         let mut pending = Pending { requests: Vec::new(), report: None };
         poll_fn(|cx| self.poll_input(cx, &mut pending)).await;
 
-        let now = clock::now();
+        let now = self.clock.now();
         self.record_wake(now);
         let is_late = self.deadline.is_some_and(|deadline| deadline.at + LATE <= now);
         let bursts = if is_late { CATCH_UP_BURSTS } else { 1 };
@@ -216,10 +219,14 @@ impl<H: EventHandler> EventLoop<H> {
 
     fn run_request(&mut self, machine: &mut H::Machine, request: Request<H>) {
         match request {
-            Request::Send(command) => machine.handle(clock::now(), Input::Command(command)),
+            Request::Send(command) => machine.handle(self.clock.now(), Input::Command(command)),
             Request::Execute { id, command, caller } => {
                 self.callers.insert(id, caller);
-                machine.handle(clock::now(), Input::Command(command));
+                machine.handle(self.clock.now(), Input::Command(command));
+            }
+            Request::SendAndConfirm { command, done } => {
+                machine.handle(self.clock.now(), Input::Command(command));
+                let _ = done.send(());
             }
             Request::Run(action) => action(&mut self.handler, machine),
             Request::Wake => {}
@@ -248,12 +255,12 @@ impl<H: EventHandler> EventLoop<H> {
         if matches!(event, StreamEvent::Failed(_) | StreamEvent::Refused(_)) {
             self.streams.abort(id);
         }
-        machine.handle(clock::now(), Input::Stream { id, event });
+        machine.handle(self.clock.now(), Input::Stream { id, event });
     }
 
     /// Ends an iteration: runs the machine if its deadline has passed, and handles its output.
     fn finish_turn(&mut self, machine: &mut H::Machine) {
-        let began = clock::now();
+        let began = self.clock.now();
         let passed = self.deadline.filter(|deadline| deadline.at <= began);
         if passed.is_some() {
             machine.handle(began, Input::Timeout);
@@ -263,7 +270,7 @@ impl<H: EventHandler> EventLoop<H> {
         self.drain(machine);
 
         if passed.is_some_and(|deadline| deadline.reason == Reason::Gossip) {
-            self.diagnostics.record_round(clock::now().since(began));
+            self.diagnostics.record_round(self.clock.now().since(began));
         }
         self.handler.after_turn(machine, self.diagnostics.stats());
     }

@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
-use serfdom_proto::swim::{CommandId, Input, Machine};
+use serfdom_proto::swim::{CommandId, Machine};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::clock;
 use crate::driver::handler::{CommandResult, EventHandler};
 
 /// The node or its runtime was shut down, or the node panicked. The call was not handled, or its result is
@@ -28,6 +27,8 @@ pub(super) enum Request<H: EventHandler> {
     Send(Command<H>),
     /// A command whose result a caller waits for.
     Execute { id: CommandId, command: Command<H>, caller: Caller<H> },
+    /// A command without a result, whose caller waits until it has run.
+    SendAndConfirm { command: Command<H>, done: oneshot::Sender<()> },
     /// A function of the handler and the machine.
     Run(Action<H>),
     /// Only causes an iteration.
@@ -113,10 +114,7 @@ impl<H: EventHandler> RequestSender<H> {
     /// Like [`Self::send`], but waits until the command has run, so that callers cannot fill the memory.
     pub(crate) async fn send_and_wait(&self, command: Command<H>) -> Result<(), Closed> {
         let (sender, done) = oneshot::channel();
-        self.run(move |_, machine| {
-            machine.handle(clock::now(), Input::Command(command));
-            let _ = sender.send(());
-        })?;
+        self.push(Request::SendAndConfirm { command, done: sender })?;
         done.await.map_err(|_| Closed)
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serfdom_proto::swim::{self, Address, Name};
 
+use crate::clock::Clock;
 use crate::config::MembershipConfig;
 use crate::node::error::StartError;
 use crate::node::join::JoinTargets;
@@ -80,6 +81,10 @@ impl Endpoint {
 
     pub(super) fn runtime(&self) -> &Arc<dyn Runtime> {
         &self.runtime
+    }
+
+    pub(super) fn clock(&self) -> Clock {
+        Clock::new(&self.runtime)
     }
 
     /// Resolves the addresses of a join. The default port is that of this node.

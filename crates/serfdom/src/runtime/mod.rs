@@ -31,6 +31,12 @@ pub trait Runtime: fmt::Debug + Send + Sync + 'static {
     /// Runs work that may block, without blocking the tasks.
     fn unblock(&self, work: Box<dyn FnOnce() + Send>);
 
+    /// The current time on the clock of [`Runtime::sleep_until`]. It never goes back. Defaults to the system's
+    /// clock. A runtime with virtual time returns that, and a runtime that wraps another one forwards the call.
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
     /// Returns a future that is ready at the given time.
     fn sleep_until(&self, at: Instant) -> Boxed<()>;
 
@@ -78,7 +84,7 @@ pub(crate) async fn timeout<F: Future>(runtime: &dyn Runtime, limit: Duration, t
 }
 
 pub(crate) async fn sleep(runtime: &dyn Runtime, pause: Duration) {
-    runtime.sleep_until(Instant::now() + pause).await;
+    runtime.sleep_until(runtime.now() + pause).await;
 }
 
 /// Runs work that may block, and returns its result. Returns `None` if the work panicked or the runtime has

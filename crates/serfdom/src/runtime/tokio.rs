@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use super::Runtime;
 use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket};
 
-/// A tokio runtime of any flavour, with I/O and time enabled.
+/// A tokio runtime of any flavour, with I/O and time enabled. Nodes follow its clock, also if that is paused.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -48,6 +48,11 @@ impl Runtime for Tokio {
 
     fn unblock(&self, work: Box<dyn FnOnce() + Send>) {
         self.0.spawn_blocking(work);
+    }
+
+    fn now(&self) -> Instant {
+        let _inside = self.0.enter();
+        tokio::time::Instant::now().into_std()
     }
 
     fn sleep_until(&self, at: Instant) -> Boxed<()> {

@@ -1,5 +1,6 @@
 //! Lets the shutdown of a node wait until the writer of a file has ended.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -30,6 +31,10 @@ impl Flush {
 
     /// Waits until the writer has ended. Logs an error and returns after [`FLUSH_TIMEOUT`].
     pub(crate) async fn wait(&self, runtime: &dyn Runtime) {
+        // A writer may be a thread, which takes real time. Tokio's paused clock does not advance during blocking work.
+        let (_waiting, has_returned) = mpsc::channel::<()>();
+        runtime.unblock(Box::new(move || _ = has_returned.recv_timeout(FLUSH_TIMEOUT)));
+
         // No value is ever sent, so `changed` returns when the guard is dropped.
         let mut ended = self.ended.clone();
         if timeout(runtime, FLUSH_TIMEOUT, ended.changed()).await.is_none() {

@@ -1,4 +1,5 @@
-//! Tests of the library with real sockets on 127.0.0.0/8. The tests wait for conditions instead of sleeping.
+//! Tests of the library with real sockets on 127.0.0.0/8, or on an in-memory network.
+//! The tests wait for conditions instead of sleeping.
 //! The time limit is long enough that only a failure reaches it.
 
 mod cluster;
@@ -18,6 +19,7 @@ mod secure;
 mod settings;
 mod snapshot;
 mod threads;
+mod virtual_time;
 
 use std::future::Future;
 use std::time::Duration;

@@ -14,7 +14,6 @@ use serfdom_proto::swim::{
     self, Address, Command, CommandId, Delegate, Event as MembershipEvent, Member, Name, Outcome, Peer, Stats,
 };
 
-use crate::clock;
 use crate::config::MembershipConfig;
 use crate::driver::Driver;
 use crate::driver::diagnostics::DriverStats;
@@ -127,8 +126,8 @@ impl Membership {
         event_queue: usize,
     ) -> Result<(Self, Events<MembershipEvent>), StartError> {
         let Binding { endpoint, sockets, gossip, seed } = binding;
-        let machine =
-            swim::Membership::new(gossip, seed, clock::now(), delegate).map_err(ConfigError::Gossip)?;
+        let now = endpoint.clock().now();
+        let machine = swim::Membership::new(gossip, seed, now, delegate).map_err(ConfigError::Gossip)?;
 
         let (subscriber, events) = subscription::queue(event_queue, Overflow::unreported());
         let handler = MembershipHandler::new(subscriber);

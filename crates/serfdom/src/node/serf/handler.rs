@@ -5,6 +5,7 @@ use serfdom_proto::serf::{self, Command, Node, Outcome, QueryKey};
 use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::watch;
 
+use crate::clock::Clock;
 use crate::condition::TransitionObserver;
 use crate::driver::diagnostics::DriverStats;
 use crate::driver::handler::{Effect, EventHandler};
@@ -32,6 +33,7 @@ pub(super) struct SerfHandler {
     types: TypeFilter,
     observers: Observers,
     files: FileWriters,
+    clock: Clock,
 }
 
 impl SerfHandler {
@@ -41,6 +43,7 @@ impl SerfHandler {
         types: TypeFilter,
         observers: Observers,
         files: FileWriters,
+        clock: Clock,
     ) -> Self {
         Self {
             requests,
@@ -50,6 +53,7 @@ impl SerfHandler {
             types,
             observers,
             files,
+            clock,
         }
     }
 
@@ -105,7 +109,7 @@ impl EventHandler for SerfHandler {
             serf::Event::Member(event) => self.subscribers.publish(&Event::Member(event)),
             serf::Event::User(event) => self.subscribers.publish(&Event::User(event)),
             serf::Event::Query(query) if self.types.admit(&query.source) => {
-                let query = QueryEvent::new(query, self.requests.clone());
+                let query = QueryEvent::new(query, self.requests.clone(), &self.clock);
                 self.subscribers.publish(&Event::Query(query));
             }
             serf::Event::QueryReply { id, answer } if self.types.admit(answer.sender()) => {

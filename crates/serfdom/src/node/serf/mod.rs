@@ -388,7 +388,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// The query was not sent: it is longer than `query_size_limit` or than a datagram, it has too many
     /// recipients, or this node's protocol version is below 4. Or the node has shut down.
     pub async fn query(&self, query: Query) -> Result<QueryResponses<I>, Error> {
-        QueryResponses::start(self.inner.driver.requests(), query).await
+        QueryResponses::start(self.inner.driver.requests(), query, self.inner.endpoint.clock()).await
     }
 
     /// The default timeout of a [query](Serf::query). It grows with the number of members.

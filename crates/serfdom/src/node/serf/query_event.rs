@@ -6,7 +6,7 @@ use std::time::Instant;
 use serfdom_proto::serf::{self, Command, QueryKey};
 use serfdom_proto::swim::Name;
 
-use crate::clock;
+use crate::clock::Clock;
 use crate::driver::requests::RequestSender;
 use crate::node::error::Error;
 use crate::node::serf::handler::SerfHandler;
@@ -42,7 +42,7 @@ pub struct QueryEvent<I = Name> {
     /// Name of the node that sent the query. Empty if its Serf version does not send the name. With a custom
     /// `I` that rejects the empty name, such queries are dropped.
     pub source: I,
-    /// When the query ends. Later responses are rejected.
+    /// When the query ends, on the [runtime's clock](crate::runtime::Runtime::now). Later responses are rejected.
     #[cfg_attr(feature = "serde", serde(skip))]
     #[partial_eq(skip)]
     pub deadline: Instant,
@@ -55,9 +55,9 @@ pub struct QueryEvent<I = Name> {
 }
 
 impl QueryEvent {
-    pub(super) fn new(event: serf::QueryEvent, requests: RequestSender<SerfHandler>) -> Self {
+    pub(super) fn new(event: serf::QueryEvent, requests: RequestSender<SerfHandler>, clock: &Clock) -> Self {
         let serf::QueryEvent { key, ltime, name, payload, source, timeout, .. } = event;
-        Self { ltime, name, payload, source, deadline: clock::system_deadline(timeout), key, requests }
+        Self { ltime, name, payload, source, deadline: clock.deadline(timeout), key, requests }
     }
 
     /// The same query, with its source in the program's type.

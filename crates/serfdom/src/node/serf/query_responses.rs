@@ -9,7 +9,7 @@ use futures_core::Stream;
 use serfdom_proto::serf::{Command, Outcome, Query, QueryOutcome, QueryReply};
 use serfdom_proto::swim::{CommandId, Name};
 
-use crate::clock;
+use crate::clock::Clock;
 use crate::driver::requests::{Closed, RequestSender, new_command_id};
 use crate::identity::Identity;
 use crate::node::error::Error;
@@ -61,7 +61,11 @@ impl Drop for QueryGuard {
 }
 
 impl<I: Identity> QueryResponses<I> {
-    pub(super) async fn start(requests: &RequestSender<SerfHandler>, query: Query) -> Result<Self, Error> {
+    pub(super) async fn start(
+        requests: &RequestSender<SerfHandler>,
+        query: Query,
+        clock: Clock,
+    ) -> Result<Self, Error> {
         let id = new_command_id();
         // Created first, so that the query also ends if the caller drops this future.
         let guard = QueryGuard { id, requests: requests.clone() };
@@ -80,7 +84,7 @@ impl<I: Identity> QueryResponses<I> {
             results,
             running: Some(guard),
             ltime,
-            deadline: clock::system_deadline(timeout),
+            deadline: clock.deadline(timeout),
             present,
             end: None,
             convert: convert_reply,
@@ -106,7 +110,7 @@ impl<I> QueryResponses<I> {
         self.ltime
     }
 
-    /// When the query ends. Later responses are dropped.
+    /// When the query ends, on the [runtime's clock](crate::runtime::Runtime::now). Later responses are dropped.
     pub fn deadline(&self) -> Instant {
         self.deadline
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use serfdom_proto::serf::{self, Node};
 use tokio::sync::RwLock;
 
-use crate::clock;
 use crate::config::{Config, MembershipConfig};
 use crate::driver::Driver;
 use crate::driver::requests::RequestQueue;
@@ -70,7 +69,7 @@ fn run<I: Identity, A: NodeAddress>(
         snapshot: files.take_restored(),
         ..config.serf
     };
-    let node = Node::new(protocol, seed, clock::now())?;
+    let node = Node::new(protocol, seed, endpoint.clock().now())?;
 
     let writers = files.into_writers(endpoint.runtime());
     let flushes = writers.flushes();
@@ -79,7 +78,8 @@ fn run<I: Identity, A: NodeAddress>(
     let (subscriber, events) = subscription(config.event_queue);
     let subscribers = Subscribers::new(subscriber);
     let observers = Observers { metrics: config.metrics, transitions: config.transitions };
-    let handler = SerfHandler::new(requests.sender(), subscribers, types.clone(), observers, writers);
+    let handler =
+        SerfHandler::new(requests.sender(), subscribers, types.clone(), observers, writers, endpoint.clock());
     let changes = handler.watch_members();
 
     let driver = Driver::start(node, handler, requests, sockets, endpoint.runtime());

@@ -12,7 +12,7 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, UdpPoller};
 use serfdom_proto::swim::LogLimiter;
 
-use crate::clock;
+use crate::clock::Clock;
 use crate::mutex::Mutex;
 use crate::net::{Boxed, Datagrams, for_socket, is_delivery_error, would_block};
 use crate::runtime::Runtime;
@@ -26,6 +26,10 @@ pub(super) struct QuinnRuntime(pub(super) Arc<dyn Runtime>);
 impl quinn::Runtime for QuinnRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
         Box::pin(Timer { runtime: self.0.clone(), sleep: self.0.sleep_until(at) })
+    }
+
+    fn now(&self) -> Instant {
+        self.0.now()
     }
 
     fn spawn(&self, task: Boxed<()>) {
@@ -83,7 +87,7 @@ impl Socket {
     /// Logs a warning about the network or a peer. The rate is limited. A task writes the line, because the
     /// program's logger may read the node, which the caller may have locked.
     pub(super) fn warn(&self, message: fmt::Arguments<'_>) {
-        let admitted = self.log.lock().admit(clock::now(), 1);
+        let admitted = self.log.lock().admit(Clock::new(&self.runtime).now(), 1);
         if let Some(suppressed) = admitted {
             let line = format!("{message}{suppressed}");
             self.runtime.spawn(Box::pin(async move { log::warn!(target: "memberlist", "{line}") }));
@@ -140,7 +144,7 @@ impl AsyncUdpSocket for Socket {
                 // Returning the error would end the endpoint.
                 let reason = crate::error_text::call("recvfrom", &error);
                 self.warn(format_args!("Error reading QUIC packet: {reason}"));
-                *pause = Some(self.runtime.sleep_until(Instant::now() + RETRY_PAUSE));
+                *pause = Some(self.runtime.sleep_until(self.runtime.now() + RETRY_PAUSE));
             }
         }
     }
