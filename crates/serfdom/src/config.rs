@@ -115,6 +115,11 @@ pub struct MembershipConfig {
 /// The addresses that a node joins by itself, in any form that [`Serf::join`](crate::Serf::join) accepts. By
 /// default there are none.
 ///
+/// Each attempt resolves the addresses anew. Between the attempts, the node pings addresses that were down twice a
+/// second, and joins as soon as one answers. Without a live peer or an address to ping, it repeats failed lookups
+/// every 2 s. Both end after 10 minutes. The node keeps calling addresses that have never answered, because they may belong to another
+/// part of a split cluster.
+///
 /// ```
 /// let mut config = serfdom::Config::lan("web-1");
 /// config.join.retry = vec!["10.0.0.1".into(), "10.0.0.2".into()];
@@ -125,11 +130,14 @@ pub struct JoinConfig {
     /// The start of the node waits for one attempt to join these addresses. If none answers, the node logs a
     /// warning, starts, and treats them like those of [`JoinConfig::retry`].
     pub start: Vec<String>,
-    /// The node joins these addresses in the background until one answers, and again whenever it has no live peer.
+    /// The node joins these addresses in the background until one answers, and again whenever it has no live
+    /// peer. It does not join again if all its peers have left.
     pub retry: Vec<String>,
-    /// The time between two attempts, from 1 s to a year. Default: 30 s.
+    /// The time between two attempts, from 1 s to a year. Default: 30 s. After a node has lost its peers, the
+    /// time doubles up to 5 minutes.
     pub retry_interval: Duration,
-    /// The failed retries after which a node that has never joined logs an error and stops trying. Default: 0, no limit.
+    /// The failed retries after which a node that has never joined and has no live peer logs an error and stops
+    /// trying. Default: 0, no limit.
     pub retry_max_attempts: u64,
 }
 

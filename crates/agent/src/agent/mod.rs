@@ -28,7 +28,7 @@ use crate::core::join::join;
 use crate::core::tags::TagsError;
 use crate::tasks::checks::Checks;
 use crate::tasks::event_handlers::Handlers;
-use crate::tasks::join::{RetryJoin, retry_unreached};
+use crate::tasks::join::{follow_addresses, retry_join};
 use crate::tasks::mdns::Discovery;
 use crate::tasks::templates::TemplateRunner;
 use crate::telemetry::Collectors;
@@ -264,13 +264,11 @@ impl Agent {
 
     /// Starts the joins in the background: `retry_join`, and the addresses of `start_join` that have not answered.
     pub(crate) fn keep_joined(&mut self, unreached: Vec<JoinFailure>) {
-        let serf = &self.node.serf;
+        let retry = retry_join(&self.node.serf, &self.config);
         let addresses = self.tasks.retry_addresses.subscribe();
-        self.tasks.retry_join.spawn(RetryJoin::new(serf, &self.config).run(addresses));
 
-        let interval = self.config.settings.retry_interval.to_std();
-        let replay = self.config.settings.replay_on_join;
-        self.tasks.unreached.spawn(retry_unreached(serf.clone(), unreached, interval, replay));
+        self.tasks.retry_join.spawn(follow_addresses(retry.clone(), addresses));
+        self.tasks.unreached.spawn(retry.retry_unreached(unreached));
     }
 
     pub(crate) fn config(&self) -> &Config {

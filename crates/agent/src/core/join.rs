@@ -33,26 +33,31 @@ pub(super) async fn join_for_client(
 
 /// Joins the members at these addresses. Fails if no address answers, or the node has left.
 pub(crate) async fn join(serf: &Serf, addresses: &[String], replay: bool) -> Result<Joined, Error> {
-    log::info!(target: "agent", "joining: [{}] replay: {replay}", printable(&addresses.join(" ")));
-    let result = join_quietly(serf, addresses, replay).await.map_err(with_hints);
+    log_attempt(addresses, replay);
+    let result = if replay { serf.join_and_replay(addresses).await } else { serf.join(addresses).await };
+
+    let result = result.map_err(with_hints);
     match &result {
-        Ok(joined) => log::info!(target: "agent", "joined: {} nodes", joined.contacted.len()),
-        Err(error) => log::warn!(target: "agent", "error joining: {}", on_one_line(error)),
+        Ok(joined) => log_contacted(joined),
+        Err(error) => log_error(error),
     }
     result
 }
 
-/// Like [`join`], without hints and without a line in the log.
-pub(crate) async fn join_quietly(
-    serf: &Serf,
-    addresses: &[impl AsRef<str>],
-    replay: bool,
-) -> Result<Joined, Error> {
-    if replay { serf.join_and_replay(addresses).await } else { serf.join(addresses).await }
+pub(crate) fn log_attempt(addresses: &[String], replay: bool) {
+    log::info!(target: "agent", "joining: [{}] replay: {replay}", printable(&addresses.join(" ")));
+}
+
+pub(crate) fn log_contacted(joined: &Joined) {
+    log::info!(target: "agent", "joined: {} nodes", joined.contacted.len());
+}
+
+pub(crate) fn log_error(error: &Error) {
+    log::warn!(target: "agent", "error joining: {}", on_one_line(error));
 }
 
 /// Escapes the texts of other members, and adds a hint to failures at [`RPC_PORT`].
-fn with_hints(mut error: Error) -> Error {
+pub(crate) fn with_hints(mut error: Error) -> Error {
     let Error::NotJoined(JoinFailures(failures)) = &mut error else { return error };
 
     for failure in failures {

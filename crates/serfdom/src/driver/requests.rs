@@ -131,7 +131,7 @@ impl<H: EventHandler> RequestSender<H> {
         self.0.closed().await;
     }
 
-    pub(super) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.0.is_closed()
     }
 

@@ -70,6 +70,16 @@ impl JoinTargets {
         Self { resolutions }
     }
 
+    /// A target that needs no lookup.
+    pub(super) fn of_peer(peer: Peer) -> Self {
+        Self::new(vec![Resolution { text: peer.addr.to_string(), found: Ok(vec![peer]) }])
+    }
+
+    /// Whether this text of the join stands for at least one peer.
+    pub(super) fn has_resolved(&self, text: &str) -> bool {
+        self.resolutions.iter().any(|resolution| resolution.text == text && resolution.found.is_ok())
+    }
+
     /// Removes peers whose address is invalid. An address without any other peer becomes a failure.
     pub(super) fn retain(&mut self, validate: impl Fn(&Address) -> Result<(), ConversionError>) {
         for resolution in &mut self.resolutions {

@@ -3,7 +3,7 @@
 //! Each handle starts a driver with its state machine and its event handler. The other modules have what both
 //! handles need.
 
-mod auto_join;
+pub(crate) mod auto_join;
 mod endpoint;
 pub(crate) mod error;
 pub(crate) mod join;

@@ -76,10 +76,16 @@ pub fn current() -> Result<Arc<dyn Runtime>, NoRuntime> {
 
 /// Waits for a future for at most `limit`. After that it drops the future and returns `None`.
 pub(crate) async fn timeout<F: Future>(runtime: &dyn Runtime, limit: Duration, task: F) -> Option<F::Output> {
+    timeout_at(runtime, runtime.now() + limit, task).await
+}
+
+/// Like [`timeout`], until a time of the runtime's clock.
+pub(crate) async fn timeout_at<F: Future>(runtime: &dyn Runtime, end: Instant, task: F) -> Option<F::Output> {
     ::tokio::select! {
         biased;
         output = task => Some(output),
-        () = sleep(runtime, limit) => None,
+        // The block creates the timer only if the task has to wait.
+        () = async { runtime.sleep_until(end).await } => None,
     }
 }
 

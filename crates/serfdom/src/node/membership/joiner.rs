@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use serfdom_proto::swim::{self, Command, Outcome};
+use serfdom_proto::serf::Status;
+use serfdom_proto::swim::{self, Command, Outcome, Peer, State};
+use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::driver::requests::{Closed, RequestSender};
 use crate::driver::shared::SharedMachine;
-use crate::node::auto_join::{Attempt, Joiner};
-use crate::node::error::MembershipError;
+use crate::node::auto_join::joiner::{Joiner, KnownMember, Pending};
+use crate::node::error::{Error, MembershipError};
 use crate::node::join::{JoinTargets, Joined};
 use crate::node::membership::handler::MembershipHandler;
 
@@ -16,11 +18,12 @@ use crate::node::membership::handler::MembershipHandler;
 pub(super) struct MembershipJoiner {
     requests: RequestSender<MembershipHandler>,
     machine: Arc<SharedMachine<swim::Membership>>,
+    members_version: watch::Receiver<u64>,
 }
 
 impl MembershipJoiner {
-    pub(super) fn new(driver: &Driver<MembershipHandler>) -> Self {
-        Self { requests: driver.requests().clone(), machine: driver.machine().clone() }
+    pub(super) fn new(driver: &Driver<MembershipHandler>, members_version: watch::Receiver<u64>) -> Self {
+        Self { requests: driver.requests().clone(), machine: driver.machine().clone(), members_version }
     }
 
     pub(super) async fn join(&self, targets: JoinTargets) -> Result<Joined, MembershipError> {
@@ -33,18 +36,45 @@ impl MembershipJoiner {
 }
 
 impl Joiner for MembershipJoiner {
-    async fn attempt(&self, targets: JoinTargets) -> Attempt {
-        self.join(targets).await.into()
-    }
-
-    fn has_peers(&self) -> bool {
-        self.machine.read(|machine| {
-            let present = machine.gossip().members().iter().filter(|member| !member.state.is_gone());
-            present.count() > 1
+    fn attempt(&self, targets: JoinTargets) -> Pending<'_, Result<Joined, Error>> {
+        Box::pin(async move {
+            if !self.is_alive() {
+                return Err(Closed.into());
+            }
+            match self.join(targets).await {
+                Ok(joined) => Ok(joined),
+                Err(Error::NotJoined(failures)) => Err(failures.into()),
+                Err(_) => Err(Closed.into()),
+            }
         })
     }
 
-    async fn closed(&self) {
-        self.requests.closed().await;
+    fn ping(&self, peer: Peer) -> Pending<'_, bool> {
+        Box::pin(async move { self.requests.execute(|id| Command::Ping { id, peer }).await.is_ok() })
     }
+
+    fn members(&self) -> Vec<KnownMember> {
+        self.machine.read(|machine| machine.gossip().members().iter().map(known_member).collect())
+    }
+
+    fn members_version(&self) -> watch::Receiver<u64> {
+        self.members_version.clone()
+    }
+
+    fn is_alive(&self) -> bool {
+        !self.requests.is_closed() && self.machine.read(|machine| !machine.gossip().local().state.is_gone())
+    }
+
+    fn closed(&self) -> Pending<'_, ()> {
+        Box::pin(self.requests.closed())
+    }
+}
+
+fn known_member(member: &swim::Member) -> KnownMember {
+    let status = match member.state {
+        State::Alive | State::Suspect => Status::Alive,
+        State::Dead => Status::Failed,
+        State::Left => Status::Left,
+    };
+    KnownMember { name: member.name.clone(), addr: member.addr.clone(), status }
 }

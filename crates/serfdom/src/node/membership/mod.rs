@@ -13,13 +13,14 @@ use serfdom_proto::serf::ConfigError;
 use serfdom_proto::swim::{
     self, Address, Command, CommandId, Delegate, Event as MembershipEvent, Member, Name, Outcome, Peer, Stats,
 };
+use tokio::sync::watch;
 
 use crate::config::MembershipConfig;
 use crate::driver::Driver;
 use crate::driver::diagnostics::DriverStats;
 use crate::driver::requests::{Closed, RequestQueue};
 use crate::mutex::Mutex;
-use crate::node::auto_join::AutoJoin;
+use crate::node::auto_join;
 use crate::node::endpoint::{self, Binding, Endpoint};
 use crate::node::error::{MembershipError, StartError};
 use crate::node::join::Joined;
@@ -60,6 +61,7 @@ struct Inner {
     endpoint: Endpoint,
     /// Only locked while the machine is locked.
     members: Mutex<MemberCache>,
+    members_version: watch::Receiver<u64>,
     /// Capacity of each subscriber's queue.
     event_queue: usize,
 }
@@ -114,8 +116,7 @@ impl Membership {
         let binding = endpoint::bind(config)?;
         let (member, events) = Self::run(binding, delegate, event_queue)?;
 
-        let joiner = MembershipJoiner::new(&member.inner.driver);
-        AutoJoin::new(joiner, member.inner.endpoint.clone(), join).start().await;
+        auto_join::start(member.joiner(), member.inner.endpoint.clone(), join).await;
         Ok((member, events))
     }
 
@@ -131,9 +132,16 @@ impl Membership {
 
         let (subscriber, events) = subscription::queue(event_queue, Overflow::unreported());
         let handler = MembershipHandler::new(subscriber);
+        let members_version = handler.watch_members();
         let driver = Driver::start(machine, handler, RequestQueue::new(), sockets, endpoint.runtime());
 
-        let inner = Inner { driver, endpoint, members: Mutex::new(MemberCache::default()), event_queue };
+        let inner = Inner {
+            driver,
+            endpoint,
+            members: Mutex::new(MemberCache::default()),
+            members_version,
+            event_queue,
+        };
         Ok((Self { inner: Arc::new(inner) }, events))
     }
 
@@ -148,7 +156,7 @@ impl Membership {
         addresses: impl IntoIterator<Item: AsRef<str>>,
     ) -> Result<Joined, MembershipError> {
         let targets = self.inner.endpoint.resolve(addresses).await;
-        MembershipJoiner::new(&self.inner.driver).join(targets).await
+        self.joiner().join(targets).await
     }
 
     /// Leaves the pool, and waits until the leave has been gossiped. The member keeps answering peers until
@@ -284,6 +292,10 @@ impl Membership {
     /// The address that peers use to reach this member.
     pub fn advertise_addr(&self) -> &Address {
         self.inner.endpoint.advertise_addr()
+    }
+
+    fn joiner(&self) -> MembershipJoiner {
+        MembershipJoiner::new(&self.inner.driver, self.inner.members_version.clone())
     }
 
     async fn execute(&self, make: impl FnOnce(CommandId) -> Command) -> Result<Outcome, MembershipError> {

@@ -1,18 +1,20 @@
 //! The joins of a Serf node.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 
-use serfdom_proto::serf::{Command, Node, Outcome, Status};
+use serfdom_proto::serf::{Command, Member, Node, NodeState, Outcome};
+use serfdom_proto::swim::Peer;
+use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::driver::requests::{Closed, RequestSender};
 use crate::driver::shared::SharedMachine;
-use crate::identity::NodeAddress;
-use crate::node::auto_join::{Attempt, Joiner};
+use crate::identity::{Identity, NodeAddress};
+use crate::node::auto_join::joiner::{Joiner, KnownMember, Pending};
 use crate::node::error::Error;
 use crate::node::join::{JoinTargets, Joined};
 use crate::node::serf::handler::SerfHandler;
+use crate::node::serf::member_list::MemberList;
 
 /// What a node does with the user events from before its join.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,48 +24,64 @@ pub(super) enum OldEvents {
 }
 
 /// Makes joins to addresses of the type `A`. It does not keep the node running.
-pub(super) struct SerfJoiner<A> {
+pub(super) struct SerfJoiner<I, A> {
     requests: RequestSender<SerfHandler>,
     node: Arc<SharedMachine<Node>>,
+    members: Arc<MemberList<I, A>>,
     old_events: OldEvents,
-    address_type: PhantomData<A>,
 }
 
-impl<A: NodeAddress> SerfJoiner<A> {
-    pub(super) fn new(driver: &Driver<SerfHandler>, old_events: OldEvents) -> Self {
-        Self {
-            requests: driver.requests().clone(),
-            node: driver.machine().clone(),
-            old_events,
-            address_type: PhantomData,
-        }
+impl<I: Identity, A: NodeAddress> SerfJoiner<I, A> {
+    pub(super) fn new(
+        driver: &Driver<SerfHandler>,
+        members: Arc<MemberList<I, A>>,
+        old_events: OldEvents,
+    ) -> Self {
+        Self { requests: driver.requests().clone(), node: driver.machine().clone(), members, old_events }
     }
 
-    pub(super) async fn join(&self, mut targets: JoinTargets) -> Result<Joined<A>, Error> {
-        targets.retain(|address| A::from_address(address).map(drop));
-
-        let peers = targets.peers();
-        let ignore_old = self.old_events == OldEvents::Ignore;
-        let outcome = self.requests.execute(|id| Command::Join { id, peers, ignore_old }).await?;
-        let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
-
-        let Joined { contacted, failed } = targets.finish(contacted, failed)?;
+    pub(super) async fn join(&self, targets: JoinTargets) -> Result<Joined<A>, Error> {
+        let Joined { contacted, failed } = self.attempt(targets).await?;
         let contacted = contacted.iter().filter_map(|address| A::from_address(address).ok()).collect();
         Ok(Joined { contacted, failed })
     }
 }
 
-impl<A: NodeAddress> Joiner for SerfJoiner<A> {
-    async fn attempt(&self, targets: JoinTargets) -> Attempt {
-        self.join(targets).await.into()
+impl<I: Identity, A: NodeAddress> Joiner for SerfJoiner<I, A> {
+    fn attempt(&self, mut targets: JoinTargets) -> Pending<'_, Result<Joined, Error>> {
+        targets.retain(|address| A::from_address(address).map(drop));
+        let peers = targets.peers();
+        let ignore_old = self.old_events == OldEvents::Ignore;
+
+        Box::pin(async move {
+            let outcome = self.requests.execute(|id| Command::Join { id, peers, ignore_old }).await?;
+            let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
+            Ok(targets.finish(contacted, failed)?)
+        })
     }
 
-    fn has_peers(&self) -> bool {
-        let members = self.node.read(Node::members);
-        members.iter().filter(|member| member.status == Status::Alive).count() > 1
+    fn ping(&self, peer: Peer) -> Pending<'_, bool> {
+        Box::pin(async move { self.requests.execute(|id| Command::Ping { id, peer }).await.is_ok() })
     }
 
-    async fn closed(&self) {
-        self.requests.closed().await;
+    fn members(&self) -> Vec<KnownMember> {
+        let known = |member: &Member<I, A>| KnownMember {
+            name: member.name.to_name(),
+            addr: member.addr.to_address(),
+            status: member.status,
+        };
+        self.members.get().iter().map(known).collect()
+    }
+
+    fn members_version(&self) -> watch::Receiver<u64> {
+        self.members.version()
+    }
+
+    fn is_alive(&self) -> bool {
+        !self.requests.is_closed() && self.node.read(Node::state) == NodeState::Alive
+    }
+
+    fn closed(&self) -> Pending<'_, ()> {
+        Box::pin(self.requests.closed())
     }
 }

@@ -28,6 +28,9 @@ use crate::config::Config;
 use crate::driver::Driver;
 use crate::driver::requests::Closed;
 use crate::identity::{Identity, NodeAddress, convert_name};
+use crate::node::auto_join::joiner::JoiningNode;
+use crate::node::auto_join::progress::JoinProgress;
+use crate::node::auto_join::retry::RetryJoin;
 use crate::node::endpoint::Endpoint;
 use crate::node::error::{Error, StartError};
 use crate::node::join::Joined;
@@ -161,7 +164,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// waiting, or this node is leaving or has shut down.
     pub async fn join(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> Result<Joined<A>, Error> {
         let targets = self.inner.endpoint.resolve(addresses).await;
-        SerfJoiner::new(&self.inner.driver, OldEvents::Ignore).join(targets).await
+        self.joiner(OldEvents::Ignore).join(targets).await
     }
 
     /// Like [`Serf::join`], but also delivers user events from before the join, as far as peers still have
@@ -174,7 +177,21 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         addresses: impl IntoIterator<Item: AsRef<str>>,
     ) -> Result<Joined<A>, Error> {
         let targets = self.inner.endpoint.resolve(addresses).await;
-        SerfJoiner::new(&self.inner.driver, OldEvents::Replay).join(targets).await
+        self.joiner(OldEvents::Replay).join(targets).await
+    }
+
+    /// The joins of [`Config::join`] for the agent, which reloads its addresses and has its own log lines.
+    #[doc(hidden)]
+    pub fn retry_join(
+        &self,
+        interval: Duration,
+        retries_max: u64,
+        replay: bool,
+        report: impl Fn(JoinProgress<'_>) + Send + Sync + 'static,
+    ) -> RetryJoin {
+        let old_events = if replay { OldEvents::Replay } else { OldEvents::Ignore };
+        let node = JoiningNode::new(self.joiner(old_events), self.inner.endpoint.clone(), Arc::new(report));
+        RetryJoin::of(node, interval, retries_max)
     }
 
     /// Leaves the cluster and announces it, so that peers do not consider this node failed. The node keeps
@@ -479,6 +496,10 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// The address that peers use to reach this node.
     pub fn advertise_addr(&self) -> &A {
         &self.inner.advertise
+    }
+
+    fn joiner(&self, old_events: OldEvents) -> SerfJoiner<I, A> {
+        SerfJoiner::new(&self.inner.driver, self.inner.members.clone(), old_events)
     }
 
     /// The lock for key queries: changes are exclusive, lists are shared.

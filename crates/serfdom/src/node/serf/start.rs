@@ -10,13 +10,13 @@ use crate::config::{Config, MembershipConfig};
 use crate::driver::Driver;
 use crate::driver::requests::RequestQueue;
 use crate::identity::{Identity, NodeAddress, convert_name};
-use crate::node::auto_join::AutoJoin;
+use crate::node::auto_join;
 use crate::node::endpoint::{self, Binding};
 use crate::node::error::StartError;
 use crate::node::serf::event::Event;
 use crate::node::serf::files::{self, OpenFiles};
 use crate::node::serf::handler::{Observers, SerfHandler};
-use crate::node::serf::joiner::{OldEvents, SerfJoiner};
+use crate::node::serf::joiner::OldEvents;
 use crate::node::serf::member_list::MemberList;
 use crate::node::serf::subscribers::{Subscribers, subscription};
 use crate::node::serf::types::TypeFilter;
@@ -45,8 +45,7 @@ pub(super) async fn start<I: Identity, A: NodeAddress>(
     let binding = endpoint::bind(MembershipConfig::from(config.clone()))?;
     let (serf, events) = run(name, config, files, binding)?;
 
-    let joiner = SerfJoiner::<A>::new(&serf.inner.driver, old_events);
-    AutoJoin::new(joiner, serf.inner.endpoint.clone(), join).start().await;
+    auto_join::start(serf.joiner(old_events), serf.inner.endpoint.clone(), join).await;
     Ok((serf, events))
 }
 

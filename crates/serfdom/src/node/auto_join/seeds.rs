@@ -2,17 +2,25 @@
 //! itself.
 //!
 //! The node dials its failed members. This module covers the two other cases: a seed that was down when this
-//! agent started, and a seed that has left to restart. It pings them for a while, which costs less than a
-//! join.
+//! node started, and a seed that has left to restart. It pings them for a while, which costs less than a
+//! join. In many container networks the name of a seed exists only while the seed runs. So a node without live peers
+//! also repeats failed lookups.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::future::{pending, poll_fn};
+use std::task::Poll;
+use std::time::{Duration, Instant};
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom::{Address, Error, JoinFailure, JoinFailures, Joined, Member, Name, Peer, Serf, Status};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use serfdom_proto::serf::Status;
+use serfdom_proto::swim::{Address, Name, Peer};
 
-use super::{join_quietly, on_one_line, random};
+use crate::node::auto_join::joiner::{JoiningNode, KnownMember, count_alive};
+use crate::node::auto_join::progress::JoinProgress;
+use crate::node::auto_join::random::random;
+use crate::node::error::Error;
+use crate::node::join::{JoinFailure, JoinFailures, Joined};
+use crate::resolve::ResolveError;
+use crate::runtime::timeout_at;
 
 /// Time between two rounds of pings.
 const ROUND: Duration = Duration::from_millis(500);
@@ -20,6 +28,8 @@ const ROUND: Duration = Duration::from_millis(500);
 const PINGS_PER_ROUND: f64 = 3.0;
 /// How long a seed is pinged. Afterwards only the joins of `retry_interval` remain.
 const PING_TIME: Duration = Duration::from_secs(10 * 60);
+/// Time between two lookups of a name that did not resolve. They end with [`PING_TIME`] too.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 /// Most seeds that are pinged. A host name can resolve to many addresses.
 const SEEDS_MAX: usize = 64;
 
@@ -33,17 +43,26 @@ enum Seed {
     Ignored,
 }
 
-/// The resolved join addresses of an agent.
+/// The resolved join addresses of a node.
 pub(super) struct Seeds {
-    serf: Serf,
-    replay: bool,
+    node: JoiningNode,
     seeds: BTreeMap<Address, Seed>,
+    /// The join addresses whose lookup has failed, each with the time until which it is repeated.
+    unresolved: BTreeMap<String, Instant>,
     next_round: Instant,
+    next_lookup: Instant,
 }
 
 impl Seeds {
-    pub(super) fn new(serf: &Serf, replay: bool) -> Self {
-        Self { serf: serf.clone(), replay, seeds: BTreeMap::new(), next_round: Instant::now() }
+    pub(super) fn new(node: &JoiningNode) -> Self {
+        let now = node.now();
+        Self {
+            node: node.clone(),
+            seeds: BTreeMap::new(),
+            unresolved: BTreeMap::new(),
+            next_round: now,
+            next_lookup: now + LOOKUP_INTERVAL,
+        }
     }
 
     /// Records the result of a join of all addresses.
@@ -59,6 +78,8 @@ impl Seeds {
         // A host name may resolve to other addresses each time.
         let unreached: Vec<_> = failures.iter().filter_map(unreached_address).collect();
         self.seeds.retain(|address, _| unreached.contains(&address));
+        let unresolved: Vec<_> = failures.iter().filter_map(unresolved_name).collect();
+        self.unresolved.retain(|text, _| unresolved.contains(&text));
 
         for address in contacted.iter().take(SEEDS_MAX) {
             self.seeds.insert(address.clone(), Seed::Present);
@@ -66,56 +87,64 @@ impl Seeds {
         self.note_failures(failures);
     }
 
-    /// Starts to await the unreached addresses that are not seeds yet.
+    /// Starts to await the unreached addresses and the unresolved names that are not awaited yet.
     pub(super) fn note_failures(&mut self, failures: &[JoinFailure]) {
+        let end = self.node.now() + PING_TIME;
         for address in failures.iter().filter_map(unreached_address).take(SEEDS_MAX) {
-            self.seeds.entry(address.clone()).or_insert_with(|| Seed::Awaited(Instant::now() + PING_TIME));
+            self.seeds.entry(address.clone()).or_insert(Seed::Awaited(end));
+        }
+        for text in failures.iter().filter_map(unresolved_name).take(SEEDS_MAX) {
+            self.unresolved.entry(text.clone()).or_insert(end);
         }
     }
 
     /// Waits for this time, and joins each seed that answers meanwhile.
     pub(super) async fn wait(&mut self, time: Duration) {
-        let end = deadline(time);
-        while let Ok(address) = timeout_at(end, self.next_answer()).await {
+        let end = self.node.deadline(time);
+        while let Some(address) = self.next_answer_before(end).await {
             self.join(address).await;
         }
     }
 
     /// Waits for this time, or until a seed answers. A seed ends only one such wait early.
     pub(super) async fn wait_for_answer(&mut self, time: Duration) {
-        if let Ok(address) = timeout_at(deadline(time), self.next_answer()).await {
+        if let Some(address) = self.next_answer_before(self.node.deadline(time)).await {
             self.seeds.insert(address, Seed::Ignored);
         }
     }
 
     async fn join(&mut self, address: Address) {
-        let target = match former_name(&self.serf.members(), &address) {
-            Some(name) => format!("{name}/{address}"),
-            None => address.to_string(),
-        };
+        let name = former_name(&self.node.joiner.members(), &address);
 
-        if let Err(error) = join_quietly(&self.serf, &[&target], self.replay).await {
-            log::debug!(target: "agent", "error joining: {}", on_one_line(&error));
+        if let Err(error) = self.node.join_peer(Peer { addr: address.clone(), name }).await {
+            self.node.report(JoinProgress::SeedFailed(&error));
             if let Some(seed) = self.seeds.get_mut(&address) {
-                *seed = seed.after_failed_join(Instant::now());
+                *seed = seed.after_failed_join(self.node.now());
             }
             return;
         }
 
         // A seed that is leaving still answers for a moment.
-        if status_at(&self.serf.members(), &address) != Some(Status::Left) {
-            log::info!(target: "agent", "joined {address} in the background");
+        if status_at(&self.node.joiner.members(), &address) != Some(Status::Left) {
+            self.node.report(JoinProgress::SeedJoined(&address.to_string()));
             self.seeds.insert(address, Seed::Present);
         }
     }
 
+    async fn next_answer_before(&mut self, end: Instant) -> Option<Address> {
+        let runtime = self.node.endpoint.runtime().clone();
+        timeout_at(&*runtime, end, self.next_answer()).await
+    }
+
     /// Returns the next awaited seed that answers a ping.
     async fn next_answer(&mut self) -> Address {
-        let mut changes = self.serf.watch_members();
+        let mut changes = self.node.joiner.members_version();
+        changes.mark_unchanged();
+
         loop {
-            sleep_until(self.next_round).await;
-            let members = self.serf.members();
-            let now = Instant::now();
+            self.node.endpoint.runtime().sleep_until(self.next_round).await;
+            let members = self.node.joiner.members();
+            let now = self.node.now();
             // Also limits how often a large member list is built.
             self.next_round = now + ROUND;
 
@@ -123,47 +152,62 @@ impl Seeds {
                 *seed = seed.next(status_at(&members, address), now);
             }
 
-            if !self.seeds.values().any(Seed::is_awaited) {
-                if changes.changed().await.is_none() {
-                    return std::future::pending().await;
-                }
-                continue;
-            }
-
-            let mut pings = self.ping_awaited(&members);
-            // An ack that takes longer than a round counts too, so the round waits for all pings.
-            while let Some(answer) = pings.next().await {
-                if let Some(address) = answer {
+            if self.seeds.values().any(Seed::is_awaited) {
+                if let Some(address) = self.ping_awaited(&members).await {
                     return address;
                 }
+            } else if count_alive(&members) <= 1 && self.unresolved.values().any(|end| now < *end) {
+                // A lookup can take seconds, so it must not delay pings.
+                self.look_up_unresolved(now).await;
+            } else if changes.changed().await.is_err() {
+                return pending().await;
             }
         }
     }
 
-    /// Pings the awaited seeds. The live members share the work. Yields the address of each seed that
-    /// answers.
-    fn ping_awaited(
-        &self,
-        members: &[Member],
-    ) -> FuturesUnordered<impl Future<Output = Option<Address>> + use<>> {
-        let alive = members.iter().filter(|member| member.status == Status::Alive).count();
+    /// Pings the awaited seeds. The live members share the work. Returns the first seed that answers. An ack that
+    /// takes longer than a round counts too.
+    async fn ping_awaited(&self, members: &[KnownMember]) -> Option<Address> {
+        let alive = count_alive(members);
 
-        let pings = FuturesUnordered::new();
+        let mut pings = Vec::new();
         for (address, seed) in &self.seeds {
             if seed.is_awaited() && random() * alive as f64 <= PINGS_PER_ROUND {
                 let peer = Peer { addr: address.clone(), name: former_name(members, address) };
-                pings.push(ping(self.serf.clone(), peer));
+                pings.push((address, self.node.joiner.ping(peer)));
             }
         }
-        pings
-    }
-}
 
-/// Returns the address of the peer if it answers.
-async fn ping(serf: Serf, peer: Peer) -> Option<Address> {
-    let address = peer.addr.clone();
-    serf.ping(peer).await.ok()?;
-    Some(address)
+        poll_fn(|cx| {
+            for index in (0..pings.len()).rev() {
+                let (address, ping) = &mut pings[index];
+                match ping.as_mut().poll(cx) {
+                    Poll::Ready(true) => return Poll::Ready(Some((*address).clone())),
+                    Poll::Ready(false) => drop(pings.swap_remove(index)),
+                    Poll::Pending => {}
+                }
+            }
+            if pings.is_empty() { Poll::Ready(None) } else { Poll::Pending }
+        })
+        .await
+    }
+
+    /// Repeats the failed lookups if they are due, and starts to await the addresses that they return.
+    async fn look_up_unresolved(&mut self, now: Instant) {
+        if now < self.next_lookup {
+            return;
+        }
+        self.next_lookup = now + LOOKUP_INTERVAL;
+
+        let texts: Vec<String> = self.unresolved.keys().cloned().collect();
+        let targets = self.node.endpoint.resolve(texts).await;
+        self.unresolved.retain(|text, _| !targets.has_resolved(text));
+
+        let room = SEEDS_MAX.saturating_sub(self.seeds.len());
+        for peer in targets.peers().into_iter().take(room) {
+            self.seeds.entry(peer.addr).or_insert(Seed::Awaited(now + PING_TIME));
+        }
+    }
 }
 
 impl Seed {
@@ -194,21 +238,19 @@ impl Seed {
 }
 
 /// The status of the member at an address. A live member may have taken it over from one that is gone.
-fn status_at(members: &[Member], address: &Address) -> Option<Status> {
+fn status_at(members: &[KnownMember], address: &Address) -> Option<Status> {
     members_at(members, address).map(|member| member.status).min()
 }
 
 /// The name of the member that has left this address. Pings and joins name it, because another cluster may
 /// reuse the address.
-fn former_name(members: &[Member], address: &Address) -> Option<Name> {
+fn former_name(members: &[KnownMember], address: &Address) -> Option<Name> {
     let former = members_at(members, address).find(|member| member.status == Status::Left);
     former.map(|member| member.name.clone())
 }
 
-fn members_at<'a>(members: &'a [Member], address: &'a Address) -> impl Iterator<Item = &'a Member> {
-    members
-        .iter()
-        .filter(|member| member.addr.port == address.port && member.addr.host.ip() == address.host.ip())
+fn members_at<'a>(members: &'a [KnownMember], address: &'a Address) -> impl Iterator<Item = &'a KnownMember> {
+    members.iter().filter(|member| member.addr.same_socket(address))
 }
 
 /// The address of a failed join, if no node has accepted the connection. A node that has rejected the join
@@ -220,10 +262,12 @@ fn unreached_address(failure: &JoinFailure) -> Option<&Address> {
     }
 }
 
-/// The end of a wait. A setting may exceed the range of the clock.
-fn deadline(time: Duration) -> Instant {
-    const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-    Instant::now() + time.min(YEAR)
+/// The text of a failed join, if it is valid and its lookup has failed.
+fn unresolved_name(failure: &JoinFailure) -> Option<&String> {
+    match failure {
+        JoinFailure::Resolve { address, reason: ResolveError::Lookup { .. } } => Some(address),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,91 @@
+//! Joins a cluster in the background, for as long as the agent runs. The library decides when to join. This module
+//! adds the reload of the addresses, and the agent's log lines.
+
+use std::future::pending;
+
+use serfdom::{JoinProgress, Joined, Member, RetryJoin, Serf};
+use tokio::sync::watch;
+
+use crate::config::Config;
+use crate::config::duration::GoDuration;
+use crate::core::join::{log_attempt, log_contacted, log_error, on_one_line, with_hints};
+use crate::support::text::{logged_name, printable};
+
+/// The background joins of an agent with this configuration.
+pub(crate) fn retry_join(serf: &Serf, config: &Config) -> RetryJoin {
+    let replay = config.settings.replay_on_join;
+    let interval = config.settings.retry_interval.to_std();
+    // As in HashiCorp's Serf, 0 and negative numbers mean no limit.
+    let retries_max = u64::try_from(config.settings.retry_max_attempts).unwrap_or(0);
+
+    let node = serf.clone();
+    serf.retry_join(interval, retries_max, replay, move |progress| log_progress(&node, replay, progress))
+}
+
+/// Joins the members of `retry_join`. Returns when the first join is given up; the agent must end then. A new address
+/// list takes effect at once.
+pub(crate) async fn follow_addresses(mut retry: RetryJoin, mut lists: watch::Receiver<Vec<String>>) {
+    loop {
+        let addresses = lists.borrow_and_update().clone();
+        tokio::select! {
+            () = retry.keep_joined(&addresses), if !addresses.is_empty() => return,
+            Ok(()) = lists.changed() => {}
+            else => pending().await,
+        }
+    }
+}
+
+fn log_progress(serf: &Serf, replay: bool, progress: JoinProgress<'_>) {
+    match progress {
+        JoinProgress::Joining(addresses) => {
+            log::info!(target: "agent", "Joining cluster...(replay: {replay})");
+            log_attempt(addresses, replay);
+        }
+        JoinProgress::Rejoining(addresses) => {
+            log::info!(target: "agent", "no other member is alive, joining again");
+            log_attempt(addresses, replay);
+        }
+        JoinProgress::Joined(joined) => {
+            log_contacted(joined);
+            log::info!(target: "agent", "Join completed. Synced with {} initial agents", joined.contacted.len());
+        }
+        JoinProgress::StillAlone(joined, wait) => {
+            log_contacted(joined);
+            let reason = why_still_alone(serf, joined);
+            log::info!(target: "agent", "{reason}, retrying in {}", GoDuration::from(wait));
+        }
+        JoinProgress::Failed(error, wait) => {
+            let error = with_hints(error.clone());
+            log_error(&error);
+            log::warn!(target: "agent", "Join failed: {}, retrying in {}", on_one_line(&error), GoDuration::from(wait));
+        }
+        JoinProgress::GaveUp(error) => {
+            log_error(&with_hints(error.clone()));
+            log::error!(target: "agent", "maximum retry join attempts made, exiting");
+        }
+        JoinProgress::Interrupted(error) => log_error(&with_hints(error.clone())),
+        JoinProgress::SeedJoined(address) => {
+            log::info!(target: "agent", "joined {} in the background", printable(address));
+        }
+        JoinProgress::SeedFailed(error) => {
+            log::debug!(target: "agent", "error joining: {}", on_one_line(error))
+        }
+    }
+}
+
+/// Why no other member is alive after a join that a node has answered.
+fn why_still_alone(serf: &Serf, joined: &Joined) -> String {
+    let has_answered =
+        |member: &Member| joined.contacted.iter().any(|address| address.same_socket(&member.addr));
+
+    let members = serf.members();
+    match members.iter().find(|member| member.name != *serf.name() && has_answered(member)) {
+        Some(Member { name, status, .. }) => {
+            format!(
+                "the address of '{}' answered, but that member is still {status}",
+                logged_name(name.as_bytes())
+            )
+        }
+        None => "only this node itself answered".to_owned(),
+    }
+}

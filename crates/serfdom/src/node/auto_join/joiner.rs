@@ -1,0 +1,89 @@
+//! The view of a node that its background joins have. It hides the difference between the two kinds of handles.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serfdom_proto::serf::Status;
+use serfdom_proto::swim::{Address, Name, Peer};
+use tokio::sync::watch;
+
+use crate::node::auto_join::progress::{JoinProgress, Reporter};
+use crate::node::endpoint::Endpoint;
+use crate::node::error::Error;
+use crate::node::join::{JoinTargets, Joined};
+
+/// The future of a [`Joiner`]'s method.
+pub(in crate::node) type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The operations of a node that its joins need. An implementation must not keep the node running.
+pub(in crate::node) trait Joiner: Send + Sync + 'static {
+    /// Joins the targets once.
+    fn attempt(&self, targets: JoinTargets) -> Pending<'_, Result<Joined, Error>>;
+
+    /// Whether the peer answers one ping.
+    fn ping(&self, peer: Peer) -> Pending<'_, bool>;
+
+    /// All members with any status, including the local one.
+    fn members(&self) -> Vec<KnownMember>;
+
+    /// Changes with the member list. It closes when the node stops.
+    fn members_version(&self) -> watch::Receiver<u64>;
+
+    /// Whether the node has neither begun to leave nor stopped.
+    fn is_alive(&self) -> bool;
+
+    /// Waits until the node has stopped.
+    fn closed(&self) -> Pending<'_, ()>;
+}
+
+/// The part of a member that joins depend on.
+pub(in crate::node) struct KnownMember {
+    pub(in crate::node) name: Name,
+    pub(in crate::node) addr: Address,
+    pub(in crate::node) status: Status,
+}
+
+/// A node that joins in the background, and the receiver of its reports.
+#[derive(Clone)]
+pub(in crate::node) struct JoiningNode {
+    pub(super) joiner: Arc<dyn Joiner>,
+    pub(super) endpoint: Endpoint,
+    reporter: Reporter,
+}
+
+impl JoiningNode {
+    pub(in crate::node) fn new(joiner: impl Joiner, endpoint: Endpoint, reporter: Reporter) -> Self {
+        Self { joiner: Arc::new(joiner), endpoint, reporter }
+    }
+
+    /// Resolves the addresses anew, and joins them once.
+    pub(super) async fn join(&self, addresses: &[String]) -> Result<Joined, Error> {
+        let targets = self.endpoint.resolve(addresses).await;
+        self.joiner.attempt(targets).await
+    }
+
+    /// Joins a resolved address once. The program's resolver may not accept its text.
+    pub(super) async fn join_peer(&self, peer: Peer) -> Result<Joined, Error> {
+        self.joiner.attempt(JoinTargets::of_peer(peer)).await
+    }
+
+    pub(super) fn report(&self, progress: JoinProgress<'_>) {
+        (self.reporter)(progress);
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.endpoint.runtime().now()
+    }
+
+    /// The end of a wait. A setting may exceed the range of the clock.
+    pub(super) fn deadline(&self, time: Duration) -> Instant {
+        const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+        self.now() + time.min(YEAR)
+    }
+}
+
+/// Number of members that are alive.
+pub(super) fn count_alive(members: &[KnownMember]) -> usize {
+    members.iter().filter(|member| member.status == Status::Alive).count()
+}

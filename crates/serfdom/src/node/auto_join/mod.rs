@@ -1,0 +1,57 @@
+//! The joins that a node makes by itself: at its start, and in the background. The agent uses [`retry`] too.
+
+pub(super) mod joiner;
+pub(crate) mod progress;
+mod random;
+pub(crate) mod retry;
+mod seeds;
+mod unreached;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::config::JoinConfig;
+use crate::node::auto_join::joiner::{Joiner, JoiningNode};
+use crate::node::auto_join::progress::{log_failure, log_progress};
+use crate::node::auto_join::retry::RetryJoin;
+use crate::node::endpoint::Endpoint;
+
+/// Minimum of [`JoinConfig::retry_interval`], as in the agent.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// Makes the join of a node's start. Then starts a task for the other joins, which ends with the node.
+pub(super) async fn start(joiner: impl Joiner, endpoint: Endpoint, mut config: JoinConfig) {
+    let name = endpoint.name().clone();
+    let node = JoiningNode::new(joiner, endpoint, Arc::new(move |progress| log_progress(&name, progress)));
+
+    let mut unreached = Vec::new();
+    if !config.start.is_empty() {
+        match node.join(&config.start).await {
+            Ok(joined) => unreached = joined.failed,
+            Err(error) => {
+                log_failure(node.endpoint.name(), &error);
+                config.retry.append(&mut config.start);
+            }
+        }
+    }
+    if config.retry.is_empty() && unreached.is_empty() {
+        return;
+    }
+
+    let interval = config.retry_interval.max(INTERVAL_MIN);
+    let mut retry = RetryJoin::of(node.clone(), interval, config.retry_max_attempts);
+    let retry_unreached = retry.clone().retry_unreached(unreached);
+    let keep_joined = async move {
+        if !config.retry.is_empty() {
+            retry.keep_joined(&config.retry).await;
+        }
+    };
+
+    let runtime = node.endpoint.runtime().clone();
+    runtime.spawn(Box::pin(async move {
+        tokio::select! {
+            () = node.joiner.closed() => {}
+            _ = async { tokio::join!(keep_joined, retry_unreached) } => {}
+        }
+    }));
+}
