@@ -34,7 +34,7 @@
 //! | choose timings, keys, a snapshot file | [`Config`]: start with [`Config::lan`], `wan`, `local` or `fast` |
 //! | join a cluster at the start, and retry | [`JoinConfig`] |
 //! | read settings from a file or the environment | `Settings`, with the feature `config` |
-//! | list members and their tags | [`Serf::members`], [`Serf::watch_members`], [`Serf::set_tags`] |
+//! | list members and their tags | [`Serf::members`], [`Serf::live_members`], [`Serf::watch_members`], [`Serf::set_tag`] |
 //! | avoid unreachable members, and see why one has failed | [`Serf::conditions`], [`TransitionObserver`] |
 //! | receive events | [`Serf::start`], [`Serf::subscribe`], [`Event`] |
 //! | send user events | [`Serf::user_event`] |
@@ -61,7 +61,7 @@
 //!
 //! The protocol is in the crate `serfdom-proto`, which does no I/O. The module [`proto`] has all of its types.
 //! Log lines go to the `log` crate, with the target `memberlist` for the gossip layer and `serf` for the Serf
-//! layer.
+//! layer. Lines of the protocol and of joins have the name of the local node as the key-value pair `node`.
 #![forbid(unsafe_code)]
 
 // The crate is layered. A module imports only from the layers with a lower number, and from the modules of

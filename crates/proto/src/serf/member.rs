@@ -1,11 +1,12 @@
 //! Members as reported to the driver, and the state of the local node.
 
+use alloc::string::String;
 use alloc::sync::Arc;
 
 use derive_more::Display;
 
 use crate::serf::tags::{self, Tags};
-use crate::swim::{Address, Identity, Name};
+use crate::swim::{Address, Identity, Name, Peer};
 
 /// The status of a member in the Serf layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Display)]
@@ -80,7 +81,7 @@ impl NodeState {
 /// use serfdom_proto::serf::{Member, Status};
 ///
 /// fn is_live_web_server(member: &Member) -> bool {
-///     member.status == Status::Alive && member.tags().get("role").is_some_and(|role| role == "web")
+///     member.status == Status::Alive && member.tag("role").is_some_and(|role| role == "web")
 /// }
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,6 +111,23 @@ impl<I, A> Member<I, A> {
     /// Decodes the tags on each call. If the encoding is damaged, returns the tags before the damage.
     pub fn tags(&self) -> Tags {
         tags::decode(&self.meta)
+    }
+
+    /// The value of one tag, if the member has it. To read several, call [`Member::tags`] once.
+    pub fn tag(&self, key: &str) -> Option<String> {
+        self.tags().remove(key)
+    }
+}
+
+impl From<&Member> for Peer {
+    fn from(member: &Member) -> Self {
+        Self::new(member.addr.clone(), member.name.clone())
+    }
+}
+
+impl From<&crate::swim::Member> for Peer {
+    fn from(member: &crate::swim::Member) -> Self {
+        Self::new(member.addr.clone(), member.name.clone())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use serfdom_proto::swim::{Address, Histogram, Instant, LogLimiter, Notice, Severity, Topic};
+use serfdom_proto::swim::{Address, Histogram, Instant, LogLimiter, Name, Notice, Severity, Topic};
 
 use crate::error_text;
 
@@ -32,12 +32,18 @@ pub struct DriverStats {
 /// Collects counters and log lines while the machine is locked.
 #[derive(Default)]
 pub(super) struct Diagnostics {
+    /// The name of the local node.
+    node: Name,
     stats: DriverStats,
     notices: Vec<Notice>,
     socket_errors: LogLimiter,
 }
 
 impl Diagnostics {
+    pub(super) fn new(node: Name) -> Self {
+        Self { node, ..Self::default() }
+    }
+
     pub(super) fn stats(&self) -> DriverStats {
         self.stats
     }
@@ -83,7 +89,7 @@ impl Diagnostics {
     /// Writes the queued lines. The machine must not be locked, because the logger may be the program's code.
     pub(super) fn write_log(&mut self) {
         for notice in std::mem::take(&mut self.notices) {
-            log_notice(&notice);
+            log_notice(&self.node, &notice);
         }
     }
 
@@ -95,7 +101,7 @@ impl Diagnostics {
     }
 }
 
-fn log_notice(notice: &Notice) {
+fn log_notice(node: &Name, notice: &Notice) {
     let level = match notice.severity {
         Severity::Debug => log::Level::Debug,
         Severity::Info => log::Level::Info,
@@ -103,7 +109,7 @@ fn log_notice(notice: &Notice) {
         Severity::Error => log::Level::Error,
     };
     let target = if notice.topic == Topic::Serf { "serf" } else { "memberlist" };
-    log::log!(target: target, level, "{}", notice.text);
+    log::log!(target: target, level, node:%; "{}", notice.text);
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use std::sync::mpsc::Receiver;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use serfdom_proto::swim::{CommandId, Input, Instant, Machine, Output, Reason, StreamEvent, StreamId};
+use serfdom_proto::swim::{CommandId, Input, Instant, Machine, Name, Output, Reason, StreamEvent, StreamId};
 
 use crate::clock::Clock;
 use crate::driver::alarm::Alarm;
@@ -82,16 +82,17 @@ impl<H: EventHandler> EventLoop<H> {
         subscriptions: Receiver<Subscription<H>>,
         sockets: Sockets,
         runtime: &Arc<dyn Runtime>,
+        node: &Name,
     ) -> Self {
         let clock = Clock::new(runtime);
         Self {
-            streams: Streams::new(runtime.clone(), sockets.listener, sockets.dialer),
+            streams: Streams::new(runtime.clone(), sockets.listener, sockets.dialer, node.clone()),
             datagrams: DatagramSocket::new(sockets.datagrams, clock.clone()),
             alarm: Alarm::new(runtime.clone()),
             deadline: None,
             woke_at: clock.now(),
             clock,
-            diagnostics: Diagnostics::default(),
+            diagnostics: Diagnostics::new(node.clone()),
             handler,
             subscriptions,
             callers: HashMap::new(),
@@ -223,6 +224,10 @@ impl<H: EventHandler> EventLoop<H> {
             Request::Execute { id, command, caller } => {
                 self.callers.insert(id, caller);
                 machine.handle(self.clock.now(), Input::Command(command));
+            }
+            Request::Derive { id, derive, caller } => {
+                let command = derive(machine);
+                self.run_request(machine, Request::Execute { id, command, caller });
             }
             Request::SendAndConfirm { command, done } => {
                 machine.handle(self.clock.now(), Input::Command(command));

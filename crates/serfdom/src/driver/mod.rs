@@ -19,6 +19,8 @@ mod tests;
 
 use std::sync::{Arc, mpsc};
 
+use serfdom_proto::swim::Name;
+
 use crate::driver::diagnostics::DriverStats;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::handler::{EventHandler, Subscription};
@@ -35,19 +37,21 @@ pub(crate) struct Driver<H: EventHandler> {
 }
 
 impl<H: EventHandler> Driver<H> {
-    /// Starts the task. The handler receives the first events of the machine before this returns.
+    /// Starts the task. The handler receives the first events of the machine before this returns. `node` is
+    /// the name for the log.
     pub(crate) fn start(
         machine: H::Machine,
         handler: H,
         queue: RequestQueue<H>,
         sockets: Sockets,
         runtime: &Arc<dyn Runtime>,
+        node: &Name,
     ) -> Self {
         let requests = queue.sender();
         let (subscriptions, added) = mpsc::channel();
         let machine = Arc::new(SharedMachine::new(machine));
 
-        let mut event_loop = EventLoop::new(machine.clone(), handler, queue, added, sockets, runtime);
+        let mut event_loop = EventLoop::new(machine.clone(), handler, queue, added, sockets, runtime, node);
         // The first subscriber gets the first events. Later subscribers must not get them.
         event_loop.handle_first_output();
         runtime.spawn(Box::pin(event_loop.run()));

@@ -18,6 +18,8 @@ type Command<H> = <<H as EventHandler>::Machine as Machine>::Command;
 
 type Action<H> = Box<dyn FnOnce(&mut H, &mut <H as EventHandler>::Machine) + Send>;
 
+type Derivation<H> = Box<dyn FnOnce(&<H as EventHandler>::Machine) -> Command<H> + Send>;
+
 /// Receives the result of a command.
 pub(super) type Caller<H> = oneshot::Sender<CommandResult<H>>;
 
@@ -27,6 +29,8 @@ pub(super) enum Request<H: EventHandler> {
     Send(Command<H>),
     /// A command whose result a caller waits for.
     Execute { id: CommandId, command: Command<H>, caller: Caller<H> },
+    /// Like `Execute`, for a command that depends on the state of the machine when it runs.
+    Derive { id: CommandId, derive: Derivation<H>, caller: Caller<H> },
     /// A command without a result, whose caller waits until it has run.
     SendAndConfirm { command: Command<H>, done: oneshot::Sender<()> },
     /// A function of the handler and the machine.
@@ -103,6 +107,20 @@ impl<H: EventHandler> RequestSender<H> {
     {
         let (caller, result) = oneshot::channel();
         self.push(Request::Execute { id, command, caller })?;
+        result.await.map_err(|_| Closed)?
+    }
+
+    /// Like [`Self::execute`], but `make` reads the machine. No other input runs between `make` and its command.
+    pub(crate) async fn execute_derived(
+        &self,
+        make: impl FnOnce(CommandId, &H::Machine) -> Command<H> + Send + 'static,
+    ) -> CommandResult<H>
+    where
+        H::Error: From<Closed>,
+    {
+        let id = new_command_id();
+        let (caller, result) = oneshot::channel();
+        self.push(Request::Derive { id, derive: Box::new(move |machine| make(id, machine)), caller })?;
         result.await.map_err(|_| Closed)?
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use serfdom_proto::swim::{Address, StreamEvent, StreamId};
+use serfdom_proto::swim::{Address, Name, StreamEvent, StreamId};
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -89,7 +89,7 @@ impl TaskContext {
     }
 
     /// Accepts connections until the driver stops. At most `limit` of them exist at a time.
-    pub(super) async fn accept(self, mut listener: Box<dyn Listener>, limit: usize) {
+    pub(super) async fn accept(self, mut listener: Box<dyn Listener>, limit: usize, node: Name) {
         let slots = Arc::new(Semaphore::new(limit));
         let mut backoff = Backoff::new();
 
@@ -104,7 +104,7 @@ impl TaskContext {
                     // These lines need no limit: the pauses limit repeated failures, and single ones are
                     // rare.
                     let cause = error_text::call("accept", &error);
-                    log::error!(target: "memberlist", "Error accepting TCP connection: {cause}");
+                    log::error!(target: "memberlist", node:%; "Error accepting TCP connection: {cause}");
 
                     self.report(Report::AcceptFailed).await;
                     sleep(&*self.runtime, backoff.next_pause()).await;

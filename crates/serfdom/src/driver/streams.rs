@@ -42,15 +42,16 @@ struct OpenStream {
 }
 
 impl Streams {
-    /// Starts accepting connections.
+    /// Starts accepting connections. `node` is the name for the log.
     pub(super) fn new(
         runtime: Arc<dyn Runtime>,
         listener: Box<dyn Listener>,
         dialer: Arc<dyn Dialer>,
+        node: Name,
     ) -> Self {
         let (sender, reports) = mpsc::channel(REPORTS_MAX);
         let context = TaskContext::new(sender, runtime);
-        let accepting = context.spawn(context.clone().accept(listener, ACCEPTED_MAX));
+        let accepting = context.spawn(context.clone().accept(listener, ACCEPTED_MAX, node));
 
         Self {
             reports,

@@ -175,8 +175,14 @@ impl Node {
 
         let (events, seen) = mpsc::unbounded_channel();
         let runtime = runtime::current().unwrap();
-        let driver =
-            Driver::start(Echo::default(), EchoHandler { events }, RequestQueue::new(), sockets, &runtime);
+        let driver = Driver::start(
+            Echo::default(),
+            EchoHandler { events },
+            RequestQueue::new(),
+            sockets,
+            &runtime,
+            &"echo".into(),
+        );
         Self { driver: Arc::new(driver), seen, addr }
     }
 

@@ -1,6 +1,6 @@
 //! The targets of a join, and the report about which nodes were contacted.
 
-use std::fmt;
+use std::{error, fmt};
 
 use serfdom_proto::swim::{Address, ExchangeError, Peer};
 
@@ -27,6 +27,7 @@ pub enum JoinFailure {
         /// The address as it was passed to the join.
         address: String,
         /// The error of the resolver.
+        #[source]
         reason: ResolveError,
     },
     /// The push/pull with a node failed.
@@ -35,17 +36,24 @@ pub enum JoinFailure {
         /// The resolved address of the node.
         address: Address,
         /// The error of the connection or of the exchange.
+        #[source]
         reason: ExchangeError,
     },
 }
 
 /// All failures of a join that contacted no node. The message has one line for each, as that of HashiCorp's
-/// Serf.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+/// Serf. The source is the first failure.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinFailures(
     /// The failures, in the order of the addresses.
     pub Vec<JoinFailure>,
 );
+
+impl error::Error for JoinFailures {
+    fn source(&self) -> Option<&(dyn error::Error + 'static)> {
+        Some(self.0.first()?)
+    }
+}
 
 impl fmt::Display for JoinFailures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

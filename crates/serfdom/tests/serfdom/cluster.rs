@@ -445,7 +445,13 @@ fn wildcard_address_accepts_ipv4_and_ipv6() {
 }
 
 /// A logger that stores all lines.
-struct Lines(Mutex<Vec<(String, String)>>);
+struct Lines(Mutex<Vec<Line>>);
+
+struct Line {
+    target: String,
+    node: Option<String>,
+    text: String,
+}
 
 impl log::Log for Lines {
     fn enabled(&self, _: &log::Metadata<'_>) -> bool {
@@ -453,7 +459,12 @@ impl log::Log for Lines {
     }
 
     fn log(&self, record: &log::Record<'_>) {
-        self.0.lock().unwrap().push((record.target().to_owned(), record.args().to_string()));
+        let node = record.key_values().get("node".into()).map(|node| node.to_string());
+        self.0.lock().unwrap().push(Line {
+            target: record.target().to_owned(),
+            node,
+            text: record.args().to_string(),
+        });
     }
 
     fn flush(&self) {}
@@ -462,7 +473,7 @@ impl log::Log for Lines {
 static LINES: Lines = Lines(Mutex::new(Vec::new()));
 
 #[test]
-fn log_targets_name_the_layer() {
+fn log_records_name_the_layer_and_the_node() {
     log::set_logger(&LINES).unwrap();
     log::set_max_level(log::LevelFilter::Debug);
     on_both(async || {
@@ -471,9 +482,12 @@ fn log_targets_name_the_layer() {
         within(b.join([addr(&a)])).await.unwrap_err();
         let _ = a.state();
         let lines = LINES.0.lock().unwrap();
-        let told =
-            |target: &str, text: &str| lines.iter().any(|(t, line)| t == target && line.starts_with(text));
-        assert!(told("serf", "EventMemberJoin: logging-a 127.0.0.1"));
-        assert!(told("memberlist", "failed to receive: "));
+        let is_logged = |target: &str, node: &str, text: &str| {
+            let mut of_node = lines.iter().filter(|line| line.node.as_deref() == Some(node));
+            of_node.any(|line| line.target == target && line.text.starts_with(text))
+        };
+        assert!(is_logged("serf", "logging-a", "EventMemberJoin: logging-a 127.0.0.1"));
+        assert!(is_logged("serf", "logging-b", "EventMemberJoin: logging-b 127.0.0.2"));
+        assert!(is_logged("memberlist", "logging-a", "failed to receive: "));
     });
 }

@@ -2,6 +2,7 @@
 //! The tests wait for conditions instead of sleeping.
 //! The time limit is long enough that only a failure reaches it.
 
+mod accessors;
 mod auto_join;
 mod cluster;
 mod combinations;

@@ -33,8 +33,9 @@ use crate::node::subscription::{self, Events, Overflow};
 /// user events and queries use [`Serf`](crate::Serf).
 ///
 /// This is a handle. It is cheap to clone, and all clones refer to the same member. Dropping the last one
-/// stops the member and frees its port. Peers then consider the member failed, unless it
-/// [left](Membership::leave) before. `docs/embedding.md` and the example `membership` show more.
+/// stops the member. Peers then consider the member failed, unless it [left](Membership::leave) before. Its port is
+/// free soon after the drop, or when [`Membership::shutdown`] returns.
+/// `docs/embedding.md` and the example `membership` show more.
 ///
 /// ```no_run
 /// use serfdom::{Membership, MembershipConfig, MembershipEvent};
@@ -133,7 +134,14 @@ impl Membership {
         let (subscriber, events) = subscription::queue(event_queue, Overflow::unreported());
         let handler = MembershipHandler::new(subscriber);
         let members_version = handler.watch_members();
-        let driver = Driver::start(machine, handler, RequestQueue::new(), sockets, endpoint.runtime());
+        let driver = Driver::start(
+            machine,
+            handler,
+            RequestQueue::new(),
+            sockets,
+            endpoint.runtime(),
+            endpoint.name(),
+        );
 
         let inner = Inner {
             driver,

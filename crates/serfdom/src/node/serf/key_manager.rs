@@ -108,7 +108,7 @@ impl<I: Identity, A: NodeAddress> KeyManager<'_, I, A> {
             let Some(reply) = replies.next().await else { break };
             let QueryReply::Response { from, payload } = reply else { continue };
             if let Some(warning) = report.add(from, &payload) {
-                log::warn!(target: "serf", "{}", warning.escape_debug());
+                log::warn!(target: "serf", node:% = self.serf.name(); "{}", warning.escape_debug());
             }
         }
         Ok(report)

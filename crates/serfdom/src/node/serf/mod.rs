@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_proto::serf::{Command, Coordinate, Member, Node, NodeState, Outcome, Query, Tags};
+use serfdom_proto::serf::{Command, Coordinate, Member, Node, NodeState, Outcome, Query, Status, Tags};
 use serfdom_proto::swim::{Address, CommandId, Name, Peer};
 use tokio::sync::RwLock;
 
@@ -50,7 +50,8 @@ use crate::store::flush::Flush;
 /// [`Membership`](crate::Membership).
 ///
 /// This is a handle. It is cheap to clone, and all clones refer to the same node. Dropping the last one stops
-/// the node and frees its port. Peers then consider the node failed, unless it [left](Serf::leave) before.
+/// the node. Peers then consider the node failed, unless it [left](Serf::leave) before. The node's tasks own
+/// the sockets and close them soon after the drop. To bind the port again at once, await [`Serf::shutdown`].
 /// Every call that waits fails with [`Error::Closed`] after a shutdown.
 ///
 /// `I` is the type of [names](Identity), and `A` that of [addresses](NodeAddress). The defaults are the wire
@@ -63,7 +64,7 @@ use crate::store::flush::Flush;
 /// let (serf, _events) = Serf::start(Config::lan("web-1")).await?;
 /// serf.join(["10.0.0.1", "10.0.0.2"]).await?;
 ///
-/// for member in serf.members().iter() {
+/// for member in serf.live_members() {
 ///     println!("{} at {}", member.name, member.addr);
 /// }
 /// serf.user_event("deploy", "v1.2", false).await?;
@@ -222,12 +223,21 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     /// All known members with any status, sorted by name. The list is shared, and only rebuilt after a
-    /// change.
+    /// change. Loop over `members().iter()`, or over [`Serf::live_members`].
     ///
     /// # Panics
     /// If a [callback](Serf#callbacks) of this node calls it.
     pub fn members(&self) -> Arc<[Member<I, A>]> {
         self.inner.members.get()
+    }
+
+    /// The members with the status alive, including this node, sorted by name. Each call builds the list anew. It
+    /// includes members that are [unreachable](Serf::conditions) but have not failed.
+    ///
+    /// # Panics
+    /// If a [callback](Serf#callbacks) of this node calls it.
+    pub fn live_members(&self) -> Vec<Member<I, A>> {
+        self.members().iter().filter(|member| member.status == Status::Alive).cloned().collect()
     }
 
     /// Like [`Serf::members`], with the condition of each member: whether it is unreachable, and since when and why
@@ -363,6 +373,36 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// were not gossiped in time; the node keeps gossiping them. Or the node has shut down.
     pub async fn set_tags(&self, tags: Tags) -> Result<(), Error> {
         self.execute(|id| Command::SetTags { id, tags }).await?;
+        Ok(())
+    }
+
+    /// Adds or replaces one tag of this node, and keeps the others. Concurrent calls lose no tag.
+    ///
+    /// # Errors
+    /// See [`Serf::set_tags`].
+    pub async fn set_tag(&self, key: impl Into<String>, value: impl Into<String>) -> Result<(), Error> {
+        let key = key.into();
+        let value = value.into();
+        self.change_tags(move |tags| drop(tags.insert(key, value))).await
+    }
+
+    /// Removes one tag of this node, and keeps the others. A missing tag is not an error.
+    ///
+    /// # Errors
+    /// See [`Serf::set_tags`].
+    pub async fn remove_tag(&self, key: impl Into<String>) -> Result<(), Error> {
+        let key = key.into();
+        self.change_tags(move |tags| drop(tags.remove(&key))).await
+    }
+
+    /// Reads, changes and sets the tags in one step of the driver.
+    async fn change_tags(&self, change: impl FnOnce(&mut Tags) + Send + 'static) -> Result<(), Error> {
+        let set_changed = move |id, node: &Node| {
+            let mut tags = node.tags().clone();
+            change(&mut tags);
+            Command::SetTags { id, tags }
+        };
+        self.inner.driver.requests().execute_derived(set_changed).await?;
         Ok(())
     }
 

@@ -81,7 +81,7 @@ fn run<I: Identity, A: NodeAddress>(
         SerfHandler::new(requests.sender(), subscribers, types.clone(), observers, writers, endpoint.clock());
     let changes = handler.watch_members();
 
-    let driver = Driver::start(node, handler, requests, sockets, endpoint.runtime());
+    let driver = Driver::start(node, handler, requests, sockets, endpoint.runtime(), endpoint.name());
     let members = Arc::new(MemberList::new(driver.machine().clone(), changes));
 
     let inner = Inner {
