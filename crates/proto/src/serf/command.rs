@@ -5,6 +5,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::query::{Query, QueryKey, RespondError};
+use crate::serf::request::{RequestError, RequestKey};
+use crate::serf::state::{StateError, Write};
 use crate::serf::tags::{Tags, TagsTooLong};
 use crate::serf::user_event::EventTooLong;
 use crate::swim::{self, Address, CommandId, ExchangeError, Name, Peer};
@@ -12,7 +14,7 @@ use crate::swim::{self, Address, CommandId, ExchangeError, Name, Peer};
 /// A command for a node.
 ///
 /// The caller chooses the `id`. Exactly one [`Event::Done`](super::Event::Done) with this id reports the
-/// [`Outcome`]. `CloseQuery`, `KeysStored` and `SnapshotWritten` have no outcome.
+/// [`Outcome`]. `CloseQuery`, `KeysStored`, `SnapshotWritten` and `StateStored` have no outcome.
 ///
 /// On a node that has shut down, commands end with a [`Failure`], usually [`Failure::Shutdown`].
 #[derive(Debug)]
@@ -128,6 +130,39 @@ pub enum Command {
         /// The id under which the outcome is reported.
         id: CommandId,
     },
+    /// Change the replicated state. Ends with [`Outcome::Ok`] when the write is in effect and has its copies, or with
+    /// [`Failure::State`].
+    Write {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The change.
+        write: Write,
+    },
+    /// Report the result of the write that [`Event::StoreState`](super::Event::StoreState) requested.
+    StateStored {
+        /// The error message if the addition was not stored. The disk must then have none of it.
+        result: Result<(), String>,
+    },
+    /// Send a request to one member, which may be this node. Ends with [`Outcome::Response`] or [`Failure::Request`].
+    Request {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The name of the member.
+        to: Name,
+        /// At most [`BODY_MAX`](super::BODY_MAX) bytes.
+        body: Vec<u8>,
+        /// The longest wait for the response.
+        timeout: Duration,
+    },
+    /// Answer a received request. Ends at once, with [`Outcome::Ok`] or [`Failure::Request`].
+    Reply {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The [`key`](super::Request::key) of the request.
+        key: RequestKey,
+        /// The response of at most [`BODY_MAX`](super::BODY_MAX) bytes, or the reason for a rejection.
+        response: Result<Vec<u8>, String>,
+    },
 }
 
 /// The result of a command.
@@ -156,6 +191,8 @@ pub enum Outcome {
     },
     /// The command failed.
     Failed(Failure),
+    /// A member has answered a request with this body.
+    Response(Vec<u8>),
 }
 
 /// Why a command failed. Nothing was changed or sent, unless the variant says otherwise. Messages that operators see
@@ -205,4 +242,10 @@ pub enum Failure {
     /// The gossip layer rejected the new tags, or a ping was not answered.
     #[error(transparent)]
     Gossip(swim::Failure),
+    /// The replicated state cannot be read or written.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// A request has no response, or a response was not sent.
+    #[error(transparent)]
+    Request(#[from] RequestError),
 }

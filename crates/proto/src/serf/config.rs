@@ -6,6 +6,7 @@ use crate::sealed::NonExhaustive;
 use crate::serf::names::{NameError, validate_name};
 use crate::serf::policy::Policies;
 use crate::serf::snapshot::Snapshot;
+use crate::serf::state::Stored;
 use crate::serf::tags::{self, Tags, TagsTooLong};
 use crate::serf::user_event::USER_EVENT_MAX;
 
@@ -109,6 +110,9 @@ pub struct Config {
     /// its members until one answers, for up to [`Config::reconnect_timeout`]. [`super::Node::config`]
     /// returns `None` here.
     pub snapshot: Option<Snapshot>,
+    /// What the driver's disk has of the replicated state. With `Some`, the driver must answer each
+    /// [`crate::serf::Event::StoreState`]. [`super::Node::config`] returns `None` here.
+    pub stored_state: Option<Stored>,
     /// Callbacks that accept or reject members, and make other decisions.
     pub policies: Policies,
     #[doc(hidden)]
@@ -152,6 +156,7 @@ impl Config {
             disable_coordinates: false,
             report_transitions: false,
             snapshot: None,
+            stored_state: None,
             policies: Policies::default(),
             _non_exhaustive: NonExhaustive,
         }

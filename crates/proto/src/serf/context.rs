@@ -9,6 +9,7 @@ use crate::serf::event::Event;
 use crate::serf::member::NodeState;
 use crate::serf::output::broadcast::{QueueKind, Queues, depth_max};
 use crate::serf::output::outbox::Outbox;
+use crate::serf::output::streams::{StreamMessage, Streams};
 use crate::serf::stats::Stats;
 use crate::serf::tags::Tags;
 use crate::swim::{
@@ -20,6 +21,14 @@ use crate::wire::Malformed;
 #[derive(Debug)]
 pub(crate) struct Datagram {
     pub(crate) to: Peer,
+    pub(crate) message: Vec<u8>,
+}
+
+/// A change of the replicated state, for gossip.
+#[derive(Debug)]
+pub(crate) struct StateGossip {
+    /// The message replaces a queued one with the same subject.
+    pub(crate) subject: Option<Name>,
     pub(crate) message: Vec<u8>,
 }
 
@@ -35,7 +44,9 @@ pub(crate) struct Context {
     pub(crate) stats: Stats,
     pub(crate) outbox: Outbox,
     pub(crate) queues: Queues,
+    pub(crate) streams: Streams,
     datagrams: Vec<Datagram>,
+    state_gossip: Vec<StateGossip>,
     limiter: TopicLimiter,
 }
 
@@ -50,7 +61,9 @@ impl Context {
             stats: Stats::default(),
             outbox,
             queues: Queues::default(),
+            streams: Streams::default(),
             datagrams: Vec::new(),
+            state_gossip: Vec::new(),
             limiter: TopicLimiter::default(),
         }
     }
@@ -140,6 +153,39 @@ impl Context {
 
     pub(crate) fn take_datagrams(&mut self) -> Vec<Datagram> {
         mem::take(&mut self.datagrams)
+    }
+
+    /// Queues a message for a stream. A failure is reported with the ID `request`, unless that is 0. Returns false if
+    /// too many messages wait.
+    pub(crate) fn send_reliably(&mut self, to: Peer, bytes: Vec<u8>, request: u64) -> bool {
+        let is_queued = self.streams.push(StreamMessage { to, bytes, request });
+        if !is_queued {
+            self.stats.dropped_stream_messages += 1;
+            self.notice(
+                Severity::Warn,
+                Topic::Limit,
+                format_args!("message dropped: too many wait for a stream"),
+            );
+        }
+        is_queued
+    }
+
+    /// Queues a message for a datagram if it fits, and else for a stream. Its loss is not reported.
+    pub(crate) fn send_any_size(&mut self, to: Peer, message: Vec<u8>) {
+        if message.len() <= self.queues.room() {
+            self.send(to, message);
+        } else {
+            self.send_reliably(to, message, 0);
+        }
+    }
+
+    /// Queues a message for gossip among the members that exchange state.
+    pub(crate) fn gossip_state(&mut self, subject: Option<Name>, message: Vec<u8>) {
+        self.state_gossip.push(StateGossip { subject, message });
+    }
+
+    pub(crate) fn take_state_gossip(&mut self) -> Vec<StateGossip> {
+        mem::take(&mut self.state_gossip)
     }
 
     /// Queues a message for gossip. One that does not fit in a datagram is dropped: it would stay queued

@@ -10,7 +10,9 @@ use crate::serf::command::Outcome;
 use crate::serf::condition::Transition;
 use crate::serf::member::{Member, Status};
 use crate::serf::query::{QueryEvent, QueryKey, QueryOutcome, QueryReply};
+use crate::serf::request::Request;
 use crate::serf::snapshot::Write;
+use crate::serf::state::Stored;
 use crate::swim::{Address, CommandId, Identity, Name, Notice};
 use crate::wire::Key;
 
@@ -67,6 +69,15 @@ pub enum Event {
     Notice(Notice),
     /// A member has changed, and [`crate::serf::Config::report_transitions`] is set.
     Transition(Box<Transition>),
+    /// The shared value with this key was set, changed or deleted.
+    ValueChanged(Name),
+    /// The state of the member with this name has changed, appeared or disappeared.
+    MemberStateChanged(Name),
+    /// The driver must store this addition durably, and answer with [`crate::serf::Command::StateStored`]. The next one
+    /// follows only after that. Only nodes with [`crate::serf::Config::stored_state`] report this.
+    StoreState(Box<Stored>),
+    /// A member waits for a response. The driver should answer with [`crate::serf::Command::Reply`].
+    Request(Request),
 }
 
 /// The same change of one or more members. Without coalescing there is always exactly one member.

@@ -21,6 +21,7 @@ use crate::serf::delivery::duplicates::Delivery;
 use crate::serf::delivery::early::EarlyMessages;
 use crate::serf::event::{Event, MemberChange, MemberEventKind};
 use crate::serf::events::{Events, NewEvent, check_length};
+use crate::serf::extension::{self, Header};
 use crate::serf::flapping::Flapping;
 use crate::serf::joins::{JoinRequest, Joins};
 use crate::serf::keys::operation::KeyOperation;
@@ -33,13 +34,19 @@ use crate::serf::members::table::Record;
 use crate::serf::members::{LeaveOutcome, Members, admission, left_members};
 use crate::serf::message::{Certificate, Exchange, decode, encode};
 use crate::serf::output::broadcast::QueueKind;
+use crate::serf::output::streams::OpenStream;
 use crate::serf::persistence::{Persistence, repair_clocks};
 use crate::serf::queries::outgoing::Requester;
 use crate::serf::queries::{InternalQuery, Queries, Receipt, log_respond_error};
 use crate::serf::query::{Query, QueryKey};
 use crate::serf::recovery::Recovery;
+use crate::serf::replication;
+use crate::serf::replication::replica::{Cluster, Replica, Set};
+use crate::serf::request::RequestKey;
+use crate::serf::requests::{self, NewRequest, Requests};
 use crate::serf::snapshot::Snapshot;
 use crate::serf::snapshot::record::Clock;
+use crate::serf::state::{StateError, Write};
 use crate::serf::stats::Gauges;
 use crate::swim::{
     self, Address, Backlog, Claim, CommandId, Delegate, ExchangeError, Finding, Gossip, Identity, Instant,
@@ -67,6 +74,8 @@ pub(crate) struct Layer {
     /// None if coordinates are disabled.
     coordinates: Option<CoordinateTracker>,
     persistence: Persistence,
+    replica: Replica,
+    requests: Requests,
 }
 
 impl Layer {
@@ -76,20 +85,26 @@ impl Layer {
         let coordinate_seed = if config.disable_coordinates { None } else { Some(rng.seed()) };
         let hash_seed = rng.next_u64();
 
+        let stored_state = config.stored_state.take();
+        let mut cx = Context::new(config, rng, now);
+        let config = cx.config();
+
         let mut layer = Self {
             members: Members::new(hash_seed),
             flapping: Flapping::default(),
             conflict: NameConflict::default(),
             joins: Joins::default(),
             recovery: Recovery::default(),
-            cutoff: Cutoff::new(&config),
+            cutoff: Cutoff::new(config),
             early: EarlyMessages::default(),
-            events: Events::new(&config, hash_seed),
-            queries: Queries::new(&config, hash_seed),
+            events: Events::new(config, hash_seed),
+            queries: Queries::new(config, hash_seed),
             key_queries: KeyQueries::default(),
             coordinates: coordinate_seed.map(|seed| CoordinateTracker::new(Rng::from_seed(seed), hash_seed)),
             persistence: Persistence::default(),
-            cx: Context::new(config, rng, now),
+            replica: Replica::new(&mut cx, stored_state),
+            requests: Requests::default(),
+            cx,
         };
         if let Some(snapshot) = snapshot {
             layer.restore(snapshot);
@@ -139,6 +154,27 @@ impl Layer {
         &self.persistence
     }
 
+    pub(crate) fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// The replica, if it has caught up with this set.
+    pub(crate) fn caught_up_replica(&self, set: Set) -> Result<&Replica, StateError> {
+        self.replica.check_caught_up(&self.cx, self.members.table(), self.cluster(), set)?;
+        Ok(&self.replica)
+    }
+
+    fn cluster(&self) -> Cluster {
+        let is_joining = self.joins.running().is_some();
+        if is_joining || self.recovery.awaits_state(&self.cx, self.members.table()) {
+            Cluster::Incomplete
+        } else if self.recovery.first_state().is_merged() {
+            Cluster::Complete
+        } else {
+            Cluster::None
+        }
+    }
+
     #[cfg(test)]
     pub(crate) fn queries(&self) -> &Queries {
         &self.queries
@@ -160,7 +196,7 @@ impl Layer {
     pub(crate) fn gauges(&self, gossip: &Gossip) -> Gauges {
         let table = self.members.table();
         let queues = &self.cx.queues;
-        Gauges {
+        self.replica.add_gauges(Gauges {
             members: table.len(),
             leaving: table.count(Status::Leaving),
             failed: table.count(Status::Failed),
@@ -181,7 +217,8 @@ impl Layer {
             gossip_queue: gossip.queued(),
             encrypted: !gossip.keyring().is_empty(),
             coordinate_resets: self.coordinates().map(CoordinateTracker::resets),
-        }
+            ..Gauges::default()
+        })
     }
 
     fn clocks(&self) -> Times {
@@ -196,6 +233,7 @@ impl Layer {
         self.cutoff.make_final();
         self.members.add_silently(self.cx.now(), members);
         self.recovery.state_merged(self.cx.now(), self.members.table(), Listing::ThisNode);
+        self.replica.found_cluster();
     }
 
     fn member_joined(&mut self, member: &swim::Member) {
@@ -251,6 +289,7 @@ impl Layer {
     fn set_reachability(&mut self, name: &Name, cause: Cause) {
         let has_changed = self.members.set_reachability(&mut self.cx, name.as_bytes(), cause);
         if has_changed {
+            self.replica.member_changed(&mut self.cx, self.members.table(), name);
             self.report_transition(TransitionKind::State, name, None);
         }
     }
@@ -276,7 +315,9 @@ impl Layer {
         let name = &change.identity.name;
         if change.is_departure() {
             self.queries.stop_waiting_for(cx, name);
+            self.requests.stop_waiting_for(cx, name);
         }
+        self.replica.member_changed(cx, self.members.table(), name);
 
         self.members.log_change(cx, change);
         self.persistence.record_member(cx, self.members.table(), change);
@@ -349,6 +390,10 @@ impl Layer {
     /// Passes a message to its part. New messages are forwarded byte for byte, which preserves fields of
     /// later versions.
     fn route(&mut self, from: &Address, certificate: Certificate<'_>, bytes: &[u8]) -> Result<(), Malformed> {
+        if let Some(kind) = bytes.first().and_then(|byte| extension::Kind::try_from(*byte).ok()) {
+            return self.route_extension(from, certificate, kind, bytes);
+        }
+
         let (kind, body) = MessageKind::split(bytes)?;
         let room = self.cx.queues.room();
         let length_max = match kind {
@@ -399,6 +444,40 @@ impl Layer {
             self.cx.broadcast(queue, bytes, None, Origin::at(from));
         }
         Ok(())
+    }
+
+    /// Passes a message that HashiCorp's Serf does not have to its part.
+    fn route_extension(
+        &mut self,
+        from: &Address,
+        certificate: Certificate<'_>,
+        kind: extension::Kind,
+        bytes: &[u8],
+    ) -> Result<(), Malformed> {
+        let is_request = matches!(kind, extension::Kind::Request | extension::Kind::Response);
+        let length_max = if is_request { requests::MESSAGE_MAX } else { replication::messages::MESSAGE_MAX };
+        if bytes.len() > length_max {
+            return Err(Malformed::TooLong(bytes.len()));
+        }
+
+        let body = &mut Reader::new(&bytes[1..]);
+        let header = Header::read(body)?;
+        if certificate.is_some_and(|certificate| !certificate.carries(header.from)) {
+            self.cx.stats.refused_claims += 1;
+            let text = format_args!(
+                "message refused: the certificate lacks the name '{}' from={from}",
+                LoggedName(header.from)
+            );
+            self.cx.notice(Severity::Warn, Topic::RefusedClaim, text);
+            return Ok(());
+        }
+
+        let table = self.members.table();
+        if is_request {
+            self.requests.receive(&mut self.cx, table, from, kind, header, body)
+        } else {
+            self.replica.receive(&mut self.cx, table, kind, header, body)
+        }
     }
 
     /// Holds a user event or a query of another node if this node has yet to join. Returns whether it did.
@@ -502,6 +581,9 @@ impl Layer {
         }
 
         let listing = self.cutoff.listing(self.cx.name(), &state);
+        if !self.recovery.first_state().is_merged() {
+            self.first_state_arrives(listing, exchange);
+        }
         self.recovery.state_merged(self.cx.now(), self.members.table(), listing);
 
         self.members.merge_clock(&state, exchange);
@@ -514,6 +596,16 @@ impl Layer {
         let record = |admission| self.persistence.record_message(Clock::Event, admission);
         self.events.merge_events(&mut self.cx, &self.cutoff, &state, record);
         self.release_early_messages();
+    }
+
+    fn first_state_arrives(&mut self, listing: Listing, exchange: Exchange) {
+        // A node that has expected no cluster, and is joined by a single new node, has missed nothing.
+        let expects_cluster =
+            self.cx.config().awaits_join || self.recovery.is_rejoining() || exchange.is_initiated;
+        if !expects_cluster && listing == Listing::Neither && self.members.table().len() == 2 {
+            self.replica.found_cluster();
+        }
+        self.replica.joined(&mut self.cx);
     }
 
     fn merge_members(&mut self, state: &PushPull<'_>) {
@@ -619,6 +711,38 @@ impl Layer {
         self.queries.respond(&mut self.cx, self.members.table(), key, payload).map_err(Failure::Respond)
     }
 
+    pub(crate) fn write(&mut self, id: CommandId, write: Write) {
+        let cluster = self.cluster();
+        self.replica.write(&mut self.cx, self.members.table(), cluster, id, write);
+    }
+
+    pub(crate) fn state_stored(&mut self, result: Result<(), String>) {
+        self.replica.stored(&mut self.cx, result);
+    }
+
+    pub(crate) fn send_request(&mut self, id: CommandId, request: NewRequest<'_>) -> Result<(), Failure> {
+        self.requests.send(&mut self.cx, self.members.table(), id, request).map_err(Failure::Request)
+    }
+
+    pub(crate) fn reply(&mut self, key: RequestKey, response: Result<&[u8], &str>) -> Result<(), Failure> {
+        self.requests.respond(&mut self.cx, key, response).map_err(Failure::Request)
+    }
+
+    /// Handles the end of the stream of a message.
+    pub(crate) fn stream_ended(&mut self, stream: &OpenStream, outcome: swim::Outcome) {
+        self.cx.streams.close(stream);
+        if let swim::Outcome::Failed(swim::Failure::Stream(error)) = outcome {
+            self.replica.request_failed(&mut self.cx, stream.request);
+            self.requests.request_failed(&mut self.cx, stream.request, error);
+        }
+    }
+
+    /// Does the work on the replicated state that an input has caused, or that is due.
+    pub(crate) fn advance_replica(&mut self) {
+        let cluster = self.cluster();
+        self.replica.advance(&mut self.cx, self.members.table(), cluster);
+    }
+
     /// Runs the received key queries on the keyring of the gossip layer.
     pub(crate) fn run_key_queries(&mut self, gossip: &mut Gossip) {
         for query in self.key_queries.take() {
@@ -662,6 +786,8 @@ impl Layer {
         self.cx.set_state(NodeState::Shutdown);
         self.finish();
         self.queries.close_all(&mut self.cx);
+        self.replica.cancel(&mut self.cx);
+        self.requests.cancel(&mut self.cx);
     }
 
     // Peers that the node contacts for a part, and the results
@@ -727,6 +853,8 @@ impl Layer {
             Deadline::of(self.cx.queues.next_check(), Reason::Queue),
             Deadline::of(self.cx.outbox.due(), Reason::Queue),
             Deadline::of(self.queries.next_timeout(), Reason::Command),
+            Deadline::of(self.requests.next_timeout(), Reason::Command),
+            Deadline::of(self.replica.next_deadline(self.cx.now()), Reason::State),
             Deadline::of(next_task, Reason::Command),
             Deadline::of(self.persistence.next_write(), Reason::Record),
         ])
@@ -757,6 +885,7 @@ impl Layer {
             cx.prune_queues(table.len());
         }
         cx.outbox.flush_due(cx.now());
+        self.requests.remove_expired(cx);
 
         while let Some(requester) = self.queries.end_next_expired(cx) {
             if requester == Requester::NameConflict {
@@ -878,6 +1007,14 @@ impl Delegate for Layer {
 
     fn detects_unreachable(&self, member: &Identity) -> bool {
         mark::has_reachability(&member.meta)
+    }
+
+    fn reads_state(&self, member: &Identity) -> bool {
+        mark::has_state(&member.meta)
+    }
+
+    fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {
+        self.replica.digests_for_probe(&mut self.cx, self.members.table(), target)
     }
 
     fn ack_payload(&mut self, out: &mut Vec<u8>) -> bool {

@@ -15,13 +15,16 @@ use crate::swim::{Severity, Topic};
 const MAGIC: [u8; 2] = [0xc1, b'S'];
 /// The node observes members on request, and passes on reports of unreachable members.
 const REACHABILITY: u8 = 1;
+/// The node exchanges replicated state, and accepts requests.
+const STATE: u8 = 2;
 /// In older versions of the Serf protocol, all bytes of the meta data are the role.
 const MARK_SINCE: u8 = 3;
 
 /// The meta data of a node with these tags. Tags that leave no room get no mark.
 pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong> {
     let mut meta = tags::encode(config.protocol_version, tags)?;
-    let mark = [MAGIC[0], MAGIC[1], REACHABILITY];
+    let capabilities = if config.gossip.observers > 0 { REACHABILITY | STATE } else { STATE };
+    let mark = [MAGIC[0], MAGIC[1], capabilities];
 
     if is_wanted(config) && meta.len() + mark.len() <= META_MAX {
         meta.extend(mark);
@@ -30,16 +33,17 @@ pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong>
 }
 
 fn is_wanted(config: &Config) -> bool {
-    config.protocol_version >= MARK_SINCE && config.gossip.observers > 0
+    config.protocol_version >= MARK_SINCE
 }
 
 /// Logs a warning if the meta data of this node has no room for the mark.
 pub(super) fn warn_if_missing(cx: &mut Context, meta: &[u8]) {
-    if is_wanted(cx.config()) && !has_reachability(meta) {
+    if is_wanted(cx.config()) && !has_state(meta) {
         let len = meta.len();
         let max = META_MAX - MAGIC.len() - 1;
         let text = format_args!(
-            "the tags take {len} bytes, so this node lists no member as unreachable: shorten them to {max} bytes"
+            "the tags take {len} bytes, so this node lists no member as unreachable and exchanges no state: \
+             shorten them to {max} bytes"
         );
         cx.notice(Severity::Warn, Topic::Config, text);
     }
@@ -47,8 +51,17 @@ pub(super) fn warn_if_missing(cx: &mut Context, meta: &[u8]) {
 
 /// Whether a member with this meta data takes part in the detection of unreachable members.
 pub(super) fn has_reachability(meta: &[u8]) -> bool {
+    has(meta, REACHABILITY)
+}
+
+/// Whether a member with this meta data exchanges replicated state, and accepts requests.
+pub(super) fn has_state(meta: &[u8]) -> bool {
+    has(meta, STATE)
+}
+
+fn has(meta: &[u8], capability: u8) -> bool {
     let Some((capabilities, rest)) = meta.split_last() else { return false };
-    rest.ends_with(&MAGIC) && capabilities & REACHABILITY != 0
+    rest.ends_with(&MAGIC) && capabilities & capability != 0
 }
 
 #[cfg(test)]

@@ -15,12 +15,13 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `names`, `tags`, `member`, `condition`, `stats`, `pattern`, `query`, `user_event` | plain public types |
+//! | `names`, `tags`, `member`, `condition`, `stats`, `pattern`, `query`, `request`, `state`, `user_event` | plain public types |
 //! | `snapshot`, `policy`, `config`, `command`, `event` | the file format, and the interface of a node |
 //! | `lamport`, `message`, `mark`, `deadline` | helpers without state of a node |
 //! | `output`, `context` | time, settings, randomness, counters, broadcast queues and events |
 //! | `delivery`, `joins` | which user events and queries are new; the join commands |
 //! | `members` | the member table, intents, reaping and name conflicts |
+//! | `extension`, `replication`, `requests` | replicated state and requests, between members with the mark |
 //! | `events`, `queries`, `keys`, `coordinate`, `flapping`, `recovery`, `persistence`, `tasks` | the other parts |
 //! | `layer` | routes messages, notifications, full states and deadlines to the parts |
 //! | `node` | routes inputs and commands to the two layers |
@@ -34,6 +35,7 @@ mod deadline;
 mod delivery;
 mod event;
 mod events;
+mod extension;
 mod flapping;
 mod joins;
 mod keys;
@@ -52,7 +54,11 @@ mod policy;
 mod queries;
 mod query;
 mod recovery;
+mod replication;
+mod request;
+mod requests;
 pub mod snapshot;
+pub mod state;
 mod stats;
 pub(crate) mod tags;
 mod tasks;
@@ -74,6 +80,7 @@ pub use node::Node;
 pub use pattern::{PATTERN_MAX, Pattern, PatternError};
 pub use policy::{PING_PAYLOAD_MAX, PingPolicy, Policies};
 pub use query::{INTERNAL_PREFIX, Query, QueryEvent, QueryKey, QueryOutcome, QueryReply, RespondError};
+pub use request::{BODY_MAX, Request, RequestError, RequestKey};
 pub use stats::{Gauges, Stats};
 pub use tags::{META_MAX, Tags, TagsTooLong};
 pub use user_event::{EventTooLong, USER_EVENT_MAX};

@@ -2,6 +2,7 @@
 //!
 //! The node routes inputs and commands to the two layers. It runs the tasks that need both of them.
 
+use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
@@ -24,6 +25,9 @@ use crate::serf::member::{Member, NodeState};
 use crate::serf::members::table::{Record, Table};
 use crate::serf::queries::outgoing::Requester;
 use crate::serf::queries::{cluster_size, default_timeout};
+use crate::serf::replication::replica::Set;
+use crate::serf::requests::NewRequest;
+use crate::serf::state::{Entry, MemberState, StateError};
 use crate::serf::stats::{Gauges, Stats};
 use crate::serf::tags::Tags;
 use crate::serf::tasks::leave::PendingLeave;
@@ -164,6 +168,60 @@ impl Node {
         self.member(self.name().as_bytes())
     }
 
+    /// The shared value of a key. `None` if the key does not exist, or is deleted.
+    ///
+    /// # Errors
+    ///
+    /// [`StateError::NotCaughtUp`] or [`StateError::Unmarked`] if this node may lack values of its cluster.
+    pub fn value(&self, key: &str) -> Result<Option<&Entry>, StateError> {
+        Ok(self.layer.caught_up_replica(Set::Values)?.value(key))
+    }
+
+    /// The shared values whose keys begin with `prefix`, sorted by key.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Node::value`].
+    pub fn values<'a>(&'a self, prefix: &'a str) -> Result<impl Iterator<Item = &'a Entry>, StateError> {
+        Ok(self.layer.caught_up_replica(Set::Values)?.values(prefix))
+    }
+
+    /// The state of a live member, which may be empty. `None` if no such member is alive or leaving.
+    ///
+    /// # Errors
+    ///
+    /// [`StateError::NotCaughtUp`] or [`StateError::Unmarked`] if this node may lack states of its peers.
+    pub fn member_state(&self, name: &[u8]) -> Result<Option<MemberState>, StateError> {
+        let replica = self.layer.caught_up_replica(Set::MemberStates)?;
+        Ok(if self.table().is_present(name) { Some(replica.member_state(name)) } else { None })
+    }
+
+    /// The members that are alive or leaving, each with its state, sorted by name.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Node::member_state`].
+    pub fn member_states(&self) -> Result<Vec<(Member, MemberState)>, StateError> {
+        let replica = self.layer.caught_up_replica(Set::MemberStates)?;
+        let present = self.table().iter().filter(|record| record.status().is_present());
+
+        let mut states: Vec<_> = present
+            .map(|record| (record.to_member(), replica.member_state(record.name().as_bytes())))
+            .collect();
+        states.sort_unstable_by(|(a, _), (b, _)| a.name.cmp(&b.name));
+        Ok(states)
+    }
+
+    /// The state of this node.
+    pub fn local_state(&self) -> MemberState {
+        self.layer.replica().member_state(self.name().as_bytes())
+    }
+
+    /// Hashes of all shared values, and of the states of all live members. Nodes that agree have the same digests.
+    pub fn state_digests(&self) -> [u64; 2] {
+        [Set::Values, Set::MemberStates].map(|set| self.layer.replica().digest(set))
+    }
+
     /// Timeout of queries that do not set one. It grows with the number of members.
     pub fn default_query_timeout(&self) -> Duration {
         default_timeout(self.config(), cluster_size(self.table()))
@@ -281,6 +339,9 @@ impl Node {
             | Command::UserEvent { id, .. }
             | Command::Query { id, .. }
             | Command::Respond { id, .. }
+            | Command::Write { id, .. }
+            | Command::Request { id, .. }
+            | Command::Reply { id, .. }
                 if self.state() == NodeState::Shutdown =>
             {
                 self.cx_mut().fail(id, Failure::Shutdown);
@@ -303,6 +364,17 @@ impl Node {
                 let result = self.layer.respond(key, &payload);
                 self.report_result(id, result);
             }
+            Command::Write { id, write } => self.layer.write(id, write),
+            Command::Request { id, to, body, timeout } => {
+                if let Err(failure) = self.layer.send_request(id, NewRequest { to, body: &body, timeout }) {
+                    self.cx_mut().fail(id, failure);
+                }
+            }
+            Command::Reply { id, key, response } => {
+                let result = self.layer.reply(key, response.as_deref().map_err(String::as_str));
+                self.report_result(id, result);
+            }
+            Command::StateStored { result } => self.layer.state_stored(result),
             Command::KeysStored { key, result } => self.layer.keys_stored(key, result),
             Command::SnapshotWritten { done } => self.layer.snapshot_written(done),
         }
@@ -476,6 +548,7 @@ impl Node {
                     self.start_push_pull(Task::Reconnect, vec![peer]);
                 }
             }
+            (Task::Stream(stream), outcome) => self.layer.stream_ended(&stream, outcome),
             (Task::PingWinner, outcome) => self.layer.winner_ping_ended(&outcome),
             (Task::GossipLeave, outcome) => {
                 if let Failed(err) = outcome {
@@ -526,6 +599,21 @@ impl Node {
         self.layer.next_deadline(next_task)
     }
 
+    /// Passes the messages for single peers, and the gossip of state, to the gossip layer.
+    fn send_queued(&mut self) {
+        let now = self.cx().now();
+        for datagram in self.cx_mut().take_datagrams() {
+            self.gossip.send_user(&datagram.to, &datagram.message);
+        }
+        for change in self.cx_mut().take_state_gossip() {
+            self.gossip.gossip_state(now, change.subject, &change.message);
+        }
+        while let Some((message, stream)) = self.cx_mut().streams.open_next() {
+            let id = self.tasks.insert(Task::Stream(stream), None);
+            self.gossip.send_bulk(now, id, message.to, &message.bytes);
+        }
+    }
+
     /// Runs the work that an input has queued, updates the deadlines, and wakes the gossip layer.
     fn after_input(&mut self) {
         if self.state() == NodeState::Shutdown {
@@ -541,9 +629,8 @@ impl Node {
             self.start_bare_ping(Task::PingWinner, winner);
         }
         self.layer.run_key_queries(&mut self.gossip);
-        for datagram in self.cx_mut().take_datagrams() {
-            self.gossip.send_user(&datagram.to, &datagram.message);
-        }
+        self.layer.advance_replica();
+        self.send_queued();
         for id in self.cx_mut().queues.finished() {
             self.broadcast_ended(id);
         }

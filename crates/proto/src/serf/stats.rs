@@ -88,6 +88,28 @@ pub struct Stats {
     pub snapshot_failures: u64,
     /// Joined members whose name or address the snapshot file cannot store. Each join counts.
     pub snapshot_refused: u64,
+    /// Writes of replicated state by this node that have taken effect.
+    pub state_writes: u64,
+    /// Additions to the replicated state that the driver could not store.
+    pub state_store_failures: u64,
+    /// Repairs of replicated state that this node has begun.
+    pub state_repairs: u64,
+    /// Repairs that have ended early, because their peer failed or was too slow.
+    pub state_repairs_failed: u64,
+    /// Entries of peers that this node had already, and replies that it did not wait for. Gossip repeats each entry.
+    pub state_outdated: u64,
+    /// Entries of peers that were invalid, or exceeded a limit.
+    pub state_refused: u64,
+    /// Former or false states of this node that it has replaced.
+    pub state_refuted: u64,
+    /// Requests that this node has sent to single members.
+    pub requests_sent: u64,
+    /// Requests that this node has reported to its driver.
+    pub requests_received: u64,
+    /// Requests that were rejected, because too many were waiting for a response.
+    pub requests_refused: u64,
+    /// Messages that were dropped, because too many were waiting for a stream.
+    pub dropped_stream_messages: u64,
 }
 
 /// Gauges of a node.
@@ -130,6 +152,12 @@ pub struct Gauges {
     pub query_queue: usize,
     /// Queued broadcasts of the gossip layer.
     pub gossip_queue: usize,
+    /// Keys of shared values, including deleted ones.
+    pub shared_keys: usize,
+    /// Bytes of the shared keys and values.
+    pub shared_bytes: usize,
+    /// Live members that have set a state.
+    pub member_states: usize,
     /// Whether gossip is encrypted.
     pub encrypted: bool,
     /// How often the network coordinate became invalid and was reset to the origin. None if coordinates are disabled.

@@ -98,6 +98,17 @@ pub trait Delegate {
         false
     }
 
+    /// Whether a member reads the replicated state of the Serf layer.
+    #[doc(hidden)]
+    fn reads_state(&self, member: &Identity) -> bool {
+        false
+    }
+
+    /// A message for the target of a probe, which travels in the datagram of the ping.
+    fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {
+        None
+    }
+
     /// Appends the payload of the ack to a direct ping. Returns false for no payload.
     fn ack_payload(&mut self, out: &mut Vec<u8>) -> bool {
         false

@@ -20,7 +20,8 @@ use crate::swim::detector::recovery::{AccusingPeer, Recovery, stream_ping_sender
 use crate::swim::detector::responder::{Responder, admit_ping};
 use crate::swim::detector::round_trips::RoundTrips;
 use crate::swim::dissemination::disseminator::Disseminator;
-use crate::swim::dissemination::reports::ReportQueue;
+use crate::swim::dissemination::queue::Order;
+use crate::swim::dissemination::selective::{SelectiveDatagram, SelectiveGossip};
 use crate::swim::env::Env;
 use crate::swim::exchange::join::Joins;
 use crate::swim::exchange::push_pull::{self, Initiator, StateHeader};
@@ -29,7 +30,7 @@ use crate::swim::exchange::schedule::PushPullSchedule;
 use crate::swim::exchange::stream_limit::StreamLimit;
 use crate::swim::exchange::streams::{Connected, Streams, encode_error, report_bad_request};
 use crate::swim::finding::Evidence;
-use crate::swim::identity::{Address, Peer};
+use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::link::codecs::{Encoding, codecs_for_reply};
 use crate::swim::link::exposure::warn_of_exposure;
 use crate::swim::link::keyring::Keyring;
@@ -100,7 +101,8 @@ pub struct Gossip {
     inquiries: Inquiries,
     observations: Observations,
     verdicts: Verdicts,
-    reports: ReportQueue,
+    reports: SelectiveGossip,
+    state_gossip: SelectiveGossip,
     streams: Streams,
     joins: Joins,
     push_pulls: PushPullSchedule,
@@ -157,7 +159,8 @@ impl Gossip {
             inquiries: Inquiries::new(),
             observations: Observations::new(),
             verdicts: Verdicts::default(),
-            reports: ReportQueue::default(),
+            reports: SelectiveGossip::new(Timer::Reports, Order::NewestFirst),
+            state_gossip: SelectiveGossip::new(Timer::StateGossip, Order::OldestFirst),
             streams: Streams::default(),
             joins: Joins::default(),
             push_pulls: PushPullSchedule::default(),
@@ -254,6 +257,7 @@ impl Gossip {
                 self.send_all(cx, accusation);
             }
             Timer::Reports => self.send_reports(cx),
+            Timer::StateGossip => self.send_state_gossip(cx),
             Timer::Suspicion(slot) => self.expire_suspicion(cx, slot, due),
             Timer::GossipTick => self.run_gossip_round(cx, Phase::Repair),
             Timer::UrgentGossip => self.run_gossip_round(cx, Phase::Urgent),
@@ -442,6 +446,19 @@ impl Gossip {
         self.link.send(&mut self.env, to, &message, encoding);
     }
 
+    /// Sends a message of the layer above on a stream, without compression. Ends like [`Command::SendReliable`].
+    pub(crate) fn send_bulk(&mut self, now: Instant, id: CommandId, to: Peer, message: &[u8]) {
+        self.env.set_time(now);
+        self.streams.dial_with_message(&mut self.env, Purpose::Bulk(id), to, message);
+    }
+
+    /// Gossips a message of the layer above among the members that [read state](Delegate::reads_state).
+    pub(crate) fn gossip_state(&mut self, now: Instant, subject: Option<Name>, message: &[u8]) {
+        self.env.set_time(now);
+        let message = [&[Kind::User as u8], message].concat();
+        self.state_gossip.push(&mut self.env, &self.link, subject, &message);
+    }
+
     pub(crate) fn change_keyring(&mut self, change: KeyChange) -> Result<(), KeyringError> {
         let is_install = matches!(change, KeyChange::Install(_));
         self.link.change_keyring(change)?;
@@ -548,6 +565,19 @@ impl Gossip {
             self.link.send_parts(&mut self.env, &datagram.to, datagram.parts, datagram.encoding);
         }
         self.disseminator.end_round(&self.env, round);
+    }
+
+    fn send_state_gossip(&mut self, cx: &Cx<'_>) {
+        let is_reader =
+            |slot, member: &Member| cx.delegate.reads_state(member) && !self.verdicts.contains(slot);
+        let datagrams = self.state_gossip.run_round(&mut self.env, &self.view, &self.link, is_reader);
+        self.send_selective(&datagrams);
+    }
+
+    fn send_selective(&mut self, datagrams: &[SelectiveDatagram]) {
+        for datagram in datagrams {
+            self.link.send_parts(&mut self.env, &datagram.to, &datagram.parts, Encoding::COMMON);
+        }
     }
 
     fn common_encoding(&self, to: &Peer) -> Encoding {
@@ -719,9 +749,19 @@ impl Gossip {
             self.forget_gone(self.env.config().gossip_to_the_dead);
         }
 
-        if let Some(ping) = self.prober.begin(&mut self.env, &self.view, &self.round_trips) {
-            self.send(cx, ping);
-        }
+        let Some(ping) = self.prober.begin(&mut self.env, &self.view, &self.round_trips) else { return };
+        let attachment = match self.prober.target() {
+            Some(target) if ping.piggyback == Piggyback::Broadcasts => {
+                cx.delegate.probe_attachment(&self.view.members()[target])
+            }
+            _ => None,
+        };
+        let Some(attachment) = attachment else { return self.send(cx, ping) };
+
+        let attachment = [&[Kind::User as u8], &attachment[..]].concat();
+        let messages = [&ping.message[..], &attachment];
+        let parts = self.disseminator.piggyback(&self.env, cx, &self.view, &self.link, &ping.to, messages);
+        self.link.send_parts(&mut self.env, &ping.to, parts, Encoding::COMMON);
     }
 
     fn repeat_probe(&mut self, cx: &mut Cx<'_>) {
@@ -961,7 +1001,7 @@ impl Gossip {
         self.inquiries.end(&mut self.env, slot);
 
         let subject = self.view.members()[slot].name.clone();
-        self.reports.push(&mut self.env, &self.link, subject, &encode_report(verdict));
+        self.reports.push(&mut self.env, &self.link, Some(subject), &encode_report(verdict));
 
         for other in self.inquiries.begin_sweep(&self.env, &self.view, &self.verdicts) {
             self.inquire(cx, other, Trigger::Sweep);
@@ -977,10 +1017,10 @@ impl Gossip {
     }
 
     fn send_reports(&mut self, cx: &Cx<'_>) {
-        let is_unreachable = |slot| self.verdicts.contains(slot);
-        for datagram in self.reports.run_round(&mut self.env, cx, &self.view, &self.link, is_unreachable) {
-            self.link.send_parts(&mut self.env, &datagram.to, &datagram.parts, Encoding::COMMON);
-        }
+        let is_reader =
+            |slot, member: &Member| cx.detects_unreachable(member) && !self.verdicts.contains(slot);
+        let datagrams = self.reports.run_round(&mut self.env, &self.view, &self.link, is_reader);
+        self.send_selective(&datagrams);
     }
 }
 
@@ -1056,7 +1096,10 @@ impl Gossip {
             Some(slot) if purpose == Purpose::Sync => members[slot].codecs,
             _ => Codecs::NONE,
         };
-        let sealed = self.link.seal_for_stream(&mut self.env, &message, Direction::Request, codecs);
+        let sealed = match purpose {
+            Purpose::Bulk(_) => self.link.seal_uncompressed(&mut self.env, &message),
+            _ => self.link.seal_for_stream(&mut self.env, &message, Direction::Request, codecs),
+        };
         self.streams.write_request(&mut self.env, id, sealed);
         None
     }
@@ -1226,8 +1269,8 @@ impl Gossip {
                 }
                 self.dial_unverified();
             }
-            (Purpose::User(id), Ok(())) => self.env.finish_command(id, Outcome::Ok),
-            (Purpose::User(id), Err(error)) => {
+            (Purpose::User(id) | Purpose::Bulk(id), Ok(())) => self.env.finish_command(id, Outcome::Ok),
+            (Purpose::User(id) | Purpose::Bulk(id), Err(error)) => {
                 self.env.finish_command(id, Outcome::Failed(Failure::Stream(error)));
             }
             (Purpose::Sync, Ok(())) => {}

@@ -172,4 +172,6 @@ pub enum Reason {
     Reconnect,
     /// State is written to the snapshot file.
     Record,
+    /// Replicated state is repaired or stored, or a write asks for its copies.
+    State,
 }

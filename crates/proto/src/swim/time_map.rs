@@ -1,6 +1,7 @@
 //! A map whose entries are also ordered by a time, such as a deadline or an arrival.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::borrow::Borrow;
 
 use crate::swim::time::Instant;
@@ -47,6 +48,16 @@ impl<K: Ord + Clone, V> TimeMap<K, V> {
         K: Borrow<Q>,
     {
         self.by_key.get(key).map(|((time, _), value)| (*time, value))
+    }
+
+    /// Removes and returns the values that `condition` accepts.
+    pub(crate) fn remove_where(&mut self, condition: impl Fn(&V) -> bool) -> Vec<V> {
+        let mut removed = Vec::new();
+        for (_, (position, value)) in self.by_key.extract_if(.., |_, (_, value)| condition(value)) {
+            self.by_time.remove(&position);
+            removed.push(value);
+        }
+        removed
     }
 
     /// The entry with the earliest time.

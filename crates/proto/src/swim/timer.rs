@@ -29,6 +29,8 @@ pub(crate) enum Timer {
     Verdict(Slot),
     /// The next round with reports of unreachable members.
     Reports,
+    /// The next round with changes of the replicated state.
+    StateGossip,
     Suspicion(Slot),
     GossipTick,
     /// The next urgent round, which does not wait for the gossip tick.
@@ -53,7 +55,7 @@ impl Timer {
             Self::Relay(_) | Self::Check(_) | Self::Ping(_) => Reason::Ack,
             Self::ProbeRepeat | Self::Inquiry(_) | Self::Observation(_) => Reason::Ack,
             Self::Suspicion(_) | Self::Verdict(_) | Self::Claimants => Reason::Suspicion,
-            Self::GossipTick | Self::UrgentGossip | Self::Reports => Reason::Gossip,
+            Self::GossipTick | Self::UrgentGossip | Self::Reports | Self::StateGossip => Reason::Gossip,
             Self::PushPull => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
             Self::Command(_) | Self::JoinAgain(_) | Self::JoinRetry(_) => Reason::Command,

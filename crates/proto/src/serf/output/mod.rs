@@ -2,3 +2,4 @@
 
 pub(crate) mod broadcast;
 pub(crate) mod outbox;
+pub(super) mod streams;

@@ -7,6 +7,7 @@ use core::mem;
 
 use crate::serf::command::Failure;
 use crate::serf::context::Context;
+use crate::serf::output::streams::OpenStream;
 use crate::swim::{CommandId, Instant, Peer};
 
 /// The purpose of a task. An id is that of the caller's command.
@@ -30,6 +31,8 @@ pub(crate) enum Task {
     ForceLeave(CommandId),
     SetTags(CommandId),
     Ping(CommandId),
+    /// A message on a stream of its own.
+    Stream(OpenStream),
 }
 
 #[derive(Debug)]

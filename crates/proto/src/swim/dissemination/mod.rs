@@ -7,4 +7,4 @@ pub(super) mod disseminator;
 pub(super) mod fair_share;
 mod pacing;
 pub(super) mod queue;
-pub(super) mod reports;
+pub(super) mod selective;

@@ -31,6 +31,8 @@ pub(crate) enum Purpose {
     Verify,
     /// A user message.
     User(CommandId),
+    /// A user message that is never compressed. LZW would pause the node for 40 ms with each MiB.
+    Bulk(CommandId),
 }
 
 impl Purpose {

@@ -82,7 +82,7 @@ pub(crate) struct Connected {
 impl Stream {
     /// Whether the stream ends as soon as this node's message is written.
     fn ends_when_written(&self) -> bool {
-        matches!(self.role, Role::Replying | Role::Requesting(Purpose::User(_)))
+        matches!(self.role, Role::Replying | Role::Requesting(Purpose::User(_) | Purpose::Bulk(_)))
     }
 
     /// The request of a stream that this node has dialled.
@@ -147,9 +147,14 @@ impl Streams {
             return env.finish_command(id, Outcome::Failed(Failure::MessageTooLong(bytes.len())));
         }
 
+        self.dial_with_message(env, Purpose::User(id), peer, bytes);
+    }
+
+    /// Dials a peer for a user message that is within the limit.
+    pub(crate) fn dial_with_message(&mut self, env: &mut Env, purpose: Purpose, peer: Peer, bytes: &[u8]) {
         let mut message = encode(Kind::User, &UserHeader { len: bytes.len() as i64 });
         message.extend_from_slice(bytes);
-        let role = Role::Dialling { purpose: Purpose::User(id), message };
+        let role = Role::Dialling { purpose, message };
         self.dial(env, peer, role, env.now(), default_deadline(env));
     }
 

@@ -243,6 +243,18 @@ impl Link {
         sealed
     }
 
+    /// Seals a request for a stream, without compression.
+    pub(crate) fn seal_uncompressed(&mut self, env: &mut Env, message: &[u8]) -> Vec<u8> {
+        let nonce = self.nonces.next(&mut env.rng);
+        let key = outgoing_key(&self.keyring, env.config());
+        let rules = StreamSeal { label: &env.config().label, send_label_header: true, key, compress: None };
+
+        let mut sealed = Vec::new();
+        seal_stream(message, &rules, &nonce, &mut self.compressor, &mut sealed);
+        env.stats.stream_sent += sealed.len() as u64;
+        sealed
+    }
+
     /// Seals a message for a stream. Does not compress it if the result would be longer than `max` bytes.
     fn seal_within(
         &mut self,

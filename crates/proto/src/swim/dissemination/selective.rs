@@ -1,14 +1,13 @@
-//! Gossip of the reports of unreachable members.
+//! Gossip of messages that only some members read, such as the reports of unreachable members.
 //!
-//! HashiCorp's nodes would not pass these reports on. So they have their own queue and their own rounds, whose
+//! HashiCorp's nodes would not pass these messages on. So they have their own queue and their own rounds, whose
 //! recipients are only the members that read them.
 
 use alloc::vec::Vec;
 
 use crate::swim::broadcast::Recipient;
-use crate::swim::cx::Cx;
 use crate::swim::dissemination::pacing::Pacer;
-use crate::swim::dissemination::queue::{TransmitQueue, retransmit_limit};
+use crate::swim::dissemination::queue::{Order, TransmitQueue, retransmit_limit};
 use crate::swim::env::Env;
 use crate::swim::identity::{Name, Peer};
 use crate::swim::link::parts::{PART_OVERHEAD, Parts};
@@ -19,51 +18,60 @@ use crate::swim::members::view::View;
 use crate::swim::origin::Origin;
 use crate::swim::timer::Timer;
 
-/// The reports that this node has yet to pass on.
-#[derive(Debug, Default)]
-pub(crate) struct ReportQueue {
+/// Most queued messages. Each user of this queue repairs losses in another way.
+const QUEUED_MAX: usize = 1024;
+
+/// The messages that this node has yet to pass on.
+#[derive(Debug)]
+pub(crate) struct SelectiveGossip {
+    timer: Timer,
     queue: TransmitQueue,
     pacer: Pacer,
     /// The number of rounds so far.
     rounds: usize,
 }
 
-/// The reports for one member.
+/// The messages for one member.
 #[derive(Debug)]
-pub(crate) struct ReportDatagram {
+pub(crate) struct SelectiveDatagram {
     pub(crate) to: Peer,
     pub(crate) parts: Parts,
 }
 
-impl ReportQueue {
-    /// Queues the report about a member, unless it fits into no datagram.
-    pub(crate) fn push(&mut self, env: &mut Env, link: &Link, subject: Name, report: &[u8]) {
-        if report.len() > link.broadcast_max(env.config()) {
+impl SelectiveGossip {
+    /// `timer` is set for the rounds.
+    pub(crate) fn new(timer: Timer, order: Order) -> Self {
+        Self { timer, queue: TransmitQueue::new(order), pacer: Pacer::default(), rounds: 0 }
+    }
+
+    /// Queues a message in place of the one with its subject. Drops it if it fits into no datagram, or if the queue
+    /// is full.
+    pub(crate) fn push(&mut self, env: &mut Env, link: &Link, subject: Option<Name>, message: &[u8]) {
+        if message.len() > link.broadcast_max(env.config()) {
             env.stats.oversized += 1;
             return;
         }
 
-        self.queue.push(report, Some(subject), Origin::UNKNOWN, None);
-        self.schedule(env);
+        if self.queue.len() < QUEUED_MAX {
+            self.queue.push(message, subject, Origin::UNKNOWN, None);
+            self.schedule(env);
+        }
     }
 
-    /// Drops the report about a member that has answered again, or is gone.
+    /// Drops the message with this subject.
     pub(crate) fn withdraw(&mut self, subject: &Name) {
         self.queue.withdraw(subject, None);
     }
 
-    /// Runs a round. `is_unreachable` selects members that need no datagram.
+    /// Runs a round among the members for which `is_reader` is true.
     pub(crate) fn run_round(
         &mut self,
         env: &mut Env,
-        cx: &Cx<'_>,
         view: &View,
         link: &Link,
-        is_unreachable: impl Fn(Slot) -> bool,
-    ) -> Vec<ReportDatagram> {
-        let is_recipient = |slot: Slot, member: &Member| {
-            !member.state.is_gone() && cx.detects_unreachable(member) && !is_unreachable(slot)
-        };
+        is_reader: impl Fn(Slot, &Member) -> bool,
+    ) -> Vec<SelectiveDatagram> {
+        let is_recipient = |slot: Slot, member: &Member| !member.state.is_gone() && is_reader(slot, member);
         let recipients = self.choose_recipients(env, view, &is_recipient);
 
         let room = link.broadcast_max(env.config()) + PART_OVERHEAD;
@@ -71,14 +79,15 @@ impl ReportQueue {
         let mut datagrams = Vec::new();
         for slot in recipients {
             let mut parts = Parts::default();
-            self.queue.take(Recipient::ANY, PART_OVERHEAD, room, transmissions, |report| parts.push(report));
+            self.queue
+                .take(Recipient::ANY, PART_OVERHEAD, room, transmissions, |message| parts.push(message));
             if parts.len() > 0 {
-                datagrams.push(ReportDatagram { to: view.members()[slot].peer(), parts });
+                datagrams.push(SelectiveDatagram { to: view.members()[slot].peer(), parts });
             }
         }
 
         if datagrams.is_empty() {
-            // No member reads reports, or a first key has made the datagrams too small for them.
+            // No member reads them, or a first key has made the datagrams too small.
             self.queue.prune(0);
         } else {
             self.pacer.record_round(env.now(), datagrams.len() as u64, env.config().gossip_interval);
@@ -112,10 +121,21 @@ impl ReportQueue {
         recipients
     }
 
+    /// Full datagrams do not wait for credit.
     fn schedule(&self, env: &mut Env) {
-        if !self.queue.is_empty() && env.timers.get(&Timer::Reports).is_none() {
-            let due = self.pacer.next_round_with_credit(env.config().gossip_pause);
-            env.timers.set(Timer::Reports, due.max(env.now()));
+        if self.queue.is_empty() {
+            return;
+        }
+
+        let config = env.config();
+        let due = if self.queue.backlog(PART_OVERHEAD).bytes < config.packet_size {
+            self.pacer.next_round_with_credit(config.gossip_pause)
+        } else {
+            self.pacer.next_round(config.gossip_pause)
+        };
+        let due = due.max(env.now());
+        if env.timers.get(&self.timer).is_none_or(|(set, ())| set > due) {
+            env.timers.set(self.timer, due);
         }
     }
 }

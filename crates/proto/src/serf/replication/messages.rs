@@ -1,0 +1,149 @@
+//! The bodies of the messages about replicated state. Their keys are short, because digests travel with each probe.
+
+use alloc::vec::Vec;
+
+use crate::serf::context::Context;
+use crate::serf::extension::{self, Kind};
+use crate::serf::replication::index::Span;
+use crate::serf::replication::sets::Set;
+use crate::serf::state::entry::Entry;
+use crate::serf::state::member_state::Change;
+use crate::wire::value::messages;
+use crate::wire::{List, Value};
+
+/// Most bytes of a message. The longest is a page: 256 KiB, one more entry, and the overhead of each entry.
+pub(crate) const MESSAGE_MAX: usize = 512 << 10;
+
+messages! {
+    /// The digests of both sets.
+    #[derive(Copy)]
+    pub(super) struct Digests {
+        pub(super) values: u64 = V if is_set,
+        pub(super) member_states: u64 = M if is_set,
+        /// One bit for each set with which the sender has not caught up. Such a sender always gets a reply.
+        pub(super) behind: u8 = B if is_set,
+        pub(super) is_reply: bool = R if is_set,
+    }
+
+    /// An [`Entry`]: the body of the kinds `Entry` and `Copy`, and the element of a page.
+    #[derive(Copy)]
+    pub(super) struct WireEntry<'a> {
+        pub(super) key: &'a [u8] = K,
+        pub(super) stamp: u64 = T,
+        pub(super) flags: u64 = F if is_set,
+        pub(super) value: &'a [u8] = V if is_set,
+        pub(super) is_deleted: bool = D if is_set,
+    }
+
+    /// The changes between two states of a member, whose whole state does not fit into a datagram.
+    #[derive(Copy)]
+    pub(super) struct Step<'a> {
+        pub(super) owner: &'a [u8] = K,
+        pub(super) previous: u64 = P,
+        pub(super) stamp: u64 = T,
+        /// Only the key, the value and the deletion of each are used.
+        pub(super) changes: List<'a, WireEntry<'a>> = C,
+    }
+
+    /// The sender has an entry that does not fit into a datagram.
+    #[derive(Copy)]
+    pub(super) struct Notice<'a> {
+        pub(super) key: &'a [u8] = K,
+        pub(super) stamp: u64 = T,
+    }
+
+    /// The sum of each bucket.
+    #[derive(Copy)]
+    pub(super) struct Sums<'a> {
+        /// See [`pack`].
+        pub(super) sums: &'a [u8] = S,
+    }
+
+    /// Requests the entries at some positions.
+    #[derive(Copy)]
+    pub(super) struct Pull<'a> {
+        /// The first and the last position of each span, in ascending order; see [`pack`].
+        pub(super) spans: &'a [u8] = S,
+        /// The hashes of the entries that the sender has there; see [`pack`].
+        pub(super) known: &'a [u8] = K,
+    }
+
+    /// The reply to a pull.
+    #[derive(Copy)]
+    pub(super) struct Page<'a> {
+        pub(super) entries: List<'a, WireEntry<'a>> = E,
+        /// The position at which the next page begins, or 0 after the last page.
+        pub(super) next: u64 = N if is_set,
+    }
+}
+
+impl Digests {
+    pub(super) fn of(&self, set: Set) -> u64 {
+        match set {
+            Set::Values => self.values,
+            Set::MemberStates => self.member_states,
+        }
+    }
+
+    pub(super) fn is_behind(&self, set: Set) -> bool {
+        self.behind & (1 << set as u8) != 0
+    }
+}
+
+impl<'a> WireEntry<'a> {
+    pub(super) fn of(entry: &'a Entry) -> Self {
+        let Entry { key, stamp, flags, value } = entry;
+        Self {
+            key: key.as_bytes(),
+            stamp: *stamp,
+            flags: *flags,
+            value: entry.bytes(),
+            is_deleted: value.is_none(),
+        }
+    }
+
+    pub(super) fn to_entry(self) -> Entry {
+        let value = if self.is_deleted { None } else { Some(self.value.into()) };
+        Entry::new(self.key.into(), self.stamp, self.flags, value)
+    }
+
+    pub(super) fn of_change((key, value): Change<'a>) -> Self {
+        Self {
+            key: key.as_bytes(),
+            value: value.unwrap_or_default(),
+            is_deleted: value.is_none(),
+            ..Self::default()
+        }
+    }
+
+    /// `None` if the key is not UTF-8.
+    pub(super) fn to_change(self) -> Option<Change<'a>> {
+        let key = str::from_utf8(self.key).ok()?;
+        Some((key, if self.is_deleted { None } else { Some(self.value) }))
+    }
+}
+
+/// Encodes a message about a set.
+pub(super) fn encode<'a>(cx: &Context, kind: Kind, id: u64, set: Set, body: &impl Value<'a>) -> Vec<u8> {
+    extension::encode(cx, kind, id, set as u8, body)
+}
+
+pub(super) fn encode_pull(cx: &Context, id: u64, set: Set, spans: &[Span], known: &[u64]) -> Vec<u8> {
+    let spans = pack(spans.iter().flat_map(|span| [span.first, span.last]));
+    let known = pack(known.iter().copied());
+    encode(cx, Kind::Pull, id, set, &Pull { spans: &spans, known: &known })
+}
+
+/// Writes numbers as 8 bytes each, in big-endian order.
+pub(super) fn pack(numbers: impl Iterator<Item = u64>) -> Vec<u8> {
+    numbers.flat_map(u64::to_be_bytes).collect()
+}
+
+/// Reads the result of [`pack`]. Returns `None` if a number is incomplete, or if there are more than `max`.
+pub(super) fn unpack(bytes: &[u8], max: usize) -> Option<Vec<u64>> {
+    let (numbers, []) = bytes.as_chunks() else { return None };
+    if numbers.len() > max {
+        return None;
+    }
+    Some(numbers.iter().map(|number| u64::from_be_bytes(*number)).collect())
+}

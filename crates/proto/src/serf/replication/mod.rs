@@ -1,0 +1,24 @@
+//! Keeps the replicated state of this node equal to that of its peers. `docs/internals/replication.md` describes the
+//! protocol.
+//!
+//! | Modules | Content |
+//! |---|---|
+//! | `index`, `store`, `sets` | the entries, their digests, and the rules for merging |
+//! | `messages`, `news` | the messages, and the gossip about a changed entry |
+//! | `fetch`, `repair`, `readiness` | getting what gossip has not brought, and knowing when that is done |
+//! | `batch`, `storage`, `writer`, `copies` | the way of a write: checks, disk, further members |
+//! | `replica` | routes messages and deadlines to these parts |
+
+mod batch;
+mod copies;
+mod fetch;
+mod index;
+pub(super) mod messages;
+mod news;
+mod readiness;
+mod repair;
+pub(super) mod replica;
+mod sets;
+mod storage;
+mod store;
+mod writer;

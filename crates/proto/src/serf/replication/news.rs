@@ -1,0 +1,60 @@
+//! The gossip about one changed entry. It carries the entry, or else its changes, or else only its stamp.
+
+use alloc::vec::Vec;
+
+use crate::serf::context::Context;
+use crate::serf::extension::Kind;
+use crate::serf::replication::messages::{Notice, Step, WireEntry, encode};
+use crate::serf::replication::sets::Set;
+use crate::serf::state::entry::Entry;
+use crate::serf::state::member_state::MemberState;
+use crate::swim::Name;
+use crate::wire::List;
+
+/// Gossips an entry that this node has just stored. `previous` is the member state that it has replaced.
+pub(super) fn spread(cx: &mut Context, set: Set, entry: &Entry, previous: Option<&Entry>) {
+    let room = cx.queues.room();
+    if entry.size() < room {
+        let message = encode(cx, Kind::Entry, 0, set, &WireEntry::of(entry));
+        if message.len() <= room {
+            return cx.gossip_state(Some(subject(set, entry)), message);
+        }
+    }
+
+    // A step has no subject: a receiver needs all steps, so none may replace another.
+    if let Some(step) = previous.map(|previous| encode_step(cx, entry, previous))
+        && step.len() <= room
+    {
+        return cx.gossip_state(None, step);
+    }
+
+    let notice = encode(cx, Kind::Notice, 0, set, &Notice { key: entry.key.as_bytes(), stamp: entry.stamp });
+    cx.gossip_state(Some(subject(set, entry)), notice);
+}
+
+fn encode_step(cx: &Context, entry: &Entry, previous: &Entry) -> Vec<u8> {
+    let before = MemberState::of(previous.value.as_ref());
+    let after = MemberState::of(entry.value.as_ref());
+    let changes: Vec<_> = after.changes_since(&before).into_iter().map(WireEntry::of_change).collect();
+
+    let step = Step {
+        owner: entry.key.as_bytes(),
+        previous: previous.stamp,
+        stamp: entry.stamp,
+        changes: List::of(&changes),
+    };
+    encode(cx, Kind::Step, 0, Set::MemberStates, &step)
+}
+
+/// The state of a member after a step. `None` if the step is invalid, or exceeds a limit.
+pub(super) fn apply_step(previous: &Entry, step: &Step<'_>) -> Option<Entry> {
+    let changes: Option<Vec<_>> = step.changes.iter().map(WireEntry::to_change).collect();
+    let before = MemberState::of(previous.value.as_ref());
+    let after = before.changed(changes?).ok()?;
+    Some(Entry::new(previous.key.clone(), step.stamp, 0, Some(after.to_shared())))
+}
+
+/// A newer message about a key replaces the queued one.
+fn subject(set: Set, entry: &Entry) -> Name {
+    Name::from(&[&[set as u8], entry.key.as_bytes()].concat()[..])
+}

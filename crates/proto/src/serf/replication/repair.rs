@@ -1,0 +1,225 @@
+//! The repair of one set: this node pulls the entries that a peer has and it lacks.
+//!
+//! ```text
+//!   digests differ ─► request the sums ─► pull the buckets that differ, page by page ─► done
+//! ```
+//!
+//! Each request names what this node has, so the peer keeps no state. At most one repair runs at a time.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::serf::context::Context;
+use crate::serf::extension::Kind;
+use crate::serf::replication::index::{BUCKETS, Index, Span};
+use crate::serf::replication::messages::{encode, encode_pull};
+use crate::serf::replication::sets::Set;
+use crate::serf::replication::store::COMPARED_MAX;
+use crate::swim::{Instant, Name, Peer};
+
+/// The pause after a repair, as a fraction of the probe timeout. Under constant writes, digests differ often.
+const PAUSE_PART: u32 = 4;
+/// The pause doubles this often while repairs find nothing: the member lists or the limits of two nodes may differ.
+const DOUBLINGS_MAX: u32 = 8;
+/// A repair ends after this many stream timeouts, so that a slow or faulty peer cannot keep it for ever. The next
+/// one continues with what is still missing.
+const TIMEOUTS_MAX: u32 = 6;
+
+/// The repairs of one set.
+#[derive(Debug)]
+pub(super) struct Repairs {
+    set: Set,
+    running: Option<Repair>,
+    last_end: Option<Instant>,
+    /// The number of repairs in a row that have found nothing.
+    fruitless: u32,
+}
+
+#[derive(Debug)]
+struct Repair {
+    /// The ID of the request that awaits its reply.
+    id: u64,
+    source: Source,
+    /// The positions that are left to compare. `None` until the sums have arrived.
+    remaining: Option<VecDeque<Span>>,
+    /// The last position of the running pull.
+    pulled_until: u64,
+    has_news: bool,
+    /// When the request times out.
+    due: Instant,
+    end: Instant,
+}
+
+/// The peer of a repair.
+#[derive(Debug, Clone)]
+pub(super) struct Source {
+    pub(super) peer: Peer,
+    /// Whether it had not caught up itself when the repair began.
+    pub(super) is_behind: bool,
+}
+
+/// A repair that has compared all buckets.
+#[derive(Debug)]
+pub(super) struct Completed {
+    pub(super) source: Source,
+    pub(super) has_news: bool,
+}
+
+impl Repairs {
+    pub(super) fn new(set: Set) -> Self {
+        Self { set, running: None, last_end: None, fruitless: 0 }
+    }
+
+    /// Whether a repair may begin. A node that has not caught up `is_urgent`, and makes no pause.
+    pub(super) fn may_begin(&self, cx: &Context, is_urgent: bool) -> bool {
+        let is_pausing = self.last_end.is_some_and(|end| cx.now().since(end) < self.pause(cx));
+        self.running.is_none() && (is_urgent || !is_pausing)
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    fn pause(&self, cx: &Context) -> Duration {
+        (cx.config().gossip.probe_timeout / PAUSE_PART).saturating_mul(1 << self.fruitless.min(DOUBLINGS_MAX))
+    }
+
+    /// Records that a peer has the same digest, so no lasting cause makes digests differ.
+    pub(super) fn record_agreement(&mut self) {
+        self.fruitless = 0;
+    }
+
+    pub(super) fn begin(&mut self, cx: &mut Context, source: Source) {
+        cx.stats.state_repairs += 1;
+        let id = cx.rng.next_u64();
+        let request = encode(cx, Kind::SumsRequest, id, self.set, &true);
+        cx.send_reliably(source.peer.clone(), request, id);
+
+        let timeout = cx.config().gossip.stream_timeout;
+        self.running = Some(Repair {
+            id,
+            source,
+            remaining: None,
+            pulled_until: 0,
+            has_news: false,
+            due: cx.now() + timeout,
+            end: cx.now() + timeout.saturating_mul(TIMEOUTS_MAX),
+        });
+    }
+
+    /// Whether the running repair waits for a reply of this kind with this ID.
+    pub(super) fn awaits(&self, kind: Kind, id: u64) -> bool {
+        let Some(repair) = &self.running else { return false };
+        let awaited = if repair.remaining.is_some() { Kind::Page } else { Kind::Sums };
+        repair.id == id && kind == awaited
+    }
+
+    /// Handles the sums of the peer. A bucket that it lacks has nothing to pull.
+    pub(super) fn receive_sums(
+        &mut self,
+        cx: &mut Context,
+        index: &Index,
+        sums: &[u64],
+    ) -> Option<Completed> {
+        let own: Vec<u64> = index.sums().collect();
+        let differing = (0..BUCKETS)
+            .filter(|bucket| sums.get(*bucket).is_some_and(|sum| *sum != 0 && *sum != own[*bucket]));
+
+        self.running.as_mut()?.remaining = Some(differing.map(Span::of_bucket).collect());
+        self.pull(cx, index)
+    }
+
+    /// Continues after a page has been merged. `next` is the position at which the peer has cut it.
+    pub(super) fn receive_page(
+        &mut self,
+        cx: &mut Context,
+        index: &Index,
+        next: Option<u64>,
+        has_news: bool,
+    ) -> Option<Completed> {
+        let repair = self.running.as_mut()?;
+        repair.has_news |= has_news;
+        let remaining = repair.remaining.as_mut()?;
+
+        let compared_until =
+            next.map_or(repair.pulled_until, |next| next.saturating_sub(1).min(repair.pulled_until));
+        if remaining.front().is_some_and(|span| compared_until < span.first) {
+            // The peer makes no progress.
+            self.abort(cx);
+            return None;
+        }
+
+        while remaining.pop_front_if(|span| span.last <= compared_until).is_some() {}
+        if let Some(span) = remaining.front_mut() {
+            span.first = span.first.max(compared_until + 1);
+        }
+        self.pull(cx, index)
+    }
+
+    /// Requests the next page, or completes the repair.
+    fn pull(&mut self, cx: &mut Context, index: &Index) -> Option<Completed> {
+        let repair = self.running.as_mut()?;
+        let (spans, known) = next_spans(index, repair.remaining.as_ref()?);
+        let Some(last) = spans.last() else {
+            let Repair { source, has_news, .. } = self.end(cx)?;
+            return Some(Completed { source, has_news });
+        };
+
+        repair.id = cx.rng.next_u64();
+        repair.pulled_until = last.last;
+        repair.due = repair.end.min(cx.now() + cx.config().gossip.stream_timeout);
+        let request = encode_pull(cx, repair.id, self.set, &spans, &known);
+        cx.send_reliably(repair.source.peer.clone(), request, repair.id);
+        None
+    }
+
+    fn end(&mut self, cx: &Context) -> Option<Repair> {
+        let repair = self.running.take()?;
+        self.last_end = Some(cx.now());
+        self.fruitless = if repair.has_news { 0 } else { self.fruitless.saturating_add(1) };
+        Some(repair)
+    }
+
+    pub(super) fn abort(&mut self, cx: &mut Context) {
+        if self.end(cx).is_some() {
+            cx.stats.state_repairs_failed += 1;
+        }
+    }
+
+    /// Ends the repair whose request has this ID, because the request was not delivered.
+    pub(super) fn request_failed(&mut self, cx: &mut Context, id: u64) {
+        if self.running.as_ref().is_some_and(|repair| repair.id == id) {
+            self.abort(cx);
+        }
+    }
+
+    /// Ends a repair from a member that is gone or unreachable.
+    pub(super) fn stop_waiting_for(&mut self, cx: &mut Context, name: &Name) {
+        if self.running.as_ref().is_some_and(|repair| repair.source.peer.name() == name.as_bytes()) {
+            self.abort(cx);
+        }
+    }
+
+    /// When the running repair times out.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.running.as_ref().map(|repair| repair.due)
+    }
+}
+
+/// The spans of the next pull, and the hashes that this node has in them.
+fn next_spans(index: &Index, remaining: &VecDeque<Span>) -> (Vec<Span>, Vec<u64>) {
+    let mut spans = Vec::new();
+    let mut known = Vec::new();
+    for span in remaining {
+        for entry in index.within(*span) {
+            known.push(entry.hash);
+            if known.len() == COMPARED_MAX {
+                spans.push(Span { first: span.first, last: entry.position });
+                return (spans, known);
+            }
+        }
+        spans.push(*span);
+    }
+    (spans, known)
+}

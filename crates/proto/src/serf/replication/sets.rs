@@ -1,0 +1,207 @@
+//! The two sets of entries, and the rules by which the entries of peers are merged.
+//!
+//! The state of a member is one entry: its key is the member's name, and its value the whole [`MemberState`].
+
+use core::fmt;
+
+use crate::serf::context::Context;
+use crate::serf::event::Event;
+use crate::serf::mark;
+use crate::serf::members::table::Table;
+use crate::serf::replication::store::Store;
+use crate::serf::state::entry::{Entry, is_plausible, next_stamp};
+use crate::serf::state::limits::{
+    CEILING_FACTOR, MEMBER_STATES_BYTES_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX, VALUE_MAX,
+};
+use crate::serf::state::member_state::{self, MemberState, check_key};
+use crate::swim::{LoggedName, Name, Severity, Topic};
+
+/// A set of entries. Each has its own digest and its own repairs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Set {
+    Values = 0,
+    MemberStates = 1,
+}
+
+impl Set {
+    pub(super) const ALL: [Self; 2] = [Self::Values, Self::MemberStates];
+}
+
+/// What the entry of a peer has done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Merged {
+    /// It is stored now.
+    New,
+    /// This node has it, or a newer one.
+    Known,
+    /// It is a state of a node that is not listed, or has no mark.
+    UnknownOwner,
+    /// It is a state of this node, which has raised the stamp of its true state above it.
+    Refuted,
+    /// It is invalid, or exceeds a limit.
+    Refused,
+}
+
+/// The shared values, and the states of the members. The state of a member that is gone is hidden.
+#[derive(Debug, Default)]
+pub(super) struct Sets([Store; 2]);
+
+impl Sets {
+    pub(super) fn store(&self, set: Set) -> &Store {
+        &self.0[set as usize]
+    }
+
+    fn store_mut(&mut self, set: Set) -> &mut Store {
+        &mut self.0[set as usize]
+    }
+
+    /// The state of a member, also if it is hidden.
+    pub(super) fn member_state(&self, name: &[u8]) -> MemberState {
+        MemberState::of(self.store(Set::MemberStates).get(name).and_then(|entry| entry.value.as_ref()))
+    }
+
+    /// Merges an entry of a peer.
+    pub(super) fn merge(&mut self, cx: &mut Context, table: &Table, set: Set, entry: Entry) -> Merged {
+        if !self.store(set).is_news(&entry) {
+            cx.stats.state_outdated += 1;
+            return Merged::Known;
+        }
+        if set == Set::MemberStates && !is_owner(table, &entry.key) {
+            return Merged::UnknownOwner;
+        }
+        if let Some(defect) = self.find_defect(cx, set, &entry) {
+            refuse(cx, format_args!("entry '{}' refused: {defect}", LoggedName(entry.key.as_bytes())));
+            return Merged::Refused;
+        }
+
+        match set {
+            Set::Values => self.insert_value(cx, entry),
+            Set::MemberStates if cx.is_me(entry.key.as_bytes()) => return self.refute(cx, &entry),
+            Set::MemberStates => {
+                let is_present = table.is_present(entry.key.as_bytes());
+                self.insert_member_state(cx, entry, is_present);
+            }
+        }
+        Merged::New
+    }
+
+    fn find_defect(&self, cx: &Context, set: Set, entry: &Entry) -> Option<&'static str> {
+        if !is_plausible(cx.now(), entry.stamp) {
+            return Some("no clock gives its stamp");
+        }
+        if !is_valid(set, entry) {
+            return Some("its key or its value is invalid or too long");
+        }
+
+        let store = self.store(set);
+        let stored = store.get(entry.key.as_bytes());
+        let keys = store.len() + usize::from(stored.is_none());
+        let bytes = store.bytes() + entry.size() - stored.map_or(0, Entry::size);
+        let has_room = match set {
+            Set::Values => {
+                keys <= CEILING_FACTOR * SHARED_KEYS_MAX && bytes <= CEILING_FACTOR * SHARED_BYTES_MAX
+            }
+            Set::MemberStates => bytes <= MEMBER_STATES_BYTES_MAX,
+        };
+        let grows = keys > store.len() || bytes > store.bytes();
+        if grows && !has_room { Some("the memory for replicated state is full") } else { None }
+    }
+
+    /// Peers have a state of this node from before a restart, or a false one.
+    fn refute(&mut self, cx: &mut Context, claimed: &Entry) -> Merged {
+        cx.stats.state_refuted += 1;
+        let text = format_args!("peers have a former or false state of this node: replacing it");
+        cx.notice(Severity::Info, Topic::Refute, text);
+
+        let value = Some(self.member_state(claimed.key.as_bytes()).to_shared());
+        let stamp = next_stamp(cx.now(), Some(claimed));
+        self.insert_member_state(cx, Entry::new(cx.name().clone(), stamp, 0, value), true);
+        Merged::Refuted
+    }
+
+    /// Stores a shared value of this node or of its disk, unless a newer one is stored. Returns whether it is new.
+    pub(super) fn write_value(&mut self, cx: &mut Context, entry: Entry) -> bool {
+        let is_new = self.store(Set::Values).is_news(&entry);
+        if is_new {
+            self.insert_value(cx, entry);
+        }
+        is_new
+    }
+
+    /// Stores a shared value from the disk, without an event.
+    pub(super) fn restore_value(&mut self, entry: Entry) {
+        if self.store(Set::Values).is_news(&entry) {
+            self.store_mut(Set::Values).insert(entry);
+        }
+    }
+
+    /// Replaces the state of this node. Returns the entry that it had before.
+    pub(super) fn write_own_state(&mut self, cx: &mut Context, state: &MemberState) -> Option<Entry> {
+        let previous = self.store(Set::MemberStates).get(cx.name().as_bytes()).cloned();
+        let stamp = next_stamp(cx.now(), previous.as_ref());
+        self.insert_member_state(cx, Entry::new(cx.name().clone(), stamp, 0, Some(state.to_shared())), true);
+        previous
+    }
+
+    fn insert_value(&mut self, cx: &mut Context, entry: Entry) {
+        let Entry { key, flags, value, .. } = entry.clone();
+        let has_changed = match self.store_mut(Set::Values).insert(entry) {
+            Some(old) => old.value != value || old.flags != flags,
+            None => value.is_some(),
+        };
+        if has_changed {
+            cx.outbox.push(Event::ValueChanged(key));
+        }
+    }
+
+    fn insert_member_state(&mut self, cx: &mut Context, entry: Entry, is_visible: bool) {
+        let name = entry.key.clone();
+        let has_changed = self.member_state(name.as_bytes()).as_bytes() != entry.bytes();
+
+        let store = self.store_mut(Set::MemberStates);
+        store.insert(entry);
+        store.set_visible(&name, is_visible);
+        if has_changed && is_visible {
+            cx.outbox.push(Event::MemberStateChanged(name));
+        }
+    }
+
+    /// Shows, hides or drops the state of a member after a change of the table. A member that was declared failed
+    /// by mistake gets its state back without a transfer.
+    pub(super) fn follow_member(&mut self, cx: &mut Context, table: &Table, name: &Name) {
+        let store = self.store_mut(Set::MemberStates);
+        if store.get(name.as_bytes()).is_none() || cx.is_me(name.as_bytes()) {
+            return;
+        }
+
+        let has_changed = if is_owner(table, name) {
+            store.set_visible(name, table.is_present(name.as_bytes()))
+        } else {
+            store.remove(name)
+        };
+        if has_changed {
+            cx.outbox.push(Event::MemberStateChanged(name.clone()));
+        }
+    }
+}
+
+fn is_owner(table: &Table, name: &Name) -> bool {
+    table.get(name.as_bytes()).is_some_and(|record| mark::has_state(&record.identity().meta))
+}
+
+/// Whether the key and the value of an entry are within their limits.
+pub(super) fn is_valid(set: Set, entry: &Entry) -> bool {
+    match set {
+        Set::Values => {
+            let has_valid_key = str::from_utf8(entry.key.as_bytes()).is_ok_and(|key| check_key(key).is_ok());
+            has_valid_key && entry.bytes().len() <= VALUE_MAX
+        }
+        Set::MemberStates => entry.value.as_deref().is_some_and(member_state::is_valid),
+    }
+}
+
+/// Counts and logs invalid state of a peer.
+pub(super) fn refuse(cx: &mut Context, text: fmt::Arguments<'_>) {
+    cx.stats.state_refused += 1;
+    cx.notice(Severity::Warn, Topic::RefusedClaim, text);
+}

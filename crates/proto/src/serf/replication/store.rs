@@ -1,0 +1,113 @@
+//! The newest entry of each key, with an index for repairs.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+use crate::serf::replication::index::{Index, Span};
+use crate::serf::state::entry::Entry;
+use crate::swim::Name;
+
+/// Most entries in a page. A node merges them in a few milliseconds.
+pub(super) const PAGE_ENTRIES: usize = 1024;
+/// A page ends with the entry that exceeds this many bytes.
+const PAGE_BYTES: usize = 256 << 10;
+/// Most entries that one request compares.
+pub(super) const COMPARED_MAX: usize = 4096;
+
+/// Entries by key. A hidden entry is kept, but is not in the index.
+#[derive(Debug, Default)]
+pub(super) struct Store {
+    entries: BTreeMap<Name, Entry>,
+    index: Index,
+    bytes: usize,
+}
+
+/// The entries that a peer lacks, as far as one message has room.
+#[derive(Debug, Default)]
+pub(super) struct Page<'a> {
+    pub(super) entries: Vec<&'a Entry>,
+    /// The position at which the next page begins, if the requested spans go on.
+    pub(super) next: Option<u64>,
+}
+
+impl Store {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Entry> {
+        self.entries.get(key)
+    }
+
+    /// The entries whose keys begin with `prefix`, sorted by key.
+    pub(super) fn with_prefix<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
+        let from_prefix = self.entries.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        from_prefix.map(|(_, entry)| entry).take_while(|entry| entry.key.as_bytes().starts_with(prefix))
+    }
+
+    pub(super) fn index(&self) -> &Index {
+        &self.index
+    }
+
+    /// The number of entries, including deleted and hidden ones.
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The bytes of all keys and values.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether an entry is newer than the stored one of its key.
+    pub(super) fn is_news(&self, entry: &Entry) -> bool {
+        self.get(entry.key.as_bytes()).is_none_or(|stored| entry.supersedes(stored))
+    }
+
+    /// Stores an entry, in place of the one with its key. Returns that one.
+    pub(super) fn insert(&mut self, entry: Entry) -> Option<Entry> {
+        self.index.insert(&entry);
+        self.bytes += entry.size();
+
+        let old = self.entries.insert(entry.key.clone(), entry)?;
+        self.bytes -= old.size();
+        Some(old)
+    }
+
+    /// Removes an entry. Returns whether it was visible.
+    pub(super) fn remove(&mut self, key: &Name) -> bool {
+        let Some(old) = self.entries.remove(key) else { return false };
+        self.bytes -= old.size();
+        self.index.remove(key)
+    }
+
+    /// Hides an entry, or shows it again. Returns whether that is a change.
+    pub(super) fn set_visible(&mut self, key: &Name, is_visible: bool) -> bool {
+        let Some(entry) = self.entries.get(key) else { return false };
+        if !is_visible {
+            return self.index.remove(key);
+        }
+
+        let is_hidden = !self.index.contains(key);
+        if is_hidden {
+            self.index.insert(entry);
+        }
+        is_hidden
+    }
+
+    /// The visible entries in the spans whose hashes are not `known`. That list must be sorted.
+    pub(super) fn page(&self, spans: &[Span], known: &[u64]) -> Page<'_> {
+        let mut page = Page::default();
+        let mut bytes = 0;
+
+        for (compared, indexed) in spans.iter().flat_map(|span| self.index.within(*span)).enumerate() {
+            if compared >= COMPARED_MAX || page.entries.len() >= PAGE_ENTRIES || bytes >= PAGE_BYTES {
+                page.next = Some(indexed.position);
+                break;
+            }
+            if known.binary_search(&indexed.hash).is_err() {
+                let entry = &self.entries[indexed.key];
+                bytes += entry.size();
+                page.entries.push(entry);
+            }
+        }
+        page
+    }
+}

@@ -1,0 +1,123 @@
+//! One version of one key, and the order of versions.
+
+use alloc::sync::Arc;
+use core::hash::Hasher;
+
+use crate::swim::{Instant, Name};
+
+/// No clock gives a higher stamp. Only a faulty peer does.
+const CLOCK_STAMP_MAX: u64 = u64::MAX / 2;
+
+/// One version of a shared value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The key: UTF-8 of 1 to [`KEY_MAX`](super::KEY_MAX) bytes.
+    pub key: Name,
+    /// The time of the write by the writer's clock, in nanoseconds. It is always above the stamp of the version
+    /// that the writer replaced.
+    pub stamp: u64,
+    /// A number that the writer stores with the value.
+    pub flags: u64,
+    /// The value. `None` if the key is deleted: such an entry never expires, so that no old copy revives the key.
+    pub value: Option<Arc<[u8]>>,
+}
+
+impl Entry {
+    /// Creates an entry, for a driver that reads it from its disk.
+    pub fn new(key: Name, stamp: u64, flags: u64, value: Option<Arc<[u8]>>) -> Self {
+        Self { key, stamp, flags, value }
+    }
+
+    /// Whether this version replaces another one of the same key. All nodes compare alike, so the order in which
+    /// versions arrive does not matter. Of two with the same stamp, a deletion wins.
+    pub fn supersedes(&self, other: &Self) -> bool {
+        self.rank() > other.rank()
+    }
+
+    fn rank(&self) -> (u64, bool, Option<&[u8]>, u64) {
+        (self.stamp, self.value.is_none(), self.value.as_deref(), self.flags)
+    }
+
+    /// The bytes of the key and the value.
+    pub(crate) fn size(&self) -> usize {
+        self.key.as_bytes().len() + self.bytes().len()
+    }
+
+    /// The value. Empty if the key is deleted.
+    pub(crate) fn bytes(&self) -> &[u8] {
+        self.value.as_deref().unwrap_or_default()
+    }
+
+    /// A hash of all fields. It is the same on every node.
+    pub(crate) fn hash(&self) -> u64 {
+        let key = self.key.as_bytes();
+        let lengths =
+            [key.len() as u64, self.stamp, self.flags, u64::from(self.value.is_some())].map(u64::to_le_bytes);
+        hash(&[lengths.as_flattened(), key, self.bytes()])
+    }
+}
+
+/// The position of a key in the order of repairs.
+pub(crate) fn position(key: &[u8]) -> u64 {
+    hash(&[key])
+}
+
+/// SipHash-2-4 with a zero key.
+#[expect(deprecated, reason = "its successor may change the algorithm, and needs `std`")]
+fn hash(parts: &[&[u8]]) -> u64 {
+    let mut hasher = core::hash::SipHasher::new();
+    for part in parts {
+        hasher.write(part);
+    }
+    hasher.finish()
+}
+
+/// The stamp of a write that replaces `previous`. A wrong clock affects only the keys that it has written.
+pub(crate) fn next_stamp(now: Instant, previous: Option<&Entry>) -> u64 {
+    let after_previous = previous.map_or(1, |entry| entry.stamp.saturating_add(1));
+    now.as_nanos().min(CLOCK_STAMP_MAX).max(after_previous)
+}
+
+/// Whether a stamp of a peer is accepted. The limit grows with time, so that the highest accepted stamp cannot
+/// freeze a key. It never rejects the stamp of a clock, however wrong.
+pub(crate) fn is_plausible(now: Instant, stamp: u64) -> bool {
+    (1..=CLOCK_STAMP_MAX + now.as_nanos().min(CLOCK_STAMP_MAX)).contains(&stamp)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(stamp: u64, value: Option<&[u8]>) -> Entry {
+        Entry::new("k".into(), stamp, 0, value.map(Arc::from))
+    }
+
+    #[test]
+    fn versions_are_ordered_by_stamp_then_deletion_then_value() {
+        let ascending =
+            [entry(1, None), entry(2, Some(b"")), entry(2, Some(b"a")), entry(2, None), entry(3, Some(b""))];
+
+        for (i, a) in ascending.iter().enumerate() {
+            for (j, b) in ascending.iter().enumerate() {
+                assert_eq!((a.supersedes(b), a.hash() == b.hash()), (i > j, i == j), "{a:?}, {b:?}");
+            }
+        }
+    }
+
+    /// Nodes of all versions and platforms compare these numbers.
+    #[test]
+    fn hash_is_siphash_2_4() {
+        assert_eq!(position(b""), 0x1e92_4b9d_7377_00d7);
+    }
+
+    #[test]
+    fn highest_accepted_stamp_can_be_replaced_a_moment_later() {
+        let now = Instant::from_nanos(1000);
+        let highest = entry(CLOCK_STAMP_MAX + 1000, None);
+        assert!(is_plausible(now, highest.stamp) && !is_plausible(now, highest.stamp + 1));
+
+        assert!(is_plausible(Instant::from_nanos(1001), next_stamp(now, Some(&highest))));
+        assert!(is_plausible(Instant::ZERO, next_stamp(Instant::from_nanos(u64::MAX), None)));
+    }
+}

@@ -1,0 +1,67 @@
+//! Why replicated state cannot be read or written.
+
+use alloc::string::String;
+
+use crate::serf::state::limits::{
+    KEY_MAX, MEMBER_STATE_BYTES_MAX, MEMBER_STATE_KEYS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX, VALUE_MAX,
+};
+
+/// Why replicated state cannot be read or written. Nothing was changed, unless the variant says otherwise.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StateError {
+    /// The node has or expects a cluster, and has not received its state yet.
+    #[error("this node has not caught up with its cluster yet: retry later")]
+    NotCaughtUp,
+    /// The node cannot announce that it takes part, so no peer sends it any state.
+    #[error("this node exchanges no state: it needs Serf protocol 3 or later, and at most 509 bytes of tags")]
+    Unmarked,
+    /// The key has this many bytes: none, or more than [`KEY_MAX`].
+    #[error("a key of {0} bytes is invalid: a key has 1 to {KEY_MAX} bytes")]
+    KeyLength(usize),
+    /// The value has this many bytes, more than [`VALUE_MAX`].
+    #[error("a value of {0} bytes is too long: the limit is {VALUE_MAX} bytes")]
+    ValueTooLong(usize),
+    /// A new key would exceed [`SHARED_KEYS_MAX`].
+    #[error(
+        "the cluster has reached its limit of {SHARED_KEYS_MAX} keys, including deleted ones: reuse keys, and do not use them as a queue"
+    )]
+    TooManyKeys,
+    /// The shared keys and values would have this many bytes, more than [`SHARED_BYTES_MAX`].
+    #[error(
+        "the shared values would take {0} bytes, and the limit is {SHARED_BYTES_MAX}: delete or shorten values"
+    )]
+    TooManyBytes(usize),
+    /// The state of this node would exceed [`MEMBER_STATE_KEYS_MAX`] or [`MEMBER_STATE_BYTES_MAX`].
+    #[error(
+        "the member state would have {keys} keys and {bytes} bytes: the limits are {MEMBER_STATE_KEYS_MAX} keys and {MEMBER_STATE_BYTES_MAX} bytes"
+    )]
+    MemberStateTooLarge {
+        /// The number of keys after the write.
+        keys: usize,
+        /// The bytes of all keys and values after the write.
+        bytes: usize,
+    },
+    /// Thousands of writes are waiting for the disk or for their copies.
+    #[error("too many writes are pending: retry later")]
+    TooManyWrites,
+    /// The driver could not store the write, for this reason.
+    #[error("the write was not stored: {0}")]
+    Storage(String),
+    /// The write asks for more copies than the cluster has members that exchange state.
+    #[error("the write needs {wanted} copies, but only {members} members can keep one")]
+    TooFewMembers {
+        /// The number of copies, including that of this node.
+        wanted: usize,
+        /// The number of live members that exchange state, including this node.
+        members: usize,
+    },
+    /// Too few members have confirmed their copy in time. The write is in effect, and keeps spreading.
+    #[error("only {confirmed} of {wanted} members have confirmed the write in time; it is in effect")]
+    TooFewCopies {
+        /// The number of copies, including that of this node.
+        wanted: usize,
+        /// The number of confirmed copies, including that of this node.
+        confirmed: usize,
+    },
+}

@@ -1,0 +1,86 @@
+//! A change that this node makes.
+
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// How long a write waits for its copies by default.
+const COPIES_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A change of the replicated state, for [`Command::Write`](crate::serf::Command::Write).
+///
+/// ```
+/// use serfdom_proto::serf::state::Write;
+///
+/// let write = Write::put("flags/dark-mode", "on").with_copies(3);
+/// ```
+#[derive(Debug, Clone)]
+pub struct Write {
+    pub(crate) operation: Operation,
+    pub(crate) flags: u64,
+    copies: usize,
+    pub(crate) timeout: Duration,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum Operation {
+    Value { key: String, value: Option<Arc<[u8]>> },
+    DeletePrefix(String),
+    MemberState(Vec<(String, Option<Vec<u8>>)>),
+}
+
+impl Write {
+    /// Sets a shared value. Writing the value that the key has changes nothing, and sends nothing.
+    pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
+        Self::new(Operation::Value { key: key.into(), value: Some(value.into().into()) })
+    }
+
+    /// Deletes a shared value. The key stays deleted, however long a node with the old value was away.
+    pub fn delete(key: impl Into<String>) -> Self {
+        Self::new(Operation::Value { key: key.into(), value: None })
+    }
+
+    /// Deletes the shared values with this prefix that this node has. A key that a peer writes at the same time stays.
+    pub fn delete_prefix(prefix: impl Into<String>) -> Self {
+        Self::new(Operation::DeletePrefix(prefix.into()))
+    }
+
+    /// Sets keys in the state of this node, or removes those with `None`. Peers see all of these changes at once.
+    pub fn member_state(changes: impl IntoIterator<Item = (String, Option<Vec<u8>>)>) -> Self {
+        Self::new(Operation::MemberState(changes.into_iter().collect()))
+    }
+
+    fn new(operation: Operation) -> Self {
+        Self { operation, flags: 0, copies: 1, timeout: COPIES_TIMEOUT }
+    }
+
+    /// Stores a number with the value of a [`Write::put`]. Default: 0.
+    #[must_use]
+    pub fn with_flags(self, flags: u64) -> Self {
+        Self { flags, ..self }
+    }
+
+    /// Lets a [`Write::put`] or a [`Write::delete`] wait until this many members have it, this node included. A member
+    /// with a disk has stored it by then. Default: 1.
+    #[must_use]
+    pub fn with_copies(self, copies: usize) -> Self {
+        Self { copies, ..self }
+    }
+
+    /// Limits the wait for [copies](Write::with_copies). Default: 5 s.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// The number of members that must have the write.
+    pub(crate) fn copies(&self) -> usize {
+        if matches!(self.operation, Operation::Value { .. }) { self.copies } else { 1 }
+    }
+
+    /// Whether the write depends on the values of the cluster.
+    pub(crate) fn reads_values(&self) -> bool {
+        matches!(self.operation, Operation::DeletePrefix(_))
+    }
+}
