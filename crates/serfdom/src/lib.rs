@@ -36,6 +36,9 @@
 //! | read settings from a file or the environment | `Settings`, with the feature `config` |
 //! | list members and their tags | [`Serf::members`], [`Serf::live_members`], [`Serf::watch_members`], [`Serf::set_tag`] |
 //! | avoid unreachable members, and see why one has failed | [`Serf::conditions`], [`TransitionObserver`] |
+//! | publish kilobytes about this node, and read those of all members | [`Serf::member_states`] |
+//! | share values that any member can change | [`Serf::values`], [`Serf::caught_up`] |
+//! | send a request to one member, and answer it | [`Serf::request`], [`Serf::incoming_requests`] |
 //! | receive events | [`Serf::start`], [`Serf::subscribe`], [`Event`] |
 //! | send user events | [`Serf::user_event`] |
 //! | send queries, and answer them | [`Serf::query`], [`QueryEvent::respond`] |
@@ -120,6 +123,9 @@ pub use node::serf::key_manager::KeyManager;
 pub use node::serf::member_list::MemberWatch;
 pub use node::serf::query_event::QueryEvent;
 pub use node::serf::query_responses::QueryResponses;
+pub use node::serf::request::Request;
+pub use node::serf::state::member_states::{MemberStateChange, MemberStateWatch, MemberStates};
+pub use node::serf::state::values::{SharedValue, SharedValues, ValueChange, ValueWatch};
 pub use node::subscription::Events;
 pub use resolve::{AddressError, JoinAddress, ResolveError, Resolver, SocketResolver, SystemResolver};
 #[cfg(feature = "config")]
@@ -133,10 +139,12 @@ pub use store::snapshot::SnapshotError;
 
 // The types of the protocol that most programs need.
 #[doc(inline)]
+pub use serfdom_proto::serf::state::{MemberState, StateError};
+#[doc(inline)]
 pub use serfdom_proto::serf::{
     Cause, ConfigError, Coordinate, Failure, KeyError, KeyReport, Member, MemberEvent, MemberEventKind,
-    NodeState, PingPolicy, Policies, Query, QueryOutcome, QueryReply, Status, Tags, TransitionKind,
-    UserEvent,
+    NodeState, PingPolicy, Policies, Query, QueryOutcome, QueryReply, RequestError, Status, Tags,
+    TransitionKind, UserEvent,
 };
 #[doc(inline)]
 pub use serfdom_proto::swim::{

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use serfdom_proto::serf::state::StateError;
 use serfdom_proto::serf::{ConfigError, Failure};
 use serfdom_proto::swim::{self, Address, Name};
 
@@ -68,6 +69,12 @@ pub enum Error<F = Failure> {
     /// A join could not contact any node. The member list is unchanged.
     #[error(transparent)]
     NotJoined(#[from] JoinFailures),
+}
+
+impl From<StateError> for Error {
+    fn from(error: StateError) -> Self {
+        Self::Failed(Failure::State(error))
+    }
 }
 
 /// Why a call to a [`Membership`](crate::Membership) failed.

@@ -123,6 +123,11 @@ impl<E> EventSender<E> {
         self.change(|queue| queue.push(event, self.capacity))
     }
 
+    /// Removes the waiting events that are of no use any more.
+    pub(super) fn retain(&self, keep: impl FnMut(&E) -> bool) {
+        self.change(|queue| queue.events.retain(keep));
+    }
+
     /// Changes the queue, and wakes the subscriber after the lock is released. Returns false if it is gone.
     fn change(&self, change: impl FnOnce(&mut Queue<E>)) -> bool {
         let Some(queue) = self.queue.upgrade() else { return false };

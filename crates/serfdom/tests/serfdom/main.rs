@@ -15,11 +15,13 @@ mod membership;
 mod names;
 mod policies;
 mod queries;
+mod requests;
 #[cfg(any(feature = "quic", feature = "tls"))]
 mod secure;
 #[cfg(feature = "config")]
 mod settings;
 mod snapshot;
+mod state;
 mod threads;
 mod virtual_time;
 

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use crate::clock::Clock;
 use crate::condition::TransitionObserver;
+use crate::driver::Driver;
 use crate::driver::diagnostics::DriverStats;
 use crate::driver::handler::{Effect, EventHandler};
 use crate::driver::requests::RequestSender;
@@ -14,7 +15,9 @@ use crate::node::error::Error;
 use crate::node::serf::event::Event;
 use crate::node::serf::files::FileWriters;
 use crate::node::serf::query_event::QueryEvent;
+use crate::node::serf::request::{self, Recipient};
 use crate::node::serf::running_queries::RunningQueries;
+use crate::node::serf::state::watch::{Subject, Watch, Watchers};
 use crate::node::serf::subscribers::Subscribers;
 use crate::node::serf::types::TypeFilter;
 use crate::stats::{MetricsObserver, MetricsSnapshot, Stats};
@@ -25,11 +28,14 @@ pub(super) struct Observers {
     pub(super) transitions: Option<TransitionObserver>,
 }
 
-pub(super) struct SerfHandler {
+pub(crate) struct SerfHandler {
     requests: RequestSender<Self>,
     queries: RunningQueries,
     subscribers: Subscribers,
     members_version: watch::Sender<u64>,
+    watchers: Watchers,
+    /// Receives the requests of members.
+    recipient: Option<Box<dyn Recipient>>,
     types: TypeFilter,
     observers: Observers,
     files: FileWriters,
@@ -50,6 +56,8 @@ impl SerfHandler {
             queries: RunningQueries::default(),
             subscribers,
             members_version: watch::Sender::new(0),
+            watchers: Watchers::default(),
+            recipient: None,
             types,
             observers,
             files,
@@ -68,6 +76,17 @@ impl SerfHandler {
     /// Follows the version of the member list. The channel closes when the node stops.
     pub(super) fn watch_members(&self) -> watch::Receiver<u64> {
         self.members_version.subscribe()
+    }
+
+    /// Adds a watch of replicated state to the handler of a driver.
+    pub(super) fn watch(driver: &Driver<Self>, subject: Subject) -> Watch {
+        let (watcher, watch) = Watch::new(driver.machine().clone(), subject);
+        driver.subscribe(|handler| handler.watchers.add(watcher));
+        watch
+    }
+
+    pub(super) fn set_recipient(&mut self, recipient: Box<dyn Recipient>) {
+        self.recipient = Some(recipient);
     }
 
     fn write_snapshot(&self, write: Write) {
@@ -125,6 +144,11 @@ impl EventHandler for SerfHandler {
                     observer.observe(*transition);
                 }
             }
+            serf::Event::ValueChanged(key) => self.watchers.value_changed(&key),
+            serf::Event::MemberStateChanged(name) => self.watchers.member_state_changed(&name),
+            serf::Event::Request(request) => {
+                request::deliver(self.recipient.as_deref(), request, self.requests.clone(), &self.clock);
+            }
             serf::Event::Snapshot(write) => self.write_snapshot(write),
             serf::Event::KeysChanged { key, keys } => self.write_keyring(key, keys),
             _ => {}
@@ -139,6 +163,7 @@ impl EventHandler for SerfHandler {
             *published = version;
             is_new
         });
+        self.watchers.wake(node);
 
         if let Some(observer) = &self.observers.metrics {
             let stats = Stats::of(node, driver, self.types.rejected());

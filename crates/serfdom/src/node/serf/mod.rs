@@ -8,8 +8,10 @@ pub(crate) mod key_manager;
 pub(crate) mod member_list;
 pub(crate) mod query_event;
 pub(crate) mod query_responses;
+pub(crate) mod request;
 mod running_queries;
 mod start;
+pub(crate) mod state;
 mod subscribers;
 mod types;
 
@@ -40,14 +42,18 @@ use crate::node::serf::joiner::{OldEvents, SerfJoiner};
 use crate::node::serf::key_manager::KeyManager;
 use crate::node::serf::member_list::{MemberList, MemberWatch};
 use crate::node::serf::query_responses::QueryResponses;
+use crate::node::serf::request::Request;
+use crate::node::serf::state::member_states::MemberStates;
+use crate::node::serf::state::values::SharedValues;
+use crate::node::serf::state::watch::Subject;
 use crate::node::serf::subscribers::subscription;
 use crate::node::serf::types::{TypeFilter, convert_member};
 use crate::node::subscription::Events;
 use crate::stats::Stats;
 use crate::store::flush::Flush;
 
-/// A node of a Serf cluster: members with tags, user events and queries, on top of the gossip of
-/// [`Membership`](crate::Membership).
+/// A node of a Serf cluster: members with tags and state, shared values, user events, queries and requests, on top
+/// of the gossip of [`Membership`](crate::Membership).
 ///
 /// This is a handle. It is cheap to clone, and all clones refer to the same node. Dropping the last one stops
 /// the node. Peers then consider the node failed, unless it [left](Serf::leave) before. The node's tasks own
@@ -454,6 +460,62 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// If a [callback](Serf#callbacks) of this node calls it.
     pub fn default_query_timeout(&self) -> Duration {
         self.read(Node::default_query_timeout)
+    }
+
+    /// Sends a request to one member, which may be this node, and waits for its response. The member receives it
+    /// from [`Serf::incoming_requests`]. Both bodies can have up to 1 MiB. They travel directly, each on a stream.
+    ///
+    /// The member receives a request at most once. After an error it may or may not have handled it.
+    ///
+    /// # Errors
+    /// A [`RequestError`](crate::RequestError): the member is not alive, does not run Serfdom, has rejected the request,
+    /// or has not responded in time. Or the node has shut down.
+    pub async fn request(
+        &self,
+        to: impl Into<I>,
+        body: impl Into<Vec<u8>>,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, Error> {
+        let to = to.into().to_name();
+        let body = body.into();
+        let outcome = self.execute(|id| Command::Request { id, to, body, timeout }).await?;
+        let Outcome::Response(response) = outcome else { return Err(Closed.into()) };
+        Ok(response)
+    }
+
+    /// Receives the [requests](Serf::request) of members from now on. A node has one such queue: a second call ends the
+    /// first. Without one, the node rejects requests. It also rejects them while 4,096 requests or 64 MiB wait for
+    /// a response.
+    pub fn incoming_requests(&self) -> Events<Request<I>> {
+        let (recipient, requests) = request::queue();
+        self.inner.driver.subscribe(|handler| handler.set_recipient(recipient));
+        requests
+    }
+
+    /// Reads, writes and watches the values that all members share.
+    pub fn values(&self) -> SharedValues<'_> {
+        SharedValues::new(&self.inner.driver)
+    }
+
+    /// Writes the state of this node, and reads and watches those of all members.
+    pub fn member_states(&self) -> MemberStates<'_, I, A> {
+        MemberStates::new(&self.inner.driver)
+    }
+
+    /// Waits until this node has the [shared values](Serf::values) and the [member states](Serf::member_states) of its
+    /// cluster. Before that, reading them fails, so that no program takes an empty state for the truth.
+    ///
+    /// A node catches up right after its first join, and then stays caught up. A node without peers and without
+    /// addresses to [join](Config::join) is a cluster of its own, and returns at once. A node whose addresses do not
+    /// answer waits without a limit.
+    ///
+    /// # Errors
+    /// The node has shut down, or it [exchanges no state](crate::StateError::Unmarked).
+    pub async fn caught_up(&self) -> Result<(), Error> {
+        for subject in [Subject::Values(String::new()), Subject::MemberStates] {
+            SerfHandler::watch(&self.inner.driver, subject).next(|_, _| Ok(())).await?;
+        }
+        Ok(())
     }
 
     /// Marks a failed member as left, so that nodes stop trying to reconnect to it. A member that is alive
