@@ -60,7 +60,8 @@
 //! | `serde` | `Serialize` for members and events |
 //! | `lz4`, `snappy`, `zstd`, `brotli`, `xxhash`, `murmur3` | compression and checksums, used between nodes that support them |
 //!
-//! `docs/embedding.md` has more examples, and a table for users of the Go library.
+//! `docs/embedding.md` has more examples, and a table for users of the Go library. `docs/state.md` explains
+//! replicated state.
 //!
 //! The protocol is in the crate `serfdom-proto`, which does no I/O. The module [`proto`] has all of its types.
 //! Log lines go to the `log` crate, with the target `memberlist` for the gossip layer and `serf` for the Serf
@@ -164,6 +165,8 @@ mod pages {
     #[cfg(all(feature = "config", feature = "smol"))]
     #[doc = include_str!("../../../docs/embedding.md")]
     mod embedding {}
+    #[doc = include_str!("../../../docs/state.md")]
+    mod state {}
     #[cfg(feature = "quic")]
     #[doc = include_str!("../../../docs/internals/transports.md")]
     mod transports {}

@@ -66,6 +66,15 @@ fn table(p: &mut Page, reading: &Reading) {
     p.histogram("serf_handler_duration_seconds", "Duration of event handlers by program.")
         .durations_by("script", &by_program(&reading.scripts));
 
+    // Replicated state
+    p.gauge("serf_shared_keys", "Keys of shared values, including deleted ones.").value(gauges.shared_keys);
+    p.gauge("serf_shared_bytes", "Size of the shared keys and values.").value(gauges.shared_bytes);
+    p.gauge("serf_member_states", "Live members that have set a state.").value(gauges.member_states);
+    p.counter("serf_state_repairs_total", "Repairs of replicated state that this node has begun.")
+        .value(serf.state_repairs);
+    p.counter("serf_state_repair_failures_total", "Repairs whose peer failed or was too slow.")
+        .value(serf.state_repairs_failed);
+
     // Checks, templates and DNS
     let checks = |value: fn(&Attempts) -> u64| agent.checks.iter().map(move |(name, it)| (name, value(it)));
     let files = |value: fn(&Attempts) -> u64| agent.templates.iter().map(move |(name, it)| (name, value(it)));
@@ -109,9 +118,11 @@ fn table(p: &mut Page, reading: &Reading) {
     p.dropped("query_relay", [("rate_limit", serf.dropped_relays)]);
     p.dropped("query_response", [("duplicate", serf.query_duplicate_responses), ("late", serf.late_answers),
         ("rate_limit", serf.dropped_answers), ("rejected", serf.refused_answers)]);
+    p.dropped("request", [("full", serf.requests_refused)]);
     p.dropped("rpc_connection", [("full", agent.dropped_rpc_connections), ("invalid", agent.invalid_rpc_connections)]);
     p.dropped("rpc_message", [("slow", agent.dropped_rpc_messages)]);
     p.dropped("snapshot", [("invalid", serf.snapshot_refused)]);
+    p.dropped("state", [("full", serf.dropped_stream_messages), ("invalid", serf.state_refused)]);
     p.dropped("statsd", [("full", agent.dropped_samples)]);
 
     // Clients

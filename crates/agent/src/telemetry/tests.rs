@@ -33,7 +33,19 @@ fn full_reading() -> Reading {
 #[test]
 fn every_statistic_of_the_node_is_exported() {
     // These repeat another statistic, or mean nothing to an operator. The history has the duration of each stall.
-    const OMITTED: [&str; 4] = ["serf.conflicts", "driver.wakes", "driver.stalled_time", "gauges.rejoined"];
+    const OMITTED: &[&str] = &[
+        "serf.conflicts",
+        "serf.state_outdated",
+        "serf.state_refuted",
+        "driver.wakes",
+        "driver.stalled_time",
+        "gauges.rejoined",
+        // The agent writes no state, and neither sends nor handles requests.
+        "serf.state_writes",
+        "serf.state_store_failures",
+        "serf.requests_sent",
+        "serf.requests_received",
+    ];
     let (prometheus, statsd) = (include_str!("prometheus.rs"), include_str!("changes.rs"));
     let reading = Reading::default();
     for (part, text) in [
