@@ -36,7 +36,7 @@ HAPROXY_CONFIG = """defaults
 listen web
     bind :80
 {% for m in members(role="web") %}
-    server {{ m.hostname }} {{ m.ip }}:8080
+    server {{ m.hostname }} {{ m.addr }}:8080
 {% endfor %}
 """
 RELOAD = "if [ -f haproxy.pid ]; then kill -USR2 $(cat haproxy.pid); else haproxy -W -D -f $PWD/haproxy.cfg -p $PWD/haproxy.pid; fi"
@@ -60,14 +60,16 @@ class Load(threading.Thread):
     def request(self) -> None:
         sent = time.monotonic()
         self.requests += 1
+        if not self.is_served():
+            self.failures.append(sent)
+
+    def is_served(self) -> bool:
         try:
             with socket.create_connection((self.ip, 80), timeout=1.5) as connection:
                 connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
-                is_served = b" 200 " in connection.recv(100)
+                return b" 200 " in connection.recv(100)
         except OSError:
-            is_served = False
-        if not is_served:
-            self.failures.append(sent)
+            return False
 
 
 def serves_dns(agent: Agent) -> bool:
@@ -111,6 +113,7 @@ def measure(name: str, cluster: Cluster, victims: list[Agent], load: Load | None
     failing: list[float] = []
     with cluster:
         if load:
+            wait(load.is_served)
             load.start()
         for number in range(runs):
             victim = victims[number % len(victims)]
