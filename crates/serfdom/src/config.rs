@@ -117,8 +117,8 @@ pub struct MembershipConfig {
 ///
 /// Each attempt resolves the addresses anew. Between the attempts, the node pings addresses that were down twice a
 /// second, and joins as soon as one answers. Without a live peer or an address to ping, it repeats failed lookups
-/// every 2 s. Both end after 10 minutes. The node keeps calling addresses that have never answered, because they may belong to another
-/// part of a split cluster.
+/// every 2 s. Both end after 10 minutes. The node keeps calling addresses that have never answered,
+/// because they may belong to another part of a split cluster.
 ///
 /// ```
 /// let mut config = serfdom::Config::lan("web-1");
