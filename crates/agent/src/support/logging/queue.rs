@@ -8,6 +8,8 @@ use std::time::Duration;
 
 /// Maximum size of the queue in bytes: some thousand lines. Further lines are dropped and counted.
 const QUEUE_SIZE_MAX: usize = 1 << 20;
+/// One datagram can cause many lines. Without this delay, each of them would wake the thread.
+const BURST_TIME: Duration = Duration::from_millis(1);
 
 type Condition = Box<dyn FnOnce() -> bool + Send>;
 
@@ -91,7 +93,7 @@ impl Queue {
 /// Runs until the queue is dropped.
 fn run_tasks(tasks: Receiver<Task>, counts: &Counts, mut sink: impl FnMut(&str, Next) -> bool) {
     let mut following = None;
-    while let Some(task) = following.take().or_else(|| tasks.recv().ok()) {
+    while let Some(task) = following.take().or_else(|| wait_for_burst(&tasks)) {
         following = tasks.try_recv().ok();
         let is_text_waiting = matches!(following, Some(Task::Write { condition: None, .. }));
 
@@ -107,6 +109,13 @@ fn run_tasks(tasks: Receiver<Task>, counts: &Counts, mut sink: impl FnMut(&str, 
             Task::Notify(written) => drop(written),
         }
     }
+}
+
+/// Waits for a task, and a moment for those that follow it.
+fn wait_for_burst(tasks: &Receiver<Task>) -> Option<Task> {
+    let task = tasks.recv().ok()?;
+    std::thread::sleep(BURST_TIME);
+    Some(task)
 }
 
 #[cfg(test)]
