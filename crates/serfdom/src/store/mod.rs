@@ -3,8 +3,11 @@
 //! Each file has a writer that works in the background, so that a slow disk does not delay the node. The
 //! caller passes a callback with each write, and the writer calls it with the result.
 
+mod disk;
 #[doc(hidden)]
 pub mod files;
 pub(crate) mod flush;
 pub(crate) mod keyring;
 pub(crate) mod snapshot;
+#[cfg(test)]
+mod testing;

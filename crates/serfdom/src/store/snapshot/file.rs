@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serfdom_proto::serf::snapshot::{Replay, Snapshot, Write};
 
-use crate::store::snapshot::disk::Disk;
+use crate::store::disk::Disk;
 
 /// Added extension of a rewritten file before it replaces the old one. HashiCorp's Serf removes the old file
 /// first, so after a crash there may be only the rewritten one.

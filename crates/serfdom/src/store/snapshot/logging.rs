@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serfdom_proto::serf::snapshot::Snapshot;
 
 use crate::error_text;
-use crate::store::snapshot::disk::FileSystem;
+use crate::store::disk::{FileSystem, remedy};
 use crate::store::snapshot::file::{SnapshotFile, StepError};
 
 /// Failures of one kind are logged at most once in this time. It is shorter than the pause between recovery
@@ -88,13 +88,7 @@ impl FailureLog {
 }
 
 fn log_failure(path: &Path, StepError { step, error }: &StepError) {
-    let remedy = match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free space on its disk",
-        ErrorKind::PermissionDenied => "allow this process to write to the file and its directory",
-        ErrorKind::ReadOnlyFilesystem => "mount its file system read-write",
-        ErrorKind::NotFound => "create its directory",
-        _ => "check its disk",
-    };
+    let remedy = remedy(error);
     let failure = format!("failed to {step} snapshot {}: {}", path.display(), error_text::errno(error));
     log::error!(target: "serf", "{failure}; {remedy}. The node retries; data is lost only if it stops first");
 }

@@ -5,7 +5,6 @@
 //! The writer is a thread instead of a task, so that it can write the last records after the runtime has
 //! ended.
 
-mod disk;
 mod file;
 mod logging;
 #[cfg(test)]
@@ -19,8 +18,8 @@ use serfdom_proto::serf::snapshot::{Replay, Snapshot, Write};
 use tokio::sync::oneshot;
 
 use crate::error_text;
+use crate::store::disk::FileSystem;
 use crate::store::flush::Flush;
-use crate::store::snapshot::disk::FileSystem;
 use crate::store::snapshot::file::{SnapshotFile, StepError};
 use crate::store::snapshot::logging::{FailureLog, log_content};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use serfdom_proto::serf::snapshot::{Replay, Snapshot, Write};
 
-use super::world::{Fault, Step, World};
 use super::{PATH, append, open, replace};
 use crate::store::snapshot::file::{SnapshotFile, StepError};
+use crate::store::testing::{Fault, Step, World};
 
 /// The content of a snapshot: known members, and the Lamport clocks of members, events and queries.
 type Content = (Vec<(String, String)>, [u64; 3]);

@@ -11,8 +11,8 @@ use serfdom_proto::wire::swim::{self, Alive, Kind};
 use serfdom_proto::serf::snapshot::Replay;
 
 use super::PATH;
-use super::world::{Fault, World};
 use crate::store::snapshot::file::SnapshotFile;
+use crate::store::testing::{Fault, World};
 
 struct Rig {
     node: Node,

@@ -4,14 +4,13 @@ mod crash;
 mod machine;
 #[cfg(unix)]
 mod real;
-mod world;
 
 use std::path::Path;
 
 use serfdom_proto::serf::snapshot::{Replay, Write};
 
-use self::world::World;
 use super::file::SnapshotFile;
+use crate::store::testing::World;
 
 /// Path of the snapshot in the simulated file system.
 const PATH: &str = "/snap";

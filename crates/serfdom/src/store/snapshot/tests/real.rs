@@ -7,8 +7,8 @@ use std::path::Path;
 use serfdom_proto::serf::snapshot::Replay;
 
 use super::{append, replace};
+use crate::store::disk::FileSystem;
 use crate::store::snapshot::SnapshotWriter;
-use crate::store::snapshot::disk::FileSystem;
 use crate::store::snapshot::file::{SnapshotFile, StepError};
 use crate::testing::{Directory, within};
 

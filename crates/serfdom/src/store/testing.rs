@@ -7,11 +7,11 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::store::snapshot::disk::Disk;
+use crate::store::disk::Disk;
 
 /// A kind of file system operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     Open,
     Create,
     Read,
@@ -25,9 +25,9 @@ pub(super) enum Step {
 
 /// A failure of a step. An append writes `after` bytes before it fails.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Fault {
-    pub(super) kind: ErrorKind,
-    pub(super) after: usize,
+pub(crate) struct Fault {
+    pub(crate) kind: ErrorKind,
+    pub(crate) after: usize,
 }
 
 type FaultInjector = dyn FnMut(Step, usize) -> Option<Fault>;
@@ -55,58 +55,58 @@ struct Content {
 
 /// A simulated file system. Clones share it.
 #[derive(Default, Clone)]
-pub(super) struct World(Rc<RefCell<State>>);
+pub(crate) struct World(Rc<RefCell<State>>);
 
 impl World {
     /// Creates a file system with one synced file.
-    pub(super) fn with(path: &str, bytes: &[u8]) -> Self {
+    pub(crate) fn with(path: &str, bytes: &[u8]) -> Self {
         let world = Self::default();
         world.put(path, bytes);
         world
     }
 
-    pub(super) fn put(&self, path: &str, bytes: &[u8]) {
+    pub(crate) fn put(&self, path: &str, bytes: &[u8]) {
         let state = &mut *self.0.borrow_mut();
         state.files.push(Content { bytes: bytes.to_vec(), safe: bytes.to_vec() });
         state.names.insert(path.into(), state.files.len() - 1);
         state.safe_names = state.names.clone();
     }
 
-    pub(super) fn file(&self, path: &str) -> Option<Vec<u8>> {
+    pub(crate) fn file(&self, path: &str) -> Option<Vec<u8>> {
         let state = self.0.borrow();
         state.names.get(Path::new(path)).map(|at| state.files[*at].bytes.clone())
     }
 
     /// Stops everything after this number of steps and appended bytes.
-    pub(super) fn stop_after(&self, fuel: u64) {
+    pub(crate) fn stop_after(&self, fuel: u64) {
         self.0.borrow_mut().fuel = Some(fuel);
     }
 
-    pub(super) fn has_stopped(&self) -> bool {
+    pub(crate) fn has_stopped(&self) -> bool {
         self.0.borrow().fuel == Some(0)
     }
 
     /// The number of steps and appended bytes so far.
-    pub(super) fn spent(&self) -> u64 {
+    pub(crate) fn spent(&self) -> u64 {
         self.0.borrow().spent
     }
 
     /// Sets a function that is called at each step and may return a fault. Its second argument is the number
     /// of bytes to append.
-    pub(super) fn fail(&self, fault: impl FnMut(Step, usize) -> Option<Fault> + 'static) {
+    pub(crate) fn fail(&self, fault: impl FnMut(Step, usize) -> Option<Fault> + 'static) {
         self.0.borrow_mut().fault = Some(Box::new(fault));
     }
 
-    pub(super) fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.0.borrow_mut().fault = None;
     }
 
-    pub(super) fn share(&self) {
+    pub(crate) fn share(&self) {
         self.0.borrow_mut().is_shared = true;
     }
 
     /// The files that are left after the process was killed.
-    pub(super) fn after_kill(&self) -> Self {
+    pub(crate) fn after_kill(&self) -> Self {
         let state = self.0.borrow();
         let files: Vec<Content> =
             state.files.iter().map(|f| Content { bytes: f.bytes.clone(), safe: f.bytes.clone() }).collect();
@@ -115,7 +115,7 @@ impl World {
 
     /// The possible states after a power failure. They have the old or the new directory entries. Of the
     /// bytes that were not synced, they have none, half, all, or zeroes instead.
-    pub(super) fn after_power_loss(&self) -> Vec<Self> {
+    pub(crate) fn after_power_loss(&self) -> Vec<Self> {
         let state = self.0.borrow();
         let mut worlds = Vec::new();
         for names in [&state.safe_names, &state.names] {
@@ -165,7 +165,7 @@ impl World {
 }
 
 /// An open file.
-pub(super) struct Open {
+pub(crate) struct Open {
     world: World,
     at: usize,
     read: usize,

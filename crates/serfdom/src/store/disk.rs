@@ -1,4 +1,4 @@
-//! The file system operations that a snapshot needs. Tests replace their implementation to simulate failures.
+//! The file system operations of append-only files. Tests replace their implementation to simulate failures.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -91,5 +91,16 @@ impl Disk for FileSystem {
     fn try_lock(&mut self, file: &File) -> bool {
         // On other systems than Unix, a lock would also prevent other processes from reading.
         !cfg!(unix) || !matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock))
+    }
+}
+
+/// What the operator can do about a failed write.
+pub(super) fn remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free space on its disk",
+        io::ErrorKind::PermissionDenied => "allow this process to write to the file and its directory",
+        io::ErrorKind::ReadOnlyFilesystem => "mount its file system read-write",
+        io::ErrorKind::NotFound => "create its directory",
+        _ => "check its disk",
     }
 }
