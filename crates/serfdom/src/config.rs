@@ -36,8 +36,8 @@ const EVENT_QUEUE: usize = 2048;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// The fields below determine `store_keys`, `snapshot`, `report_transitions`, `gossip.advertise`, `gossip.bind_port`
-/// and `gossip.verify_names`. A node overwrites those at its start.
+/// The fields below determine `store_keys`, `snapshot`, `stored_state`, `report_transitions`, `gossip.advertise`,
+/// `gossip.bind_port` and `gossip.verify_names`. A node overwrites those at its start.
 #[derive(Debug, Clone, Deref, DerefMut)]
 pub struct Config {
     /// The address to bind, for datagrams and streams. Port 0 picks a free port. A wildcard address listens
@@ -64,6 +64,10 @@ pub struct Config {
     /// The snapshot file, which stores members and clocks for the next start; see [`crate::Serf::start`]. The
     /// file is created if it is missing, but its directory must exist. Nodes must not share a file.
     pub snapshot_path: Option<PathBuf>,
+    /// The directory in which the node stores the shared values and its own member state. A write is on the disk
+    /// before it is confirmed. A missing directory is created, for this user only. Nodes cannot share one. Without
+    /// it, which is the default, the state is only in memory.
+    pub data_dir: Option<PathBuf>,
     /// Whether a node that has left rejoins the members in its snapshot at the next start. Off by default.
     pub rejoin_after_leave: bool,
     /// Called after every iteration of the driver loop with the current statistics. None by default.
@@ -196,6 +200,7 @@ impl Config {
             event_queue: EVENT_QUEUE,
             keyring_file: None,
             snapshot_path: None,
+            data_dir: None,
             rejoin_after_leave: false,
             metrics: None,
             transitions: None,

@@ -137,6 +137,7 @@ pub use store::files;
 #[doc(hidden)]
 pub use store::keyring::write_keyring;
 pub use store::snapshot::SnapshotError;
+pub use store::state::DataDirError;
 
 // The types of the protocol that most programs need.
 #[doc(inline)]

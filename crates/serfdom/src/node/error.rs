@@ -11,6 +11,7 @@ use crate::identity::ConversionError;
 use crate::node::join::JoinFailures;
 use crate::runtime::NoRuntime;
 use crate::store::snapshot::SnapshotError;
+use crate::store::state::DataDirError;
 use crate::transport::BindError;
 use crate::transport::advertise::AdvertiseError;
 
@@ -53,6 +54,9 @@ pub enum StartError {
     /// The operating system did not provide the seed for the node's random numbers.
     #[error("the operating system returned no random bytes: {0}")]
     Randomness(#[source] io::Error),
+    /// The directory at [`Config::data_dir`](crate::Config::data_dir) cannot be used.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
 }
 
 /// Why a call to a [`Serf`](crate::Serf) or a [`Membership`](crate::Membership) failed. `F` is the failure of

@@ -1,4 +1,4 @@
-//! The files of a node: the snapshot and the keyring.
+//! The files of a node: the snapshot, the keyring and the replicated state.
 //!
 //! Each file has a writer that works in the background, so that a slow disk does not delay the node. The
 //! caller passes a callback with each write, and the writer calls it with the result.
@@ -9,5 +9,6 @@ pub mod files;
 pub(crate) mod flush;
 pub(crate) mod keyring;
 pub(crate) mod snapshot;
+pub(crate) mod state;
 #[cfg(test)]
 mod testing;

@@ -1,6 +1,7 @@
 //! Passes the events of the Serf layer to callers, subscribers and files.
 
 use serfdom_proto::serf::snapshot::Write;
+use serfdom_proto::serf::state::Stored;
 use serfdom_proto::serf::{self, Command, Node, Outcome, QueryKey};
 use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::watch;
@@ -99,6 +100,13 @@ impl SerfHandler {
         });
     }
 
+    fn write_state(&self, addition: Stored) {
+        let Some(writer) = &self.files.state else { return };
+
+        let requests = self.requests.clone();
+        writer.write(addition, move |result| _ = requests.send(Command::StateStored { result }));
+    }
+
     /// Stores the keys that the query `key` has changed.
     fn write_keyring(&self, key: QueryKey, keys: Vec<Key>) {
         let Some(writer) = &self.files.keyring else { return };
@@ -150,6 +158,7 @@ impl EventHandler for SerfHandler {
                 request::deliver(self.recipient.as_deref(), request, self.requests.clone(), &self.clock);
             }
             serf::Event::Snapshot(write) => self.write_snapshot(write),
+            serf::Event::StoreState(addition) => self.write_state(*addition),
             serf::Event::KeysChanged { key, keys } => self.write_keyring(key, keys),
             _ => {}
         }

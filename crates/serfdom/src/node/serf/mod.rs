@@ -212,7 +212,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         Ok(())
     }
 
-    /// Stops the node, and waits until its port is free, and its snapshot and keyring are written. The wait
+    /// Stops the node, and waits until its port is free, and its files are written and released. The wait
     /// for each file is limited to five seconds. Unless the node left before, peers consider it failed.
     /// Pending calls return [`Error::Closed`]. The last state of the node can still be read.
     pub async fn shutdown(&self) {

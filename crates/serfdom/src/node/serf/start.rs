@@ -66,6 +66,7 @@ fn run<I: Identity, A: NodeAddress>(
         store_keys: files.has_keyring(),
         report_transitions: config.transitions.is_some(),
         snapshot: files.take_restored(),
+        stored_state: files.take_stored_state(),
         ..config.serf
     };
     let node = Node::new(protocol, seed, endpoint.clock().now())?;

@@ -1,0 +1,226 @@
+//! The bytes of a state file: a header, then records. `docs/internals/state-file.md` describes them.
+//!
+//! The fuzz target includes this file, so it imports nothing from this crate.
+
+use std::io::{self, BufRead, Read};
+
+use serfdom_proto::serf::state::{Entry, KEY_MAX, MemberState, VALUE_MAX};
+
+/// The format that this program reads and writes.
+pub(crate) const VERSION: u16 = 1;
+const MAGIC: &[u8; 14] = b"serfdom state\n";
+/// The bytes of the magic, the version and their checksum.
+pub(crate) const HEADER_LEN: usize = MAGIC.len() + 2 + 4;
+
+/// The bytes before the body of a record: its length, and the checksum of that.
+const PREFIX_LEN: usize = 4 + 4;
+/// The bytes after the body of a record: its checksum, and [`END`].
+const SUFFIX_LEN: usize = 4 + 1;
+/// The last byte of each record. It is not zero, so that no whole record looks like a zero-filled tail.
+const END: u8 = 0xa5;
+/// Most bytes of a body. The largest value and the largest member state fit.
+const BODY_MAX: usize = 128 << 10;
+/// The bytes of the stamp, the flags and the length of the key.
+const ENTRY_FIELDS_LEN: usize = 8 + 8 + 2;
+
+// The first byte of a body.
+const VALUE: u8 = 1;
+const DELETION: u8 = 2;
+const MEMBER_STATE: u8 = 3;
+const COMPLETE: u8 = 4;
+
+/// One fact in the file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Record {
+    /// A shared value, or its deletion.
+    Entry(Entry),
+    /// The state of this node.
+    MemberState(MemberState),
+    /// The records before this one have all values that the cluster had at some time.
+    Complete,
+}
+
+/// Why a file cannot be read.
+#[derive(Debug)]
+pub(crate) enum ReadError {
+    Io(io::Error),
+    /// The header has this higher version.
+    NewerFormat(u16),
+    /// The header or record that begins at `offset` is invalid.
+    Damaged {
+        offset: u64,
+        reason: &'static str,
+    },
+}
+
+/// The end of a readable file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct End {
+    /// The bytes of the header and the whole records. 0 if the header is incomplete.
+    pub(crate) whole: u64,
+    /// Whether the remains of an interrupted write follow.
+    pub(crate) is_torn: bool,
+}
+
+pub(crate) fn header(version: u16) -> Vec<u8> {
+    let mut header = [&MAGIC[..], &version.to_le_bytes()].concat();
+    header.extend(checksum(&header));
+    header
+}
+
+/// The record with this body.
+pub(crate) fn frame(body: &[u8]) -> Vec<u8> {
+    let len = (body.len() as u32).to_le_bytes();
+    [&len[..], &checksum(&len), body, &checksum(body), &[END]].concat()
+}
+
+fn checksum(bytes: &[u8]) -> [u8; 4] {
+    crc32fast::hash(bytes).to_le_bytes()
+}
+
+impl Record {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut body = Vec::with_capacity(self.body_len());
+        match self {
+            Self::Entry(entry) => {
+                let key = entry.key.as_bytes();
+                body.push(if entry.value.is_some() { VALUE } else { DELETION });
+                body.extend(entry.stamp.to_le_bytes());
+                body.extend(entry.flags.to_le_bytes());
+                body.extend((key.len() as u16).to_le_bytes());
+                body.extend_from_slice(key);
+                body.extend_from_slice(entry.value.as_deref().unwrap_or_default());
+            }
+            Self::MemberState(state) => {
+                body.push(MEMBER_STATE);
+                body.extend_from_slice(state.as_bytes());
+            }
+            Self::Complete => body.push(COMPLETE),
+        }
+        frame(&body)
+    }
+
+    /// The length of the result of [`Record::encode`].
+    pub(crate) fn encoded_len(&self) -> u64 {
+        (PREFIX_LEN + self.body_len() + SUFFIX_LEN) as u64
+    }
+
+    fn body_len(&self) -> usize {
+        let fields = match self {
+            Self::Entry(entry) => {
+                ENTRY_FIELDS_LEN + entry.key.as_bytes().len() + entry.value.as_deref().map_or(0, <[u8]>::len)
+            }
+            Self::MemberState(state) => state.as_bytes().len(),
+            Self::Complete => 0,
+        };
+        1 + fields
+    }
+
+    fn decode(body: &[u8]) -> Option<Self> {
+        match body {
+            [kind @ (VALUE | DELETION), fields @ ..] => decode_entry(*kind, fields).map(Self::Entry),
+            [MEMBER_STATE, state @ ..] => MemberState::from_bytes(state).map(Self::MemberState),
+            [COMPLETE] => Some(Self::Complete),
+            _ => None,
+        }
+    }
+}
+
+fn decode_entry(kind: u8, fields: &[u8]) -> Option<Entry> {
+    let (stamp, rest) = fields.split_first_chunk()?;
+    let (flags, rest) = rest.split_first_chunk()?;
+    let (key_len, rest) = rest.split_first_chunk()?;
+    let (key, value) = rest.split_at_checked(u16::from_le_bytes(*key_len).into())?;
+
+    let key = str::from_utf8(key).ok()?;
+    let value_max = if kind == VALUE { VALUE_MAX } else { 0 };
+    if !(1..=KEY_MAX).contains(&key.len()) || value.len() > value_max {
+        return None;
+    }
+
+    let value = if kind == VALUE { Some(value.into()) } else { None };
+    Some(Entry::new(key.into(), u64::from_le_bytes(*stamp), u64::from_le_bytes(*flags), value))
+}
+
+/// Reads a file, and passes each whole record to `on_record`. It holds one record at a time.
+pub(crate) fn read(mut file: impl BufRead, mut on_record: impl FnMut(Record)) -> Result<End, ReadError> {
+    let mut bytes = Vec::new();
+    read_up_to(&mut file, HEADER_LEN, &mut bytes)?;
+    if bytes != header(VERSION) {
+        return end_in_header(&mut file, &bytes);
+    }
+
+    let mut offset = HEADER_LEN as u64;
+    loop {
+        read_up_to(&mut file, PREFIX_LEN, &mut bytes)?;
+        let Some(&[a, b, c, d, ref sum @ ..]) = bytes.first_chunk::<PREFIX_LEN>() else {
+            return Ok(End { whole: offset, is_torn: !bytes.is_empty() });
+        };
+        // Without its own checksum, a damaged length could look like a record that was cut off.
+        if *sum != checksum(&[a, b, c, d]) {
+            return end_in_record(&mut file, &bytes, offset, "the length of a record has a wrong checksum");
+        }
+        let len = u32::from_le_bytes([a, b, c, d]) as usize;
+        if len > BODY_MAX {
+            return Err(ReadError::Damaged { offset, reason: "a record is too long" });
+        }
+
+        read_up_to(&mut file, len + SUFFIX_LEN, &mut bytes)?;
+        if bytes.len() < len + SUFFIX_LEN {
+            return Ok(End { whole: offset, is_torn: true });
+        }
+        let (body, suffix) = bytes.split_at(len);
+        if !suffix.starts_with(&checksum(body)) || !suffix.ends_with(&[END]) {
+            return end_in_record(&mut file, &bytes, offset, "a record has a wrong checksum");
+        }
+
+        let reason = "a record has invalid content";
+        on_record(Record::decode(body).ok_or(ReadError::Damaged { offset, reason })?);
+        offset += (PREFIX_LEN + len + SUFFIX_LEN) as u64;
+    }
+}
+
+/// Judges a file that begins with `bytes` instead of the header of this version.
+fn end_in_header(rest: &mut impl BufRead, bytes: &[u8]) -> Result<End, ReadError> {
+    // The header is synced before the first record, so nothing follows an interrupted one.
+    let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    if header(VERSION).starts_with(&bytes[..written]) && rest.fill_buf().map_err(ReadError::Io)?.is_empty() {
+        return Ok(End { whole: 0, is_torn: !bytes.is_empty() });
+    }
+
+    let Some(after_magic) = bytes.strip_prefix(MAGIC) else {
+        return Err(ReadError::Damaged { offset: 0, reason: "it does not begin like a state file" });
+    };
+    match after_magic.first_chunk().copied().map(u16::from_le_bytes) {
+        Some(version) if version > VERSION && bytes == header(version) => {
+            Err(ReadError::NewerFormat(version))
+        }
+        _ => Err(ReadError::Damaged { offset: 0, reason: "the header is invalid" }),
+    }
+}
+
+/// Judges the record at `offset`, of which `bytes` have failed their check. A power failure can leave zeros from
+/// any byte of a write to the end of the file.
+fn end_in_record(
+    rest: &mut impl BufRead,
+    bytes: &[u8],
+    offset: u64,
+    reason: &'static str,
+) -> Result<End, ReadError> {
+    if bytes.last() != Some(&0) {
+        return Err(ReadError::Damaged { offset, reason });
+    }
+    for byte in rest.bytes() {
+        if byte.map_err(ReadError::Io)? != 0 {
+            return Err(ReadError::Damaged { offset, reason });
+        }
+    }
+    Ok(End { whole: offset, is_torn: true })
+}
+
+/// Replaces `bytes` by the next `len` bytes, or by fewer at the end of the file.
+fn read_up_to(file: &mut impl Read, len: usize, bytes: &mut Vec<u8>) -> Result<(), ReadError> {
+    bytes.clear();
+    file.take(len as u64).read_to_end(bytes).map_err(ReadError::Io)?;
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! Whole, torn and damaged files.
+
+use std::path::Path;
+
+use serfdom_proto::serf::state::{KEY_MAX, MEMBER_STATE_KEYS_MAX, VALUE_MAX};
+
+use super::{PATH, deletion, history, member_state, open, sum, value, values};
+use crate::store::state::file::StateFile;
+use crate::store::state::format::{HEADER_LEN, ReadError, Record, frame, header};
+use crate::store::testing::World;
+
+const FORMAT_1: &[u8] = include_bytes!("../../../../../../compatibility/formats/state-1.bin");
+
+/// The file of [`history`], and the offsets at which its records end.
+fn written() -> (Vec<u8>, Vec<usize>) {
+    let world = World::default();
+    let mut file = open(&world);
+
+    let mut ends = Vec::new();
+    for addition in history() {
+        file.add(addition).unwrap();
+        ends.push(world.file(PATH).unwrap().len());
+    }
+    (world.file(PATH).unwrap(), ends)
+}
+
+/// Returns the error for a file, and checks that the file is unchanged.
+fn rejection(bytes: &[u8]) -> ReadError {
+    let world = World::with(PATH, bytes);
+    let Err(error) = StateFile::open(world.clone(), Path::new(PATH)) else { panic!("opened {bytes:02x?}") };
+    assert_eq!(world.file(PATH).unwrap(), bytes);
+    error
+}
+
+fn damaged_at(bytes: &[u8]) -> usize {
+    match rejection(bytes) {
+        ReadError::Damaged { offset, .. } => offset as usize,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn file_of_format_1_opens_whole() {
+    assert_eq!(open(&World::with(PATH, FORMAT_1)).to_stored(), sum(&history()));
+}
+
+#[test]
+fn written_file_has_format_1() {
+    assert_eq!(written().0, FORMAT_1);
+}
+
+#[test]
+fn largest_records_are_read_again() {
+    let mut state = Vec::new();
+    for key in 0..MEMBER_STATE_KEYS_MAX {
+        state.extend(b"\xa4".iter().chain(format!("{key:04}").as_bytes()).chain(b"\xactwelve bytes"));
+    }
+    let additions = [values([value(&"k".repeat(KEY_MAX), u64::MAX, &[0; VALUE_MAX])]), member_state(&state)];
+    let world = World::default();
+
+    let mut file = open(&world);
+    for addition in additions.clone() {
+        file.add(addition).unwrap();
+    }
+
+    assert_eq!(open(&world).to_stored(), sum(&additions));
+}
+
+#[test]
+fn older_entry_does_not_revive_a_deleted_key() {
+    let records = [deletion("k", 2), value("k", 1, b"old")].map(|entry| Record::Entry(entry).encode());
+    let world = World::with(PATH, &[header(1), records.concat()].concat());
+
+    assert_eq!(open(&world).to_stored(), values([deletion("k", 2)]));
+}
+
+#[test]
+fn file_that_is_cut_or_zeroed_from_any_byte_keeps_its_whole_records() {
+    let (bytes, ends) = written();
+
+    for cut in 0..=bytes.len() {
+        let whole = ends.iter().filter(|end| **end <= cut).count();
+        // The header is synced alone.
+        let zeroed_lens = if cut < HEADER_LEN { [HEADER_LEN; 2] } else { [bytes.len(), bytes.len() + 100] };
+
+        for len in [cut, zeroed_lens[0], zeroed_lens[1]] {
+            let mut torn = bytes[..cut].to_vec();
+            torn.resize(len, 0);
+            let world = World::with(PATH, &torn);
+
+            let mut file = open(&world);
+            assert_eq!(file.to_stored(), sum(&history()[..whole]), "cut at {cut} of {len}");
+
+            for addition in &history()[whole..] {
+                file.add(addition.clone()).unwrap();
+            }
+            assert_eq!(world.file(PATH).unwrap(), bytes, "cut at {cut} of {len}");
+        }
+    }
+}
+
+#[test]
+fn every_flipped_bit_and_byte_is_reported_at_its_record() {
+    let (bytes, ends) = written();
+
+    for at in 0..bytes.len() {
+        let start = ends.iter().copied().chain([0, HEADER_LEN]).filter(|start| *start <= at).max().unwrap();
+        for mask in [1, 2, 4, 8, 16, 32, 64, 128, 255] {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= mask;
+            assert_eq!(damaged_at(&flipped), start, "byte {at}, mask {mask}");
+        }
+    }
+}
+
+#[test]
+fn zeros_before_a_record_are_damage() {
+    let (mut bytes, ends) = written();
+    bytes[ends[1]..ends[2]].fill(0);
+
+    assert_eq!(damaged_at(&bytes), ends[1]);
+}
+
+#[test]
+fn foreign_file_is_reported() {
+    for bytes in [&b"x"[..], b"{}\n", b"alive: n1 10.0.0.1:7946\nclock: 7\n", &[0; 4096], &header(0)] {
+        assert_eq!(damaged_at(bytes), 0);
+    }
+}
+
+#[test]
+fn newer_format_is_reported() {
+    let bytes = [&header(2)[..], b"anything"].concat();
+
+    assert!(matches!(rejection(&bytes), ReadError::NewerFormat(2)));
+}
+
+#[test]
+fn record_beyond_the_limits_is_damage_despite_its_checksums() {
+    let len = u32::MAX.to_le_bytes();
+    let endless = [len, crc32fast::hash(&len).to_le_bytes()].concat();
+    let entries =
+        [value("", 1, b""), value(&"k".repeat(KEY_MAX + 1), 1, b""), value("k", 1, &[1; VALUE_MAX + 1])];
+    let bodies = [&b""[..], b"\x01short", b"\x03\xa1k", b"\x04more", b"\x05"];
+
+    let entries = entries.map(|entry| Record::Entry(entry).encode());
+    for record in entries.into_iter().chain(bodies.map(frame)).chain([endless]) {
+        assert_eq!(damaged_at(&[header(1), record].concat()), HEADER_LEN);
+    }
+}
