@@ -7,6 +7,7 @@ mod auto_join;
 mod cluster;
 mod combinations;
 mod conditions;
+mod data_dir;
 mod events;
 mod faulty;
 mod identity;

@@ -1,0 +1,129 @@
+//! Restarts of nodes with a data directory, on tokio's paused clock.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serfdom::transport::Memory;
+use serfdom::{Config, DataDirError, Serf, StartError};
+
+use crate::cluster::addr;
+use crate::virtual_time::{config, start};
+use crate::{until, within};
+
+/// A data directory, which is removed when dropped.
+struct DataDir(PathBuf);
+
+impl DataDir {
+    fn new(test: &str) -> Self {
+        Self(std::env::temp_dir().join(format!("serf-data-{}-{test}", std::process::id())))
+    }
+
+    fn config(&self, network: &Memory, host: u8) -> Config {
+        Config { data_dir: Some(self.0.clone()), ..config(network, host) }
+    }
+}
+
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        drop(fs::remove_dir_all(&self.0));
+    }
+}
+
+/// The keys of a node, or none if it has not caught up.
+fn keys(node: &Serf) -> Vec<String> {
+    node.values().list("").unwrap_or_default().into_iter().map(|value| value.key).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_node_has_its_values_and_its_member_state() {
+    let (network, data) = (Memory::new(), DataDir::new("restart"));
+    let node = start(data.config(&network, 1)).await;
+    node.values().with_flags(7).put("color", "blue").await.unwrap();
+    node.member_states().set("role", "db").await.unwrap();
+    let before = node.values().get("color").unwrap().unwrap();
+
+    node.shutdown().await;
+    let node = start(data.config(&network, 1)).await;
+
+    let after = node.values().get("color").unwrap().unwrap();
+    assert_eq!((after.text(), after.flags, after.stamp), (Some("blue"), 7, before.stamp));
+    assert_eq!(node.member_states().local().get("role"), Some(&b"db"[..]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_key_stays_deleted_when_an_old_disk_returns() {
+    let (network, data_a, data_b) = (Memory::new(), DataDir::new("deleter"), DataDir::new("absent"));
+    let a = start(data_a.config(&network, 1)).await;
+    let b = start(data_b.config(&network, 2)).await;
+    b.join([addr(&a)]).await.unwrap();
+    within(a.caught_up()).await.unwrap();
+    a.values().with_copies(2).put("old", "1").await.unwrap();
+    b.shutdown().await;
+    a.values().delete("old").await.unwrap();
+    a.values().put("new", "2").await.unwrap();
+    a.shutdown().await;
+
+    let b = start(data_b.config(&network, 2)).await;
+    assert_eq!(keys(&b), ["old"]);
+    let a = start(data_a.config(&network, 1)).await;
+    b.join([addr(&a)]).await.unwrap();
+
+    until(|| keys(&b) == ["new"]).await;
+    assert_eq!(keys(&a), ["new"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_node_is_rejected_and_a_failed_start_releases_the_directory() {
+    let (network, data, other) = (Memory::new(), DataDir::new("shared"), DataDir::new("other"));
+    let _first = start(data.config(&network, 1)).await;
+
+    let error = Serf::start(data.config(&network, 2)).await.unwrap_err();
+    assert!(matches!(error, StartError::DataDir(DataDirError::InUse { .. })), "{error}");
+
+    let error = Serf::start(other.config(&network, 1)).await.unwrap_err();
+    assert!(matches!(error, StartError::Bind(_)), "{error}");
+    start(other.config(&network, 2)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn damaged_file_stops_the_start_until_it_is_moved_away() {
+    let (network, data) = (Memory::new(), DataDir::new("damaged"));
+    let peer = start(config(&network, 1)).await;
+    let node = start(data.config(&network, 2)).await;
+    node.join([addr(&peer)]).await.unwrap();
+    node.values().with_copies(2).put("color", "blue").await.unwrap();
+    node.shutdown().await;
+
+    let path = data.0.join("state.log");
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[30] ^= 1;
+    fs::write(&path, &bytes).unwrap();
+
+    let error = Serf::start(data.config(&network, 2)).await.unwrap_err();
+    let remedy =
+        "restore a backup, or move the file away, and the node gets the shared values from its peers";
+    let expected =
+        format!("{} is damaged at byte 20: a record has a wrong checksum; {remedy}", path.display());
+    assert_eq!((error.to_string(), fs::read(&path).unwrap()), (expected, bytes));
+
+    fs::rename(&path, data.0.join("state.damaged")).unwrap();
+    let node = start(data.config(&network, 2)).await;
+    node.join([addr(&peer)]).await.unwrap();
+    until(|| keys(&node) == ["color"]).await;
+}
+
+#[cfg(feature = "smol")]
+#[test]
+fn node_on_smol_stores_its_values() {
+    let (network, data) = (Memory::new(), DataDir::new("smol"));
+    let runtime = std::sync::Arc::new(serfdom::runtime::Smol);
+    let config = Config { runtime: Some(runtime), ..data.config(&network, 1) };
+
+    smol::block_on(async {
+        let node = start(config.clone()).await;
+        node.values().put("color", "blue").await.unwrap();
+        node.shutdown().await;
+
+        assert_eq!(keys(&start(config).await), ["color"]);
+    });
+}
