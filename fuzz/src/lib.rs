@@ -9,6 +9,7 @@ mod mdns;
 mod model;
 mod node;
 pub mod seeds;
+mod state_file;
 
 #[path = "../../crates/proto/tests/serf/any_file.rs"]
 mod any_file;
@@ -22,12 +23,13 @@ mod wire;
 
 pub use mdns::mdns;
 pub use node::node;
+pub use state_file::state_file;
 
 /// Runs one input. Panics if it breaks a rule.
 pub type Target = fn(&[u8]);
 
 /// Name and function of each target.
-pub const TARGETS: [(&str, Target); 10] = [
+pub const TARGETS: [(&str, Target); 11] = [
     ("codec", codec),
     ("compressed", compressed),
     ("mdns", mdns),
@@ -37,6 +39,7 @@ pub const TARGETS: [(&str, Target); 10] = [
     ("rpc", rpc),
     ("sealed", sealed),
     ("snapshot", snapshot),
+    ("state_file", state_file),
     ("stream", stream),
 ];
 
@@ -112,5 +115,5 @@ mod tests {
         };
     }
 
-    targets!(codec compressed mdns node packet queries rpc sealed snapshot stream);
+    targets!(codec compressed mdns node packet queries rpc sealed snapshot state_file stream);
 }

@@ -52,6 +52,7 @@ pub fn of(target: &str) -> Seeds {
         "compressed" => compressed(),
         "rpc" => conversations(),
         "snapshot" => snapshots(),
+        "state_file" => crate::state_file::seeds(),
         "node" => crate::node::seeds(),
         "mdns" => crate::mdns::seeds(),
         other => panic!("no target is called {other}"),

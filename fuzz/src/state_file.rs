@@ -1,0 +1,55 @@
+//! The target for the file of the replicated state.
+
+#[allow(dead_code, reason = "the library uses more of it")]
+#[path = "../../crates/serfdom/src/store/state/format.rs"]
+mod format;
+
+use crate::seeds::Seeds;
+use format::{HEADER_LEN, ReadError, VERSION};
+
+const FORMAT_1: &[u8] = include_bytes!("../../compatibility/formats/state-1.bin");
+
+/// Input: a byte of options, a state file. With an odd first byte, the rest is the body of a record instead, which
+/// gets valid checksums.
+pub fn state_file(bytes: &[u8]) {
+    match bytes {
+        [options, file @ ..] if options & 1 == 0 => check(file),
+        [_, body @ ..] => check(&[format::header(VERSION), format::frame(body)].concat()),
+        [] => {}
+    }
+}
+
+/// The records that are read must encode to exactly the bytes before the end or the damage.
+fn check(file: &[u8]) {
+    let mut encoded = format::header(VERSION);
+    let result = format::read(file, |record| {
+        let bytes = record.encode();
+        assert_eq!(bytes.len() as u64, record.encoded_len());
+        encoded.extend(bytes);
+    });
+
+    let whole = match result {
+        Ok(end) => {
+            assert_eq!(end.is_torn, end.whole < file.len() as u64);
+            end.whole as usize
+        }
+        Err(ReadError::Damaged { offset, .. }) => offset as usize,
+        Err(ReadError::NewerFormat(_)) => 0,
+        Err(ReadError::Io(error)) => panic!("a slice can be read: {error}"),
+    };
+    if whole == 0 {
+        assert_eq!(encoded.len(), HEADER_LEN);
+    } else {
+        assert_eq!(encoded, file[..whole]);
+    }
+}
+
+pub(crate) fn seeds() -> Seeds {
+    let value = [&[1, 1][..], &[7; 16], b"\x03\0keyvalue"].concat();
+    vec![
+        ("format 1".to_owned(), [&[0][..], FORMAT_1].concat()),
+        ("zero-filled tail".to_owned(), [&[0][..], &FORMAT_1[..100], &[0; 50]].concat()),
+        ("value".to_owned(), value),
+        ("member state".to_owned(), b"\x01\x03\xa4role\xa2db".to_vec()),
+    ]
+}
