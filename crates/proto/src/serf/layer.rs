@@ -86,7 +86,7 @@ impl Layer {
         let hash_seed = rng.next_u64();
 
         let stored_state = config.stored_state.take();
-        let mut cx = Context::new(config, rng, now);
+        let cx = Context::new(config, rng, now);
         let config = cx.config();
 
         let mut layer = Self {
@@ -102,7 +102,7 @@ impl Layer {
             key_queries: KeyQueries::default(),
             coordinates: coordinate_seed.map(|seed| CoordinateTracker::new(Rng::from_seed(seed), hash_seed)),
             persistence: Persistence::default(),
-            replica: Replica::new(&mut cx, stored_state),
+            replica: Replica::new(&cx, stored_state),
             requests: Requests::default(),
             cx,
         };
@@ -454,6 +454,7 @@ impl Layer {
         kind: extension::Kind,
         bytes: &[u8],
     ) -> Result<(), Malformed> {
+        self.cx.stats.state_messages += 1;
         let is_request = matches!(kind, extension::Kind::Request | extension::Kind::Response);
         let length_max = if is_request { requests::MESSAGE_MAX } else { replication::messages::MESSAGE_MAX };
         if bytes.len() > length_max {

@@ -88,6 +88,8 @@ pub struct Stats {
     pub snapshot_failures: u64,
     /// Joined members whose name or address the snapshot file cannot store. Each join counts.
     pub snapshot_refused: u64,
+    /// Received messages that only members with the mark for state read: state, requests and responses.
+    pub state_messages: u64,
     /// Writes of replicated state by this node that have taken effect.
     pub state_writes: u64,
     /// Additions to the replicated state that the driver could not store.

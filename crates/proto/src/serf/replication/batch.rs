@@ -3,7 +3,7 @@
 //! A write takes effect only after the driver has stored it. So a full disk refuses it. All writes that arrive
 //! during one write to the disk form the next batch.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -32,6 +32,8 @@ pub(super) struct Batch {
     pub(super) writes: Vec<Accepted>,
     /// The new entries.
     pub(super) values: BTreeMap<Name, Entry>,
+    /// The keys that had the written value or deletion already.
+    pub(super) unchanged: BTreeSet<Name>,
     /// The new state of this node.
     pub(super) member_state: Option<MemberState>,
     /// The number of shared keys after the batch.
@@ -46,6 +48,7 @@ impl Batch {
         Self {
             writes: Vec::new(),
             values: BTreeMap::new(),
+            unchanged: BTreeSet::new(),
             member_state: None,
             keys: values.len(),
             bytes: values.bytes(),
@@ -98,6 +101,7 @@ impl Batch {
         let previous =
             self.values.get(&entry.key).or_else(|| sets.store(Set::Values).get(entry.key.as_bytes()));
         if previous.is_some_and(|previous| previous.value == entry.value && previous.flags == entry.flags) {
+            self.unchanged.insert(entry.key);
             return Ok(());
         }
 
@@ -121,11 +125,7 @@ impl Batch {
         let written = self.values.values().filter(|entry| entry.key.as_bytes().starts_with(prefix));
         let stored =
             sets.store(Set::Values).with_prefix(prefix).filter(|entry| !self.values.contains_key(&entry.key));
-        let keys: Vec<Name> = written
-            .chain(stored)
-            .filter(|entry| entry.value.is_some())
-            .map(|entry| entry.key.clone())
-            .collect();
+        let keys: Vec<Name> = written.chain(stored).map(|entry| entry.key.clone()).collect();
 
         for key in keys {
             self.set_value(cx, sets, Entry::new(key, 0, 0, None))?;

@@ -1,7 +1,8 @@
 //! Whether this node has caught up with its cluster.
 //!
 //! A node has caught up with a set when it has all entries of a peer that has caught up. If no peer has, it needs
-//! the entries of all peers. Until then it asks more and more peers for their digests.
+//! the entries of all live peers, and these must outnumber the failed ones. Until then it asks more and more peers
+//! for their digests.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -9,6 +10,8 @@ use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::extension;
+use crate::serf::mark;
+use crate::serf::member::Status;
 use crate::serf::members::table::Table;
 use crate::serf::replication::sets::Set;
 use crate::swim::{Instant, Name, Peer};
@@ -103,7 +106,7 @@ impl Readiness {
                 extension::readers(cx, table).filter(|record| !consulted.contains(record.name()));
             let chosen: Vec<Peer> = unconsulted.take(scale as usize).map(|record| record.to_peer()).collect();
 
-            if chosen.is_empty() {
+            if chosen.is_empty() && is_majority(table, consulted) {
                 self.complete(set);
             } else if peers.is_empty() {
                 // One reply has the digests of both sets.
@@ -112,4 +115,13 @@ impl Readiness {
         }
         peers
     }
+}
+
+/// Whether this node and the consulted peers outnumber the failed members that may have further entries. Otherwise
+/// they are probably cut off from their cluster.
+fn is_majority(table: &Table, consulted: &BTreeSet<Name>) -> bool {
+    let missed = table
+        .with_status(Status::Failed)
+        .filter(|record| mark::has_state(&record.identity().meta) && !consulted.contains(record.name()));
+    1 + consulted.len() > missed.count()
 }

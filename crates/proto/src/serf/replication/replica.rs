@@ -60,7 +60,7 @@ struct Message<'a> {
 // Reading
 impl Replica {
     /// Continues from the content of the disk, if the node has one.
-    pub(crate) fn new(cx: &mut Context, stored: Option<Stored>) -> Self {
+    pub(crate) fn new(cx: &Context, stored: Option<Stored>) -> Self {
         let mut replica = Self {
             sets: Sets::default(),
             readiness: Readiness::default(),
@@ -78,7 +78,7 @@ impl Replica {
             replica.readiness.complete(Set::Values);
         }
         if let Some(state) = stored.member_state.filter(|state| !state.is_empty()) {
-            replica.sets.write_own_state(cx, &state);
+            replica.sets.restore_own_state(cx, &state);
         }
         replica
     }

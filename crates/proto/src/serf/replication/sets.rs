@@ -135,6 +135,12 @@ impl Sets {
         }
     }
 
+    /// Stores the state of this node from the disk, without an event.
+    pub(super) fn restore_own_state(&mut self, cx: &Context, state: &MemberState) {
+        let entry = Entry::new(cx.name().clone(), next_stamp(cx.now(), None), 0, Some(state.to_shared()));
+        self.store_mut(Set::MemberStates).insert(entry);
+    }
+
     /// Replaces the state of this node. Returns the entry that it had before.
     pub(super) fn write_own_state(&mut self, cx: &mut Context, state: &MemberState) -> Option<Entry> {
         let previous = self.store(Set::MemberStates).get(cx.name().as_bytes()).cloned();

@@ -104,8 +104,7 @@ impl Writer {
         let mut addition = Stored { member_state: batch.member_state.clone(), ..Stored::default() };
         addition.values.extend(batch.values.values().cloned());
         // A write that changes nothing confirms the entry of a peer, so that one must be on the disk, too.
-        let unchanged =
-            batch.writes.iter().filter_map(|write| write.key.as_ref()).filter(|key| storage.lacks(key));
+        let unchanged = batch.unchanged.iter().filter(|key| storage.lacks(key));
         addition.values.extend(unchanged.filter_map(|key| values.get(key.as_bytes())).cloned());
 
         if addition == Stored::default() && !cx.is_due(storage.due()) {
