@@ -5,11 +5,12 @@
 //! A simulation uses no threads, no system clock and no files. [`parallel`] runs several of them at once.
 //!
 //! - [`Testbed`] runs any [`Machine`](serfdom_proto::swim::Machine) on the virtual [`Network`].
-//! - [`Sim`] is a testbed of Serf nodes, with their configurations and snapshot files.
+//! - [`Sim`] is a testbed of Serf nodes, with their configurations and disks.
 //! - A [`Scenario`] is a list of random faults and commands. [`run_scenario`] performs it and checks rules.
 //! - [`measure`] reports how fast changes spread, and what a cluster sends at rest.
 #![forbid(unsafe_code)]
 
+mod agreement;
 mod check;
 mod digest;
 mod disk;
@@ -22,6 +23,7 @@ mod random;
 mod runner;
 mod scenario;
 mod sim;
+mod state_disk;
 mod testbed;
 
 pub use check::Violation;
@@ -31,6 +33,7 @@ pub use random::random;
 pub use runner::{Completed, TraceEvent, Tracer, run_scenario};
 pub use scenario::{Action, Scenario};
 pub use sim::{Profile, Sim, profile};
+pub use state_disk::StateDisk;
 pub use testbed::Testbed;
 pub use testbed::host::Stall;
 pub use testbed::interface::Firewall;

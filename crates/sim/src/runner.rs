@@ -1,14 +1,18 @@
 //! Runs a scenario and checks the rules, both during the run and after its last action.
 
 mod outage;
+mod state;
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use serfdom_proto::serf::state::Stored;
 use serfdom_proto::serf::{self, Command, Event, MemberEventKind, Outcome, Status};
-use serfdom_proto::swim::{CommandId, Instant, Name};
+use serfdom_proto::swim::{CommandId, Instant, Name, Notice, Severity, Suppressed, Topic};
 
+use crate::agreement::Agreement;
 use crate::check::{Checker, Verdict, Violation, ensure};
 use crate::queue::Queue;
 use crate::scenario::{Action, FORMED, Scenario};
@@ -50,6 +54,8 @@ pub type Tracer<'a> = &'a mut dyn FnMut(Instant, TraceEvent<'_>);
 struct Runner<'a> {
     sim: Sim,
     check: Checker,
+    /// `None` if the nodes use no replicated state.
+    agreement: Option<Agreement>,
     /// Steps that follow from actions, each with its node and the node's start count at the time.
     later: Queue<(Later, NodeIndex, u32)>,
     /// The last number that made a tag, a payload or a name unique.
@@ -77,6 +83,7 @@ pub fn run_scenario(scenario: &Scenario, tracer: Option<Tracer<'_>>) -> Result<C
     let mut runner = Runner {
         sim: Sim::new(scenario.seed),
         check: Checker::default(),
+        agreement: state::uses_state(scenario.seed).then(Agreement::default),
         later: Queue::EMPTY,
         serial: 0,
         network_is_healthy: true,
@@ -103,7 +110,8 @@ impl Runner<'_> {
                 (config.reconnect_timeout, config.tombstone_timeout) = (90 * SECOND, 60 * SECOND);
                 config.recent_intent_timeout = 30 * SECOND;
             }
-            self.sim.add(config).expect("the LAN profile is valid");
+            config.stored_state = self.agreement.is_some().then(Stored::default);
+            self.sim.add_with_clock(config, self.draw_clock(at)).expect("the LAN profile is valid");
             self.check.add_process(&self.sim, at);
         }
         (1..scenario.nodes).try_for_each(|at| self.join(at))?;
@@ -115,9 +123,12 @@ impl Runner<'_> {
         }
         for (when, action) in actions {
             self.run(when)?;
+            self.change_disk();
+            self.write_state()?;
             self.perform(action)?;
         }
         self.recover(scenario)?;
+        self.await_state()?;
         self.outages(scenario)?;
         self.exercise(scenario)?;
         self.rest(scenario)
@@ -162,6 +173,9 @@ impl Runner<'_> {
             (self.tracer)(self.sim.now(), TraceEvent::Event(at, event));
         }
         self.check.check_event(&self.sim, at, event)?;
+        if let Some(agreement) = &mut self.agreement {
+            agreement.check_event(&self.sim, at, event)?;
+        }
         match event {
             Event::Done { outcome: Outcome::Joined { contacted, failed }, .. }
                 if contacted.is_empty() && !failed.is_empty() =>
@@ -205,6 +219,7 @@ impl Runner<'_> {
 
     /// Starts a node with this name, and without a join address.
     fn start_alone(&mut self, at: NodeIndex, name: Name) -> Verdict {
+        self.prepare_restart(at);
         self.sim.start_with(at, |config| config.gossip.name = name).expect("the LAN profile is valid");
         self.check.add_process(&self.sim, at);
         self.check.check_node(&self.sim, at)
@@ -213,6 +228,12 @@ impl Runner<'_> {
     fn inject(&mut self, at: NodeIndex, message: RawMessage) -> Verdict {
         self.sim.inject(at, message);
         self.check.check_node(&self.sim, at)
+    }
+
+    /// Adds a line to the trace of a node.
+    fn trace_note(&mut self, at: NodeIndex, text: fmt::Arguments<'_>) {
+        let notice = Notice::new(Severity::Info, Topic::Membership, text, Suppressed::default());
+        (self.tracer)(self.sim.now(), TraceEvent::Event(at, &Event::Notice(notice)));
     }
 
     fn serial(&mut self) -> u32 {
@@ -302,7 +323,7 @@ impl Runner<'_> {
             Replace(at) => {
                 let name = format!("r{:04}", self.serial());
                 self.sim.kill(at);
-                self.sim.wipe(at);
+                self.wipe(at);
                 self.start(at, name.as_str().into())?;
             }
             Leave(_) | ForceLeave(..) | Tags(_) | Event(_) | Query(_) => unreachable!("not a fault"),
@@ -314,6 +335,7 @@ impl Runner<'_> {
     fn recover(&mut self, scenario: &Scenario) -> Verdict {
         (self.tracer)(self.sim.now(), TraceEvent::Rest);
         self.perform_fault(Action::Heal)?;
+        self.repair_disks();
         self.check.calm_since = Some(self.sim.now());
         for at in 0..scenario.nodes {
             self.sim.resume(at);
@@ -408,6 +430,7 @@ impl Runner<'_> {
     /// Waits until all nodes agree. The cluster must then stay at rest for 2 minutes.
     fn rest(&mut self, scenario: &Scenario) -> Verdict {
         self.settle()?;
+        self.await_state()?;
         let (before, up) = (self.sim.traffic.datagrams, self.sim.nodes().count());
         self.idle(120 * SECOND, 0)?;
         self.check.check_at_rest(&self.sim)?;

@@ -1,4 +1,4 @@
-//! A cluster of Serf nodes: a testbed, and the configuration and snapshot file of each node.
+//! A cluster of Serf nodes: a testbed, and the configuration and disks of each node.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,6 +12,7 @@ use serfdom_proto::swim::{self, Address, CommandId, Input, Instant, Name, Peer};
 use crate::disk::{self, Disk};
 use crate::network::{Link, Network, NodeIndex, Traffic};
 use crate::random::random;
+use crate::state_disk::StateDisk;
 use crate::testbed::host::Stall;
 use crate::testbed::interface::Firewall;
 use crate::testbed::recorder::{RawMessage, Recorder};
@@ -67,17 +68,23 @@ struct Installation {
     config: Config,
     /// The snapshot file, if the configuration has one.
     disk: Disk,
+    state_disk: StateDisk,
     /// Number of starts, including failed ones.
     start_count: u32,
 }
 
 impl Installation {
-    /// Reads the snapshot file and creates the node `at` of the simulation with this seed.
+    /// Reads the disks and creates the node `at` of the simulation with this seed.
     fn create_node(&mut self, seed: u64, at: NodeIndex, now: Instant) -> Result<Node, ConfigError> {
         self.start_count += 1;
 
         if let Some(snapshot) = &mut self.config.snapshot {
             *snapshot = self.disk.read(snapshot.rejoin_after_leave);
+        }
+
+        if let Some(stored) = &mut self.config.stored_state {
+            let rng = &mut random(seed, 0x6469_736b + at as u64, self.start_count.into());
+            *stored = self.state_disk.read(rng);
         }
 
         let node_seed = random(seed, at as u64 + 1, self.start_count.into()).seed();
@@ -146,19 +153,29 @@ impl Sim {
     /// # Errors
     ///
     /// If the configuration is invalid. Then no node is added.
-    pub fn add(&mut self, mut config: Config) -> Result<NodeIndex, ConfigError> {
+    pub fn add(&mut self, config: Config) -> Result<NodeIndex, ConfigError> {
+        self.add_with_clock(config, self.now())
+    }
+
+    /// [`Sim::add`] for a node whose clock shows this time.
+    pub(crate) fn add_with_clock(
+        &mut self,
+        mut config: Config,
+        clock: Instant,
+    ) -> Result<NodeIndex, ConfigError> {
         config.gossip.interner = Some(self.pool.clone());
         let addr = config.gossip.advertise.clone();
 
-        let mut installation = Installation { config, disk: Disk::default(), start_count: 0 };
-        let node = installation.create_node(self.seed, self.node_count(), self.now())?;
+        let state_disk = StateDisk::new(config.stored_state.clone().unwrap_or_default());
+        let mut installation = Installation { config, disk: Disk::default(), state_disk, start_count: 0 };
+        let node = installation.create_node(self.seed, self.node_count(), clock)?;
 
         self.installations.push(installation);
-        Ok(self.drive(|testbed| testbed.add(addr, node)))
+        Ok(self.drive(|testbed| testbed.add_with_clock(addr, node, clock)))
     }
 
-    /// Starts a node. A running node is killed first. Only its snapshot file survives, if it has one
-    /// ([`Config::snapshot`]).
+    /// Starts a node. A running node is killed first. Only its files survive, if it has any
+    /// ([`Config::snapshot`], [`Config::stored_state`]).
     ///
     /// # Errors
     ///
@@ -201,9 +218,29 @@ impl Sim {
         self.installations[at].disk.lose_unsynced(now, self.testbed.rng());
     }
 
-    /// Deletes the snapshot file of a node. The node must be down.
+    /// Deletes the snapshot file and the replicated state of a node. The node must be down.
     pub fn wipe(&mut self, at: NodeIndex) {
         self.installations[at].disk = Disk::default();
+        self.installations[at].state_disk.erase();
+    }
+
+    /// The disk for the replicated state of a node. Only a node with [`Config::stored_state`] uses it.
+    pub fn state_disk(&self, at: NodeIndex) -> &StateDisk {
+        &self.installations[at].state_disk
+    }
+
+    /// Makes that disk full or slow, or erases it.
+    pub fn state_disk_mut(&mut self, at: NodeIndex) -> &mut StateDisk {
+        &mut self.installations[at].state_disk
+    }
+
+    /// Sets the clock of a node's host for the next [`Sim::start`]. A running node is killed first, because the time
+    /// of a process never jumps. The clock gives the stamps of the node's writes.
+    pub fn set_clock(&mut self, at: NodeIndex, clock: Instant) {
+        if self.is_up(at) {
+            self.kill(at);
+        }
+        self.testbed.set_clock(at, clock);
     }
 
     /// Sets the firewall of a node's host. It stays across restarts.
@@ -434,6 +471,12 @@ impl Sim {
             self.drive(|testbed| testbed.input(at, Input::Command(written)));
         }
 
+        if let Step::StateWriteEnded(at) = step
+            && let Some(result) = self.installations[at].state_disk.finish_write()
+        {
+            self.drive(|testbed| testbed.input(at, Input::Command(Command::StateStored { result })));
+        }
+
         step != Step::Idle
     }
 
@@ -450,6 +493,11 @@ impl Sim {
         while let Some((at, event)) = self.testbed.take_event() {
             match event {
                 Event::Snapshot(write) => self.installations[at].disk.start_write(self.testbed.now(), write),
+                Event::StoreState(addition) => {
+                    let disk = &mut self.installations[at].state_disk;
+                    disk.start_write(*addition);
+                    self.testbed.plan_state_write(at, disk.write_time);
+                }
                 event => self.events.push_back((at, event)),
             }
         }

@@ -95,6 +95,8 @@ pub(crate) enum Step {
     Processed,
     /// A disk write of this host has ended. The owner of the disk reports that to the machine.
     WriteEnded(NodeIndex),
+    /// The same for a write of replicated state.
+    StateWriteEnded(NodeIndex),
 }
 
 impl<M: Machine + Debug> Testbed<M> {
@@ -147,8 +149,14 @@ impl<M: Machine + Debug> Testbed<M> {
 
     /// Adds a host and starts this machine on it. Create the machine with the time [`Testbed::now`].
     pub fn add(&mut self, addr: Address, machine: M) -> NodeIndex {
+        self.add_with_clock(addr, machine, self.now())
+    }
+
+    /// [`Testbed::add`] for a host whose clock shows this time.
+    pub(crate) fn add_with_clock(&mut self, addr: Address, machine: M, clock: Instant) -> NodeIndex {
         let at = self.hosts.len();
         self.hosts.push(Host::new());
+        self.set_clock(at, clock);
         self.medium.add_interface(addr);
         self.streams.add_host();
 
@@ -235,6 +243,17 @@ impl<M: Machine + Debug> Testbed<M> {
     pub fn set_pace(&mut self, at: NodeIndex, ppm: i32) {
         self.hosts[at].set_pace(self.medium.now(), ppm);
         self.plan_wake(at);
+    }
+
+    /// Sets the clock of a host whose machine is down.
+    pub(crate) fn set_clock(&mut self, at: NodeIndex, clock: Instant) {
+        self.hosts[at].set_clock(self.medium.now(), clock);
+    }
+
+    /// Schedules a [`Step::StateWriteEnded`] for the current process of a host.
+    pub(crate) fn plan_state_write(&mut self, at: NodeIndex, time: Duration) {
+        let start_count = self.hosts[at].start_count();
+        self.medium.plan(self.now() + time, Scheduled::StateWriteEnd { at, start_count });
     }
 
     /// The simulated time.
@@ -410,6 +429,11 @@ impl<M: Machine + Debug> Testbed<M> {
                 let host = &self.hosts[at];
                 if host.start_count() == start_count && host.state() != HostState::PoweredOff {
                     return Step::WriteEnded(at);
+                }
+            }
+            Scheduled::StateWriteEnd { at, start_count } => {
+                if self.hosts[at].state() == (HostState::Up { start_count }) {
+                    return Step::StateWriteEnded(at);
                 }
             }
         }

@@ -1,14 +1,13 @@
 //! Restarts and short outages of one node, and the rule that the node and its cluster agree soon afterwards.
 
-use std::fmt;
 use std::time::Duration;
 
-use serfdom_proto::serf::{Event, Status};
-use serfdom_proto::swim::{Notice, Rng, Severity, Suppressed, Topic};
+use serfdom_proto::serf::Status;
+use serfdom_proto::swim::Rng;
 
 use super::{Runner, SECOND};
 use crate::check::{Verdict, ensure};
-use crate::{Action, Firewall, NodeIndex, Scenario, Sim, TraceEvent, random};
+use crate::{Action, Firewall, NodeIndex, Scenario, Sim, random};
 
 /// Outages in each scenario.
 const OUTAGES: usize = 3;
@@ -67,9 +66,11 @@ impl Runner<'_> {
         for _ in 0..OUTAGES {
             let at = live[rng.below(live.len())];
             let (outage, time) = draw(rng);
+            self.write_state()?;
             self.perform_outage(at, outage, time)?;
             self.await_agreement(&live, limit)?;
             self.run(self.sim.now() + 10 * SECOND)?;
+            self.await_state()?;
         }
         Ok(())
     }
@@ -90,16 +91,10 @@ impl Runner<'_> {
         self.sim.network.heal();
         self.check.calm_since = Some(self.sim.now());
         if !self.sim.is_up(at) {
-            self.sim.wipe(at);
+            self.wipe(at);
             self.start_alone(at, self.sim.name(at))?;
         }
         Ok(())
-    }
-
-    /// Adds a line to the trace of a node.
-    fn trace_note(&mut self, at: NodeIndex, text: fmt::Arguments<'_>) {
-        let notice = Notice::new(Severity::Info, Topic::Membership, text, Suppressed::default());
-        (self.tracer)(self.sim.now(), TraceEvent::Event(at, &Event::Notice(notice)));
     }
 
     /// Waits until these nodes list each other. Each of them must have a full state by then.

@@ -23,6 +23,12 @@ impl Clock {
         self.ppm = ppm.max(PPM_MIN).into();
     }
 
+    /// Sets the clock, and keeps its pace.
+    pub(super) fn set(&mut self, now: Instant, local: Instant) {
+        self.local = local.as_nanos().into();
+        self.world = now.as_nanos().into();
+    }
+
     /// What the node's clock shows at this simulated time.
     pub(super) fn local(&self, world: Instant) -> Instant {
         let mut passed = i128::from(world.as_nanos()) - self.world;

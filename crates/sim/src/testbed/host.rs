@@ -170,6 +170,11 @@ impl<M: Debug> Host<M> {
         self.planned_wake = None;
     }
 
+    /// Sets the clock. The process must be down.
+    pub(super) fn set_clock(&mut self, now: Instant, local: Instant) {
+        self.clock.set(now, local);
+    }
+
     pub(super) fn local_time(&self, now: Instant) -> Instant {
         self.clock.local(now)
     }

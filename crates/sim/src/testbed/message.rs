@@ -17,6 +17,8 @@ pub(super) enum Scheduled {
     Resume { at: NodeIndex, stall: u32 },
     /// A disk write ends. `start_count` identifies the process that began it.
     WriteEnd { at: NodeIndex, start_count: u32 },
+    /// The same for a write of replicated state.
+    StateWriteEnd { at: NodeIndex, start_count: u32 },
 }
 
 /// A message in flight.

@@ -1,0 +1,155 @@
+//! Nodes that lack the state of their cluster.
+
+use serfdom_proto::serf::Status;
+use serfdom_proto::serf::state::{StateError, Write};
+use serfdom_sim::{Link, NodeIndex, Sim};
+
+use crate::{MS, SECOND, agrees, await_agreement, cluster, newcomer, node, put, register, value, write};
+
+/// A cluster with more values than one page holds, and with a state of its first node.
+fn filled(nodes: usize) -> Sim {
+    let mut sim = cluster(nodes);
+    for n in 0..1500 {
+        put(&mut sim, 0, &format!("k{n}"), "v");
+    }
+    register(&mut sim, 0, "k", "v");
+    await_agreement(&mut sim, 10 * SECOND);
+    sim.run(5 * SECOND);
+    sim
+}
+
+/// Checks that a node of a [`filled`] cluster shows all of the state, or an error.
+#[track_caller]
+fn assert_complete_or_behind(sim: &Sim, at: NodeIndex) {
+    let node = node(sim, at);
+    let values = node.values("").map(Iterator::count);
+    assert!(matches!(values, Ok(1500) | Err(StateError::NotCaughtUp)), "{values:?}");
+    let state = node.member_state(b"n0000");
+    assert!(!matches!(&state, Ok(Some(state)) if state.is_empty()), "{state:?}");
+}
+
+#[test]
+fn latecomers_show_all_of_the_state_or_an_error() {
+    let sim = &mut filled(3);
+    for at in 3..6 {
+        sim.add(newcomer(at)).unwrap();
+    }
+    assert_eq!(node(sim, 3).value("k0"), Err(StateError::NotCaughtUp));
+    assert_eq!(write(sim, 3, Write::delete_prefix("k")), Err(StateError::NotCaughtUp));
+
+    for at in 3..6 {
+        sim.join(at, 1);
+    }
+    let until = sim.now() + 200 * MS;
+    while sim.step(until) {
+        (3..6).for_each(|at| assert_complete_or_behind(sim, at));
+    }
+    assert!(agrees(sim));
+}
+
+#[test]
+fn restarted_node_catches_up_without_a_join() {
+    let sim = &mut filled(4);
+    sim.start_with(3, |config| config.awaits_join = true).unwrap();
+
+    let until = sim.now() + 3 * SECOND;
+    while sim.step(until) {
+        assert_complete_or_behind(sim, 3);
+    }
+    assert!(agrees(sim));
+}
+
+#[test]
+fn latecomers_that_are_cut_off_after_their_join_stay_behind() {
+    for latecomers in [3..4, 3..5] {
+        let sim = &mut filled(3);
+        for at in latecomers.clone() {
+            sim.add(newcomer(at)).unwrap();
+            sim.join(at, 0);
+        }
+        let until = sim.now() + SECOND;
+        for at in latecomers.clone() {
+            while sim.status(at, 2) != Status::Alive {
+                assert!(sim.step(until));
+            }
+        }
+        sim.network.partitions = latecomers.clone().map(|at| (at, 1)).collect();
+
+        sim.run(120 * SECOND);
+        assert_eq!(sim.status(3, 0), Status::Failed);
+        assert_eq!(node(sim, 3).value("k0"), Err(StateError::NotCaughtUp));
+
+        sim.network.heal();
+        await_agreement(sim, 60 * SECOND);
+    }
+}
+
+#[test]
+fn latecomer_catches_up_although_its_source_loses_power() {
+    let sim = &mut filled(2);
+    sim.add(newcomer(2)).unwrap();
+    let sent = |sim: &Sim, at| node(sim, at).gossip().stats().stream_sent;
+    let before = sent(sim, 0);
+    sim.join(2, 0);
+    while node(sim, 2).gauges().shared_keys == 0 {
+        assert!(sim.step(sim.now() + SECOND));
+    }
+    let source = if sent(sim, 0) > before + 10_000 { 0 } else { 1 };
+    sim.power_off(source);
+
+    assert!(sim.until(15 * SECOND, 10 * MS, |sim| node(sim, 2).value("k0").is_ok()));
+    assert_eq!(node(sim, 2).values("").unwrap().count(), 1500);
+    assert!(node(sim, 2).stats().state_repairs_failed > 0);
+}
+
+#[test]
+fn nodes_that_start_at_once_catch_up_with_each_other() {
+    for (nodes, loss) in [(2, 0.0), (3, 0.0), (30, 0.0), (30, 0.05)] {
+        let sim = &mut Sim::new(1);
+        sim.network.link = Link::lossy(loss);
+        for at in 0..nodes {
+            sim.add(newcomer(at)).unwrap();
+        }
+        put(sim, nodes - 1, "k", "v");
+        for at in 1..nodes {
+            sim.join(at, 0);
+        }
+
+        await_agreement(sim, if loss == 0.0 { 3 * SECOND } else { 10 * SECOND });
+        assert_eq!(value(sim, 0, "k"), Some("v"));
+    }
+}
+
+#[test]
+fn nodes_that_start_at_once_catch_up_although_one_of_them_fails() {
+    let sim = &mut Sim::new(1);
+    for at in 0..5 {
+        sim.add(newcomer(at)).unwrap();
+    }
+    for at in 1..5 {
+        sim.join(at, 0);
+    }
+    while sim.status(0, 4) != Status::Alive {
+        assert!(sim.step(sim.now() + SECOND));
+    }
+    sim.power_off(4);
+
+    await_agreement(sim, 30 * SECOND);
+}
+
+#[test]
+fn first_node_of_a_cluster_is_never_behind() {
+    let sim = &mut Sim::new(1);
+    sim.add(Sim::lan(0)).unwrap();
+    put(sim, 0, "k", "v");
+    for at in 1..4 {
+        sim.add(newcomer(at)).unwrap();
+        sim.join(at, 0);
+    }
+
+    let until = sim.now() + SECOND;
+    while sim.step(until) {
+        assert_eq!(value(sim, 0, "k"), Some("v"));
+    }
+    assert!(agrees(sim));
+}

@@ -1,0 +1,84 @@
+//! Each limit of a write, and clusters that exceed the quotas.
+
+use serfdom_proto::serf::Config;
+use serfdom_proto::serf::state::{
+    Entry, KEY_MAX, MEMBER_STATE_KEYS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX, StateError, Stored, VALUE_MAX,
+    Write,
+};
+use serfdom_sim::Sim;
+
+use crate::{
+    SECOND, await_agreement, begin_write, cluster, cluster_with_disks, heal, newcomer, node, own_key, put,
+    write,
+};
+
+#[test]
+fn keys_and_values_have_a_longest_length() {
+    let sim = &mut cluster(2);
+    let longest = "k".repeat(KEY_MAX);
+    let keys = (0..=MEMBER_STATE_KEYS_MAX).map(|n| (format!("{n:04}"), Some(Vec::new())));
+    let refused = [
+        (Write::put("", "v"), StateError::KeyLength(0)),
+        (Write::delete(format!("{longest}k")), StateError::KeyLength(513)),
+        (Write::put("k", vec![0; VALUE_MAX + 1]), StateError::ValueTooLong(65_537)),
+        (own_key(&format!("{longest}k"), "v"), StateError::KeyLength(513)),
+        (own_key("k", &"v".repeat(64 << 10)), StateError::MemberStateTooLarge { keys: 1, bytes: 65_537 }),
+        (Write::member_state(keys), StateError::MemberStateTooLarge { keys: 4097, bytes: 4 * 4097 }),
+    ];
+    for (change, error) in refused {
+        assert_eq!(write(sim, 0, change), Err(error));
+    }
+    assert_eq!(node(sim, 0).state_digests(), [0, 0]);
+
+    put(sim, 0, &longest, &"v".repeat(VALUE_MAX));
+    await_agreement(sim, SECOND / 10);
+}
+
+#[test]
+fn halves_that_have_each_filled_the_quota_of_bytes_agree() {
+    let sim = &mut cluster(4);
+    sim.network.partitions = [(0, 1), (1, 1)].into();
+    sim.run(60 * SECOND);
+    let large = "v".repeat(VALUE_MAX - 5);
+    for at in [0, 2] {
+        for n in 0..256 {
+            put(sim, at, &format!("{at}/{n:03}"), &large);
+        }
+        assert_eq!(write(sim, at, Write::put("k", "")), Err(StateError::TooManyBytes(SHARED_BYTES_MAX + 1)));
+    }
+
+    heal(sim);
+    assert_eq!(node(sim, 1).gauges().shared_bytes, 2 * SHARED_BYTES_MAX);
+    write(sim, 1, Write::delete_prefix("")).unwrap();
+    put(sim, 1, "k", "v");
+}
+
+#[test]
+fn deleted_keys_count_towards_the_quota_and_reach_a_latecomer() {
+    let mut stored = Stored::default();
+    stored.values = (0..SHARED_KEYS_MAX).map(|n| Entry::new(n.to_string().into(), 1, 0, None)).collect();
+    let sim = &mut Sim::new(1);
+    sim.add(Config { stored_state: Some(stored), ..Sim::lan(0) }).unwrap();
+
+    assert_eq!(write(sim, 0, Write::put("new", "v")), Err(StateError::TooManyKeys));
+    put(sim, 0, "7", "reused");
+
+    sim.add(newcomer(1)).unwrap();
+    put(sim, 1, "new", "v");
+    sim.join(1, 0);
+    await_agreement(sim, 3 * SECOND);
+    assert_eq!(node(sim, 1).gauges().shared_keys, SHARED_KEYS_MAX + 1);
+}
+
+#[test]
+fn writes_that_wait_for_a_slow_disk_are_limited() {
+    let sim = &mut cluster_with_disks(1);
+    sim.state_disk_mut(0).write_time = 10 * SECOND;
+    for _ in 0..=16_384 {
+        begin_write(sim, 0, Write::put("k", "v"));
+    }
+    assert_eq!(write(sim, 0, Write::put("k", "v")), Err(StateError::TooManyWrites));
+
+    sim.run(11 * SECOND);
+    put(sim, 0, "k", "v");
+}
