@@ -6,6 +6,7 @@ mod coordinates;
 mod experiments;
 mod explore;
 mod lifeguard;
+mod state;
 mod sweep;
 
 use std::process::ExitCode;
@@ -22,6 +23,7 @@ enum Command {
     Bootstrap(bootstrap::Bootstrap),
     Partition(experiments::Partition),
     Steady(experiments::Steady),
+    State(state::State),
     Lifeguard(lifeguard::Lifeguard),
     Coordinates(coordinates::Coordinates),
 }
@@ -35,6 +37,7 @@ fn main() -> ExitCode {
         Command::Bootstrap(bootstrap) => bootstrap.run(),
         Command::Partition(partition) => partition.run(),
         Command::Steady(steady) => steady.run(),
+        Command::State(state) => state.run(),
         Command::Lifeguard(lifeguard) => lifeguard.run(),
         Command::Coordinates(coordinates) => coordinates.run(),
     }
