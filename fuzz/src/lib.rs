@@ -15,6 +15,9 @@ mod state_file;
 mod any_file;
 #[path = "../../crates/proto/tests/serf/arbitrary.rs"]
 mod conversation;
+#[allow(dead_code, reason = "the tests of the simulator use more of it")]
+#[path = "../../crates/sim/tests/state/forged.rs"]
+mod forged;
 #[allow(dead_code, reason = "the property tests use more of it")]
 #[path = "../../crates/client/tests/client/arbitrary.rs"]
 mod rpc_client;

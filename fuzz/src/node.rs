@@ -1,15 +1,20 @@
 //! Two complete nodes in a simulated network. One of them gets the input. Afterwards each must receive the
-//! events of the other.
+//! events and the writes of the other.
 
 use std::time::Duration;
 
+use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::{Command, Event, Query};
 use serfdom_proto::swim::Address;
 use serfdom_proto::wire::swim::{self, Accusation, Kind};
 use serfdom_sim::{Attack, Base, Claim, Number, RawMessage, Sim};
 
+use crate::forged;
+
 /// Time limit for an event. It covers two push/pulls, in case gossip does not reach the node.
 const LATE: Duration = Duration::from_secs(90);
+/// The shared value that the seeds forge, and that the nodes write afterwards.
+const KEY: &str = "k";
 
 /// Input: datagrams, streams, pauses and commands, each after a byte for its kind and two for its length.
 pub fn node(mut bytes: &[u8]) {
@@ -56,6 +61,30 @@ pub fn node(mut bytes: &[u8]) {
             }
         }
     }
+    check_state(&mut sim);
+}
+
+/// The nodes must agree on the replicated state, and each must be able to replace a value.
+fn check_state(sim: &mut Sim) {
+    // Long tags of the input may have displaced the mark.
+    sim.command(0, |id| Command::SetTags { id, tags: [].into() });
+
+    let step = Duration::from_millis(100);
+    let agrees = |sim: &Sim| {
+        let digests: Vec<_> = sim.nodes().map(|node| node.state_digests()).collect();
+        digests[0] == digests[1]
+    };
+    for from in [1, 0] {
+        assert!(sim.until(LATE, step, agrees), "the nodes do not agree on the state");
+
+        let honest = format!("honest {from}").into_bytes();
+        sim.command(from, |id| Command::Write { id, write: Write::put(KEY, honest.clone()) });
+        let has_arrived = |sim: &Sim| {
+            let entry = sim.node(1 - from).and_then(|node| node.value(KEY).ok()?);
+            entry.is_some_and(|entry| entry.value.as_deref() == Some(&honest))
+        };
+        assert!(sim.until(LATE, step, has_arrived), "the write of {from} does not arrive");
+    }
 }
 
 fn cluster() -> Sim {
@@ -98,6 +127,30 @@ pub(crate) fn seeds() -> Vec<(String, Vec<u8>)> {
         }
     }
     seeds.extend(reachability_seeds(&sim));
+    seeds.extend(state_seeds());
+    seeds
+}
+
+/// Each message about replicated state and requests, with stamps around their limits. The second node sends them.
+fn state_seeds() -> Vec<(String, Vec<u8>)> {
+    let subjects =
+        [(forged::VALUES, KEY), (forged::MEMBER_STATES, "n0000"), (forged::MEMBER_STATES, "n0001")];
+
+    let mut seeds = Vec::new();
+    for (set, key) in subjects {
+        for stamp in [1, u64::MAX / 2, u64::MAX] {
+            // A step needs the entry before it, so each input continues the previous one.
+            let mut input = Vec::new();
+            for message in forged::all_kinds(set, key.as_bytes(), stamp) {
+                let is_large = message.len() > 1000;
+                let bytes = if is_large { forged::stream(&message) } else { forged::datagram(&message) };
+                input.push(2 * u8::from(is_large));
+                input.extend(u16::try_from(bytes.len()).expect("a short message").to_le_bytes());
+                input.extend(bytes);
+                seeds.push((format!("state {:x} of {key} at {stamp}", message[0]), input.clone()));
+            }
+        }
+    }
     seeds
 }
 
