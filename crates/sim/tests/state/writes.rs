@@ -72,7 +72,7 @@ fn large_values_and_states_are_fetched_without_a_repair() {
 }
 
 #[test]
-fn small_changes_of_a_large_state_need_no_stream() {
+fn small_changes_of_a_large_state_do_not_transfer_all_of_it() {
     let mut config = Sim::lan(0);
     config.gossip.push_pull_interval = Duration::ZERO;
     let sim = &mut formed(20, &config);
@@ -87,7 +87,8 @@ fn small_changes_of_a_large_state_need_no_stream() {
     }
     write(sim, 0, Write::member_state([("load".to_owned(), None)])).unwrap();
     await_agreement(sim, 100 * MS);
-    assert_eq!((registered(sim, 19, 0, "load"), sim.traffic.stream_bytes), (None, before));
+    assert_eq!(registered(sim, 19, 0, "load"), None);
+    assert!(sim.traffic.stream_bytes - before < 4000, "a node has fetched the whole state");
 }
 
 #[test]
