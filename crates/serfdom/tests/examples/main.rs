@@ -1,6 +1,8 @@
 //! Runs the examples as programs. The tests poll for the expected output instead of sleeping. The time limit
 //! is long enough that only a failure reaches it.
 
+#[cfg(feature = "tokio")]
+mod sharded_cache;
 mod small;
 mod toyconsul;
 
@@ -49,7 +51,7 @@ struct Running {
 
 impl Running {
     fn start(mut command: Command) -> Self {
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("it is started");
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it is started");
         let lines: Arc<Mutex<Vec<String>>> = Arc::default();
         let (out, printed) = (child.stdout.take().expect("it is piped"), lines.clone());
         std::thread::spawn(move || {

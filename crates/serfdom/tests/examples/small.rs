@@ -2,8 +2,8 @@
 
 use crate::{Running, example};
 
-/// Reads the address of a quickstart node from its first line.
-fn address(node: &Running) -> String {
+/// Reads the address of a node from its first line.
+pub(crate) fn address(node: &Running) -> String {
     let line = node.prints(" at 127.0.0.1:");
     line.rsplit(' ').next().expect("an address").to_owned()
 }
