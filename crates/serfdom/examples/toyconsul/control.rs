@@ -17,12 +17,13 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use serfdom::Serf;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-use crate::registry::Registry;
+use crate::registry;
 
 /// Maximum length of a request in bytes.
 const REQUEST_MAX: u64 = 1024;
@@ -30,7 +31,7 @@ const REQUEST_MAX: u64 = 1024;
 const CLIENTS_MAX: usize = 64;
 
 /// Accepts clients and answers their requests.
-pub(crate) async fn serve(listener: TcpListener, registry: Registry) {
+pub(crate) async fn serve(listener: TcpListener, serf: Serf) {
     let seats = Arc::new(Semaphore::new(CLIENTS_MAX));
     loop {
         let Ok(seat) = seats.clone().acquire_owned().await else { return };
@@ -39,21 +40,17 @@ pub(crate) async fn serve(listener: TcpListener, registry: Registry) {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             continue;
         };
-        let registry = registry.clone();
+        let serf = serf.clone();
         tokio::spawn(async move {
             let (requests, mut answers) = stream.into_split();
             // Errors mean that the client has disconnected.
-            drop(converse(requests, &mut answers, &registry).await);
+            drop(converse(requests, &mut answers, &serf).await);
             drop(seat);
         });
     }
 }
 
-async fn converse(
-    requests: OwnedReadHalf,
-    answers: &mut OwnedWriteHalf,
-    registry: &Registry,
-) -> std::io::Result<()> {
+async fn converse(requests: OwnedReadHalf, answers: &mut OwnedWriteHalf, serf: &Serf) -> std::io::Result<()> {
     let mut requests = BufReader::new(requests);
     loop {
         let mut line = String::new();
@@ -65,63 +62,63 @@ async fn converse(
         }
         let words: Vec<&str> = line.split_whitespace().collect();
         if words == ["watch"] {
-            return watch(requests, answers, registry).await;
+            return watch(requests, answers, serf).await;
         }
-        let answer = match answer(&words, registry).await {
+        let answer = match answer(&words, serf).await {
             Ok(lines) => lines.iter().map(|line| format!("- {line}\n")).collect::<String>() + "ok\n",
-            Err(reason) => format!("error {}\n", reason.replace(['\n', '\t'], " ")),
+            Err(reason) => format!("error {}\n", reason.to_string().replace(['\n', '\t'], " ")),
         };
         answers.write_all(answer.as_bytes()).await?;
         if words == ["leave"] && answer == "ok\n" {
-            registry.shutdown().await;
+            serf.shutdown().await;
             return Ok(());
         }
     }
 }
 
-async fn answer(words: &[&str], registry: &Registry) -> Result<Vec<String>, String> {
+async fn answer(words: &[&str], serf: &Serf) -> registry::Result<Vec<String>> {
     match words {
         ["join", addresses @ ..] if !addresses.is_empty() => {
-            let contacted = registry.join(addresses).await?;
-            Ok(vec![format!("joined {contacted} of {}", addresses.len())])
+            let joined = serf.join(addresses).await?;
+            Ok(vec![format!("joined {} of {}", joined.contacted.len(), addresses.len())])
         }
-        ["register", name, port] => registry.register(name, port).await.map(|()| Vec::new()),
-        ["deregister", name] => registry.deregister(name).await.map(|()| Vec::new()),
-        ["list"] => Ok(registry.list().iter().map(ToString::to_string).collect()),
+        ["register", name, port] => registry::register(serf, name, port).await.map(|()| Vec::new()),
+        ["deregister", name] => registry::deregister(serf, name).await.map(|()| Vec::new()),
+        ["list"] => Ok(registry::list(serf).await?.iter().map(ToString::to_string).collect()),
         ["list", name] => {
-            let all = registry.list();
+            let all = registry::list(serf).await?;
             Ok(all.iter().filter(|entry| entry.service == *name).map(ToString::to_string).collect())
         }
-        ["leave"] => registry.leave().await.map(|()| Vec::new()),
-        _ => Err(format!("no such request: {:?}", words.join(" "))),
+        ["leave"] => Ok(serf.leave().await.map(|()| Vec::new())?),
+        _ => Err(format!("no such request: {:?}", words.join(" ")).into()),
     }
 }
 
-/// Sends the changes since the last report, each time the member list changes.
+/// Sends the changes since the last report, each time the state of a member changes.
 async fn watch(
-    requests: BufReader<OwnedReadHalf>,
+    mut requests: BufReader<OwnedReadHalf>,
     answers: &mut OwnedWriteHalf,
-    registry: &Registry,
+    serf: &Serf,
 ) -> std::io::Result<()> {
-    let mut requests = requests;
-    // Watch before reading the list, so that no change is missed in between.
-    let mut members = registry.watch();
+    let mut states = serf.member_states().watch();
     let mut reported = BTreeSet::new();
     loop {
-        let now = registry.list();
-        let left = reported.difference(&now).map(|entry| format!("- - {entry}\n"));
-        let came = now.difference(&reported).map(|entry| format!("- + {entry}\n"));
-        let news: String = left.chain(came).collect();
-        answers.write_all(news.as_bytes()).await?;
-        reported = now;
         let mut more = [0];
         tokio::select! {
-            changed = members.changed() => if changed.is_none() {
+            // The first call returns as soon as the node has caught up.
+            changed = states.changed() => if changed.is_err() {
                 return answers.write_all(b"ok\n").await;
             },
             // A client sends nothing while it watches. Any input or a disconnect ends the watch.
             _ = requests.read(&mut more) => return Ok(()),
         }
+
+        let now = registry::list(serf).await.map_err(std::io::Error::other)?;
+        let left = reported.difference(&now).map(|entry| format!("- - {entry}\n"));
+        let came = now.difference(&reported).map(|entry| format!("- + {entry}\n"));
+        let news: String = left.chain(came).collect();
+        answers.write_all(news.as_bytes()).await?;
+        reported = now;
     }
 }
 

@@ -9,17 +9,14 @@
 //! toyconsul watch    -control 127.0.0.1:8002
 //! ```
 //!
-//! Each node announces its services in its tags. Nothing else is stored in the cluster. This is enough for a
-//! registry:
+//! Each node announces its services in its member state. The library does the rest:
 //!
-//! - A new node receives the tags with the member list, so it also learns of services that were registered
-//!   earlier. User events would not work, since they reach only the current members.
+//! - A new node receives the states of all members, so it also lists services that were registered earlier.
 //! - When a node fails or leaves, its services disappear as soon as the other nodes notice.
-//! - A node that restarts with the same directory announces its services at once, and finds the other nodes
+//! - A node that restarts with the same directory reads its state from there, and finds the other nodes
 //!   through its snapshot file.
 //!
-//! Tags are limited to 512 bytes, which is enough for about thirty services per node. For more, store only a
-//! version number in a tag, and let nodes that see a new version query its owner.
+//! A member state is limited to 4,096 keys and 64 KiB, which is enough for at least 890 services per node.
 //!
 //! Programs control the node on their host with text lines over TCP. See `control.rs`.
 
@@ -33,8 +30,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serfdom::{Config, Serf};
-
-use crate::registry::{Registry, Services};
 
 const USAGE: &str = "\
 usage: toyconsul start -name NAME [-bind ADDR] [-control ADDR] [-join ADDR]... [-data DIR] [-profile PROFILE]
@@ -84,10 +79,12 @@ async fn start(args: Args) -> Result<(), Box<dyn Error>> {
         "fast" => Config::fast(name),
         other => return Err(format!("no such profile: {other}").into()),
     };
-    let services = Services::open(args.data.as_ref().map(|dir| dir.join("services")))?;
-    let mut config =
-        Config { bind: args.bind, snapshot_path: args.data.map(|dir| dir.join("serf.snapshot")), ..profile };
-    config.tags = services.tags();
+    let mut config = Config { bind: args.bind, ..profile };
+    if let Some(dir) = args.data {
+        std::fs::create_dir_all(&dir).map_err(|reason| format!("{}: {reason}", dir.display()))?;
+        config.snapshot_path = Some(dir.join("serf.snapshot"));
+        config.data_dir = Some(dir.join("state"));
+    }
     let (serf, _) = Serf::start(config).await?;
     let listener = tokio::net::TcpListener::bind(args.control).await?;
     println!("{name}: gossip at {}, control at {}", serf.local_addr(), listener.local_addr()?);
@@ -95,9 +92,8 @@ async fn start(args: Args) -> Result<(), Box<dyn Error>> {
         let joined = serf.join(&args.join).await?;
         println!("{name}: joined {} of {}", joined.contacted.len(), args.join.len());
     }
-    let registry = Registry::new(serf.clone(), services);
     tokio::select! {
-        () = control::serve(listener, registry) => {}
+        () = control::serve(listener, serf.clone()) => {}
         // The node has left the cluster.
         () = serf.closed() => {}
     }

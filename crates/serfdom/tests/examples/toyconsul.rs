@@ -1,5 +1,7 @@
 //! Runs the service registry as several processes, with late joins, crashes and restarts.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -178,22 +180,22 @@ fn invalid_requests_are_rejected_without_effect() {
     a.refuses(&["join", "127.0.0.1:1"], "failed to join 127.0.0.1:1");
     a.refuses(&["register", &"x".repeat(2000), "80"], "the request is too long");
     a.refuses(&["bake"], "no such command: bake");
-    for n in 0.. {
-        let name = format!("a-service-with-a-rather-long-name-{n}");
-        let output = a.ask(&["register", &name, "80"]);
-        if !output.status.success() {
-            let text = String::from_utf8_lossy(&output.stderr);
-            assert!(
-                text.contains("Encoded length of tags exceeds limit of 512 bytes") && n > 5,
-                "{n}: {text}"
-            );
-            break;
+
+    // One connection is quicker than a process for each request.
+    let mut control = TcpStream::connect(&a.control).expect("the node listens");
+    let mut replies = BufReader::new(control.try_clone().expect("a second handle")).lines();
+    let mut services = 1;
+    let refusal = loop {
+        control.write_all(format!("register {services:064} 65535\n").as_bytes()).expect("it is sent");
+        let reply = replies.next().expect("a reply").expect("text");
+        if reply != "ok" {
+            break reply;
         }
-        a.does(&["deregister", &name]);
-        a.does(&["register", &name, "81"]);
-    }
-    let listed = String::from_utf8(a.ask(&["list"]).stdout).expect("text");
-    assert_eq!(listed.lines().filter(|line| line.ends_with(":81")).count(), listed.lines().count() - 1);
+        services += 1;
+    };
+    assert!(refusal.contains("the limits are 4096 keys and 65536 bytes"), "{refusal}");
+    assert!(services > 890, "{services}");
+    assert_eq!(String::from_utf8_lossy(&a.ask(&["list"]).stdout).lines().count(), services);
 
     let nobody = example("toyconsul").args(["list", "-control", "127.0.0.1:1"]).output().expect("it is run");
     assert!(String::from_utf8_lossy(&nobody.stderr).contains("no node at 127.0.0.1:1"));
