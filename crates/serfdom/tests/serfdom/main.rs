@@ -13,6 +13,7 @@ mod faulty;
 mod identity;
 mod keys;
 mod membership;
+mod mixed;
 mod names;
 mod policies;
 mod queries;
