@@ -35,6 +35,7 @@ fn every_statistic_of_the_node_is_exported() {
     // These repeat another statistic, or mean nothing to an operator. The history has the duration of each stall.
     const OMITTED: &[&str] = &[
         "serf.conflicts",
+        "serf.state_messages",
         "serf.state_outdated",
         "serf.state_refuted",
         "driver.wakes",

@@ -246,7 +246,7 @@ impl Requests {
         let response = match response {
             Ok(body) => WireResponse { body, is_rejection: false },
             Err(reason) => WireResponse {
-                body: reason[..reason.floor_char_boundary(REASON_MAX)].as_bytes(),
+                body: &reason.as_bytes()[..reason.floor_char_boundary(REASON_MAX)],
                 is_rejection: true,
             },
         };

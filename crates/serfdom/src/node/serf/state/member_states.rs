@@ -53,7 +53,7 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
     }
 
     /// Sets a key in the state of this node. Returns when this node has the change, and has stored it in its data
-    /// folder if it has one.
+    /// directory if it has one.
     ///
     /// # Errors
     /// A [`StateError`]: the state would exceed a limit, or the disk has refused the write. Or the node has shut down.

@@ -78,7 +78,7 @@ impl<'a> SharedValues<'a> {
         Self { driver, flags: 0, copies: 1, timeout: None }
     }
 
-    /// Lets a put or a delete wait until this many members have it, this node included. A member with a data folder
+    /// Lets a put or a delete wait until this many members have it, this node included. A member with a data directory
     /// has stored it by then. Default: 1.
     #[must_use]
     pub fn with_copies(self, copies: usize) -> Self {
@@ -97,7 +97,7 @@ impl<'a> SharedValues<'a> {
         Self { flags, ..self }
     }
 
-    /// Sets a value. Returns when this node has it, and has stored it in its data folder if it has one. Writing the
+    /// Sets a value. Returns when this node has it, and has stored it in its data directory if it has one. Writing the
     /// value that the key has changes nothing, and sends nothing.
     ///
     /// # Errors
