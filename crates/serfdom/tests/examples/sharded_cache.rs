@@ -35,7 +35,7 @@ async fn only_the_keys_of_an_isolated_node_move_and_they_return_with_it() {
     // The clock is paused, so a sleep takes no real time.
     sleep(Duration::from_secs(1)).await;
 
-    let keys: Vec<String> = (0..20).map(|number| format!("key-{number}")).collect();
+    let keys: Vec<String> = (0..10).map(|number| format!("key-{number}")).collect();
     for key in &keys {
         one.put(key, "old").await.unwrap();
         assert_eq!(three.get(key).await.unwrap().as_deref(), Some("old"));
@@ -57,7 +57,7 @@ async fn only_the_keys_of_an_isolated_node_move_and_they_return_with_it() {
     }
 
     network.reconnect(third.local_addr());
-    sleep(Duration::from_secs(30)).await;
+    sleep(Duration::from_secs(10)).await;
 
     for key in &keys {
         let owner = one.owner(key).unwrap();

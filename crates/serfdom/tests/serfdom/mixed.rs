@@ -39,11 +39,15 @@ fn program() -> Option<PathBuf> {
     Some(program)
 }
 
-/// A free port on a loopback address that only this process uses. Each caller has its own `host`.
-fn free_address(host: u8) -> SocketAddr {
+/// Port 0 of a loopback address that only this process uses. Each caller has its own `host`.
+fn any_port(host: u8) -> SocketAddr {
     let pid = std::process::id();
-    let ip = [127, 64 + (pid % 128) as u8, (pid / 128 % 250) as u8 + 1, host];
-    TcpListener::bind(SocketAddr::from((ip, 0))).unwrap().local_addr().unwrap()
+    ([127, 64 + (pid % 128) as u8, (pid / 128 % 250) as u8 + 1, host], 0).into()
+}
+
+/// An address for an agent. Nodes use [`any_port`]: a child process can keep this port open until its `exec`.
+fn free_address(host: u8) -> SocketAddr {
+    TcpListener::bind(any_port(host)).unwrap().local_addr().unwrap()
 }
 
 /// An agent with a handler for all events. It is killed when dropped.
@@ -137,12 +141,12 @@ async fn nodes_that_join_through_agents_share_state_and_the_agents_report_nothin
     until(|| second.alive_members() == 2).await;
 
     // The second node gets these by a repair.
-    let a = start("a", free_address(5), Some(first.address)).await;
+    let a = start("a", any_port(5), Some(first.address)).await;
     within(a.caught_up()).await.unwrap();
     a.values().put("early", "1").await.unwrap();
     a.member_states().set("large", large.clone()).await.unwrap();
 
-    let b = start("b", free_address(6), Some(second.address)).await;
+    let b = start("b", any_port(6), Some(second.address)).await;
     until(|| has_value(&b, "early", b"1") && has_state(&b, "a", "large", &large)).await;
 
     for (writer, reader, name) in [(&a, &b, "a"), (&b, &a, "b")] {
@@ -184,9 +188,9 @@ async fn agent_that_replaces_a_node_has_no_state_and_receives_none() {
     if program().is_none() {
         return;
     }
-    let a = start("a", free_address(11), None).await;
-    let b = start("b", free_address(12), Some(a.local_addr())).await;
-    let old = start("replaced", free_address(13), Some(a.local_addr())).await;
+    let a = start("a", any_port(11), None).await;
+    let b = start("b", any_port(12), Some(a.local_addr())).await;
+    let old = start("replaced", any_port(13), Some(a.local_addr())).await;
     old.member_states().set("role", "cache").await.unwrap();
     until(|| [&a, &b].iter().all(|node| has_state(node, "replaced", "role", b"cache"))).await;
 
