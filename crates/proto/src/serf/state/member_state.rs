@@ -22,6 +22,11 @@ impl MemberState {
         self.iter().find(|(other, _)| *other == key).map(|(_, value)| value)
     }
 
+    /// Returns the value of a key, if it is UTF-8.
+    pub fn text(&self, key: &str) -> Option<&str> {
+        str::from_utf8(self.get(key)?).ok()
+    }
+
     /// Iterates over the keys and values, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let mut reader = Reader::new(&self.0);

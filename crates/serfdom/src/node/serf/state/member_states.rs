@@ -13,6 +13,8 @@ use crate::node::serf::handler::SerfHandler;
 use crate::node::serf::state::watch::{Subject, Unread, Watch};
 use crate::node::serf::types::convert_member;
 
+type WithState<I, A> = (Member<I, A>, MemberState);
+
 /// The states of all members. Returned by [`Serf::member_states`](crate::Serf::member_states).
 ///
 /// Each member owns a map of up to 4,096 keys and 64 KiB. Every Serfdom member has all maps, so reads are local and
@@ -27,7 +29,7 @@ use crate::node::serf::types::convert_member;
 ///
 ///     serf.caught_up().await?;
 ///     for (member, state) in serf.member_states().list()? {
-///         println!("{} has the shards {:?}", member.name, state.get("shards"));
+///         println!("{} has the shards {:?}", member.name, state.text("shards"));
 ///     }
 ///     Ok(())
 /// }
@@ -109,7 +111,7 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
     ///
     /// # Panics
     /// If a [callback](crate::Serf#callbacks) of this node calls it.
-    pub fn list(self) -> Result<Vec<(Member<I, A>, MemberState)>, StateError> {
+    pub fn list(self) -> Result<Vec<WithState<I, A>>, StateError> {
         let states = self.driver.read(Node::member_states)?;
         Ok(states.into_iter().filter_map(|(member, state)| Some((convert_member(&member)?, state))).collect())
     }
@@ -129,7 +131,7 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
 ///     let mut watch = serf.member_states().watch();
 ///     while let Ok(changes) = watch.changed().await {
 ///         for change in changes {
-///             println!("{} has the shards {:?}", change.name, change.state.get("shards"));
+///             println!("{} has the shards {:?}", change.name, change.state.text("shards"));
 ///         }
 ///     }
 /// }
