@@ -12,7 +12,6 @@ use serfdom_sim::{Link, NodeIndex, Sim};
 use crate::experiments::Clusters;
 use crate::sweep::{Sweep, max, mean};
 
-const SECOND: Duration = Duration::from_secs(1);
 /// How long the cluster is measured at rest.
 const REST: Duration = Duration::from_secs(10);
 /// How often the nodes are compared after a partition.
@@ -29,7 +28,7 @@ pub(crate) struct State {
     /// Bytes of each value
     #[arg(long, default_value_t = 32, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(..=60_000))]
     bytes: usize,
-    /// Duration of the partition
+    /// Duration of the partition. 0s skips it
     #[arg(long = "for", default_value = "1m", value_parser = humantime::parse_duration)]
     time: Duration,
     /// Share of lost packets
@@ -106,6 +105,10 @@ impl State {
 
     /// Splits the cluster into halves, writes in both, and heals it.
     fn partition(&self, sim: &mut Sim) -> Option<f64> {
+        if self.time.is_zero() {
+            return None;
+        }
+
         let nodes = sim.node_count();
         sim.network.partitions = (0..nodes / 2).map(|at| (at, 1)).collect();
         for i in 0..WRITES {
@@ -113,7 +116,7 @@ impl State {
             self.write(sim, offset, &format!("first/{i}"));
             self.write(sim, nodes - 1 - offset, &format!("second/{i}"));
         }
-        sim.run(self.time.max(SECOND));
+        sim.run(self.time);
         sim.network.heal();
 
         let lists_all = |sim: &Sim| {
