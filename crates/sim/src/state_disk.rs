@@ -42,6 +42,11 @@ impl StateDisk {
         self.values.get(key.as_bytes())
     }
 
+    /// Whether an addition has had [`Stored::is_complete`].
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
     /// Replaces the disk with an empty one. The node must be down.
     pub fn erase(&mut self) {
         *self = Self::new(Stored::default());

@@ -151,7 +151,7 @@ pub enum Command {
         to: Name,
         /// At most [`BODY_MAX`](super::BODY_MAX) bytes.
         body: Vec<u8>,
-        /// The longest wait for the response.
+        /// The longest wait for the response. More than 10 minutes count as 10 minutes.
         timeout: Duration,
     },
     /// Answer a received request. Ends at once, with [`Outcome::Ok`] or [`Failure::Request`].

@@ -74,7 +74,8 @@ pub enum Event {
     /// The state of the member with this name has changed, appeared or disappeared.
     MemberStateChanged(Name),
     /// The driver must store this addition durably, and answer with [`crate::serf::Command::StateStored`]. The next one
-    /// follows only after that. Only nodes with [`crate::serf::Config::stored_state`] report this.
+    /// follows only after that, except for a last one when the node ends. Only nodes with
+    /// [`crate::serf::Config::stored_state`] report this.
     StoreState(Box<Stored>),
     /// A member waits for a response. The driver should answer with [`crate::serf::Command::Reply`].
     Request(Request),

@@ -316,6 +316,7 @@ impl Layer {
         if change.is_departure() {
             self.queries.stop_waiting_for(cx, name);
             self.requests.stop_waiting_for(cx, name);
+            cx.streams.remove_waiting(|message| message.to.name() == name.as_bytes());
         }
         self.replica.member_changed(cx, self.members.table(), name);
 
@@ -777,9 +778,11 @@ impl Layer {
         self.persistence.request_due_write(&mut self.cx, &self.members);
     }
 
-    /// Reports the coalesced events, and requests the last write to the snapshot file.
+    /// Reports the coalesced events, and requests the last writes of the snapshot and the replicated state.
     pub(crate) fn finish(&mut self) {
         self.cx.outbox.flush();
+        let cluster = self.cluster();
+        self.replica.request_last_write(&mut self.cx, cluster);
         self.persistence.request_last_write(&mut self.cx, &self.members);
     }
 

@@ -290,8 +290,8 @@ impl Node {
         self.layer.gauges(&self.gossip)
     }
 
-    /// Flushes coalesced events and requests the last write to the snapshot file. [`Machine::poll`] returns
-    /// them.
+    /// Flushes coalesced events and requests the last writes of the snapshot and the replicated state.
+    /// [`Machine::poll`] returns them.
     ///
     /// For drivers that end a node without [`Command::Shutdown`]. Later changes are not recorded.
     pub fn finish(&mut self) {

@@ -25,7 +25,7 @@ const SENT_MAX: usize = 4096;
 const OPEN_MAX: usize = 4096;
 /// Most bytes in the bodies of those requests.
 const OPEN_BYTES_MAX: usize = 64 << 20;
-/// A request of a peer stays open for at most this time.
+/// A request stays open for at most this time, on both sides.
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// Most bytes of the reason for a rejection.
 const REASON_MAX: usize = 512;
@@ -93,6 +93,7 @@ impl Requests {
         request: NewRequest<'_>,
     ) -> Result<(), RequestError> {
         let NewRequest { to, body, timeout } = request;
+        let timeout = timeout.min(TIMEOUT_MAX);
         if body.len() > BODY_MAX {
             return Err(RequestError::TooLong(body.len()));
         }
@@ -268,7 +269,8 @@ impl Requests {
 
     pub(crate) fn remove_expired(&mut self, cx: &mut Context) {
         let now = cx.now();
-        while let Some((_, _, sent)) = self.sent.pop_if(|due| due <= now) {
+        while let Some((_, id, sent)) = self.sent.pop_if(|due| due <= now) {
+            cx.streams.remove_waiting(|message| message.request == id);
             cx.fail(sent.command, Failure::Request(RequestError::Timeout));
         }
         while let Some((_, _, open)) = self.open.pop_if(|due| due <= now) {

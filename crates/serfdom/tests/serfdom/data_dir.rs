@@ -127,3 +127,18 @@ fn node_on_smol_stores_its_values() {
         assert_eq!(keys(&start(config).await), ["color"]);
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_stores_the_latest_entries_of_peers() {
+    let (network, data) = (Memory::new(), DataDir::new("last"));
+    let peer = start(config(&network, 1)).await;
+    peer.values().put("color", "blue").await.unwrap();
+    let node = start(data.config(&network, 2)).await;
+    node.join([addr(&peer)]).await.unwrap();
+    within(node.caught_up()).await.unwrap();
+
+    node.shutdown().await;
+    peer.shutdown().await;
+
+    assert_eq!(keys(&start(data.config(&network, 2)).await), ["color"]);
+}

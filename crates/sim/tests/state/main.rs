@@ -7,6 +7,7 @@ mod forged;
 mod limits;
 mod mixed;
 mod requests;
+mod restarts;
 mod writes;
 
 use std::time::Duration;

@@ -7,7 +7,7 @@ use serfdom_proto::swim::CommandId;
 use serfdom_proto::wire::encrypt::Key;
 use serfdom_sim::{NodeIndex, Sim};
 
-use crate::{MS, SECOND, cluster, formed, node, outcome, unmarked};
+use crate::{MS, SECOND, cluster, formed, node, outcome, restart, unmarked};
 
 fn send(sim: &mut Sim, from: NodeIndex, to: NodeIndex, body: Vec<u8>, timeout: Duration) -> CommandId {
     let to = sim.name(to);
@@ -132,4 +132,45 @@ fn pending_requests_are_limited_on_both_sides() {
     assert_eq!(node(sim, 1).stats().requests_received, 4096);
     let id = send(sim, 2, 1, Vec::new(), SECOND);
     assert!(matches!(error(sim, id), RequestError::Rejected(reason) if reason.contains("too many")));
+}
+
+#[test]
+fn requests_that_have_timed_out_are_not_sent_later_and_delay_no_others() {
+    let sim = &mut cluster(3);
+    sim.power_off(1);
+    for _ in 0..2 {
+        for _ in 0..4096 {
+            send(sim, 0, 1, Vec::new(), 100 * MS);
+        }
+        sim.run(200 * MS);
+    }
+
+    let id = send(sim, 0, 2, Vec::new(), SECOND);
+    let request = received(sim, 2);
+    reply(sim, 2, &request, Ok(Vec::new()));
+    assert!(matches!(outcome(sim, id), Outcome::Response(_)));
+}
+
+#[test]
+fn messages_for_a_failed_member_are_dropped() {
+    let sim = &mut cluster(3);
+    sim.power_off(1);
+    for _ in 0..1000 {
+        send(sim, 0, 1, Vec::new(), 600 * SECOND);
+    }
+    sim.run(30 * SECOND);
+
+    restart(sim, 1, 0);
+    sim.run(30 * SECOND);
+    assert_eq!(node(sim, 1).stats().requests_received, 0);
+}
+
+#[test]
+fn both_sides_wait_for_at_most_ten_minutes() {
+    let sim = &mut cluster(2);
+    let id = send(sim, 0, 1, Vec::new(), Duration::MAX);
+    assert_eq!(received(sim, 1).timeout, 600 * SECOND);
+
+    sim.run(599 * SECOND);
+    assert_eq!(error(sim, id), RequestError::Timeout);
 }

@@ -84,6 +84,17 @@ impl Streams {
         }
     }
 
+    /// Drops the waiting messages that are of no use any more. A silent peer would keep them for a long time.
+    pub(crate) fn remove_waiting(&mut self, is_obsolete: impl Fn(&StreamMessage) -> bool) {
+        self.waiting.retain(|message| {
+            let is_kept = !is_obsolete(message);
+            if !is_kept {
+                self.bytes -= message.bytes.len();
+            }
+            is_kept
+        });
+    }
+
     fn has_room(&self, to: &Address) -> bool {
         self.open < OPEN_MAX && self.open_per_peer.get(to).is_none_or(|open| *open < OPEN_PER_PEER_MAX)
     }

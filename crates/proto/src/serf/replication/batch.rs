@@ -40,10 +40,12 @@ pub(super) struct Batch {
     keys: usize,
     /// The bytes of the shared keys and values after the batch.
     bytes: usize,
+    /// Whether peers are unlikely to have newer entries than this node.
+    is_current: bool,
 }
 
 impl Batch {
-    pub(super) fn new(sets: &Sets) -> Self {
+    pub(super) fn new(sets: &Sets, is_current: bool) -> Self {
         let values = sets.store(Set::Values);
         Self {
             writes: Vec::new(),
@@ -52,6 +54,7 @@ impl Batch {
             member_state: None,
             keys: values.len(),
             bytes: values.bytes(),
+            is_current,
         }
     }
 
@@ -69,7 +72,7 @@ impl Batch {
                 check_key(&key)?;
                 let key = Name::from(key);
                 let flags = if value.is_some() { write.flags } else { 0 };
-                self.set_value(cx, sets, Entry::new(key.clone(), 0, flags, value))?;
+                self.set_value(cx, sets, Entry::new(key.clone(), 0, flags, value), copies)?;
                 Some(key)
             }
             Operation::DeletePrefix(prefix) => {
@@ -93,14 +96,23 @@ impl Batch {
     }
 
     /// Stamps an entry, and adds it. A write that takes no further room passes also above the quotas.
-    fn set_value(&mut self, cx: &Context, sets: &Sets, mut entry: Entry) -> Result<(), StateError> {
+    fn set_value(
+        &mut self,
+        cx: &Context,
+        sets: &Sets,
+        mut entry: Entry,
+        copies: usize,
+    ) -> Result<(), StateError> {
         if entry.bytes().len() > VALUE_MAX {
             return Err(StateError::ValueTooLong(entry.bytes().len()));
         }
 
         let previous =
             self.values.get(&entry.key).or_else(|| sets.store(Set::Values).get(entry.key.as_bytes()));
-        if previous.is_some_and(|previous| previous.value == entry.value && previous.flags == entry.flags) {
+        let is_equal =
+            previous.is_some_and(|previous| previous.value == entry.value && previous.flags == entry.flags);
+        // Without a new stamp, the write loses against each newer entry that has not arrived yet.
+        if is_equal && self.is_current && copies <= 1 {
             self.unchanged.insert(entry.key);
             return Ok(());
         }
@@ -128,7 +140,7 @@ impl Batch {
         let keys: Vec<Name> = written.chain(stored).map(|entry| entry.key.clone()).collect();
 
         for key in keys {
-            self.set_value(cx, sets, Entry::new(key, 0, 0, None))?;
+            self.set_value(cx, sets, Entry::new(key, 0, 0, None), 1)?;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use crate::serf::command::Failure;
 use crate::serf::context::Context;
 use crate::serf::extension::{self, Header, Kind};
 use crate::serf::mark;
+use crate::serf::member::NodeState;
 use crate::serf::members::table::Table;
 use crate::serf::replication::batch::Batch;
 use crate::serf::replication::copies::Copies;
@@ -23,7 +24,7 @@ pub(crate) use crate::serf::replication::sets::Set;
 use crate::serf::replication::sets::{Merged, Sets, is_valid, refuse};
 use crate::serf::replication::storage::Storage;
 use crate::serf::replication::store::{COMPARED_MAX, PAGE_ENTRIES};
-use crate::serf::replication::writer::{Confirmation, Writer};
+use crate::serf::replication::writer::{Confirmation, Currency, Writer};
 use crate::serf::state::Stored;
 use crate::serf::state::Write;
 use crate::serf::state::entry::Entry;
@@ -150,6 +151,9 @@ impl Replica {
         write: &Write,
     ) -> Result<(), StateError> {
         check_mark(cx, table)?;
+        if cx.state() == NodeState::Left {
+            return Err(StateError::Left);
+        }
         if write.reads_values() {
             self.check_caught_up(cx, table, cluster, Set::Values)?;
         }
@@ -197,6 +201,25 @@ impl Replica {
         if let Some(own) = self.sets.store(Set::MemberStates).get(cx.name().as_bytes()) {
             news::spread(cx, Set::MemberStates, own, previous);
         }
+    }
+
+    fn currency(&self, cluster: Cluster) -> Currency {
+        if cluster == Cluster::None {
+            Currency::Current
+        } else if !self.readiness.is_caught_up(Set::Values) {
+            Currency::Behind
+        } else if self.readiness.behind() != 0 || self.repairs[Set::Values as usize].is_running() {
+            // The disk has no member states, so those show whether a peer has answered.
+            Currency::Outdated
+        } else {
+            Currency::Current
+        }
+    }
+
+    /// Passes the entries that the disk still lacks to the driver, because the node ends.
+    pub(crate) fn request_last_write(&mut self, cx: &mut Context, cluster: Cluster) {
+        let currency = self.currency(cluster);
+        self.writer.request_last_write(cx, &self.sets, currency);
     }
 
     /// Fails all writes that wait.
@@ -543,8 +566,8 @@ impl Replica {
             self.catch_up(cx, table, cluster);
         }
 
-        let is_caught_up = cluster == Cluster::None || self.readiness.is_caught_up(Set::Values);
-        if let Some(batch) = self.writer.advance(cx, &self.sets, is_caught_up) {
+        let currency = self.currency(cluster);
+        if let Some(batch) = self.writer.advance(cx, &self.sets, currency) {
             self.apply(cx, batch);
         }
         self.copies.run_due_attempts(cx, table, self.sets.store(Set::Values));

@@ -2,8 +2,8 @@
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::iter;
 use core::time::Duration;
+use core::{iter, mem};
 
 use crate::serf::replication::store::Store;
 use crate::serf::state::Stored;
@@ -70,7 +70,9 @@ impl Storage {
     pub(super) fn begin_write(&mut self, values: &Store, mut addition: Stored, is_caught_up: bool) -> Stored {
         let keys: Vec<Name> = iter::from_fn(|| self.dirty.pop_first()).take(ENTRIES_PER_WRITE).collect();
         addition.values.extend(keys.iter().filter_map(|key| values.get(key.as_bytes())).cloned());
-        addition.is_complete = is_caught_up && self.dirty.is_empty();
+        // A node without values may be about to join a cluster that has some.
+        let has_values = values.len() > 0 || !addition.values.is_empty();
+        addition.is_complete = is_caught_up && has_values && self.dirty.is_empty();
 
         if self.dirty.is_empty() {
             self.due = None;
@@ -78,6 +80,18 @@ impl Storage {
         self.is_completing = addition.is_complete;
         self.writing = Some(keys);
         addition
+    }
+
+    /// Takes all entries that the disk may lack, also those of a running write. `None` if there are none.
+    pub(super) fn last_write(&mut self, values: &Store, is_caught_up: bool) -> Option<Stored> {
+        if self.dirty.is_empty() {
+            return None;
+        }
+
+        self.due = None;
+        let keys = mem::take(&mut self.dirty).into_iter().chain(self.writing.iter().flatten().cloned());
+        let values = keys.filter_map(|key| values.get(key.as_bytes()).cloned()).collect();
+        Some(Stored { values, is_complete: is_caught_up, ..Stored::default() })
     }
 
     pub(super) fn end_write(&mut self, now: Instant, is_stored: bool) {

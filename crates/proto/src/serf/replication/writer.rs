@@ -32,6 +32,16 @@ pub(super) struct Writer {
     confirmations: Vec<Confirmation>,
 }
 
+/// How the values of this node relate to those of its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Currency {
+    /// The node has not caught up.
+    Behind,
+    /// The node has caught up, but its values are those of its disk, or a repair is running.
+    Outdated,
+    Current,
+}
+
 /// The reply to a peer that waits for the copy of an entry.
 #[derive(Debug)]
 pub(super) struct Confirmation {
@@ -79,7 +89,8 @@ impl Writer {
     }
 
     /// Checks the waiting writes, and requests a write to the disk if one is due. Returns the batch if it needs none.
-    pub(super) fn advance(&mut self, cx: &mut Context, sets: &Sets, is_caught_up: bool) -> Option<Batch> {
+    pub(super) fn advance(&mut self, cx: &mut Context, sets: &Sets, currency: Currency) -> Option<Batch> {
+        let is_caught_up = currency != Currency::Behind;
         let values = sets.store(Set::Values);
         if let Some(storage) = &mut self.storage {
             if storage.is_writing() {
@@ -93,7 +104,7 @@ impl Writer {
             return None;
         }
 
-        let mut batch = Batch::new(sets);
+        let mut batch = Batch::new(sets, currency == Currency::Current);
         for (id, write) in mem::take(&mut self.waiting) {
             if let Err(error) = batch.add(cx, sets, id, write) {
                 cx.fail(id, Failure::State(error));
@@ -137,6 +148,14 @@ impl Writer {
             confirmation.send(cx);
         }
         Some(batch)
+    }
+
+    /// Requests a write of the entries of peers that are not stored yet, without waiting for a running one.
+    pub(super) fn request_last_write(&mut self, cx: &mut Context, sets: &Sets, currency: Currency) {
+        let Some(storage) = &mut self.storage else { return };
+        if let Some(addition) = storage.last_write(sets.store(Set::Values), currency != Currency::Behind) {
+            cx.outbox.push(Event::StoreState(Box::new(addition)));
+        }
     }
 
     /// Fails all writes that are not in effect.

@@ -16,6 +16,9 @@ pub enum StateError {
     /// The node cannot announce that it takes part, so no peer sends it any state.
     #[error("this node exchanges no state: it needs Serf protocol 3 or later, and at most 509 bytes of tags")]
     Unmarked,
+    /// The node has left its cluster, so no peer would take the write from it.
+    #[error("this node has left its cluster")]
+    Left,
     /// The key has this many bytes: none, or more than [`KEY_MAX`].
     #[error("a key of {0} bytes is invalid: a key has 1 to {KEY_MAX} bytes")]
     KeyLength(usize),

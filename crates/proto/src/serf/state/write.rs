@@ -31,7 +31,8 @@ pub(crate) enum Operation {
 }
 
 impl Write {
-    /// Sets a shared value. Writing the value that the key has changes nothing, and sends nothing.
+    /// Sets a shared value. Writing the value that the key has sends nothing, unless the write waits for copies or
+    /// the node knows that its values may be outdated.
     pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
         Self::new(Operation::Value { key: key.into(), value: Some(value.into().into()) })
     }

@@ -465,7 +465,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Sends a request to one member, which may be this node, and waits for its response. The member receives it
     /// from [`Serf::incoming_requests`]. Both bodies can have up to 1 MiB. They travel directly, each on a stream.
     ///
-    /// The member receives a request at most once. After an error it may or may not have handled it.
+    /// The member receives a request at most once. After an error it may or may not have handled it. The longest timeout
+    /// is 10 minutes.
     ///
     /// # Errors
     /// A [`RequestError`](crate::RequestError): the member is not alive, does not run Serfdom, has rejected the request,
@@ -506,8 +507,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// cluster. Before that, reading them fails, so that no program takes an empty state for the truth.
     ///
     /// A node catches up right after its first join, and then stays caught up. A node without peers and without
-    /// addresses to [join](Config::join) is a cluster of its own, and returns at once. A node whose addresses do not
-    /// answer waits without a limit.
+    /// addresses to [join](Config::join) is a cluster of its own, and returns at once; call this again after a later
+    /// [`Serf::join`]. A node with addresses waits until another node answers, without a limit. It does so even if it can
+    /// read the values of its [data directory](Config::data_dir) already.
     ///
     /// # Errors
     /// The node has shut down, or it [exchanges no state](crate::StateError::Unmarked).

@@ -42,7 +42,7 @@ pub struct Request<I = Name> {
 }
 
 impl<I> Request<I> {
-    /// Sends the response. Returns when the node has begun to send it.
+    /// Sends the response. Returns when the node has begun to send it, so a shutdown right afterwards can lose it.
     ///
     /// # Errors
     /// Nothing was sent: the body is longer than 1 MiB, the request is answered already, or the deadline has passed.

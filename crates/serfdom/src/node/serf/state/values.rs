@@ -52,7 +52,7 @@ pub struct SharedValue {
     /// The number that the writer has set with [`SharedValues::with_flags`].
     pub flags: u64,
     /// Orders the versions of this key. It is the writer's time in nanoseconds since 1970, or more if the former
-    /// version had that stamp already.
+    /// version had that stamp already. The writer reads the date once, and does not follow later steps of its clock.
     pub stamp: u64,
 }
 
@@ -98,7 +98,7 @@ impl<'a> SharedValues<'a> {
     }
 
     /// Sets a value. Returns when this node has it, and has stored it in its data directory if it has one. Writing the
-    /// value that the key has changes nothing, and sends nothing.
+    /// value that the key has wakes no watch. Without copies, it normally sends nothing.
     ///
     /// # Errors
     /// A [`StateError`]: the write exceeds a limit, the disk has refused it, or it has too few copies. Or the node has
