@@ -78,7 +78,7 @@ impl Agent {
         let (host, port) = free_address();
         // Use another host: a port that is free there may still be the gossip port here.
         let (rpc_host, rpc_port) = free_address();
-        let dir = std::env::temp_dir().join(format!("serf-test-{}-{port}-{name}", std::process::id()));
+        let dir = std::env::temp_dir().join(format!("serf-test-{}-{host}-{port}-{name}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a temporary directory");
         Self {
             name: name.into(),
