@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use serfdom_proto::swim::{Address, Name};
-use tokio::io::duplex;
+use tokio::io::{DuplexStream, duplex};
 use tokio::sync::{mpsc, watch};
 
 use self::links::{Cuts, Link, LinkStream, pair};
@@ -161,7 +161,7 @@ impl Transport for Memory {
         Ok(Sockets {
             local,
             datagrams: Box::new(Socket { network: self.clone(), local, received, next: None }),
-            listener: Box::new(accepted),
+            listener: Box::new(Backlog(accepted)),
             dialer: Arc::new(MemoryDialer { network: self.clone(), local }),
         })
     }
@@ -199,9 +199,20 @@ impl Datagrams for Socket {
     }
 }
 
-impl Listener for mpsc::Receiver<(LinkStream, Address)> {
+/// The connections that wait to be accepted.
+struct Backlog(mpsc::Receiver<(LinkStream, Address)>);
+
+impl Listener for Backlog {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Connecting, Address)>> {
         // The network holds a sender for as long as the listener exists.
+        let (stream, from) = ready!(self.0.poll_recv(cx)).ok_or(io::ErrorKind::NotConnected)?;
+        Poll::Ready(Ok((Box::pin(ready(Ok(Connection::new(stream)))), from)))
+    }
+}
+
+/// A listener for a program's own in-memory transport.
+impl Listener for mpsc::Receiver<(DuplexStream, Address)> {
+    fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Connecting, Address)>> {
         let (stream, from) = ready!(self.poll_recv(cx)).ok_or(io::ErrorKind::NotConnected)?;
         Poll::Ready(Ok((Box::pin(ready(Ok(Connection::new(stream)))), from)))
     }
