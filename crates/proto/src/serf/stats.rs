@@ -32,7 +32,7 @@ pub struct Stats {
     pub query_responses: u64,
     /// Duplicate responses.
     pub query_duplicate_responses: u64,
-    /// Acks and responses that match no running query of this node.
+    /// Acks and responses that match no running query or request of this node.
     pub late_answers: u64,
     /// Answers of other nodes that this node relayed.
     pub relayed: u64,

@@ -7,7 +7,7 @@ use serfdom::{Error, Failure, RequestError};
 
 use crate::cluster::{addr, start};
 use crate::virtual_time::cluster;
-use crate::{LIMIT, on_both, within};
+use crate::{LIMIT, on_both, until, within};
 
 fn request_error<T: std::fmt::Debug>(result: Result<T, Error>) -> RequestError {
     match result {
@@ -43,7 +43,7 @@ async fn sender_learns_why_it_gets_no_response() {
     let ask = async |name: &str| request_error(a.request(name, "", Duration::from_secs(1)).await);
     let rejected = |reason: &str| RequestError::Rejected(reason.into());
 
-    assert_eq!(ask("nobody").await, RequestError::NoMember("nobody".into()));
+    assert_eq!(ask("unknown").await, RequestError::NoMember("unknown".into()));
     assert_eq!(ask("n2").await, rejected("its program handles no requests"));
 
     let mut requests = b.incoming_requests();
@@ -61,13 +61,14 @@ async fn expired_requests_do_not_pile_up_for_a_program_that_does_not_read() {
     let [a, b] = cluster(&Memory::new()).await;
     let mut requests = b.incoming_requests();
 
+    // The clock is paused, so each request expires on both sides at the same moment.
     for body in ["first", "second", "third"] {
         assert_eq!(request_error(a.request("n2", body, Duration::from_secs(1)).await), RequestError::Timeout);
-        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 
     let last = requests.try_recv().unwrap();
     assert_eq!(&*last.body, b"third");
+    until(|| tokio::time::Instant::now().into_std() > last.deadline).await;
     assert_eq!(request_error(last.respond("late").await), RequestError::Closed);
     assert!(requests.try_recv().is_none());
 }

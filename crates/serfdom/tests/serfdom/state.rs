@@ -88,7 +88,7 @@ async fn sides_of_a_partition_agree_after_the_heal() {
     network.isolate(c.local_addr());
     a.values().delete("old").await.unwrap();
     a.values().put("both", "first").await.unwrap();
-    tokio::time::sleep(Duration::from_secs(30)).await;
+    until(|| c.live_members().len() == 1).await;
     c.values().put("both", "last").await.unwrap();
     let error = state_error(c.values().with_copies(2).put("lonely", "").await);
     assert_eq!(error, StateError::TooFewMembers { wanted: 2, members: 1 });
