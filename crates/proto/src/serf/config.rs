@@ -113,6 +113,9 @@ pub struct Config {
     /// What the driver's disk has of the replicated state. With `Some`, the driver must answer each
     /// [`crate::serf::Event::StoreState`]. [`super::Node::config`] returns `None` here.
     pub stored_state: Option<Stored>,
+    /// Whether a node with a disk stores its own member state. On by default. Turn it off for a state that describes the
+    /// running process, such as its health. The state then is empty after a restart, and a change waits for no disk.
+    pub store_member_state: bool,
     /// Callbacks that accept or reject members, and make other decisions.
     pub policies: Policies,
     #[doc(hidden)]
@@ -157,6 +160,7 @@ impl Config {
             report_transitions: false,
             snapshot: None,
             stored_state: None,
+            store_member_state: true,
             policies: Policies::default(),
             _non_exhaustive: NonExhaustive,
         }

@@ -51,6 +51,23 @@ async fn restarted_node_has_its_values_and_its_member_state() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn member_state_that_is_not_stored_is_empty_after_a_restart() {
+    let (network, data) = (Memory::new(), DataDir::new("volatile"));
+    let node = start(data.config(&network, 1)).await;
+    node.member_states().set("role", "db").await.unwrap();
+    node.shutdown().await;
+    let size = || fs::metadata(data.0.join("state.log")).unwrap().len();
+
+    let node = start(crate::changed(data.config(&network, 1), |it| it.serf.store_member_state = false)).await;
+    assert!(node.member_states().local().is_empty());
+    let before = size();
+    node.member_states().set("health", "passing").await.unwrap();
+
+    assert_eq!(node.member_states().local().text("health"), Some("passing"));
+    assert_eq!(size(), before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn deleted_key_stays_deleted_when_an_old_disk_returns() {
     let (network, data_a, data_b) = (Memory::new(), DataDir::new("deleter"), DataDir::new("absent"));
     let a = start(data_a.config(&network, 1)).await;

@@ -78,7 +78,10 @@ impl Replica {
         if stored.is_complete && replica.sets.store(Set::Values).len() > 0 {
             replica.readiness.complete(Set::Values);
         }
-        if let Some(state) = stored.member_state.filter(|state| !state.is_empty()) {
+        if let Some(state) = stored.member_state
+            && !state.is_empty()
+            && cx.config().store_member_state
+        {
             replica.sets.restore_own_state(cx, &state);
         }
         replica
@@ -137,8 +140,16 @@ impl Replica {
         id: CommandId,
         write: Write,
     ) {
-        match self.check_write(cx, table, cluster, &write) {
-            Ok(()) => self.writer.push(id, write),
+        if let Err(error) = self.check_write(cx, table, cluster, &write) {
+            return cx.fail(id, Failure::State(error));
+        }
+        if cx.config().store_member_state || !write.is_member_state() {
+            return self.writer.push(id, write);
+        }
+
+        let mut batch = Batch::new(&self.sets, false);
+        match batch.add(cx, &self.sets, id, write) {
+            Ok(()) => self.apply(cx, batch),
             Err(error) => cx.fail(id, Failure::State(error)),
         }
     }

@@ -80,6 +80,10 @@ impl Write {
         if matches!(self.operation, Operation::Value { .. }) { self.copies } else { 1 }
     }
 
+    pub(crate) fn is_member_state(&self) -> bool {
+        matches!(self.operation, Operation::MemberState(_))
+    }
+
     /// Whether the write depends on the values of the cluster.
     pub(crate) fn reads_values(&self) -> bool {
         matches!(self.operation, Operation::DeletePrefix(_))
