@@ -122,6 +122,7 @@ pub use node::serf::Serf;
 pub use node::serf::event::Event;
 pub use node::serf::key_manager::KeyManager;
 pub use node::serf::member_list::MemberWatch;
+pub use node::serf::member_updates::{MemberUpdate, MemberUpdates};
 pub use node::serf::query_event::QueryEvent;
 pub use node::serf::query_responses::QueryResponses;
 pub use node::serf::request::Request;

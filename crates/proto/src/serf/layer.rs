@@ -185,6 +185,10 @@ impl Layer {
         &mut self.joins
     }
 
+    pub(crate) fn take_changed_members(&mut self) -> Vec<Name> {
+        self.members.take_changed()
+    }
+
     pub(crate) fn take_event_names(&mut self) -> Vec<(Name, u64)> {
         self.events.take_names()
     }

@@ -139,6 +139,27 @@ impl Node {
         self.layer.recovery().silent().to_vec()
     }
 
+    /// The member with this name, if it is one of [`Node::silent_members`].
+    pub fn silent_member(&self, name: &[u8]) -> Option<Member> {
+        self.layer.recovery().silent().get(name).cloned()
+    }
+
+    /// The names of [`Node::members`] and [`Node::silent_members`], in no order. A name may appear twice.
+    pub fn member_names(&self) -> impl Iterator<Item = Name> {
+        self.table().iter().map(Record::name).chain(self.layer.recovery().silent().names()).cloned()
+    }
+
+    /// Whether [`Node::member`] returns a member.
+    pub fn has_member(&self, name: &[u8]) -> bool {
+        self.table().get(name).is_some()
+    }
+
+    /// Returns the names of the members that were added, changed or removed since the last call. A name may appear
+    /// twice. The node records them from the first call on, so a driver that has called it must keep calling it.
+    pub fn take_changed_members(&mut self) -> Vec<Name> {
+        self.layer.take_changed_members()
+    }
+
     /// Like [`Node::members`], with the condition of each member.
     pub fn conditions(&self) -> Vec<(Member, Condition)> {
         let mut members: Vec<_> =
@@ -212,9 +233,14 @@ impl Node {
         Ok(states)
     }
 
+    /// The last state that this node has of a member, also if the member is gone or this node has not caught up.
+    pub fn last_member_state(&self, name: &[u8]) -> MemberState {
+        self.layer.replica().member_state(name)
+    }
+
     /// The state of this node.
     pub fn local_state(&self) -> MemberState {
-        self.layer.replica().member_state(self.name().as_bytes())
+        self.last_member_state(self.name().as_bytes())
     }
 
     /// Hashes of all shared values, and of the states of all live members. Nodes that agree have the same digests.

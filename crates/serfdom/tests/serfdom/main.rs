@@ -12,6 +12,7 @@ mod events;
 mod faulty;
 mod identity;
 mod keys;
+mod member_updates;
 mod membership;
 mod mixed;
 mod names;

@@ -97,6 +97,10 @@ impl Members {
         &self.table
     }
 
+    pub(crate) fn take_changed(&mut self) -> Vec<Name> {
+        self.table.take_changed()
+    }
+
     /// The time of the member clock.
     pub(crate) fn time(&self) -> u64 {
         self.clock.time()

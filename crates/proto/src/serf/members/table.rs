@@ -136,6 +136,8 @@ pub(crate) struct Table {
     /// Failed and left members, by the time of that change.
     gone: BTreeSet<(Instant, Name)>,
     version: u64,
+    /// The members that have changed since they were last taken. `None` if the driver does not take them.
+    changed: Option<Vec<Name>>,
 }
 
 impl Table {
@@ -149,6 +151,19 @@ impl Table {
             unreachable: 0,
             gone: BTreeSet::new(),
             version: 1,
+            changed: None,
+        }
+    }
+
+    /// Returns the members that have changed since the last call. The first call begins the recording.
+    pub(super) fn take_changed(&mut self) -> Vec<Name> {
+        self.changed.replace(Vec::new()).unwrap_or_default()
+    }
+
+    fn record_change(&mut self, at: usize) {
+        self.version += 1;
+        if let Some(changed) = &mut self.changed {
+            changed.push(self.records[at].name().clone());
         }
     }
 
@@ -237,9 +252,9 @@ impl Table {
         let at = self.records.len();
         let name_hash = hash(&self.hasher, &record);
         self.counts[record.status as usize] += 1;
-        self.version += 1;
 
         self.records.push(record);
+        self.record_change(at);
         let rehash = |at: &u32| hash(&self.hasher, &self.records[*at as usize]);
         self.by_name.insert_unique(name_hash, at as u32, rehash);
         at
@@ -272,17 +287,19 @@ impl Table {
         record.is_unreachable = condition.is_unreachable;
         record.since = condition.since;
         record.cause = if condition.cause == Cause::Joined { None } else { Some(Box::new(condition.cause)) };
-        self.version += 1;
+        self.record_change(at);
     }
 
     /// Replaces the identity of a member by one with the same name.
     pub(super) fn set_identity(&mut self, at: usize, identity: Arc<Identity>) {
         self.records[at].identity = identity;
-        self.version += 1;
+        self.record_change(at);
     }
 
     /// Removes the record of a member that has failed or left. The last record takes its index.
     pub(super) fn remove(&mut self, at: usize) {
+        self.record_change(at);
+
         let removed_hash = hash(&self.hasher, &self.records[at]);
         if let Ok(entry) = self.by_name.find_entry(removed_hash, |index| *index as usize == at) {
             entry.remove();
@@ -299,7 +316,6 @@ impl Table {
             self.gone.remove(&(since, record.name().clone()));
         }
         self.counts[record.status as usize] -= 1;
-        self.version += 1;
     }
 }
 

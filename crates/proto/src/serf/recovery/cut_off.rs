@@ -36,6 +36,14 @@ impl SilentMembers {
         self.members.values().cloned().collect()
     }
 
+    pub(crate) fn get(&self, name: &[u8]) -> Option<&Member> {
+        self.members.get(name)
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Name> {
+        self.members.keys()
+    }
+
     /// Increases with each removal. An addition follows a failure, which changes the version of the table.
     pub(super) fn version(&self) -> u64 {
         self.version

@@ -15,6 +15,7 @@ use crate::driver::requests::RequestSender;
 use crate::node::error::Error;
 use crate::node::serf::event::Event;
 use crate::node::serf::files::FileWriters;
+use crate::node::serf::member_updates::Followers;
 use crate::node::serf::query_event::QueryEvent;
 use crate::node::serf::request::{self, Recipient};
 use crate::node::serf::running_queries::RunningQueries;
@@ -35,6 +36,7 @@ pub(crate) struct SerfHandler {
     subscribers: Subscribers,
     members_version: watch::Sender<u64>,
     watchers: Watchers,
+    followers: Followers,
     /// Receives the requests of members.
     recipient: Option<Box<dyn Recipient>>,
     types: TypeFilter,
@@ -58,6 +60,7 @@ impl SerfHandler {
             subscribers,
             members_version: watch::Sender::new(0),
             watchers: Watchers::default(),
+            followers: Followers::default(),
             recipient: None,
             types,
             observers,
@@ -72,6 +75,10 @@ impl SerfHandler {
 
     pub(super) fn subscribers(&mut self) -> &mut Subscribers {
         &mut self.subscribers
+    }
+
+    pub(super) fn followers(&mut self) -> &mut Followers {
+        &mut self.followers
     }
 
     /// Follows the version of the member list. The channel closes when the node stops.
@@ -153,7 +160,10 @@ impl EventHandler for SerfHandler {
                 }
             }
             serf::Event::ValueChanged(key) => self.watchers.value_changed(&key),
-            serf::Event::MemberStateChanged(name) => self.watchers.member_state_changed(&name),
+            serf::Event::MemberStateChanged(name) => {
+                self.watchers.member_state_changed(&name);
+                self.followers.member_state_changed(name);
+            }
             serf::Event::Request(request) => {
                 request::deliver(self.recipient.as_deref(), request, self.requests.clone(), &self.clock);
             }
@@ -173,6 +183,7 @@ impl EventHandler for SerfHandler {
             is_new
         });
         self.watchers.wake(node);
+        self.followers.after_turn(node);
 
         if let Some(observer) = &self.observers.metrics {
             let stats = Stats::of(node, driver, self.types.rejected());

@@ -6,6 +6,7 @@ mod handler;
 mod joiner;
 pub(crate) mod key_manager;
 pub(crate) mod member_list;
+pub(crate) mod member_updates;
 pub(crate) mod query_event;
 pub(crate) mod query_responses;
 pub(crate) mod request;
@@ -41,6 +42,7 @@ use crate::node::serf::handler::SerfHandler;
 use crate::node::serf::joiner::{OldEvents, SerfJoiner};
 use crate::node::serf::key_manager::KeyManager;
 use crate::node::serf::member_list::{MemberList, MemberWatch};
+use crate::node::serf::member_updates::MemberUpdates;
 use crate::node::serf::query_responses::QueryResponses;
 use crate::node::serf::request::Request;
 use crate::node::serf::state::member_states::MemberStates;
@@ -300,6 +302,15 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// one may already have happened.
     pub fn watch_members(&self) -> MemberWatch<I, A> {
         self.inner.members.watch()
+    }
+
+    /// Follows the members one by one, with their conditions and states. For a large cluster that costs far less than
+    /// [`Serf::watch_members`], which returns the whole list.
+    pub fn member_updates(&self) -> MemberUpdates<I, A> {
+        let driver = &self.inner.driver;
+        let (follower, updates) = MemberUpdates::new(driver.machine().clone());
+        driver.subscribe(|handler| handler.followers().add(follower));
+        updates
     }
 
     /// The member with this name, if it is known.

@@ -69,7 +69,9 @@ fn run<I: Identity, A: NodeAddress>(
         stored_state: files.take_stored_state(),
         ..config.serf
     };
-    let node = Node::new(protocol, seed, endpoint.clock().now())?;
+    let mut node = Node::new(protocol, seed, endpoint.clock().now())?;
+    // Begins the recording, so that a reader misses no change of the first turn.
+    node.take_changed_members();
 
     let writers = files.into_writers(endpoint.runtime());
     let flushes = writers.flushes();
