@@ -94,6 +94,19 @@ pub mod platform {
     pub use crate::support::platform::{Signal, SignalKind};
 }
 
+pub mod remote {
+    //! Services and shared values of a running agent, through a [`Client`](serfdom_client::Client).
+
+    pub use crate::api::rpc::calls::snapshot::shared_state;
+    pub use crate::api::rpc::calls::{CallError, services, values};
+}
+
+pub mod services {
+    //! Services and their instances as JSON, for the command line and the HTTP API.
+
+    pub use crate::model::service::document::{CheckDocument, InstanceDocument, ServiceDocument};
+}
+
 pub mod text {
     //! Text that people read: quoting, escaping, errors of the operating system, and similar words.
 

@@ -466,6 +466,21 @@ impl Client {
         Ok(self.call::<HistoryEnvelope>(Request::MembersFiltered(request)).await?.history)
     }
 
+    /// Sends a call with a JSON body, and returns its result in JSON. `None` if the agent has no calls, like HashiCorp's.
+    /// The module `remote` of the crate `serfdom-agent` has a typed function for each call.
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors) of all requests.
+    pub async fn call_by_name(&self, name: &str, body: Vec<u8>) -> Result<Option<Vec<u8>>, Error> {
+        let status = format!("{CALL_STATUS}{name}").into();
+        let request = MembersFilteredRequest {
+            tags: Some(Pairs::from_iter([(body, "")])),
+            status,
+            name: Text::default(),
+        };
+        Ok(self.call::<CallEnvelope>(Request::MembersFiltered(request)).await?.result)
+    }
+
     async fn call<V: Value>(&self, request: Request) -> Result<V, Error> {
         decode(&self.send(request, None).await?.1)
     }

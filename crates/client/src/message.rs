@@ -106,6 +106,12 @@ records! {
         remedy: Text = "Remedy", "What the operator can do.";
     }
 
+    /// The response to `members-filtered` with [`CALL_STATUS`].
+    #[non_exhaustive]
+    CallEnvelope {
+        result: Option<Vec<u8>> = "Result", "The result in JSON. `None` after an error, or if the agent has no calls.";
+    }
+
     /// The response to `members-filtered` with [`HISTORY_STATUS`].
     #[non_exhaustive]
     HistoryEnvelope {
@@ -275,6 +281,12 @@ records! {
 /// The first key of the request's `tags` selects one member. Its `name` stays empty: other agents would compile it as a
 /// regular expression.
 pub const HISTORY_STATUS: &str = "serfdom:history";
+
+/// As the start of the status in `members-filtered`, it makes the request a call. The rest is the name of the call.
+/// Other agents take it for an expression that matches no member, and keep the connection open.
+///
+/// The first key of the request's `tags` is the body of the call. Other agents would compile a value as an expression.
+pub const CALL_STATUS: &str = "serfdom:call:";
 
 /// As a tag in the filter of `members-filtered`, it requests a [`ConditionsResponse`]. Older agents and HashiCorp's
 /// take it for an ordinary tag, so its expression must match every value.

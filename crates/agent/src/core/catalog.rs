@@ -1,45 +1,38 @@
 //! The current catalog of a running agent.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+mod follower;
+mod warnings;
 
-use log::Level;
-use serfdom::{Condition, Member, Serf};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
+use serfdom::{Condition, Member, Serf, StateError};
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout_at};
+
+use self::follower::Follower;
+use self::warnings::Warnings;
 use super::settling::Settling;
 use crate::config::Config;
-use crate::model::catalog::{AWAITS_JOIN, Catalog, RoundTrips};
-use crate::model::names::{LABEL_MAX, stable_hash};
-use crate::model::node::Node;
+use crate::model::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, Completeness, RoundTrips};
 use crate::model::outages::Outages;
-use crate::model::tags::{has_control_character, is_invalid_port};
 use crate::model::view;
-use crate::support::logging::log_limiter::LogLimiter;
-use crate::support::text::{logged_name, quote};
 use crate::telemetry::Telemetry;
-use crate::templates::Cluster;
+use crate::templates::{Cluster, Snapshot};
 
-/// Builds the catalog at the first request after a change. An agent that never requests it spends nothing on it.
+/// How long clients wait for the services after the agent has its members. They usually follow within milliseconds.
+const SERVICES_WAIT: Duration = Duration::from_secs(1);
+
+/// Applies the changes of members at the first request after them. An agent that never requests it spends nothing on it.
 pub(crate) struct LiveCatalog {
     serf: Serf,
     telemetry: Telemetry,
     settling: Arc<Settling>,
     serves_dns: bool,
-    log: LogLimiter,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    cached: Option<Cached>,
-    /// Hashes of the current warnings. Each warning is logged only when it is new.
-    warnings: BTreeSet<u64>,
-}
-
-struct Cached {
-    /// The member list that the catalog was built from.
-    source: Arc<[Member]>,
-    catalog: Arc<Catalog>,
+    /// `None` until the first request.
+    follower: Mutex<Option<Follower>>,
+    /// The end of the wait for the services, once it has begun.
+    services_deadline: OnceLock<Instant>,
 }
 
 /// The members for service discovery at one time.
@@ -49,10 +42,14 @@ pub(crate) struct Published {
     pub(crate) unreachable: Vec<(Member, Condition)>,
 }
 
-/// The agent has no full member list. The error makes clients keep the members that they have.
+/// The agent cannot give a full answer yet. The error makes clients keep what they have.
 #[derive(Debug, thiserror::Error)]
-#[error("{AWAITS_JOIN}")]
-pub(crate) struct Incomplete;
+pub(crate) enum Incomplete {
+    #[error("{AWAITS_JOIN}")]
+    Members,
+    #[error("{AWAITS_SERVICES}")]
+    Services,
+}
 
 impl LiveCatalog {
     pub(super) fn new(serf: &Serf, telemetry: &Telemetry, config: &Config) -> Self {
@@ -61,62 +58,99 @@ impl LiveCatalog {
             telemetry: telemetry.clone(),
             settling: Settling::start(serf.clone(), config.node.serf.gossip.probe_interval),
             serves_dns: config.dns_addr.is_some(),
-            log: LogLimiter::new("agent", Level::Warn),
-            state: Mutex::default(),
+            follower: Mutex::default(),
+            services_deadline: OnceLock::new(),
         }
     }
 
-    /// The catalog for service discovery. While the node is cut off, its silent members count as alive.
+    /// The catalog for service discovery, complete or not. While the node is cut off, its silent members count as alive.
+    /// The node runs between the steps of a large change.
+    pub(crate) async fn current(&self) -> Arc<Catalog> {
+        loop {
+            match self.step() {
+                Some(catalog) => return catalog,
+                None => yield_now().await,
+            }
+        }
+    }
+
+    /// Like [`Self::current`], but the node waits. Call it only after [`Self::settled`], when few changes are left.
     pub(crate) fn get(&self) -> Arc<Catalog> {
-        let members = self.serf.members();
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(Cached { source, catalog }) = &state.cached
-            && Arc::ptr_eq(source, &members)
-            && (!catalog.awaits_join() || self.is_incomplete())
-        {
-            return catalog.clone();
+        loop {
+            if let Some(catalog) = self.step() {
+                return catalog;
+            }
         }
-
-        let published = self.published_members();
-        let outages = Outages::of(&published.unreachable);
-        let catalog = Arc::new(self.build(&published.members).with_outages(outages));
-        state.warnings = self.report_warnings(&catalog, &state.warnings);
-        state.cached = Some(Cached { source: members, catalog: catalog.clone() });
-        catalog
     }
 
-    /// Like [`Self::get`], but only if the catalog is complete, or will be in a moment.
+    /// Like [`Self::current`], but only if the catalog has all members, or will in a moment.
     pub(crate) async fn complete(&self) -> Result<Arc<Catalog>, Incomplete> {
-        self.settled().await;
-        let catalog = self.get();
-        if catalog.awaits_join() { Err(Incomplete) } else { Ok(catalog) }
+        let catalog = self.settled().await;
+        if catalog.awaits_join() { Err(Incomplete::Members) } else { Ok(catalog) }
+    }
+
+    /// Like [`Self::complete`], but the catalog also has the services of all members.
+    pub(crate) async fn complete_with_services(&self) -> Result<Arc<Catalog>, Incomplete> {
+        let catalog = self.settled().await;
+        match catalog.completeness() {
+            Completeness::AwaitsJoin => Err(Incomplete::Members),
+            Completeness::AwaitsServices => Err(Incomplete::Services),
+            Completeness::Complete => Ok(catalog),
+        }
     }
 
     /// The members of [`Self::complete`].
     pub(crate) async fn complete_members(&self) -> Result<Published, Incomplete> {
-        self.settled().await;
-        if self.is_incomplete() { Err(Incomplete) } else { Ok(self.published_members()) }
+        self.wait_for_members().await;
+        if self.awaits_members() { Err(Incomplete::Members) } else { Ok(self.published_members()) }
     }
 
     /// The catalog with the statuses of `serf members`, also while the node is cut off.
     pub(crate) fn listed(&self) -> Arc<Catalog> {
-        if self.serf.silent_members().is_empty() {
-            self.get()
+        if self.serf.stats().gauges.cut_off {
+            Catalog::new(self.serf.name().to_string(), &self.serf.members(), self.awaits_members())
         } else {
-            Arc::new(self.build(&self.serf.members()))
+            self.get()
         }
     }
 
     /// Waits for the short time after the start in which the member list only seems complete. A client then
     /// receives a late answer instead of a short list or an error.
-    pub(crate) async fn settled(&self) {
+    async fn wait_for_members(&self) {
         self.settling.wait().await;
+    }
+
+    /// Like [`Self::current`], but first waits for the members and their services, if they will arrive in a moment.
+    pub(crate) async fn settled(&self) -> Arc<Catalog> {
+        self.wait_for_members().await;
+
+        if self.completeness() == Completeness::AwaitsServices {
+            let deadline = *self.services_deadline.get_or_init(|| Instant::now() + SERVICES_WAIT);
+            let _ = timeout_at(deadline, self.serf.caught_up()).await;
+        }
+        self.current().await
+    }
+
+    /// Waits for the first change after this call. Call it before reading the catalog, so that no change is missed.
+    /// The catalog may turn out to be the same. The error means that the node has shut down.
+    pub(crate) fn next_change(&self) -> impl Future<Output = Result<(), serfdom::Error>> + Send + use<> {
+        self.with_follower(|follower| follower.updates().next_change())
     }
 
     pub(crate) fn round_trips(&self) -> RoundTrips {
         let Some(local) = self.serf.coordinate() else { return RoundTrips::new() };
         let coordinates = self.serf.coordinates().into_iter();
         coordinates.map(|(name, coordinate)| (name.to_string(), local.distance_to(&coordinate))).collect()
+    }
+
+    fn step(&self) -> Option<Arc<Catalog>> {
+        self.with_follower(|follower| follower.step(self.completeness()))
+    }
+
+    fn with_follower<T>(&self, work: impl FnOnce(&mut Follower) -> T) -> T {
+        let start = || Follower::new(&self.serf, Warnings::new(self.telemetry.clone(), self.serves_dns));
+        let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
+        work(follower.get_or_insert_with(start))
     }
 
     fn published_members(&self) -> Published {
@@ -138,63 +172,35 @@ impl LiveCatalog {
         Published { members, unreachable }
     }
 
-    fn build(&self, members: &[Member]) -> Catalog {
-        Catalog::new(self.serf.name().to_string(), members, self.is_incomplete())
+    fn completeness(&self) -> Completeness {
+        if self.awaits_members() {
+            return Completeness::AwaitsJoin;
+        }
+        match self.serf.member_states().get(self.serf.name()) {
+            Err(StateError::NotCaughtUp) => Completeness::AwaitsServices,
+            // A node that exchanges no state has only the services of tags, like HashiCorp's agents.
+            _ => Completeness::Complete,
+        }
     }
 
     /// Whether the member list is incomplete, or may be.
-    fn is_incomplete(&self) -> bool {
+    fn awaits_members(&self) -> bool {
         self.serf.stats().gauges.awaits_state || self.settling.end().is_some()
-    }
-
-    /// Logs the warnings that are not `known`. Returns the hashes of all current warnings.
-    fn report_warnings(&self, catalog: &Catalog, known: &BTreeSet<u64>) -> BTreeSet<u64> {
-        let mut current = BTreeSet::new();
-        for node in catalog.nodes().iter().filter(|node| node.is_alive()) {
-            for warning in self.warnings(node) {
-                let hash = stable_hash(&[node.name.as_bytes(), warning.as_bytes()]);
-                if current.insert(hash) && !known.contains(&hash) {
-                    self.log.log(format_args!("member '{}': {warning}", logged_name(node.name.as_bytes())));
-                }
-            }
-        }
-
-        self.telemetry.count(|agent| agent.unusable_member_values = current.len() as u64);
-        current
-    }
-
-    /// Describes the name and the tags of a member that cannot be used as they are.
-    fn warnings(&self, node: &Node) -> Vec<String> {
-        let mut warnings = Vec::new();
-        if node.hostname != node.name {
-            warnings.push(format!("the name is not a valid and unique host name; using {}", node.hostname));
-        }
-
-        for (key, value) in &node.tags {
-            let problem = if is_invalid_port(key, value) {
-                format!("is {}, which is not a port; set a number from 1 to 65535", quote(value.as_bytes()))
-            } else if has_control_character(value) {
-                "has a line break or control character, which templates reject".to_owned()
-            } else if self.serves_dns && key.len().max(value.len()) > LABEL_MAX {
-                format!("has no DNS name: its key or value is longer than {LABEL_MAX} bytes")
-            } else {
-                continue;
-            };
-            warnings.push(format!("tag '{}' {problem}", logged_name(key.as_bytes())));
-        }
-        warnings
     }
 }
 
 impl Cluster for LiveCatalog {
-    /// The view is not kept, so that only a rendering takes the memory of a second copy.
     fn catalog(&self) -> Arc<view::Catalog> {
         Arc::new(view::Catalog::of(&self.get()))
     }
 
     fn catalog_with_outages(&self) -> (Arc<view::Catalog>, Outages) {
         let catalog = self.get();
-        (Arc::new(view::Catalog::of(&catalog)), catalog.outages().clone())
+        (Arc::new(view::Catalog::of(&catalog)), catalog.outages())
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        Snapshot::of_node(self.get(), self.serf.clone())
     }
 
     /// Each outage counts when it begins, and again when it ends. That needs no catalog.
@@ -206,7 +212,7 @@ impl Cluster for LiveCatalog {
     }
 
     fn awaits_join(&self) -> bool {
-        self.get().awaits_join()
+        self.awaits_members()
     }
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {

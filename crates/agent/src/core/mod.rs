@@ -12,6 +12,7 @@ pub(crate) mod queries;
 pub(crate) mod rendering;
 mod settling;
 pub(crate) mod tags;
+pub(crate) mod values;
 
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ use self::member_filter::{Filter, FilterMatcher, MatchError};
 use self::queries::ClientQuery;
 use self::rendering::{NamedTemplates, RenderError};
 use self::tags::{Changed, TagStore, TagsError};
+use self::values::ValueStore;
 use crate::config::Config;
 use crate::doctor::{self, Doctor};
 use crate::history::{CheckErrors, History, UnknownMember};
@@ -44,6 +46,7 @@ pub(crate) struct Core {
     history: History,
     log: Option<Log>,
     tags: TagStore,
+    values: ValueStore,
     catalog: Arc<LiveCatalog>,
     matcher: FilterMatcher,
     templates: NamedTemplates,
@@ -85,6 +88,7 @@ impl Core {
         let Parts { serf, telemetry, history, log, tags, retry_join } = parts;
         let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
         Self {
+            values: ValueStore::new(&serf, config),
             serf,
             telemetry,
             history,
@@ -103,6 +107,11 @@ impl Core {
 
     pub(crate) fn name(&self) -> &Name {
         self.serf.name()
+    }
+
+    /// The node, for reads that need nothing of the agent.
+    pub(crate) fn node(&self) -> &Serf {
+        &self.serf
     }
 
     pub(crate) fn state(&self) -> NodeState {
@@ -227,6 +236,12 @@ impl Core {
     /// Announces the names of the failing checks.
     pub(crate) async fn set_failing_checks(&self, names: String) -> Result<(), TagsError> {
         self.tags.set_failing(&self.serf, names).await
+    }
+
+    // Shared values
+
+    pub(crate) fn values(&self) -> &ValueStore {
+        &self.values
     }
 
     // Events, queries and keys

@@ -41,7 +41,11 @@ impl NamedTemplates {
     pub(super) async fn render(&self, name: &str, catalog: &Arc<LiveCatalog>) -> Result<String, RenderError> {
         let template = self.by_name.borrow().get(name).cloned();
         let template = template.ok_or_else(|| RenderError::UnknownName(name.to_owned()))?;
-        catalog.complete().await?;
+        if template.may_use_services() {
+            catalog.complete_with_services().await?;
+        } else {
+            catalog.complete().await?;
+        }
 
         // A rendering cannot be cancelled. The task keeps the lock even if the client disconnects.
         let guard = self.rendering.clone().lock_owned().await;

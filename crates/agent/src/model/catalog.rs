@@ -1,53 +1,74 @@
-//! The catalog: the members for DNS, templates, service discovery and the conditions of event handlers.
+//! The catalog: members and services for DNS, templates, service discovery and the conditions of event handlers.
 
+mod editor;
+mod slots;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom::Member;
+use serfdom::{Member, Name};
 
-use super::names::{Candidate, make_unique};
+pub(crate) use self::editor::Editor;
+pub(crate) use self::slots::Slot;
+use self::slots::Slots;
 use super::node::Node;
 use super::outages::Outages;
 use super::selector::Selector;
+use super::service::Service;
+use super::service::instance::{Instance, withdraw_unreachable};
+use crate::support::text::lossy;
 
 /// The reason for the operator while the agent has no full member list.
 pub const AWAITS_JOIN: &str = "the agent has found no other member yet";
+/// The reason for the operator while the agent has its members, but not their services.
+pub(crate) const AWAITS_SERVICES: &str = "the agent has not received the services of its cluster yet";
 
 /// Estimated round-trip times from the local node, by member name.
 pub type RoundTrips = HashMap<String, Duration>;
 
-/// The members of a cluster at one time.
-#[derive(Debug)]
+/// The members of a cluster at one time, with their services. Versions share the nodes that have not changed.
+#[derive(Clone, Debug)]
 pub(crate) struct Catalog {
     local: String,
-    nodes: Vec<Node>,
-    outages: Outages,
-    awaits_join: bool,
+    slots: Slots,
+    /// The slots of all nodes, sorted by name.
+    order: Arc<Vec<Slot>>,
+    completeness: Completeness,
+}
+
+/// What a catalog may still lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Completeness {
+    AwaitsJoin,
+    /// It has all members.
+    AwaitsServices,
+    Complete,
 }
 
 impl Catalog {
-    pub(crate) fn new(local: String, members: &[Member], awaits_join: bool) -> Self {
-        let mut nodes: Vec<Node> = members.iter().filter_map(Node::of).collect();
-        nodes.sort_by(|a, b| a.name.cmp(&b.name));
-
-        let candidates = nodes
-            .iter_mut()
-            .map(|node| Candidate { is_alive: node.is_alive(), hostname: &mut node.hostname });
-        make_unique(candidates.collect());
-
-        Self { local, nodes, outages: Outages::default(), awaits_join }
+    fn empty(local: String) -> Self {
+        Self { local, slots: Slots::default(), order: Arc::default(), completeness: Completeness::AwaitsJoin }
     }
 
-    pub(crate) fn with_outages(self, outages: Outages) -> Self {
-        Self { outages, ..self }
+    /// Builds a catalog of members without announced services.
+    pub(crate) fn new(local: String, members: &[Member], awaits_join: bool) -> Arc<Self> {
+        Self::of_nodes(local, members.iter().filter_map(Node::of), awaits_join)
     }
 
-    /// The unreachable members. Service discovery applies them to each selection. Event handlers ignore them.
-    pub(crate) fn outages(&self) -> &Outages {
-        &self.outages
+    pub(crate) fn of_nodes(
+        local: String,
+        nodes: impl IntoIterator<Item = Node>,
+        awaits_join: bool,
+    ) -> Arc<Self> {
+        let mut editor = Editor::new(local);
+        editor.set_completeness(if awaits_join { Completeness::AwaitsJoin } else { Completeness::Complete });
+        for node in nodes {
+            editor.insert(node);
+        }
+        editor.catalog()
     }
 
     /// The name of the local node.
@@ -56,22 +77,71 @@ impl Catalog {
     }
 
     pub(crate) fn local_node(&self) -> Option<&Node> {
-        self.nodes.iter().find(|node| node.name == self.local)
+        let position = self.order.binary_search_by(|&slot| self.node(slot).name.cmp(&self.local)).ok()?;
+        Some(self.node(self.order[position]))
     }
 
     /// All members that have an IP address, with any status, sorted by name.
-    pub(crate) fn nodes(&self) -> &[Node] {
-        &self.nodes
+    pub(crate) fn nodes(&self) -> impl ExactSizeIterator<Item = &Node> + Clone {
+        self.order.iter().map(|&slot| self.node(slot))
     }
 
     /// The [available](Node::is_available) members that match the selector, unreachable ones included.
     pub(crate) fn available<'a>(&'a self, selector: &'a Selector) -> impl Iterator<Item = &'a Node> {
-        self.nodes.iter().filter(|node| node.is_available() && selector.matches(&node.tags))
+        self.nodes().filter(|node| node.is_available() && selector.matches(&node.tags))
+    }
+
+    /// The selected instances with any status, sorted by member. The guard applies to each service of the selection.
+    pub(crate) fn instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'_>> {
+        let all = self.nodes().flat_map(Instance::all_of);
+        let mut selection: Vec<_> =
+            all.filter(|instance| is_selected(instance.node, instance.service)).collect();
+
+        withdraw_unreachable(&mut selection);
+        selection
+    }
+
+    /// Collects the unreachable members.
+    pub(crate) fn outages(&self) -> Outages {
+        let outages = self.nodes().filter_map(|node| Some((node.name.clone(), *node.outage.clone()?)));
+        Outages::new(outages.collect())
+    }
+
+    pub(crate) fn completeness(&self) -> Completeness {
+        self.completeness
     }
 
     /// Whether the agent has no full member list of its cluster yet. The nodes may then be incomplete.
     pub(crate) fn awaits_join(&self) -> bool {
-        self.awaits_join
+        self.completeness == Completeness::AwaitsJoin
+    }
+
+    /// The slots of [`Self::nodes`].
+    pub(crate) fn slots(&self) -> &[Slot] {
+        &self.order
+    }
+
+    /// The node in a slot, if there is one.
+    pub(crate) fn at(&self, slot: Slot) -> Option<&Arc<Node>> {
+        self.slots.get(slot)
+    }
+
+    /// The slots whose node was added, changed or removed since an older version. It takes microseconds.
+    pub(crate) fn changes_since(&self, older: &Self) -> Vec<Slot> {
+        self.slots.differences(&older.slots)
+    }
+
+    fn node(&self, slot: Slot) -> &Node {
+        self.at(slot).expect("the order has only slots with a node")
+    }
+
+    /// The position of a node in the order, or where it belongs.
+    fn position(&self, id: &Name) -> Result<usize, usize> {
+        let name = lossy(id.as_bytes());
+        self.order.binary_search_by(|&slot| {
+            let node = self.node(slot);
+            (&node.name, &node.id).cmp(&(&name, id))
+        })
     }
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod names;
 pub(crate) mod node;
 pub(crate) mod outages;
 pub(crate) mod selector;
+pub(crate) mod service;
 pub(crate) mod tags;
 #[cfg(test)]
 pub(crate) mod testing;

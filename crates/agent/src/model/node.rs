@@ -2,16 +2,21 @@
 
 use std::net::IpAddr;
 
-use serfdom::{Member, Status, Tags};
+use serfdom::{Member, Name, Status, Tags};
 
-use super::health::Health;
+use super::health::{FAILING_TAG, Health};
 use super::names::hostname_of;
+use super::outages::{Outage, Rank};
+use super::service::announcement::Announcement;
+use super::service::{CheckResult, Service};
 use super::tags;
 use crate::support::text::lossy;
 
 /// A member with an IP address. Invalid UTF-8 in its name and tags is replaced by U+FFFD.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
+    /// The name as the member sends it. Unlike `name`, it is unique.
+    pub(crate) id: Name,
     pub(crate) name: String,
     /// A name that is safe in DNS and in configuration files. It is the node name if that is valid and unique.
     pub(crate) hostname: String,
@@ -20,21 +25,51 @@ pub(crate) struct Node {
     pub(crate) status: Status,
     pub(crate) health: Health,
     pub(crate) tags: Tags,
+    /// Present if the member is unreachable. Service discovery applies it to each selection. Event handlers ignore it.
+    pub(crate) outage: Option<Box<Outage>>,
+    /// The announced services sorted by ID, and then the one of the tags.
+    pub(crate) services: Box<[Service]>,
+    /// The checks of the node, if it announces them.
+    announced_checks: Box<[CheckResult]>,
 }
 
 impl Node {
     /// Returns `None` for a member without an IP address.
-    pub(super) fn of(member: &Member) -> Option<Self> {
+    pub(crate) fn of(member: &Member) -> Option<Self> {
         let ip = member.addr.host.ip()?;
-        let tags = tags::of(member);
-        Some(Self {
-            name: lossy(member.name.as_bytes()),
-            hostname: hostname_of(member.name.as_bytes()),
+        Some(Self::new(member.name.clone(), ip, member.status, tags::of(member)))
+    }
+
+    pub(super) fn new(id: Name, ip: IpAddr, status: Status, tags: Tags) -> Self {
+        Self {
+            name: lossy(id.as_bytes()),
+            hostname: hostname_of(id.as_bytes()),
+            id,
             ip,
-            status: member.status,
+            status,
             health: Health::of(&tags),
+            outage: None,
+            services: Service::of_tags(&tags).into_iter().collect(),
+            announced_checks: Box::default(),
             tags,
-        })
+        }
+    }
+
+    /// Adds what the member announces. A service replaces the one of the tags if it has the same name or ID.
+    pub(crate) fn with_announcement(self, announcement: Announcement) -> Self {
+        let Announcement { mut services, node_checks } = announcement;
+        if let Some(of_tags) = Service::of_tags(&self.tags)
+            && !services.iter().any(|service| service.has_name(&of_tags.name) || service.id == of_tags.id)
+        {
+            services.push(of_tags);
+        }
+        Self { services: services.into(), announced_checks: node_checks.into(), ..self }
+    }
+
+    /// The argument of [`Self::with_announcement`].
+    pub(crate) fn announcement(&self) -> Announcement {
+        let services = self.services.iter().filter(|service| !service.is_from_tags);
+        Announcement { services: services.cloned().collect(), node_checks: self.announced_checks.to_vec() }
     }
 
     pub(crate) fn is_alive(&self) -> bool {
@@ -46,8 +81,33 @@ impl Node {
         self.is_alive() && self.health.is_in_service()
     }
 
+    /// `None` for a reachable member.
+    pub(crate) fn rank(&self) -> Option<Rank> {
+        self.outage.as_ref().map(|outage| outage.rank)
+    }
+
     /// The port of a service; see [`tags::port`].
     pub(crate) fn port(&self, service: &str) -> Option<u16> {
         tags::port(&self.tags, service)
+    }
+
+    /// The checks of the node. An announced result is newer than the tag `failing`, which changes at most once in 5 s.
+    pub(crate) fn checks(&self) -> impl Iterator<Item = CheckResult> {
+        let failing =
+            |name: &str| CheckResult { name: name.to_owned(), is_failing: true, error: String::new() };
+        self.announced_checks.iter().cloned().chain(self.only_in_tag().map(failing))
+    }
+
+    /// Whether one of [`Self::checks`] fails.
+    pub(crate) fn has_failing_check(&self) -> bool {
+        self.announced_checks.iter().any(|check| check.is_failing)
+            || (self.health.is_failing && self.only_in_tag().next().is_some())
+    }
+
+    /// The names in the tag `failing` that have no announced result.
+    fn only_in_tag(&self) -> impl Iterator<Item = &str> {
+        let tag = self.tags.get(FAILING_TAG).filter(|names| !names.is_empty());
+        let names = tag.into_iter().flat_map(|names| names.split(','));
+        names.filter(|name| self.announced_checks.iter().all(|check| check.name != *name))
     }
 }

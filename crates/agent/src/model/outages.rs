@@ -4,10 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use serfdom::{Cause, Condition, Member};
+use serfdom::{Cause, Condition};
 use serfdom_client::{Pairs, message};
-
-use crate::support::text::lossy;
 
 /// The unreachable members of a cluster at one time.
 ///
@@ -43,6 +41,17 @@ pub(crate) struct Rank {
     pub(crate) since: SystemTime,
 }
 
+impl Outage {
+    /// `None` for a reachable member.
+    pub(crate) fn of(condition: &Condition) -> Option<Self> {
+        if !condition.is_unreachable {
+            return None;
+        }
+        let rank = Rank { is_flapping: condition.cause == Cause::Flapping, since: condition.since };
+        Some(Self { rank, reason: condition.cause.to_string() })
+    }
+}
+
 impl Outages {
     /// Finds the unreachable members in the conditions that an agent has sent.
     #[must_use]
@@ -57,14 +66,7 @@ impl Outages {
         Self { by_name }
     }
 
-    /// Finds the unreachable members of the local node.
-    pub(crate) fn of(members: &[(Member, Condition)]) -> Self {
-        let mut by_name = BTreeMap::new();
-        for (member, condition) in members.iter().filter(|(_, condition)| condition.is_unreachable) {
-            let rank = Rank { is_flapping: condition.cause == Cause::Flapping, since: condition.since };
-            let outage = Outage { rank, reason: condition.cause.to_string() };
-            by_name.insert(lossy(member.name.as_bytes()), outage);
-        }
+    pub(super) fn new(by_name: BTreeMap<String, Outage>) -> Self {
         Self { by_name }
     }
 

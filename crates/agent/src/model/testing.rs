@@ -1,5 +1,6 @@
 //! Members and catalogs for tests.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -8,7 +9,10 @@ use serfdom_client::message::Condition;
 use serfdom_proto::wire::tags::encode_pairs;
 
 use super::catalog::Catalog;
+use super::node::Node;
 use super::outages::Outages;
+use super::service::announcement::Announcement;
+use super::service::{CheckResult, Service};
 
 /// Creates a member from `NAME IP STATUS KEY=VALUE...`.
 pub(crate) fn member(line: &str) -> Member {
@@ -26,15 +30,51 @@ pub(crate) fn member(line: &str) -> Member {
     }
 }
 
-/// Creates a catalog whose local node is `a`.
+/// Creates a catalog whose local node is `a`, from lines for [`node`].
 pub(crate) fn catalog(lines: &[impl AsRef<str>]) -> Arc<Catalog> {
     catalog_with_outages(lines, &[])
 }
 
 /// Like [`catalog`], with unreachable members as for [`outages`].
 pub(crate) fn catalog_with_outages(lines: &[impl AsRef<str>], unreachable: &[&str]) -> Arc<Catalog> {
-    let members: Vec<_> = lines.iter().map(|line| member(line.as_ref())).collect();
-    Arc::new(Catalog::new("a".into(), &members, false).with_outages(outages(unreachable)))
+    let outages = outages(unreachable);
+    let nodes = lines.iter().map(|line| {
+        let mut node = node(line.as_ref());
+        node.outage = outages.get(&node.name).cloned().map(Box::new);
+        node
+    });
+    Catalog::of_nodes("a".into(), nodes, false)
+}
+
+/// Creates a node from a line for [`member`], followed by ` | SERVICE` for each of its services; see [`service`].
+pub(crate) fn node(line: &str) -> Node {
+    let mut parts = line.split(" | ");
+    let node = Node::of(&member(parts.next().expect("a member"))).expect("an address");
+    node.with_announcement(Announcement { services: parts.map(service).collect(), node_checks: Vec::new() })
+}
+
+/// Creates a service from `NAME PORT`, and any of `failing`, `drained`, `id=`, `address=`, `weight=`, `tag=` and
+/// `KEY=VALUE` for metadata.
+pub(crate) fn service(line: &str) -> Service {
+    let words: Vec<_> = line.split(' ').collect();
+    let mut service = Service::new(words[0], words[1].parse().expect("a port"));
+    let (mut tags, mut meta) = (Vec::new(), BTreeMap::new());
+
+    for word in &words[2..] {
+        match word.split_once('=').unwrap_or((word, "")) {
+            ("failing", _) => {
+                service.checks =
+                    [CheckResult { name: "http".into(), is_failing: true, error: "refused".into() }].into();
+            }
+            ("drained", _) => service.is_drained = true,
+            ("id", id) => service.id = id.into(),
+            ("address", address) => service.address = Some(address.parse().expect("an address")),
+            ("weight", weight) => service.weight = weight.parse().expect("a weight"),
+            ("tag", tag) => tags.push(tag.to_owned()),
+            (key, value) => _ = meta.insert(key.to_owned(), value.to_owned()),
+        }
+    }
+    Service { tags: tags.into(), meta: meta.into(), ..service }
 }
 
 /// Creates unreachable members from lines of `NAME SECONDS_SINCE_1970 CAUSE`.

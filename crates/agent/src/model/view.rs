@@ -78,7 +78,7 @@ impl Catalog {
     pub(crate) fn of(catalog: &catalog::Catalog) -> Self {
         Self {
             local: catalog.local_name().to_owned(),
-            entries: catalog.nodes().iter().map(Entry::of_node).collect(),
+            entries: catalog.nodes().map(Entry::of_node).collect(),
             awaits_join: catalog.awaits_join(),
         }
     }
@@ -106,7 +106,7 @@ impl Entry {
         })
     }
 
-    fn of_node(node: &Node) -> Self {
+    pub(crate) fn of_node(node: &Node) -> Self {
         Self {
             name: node.name.clone(),
             hostname: node.hostname.clone(),
@@ -114,6 +114,15 @@ impl Entry {
             status: node.status.to_string(),
             tags: node.tags.clone(),
         }
+    }
+
+    pub(crate) fn to_node(&self) -> Node {
+        let statuses = [Status::Alive, Status::Leaving, Status::Left, Status::Failed];
+        let status = statuses.into_iter().find(|status| status.as_str() == self.status).unwrap_or_default();
+
+        let mut node = Node::new(self.name.as_str().into(), self.ip, status, self.tags.clone());
+        node.hostname.clone_from(&self.hostname);
+        node
     }
 
     fn is_alive(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Keeps the files of an agent's templates up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::telemetry::Telemetry;
 use crate::templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 
 const TARGET: &str = "agent.template";
-/// Minimum time between two notifications of a change. Each of them rebuilds the member list.
+/// Minimum time between two notifications of a change.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long an agent that stops waits for updates that have begun. The systemd unit allows 30 s for the whole stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -46,6 +47,28 @@ struct Shared {
 struct Group {
     templates: Vec<Template>,
     locks: Locks,
+}
+
+/// The notifications for the groups.
+#[derive(Default)]
+struct Changes {
+    of_catalog: watch::Sender<()>,
+    of_catalog_or_values: watch::Sender<()>,
+}
+
+impl Changes {
+    fn of(&self, group: &Group) -> watch::Receiver<()> {
+        if group.templates.iter().any(Template::may_use_values) {
+            self.of_catalog_or_values.subscribe()
+        } else {
+            self.of_catalog.subscribe()
+        }
+    }
+
+    fn notify_all(&self) {
+        self.of_catalog.send_replace(());
+        self.of_catalog_or_values.send_replace(());
+    }
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -91,9 +114,10 @@ impl TemplateRunner {
         let shared = self.shared.clone();
         let replaced = shared.files.subscribe();
         self.tasks.spawn(async move {
-            let (changed, changes) = watch::channel(());
-            let followers = groups.iter().map(|group| shared.follow(group, changes.clone()));
-            tokio::join!(shared.notify(checked, changed, replaced), join_all(followers));
+            let changes = Changes::default();
+            let followers: Vec<_> =
+                groups.iter().map(|group| shared.follow(group, changes.of(group))).collect();
+            tokio::join!(shared.notify(checked, changes, replaced), join_all(followers));
         });
     }
 
@@ -133,23 +157,19 @@ impl TemplateRunner {
 }
 
 impl Shared {
-    /// Reports each change of the members to `changed`, until the templates are replaced or the node leaves.
+    /// Reports each change to the groups, until the templates are replaced or the node leaves.
     async fn notify(
         &self,
         checked: impl Future<Output = ()>,
-        changed: watch::Sender<()>,
+        changes: Changes,
         mut replaced: watch::Receiver<BTreeSet<String>>,
     ) {
         let notify = async {
             // Until its checks have results the local node counts as failing, and would be removed from its own files.
             checked.await;
-            let mut members = self.serf.watch_members();
-            changed.send_replace(());
-
-            // A node that leaves must not remove itself from its own files.
-            while members.changed().await.is_some() && self.serf.state() == NodeState::Alive {
-                changed.send_replace(());
-                sleep(CHANGE_INTERVAL).await;
+            tokio::select! {
+                () = self.follow_catalog(&changes) => {}
+                () = self.follow_values(&changes) => {}
             }
         };
 
@@ -157,6 +177,37 @@ impl Shared {
             biased;
             () = notify => {}
             _ = replaced.changed() => {}
+        }
+    }
+
+    /// Ends when the node leaves: it must not remove itself from its own files.
+    async fn follow_catalog(&self, changes: &Changes) {
+        while self.serf.state() == NodeState::Alive {
+            let next_change = self.catalog.next_change();
+            changes.notify_all();
+
+            let (changed, ()) = tokio::join!(next_change, sleep(CHANGE_INTERVAL));
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Never ends. A node that exchanges no state tries again after each change of the catalog.
+    async fn follow_values(&self, changes: &Changes) {
+        if changes.of_catalog_or_values.is_closed() {
+            return pending().await;
+        }
+
+        let mut values = self.serf.values().watch("");
+        loop {
+            let next_change = self.catalog.next_change();
+            if values.changed().await.is_ok() {
+                changes.of_catalog_or_values.send_replace(());
+            } else {
+                let _ = next_change.await;
+            }
+            sleep(CHANGE_INTERVAL).await;
         }
     }
 

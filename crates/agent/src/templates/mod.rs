@@ -1,11 +1,14 @@
-//! Templates: files that follow the members of the cluster. The agent and `serf render` each implement [`Cluster`].
+//! Templates: files that follow the cluster. The agent and `serf render` each implement [`Cluster`].
 
 mod engine;
 mod errors;
 mod filters;
 mod follow;
+mod functions;
 mod limits;
+mod objects;
 mod pending;
+mod snapshot;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -21,14 +24,18 @@ use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
 use tokio::task::spawn_blocking;
 
-use self::engine::{Input, Source};
+use self::engine::Source;
 pub use self::follow::{follow, update};
+use self::functions::Input;
+pub(crate) use self::snapshot::list_values;
+pub use self::snapshot::{SharedState, Snapshot};
 use self::target::Candidate;
 pub use self::worker::enable_workers;
 use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
 use crate::model::names::validate_name;
 use crate::model::outages::Outages;
 use crate::model::selector::Selector;
+use crate::model::service::SERVICE_TAG;
 use crate::model::view::Catalog;
 use crate::support::duration_text;
 use crate::support::files::FileError;
@@ -45,6 +52,12 @@ pub trait Cluster {
     /// The current members, and the unreachable ones at the same time. By default none is unreachable.
     fn catalog_with_outages(&self) -> (Arc<Catalog>, Outages) {
         (self.catalog(), Outages::default())
+    }
+
+    /// All that a rendering reads. By default it has the members of [`Self::catalog_with_outages`], and no shared values.
+    fn snapshot(&self) -> Snapshot {
+        let (catalog, outages) = self.catalog_with_outages();
+        Snapshot::new(&catalog, &outages)
     }
 
     /// A number that grows whenever the set of unreachable members changes. [`follow()`] then shortens its wait.
@@ -80,7 +93,7 @@ pub struct TemplateSettings {
     pub from: String,
     /// The path of the file to write.
     pub to: String,
-    /// The minimum number of available members, by [`Selector`].
+    /// The minimum number of available members, by [`Selector`]. With `service=NAME`, instances count.
     pub needs: BTreeMap<String, usize>,
     /// The command that must accept the new file.
     pub check: String,
@@ -221,22 +234,35 @@ impl Template {
     /// error or exceeds its limits.
     pub async fn render(&self, cluster: &impl Cluster) -> Result<String, TemplateError> {
         // Read before the first `await`, so that it is the catalog that the caller has just examined.
-        let (catalog, outages) = cluster.catalog_with_outages();
+        let snapshot = cluster.snapshot();
         let source = self.source.clone()?;
         let round_trips = OptionFuture::from(source.uses_round_trips.then(|| cluster.round_trips())).await;
         let unreadable = |error| TemplateError::Render(format!("cannot read round-trip times: {error}"));
         let round_trips = round_trips.transpose().map_err(unreadable)?.unwrap_or_default();
-        for (selector, needed) in &self.needs {
-            let names: Vec<_> = catalog.available(selector).map(|entry| entry.name.as_str()).collect();
-            let found = names.len() - outages.withdrawn(names).len();
-            if found < *needed {
-                return Err(TemplateError::Needs(selector.clone(), found, *needed));
-            }
-        }
 
-        let input = Input { catalog, outages, round_trips };
-        let rendered = spawn_blocking(move || worker::run((source, Some(input)))).await;
-        Ok(rendered.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TemplateError::Render)?.0)
+        let needs = self.needs.clone();
+        let rendered = spawn_blocking(move || {
+            for (selector, needed) in needs {
+                let found = snapshot.count(&selector);
+                if found < needed {
+                    return Err(TemplateError::Needs(selector, found, needed));
+                }
+            }
+
+            let input =
+                Input { local: snapshot.local_name().to_owned(), node: snapshot.local_member(), round_trips };
+            worker::run((source, Some(input)), Some(snapshot)).map_err(TemplateError::Render)
+        });
+        Ok(rendered.await.map_err(|panic| TemplateError::Render(panic.to_string()))??.0)
+    }
+
+    pub(crate) fn may_use_services(&self) -> bool {
+        let counts_instances = self.needs.iter().any(|(selector, _)| selector.0.contains_key(SERVICE_TAG));
+        counts_instances || self.source.as_ref().is_ok_and(|source| source.mentions("services"))
+    }
+
+    pub(crate) fn may_use_values(&self) -> bool {
+        self.source.as_ref().is_ok_and(|source| source.mentions("kv"))
     }
 
     /// Describes the outcome of an update in one line.

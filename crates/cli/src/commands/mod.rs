@@ -15,6 +15,7 @@ mod inventory;
 mod join;
 mod keygen;
 mod keys;
+mod kv;
 mod leave;
 mod manual;
 mod members;
@@ -57,6 +58,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &join::COMMAND,
     &keygen::COMMAND,
     &keys::COMMAND,
+    &kv::COMMAND,
     &leave::COMMAND,
     &manual::COMMAND,
     &members::COMMAND,

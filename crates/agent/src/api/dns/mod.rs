@@ -1,6 +1,9 @@
-//! The DNS server: its sockets. [`zone`] defines the names, and [`response`] writes the messages.
+//! The DNS server: its sockets. [`zone`] has the hosts, [`lookup`] defines their names, and [`response`] writes the messages.
 
 mod edns;
+mod host;
+mod index;
+mod lookup;
 mod response;
 mod response_limit;
 #[cfg(test)]
@@ -12,7 +15,7 @@ use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use domain::base::iana::Rcode;
@@ -20,6 +23,7 @@ use domain::base::{Header, Name};
 use serfdom_proto::swim::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
@@ -30,6 +34,7 @@ use super::connection_limit::{Limits, Slot};
 use super::listen_error::ListenError;
 use super::server::{Accepted, ERROR_PAUSE, Protocol, Server};
 use crate::core::Core;
+use crate::model::catalog;
 use crate::support::logging::log_limiter::LogLimiter;
 use crate::support::platform::concerns_one_datagram;
 use crate::support::text::os_error;
@@ -42,8 +47,6 @@ const QUERY_MAX: usize = 4096;
 const BIND_ATTEMPTS: u32 = 10;
 /// Time in which a TCP client must send a query and read the response.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A zone is used at least this many times as long as it took to build, so constant changes cost little time.
-const ZONE_LIFETIME_FACTOR: u32 = 10;
 /// How long the order by round-trip time is used. Estimates change with each probe, about once a second.
 const DISTANCE_LIFETIME: Duration = Duration::from_secs(1);
 /// After this many bytes of UDP responses, the node runs before the next query is read.
@@ -102,8 +105,7 @@ impl DnsServer {
     pub(crate) fn start(core: Arc<Core>, sockets: BoundSockets) -> Self {
         let random = RandomState::new();
         let state = State {
-            zone: Zone::new(core.catalog().get(), sockets.apex),
-            rebuild_after: Instant::now(),
+            zone: Zone::new(sockets.apex),
             by_distance: None,
             rng: Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8)),
         };
@@ -130,14 +132,13 @@ struct Responder {
 
 struct State {
     zone: Zone,
-    rebuild_after: Instant,
     by_distance: Option<DistanceOrder>,
     rng: Rng,
 }
 
 /// The members of the zone by round-trip time.
 struct DistanceOrder {
-    hosts: Vec<usize>,
+    slots: Vec<catalog::Slot>,
     sorted_at: Instant,
 }
 
@@ -186,17 +187,18 @@ impl Responder {
             };
             let query = &buffer[..received.len];
             let from = received.from;
-            self.core.catalog().settled().await;
 
-            let is_member = |ip| self.current_state().zone.has_address(ip);
-            let allowed = limit.allowed(Instant::now(), from.ip(), is_member);
+            let mut state = self.current_state().await;
+            let allowed = limit.allowed(Instant::now(), from.ip(), |ip| state.zone.has_address(ip));
             if allowed == 0 {
                 self.core.telemetry().count(|agent| agent.limited_dns_responses += 1);
             }
 
-            if let Some(response) =
-                self.answer(query, Transport::Udp(allowed), from, received.to.unwrap_or(bound))
-            {
+            let response =
+                self.answer(&mut state, query, Transport::Udp(allowed), from, received.to.unwrap_or(bound));
+            drop(state);
+
+            if let Some(response) = response {
                 limit.spend(from.ip(), response.len().saturating_sub(query.len()));
                 if let Err(error) = udp::reply(&socket, &received, &response).await {
                     self.log.log(format_args!("cannot send a response: {} to={from}", os_error(&error)));
@@ -221,35 +223,35 @@ impl Responder {
         let query = &mut buffer[..length];
         stream.read_exact(query).await.ok()?;
 
-        self.core.catalog().settled().await;
-        let response = self.answer(query, Transport::Tcp, from, to)?;
+        let response = self.answer(&mut *self.current_state().await, query, Transport::Tcp, from, to)?;
 
         let length = u16::try_from(response.len()).ok()?;
         let message = [&length.to_be_bytes()[..], &response].concat();
         stream.write_all(&message).await.ok()
     }
 
-    /// Locks the state. Rebuilds the zone if the catalog has changed.
-    fn current_state(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        if now < state.rebuild_after {
-            return state;
-        }
+    /// Brings the zone up to date, and locks it. The node runs between the steps of a large change.
+    async fn current_state(&self) -> MutexGuard<'_, State> {
+        self.core.catalog().settled().await;
 
-        let catalog = self.core.catalog().get();
-        if !Arc::ptr_eq(&catalog, &state.zone.catalog) {
-            state.zone = Zone::new(catalog, state.zone.apex.clone());
-            state.by_distance = None;
-            state.rebuild_after = now + now.elapsed() * ZONE_LIFETIME_FACTOR;
+        let mut state = self.state.lock().await;
+        let catalog = self.core.catalog().current().await;
+        while !state.zone.step_towards(&catalog) {
+            yield_now().await;
         }
         state
     }
 
-    /// Returns the response to a message from the current zone, and counts it.
-    fn answer(&self, query: &[u8], transport: Transport, from: SocketAddr, to: IpAddr) -> Option<Vec<u8>> {
-        let mut state = self.current_state();
-        let State { zone, by_distance, rng, .. } = &mut *state;
+    /// Returns the response to a message, and counts it.
+    fn answer(
+        &self,
+        state: &mut State,
+        query: &[u8],
+        transport: Transport,
+        from: SocketAddr,
+        to: IpAddr,
+    ) -> Option<Vec<u8>> {
+        let State { zone, by_distance, rng } = state;
         let mut server = to.to_canonical();
         // Not all systems report the address that a datagram was sent to.
         if server.is_unspecified()
@@ -261,8 +263,8 @@ impl Responder {
         let now = Instant::now();
         by_distance.take_if(|order| now.duration_since(order.sorted_at) >= DISTANCE_LIFETIME);
         let sort =
-            || DistanceOrder { hosts: zone.by_distance(&self.core.catalog().round_trips()), sorted_at: now };
-        match respond(zone, query, transport, server, rng, || &by_distance.get_or_insert_with(sort).hosts) {
+            || DistanceOrder { slots: zone.by_distance(&self.core.catalog().round_trips()), sorted_at: now };
+        match respond(zone, query, transport, server, rng, || &by_distance.get_or_insert_with(sort).slots) {
             Ok(response) => {
                 self.count_response(&response, from);
                 Some(response)

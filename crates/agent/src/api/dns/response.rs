@@ -13,7 +13,11 @@ use domain::rdata::{A, Aaaa, Ns, Ptr, Soa, Srv, Txt};
 use serfdom_proto::swim::Rng;
 
 use super::edns::{Edns, Malformed};
-use super::zone::{Family, Host, Lookup, Order, Zone};
+use super::host::Host;
+use super::index::HostId;
+use super::lookup::{Lookup, Order, lookup};
+use super::zone::{Family, Zone};
+use crate::model::catalog::Slot;
 
 /// Size of a UDP response that every client accepts, in bytes (RFC 1035, section 4.2.1).
 const UDP_MIN: usize = 512;
@@ -31,6 +35,8 @@ const SRV_FIELDS_SIZE: usize = 6;
 const OPT_SIZE: usize = 1 + FIELDS_SIZE;
 /// Size of a compressed name in bytes.
 const POINTER_SIZE: usize = 2;
+/// Size of an A record in bytes.
+const ADDRESS_SIZE: usize = POINTER_SIZE + FIELDS_SIZE + 4;
 /// The bits that mark the first byte of a compressed name.
 const POINTER_MARK: u8 = 0xc0;
 /// The first position that a compressed name cannot refer to.
@@ -38,8 +44,8 @@ const POINTER_LIMIT: usize = 1 << 14;
 /// The name of the question, compressed.
 const QUESTION: &[u8] = &pointer(HEADER_SIZE);
 
-/// Members of the zone, in the order of the answer.
-type Hosts<'a> = &'a mut dyn Iterator<Item = usize>;
+/// Hosts of the zone, in the order of the answer.
+type Hosts<'a> = &'a mut dyn Iterator<Item = HostId>;
 /// Adding records fails at the first one that does not fit.
 type Pushed = Result<(), PushError>;
 
@@ -59,7 +65,7 @@ pub(super) fn respond<'a>(
     transport: Transport,
     server: IpAddr,
     rng: &mut Rng,
-    by_distance: impl FnOnce() -> &'a [usize],
+    by_distance: impl FnOnce() -> &'a [Slot],
 ) -> Result<Vec<u8>, &'static str> {
     let query = Message::from_octets(query).map_err(|_| "it is shorter than a DNS header")?;
     // Two servers could otherwise answer each other forever.
@@ -127,8 +133,8 @@ fn push_limit(transport: Transport, edns: Option<Edns>) -> usize {
     if edns.is_some() { limit.saturating_sub(OPT_SIZE) } else { limit }
 }
 
-/// Yields members in random order. It costs time only for the members that are taken.
-fn shuffled(mut hosts: Vec<usize>, rng: &mut Rng) -> impl Iterator<Item = usize> {
+/// Yields hosts in random order. It costs time only for the hosts that are taken.
+fn shuffled(mut hosts: Vec<HostId>, rng: &mut Rng) -> impl Iterator<Item = HostId> {
     std::iter::from_fn(move || {
         if hosts.is_empty() {
             return None;
@@ -136,16 +142,6 @@ fn shuffled(mut hosts: Vec<usize>, rng: &mut Rng) -> impl Iterator<Item = usize>
         let position = rng.below(hosts.len());
         Some(hosts.swap_remove(position))
     })
-}
-
-/// Yields members in the order that they have in `all`.
-fn in_order(hosts: &[usize], all: &[usize]) -> impl Iterator<Item = usize> {
-    let mut is_selected = vec![false; all.len()];
-    for &host in hosts {
-        is_selected[host] = true;
-    }
-
-    all.iter().copied().filter(move |&host| is_selected[host])
 }
 
 /// A response whose answer section is being written.
@@ -162,11 +158,11 @@ struct Response<'a> {
     targets: Vec<Target<'a>>,
 }
 
-/// The member that an SRV record refers to.
+/// The host that an SRV record refers to.
 struct Target<'a> {
     host: &'a Host,
     port: u16,
-    /// The position of the member's name in the message.
+    /// The position of the host's name in the message.
     position: usize,
 }
 
@@ -176,7 +172,7 @@ impl<'z> Response<'z> {
         &mut self,
         question: &Question<ParsedName<&[u8]>>,
         rng: &mut Rng,
-        by_distance: impl FnOnce() -> &'a [usize],
+        by_distance: impl FnOnce() -> &'a [Slot],
     ) -> OptRcode {
         let rtype = question.qtype();
         let is_internet = [Class::IN, Class::ANY].contains(&question.qclass());
@@ -187,7 +183,7 @@ impl<'z> Response<'z> {
 
         let name = question.qname().to_canonical_name();
         let labels = text_labels(&name);
-        let found = match self.zone.lookup(&labels) {
+        let found = match lookup(self.zone, &labels) {
             Ok(found) => found,
             Err(code) => return code,
         };
@@ -198,20 +194,20 @@ impl<'z> Response<'z> {
             Lookup::Parent => Ok(()),
             Lookup::Reverse(hosts) if [Rtype::PTR, Rtype::ANY].contains(&rtype) => self.push_names(&hosts),
             Lookup::Reverse(_) => return OptRcode::REFUSED,
-            Lookup::Members { mut hosts, service, order } => {
+            Lookup::Hosts { mut hosts, port_name, order } => {
                 match rtype {
                     Rtype::A => self.zone.retain_family(&mut hosts, Family::Ipv4),
                     Rtype::AAAA => self.zone.retain_family(&mut hosts, Family::Ipv6),
                     _ => {}
                 }
-                self.zone.withdraw_unreachable(&mut hosts, (rtype == Rtype::SRV).then_some(service));
+                self.zone.withdraw_unreachable(&mut hosts, (rtype == Rtype::SRV).then_some(port_name));
 
                 let ordered: Hosts<'_> = match order {
-                    Order::NearestFirst => &mut in_order(&hosts, by_distance()),
+                    Order::NearestFirst => &mut self.zone.in_order(&hosts, by_distance()),
                     Order::Random => &mut shuffled(hosts, rng),
                 };
                 match rtype {
-                    Rtype::SRV => self.push_services(ordered, service, order),
+                    Rtype::SRV => self.push_services(ordered, port_name, order),
                     Rtype::A | Rtype::AAAA | Rtype::ANY => self.push_addresses(ordered),
                     Rtype::TXT => self.push_tags(ordered),
                     _ => Ok(()),
@@ -246,31 +242,29 @@ impl<'z> Response<'z> {
     }
 
     /// Adds one PTR record for each member.
-    fn push_names(&mut self, hosts: &[usize]) -> Pushed {
+    fn push_names(&mut self, hosts: &[HostId]) -> Pushed {
         for &host in hosts {
-            let name = &self.zone.hosts[host].name;
+            let name = &*self.zone.host(host).name;
             self.answer.push(Record { owner: QUESTION, data: Ptr::new(name) })?;
         }
         Ok(())
     }
 
-    /// Adds the address of each member. An address that members share appears once.
+    /// Adds the address of each host. An address that hosts share appears once.
     fn push_addresses(&mut self, hosts: Hosts<'_>) -> Pushed {
-        let mut shared = HashSet::new();
+        let mut added = HashSet::with_capacity(UDP_MIN / ADDRESS_SIZE);
         for host in hosts {
-            let host = &self.zone.hosts[host];
-            let is_repeated = host.shares_ip && !shared.insert(host.ip);
-            if !is_repeated {
-                push_address(&mut self.answer, QUESTION, host.ip)?;
+            let ip = self.zone.host(host).ip;
+            if added.insert(ip) {
+                push_address(&mut self.answer, QUESTION, ip)?;
             }
         }
         Ok(())
     }
 
-    /// Adds one SRV record for each member that has the port. In the order by distance, earlier members have
-    /// priority.
-    fn push_services(&mut self, hosts: Hosts<'_>, service: &str, order: Order) -> Pushed {
-        let selection = self.select_targets(hosts, service);
+    /// Adds one SRV record for each host that has the port. In the order by distance, earlier hosts have priority.
+    fn push_services(&mut self, hosts: Hosts<'_>, port_name: &str, order: Order) -> Pushed {
+        let selection = self.select_targets(hosts, port_name);
         self.targets = selection.targets;
 
         for (index, target) in self.targets.iter().enumerate() {
@@ -279,7 +273,7 @@ impl<'z> Response<'z> {
                 Order::NearestFirst => index as u16 + 1,
                 Order::Random => 1,
             };
-            let data = Srv::new(priority, 1, target.port, &target.host.name);
+            let data = Srv::new(priority, target.host.weight(), target.port, &*target.host.name);
             if let Err(error) = self.answer.push(Record { owner: QUESTION, data }) {
                 self.targets.truncate(index);
                 return Err(error);
@@ -289,19 +283,20 @@ impl<'z> Response<'z> {
         if selection.is_complete { Ok(()) } else { Err(PushError::LimitExceeded) }
     }
 
-    /// Chooses the members for SRV records, by the sizes that their records will have.
-    fn select_targets(&self, hosts: Hosts<'_>, service: &str) -> Selection<'z> {
+    /// Chooses the hosts for SRV records, by the sizes that their records will have.
+    fn select_targets(&self, hosts: Hosts<'_>, port_name: &str) -> Selection<'z> {
         let limit = self.answer.push_limit().unwrap_or_default();
         let mut answer_end = self.answer.as_slice().len();
         let mut addresses_size = 0;
-        // The number of members that fit together with their addresses.
+        // The number of hosts that fit together with their addresses.
         let mut with_addresses = 0;
         let mut targets = Vec::new();
 
         for host in hosts {
-            let Some(port) = self.zone.port(host, service) else { continue };
+            let host = self.zone.host(host);
+            let Some(port) = host.port(port_name) else { continue };
             let position = answer_end + POINTER_SIZE + FIELDS_SIZE + SRV_FIELDS_SIZE;
-            let target = Target { host: &self.zone.hosts[host], port, position };
+            let target = Target { host, port, position };
 
             answer_end = position + target.host.name.len();
             addresses_size += target.address_size();
@@ -311,7 +306,7 @@ impl<'z> Response<'z> {
             targets.push(target);
 
             if answer_end >= limit {
-                // The client gets only some of the members. With their addresses, it needs no further
+                // The client gets only some of the hosts. With their addresses, it needs no further
                 // queries.
                 targets.truncate(with_addresses.max(1));
                 return Selection { targets, is_complete: false };
@@ -320,18 +315,10 @@ impl<'z> Response<'z> {
         Selection { targets, is_complete: true }
     }
 
-    /// Adds one TXT record for each member: `node=HOSTNAME`, and `KEY=VALUE` for each tag that fits into a
-    /// string.
+    /// Adds one TXT record for each host.
     fn push_tags(&mut self, hosts: Hosts<'_>) -> Pushed {
         for host in hosts {
-            let node = self.zone.node(host);
-            let mut strings = Vec::with_capacity(UDP_MIN);
-            append_pair(&mut strings, "node", &node.hostname);
-            for (key, value) in &node.tags {
-                append_pair(&mut strings, key, value);
-            }
-
-            if let Ok(data) = Txt::from_octets(strings) {
+            if let Ok(data) = Txt::from_octets(text_strings(self.zone.host(host))) {
                 self.answer.push(Record { owner: QUESTION, data })?;
             }
         }
@@ -375,10 +362,10 @@ impl<'z> Response<'z> {
     }
 }
 
-/// The members that get an SRV record.
+/// The hosts that get an SRV record.
 struct Selection<'a> {
     targets: Vec<Target<'a>>,
-    /// Whether all members with the port fit.
+    /// Whether all hosts with the port fit.
     is_complete: bool,
 }
 
@@ -401,6 +388,23 @@ impl Target<'_> {
 fn text_labels(name: &Name<Vec<u8>>) -> Vec<&str> {
     let labels = name.iter().filter(|label| !label.is_root());
     labels.map(|label| str::from_utf8(label.as_slice()).unwrap_or("\u{fffd}")).collect()
+}
+
+/// `node=HOSTNAME`, and the tags of a member, or the ID, the tags and the metadata of an instance.
+fn text_strings(host: &Host) -> Vec<u8> {
+    let mut strings = Vec::with_capacity(UDP_MIN);
+    let mut append = |key: &str, value: &str| append_pair(&mut strings, key, value);
+
+    append("node", &host.node.hostname);
+    match host.service() {
+        None => host.node.tags.iter().for_each(|(key, value)| append(key, value)),
+        Some(service) => {
+            append("id", &service.id);
+            service.tags.iter().for_each(|tag| append("tag", tag));
+            service.meta.iter().for_each(|(key, value)| append(key, value));
+        }
+    }
+    strings
 }
 
 /// Appends `KEY=VALUE` to the data of a TXT record, if it fits into a string.

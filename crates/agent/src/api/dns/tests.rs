@@ -7,6 +7,7 @@ use domain::base::iana::OptRcode;
 use domain::base::{Message, MessageBuilder, RecordSection};
 use domain::rdata::AllRecordData;
 
+use super::lookup::lookup;
 use super::*;
 use crate::model::catalog::Catalog;
 use crate::model::testing::{catalog, catalog_with_outages, member};
@@ -15,7 +16,9 @@ const UDP: Transport = Transport::Udp(usize::MAX);
 const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 53));
 
 fn zone_of(catalog: Arc<Catalog>) -> Zone {
-    Zone::new(catalog, "serf".parse().expect("a name"))
+    let mut zone = Zone::new("serf".parse().expect("a name"));
+    while !zone.step_towards(&catalog) {}
+    zone
 }
 
 fn small() -> Zone {
@@ -155,7 +158,7 @@ fn no_name_exists_below_one_that_does_not() {
         let mut children = Vec::new();
         for (parent, label) in names.iter().flat_map(|name| labels.map(|label| (name, label))) {
             let child = [&[label], &parent[..]].concat();
-            assert!(zone.lookup(parent).is_ok() || zone.lookup(&child).is_err(), "{child:?}");
+            assert!(lookup(&zone, parent).is_ok() || lookup(&zone, &child).is_err(), "{child:?}");
             children.push(child);
         }
         names = children;
@@ -171,7 +174,7 @@ fn negative_answer_without_room_for_the_soa_record_is_truncated() {
 
 #[test]
 fn agent_answers_only_for_itself_before_its_join() {
-    let zone = zone_of(Arc::new(Catalog::new("a".into(), &[member("a 10.0.0.1 alive role=web")], true)));
+    let zone = zone_of(Catalog::new("a".into(), &[member("a 10.0.0.1 alive role=web")], true));
     let answers = ["web.role.serf A", "b.node.serf A", "a.node.serf A", "node.serf A"];
     assert_eq!(answers.map(|it| summary(&zone, it)), ["SERVFAIL", "SERVFAIL", "NOERROR 10.0.0.1", "NOERROR"]);
 }

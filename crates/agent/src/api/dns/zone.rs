@@ -1,78 +1,67 @@
-//! The zone: finds the members that a DNS name stands for.
+//! The zone: the hosts of a catalog with their indexes. It follows the catalog one member at a time.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use domain::base::Name;
-use domain::base::iana::OptRcode;
 
-use crate::model::catalog::{Catalog, RoundTrips, round_trip};
+use super::host::{ADDRESS_LABEL, Host, Port, address_label};
+use super::index::{Edit, HostId, HostList, Index, PairIndex};
+use crate::model::catalog::{Catalog, RoundTrips, Slot, round_trip};
 use crate::model::node::Node;
-use crate::model::outages::{Rank, withdrawn};
+use crate::model::outages::withdrawn;
+use crate::model::service::SERVICE_TAG;
+use crate::model::service::instance::Instance;
 
 /// The label of the name server below the domain.
-const NAME_SERVER: &str = "ns";
+pub(super) const NAME_SERVER: &str = "ns";
+/// The members of one step. A step then takes about a millisecond.
+const STEP: usize = 64;
 
-/// The live members of a catalog, with indexes. A member is identified by its position in `hosts`.
 pub(super) struct Zone {
     pub(super) catalog: Arc<Catalog>,
     /// The domain.
     pub(super) apex: Name<Vec<u8>>,
     /// `ns.DOMAIN`.
     pub(super) name_server: Name<Vec<u8>>,
-    pub(super) hosts: Vec<Host>,
-    /// The available members, sorted.
-    available: Vec<usize>,
-    /// Available members by key and value of a tag, both in lower case. Each list is sorted.
-    by_tag: HashMap<String, HashMap<String, Vec<usize>>>,
-    /// Members by host name in lower case. The parents of a name with dots are present without a member.
-    by_name: HashMap<String, Option<usize>>,
-    by_ip: HashMap<IpAddr, Vec<usize>>,
-    /// Number of members with an IPv4 address.
-    ipv4_hosts: usize,
+    pub(super) indexes: Indexes,
+    hosts: Vec<Option<Host>>,
+    free_hosts: Vec<HostId>,
+    /// The hosts of each slot of the catalog: the member, and then its instances.
+    by_slot: Vec<Box<[HostId]>>,
+    /// The slots whose hosts are still those of an older catalog, in descending order.
+    outdated: Vec<Slot>,
+    counts: Counts,
 }
 
-/// A live member. If it is drained or fails a check, it has its name and address, but no tag or service
-/// selects it.
-pub(super) struct Host {
-    /// The position of its node in the catalog.
-    node: usize,
-    /// `HOSTNAME.node.DOMAIN`.
-    pub(super) name: Name<Vec<u8>>,
-    pub(super) ip: IpAddr,
-    /// Whether another member has the same address.
-    pub(super) shares_ip: bool,
-    is_available: bool,
-    /// Present if the member is unreachable.
-    outage: Option<Rank>,
-    /// The port for all services, if the member has no named ports. It saves a search of the tags for each
-    /// record.
-    only_port: Option<u16>,
+/// All texts are in lower case.
+#[derive(Default)]
+pub(super) struct Indexes {
+    /// The available members.
+    pub(super) available: HostList,
+    /// The available members by key and value of a tag.
+    pub(super) by_tag: PairIndex,
+    /// The members by host name.
+    pub(super) by_name: Index<String>,
+    /// The members by each parent of a host name with dots.
+    pub(super) by_parent: Index<String>,
+    /// The members by address.
+    pub(super) by_ip: Index<IpAddr>,
+    /// The instances by name, with the available members that have it as their tag `service`.
+    pub(super) by_service: Index<String>,
+    /// The instances by name and tag.
+    pub(super) by_service_tag: PairIndex,
+    /// The instances that have an address of their own, by its label.
+    pub(super) by_address: Index<String>,
 }
 
-/// What a name stands for.
-pub(super) enum Lookup<'a> {
-    /// The name is the domain.
-    Apex,
-    /// The name is that of the server itself.
-    NameServer,
-    /// The name has no records, but longer names may have some. Resolvers that ask label by label
-    /// (RFC 9156) would stop at NXDOMAIN.
-    Parent,
-    /// The members with the address of a reverse name.
-    Reverse(Vec<usize>),
-    /// At least one member. `service` is empty unless the name begins with `_SERVICE._tcp` or
-    /// `_SERVICE._udp`.
-    Members { hosts: Vec<usize>, service: &'a str, order: Order },
-}
-
-/// The order of the members in an answer.
-#[derive(Clone, Copy)]
-pub(super) enum Order {
-    Random,
-    NearestFirst,
+/// Numbers of hosts. They often show that a query needs no look at each host.
+#[derive(Default)]
+struct Counts {
+    ipv4: usize,
+    ipv6: usize,
+    unreachable: usize,
 }
 
 /// The version of an IP address.
@@ -82,250 +71,219 @@ pub(super) enum Family {
     Ipv6,
 }
 
-impl Family {
-    fn of(ip: IpAddr) -> Self {
-        if ip.is_ipv4() { Self::Ipv4 } else { Self::Ipv6 }
-    }
-}
-
 impl Zone {
-    pub(super) fn new(catalog: Arc<Catalog>, apex: Name<Vec<u8>>) -> Self {
-        let name_server = format!("{NAME_SERVER}.{apex}").parse().unwrap_or_else(|_| apex.clone());
-        let mut zone = Self {
-            catalog: catalog.clone(),
+    /// A zone without hosts.
+    pub(super) fn new(apex: Name<Vec<u8>>) -> Self {
+        Self {
+            catalog: Catalog::new(String::new(), &[], true),
+            name_server: format!("{NAME_SERVER}.{apex}").parse().unwrap_or_else(|_| apex.clone()),
             apex,
-            name_server,
+            indexes: Indexes::default(),
             hosts: Vec::new(),
-            available: Vec::new(),
-            by_tag: HashMap::new(),
-            by_name: HashMap::new(),
-            by_ip: HashMap::new(),
-            ipv4_hosts: 0,
+            free_hosts: Vec::new(),
+            by_slot: Vec::new(),
+            outdated: Vec::new(),
+            counts: Counts::default(),
+        }
+    }
+
+    /// Applies some of the changes that lead to this catalog. Returns whether the zone has reached it, and can answer.
+    pub(super) fn step_towards(&mut self, catalog: &Arc<Catalog>) -> bool {
+        if self.outdated.is_empty() && !Arc::ptr_eq(catalog, &self.catalog) {
+            self.outdated = catalog.changes_since(&self.catalog);
+            self.outdated.reverse();
+            self.catalog = catalog.clone();
+        }
+
+        for _ in 0..STEP {
+            let Some(slot) = self.outdated.pop() else { break };
+            self.update(slot as usize, self.catalog.at(slot).cloned());
+        }
+        self.outdated.is_empty() && Arc::ptr_eq(catalog, &self.catalog)
+    }
+
+    fn update(&mut self, slot: usize, node: Option<Arc<Node>>) {
+        if self.by_slot.len() <= slot {
+            self.by_slot.resize_with(slot + 1, Box::default);
+        }
+
+        // In reverse, so that the new hosts get the same numbers.
+        for &id in std::mem::take(&mut self.by_slot[slot]).iter().rev() {
+            if let Some(host) = self.hosts[id as usize].take() {
+                self.indexes.edit(Edit::Remove, id, &host);
+                self.counts.edit(Edit::Remove, &host);
+                self.free_hosts.push(id);
+            }
+        }
+        if let Some(node) = node.filter(|node| node.is_alive()) {
+            self.by_slot[slot] = self.add_hosts(&node).into();
+        }
+    }
+
+    /// Adds a member and its instances, unless its name does not fit into a DNS name.
+    fn add_hosts(&mut self, node: &Arc<Node>) -> Vec<HostId> {
+        let Some(name) = self.name_below(&node.hostname.to_ascii_lowercase(), "node") else {
+            return Vec::new();
+        };
+        let member = self.free_hosts.last().copied().unwrap_or(self.hosts.len() as HostId);
+        let is_unreachable = node.outage.is_some();
+        let host = |name, ip, port, service| Host {
+            node: node.clone(),
+            member,
+            name,
+            ip,
+            is_unreachable,
+            port,
+            service,
         };
 
-        for (position, node) in catalog.nodes().iter().enumerate() {
-            if node.is_alive() {
-                zone.add_host(position, node);
+        let mut ids = vec![self.add(host(name.clone(), node.ip, Port::of_member(node), None))];
+        for (position, instance) in (0..).zip(Instance::all_of(node)) {
+            // The member stands for the service of its tags.
+            if instance.service.is_from_tags || !instance.is_in_service() {
+                continue;
+            }
+
+            let ip = instance.ip();
+            let name = if ip == node.ip {
+                Some(name.clone())
+            } else {
+                self.name_below(&address_label(ip), ADDRESS_LABEL)
+            };
+            if let Some(name) = name {
+                ids.push(self.add(host(name, ip, Port::Fixed(Some(instance.service.port)), Some(position))));
             }
         }
-
-        for host in &mut zone.hosts {
-            host.shares_ip = zone.by_ip[&host.ip].len() > 1;
-        }
-        zone
+        ids
     }
 
-    /// Adds the node at this position of the catalog, unless its name does not fit into a DNS name.
-    fn add_host(&mut self, position: usize, node: &Node) {
-        let hostname = node.hostname.to_ascii_lowercase();
-        let Ok(name) = format!("{hostname}.node.{}", self.apex).parse() else { return };
+    fn name_below(&self, name: &str, kind: &str) -> Option<Arc<Name<Vec<u8>>>> {
+        format!("{name}.{kind}.{}", self.apex).parse().ok().map(Arc::new)
+    }
 
-        let has_named_ports = node.tags.keys().any(|key| key.starts_with("port_"));
-        let only_port = if has_named_ports { None } else { node.port("") };
-        let is_available = node.is_available();
-        let host = self.hosts.len();
-        self.hosts.push(Host {
-            node: position,
-            name,
-            ip: node.ip,
-            shares_ip: false,
-            is_available,
-            outage: self.catalog.outages().rank(&node.name),
-            only_port,
+    fn add(&mut self, host: Host) -> HostId {
+        let id = self.free_hosts.pop().unwrap_or_else(|| {
+            self.hosts.push(None);
+            self.hosts.len() as HostId - 1
         });
 
-        self.by_ip.entry(node.ip).or_default().push(host);
-        if node.ip.is_ipv4() {
-            self.ipv4_hosts += 1;
-        }
-
-        for (dot, _) in hostname.match_indices('.') {
-            let parent = &hostname[dot + 1..];
-            self.by_name.entry(parent.to_owned()).or_insert(None);
-        }
-        self.by_name.insert(hostname, Some(host));
-
-        if is_available {
-            self.available.push(host);
-            self.index_tags(host, node);
-        }
+        self.indexes.edit(Edit::Add, id, &host);
+        self.counts.edit(Edit::Add, &host);
+        self.hosts[id as usize] = Some(host);
+        id
     }
 
-    fn index_tags(&mut self, host: usize, node: &Node) {
-        for (key, value) in &node.tags {
-            let values = self.by_tag.entry(key.to_ascii_lowercase()).or_default();
-            let hosts = values.entry(value.to_ascii_lowercase()).or_default();
-
-            // Two tags of one member may differ only in case.
-            if hosts.last() != Some(&host) {
-                hosts.push(host);
-            }
-        }
-    }
-
-    /// The member's node in the catalog.
-    pub(super) fn node(&self, host: usize) -> &Node {
-        &self.catalog.nodes()[self.hosts[host].node]
-    }
-
-    /// The port of a service. A member that is not available has no services.
-    pub(super) fn port(&self, host: usize, service: &str) -> Option<u16> {
-        let Host { is_available, only_port, .. } = self.hosts[host];
-        if !is_available {
-            return None;
-        }
-        only_port.or_else(|| self.node(host).port(service))
+    pub(super) fn host(&self, id: HostId) -> &Host {
+        self.hosts[id as usize].as_ref().expect("the indexes have only hosts that exist")
     }
 
     /// Whether a live member has this address.
     pub(super) fn has_address(&self, ip: IpAddr) -> bool {
-        self.by_ip.contains_key(&ip)
+        !self.indexes.by_ip.get(&ip).is_empty()
     }
 
-    /// Keeps the members whose address has this family.
-    pub(super) fn retain_family(&self, hosts: &mut Vec<usize>, family: Family) {
-        let in_family = match family {
-            Family::Ipv4 => self.ipv4_hosts,
-            Family::Ipv6 => self.hosts.len() - self.ipv4_hosts,
-        };
+    /// Keeps the hosts whose address has this family.
+    pub(super) fn retain_family(&self, hosts: &mut Vec<HostId>, family: Family) {
+        let Counts { ipv4, ipv6, .. } = self.counts;
+        let (in_family, others) = if family == Family::Ipv4 { (ipv4, ipv6) } else { (ipv6, ipv4) };
 
-        // Most clusters have one family, and need no look at each member.
         if in_family == 0 {
             hosts.clear();
-        } else if in_family < self.hosts.len() {
-            hosts.retain(|&host| Family::of(self.hosts[host].ip) == family);
+        } else if others > 0 {
+            hosts.retain(|&id| self.host(id).ip.is_ipv4() == (family == Family::Ipv4));
         }
     }
 
-    /// Removes unreachable members, as far as the guard allows. With a service, only members that have its port count.
-    pub(super) fn withdraw_unreachable(&self, hosts: &mut Vec<usize>, service: Option<&str>) {
-        if self.catalog.outages().is_empty() {
+    /// Removes unreachable hosts, as far as the guard allows. With the name of a port, only hosts that have it count.
+    pub(super) fn withdraw_unreachable(&self, hosts: &mut Vec<HostId>, port_name: Option<&str>) {
+        if self.counts.unreachable == 0 {
             return;
         }
-        if let Some(service) = service {
-            hosts.retain(|&host| self.port(host, service).is_some());
+        if let Some(port_name) = port_name {
+            hosts.retain(|&id| self.host(id).port(port_name).is_some());
         }
 
-        let withdrawn = withdrawn(hosts.iter().map(|&host| (host, self.hosts[host].outage)));
-        hosts.retain(|host| !withdrawn.contains(host));
+        let ranked = hosts.iter().map(|&id| match self.host(id) {
+            host if host.is_unreachable => ((host.node.name.as_str(), host.service, id), host.node.rank()),
+            _ => (("", None, id), None),
+        });
+        let mut withdrawn: Vec<_> = withdrawn(ranked).into_iter().map(|(_, _, id)| id).collect();
+        withdrawn.sort_unstable();
+        hosts.retain(|id| withdrawn.binary_search(id).is_err());
     }
 
-    /// All members, the nearest first. Members without an estimate are last.
-    pub(super) fn by_distance(&self, round_trips: &RoundTrips) -> Vec<usize> {
-        let mut hosts: Vec<_> = (0..self.hosts.len()).collect();
-        hosts.sort_by_cached_key(|&host| {
-            let estimate = round_trip(self.catalog.local_name(), &self.node(host).name, round_trips);
+    /// The slots of all members, the nearest first. Members without an estimate are last.
+    pub(super) fn by_distance(&self, round_trips: &RoundTrips) -> Vec<Slot> {
+        let mut slots = self.catalog.slots().to_vec();
+        slots.sort_by_cached_key(|&slot| {
+            let node = self.catalog.at(slot);
+            let estimate =
+                node.and_then(|node| round_trip(self.catalog.local_name(), &node.name, round_trips));
             estimate.unwrap_or(Duration::MAX)
         });
-        hosts
+        slots
     }
 
-    /// Finds a name by its labels in lower case, without the root label. The error is the response code.
-    pub(super) fn lookup<'a>(&self, labels: &[&'a str]) -> Result<Lookup<'a>, OptRcode> {
-        let Some(below) = self.strip_domain(labels) else { return self.lookup_reverse(labels) };
-
-        let found = match below {
-            [] => return Ok(Lookup::Apex),
-            [NAME_SERVER] => return Ok(Lookup::NameServer),
-            ["_tcp" | "_udp", rest @ ..] => self.find(rest, Some("")).map(|_| Lookup::Parent),
-            [service, "_tcp" | "_udp", rest @ ..] if service.starts_with('_') => {
-                self.find(rest, Some(&service[1..]))
-            }
-            labels => self.find(labels, None),
-        };
-
-        match found {
-            Some(found) => Ok(found),
-            // NXDOMAIN would make a proxy drop its servers while its agent restarts.
-            None if self.catalog.awaits_join() => Err(OptRcode::SERVFAIL),
-            None => Err(OptRcode::NXDOMAIN),
+    /// Sorts hosts by an earlier result of [`Self::by_distance`]. Members that have joined since then are last.
+    pub(super) fn in_order<'a>(
+        &'a self,
+        hosts: &'a [HostId],
+        slots: &'a [Slot],
+    ) -> impl Iterator<Item = HostId> {
+        let mut is_left = vec![false; self.hosts.len()];
+        for &id in hosts {
+            is_left[id as usize] = true;
         }
-    }
 
-    /// The labels before the domain. `None` if the name is outside the domain.
-    fn strip_domain<'l, 'a>(&self, labels: &'l [&'a str]) -> Option<&'l [&'a str]> {
-        // The count includes the root label.
-        let domain_start = labels.len().saturating_sub(self.apex.label_count() - 1);
-        let (below, domain) = labels.split_at(domain_start);
-
-        let apex = self.apex.iter().filter(|label| !label.is_root()).map(|label| label.as_slice());
-        let domain = domain.iter().map(|label| label.as_bytes());
-        if apex.eq(domain) { Some(below) } else { None }
-    }
-
-    /// Finds a name outside the domain. Only the reverse names of members exist there.
-    fn lookup_reverse<'a>(&self, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
-        let ip = reverse_address(labels).ok_or(OptRcode::REFUSED)?;
-        let hosts = self.by_ip.get(&ip).ok_or(OptRcode::REFUSED)?;
-        Ok(Lookup::Reverse(hosts.clone()))
-    }
-
-    /// Finds the labels between the service and the domain. If they do not exist, no longer name does
-    /// (RFC 8020).
-    fn find<'a>(&self, labels: &[&str], service: Option<&'a str>) -> Option<Lookup<'a>> {
-        let members = |hosts: Vec<usize>, order| {
-            if hosts.is_empty() {
-                return None;
-            }
-            Some(Lookup::Members { hosts, service: service.unwrap_or_default(), order })
-        };
-
-        match labels {
-            ["node"] => Some(Lookup::Parent),
-            [name @ .., "node"] => match *self.by_name.get(&name.join("."))? {
-                Some(host) if service.is_some() && !self.hosts[host].is_available => None,
-                Some(host) => members(vec![host], Order::Random),
-                None => Some(Lookup::Parent),
-            },
-            _ if self.catalog.awaits_join() => None,
-            pairs if pairs.len() % 2 == 0 => members(self.with_tags(pairs), Order::Random),
-            ["nearest", pairs @ ..] => members(self.with_tags(pairs), Order::NearestFirst),
-            [key, pairs @ ..] if self.by_tag.contains_key(*key) && !self.with_tags(pairs).is_empty() => {
-                Some(Lookup::Parent)
-            }
-            _ => None,
-        }
-    }
-
-    /// The available members that have all of these tags, each given as value and key.
-    fn with_tags(&self, pairs: &[&str]) -> Vec<usize> {
-        let mut lists = pairs.chunks_exact(2).map(|pair| self.with_tag(pair[1], pair[0]));
-        let Some(first) = lists.next() else { return self.available.clone() };
-
-        let mut hosts = first.to_vec();
-        for list in lists {
-            intersect(&mut hosts, list);
-        }
-        hosts
-    }
-
-    /// The available members that have a tag, sorted.
-    fn with_tag(&self, key: &str, value: &str) -> &[usize] {
-        let hosts = self.by_tag.get(key).and_then(|values| values.get(value));
-        hosts.map_or(&[], Vec::as_slice)
+        let ordered = slots.iter().filter_map(|&slot| self.by_slot.get(slot as usize)).flatten();
+        ordered.chain(hosts).copied().filter(move |&id| std::mem::take(&mut is_left[id as usize]))
     }
 }
 
-/// Keeps the members that are also in `others`. Both lists are sorted, so one pass is enough.
-fn intersect(hosts: &mut Vec<usize>, others: &[usize]) {
-    let mut position = 0;
-    hosts.retain(|host| {
-        while position < others.len() && others[position] < *host {
-            position += 1;
+impl Indexes {
+    fn edit(&mut self, edit: Edit, id: HostId, host: &Host) {
+        let Some(service) = host.service() else { return self.edit_member(edit, id, &host.node) };
+
+        self.by_service.edit(edit, service.name.to_ascii_lowercase(), id);
+        for tag in &service.tags {
+            self.by_service_tag.edit(edit, &service.name, tag, id);
         }
-        others.get(position) == Some(host)
-    });
+        if host.ip != host.node.ip {
+            self.by_address.edit(edit, address_label(host.ip), id);
+        }
+    }
+
+    fn edit_member(&mut self, edit: Edit, id: HostId, node: &Node) {
+        let hostname = node.hostname.to_ascii_lowercase();
+        for (dot, _) in hostname.match_indices('.') {
+            self.by_parent.edit(edit, hostname[dot + 1..].to_owned(), id);
+        }
+        self.by_name.edit(edit, hostname, id);
+        self.by_ip.edit(edit, node.ip, id);
+        if !node.is_available() {
+            return;
+        }
+
+        self.available.edit(edit, id);
+        for (key, value) in &node.tags {
+            self.by_tag.edit(edit, key, value, id);
+
+            // The tag must not keep a service with checks in the answer.
+            let is_announced = || node.services.iter().any(|it| !it.is_from_tags && it.has_name(value));
+            if key.eq_ignore_ascii_case(SERVICE_TAG) && !is_announced() {
+                self.by_service.edit(edit, value.to_ascii_lowercase(), id);
+            }
+        }
+    }
 }
 
-/// The address of a name below `in-addr.arpa` or `ip6.arpa`.
-fn reverse_address(labels: &[&str]) -> Option<IpAddr> {
-    match labels {
-        [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse().ok().map(IpAddr::V4),
-        [digits @ .., "ip6", "arpa"] if digits.len() == 32 => {
-            let digits: String = digits.iter().rev().copied().collect();
-            let bits = u128::from_str_radix(&digits, 16).ok()?;
-            Some(IpAddr::V6(bits.into()))
+impl Counts {
+    fn edit(&mut self, edit: Edit, host: &Host) {
+        let change = |count: &mut usize| *count = if edit == Edit::Add { *count + 1 } else { *count - 1 };
+
+        change(if host.ip.is_ipv4() { &mut self.ipv4 } else { &mut self.ipv6 });
+        if host.is_unreachable {
+            change(&mut self.unreachable);
         }
-        _ => None,
     }
 }

@@ -13,6 +13,7 @@ mod routes;
 mod service_discovery;
 mod socket;
 mod status;
+mod values;
 
 use std::error::Error;
 use std::io;

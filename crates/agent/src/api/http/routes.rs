@@ -19,7 +19,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::auth::AuthError;
 use super::error::{ApiResult, ErrorDocument, bad_request, error_document};
-use super::{Context, deprecated, events, history, members, queries, service_discovery, status};
+use super::{Context, deprecated, events, history, members, queries, service_discovery, status, values};
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::support::text::{printable, quote};
 use crate::telemetry::OTHER;
@@ -63,6 +63,7 @@ pub(super) fn router() -> Router {
         .routes(routes!(service_discovery::prometheus_targets))
         .routes(routes!(service_discovery::traefik_services))
         .routes(routes!(service_discovery::render))
+        .merge(values::routes())
         .routes(routes!(status::scrape_metrics))
         .routes(routes!(deprecated::deprecated_event))
         .routes(routes!(deprecated::deprecated_query))

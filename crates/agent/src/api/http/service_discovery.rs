@@ -17,6 +17,7 @@ use crate::core::rendering::RenderError;
 use crate::model::catalog::Catalog;
 use crate::model::names::{identifier, is_hostname};
 use crate::model::node::Node;
+use crate::model::outages;
 use crate::model::selector::Selector;
 use crate::model::tags::parse_port;
 use crate::templates::TemplateError;
@@ -53,14 +54,14 @@ pub(super) async fn prometheus_targets(cx: Context, Query(query): Query<Promethe
     let catalog = complete_catalog(&cx).await?;
 
     let document = || {
-        let targets: Vec<_> = catalog.nodes().iter().filter_map(|node| endpoints.of(node)).collect();
-        let withdrawn = withdrawn(&catalog, &targets);
+        let targets: Vec<_> = catalog.nodes().filter_map(|node| endpoints.of(node)).collect();
+        let withdrawn = withdrawn(&targets);
 
         let mut groups = Vec::new();
         for Target { node, endpoint } in targets {
             let is_available = node.is_available() && !withdrawn.contains(node.name.as_str());
             if is_available || (query.all && node.status != Status::Left) {
-                let labels = labels(&catalog, node, is_available);
+                let labels = labels(node, is_available);
                 groups.push(TargetGroup { targets: vec![endpoint.to_string()], labels });
             }
         }
@@ -70,12 +71,12 @@ pub(super) async fn prometheus_targets(cx: Context, Query(query): Query<Promethe
 }
 
 /// The names of the unreachable members that leave these targets.
-fn withdrawn<'a>(catalog: &Catalog, targets: &[Target<'a>]) -> BTreeSet<&'a str> {
+fn withdrawn<'a>(targets: &[Target<'a>]) -> BTreeSet<&'a str> {
     let available = targets.iter().filter(|target| target.node.is_available());
-    catalog.outages().withdrawn(available.map(|target| target.node.name.as_str()))
+    outages::withdrawn(available.map(|target| (target.node.name.as_str(), target.node.rank())))
 }
 
-fn labels(catalog: &Catalog, node: &Node, is_available: bool) -> BTreeMap<String, String> {
+fn labels(node: &Node, is_available: bool) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
     for (key, value) in &node.tags {
         labels.insert(format!("__meta_serf_tag_{}", identifier(key)), value.clone());
@@ -85,7 +86,7 @@ fn labels(catalog: &Catalog, node: &Node, is_available: bool) -> BTreeMap<String
     labels.insert("__meta_serf_status".into(), node.status.to_string());
     labels.insert("__meta_serf_available".into(), is_available.to_string());
 
-    let is_unreachable = catalog.outages().get(&node.name).is_some();
+    let is_unreachable = node.outage.is_some();
     labels.insert("__meta_serf_unreachable".into(), is_unreachable.to_string());
     labels
 }
@@ -126,15 +127,15 @@ pub(super) async fn traefik_services(cx: Context, Query(query): Query<TraefikQue
             return Json(json!({}));
         }
 
-        let services = services.iter().map(|(name, targets)| (*name, traefik_service(&catalog, targets)));
+        let services = services.iter().map(|(name, targets)| (*name, traefik_service(targets)));
         Json(json!({"http": {"services": services.collect::<Value>()}}))
     };
     Ok(cx.expensive(document).await)
 }
 
 /// A service without available members stays, so that Traefik responds with 503 instead of 404.
-fn traefik_service(catalog: &Catalog, targets: &[Target<'_>]) -> Value {
-    let withdrawn = withdrawn(catalog, targets);
+fn traefik_service(targets: &[Target<'_>]) -> Value {
+    let withdrawn = withdrawn(targets);
 
     let mut servers = Vec::new();
     for Target { node, endpoint } in targets {

@@ -4,12 +4,13 @@ use std::fmt::Display;
 
 use serfdom::{KeyReport, Name};
 use serfdom_client::message::{
-    CONDITIONS_TAG, Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest,
-    GetCoordinateResponse, HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest, KeyResponse,
-    MembersFilteredRequest, MembersResponse, StatsResponse, TagsRequest,
+    CALL_STATUS, CONDITIONS_TAG, CallEnvelope, Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest,
+    GetCoordinateRequest, GetCoordinateResponse, HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest,
+    KeyResponse, MembersFilteredRequest, MembersResponse, StatsResponse, TagsRequest,
 };
 use serfdom_client::{Pairs, Text, reply, reply_with};
 
+use super::calls;
 use super::records::{conditions_response, member_record, utf8_pairs};
 use crate::core::catalog::Published;
 use crate::core::info::Scripts;
@@ -87,6 +88,22 @@ pub(super) fn history(core: &Core, seq: u64, request: &MembersFilteredRequest) -
             reply_with(seq, "", &body)
         }
         Err(error) => reply_with(seq, error.to_string(), &body),
+    }
+}
+
+/// Responds to the request that [`CALL_STATUS`] describes.
+pub(super) async fn call(core: &Core, seq: u64, request: MembersFilteredRequest) -> Vec<u8> {
+    let status = request.status.to_string();
+    let name = status.strip_prefix(CALL_STATUS).unwrap_or_default();
+    let body = request.tags.iter().flatten().next().map(|(body, _)| body.as_bytes());
+
+    let mut envelope = CallEnvelope::default();
+    match calls::execute(core, name, body.unwrap_or_default()).await {
+        Ok(result) => {
+            envelope.result = Some(result);
+            reply_with(seq, "", &envelope)
+        }
+        Err(error) => reply_with(seq, error, &envelope),
     }
 }
 

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_client::message::{HISTORY_STATUS, MembersFilteredRequest, MembersResponse};
+use serfdom_client::message::{CALL_STATUS, HISTORY_STATUS, MembersFilteredRequest, MembersResponse};
 use serfdom_client::{BadMessage, CloseReason, Connection, Request, Step, reply, reply_with};
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::swim::Kind;
@@ -129,6 +129,12 @@ impl Session {
             Request::Respond(request) => {
                 let payload = request.payload.unwrap_or_default();
                 outcome(seq, self.streams.received_queries().respond(request.id, payload).await)
+            }
+
+            // A call may have several steps. A task completes it even if the connection is closed.
+            Request::MembersFiltered(call) if call.status.as_bytes().starts_with(CALL_STATUS.as_bytes()) => {
+                let core = client.shared.core.clone();
+                tokio::spawn(async move { commands::call(&core, seq, call).await }).await?
             }
 
             Request::Members => return self.list_members(seq, None).await,

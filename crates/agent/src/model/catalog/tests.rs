@@ -12,7 +12,7 @@ use crate::model::testing::{catalog, member};
 use crate::model::view;
 
 fn node(status_and_tags: &str) -> Node {
-    catalog(&[format!("a 10.0.0.1 {status_and_tags}")]).nodes()[0].clone()
+    catalog(&[format!("a 10.0.0.1 {status_and_tags}")]).nodes().next().expect("a node").clone()
 }
 
 fn entry(status_and_tags: &str) -> view::Entry {
@@ -61,20 +61,28 @@ fn every_name_gets_a_valid_and_unique_hostname() {
     let members: Vec<_> = all_names.map(named).collect();
 
     let catalog = Catalog::new("a".into(), &members, false);
-    let hostnames: HashSet<_> = catalog.nodes().iter().map(|node| node.hostname.to_lowercase()).collect();
+    let hostnames: HashSet<_> = catalog.nodes().map(|node| node.hostname.to_lowercase()).collect();
     assert_eq!(hostnames.len(), members.len());
     assert!(hostnames.iter().all(|hostname| is_hostname(hostname)), "{hostnames:?}");
 
     // A derived name does not depend on other members, so deriving it takes one step.
-    let alone = |member: &[Member]| Catalog::new("a".into(), member, false).nodes()[0].hostname.clone();
+    let alone = |member: &[Member]| {
+        Catalog::new("a".into(), member, false).nodes().next().expect("a node").hostname.clone()
+    };
     let derived: HashSet<_> = members[names.len()..].chunks(1).map(alone).collect();
     assert_eq!(derived.len(), 64);
 }
 
 #[test]
 fn live_member_keeps_its_hostname_against_one_that_has_left() {
-    assert_eq!(catalog(&["Web 10.0.0.1 left", "web 10.0.0.2 alive"]).nodes()[1].hostname, "web");
-    assert_eq!(catalog(&["Web 10.0.0.1 alive", "web 10.0.0.2 left"]).nodes()[0].hostname, "Web");
+    assert_eq!(
+        catalog(&["Web 10.0.0.1 left", "web 10.0.0.2 alive"]).nodes().nth(1).expect("a node").hostname,
+        "web"
+    );
+    assert_eq!(
+        catalog(&["Web 10.0.0.1 alive", "web 10.0.0.2 left"]).nodes().next().expect("a node").hostname,
+        "Web"
+    );
 }
 
 #[test]
@@ -82,7 +90,7 @@ fn name_that_derives_to_itself_gets_a_unique_hostname() {
     let name = "EEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEEE-1e5d11fa";
     assert_eq!(derive_hostname(name.as_bytes()), name);
     let catalog = catalog(&[name.to_owned(), name.to_lowercase()].map(|name| name + " 10.0.0.1 alive"));
-    assert_eq!(catalog.nodes()[0].hostname, format!("{name}-1"));
+    assert_eq!(catalog.nodes().next().expect("a node").hostname, format!("{name}-1"));
 }
 
 /// Agents of different versions must choose the same member. The value is the test vector of XXH64.

@@ -33,9 +33,8 @@ pub(super) async fn confirm_majority(
         return Err(NoMajority::AwaitsJoin);
     }
 
-    let nodes = catalog.nodes();
-    let alive: Vec<&String> = nodes.iter().filter(|node| node.is_alive()).map(|node| &node.name).collect();
-    let failed = nodes.iter().filter(|node| node.status == Status::Failed).count();
+    let alive: Vec<&String> = catalog.nodes().filter(|node| node.is_alive()).map(|node| &node.name).collect();
+    let failed = catalog.nodes().filter(|node| node.status == Status::Failed).count();
     let needed = min.max((alive.len() + failed) / 2 + 1);
     if alive.len() < needed {
         return Err(NoMajority::TooFewAlive { found: alive.len(), needed });

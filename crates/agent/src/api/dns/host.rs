@@ -1,0 +1,76 @@
+//! A host: what one record of an answer stands for.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use domain::base::Name;
+
+use super::index::HostId;
+use crate::model::node::Node;
+use crate::model::service::{Service, WEIGHT_DEFAULT};
+
+/// The label below the domain for the instances that have an address of their own.
+pub(super) const ADDRESS_LABEL: &str = "addr";
+
+/// A live member, or an instance that is in service. A member that is drained or fails a check has its name and address,
+/// but no tag or service selects it.
+pub(super) struct Host {
+    pub(super) node: Arc<Node>,
+    /// The host of its member. A member has its own number here.
+    pub(super) member: HostId,
+    /// The target of its SRV records: `HOSTNAME.node.DOMAIN`, or `HEX.addr.DOMAIN`.
+    pub(super) name: Arc<Name<Vec<u8>>>,
+    pub(super) ip: IpAddr,
+    /// These two save a look at the node for each record.
+    pub(super) is_unreachable: bool,
+    pub(super) port: Port,
+    /// The position of its service in the node. `None` for a member.
+    pub(super) service: Option<u16>,
+}
+
+/// The port of a host.
+#[derive(Clone, Copy)]
+pub(super) enum Port {
+    /// The same for all names. A member that is not available has none.
+    Fixed(Option<u16>),
+    /// The member has named ports.
+    InTags,
+}
+
+impl Host {
+    pub(super) fn service(&self) -> Option<&Service> {
+        Some(&self.node.services[usize::from(self.service?)])
+    }
+
+    /// The port for a name that begins with `_PORT_NAME._tcp`.
+    pub(super) fn port(&self, port_name: &str) -> Option<u16> {
+        match self.port {
+            Port::Fixed(port) => port,
+            Port::InTags => self.node.port(port_name),
+        }
+    }
+
+    pub(super) fn weight(&self) -> u16 {
+        self.service().map_or(WEIGHT_DEFAULT, |service| service.weight)
+    }
+}
+
+impl Port {
+    pub(super) fn of_member(node: &Node) -> Self {
+        if !node.is_available() {
+            Self::Fixed(None)
+        } else if node.tags.keys().any(|key| key.starts_with("port_")) {
+            Self::InTags
+        } else {
+            Self::Fixed(node.port(""))
+        }
+    }
+}
+
+/// An address as a label: `0a000001` is 10.0.0.1.
+pub(super) fn address_label(ip: IpAddr) -> String {
+    match ip {
+        IpAddr::V4(ip) => format!("{:08x}", ip.to_bits()),
+        IpAddr::V6(ip) => format!("{:032x}", ip.to_bits()),
+    }
+}

@@ -1,0 +1,98 @@
+//! Finds hosts by a key, and changes one host at a time.
+
+use std::borrow::Borrow;
+use std::collections::HashMap;
+use std::hash::Hash;
+
+/// The number of a host in its zone.
+pub(super) type HostId = u32;
+
+/// Whether a host enters or leaves the indexes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Edit {
+    Add,
+    Remove,
+}
+
+/// Hosts in ascending order. One pass intersects two such lists, and a query copies one in microseconds.
+#[derive(Default)]
+pub(super) struct HostList(Vec<HostId>);
+
+impl HostList {
+    /// Adding a host twice has no effect: two tags of one member may differ only in case.
+    pub(super) fn edit(&mut self, edit: Edit, host: HostId) {
+        match (edit, self.0.binary_search(&host)) {
+            (Edit::Add, Err(position)) => self.0.insert(position, host),
+            (Edit::Remove, Ok(position)) => _ = self.0.remove(position),
+            _ => {}
+        }
+    }
+
+    pub(super) fn as_slice(&self) -> &[HostId] {
+        &self.0
+    }
+}
+
+/// A list of hosts for each key. No list is empty.
+pub(super) struct Index<K>(HashMap<K, HostList>);
+
+impl<K> Default for Index<K> {
+    fn default() -> Self {
+        Self(HashMap::new())
+    }
+}
+
+impl<K: Hash + Eq + Clone> Index<K> {
+    pub(super) fn edit(&mut self, edit: Edit, key: K, host: HostId) {
+        let list = self.0.entry(key.clone()).or_default();
+        list.edit(edit, host);
+        if list.0.is_empty() {
+            self.0.remove(&key);
+        }
+    }
+
+    pub(super) fn get<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> &[HostId]
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get(key).map_or(&[], HostList::as_slice)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// An [`Index`] with two texts as its key, both in lower case.
+#[derive(Default)]
+pub(super) struct PairIndex(HashMap<String, Index<String>>);
+
+impl PairIndex {
+    pub(super) fn edit(&mut self, edit: Edit, first: &str, second: &str, host: HostId) {
+        let first = first.to_ascii_lowercase();
+        let index = self.0.entry(first.clone()).or_default();
+        index.edit(edit, second.to_ascii_lowercase(), host);
+        if index.is_empty() {
+            self.0.remove(&first);
+        }
+    }
+
+    pub(super) fn get(&self, first: &str, second: &str) -> &[HostId] {
+        self.0.get(first).map_or(&[], |index| index.get(second))
+    }
+
+    pub(super) fn has(&self, first: &str) -> bool {
+        self.0.contains_key(first)
+    }
+}
+
+/// Keeps the hosts that are also in `others`. Both lists are sorted.
+pub(super) fn intersect(hosts: &mut Vec<HostId>, others: &[HostId]) {
+    let mut position = 0;
+    hosts.retain(|host| {
+        while position < others.len() && others[position] < *host {
+            position += 1;
+        }
+        others.get(position) == Some(host)
+    });
+}

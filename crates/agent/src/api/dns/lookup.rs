@@ -1,0 +1,193 @@
+//! The names of the zone: finds the hosts that a name stands for.
+
+use std::net::IpAddr;
+
+use domain::base::iana::OptRcode;
+
+use super::host::ADDRESS_LABEL;
+use super::index::{HostId, intersect};
+use super::zone::{NAME_SERVER, Zone};
+use crate::model::catalog::Completeness;
+use crate::model::service::SERVICE_TAG;
+
+/// What a name stands for.
+pub(super) enum Lookup<'a> {
+    /// The name is the domain.
+    Apex,
+    /// The name is that of the server itself.
+    NameServer,
+    /// The name has no records, but longer names may have some. Resolvers that ask label by label
+    /// (RFC 9156) would stop at NXDOMAIN.
+    Parent,
+    /// The members with the address of a reverse name.
+    Reverse(Vec<HostId>),
+    /// At least one host. `port_name` is empty unless the name begins with `_NAME._tcp` or `_NAME._udp`.
+    Hosts { hosts: Vec<HostId>, port_name: &'a str, order: Order },
+}
+
+/// The order of the hosts in an answer.
+#[derive(Clone, Copy)]
+pub(super) enum Order {
+    Random,
+    NearestFirst,
+}
+
+impl Lookup<'_> {
+    /// `None` without a host.
+    fn of(hosts: Vec<HostId>, order: Order) -> Option<Self> {
+        if hosts.is_empty() { None } else { Some(Self::Hosts { hosts, port_name: "", order }) }
+    }
+}
+
+/// Finds a name by its labels in lower case, without the root label. The error is the response code.
+pub(super) fn lookup<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, OptRcode> {
+    let Some(below) = strip_domain(zone, labels) else { return lookup_reverse(zone, labels) };
+
+    // NXDOMAIN or a short list would make a proxy drop its servers while its agent restarts.
+    let is_service = matches!(below.last(), Some(&SERVICE_TAG | &ADDRESS_LABEL));
+    if is_service && zone.catalog.completeness() != Completeness::Complete {
+        return Err(OptRcode::SERVFAIL);
+    }
+
+    let found = match below {
+        [] => return Ok(Lookup::Apex),
+        [NAME_SERVER] => return Ok(Lookup::NameServer),
+        ["_tcp" | "_udp", rest @ ..] => find_with_port(zone, rest, "").map(|_| Lookup::Parent),
+        [name, "_tcp" | "_udp", rest @ ..] if name.starts_with('_') => find_with_port(zone, rest, &name[1..]),
+        labels => find(zone, labels),
+    };
+
+    match found {
+        Some(found) => Ok(found),
+        None if zone.catalog.awaits_join() => Err(OptRcode::SERVFAIL),
+        None => Err(OptRcode::NXDOMAIN),
+    }
+}
+
+/// The labels before the domain. `None` if the name is outside the domain.
+fn strip_domain<'l, 'a>(zone: &Zone, labels: &'l [&'a str]) -> Option<&'l [&'a str]> {
+    // The count includes the root label.
+    let domain_start = labels.len().saturating_sub(zone.apex.label_count() - 1);
+    let (below, domain) = labels.split_at(domain_start);
+
+    let apex = zone.apex.iter().filter(|label| !label.is_root()).map(|label| label.as_slice());
+    let domain = domain.iter().map(|label| label.as_bytes());
+    if apex.eq(domain) { Some(below) } else { None }
+}
+
+/// Finds a name outside the domain. Only the reverse names of members exist there.
+fn lookup_reverse<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
+    let ip = reverse_address(labels).ok_or(OptRcode::REFUSED)?;
+    match zone.indexes.by_ip.get(&ip) {
+        [] => Err(OptRcode::REFUSED),
+        hosts => Ok(Lookup::Reverse(hosts.to_vec())),
+    }
+}
+
+/// Finds the labels after `_PORT_NAME._tcp`.
+fn find_with_port<'a>(zone: &Zone, labels: &[&str], port_name: &'a str) -> Option<Lookup<'a>> {
+    // In `_web._tcp.service`, the name of the port is also that of the service (RFC 2782).
+    let of_service = if labels == [SERVICE_TAG] { find_service(zone, port_name, &[]) } else { None };
+
+    match of_service.or_else(|| find(zone, labels))? {
+        Lookup::Hosts { hosts, .. } if labels.last() == Some(&"node") && !is_available(zone, &hosts) => None,
+        Lookup::Hosts { hosts, order, .. } => Some(Lookup::Hosts { hosts, port_name, order }),
+        other => Some(other),
+    }
+}
+
+fn is_available(zone: &Zone, members: &[HostId]) -> bool {
+    members.iter().all(|&member| zone.host(member).node.is_available())
+}
+
+/// Finds the labels before the domain. If they do not exist, no longer name does (RFC 8020).
+fn find<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
+    let indexes = &zone.indexes;
+    match labels {
+        ["node"] => Some(Lookup::Parent),
+        [name @ .., "node"] => {
+            let name = name.join(".");
+            let parent = || (!indexes.by_parent.get(&name).is_empty()).then_some(Lookup::Parent);
+            Lookup::of(indexes.by_name.get(&name).to_vec(), Order::Random).or_else(parent)
+        }
+        _ if zone.catalog.awaits_join() => None,
+        [SERVICE_TAG] if !indexes.by_service.is_empty() => Some(Lookup::Parent),
+        [rest @ .., name, SERVICE_TAG] => find_service(zone, name, rest),
+        [ADDRESS_LABEL] if !indexes.by_address.is_empty() => Some(Lookup::Parent),
+        [label, ADDRESS_LABEL] if !indexes.by_address.get(*label).is_empty() => {
+            Lookup::of(indexes.by_address.get(*label).to_vec(), Order::Random)
+        }
+        labels => find_by_tags(zone, labels, |pairs| with_tags(zone, pairs)),
+    }
+}
+
+/// Finds `[nearest.][TAG.][VALUE.KEY.]...` before `NAME.service`. The pairs are tags of the members.
+fn find_service<'a>(zone: &Zone, name: &str, labels: &[&str]) -> Option<Lookup<'a>> {
+    let indexes = &zone.indexes;
+    let with_service_tag = |tag, pairs, order| {
+        Lookup::of(on_members_with(zone, indexes.by_service_tag.get(name, tag), pairs), order)
+    };
+
+    let tagged = match labels {
+        ["nearest", tag, pairs @ ..] if pairs.len() % 2 == 0 => {
+            with_service_tag(tag, pairs, Order::NearestFirst)
+        }
+        [tag, pairs @ ..] if pairs.len() % 2 == 0 && *tag != "nearest" => {
+            with_service_tag(tag, pairs, Order::Random)
+        }
+        _ => None,
+    };
+    tagged.or_else(|| {
+        find_by_tags(zone, labels, |pairs| on_members_with(zone, indexes.by_service.get(name), pairs))
+    })
+}
+
+/// Finds `[nearest.][VALUE.KEY.]...`. `select` returns the hosts for the pairs.
+fn find_by_tags<'a>(
+    zone: &Zone,
+    labels: &[&str],
+    select: impl Fn(&[&str]) -> Vec<HostId>,
+) -> Option<Lookup<'a>> {
+    match labels {
+        pairs if pairs.len() % 2 == 0 => Lookup::of(select(pairs), Order::Random),
+        ["nearest", pairs @ ..] => Lookup::of(select(pairs), Order::NearestFirst),
+        [key, pairs @ ..] if zone.indexes.by_tag.has(key) && !select(pairs).is_empty() => {
+            Some(Lookup::Parent)
+        }
+        _ => None,
+    }
+}
+
+/// The available members that have all of these tags, each given as value and key.
+fn with_tags(zone: &Zone, pairs: &[&str]) -> Vec<HostId> {
+    let mut lists = pairs.chunks_exact(2).map(|pair| zone.indexes.by_tag.get(pair[1], pair[0]));
+
+    let mut hosts = lists.next().unwrap_or(zone.indexes.available.as_slice()).to_vec();
+    for list in lists {
+        intersect(&mut hosts, list);
+    }
+    hosts
+}
+
+/// The hosts whose member has all of these tags.
+fn on_members_with(zone: &Zone, hosts: &[HostId], pairs: &[&str]) -> Vec<HostId> {
+    let mut hosts = hosts.to_vec();
+    if !pairs.is_empty() {
+        let members = with_tags(zone, pairs);
+        hosts.retain(|&id| members.binary_search(&zone.host(id).member).is_ok());
+    }
+    hosts
+}
+
+/// The address of a name below `in-addr.arpa` or `ip6.arpa`.
+fn reverse_address(labels: &[&str]) -> Option<IpAddr> {
+    match labels {
+        [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse().ok().map(IpAddr::V4),
+        [digits @ .., "ip6", "arpa"] if digits.len() == 32 => {
+            let digits: String = digits.iter().rev().copied().collect();
+            let bits = u128::from_str_radix(&digits, 16).ok()?;
+            Some(IpAddr::V6(bits.into()))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,7 @@
+//! Shared values.
+
+use utoipa_axum::router::OpenApiRouter;
+
+pub(super) fn routes() -> OpenApiRouter {
+    OpenApiRouter::new()
+}

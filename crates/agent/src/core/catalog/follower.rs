@@ -1,0 +1,83 @@
+//! Applies the changes of members to the catalog.
+
+use std::sync::Arc;
+
+use serfdom::{MemberUpdate, MemberUpdates, Serf};
+
+use super::warnings::Warnings;
+use crate::model::catalog::{Catalog, Completeness, Editor};
+use crate::model::node::Node;
+use crate::model::outages::Outage;
+use crate::model::service::announcement::Announcement;
+
+/// The members of one step. A step then takes about a millisecond.
+const STEP: usize = 64;
+
+/// A catalog, and its position in the changes of the node.
+pub(super) struct Follower {
+    updates: MemberUpdates,
+    editor: Editor,
+    warnings: Warnings,
+    /// The catalog after the last step.
+    latest: Arc<Catalog>,
+}
+
+impl Follower {
+    pub(super) fn new(serf: &Serf, warnings: Warnings) -> Self {
+        let mut editor = Editor::new(serf.name().to_string());
+        Self { updates: serf.member_updates(), latest: editor.catalog(), editor, warnings }
+    }
+
+    pub(super) fn updates(&self) -> &MemberUpdates {
+        &self.updates
+    }
+
+    /// Applies some changes. Returns the catalog if no more are waiting. `completeness` must be read before the call.
+    pub(super) fn step(&mut self, completeness: Completeness) -> Option<Arc<Catalog>> {
+        let updates = self.updates.take(STEP);
+        let is_last = updates.len() < STEP;
+        if updates.is_empty() && completeness == self.latest.completeness() {
+            return Some(self.latest.clone());
+        }
+
+        for update in updates {
+            self.apply(update);
+        }
+        self.editor.set_completeness(completeness);
+
+        let catalog = self.editor.catalog();
+        self.examine_changes(&catalog);
+        self.latest = catalog.clone();
+        is_last.then_some(catalog)
+    }
+
+    fn apply(&mut self, update: MemberUpdate) {
+        let Some(mut node) = update.member.as_ref().and_then(Node::of) else {
+            self.warnings.set_announcement(&update.name, &[]);
+            return self.editor.remove(&update.name);
+        };
+
+        let (announcement, problems) = Announcement::decode(&update.state);
+        self.warnings.set_announcement(&update.name, if node.is_alive() { &problems } else { &[] });
+
+        if !update.is_silent {
+            node.outage = update.condition.as_ref().and_then(Outage::of).map(Box::new);
+        }
+        self.editor.insert(node.with_announcement(announcement));
+    }
+
+    fn examine_changes(&mut self, catalog: &Catalog) {
+        let changes = catalog.changes_since(&self.latest);
+
+        for &slot in &changes {
+            if let Some(old) = self.latest.at(slot)
+                && catalog.at(slot).is_none_or(|new| new.id != old.id)
+            {
+                self.warnings.set_node(&old.id, None);
+            }
+        }
+        for node in changes.into_iter().filter_map(|slot| catalog.at(slot)) {
+            self.warnings.set_node(&node.id, Some(node));
+        }
+    }
+}

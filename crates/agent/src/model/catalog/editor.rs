@@ -1,0 +1,121 @@
+//! Changes a catalog one member at a time.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use serfdom::Name;
+
+use super::slots::Slot;
+use super::{Catalog, Completeness};
+use crate::model::names::{Candidate, hostname_of, make_unique, stable_hash};
+use crate::model::node::Node;
+
+/// The latest catalog, and what only its changes need.
+#[derive(Debug)]
+pub(crate) struct Editor {
+    catalog: Arc<Catalog>,
+    free_slots: Vec<Slot>,
+    /// The number of members that want each host name, by its hash.
+    claims: HashMap<u64, usize>,
+    /// The number of claims beyond the first of each host name. It is almost always 0.
+    conflicts: usize,
+    /// Whether a change may have affected the host names of other members.
+    must_rename: bool,
+}
+
+impl Editor {
+    pub(crate) fn new(local: String) -> Self {
+        Self {
+            catalog: Arc::new(Catalog::empty(local)),
+            free_slots: Vec::new(),
+            claims: HashMap::new(),
+            conflicts: 0,
+            must_rename: false,
+        }
+    }
+
+    /// The catalog with all changes so far. It is the same `Arc` until the next change.
+    pub(crate) fn catalog(&mut self) -> Arc<Catalog> {
+        if self.must_rename {
+            self.must_rename = false;
+            self.make_hostnames_unique();
+        }
+        self.catalog.clone()
+    }
+
+    pub(crate) fn set_completeness(&mut self, completeness: Completeness) {
+        if self.catalog.completeness != completeness {
+            Arc::make_mut(&mut self.catalog).completeness = completeness;
+        }
+    }
+
+    /// Adds or replaces a node.
+    pub(crate) fn insert(&mut self, mut node: Node) {
+        let position = match self.catalog.position(&node.id) {
+            Ok(position) => position,
+            Err(position) => return self.add(position, node),
+        };
+
+        let slot = self.catalog.order[position];
+        let old = self.catalog.node(slot);
+        node.hostname.clone_from(&old.hostname);
+        if *old == node {
+            return;
+        }
+
+        // A live member has the first right to its host name.
+        self.must_rename |= self.conflicts > 0 && old.is_alive() != node.is_alive();
+        Arc::make_mut(&mut self.catalog).slots.set(slot, Some(Arc::new(node)));
+    }
+
+    fn add(&mut self, position: usize, node: Node) {
+        let claims = self.claims.entry(claim(&node.id)).or_default();
+        self.conflicts += usize::from(*claims > 0);
+        *claims += 1;
+        self.must_rename |= self.conflicts > 0;
+
+        let catalog = Arc::make_mut(&mut self.catalog);
+        let slot = self.free_slots.pop().unwrap_or(catalog.order.len() as Slot);
+        catalog.slots.set(slot, Some(Arc::new(node)));
+        Arc::make_mut(&mut catalog.order).insert(position, slot);
+    }
+
+    /// Removes a node, if it exists.
+    pub(crate) fn remove(&mut self, id: &Name) {
+        let Ok(position) = self.catalog.position(id) else { return };
+
+        self.must_rename |= self.conflicts > 0;
+        let claim = claim(id);
+        if let Some(claims) = self.claims.remove(&claim).filter(|claims| *claims > 1) {
+            self.claims.insert(claim, claims - 1);
+            self.conflicts -= 1;
+        }
+
+        let catalog = Arc::make_mut(&mut self.catalog);
+        let slot = Arc::make_mut(&mut catalog.order).remove(position);
+        catalog.slots.set(slot, None);
+        self.free_slots.push(slot);
+    }
+
+    /// Reads all nodes, so it runs only while two names differ in nothing but their case.
+    fn make_hostnames_unique(&mut self) {
+        let before = self.catalog.clone();
+        let mut hostnames: Vec<_> = before.nodes().map(|node| hostname_of(node.id.as_bytes())).collect();
+        let candidates = before.nodes().zip(&mut hostnames);
+        make_unique(
+            candidates.map(|(node, hostname)| Candidate { is_alive: node.is_alive(), hostname }).collect(),
+        );
+
+        for (&slot, hostname) in before.order.iter().zip(hostnames) {
+            let mut node = before.node(slot).clone();
+            if node.hostname != hostname {
+                node.hostname = hostname;
+                Arc::make_mut(&mut self.catalog).slots.set(slot, Some(Arc::new(node)));
+            }
+        }
+    }
+}
+
+fn claim(id: &Name) -> u64 {
+    stable_hash(&[hostname_of(id.as_bytes()).to_ascii_lowercase().as_bytes()])
+}

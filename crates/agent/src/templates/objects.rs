@@ -1,0 +1,120 @@
+//! Members and instances as a template sees them.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use minijinja::Value;
+use minijinja::value::{Enumerator, Object};
+
+use super::snapshot::{InstanceRow, MemberRow};
+use crate::model::outages::Outage;
+use crate::model::service::Service;
+use crate::model::tags::parse_port;
+use crate::model::view::Entry;
+use crate::support::text::printable;
+use crate::support::time_text::rfc3339;
+
+#[derive(Clone, Debug)]
+pub(super) struct Member {
+    pub(super) entry: Entry,
+    pub(super) is_available: bool,
+    pub(super) outage: Option<Outage>,
+    rtt: Option<Duration>,
+    /// The tags are converted once, because nested loops read them very often.
+    tags: OnceLock<Value>,
+}
+
+#[derive(Debug)]
+pub(super) struct Instance {
+    member: Arc<Member>,
+    service: Service,
+    status: String,
+    is_available: bool,
+}
+
+impl Member {
+    pub(super) fn new(MemberRow { entry, outage }: MemberRow, rtt: Option<Duration>) -> Arc<Self> {
+        Arc::new(Self { is_available: entry.is_available(), entry, outage, rtt, tags: OnceLock::new() })
+    }
+}
+
+impl Instance {
+    pub(super) fn new(row: InstanceRow, rtt: Option<Duration>) -> Self {
+        let InstanceRow { member, service, status, is_available } = row;
+        Self { member: Member::new(member, rtt), service, status, is_available }
+    }
+}
+
+/// The round-trip time to a member, or to the member of an instance.
+pub(super) fn round_trip_to(value: &Value) -> Option<Duration> {
+    match value.downcast_object_ref::<Instance>() {
+        Some(instance) => instance.member.rtt,
+        None => value.downcast_object_ref::<Member>()?.rtt,
+    }
+}
+
+/// Whether [`round_trip_to`] applies to a value.
+pub(super) fn is_on_a_member(value: &Value) -> bool {
+    value.downcast_object_ref::<Instance>().is_some() || value.downcast_object_ref::<Member>().is_some()
+}
+
+impl Object for Member {
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        let entry = &self.entry;
+        let endpoint = |port| SocketAddr::new(entry.ip, port).to_string();
+        Some(match key.as_str()? {
+            "name" => entry.name.as_str().into(),
+            "hostname" => entry.hostname.as_str().into(),
+            "addr" => entry.ip.to_string().into(),
+            "status" => entry.status.as_str().into(),
+            "available" => self.is_available.into(),
+            "unreachable" => self.outage.is_some().into(),
+            "unreachable_since" => rfc3339(self.outage.as_ref()?.rank.since).into(),
+            "unreachable_reason" => printable(&self.outage.as_ref()?.reason).into(),
+            "tags" => self.tags.get_or_init(|| Value::from_pairs(&entry.tags)).clone(),
+            "endpoint" => endpoint(parse_port(entry.tags.get("port")?)?).into(),
+            key => endpoint(entry.port(key.strip_prefix("endpoint_")?)?).into(),
+        })
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        Enumerator::Str(&["name", "hostname", "addr", "status", "available", "tags"])
+    }
+}
+
+impl Object for Instance {
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        let service = &self.service;
+        let ip = service.address.unwrap_or(self.member.entry.ip);
+        Some(match key.as_str()? {
+            "name" => service.name.to_ascii_lowercase().into(),
+            "id" => service.id.as_str().into(),
+            "node" => Value::from_dyn_object(self.member.clone()),
+            "addr" => ip.to_string().into(),
+            "port" => service.port.into(),
+            "endpoint" => SocketAddr::new(ip, service.port).to_string().into(),
+            "weight" => service.weight.into(),
+            "tags" => service.tags.iter().map(String::as_str).collect(),
+            "meta" => Value::from_pairs(service.meta.iter()),
+            "status" => self.status.as_str().into(),
+            "available" => self.is_available.into(),
+            _ => return None,
+        })
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        Enumerator::Str(&[
+            "name",
+            "id",
+            "node",
+            "addr",
+            "port",
+            "weight",
+            "tags",
+            "meta",
+            "status",
+            "available",
+        ])
+    }
+}

@@ -1,0 +1,212 @@
+//! The cluster of one rendering. The engine asks it only for what the template uses.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serfdom::{Serf, SharedValue};
+
+use crate::model::catalog::{AWAITS_SERVICES, Catalog, Completeness};
+use crate::model::node::Node;
+use crate::model::outages::{Outage, Outages, withdrawn};
+use crate::model::selector::Selector;
+use crate::model::service::announcement::Announcement;
+use crate::model::service::instance::Instance;
+use crate::model::service::{SERVICE_TAG, Service};
+use crate::model::view::{self, Entry};
+
+/// Members, services and shared values at one time. [`Cluster::snapshot`](super::Cluster::snapshot) returns it.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Snapshot")]
+pub struct Snapshot {
+    catalog: Arc<Catalog>,
+    /// Why the services cannot be listed.
+    services_error: Option<String>,
+    values: Values,
+}
+
+#[derive(Clone)]
+enum Values {
+    /// Each key is read when the template uses it.
+    Node(Serf),
+    Copy(Arc<SharedState>),
+}
+
+/// The services and the shared values that an agent has sent. Each is an error if the agent could not tell.
+#[derive(Clone, derive_more::Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[debug("SharedState")]
+pub struct SharedState {
+    /// By the name of the member.
+    pub(crate) announcements: Result<BTreeMap<String, Announcement>, String>,
+    pub(crate) values: Result<BTreeMap<String, Text>, String>,
+}
+
+/// A shared value. `None` if it is not UTF-8.
+pub(crate) type Text = Option<String>;
+
+/// What a function of a template needs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+pub(super) enum Query {
+    Members,
+    Instances { name: Option<String>, tag: Option<String>, only_available: bool },
+    Value { key: String },
+    Values { prefix: String },
+}
+
+/// One item of the answer to a query.
+#[derive(Deserialize, Serialize)]
+pub(super) enum Row {
+    Member(MemberRow),
+    Instance(Box<InstanceRow>),
+    Value(String, Text),
+}
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct MemberRow {
+    pub(super) entry: Entry,
+    pub(super) outage: Option<Outage>,
+}
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct InstanceRow {
+    pub(super) member: MemberRow,
+    pub(super) service: Service,
+    pub(super) status: String,
+    pub(super) is_available: bool,
+}
+
+impl Snapshot {
+    /// A cluster without shared values, whose only services are those of the tags `service` and `port`.
+    #[must_use]
+    pub fn new(members: &view::Catalog, outages: &Outages) -> Self {
+        let state = SharedState { announcements: Ok(BTreeMap::new()), values: Ok(BTreeMap::new()) };
+        Self::with_state(members, outages, Arc::new(state))
+    }
+
+    /// A cluster with the services and values of [`remote::shared_state`](crate::remote::shared_state).
+    #[must_use]
+    pub fn with_state(members: &view::Catalog, outages: &Outages, state: Arc<SharedState>) -> Self {
+        let node = |entry: &Entry| {
+            let announcement = state.announcements.as_ref().ok().and_then(|all| all.get(&entry.name));
+            let mut node = entry.to_node().with_announcement(announcement.cloned().unwrap_or_default());
+            node.outage = outages.get(&entry.name).cloned().map(Box::new);
+            node
+        };
+
+        let nodes = members.entries.iter().map(node);
+        Self {
+            catalog: Catalog::of_nodes(members.local.clone(), nodes, members.awaits_join),
+            services_error: state.announcements.as_ref().err().cloned(),
+            values: Values::Copy(state),
+        }
+    }
+
+    pub(crate) fn of_node(catalog: Arc<Catalog>, serf: Serf) -> Self {
+        // Before the join, only a missing file is written. It gets the local services, as it gets the local member.
+        let lacks_services = catalog.completeness() == Completeness::AwaitsServices;
+        let services_error = lacks_services.then(|| AWAITS_SERVICES.to_owned());
+        Self { catalog, services_error, values: Values::Node(serf) }
+    }
+
+    pub(super) fn local_name(&self) -> &str {
+        self.catalog.local_name()
+    }
+
+    pub(super) fn local_member(&self) -> Option<MemberRow> {
+        self.catalog.local_node().map(MemberRow::of)
+    }
+
+    /// The number of available members for an item of `needs`. With `service=NAME`, each instance counts.
+    pub(super) fn count(&self, selector: &Selector) -> usize {
+        let mut others = selector.clone();
+        let name = others.0.remove(SERVICE_TAG).unwrap_or_default();
+
+        let instances =
+            self.catalog.instances(|node, service| service.has_name(&name) && others.matches(&node.tags));
+        let has_no_instance = |node: &&Node| !node.services.iter().any(|service| service.has_name(&name));
+        let members: Vec<_> = self.catalog.available(selector).filter(has_no_instance).collect();
+        let withdrawn = withdrawn(members.iter().map(|node| (&node.name, node.rank())));
+
+        instances.iter().filter(|instance| instance.is_available()).count() + members.len() - withdrawn.len()
+    }
+
+    /// Passes the rows of an answer to `send` one by one, so that a large cluster is never copied as a whole.
+    pub(super) fn answer(&self, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), String> {
+        match query {
+            Query::Members => self.catalog.nodes().for_each(|node| send(Row::Member(MemberRow::of(node)))),
+            Query::Instances { name, tag, only_available } => {
+                if let Some(error) = &self.services_error {
+                    return Err(error.clone());
+                }
+                let instances = self.catalog.instances(|_, service| {
+                    name.as_ref().is_none_or(|name| service.has_name(name))
+                        && tag.as_ref().is_none_or(|tag| service.has_tag(tag))
+                });
+                for instance in instances.iter().filter(|instance| !only_available || instance.is_available())
+                {
+                    send(Row::Instance(Box::new(InstanceRow::of(instance))));
+                }
+            }
+            Query::Value { key } => {
+                if let Some(text) = self.values.get(key)? {
+                    send(Row::Value(key.clone(), text));
+                }
+            }
+            Query::Values { prefix } => {
+                self.values.list(prefix)?.into_iter().for_each(|(key, text)| send(Row::Value(key, text)));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Values {
+    fn get(&self, key: &str) -> Result<Option<Text>, String> {
+        match self {
+            Self::Node(serf) => {
+                let value = serf.values().get(key).map_err(|error| error.to_string())?;
+                Ok(value.as_ref().map(text_of))
+            }
+            Self::Copy(state) => Ok(state.values.as_ref().map_err(String::clone)?.get(key).cloned()),
+        }
+    }
+
+    fn list(&self, prefix: &str) -> Result<BTreeMap<String, Text>, String> {
+        match self {
+            Self::Node(serf) => list_values(serf, prefix),
+            Self::Copy(state) => {
+                let all = state.values.as_ref().map_err(String::clone)?;
+                let selected = all.iter().filter(|(key, _)| key.starts_with(prefix));
+                Ok(selected.map(|(key, text)| (key.clone(), text.clone())).collect())
+            }
+        }
+    }
+}
+
+/// The shared values of a node whose keys have this prefix.
+pub(crate) fn list_values(serf: &Serf, prefix: &str) -> Result<BTreeMap<String, Text>, String> {
+    let values = serf.values().list(prefix).map_err(|error| error.to_string())?;
+    Ok(values.into_iter().map(|value| (value.key.clone(), text_of(&value))).collect())
+}
+
+fn text_of(value: &SharedValue) -> Text {
+    value.text().map(str::to_owned)
+}
+
+impl MemberRow {
+    fn of(node: &Node) -> Self {
+        Self { entry: Entry::of_node(node), outage: node.outage.as_deref().cloned() }
+    }
+}
+
+impl InstanceRow {
+    fn of(instance: &Instance<'_>) -> Self {
+        Self {
+            member: MemberRow::of(instance.node),
+            // Templates do not show the checks.
+            service: Service { checks: Box::default(), ..instance.service.clone() },
+            status: instance.status().as_str().to_owned(),
+            is_available: instance.is_available(),
+        }
+    }
+}
