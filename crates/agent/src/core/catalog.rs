@@ -101,7 +101,7 @@ impl LiveCatalog {
 
     /// The members of [`Self::complete`].
     pub(crate) async fn complete_members(&self) -> Result<Published, Incomplete> {
-        self.wait_for_members().await;
+        self.settling.wait().await;
         if self.awaits_members() { Err(Incomplete::Members) } else { Ok(self.published_members()) }
     }
 
@@ -114,21 +114,21 @@ impl LiveCatalog {
         }
     }
 
-    /// Waits for the short time after the start in which the member list only seems complete. A client then
-    /// receives a late answer instead of a short list or an error.
-    async fn wait_for_members(&self) {
-        self.settling.wait().await;
+    /// Like [`Self::current`], after [`Self::wait_until_settled`].
+    pub(crate) async fn settled(&self) -> Arc<Catalog> {
+        self.wait_until_settled().await;
+        self.current().await
     }
 
-    /// Like [`Self::current`], but first waits for the members and their services, if they will arrive in a moment.
-    pub(crate) async fn settled(&self) -> Arc<Catalog> {
-        self.wait_for_members().await;
+    /// Waits for the short time after the start in which the member list only seems complete, and then for the state of
+    /// the cluster. A client receives a late answer instead of a short list or an error. This builds no catalog.
+    pub(crate) async fn wait_until_settled(&self) {
+        self.settling.wait().await;
 
         if self.completeness() == Completeness::AwaitsServices {
             let deadline = *self.services_deadline.get_or_init(|| Instant::now() + SERVICES_WAIT);
             let _ = timeout_at(deadline, self.serf.caught_up()).await;
         }
-        self.current().await
     }
 
     /// Waits for the first change after this call. Call it before reading the catalog, so that no change is missed.
