@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use minijinja::ErrorKind::{InvalidOperation, UndefinedError};
-use minijinja::value::{Kwargs, Rest, ValueKind};
+use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs};
 use minijinja::{Error, State, Value};
 use serde::{Deserialize, Serialize};
 
@@ -50,8 +50,8 @@ pub(super) fn context(Input { local, node, round_trips }: Input, ask: Ask) -> Va
     };
     let services = |only_available| {
         let functions = functions.clone();
-        Value::from_function(move |state: &State<'_, '_>, name: Rest<Value>| {
-            functions.instances(state, &name, only_available)
+        Value::from_function(move |state: &State<'_, '_>, arguments: Rest<ValueOrKwargs>| {
+            functions.instances(state, &arguments.into_values(), only_available)
         })
     };
     let (for_key, for_prefix) = (functions.clone(), functions.clone());

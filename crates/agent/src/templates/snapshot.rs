@@ -102,9 +102,7 @@ impl Snapshot {
     }
 
     pub(crate) fn of_node(catalog: Arc<Catalog>, serf: Serf) -> Self {
-        // Before the join, only a missing file is written. It gets the local services, as it gets the local member.
-        let lacks_services = catalog.completeness() == Completeness::AwaitsServices;
-        let services_error = lacks_services.then(|| AWAITS_SERVICES.to_owned());
+        let services_error = check_services(&catalog).err();
         Self { catalog, services_error, values: Values::Node(serf) }
     }
 
@@ -181,6 +179,21 @@ impl Values {
             }
         }
     }
+}
+
+/// Before the join, only a missing file is written. It gets the local services, as it gets the local member.
+fn check_services(catalog: &Catalog) -> Result<(), String> {
+    if catalog.completeness() == Completeness::AwaitsServices {
+        Err(AWAITS_SERVICES.to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+/// The announcements of all members. Errors of checks are left out, because their changes concern no template.
+pub(crate) fn list_announcements(catalog: &Catalog) -> Result<BTreeMap<String, Announcement>, String> {
+    check_services(catalog)?;
+    Ok(catalog.nodes().map(|node| (node.name.clone(), node.announcement().without_errors())).collect())
 }
 
 /// The shared values of a node whose keys have this prefix.

@@ -1,34 +1,37 @@
-//! `serf render`: renders a template from the members of an agent, once or after each change.
+//! `serf render`: renders a template from the cluster of an agent, once or after each change.
 
 use std::sync::Arc;
 
 use serfdom_agent::catalog::{Catalog, Outages, RoundTrips};
 use serfdom_agent::platform::{Signal, SignalKind};
-use serfdom_agent::templates::{Cluster, Template, TemplateSettings, follow, update};
+use serfdom_agent::remote::shared_state;
+use serfdom_agent::templates::{Cluster, SharedState, Snapshot, Template, TemplateSettings, follow, update};
 use tokio::sync::watch;
 
-use super::catalog::{self, require_complete};
+use super::catalog::{request_catalog, require_complete};
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "render",
     synopsis: "Keep a file up to date from a template",
     usage: "[options] FILE",
-    about: "Render the Jinja template in FILE from the members of the cluster. Without -to, print the result. With \
-        -to, keep that file up to date until interrupted. The agent may also be one of HashiCorp's Serf.\n\
+    about: "Render the Jinja template in FILE from the members, services and shared values of the cluster. Without \
+        -to, print the result. With -to, keep that file up to date until interrupted. For members, the agent may also \
+        be one of HashiCorp's Serf.\n\
         The file is replaced atomically where possible, and only if it has changed, -needs is met and -check accepts it. It stays as \
         it is while the agent cannot be reached. SIGHUP makes the command read FILE again.",
     #[rustfmt::skip]
     flags: &[
         Flag::text("to", "PATH").help("Write the result to this file."),
         Flag::list("needs", "TAGS:N")
-            .help("Keep the old file while fewer than N available members have these tags, as in role=web:2."),
+            .help("Keep the old file while fewer than N available members have these tags, as in role=web:2. \
+                With service=NAME, count the instances of that service."),
         Flag::text("check", "SCRIPT")
             .help("Run this shell command on the new file, whose path is in $SERF_FILE. Keep the old file if it \
                 fails."),
         Flag::text("then", "SCRIPT").help("Run this shell command after the file has changed. Repeat it if it fails."),
         Flag::duration("wait").or("500ms")
-            .help("Update the file when the members have not changed for this long. Up to 500ms, a change of \
+            .help("Update the file when the cluster has not changed for this long. Up to 500ms, a change of \
                 reachability ends the wait."),
         Flag::duration("wait-max").or("5s").help("Delay an update for at most this long."),
         Flag::duration("timeout").or("30s").help("Kill -check and -then after this time."),
@@ -59,8 +62,8 @@ const POLL_FACTOR: u32 = 20;
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let template = load(flags)?;
     let client = connect(flags).await?;
-    let (catalog, outages) = request_catalog(&client).await?;
-    let latest = Latest { client, catalog: Arc::new(catalog), outages, reachability_changes: 0 };
+    let data = request_data(&client, &template).await?;
+    let latest = Latest { client, data: Arc::new(data), reachability_changes: 0 };
     let agent = RemoteAgent(watch::Sender::new(latest));
     if flags.is_on("dry") || flags.text("to").is_empty() {
         require_complete(&agent.catalog())?;
@@ -91,7 +94,7 @@ async fn write(mut group: [Template; 1], agent: &RemoteAgent, flags: &Flags, out
         });
         let poll_until_hangup = async {
             tokio::select! {
-                () = agent.poll(flags, changed) => {}
+                () = agent.poll(flags, &group[0], changed) => {}
                 _ = hangup.recv() => {}
             }
         };
@@ -100,6 +103,7 @@ async fn write(mut group: [Template; 1], agent: &RemoteAgent, flags: &Flags, out
             Err(Failure::Message(error)) => log_error(&format!("{error}; keeping the old template")),
             template => group = [template?],
         }
+        agent.refresh_state(&group[0]).await;
     }
 }
 
@@ -129,67 +133,90 @@ fn log_error(text: &str) {
     error_line(&with_time(text));
 }
 
-async fn request_catalog(client: &Client) -> Result<(Catalog, Outages)> {
-    let request = async { catalog::request_catalog(client, node_name(client).await?.to_string()).await };
+/// Requests what the template may use.
+async fn request_data(client: &Client, template: &Template) -> Result<Data> {
+    let request = async {
+        let (catalog, outages) = request_catalog(client, node_name(client).await?.to_string()).await?;
+        let state =
+            shared_state(client, template).await.map_err(failed("Error retrieving services and values"))?;
+        Ok(Data { catalog: Arc::new(catalog), outages, state: Arc::new(state) })
+    };
     let result = timeout(TIMEOUT, request).await;
     result.map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))?
 }
 
 struct RemoteAgent(watch::Sender<Latest>);
 
-/// The connection to an agent, and its latest members.
+/// The connection to an agent, and its latest data.
 #[derive(Clone)]
 struct Latest {
     client: Client,
-    catalog: Arc<Catalog>,
-    outages: Outages,
+    data: Arc<Data>,
     reachability_changes: u64,
 }
 
+#[derive(Clone, PartialEq)]
+struct Data {
+    catalog: Arc<Catalog>,
+    outages: Outages,
+    state: Arc<SharedState>,
+}
+
 impl RemoteAgent {
-    /// Requests the members again and again, and reports each change. Reconnects after an error.
-    async fn poll(&self, flags: &Flags, changed: watch::Sender<()>) {
+    /// Requests the data again and again, and reports each change. Reconnects after an error.
+    async fn poll(&self, flags: &Flags, template: &Template, changed: watch::Sender<()>) {
         let mut pause = POLL_INTERVAL;
         loop {
             sleep(pause).await;
             let old = self.0.borrow().clone();
             let (mut client, start) = (old.client, Instant::now());
-            let ((mut catalog, outages), has_reconnected) = match request_catalog(&client).await {
-                Ok(catalog) => {
+            let (mut data, has_reconnected) = match request_data(&client, template).await {
+                Ok(data) => {
                     pause = (start.elapsed() * POLL_FACTOR).clamp(POLL_INTERVAL, TIMEOUT);
-                    (catalog, false)
+                    (data, false)
                 }
-                Err(_) => (recover(flags, &mut client).await, true),
+                Err(_) => (recover(flags, template, &mut client).await, true),
             };
             // An agent that leaves must not remove its node from the file.
-            if catalog.local_entry().is_some_and(|local| local.status != "alive") {
+            if data.catalog.local_entry().is_some_and(|local| local.status != "alive") {
                 continue;
             }
             // HashiCorp's agent lists only itself after a restart, until it has joined again.
-            let expects_others = old.catalog.awaits_join || has_reconnected && old.catalog.entries.len() > 1;
-            catalog.awaits_join |= expects_others && catalog.entries.len() <= 1;
+            let before = &old.data.catalog;
+            let expects_others = before.awaits_join || has_reconnected && before.entries.len() > 1;
+            if expects_others && data.catalog.entries.len() <= 1 {
+                Arc::make_mut(&mut data.catalog).awaits_join = true;
+            }
 
-            let has_changed = catalog != *old.catalog || outages != old.outages;
-            let is_reachability_new = !outages.names().eq(old.outages.names());
+            let has_changed = data != *old.data;
+            let is_reachability_new = !data.outages.names().eq(old.data.outages.names());
             let reachability_changes = old.reachability_changes + u64::from(is_reachability_new);
-            self.0.send_replace(Latest { client, catalog: Arc::new(catalog), outages, reachability_changes });
+            self.0.send_replace(Latest { client, data: Arc::new(data), reachability_changes });
             changed.send_if_modified(|()| has_changed);
+        }
+    }
+
+    /// Requests the services and values for a template that may use more than the last one. [`Self::poll`] reports errors.
+    async fn refresh_state(&self, template: &Template) {
+        let client = self.0.borrow().client.clone();
+        if let Ok(Ok(state)) = timeout(TIMEOUT, shared_state(&client, template)).await {
+            self.0.send_modify(|latest| Arc::make_mut(&mut latest.data).state = Arc::new(state));
         }
     }
 }
 
-/// Replaces a lost connection. Returns the first members that the new one delivers.
-async fn recover(flags: &Flags, client: &mut Client) -> (Catalog, Outages) {
+/// Replaces a lost connection. Returns the first data that the new one delivers.
+async fn recover(flags: &Flags, template: &Template, client: &mut Client) -> Data {
     let mut reported = String::new();
     loop {
         let attempt = async {
             *client = reconnect(flags).await?;
-            request_catalog(client).await
+            request_data(client, template).await
         };
         match attempt.await {
-            Ok(catalog) => {
+            Ok(data) => {
                 log_error("connected to the agent again");
-                return catalog;
+                return data;
             }
             Err(Failure::Message(error)) if error != reported => {
                 log_error(&format!("keeping the file until the agent returns: {error}"));
@@ -203,12 +230,12 @@ async fn recover(flags: &Flags, client: &mut Client) -> (Catalog, Outages) {
 
 impl Cluster for RemoteAgent {
     fn catalog(&self) -> Arc<Catalog> {
-        self.0.borrow().catalog.clone()
+        self.0.borrow().data.catalog.clone()
     }
 
-    fn catalog_with_outages(&self) -> (Arc<Catalog>, Outages) {
-        let latest = self.0.borrow();
-        (latest.catalog.clone(), latest.outages.clone())
+    fn snapshot(&self) -> Snapshot {
+        let data = self.0.borrow().data.clone();
+        Snapshot::with_state(&data.catalog, &data.outages, data.state.clone())
     }
 
     fn reachability_changes(&self) -> u64 {
@@ -216,7 +243,7 @@ impl Cluster for RemoteAgent {
     }
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {
-        let Latest { client, catalog, .. } = self.0.borrow().clone();
+        let (client, catalog) = (self.0.borrow().client.clone(), self.catalog());
         let mut coordinates = BTreeMap::new();
         for name in catalog.entries.iter().map(|entry| &entry.name) {
             let found =

@@ -5,7 +5,7 @@ use serfdom_client::Client;
 
 use super::{CallError, Outcome, call, decode, encode};
 use crate::core::Core;
-use crate::templates::{SharedState, Template, list_values};
+use crate::templates::{SharedState, Template, list_announcements, list_values};
 
 #[derive(Deserialize, Serialize)]
 struct Request {
@@ -35,11 +35,9 @@ pub(super) async fn execute(core: &Core, body: &[u8]) -> Outcome {
     let request: Request = decode(body)?;
     let mut state = unread("they were not requested");
 
+    core.catalog().wait_until_settled().await;
     if request.services {
-        let catalog = core.catalog().complete_with_services().await.map_err(|error| error.to_string());
-        state.announcements = catalog.map(|catalog| {
-            catalog.nodes().map(|node| (node.name.clone(), node.announcement().without_errors())).collect()
-        });
+        state.announcements = list_announcements(&*core.catalog().current().await);
     }
     if request.values {
         state.values = list_values(core.node(), "");
