@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serfdom::{Member, Status};
 use serfdom_client::message::Condition;
+use serfdom_proto::swim::Rng;
 use serfdom_proto::wire::tags::encode_pairs;
 
 use super::catalog::Catalog;
@@ -90,4 +91,19 @@ pub(crate) fn outages(lines: &[&str]) -> Outages {
         conditions.push((words[0], condition));
     }
     Outages::of_records(&conditions.into_iter().collect())
+}
+
+/// A random line for [`node`]. Its few names, addresses and tags often collide.
+pub(crate) fn random_line(rng: &mut Rng) -> String {
+    let mut pick = |choices: &[&'static str]| choices[rng.below(choices.len())];
+    let parts = [
+        pick(&["a", "b", "B", "c", "web", "Web", "WEB", "x.y", "z.y", "y"]),
+        pick(&[" 10.0.0.1", " 10.0.0.2", " 10.0.0.3", " fd00::1"]),
+        pick(&[" alive", " alive", " alive", " alive", " leaving", " left", " failed"]),
+        pick(&["", " dc=east", " dc=west"]),
+        pick(&["", "", "", " service=web port=81", " failing=disk", " drained=true"]),
+        pick(&["", " | api 9000", " | api 9000 address=10.9.9.9 tag=v2"]),
+        pick(&["", " | web 80", " | web 80 failing", " | Web 80 tag=v2 weight=5", " | web 80 drained"]),
+    ];
+    parts.concat()
 }

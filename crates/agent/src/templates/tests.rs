@@ -1,5 +1,7 @@
 //! The template language, and each way in which a good file could be lost.
 
+mod services;
+
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! Names, records, sizes and hostile queries, without sockets.
 
+mod services;
+
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 

@@ -1,14 +1,16 @@
-//! Availability, ports, host names and selectors.
+//! Availability, ports, host names, selectors, and changes in steps.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use serfdom::Member;
+use serfdom_proto::swim::Rng;
 
-use super::Catalog;
+use super::{Catalog, Completeness, Editor};
 use crate::model::names::{derive_hostname, is_hostname, stable_hash};
 use crate::model::node::Node;
 use crate::model::selector::Selector;
-use crate::model::testing::{catalog, member};
+use crate::model::testing::{self, catalog, member};
 use crate::model::view;
 
 fn node(status_and_tags: &str) -> Node {
@@ -97,4 +99,53 @@ fn name_that_derives_to_itself_gets_a_unique_hostname() {
 #[test]
 fn stable_hash_does_not_change() {
     assert_eq!(stable_hash(&[b"abc"]), 0x44bc_2cf5_ad77_0999);
+}
+
+fn sorted_nodes(catalog: &Catalog) -> Vec<Node> {
+    catalog.nodes().cloned().collect()
+}
+
+#[test]
+fn catalog_after_random_changes_equals_one_that_is_built_whole() {
+    let mut rng = Rng::from_seed([3; 32]);
+    let mut editor = Editor::new("a".into());
+    editor.set_completeness(Completeness::Complete);
+    let mut members = BTreeMap::new();
+
+    for _ in 0..1500 {
+        let before = editor.catalog();
+        let unchanged = sorted_nodes(&before);
+
+        let line = testing::random_line(&mut rng);
+        let node = testing::node(&line);
+        if rng.below(4) == 0 {
+            editor.remove(&node.id);
+            members.remove(&node.id);
+        } else {
+            members.insert(node.id.clone(), line);
+            editor.insert(node);
+        }
+
+        let after = editor.catalog();
+        assert_eq!(sorted_nodes(&after), sorted_nodes(&catalog(&Vec::from_iter(members.values()))));
+        assert_eq!(sorted_nodes(&before), unchanged, "a reader keeps its version");
+
+        let changed: Vec<_> = (0..64).filter(|&slot| after.at(slot) != before.at(slot)).collect();
+        assert_eq!(after.changes_since(&before), changed);
+    }
+}
+
+#[test]
+fn change_of_one_member_among_thousands_is_one_change() {
+    let mut editor = Editor::new("a".into());
+    for n in 0..3000 {
+        editor.insert(testing::node(&format!("m{n} 10.0.0.1 alive | web 80")));
+    }
+    let before = editor.catalog();
+
+    editor.insert(testing::node("m2000 10.0.0.1 alive | web 80"));
+    assert!(Arc::ptr_eq(&editor.catalog(), &before), "an equal node is no change");
+
+    editor.insert(testing::node("m2000 10.0.0.1 alive | web 80 failing"));
+    assert_eq!(editor.catalog().changes_since(&before), [2000]);
 }

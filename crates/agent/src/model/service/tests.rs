@@ -1,1 +1,170 @@
-//! Announcements, rules and instances.
+//! The rules for services, their announcement, and the status of their instances.
+
+use serfdom::MemberState;
+use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
+use serfdom_proto::wire::msgpack::{Dialect, Writer};
+
+use super::announcement::{Announcement, ERROR_MAX, Records};
+use super::document::{InstanceDocument, ServiceDocument};
+use super::instance::Instance;
+use super::{CheckResult, Service};
+use crate::model::node::Node;
+use crate::model::testing::{catalog_with_outages, node, service};
+
+fn state(records: &Records) -> MemberState {
+    let mut bytes = Vec::new();
+    let mut writer = Writer::new(&mut bytes, Dialect::Gossip);
+    for (key, value) in records {
+        writer.str(key.as_bytes());
+        writer.str(value);
+    }
+    MemberState::from_bytes(&bytes).expect("within the limits")
+}
+
+fn check(name: &str, error: &str) -> CheckResult {
+    CheckResult { name: name.into(), is_failing: !error.is_empty(), error: error.into() }
+}
+
+fn statuses(node: &Node) -> Vec<&'static str> {
+    Instance::all_of(node).map(|instance| instance.status().as_str()).collect()
+}
+
+#[test]
+fn invalid_fields_are_named() {
+    let long = "x".repeat(64);
+    for name in ["", "a.b", "a b", "_web", "web-", "wéb", "a\nb", &long] {
+        let error = Service { id: "id".into(), ..Service::new(name, 80) }.validate().expect_err(name);
+        assert!(error.to_string().starts_with("'name' is") && !error.to_string().contains('\n'), "{error}");
+    }
+    for (line, message) in [
+        ("web 0", "'port' is 0"),
+        ("web 80 weight=0", "'weight' is 0"),
+        ("web 80 id=../x", "'id' is '../x'"),
+        ("web 80 id=-x", "'id' is '-x'"),
+        ("web 80 address=0.0.0.0", "'address' is 0.0.0.0"),
+        ("web 80 tag=", "the tag ''"),
+        ("web 80 tag=a\x1b[2J", "the tag 'a"),
+        ("web 80 team=a\nb", "the key 'team'"),
+    ] {
+        let error = service(line).validate().expect_err(line).to_string();
+        assert!(error.starts_with(message) && !error.contains(char::is_control), "{error}");
+    }
+    assert_eq!(service("My_web-2 80 id=web-2.shop:80 tag=rule=Host(`ü`) empty=").validate(), Ok(()));
+}
+
+/// Agents of different versions read each other's records.
+#[test]
+fn format_of_the_records_does_not_change() {
+    let announcement = Announcement {
+        services: vec![service("web 80 id=w address=10.0.0.9 weight=2 tag=v2 team=shop drained failing")],
+        node_checks: vec![check("disk", "")],
+    };
+    let web = r#"{"id":"w","name":"web","port":80,"address":"10.0.0.9","weight":2,"tags":["v2"],"meta":{"team":"shop"},"drained":true,"checks":[{"name":"http","failing":true,"error":"refused"}]}"#;
+    let records = Records::from([
+        ("serfdom:checks".into(), br#"[{"name":"disk"}]"#.into()),
+        ("serfdom:service:w".into(), web.into()),
+    ]);
+
+    assert_eq!(announcement.encode(), records);
+    assert_eq!(Announcement::decode(&state(&records)), (announcement, Vec::new()));
+}
+
+#[test]
+fn invalid_records_of_a_peer_are_left_out_and_unknown_fields_are_ignored() {
+    let records = [
+        ("other", "not ours"),
+        ("serfdom:checks", "{"),
+        ("serfdom:service:a", r#"{"id":"a","name":"a","port":80,"weight":1,"later":[1]}"#),
+        ("serfdom:service:b", r#"{"id":"a","name":"b","port":80,"weight":1}"#),
+        ("serfdom:service:c", r#"{"id":"c","name":"c\nserver x","port":80,"weight":1}"#),
+        ("serfdom:service:d\n", r#"{"id":"d","name":"d","port":"\n","weight":1}"#),
+    ];
+    let records = records.map(|(key, value)| (key.into(), value.into())).into();
+
+    let (announcement, problems) = Announcement::decode(&state(&records));
+
+    assert_eq!(announcement.services, [service("a 80")]);
+    assert_eq!(problems.len(), 4);
+    assert!(problems.iter().all(|problem| !problem.contains('\n')), "{problems:?}");
+}
+
+#[test]
+fn node_without_services_announces_its_checks_only_while_one_fails() {
+    let of = |error| Announcement { services: Vec::new(), node_checks: vec![check("disk", error)] };
+
+    assert!(of("").encode().is_empty());
+    assert_eq!(Announcement::decode(&state(&of("full").encode())).0, of("full"));
+}
+
+#[test]
+fn services_that_fit_also_fit_when_all_fail_with_long_errors() {
+    let of = |count: usize, error: &str| {
+        let service = |n| Service { checks: [check("http", error)].into(), ..service(&format!("s{n} 80")) };
+        Announcement { services: (0..count).map(service).collect(), node_checks: Vec::new() }
+    };
+    let count = (400..).step_by(10).take_while(|count| of(*count, "").check_size().is_ok()).last();
+    let count = count.expect("400 services fit");
+
+    let records = of(count, &"\"ü".repeat(500)).encode();
+
+    assert!(
+        records.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() <= MEMBER_STATE_BYTES_MAX
+    );
+    let services = Announcement::decode(&state(&records)).0.services;
+    assert!(services.len() == count && services.iter().all(Service::is_failing));
+    assert!(services.iter().any(|service| service.checks[0].error.len() == ERROR_MAX));
+}
+
+#[test]
+fn node_affects_all_its_services_and_a_service_only_itself() {
+    for (line, wanted) in [
+        (
+            "a 10.0.0.1 alive | api 1 failing | db 2 drained failing | web 3",
+            &["failing", "drained", "passing"][..],
+        ),
+        ("a 10.0.0.1 alive failing=disk | api 1 | web 3", &["failing", "failing"]),
+        ("a 10.0.0.1 alive drained=true | api 1 | web 3", &["drained", "drained"]),
+        ("a 10.0.0.1 leaving | web 3", &["leaving"]),
+        ("a 10.0.0.1 failed | web 3", &["failed"]),
+        ("a 10.0.0.1 left | web 3", &[]),
+        ("a 10.0.0.1 alive service=web port=80", &["passing"]),
+        ("a 10.0.0.1 alive service=web port=80 | WEB 3 failing", &["failing"]),
+        ("a 10.0.0.1 alive service=web", &[]),
+        ("a 10.0.0.1 alive service=a.b port=80", &[]),
+    ] {
+        assert_eq!(statuses(&node(line)), wanted, "{line}");
+    }
+}
+
+#[test]
+fn announced_result_of_a_node_check_overrides_the_slower_tag() {
+    let with = |tag: &str, error| {
+        let announcement =
+            Announcement { services: vec![service("web 80")], node_checks: vec![check("disk", error)] };
+        node(&format!("a 10.0.0.1 alive failing={tag}")).with_announcement(announcement)
+    };
+
+    assert_eq!(statuses(&with("", "full")), ["failing"]);
+    assert_eq!(statuses(&with("disk", "")), ["passing"]);
+    assert_eq!(statuses(&with("disk,manual", "")), ["failing"]);
+    assert_eq!(
+        Vec::from_iter(with("disk,manual", "full").checks()),
+        [check("disk", "full"), CheckResult { is_failing: true, ..check("manual", "") }]
+    );
+}
+
+#[test]
+fn guard_applies_to_each_service_by_itself() {
+    let members = ["a 10.0.0.1 alive | web 80 tag=v1", "b 10.0.0.2 alive | db 1 | Web 80 tag=v2"];
+    let catalog = catalog_with_outages(&members, &["b 1 silent"]);
+    let instances = catalog.instances(|_, _| true);
+
+    let documents = instances.iter().map(InstanceDocument::of);
+    let states: Vec<_> = documents.map(|it| format!("{} {} {}", it.id, it.status, it.available)).collect();
+    assert_eq!(states, ["web passing true", "db unreachable true", "Web unreachable false"]);
+
+    let summaries = ServiceDocument::all_of(&instances).into_iter();
+    let counts: Vec<_> =
+        summaries.map(|it| format!("{} {}/{} {:?}", it.name, it.available, it.instances, it.tags)).collect();
+    assert_eq!(counts, ["db 1/1 {}", r#"web 1/2 {"v1", "v2"}"#]);
+}

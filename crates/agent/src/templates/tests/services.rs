@@ -1,0 +1,141 @@
+//! Services and shared values in templates.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::Fixture;
+use crate::model::catalog::{self, RoundTrips};
+use crate::model::testing::catalog_with_outages;
+use crate::model::view::Catalog;
+use crate::templates::{Cluster, SharedState, Snapshot, TemplateError, list_announcements};
+
+/// A cluster as `serf render` receives it.
+struct Shop {
+    catalog: Arc<catalog::Catalog>,
+    state: SharedState,
+}
+
+impl Shop {
+    fn new() -> Self {
+        let members = [
+            "a 10.0.0.1 alive dc=east | api 9000 failing | web 80 tag=v2 team=shop",
+            "b fd00::2 alive | api 9000 | Web 80 weight=5",
+            "c 10.0.0.3 alive service=web port=8080",
+            "d 10.0.0.4 alive | web 81 id=web-2 address=10.9.9.9",
+            "e 10.0.0.5 failed | web 80",
+            "f 10.0.0.6 left | web 80",
+            "g 10.0.0.7 alive service=web",
+        ];
+        let catalog = catalog_with_outages(&members, &["d 1 silent"]);
+
+        let texts = [("flags/dark", "on"), ("flags/empty", ""), ("motd", "a\nb"), ("code", "{{ 1 + 1 }}")];
+        let mut values: BTreeMap<_, _> =
+            texts.map(|(key, text)| (key.to_owned(), Some(text.to_owned()))).into();
+        values.insert("binary".into(), None);
+        Self {
+            state: SharedState { announcements: list_announcements(&catalog), values: Ok(values) },
+            catalog,
+        }
+    }
+
+    async fn render(&self, text: &str) -> Result<String, TemplateError> {
+        Fixture::new(text, json!({})).group[0].render(self).await
+    }
+}
+
+impl Cluster for Shop {
+    fn catalog(&self) -> Arc<Catalog> {
+        Arc::new(Catalog::of(&self.catalog))
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        Snapshot::with_state(&self.catalog(), &self.catalog.outages(), Arc::new(self.state.clone()))
+    }
+
+    async fn round_trips(&self) -> Result<RoundTrips, String> {
+        Ok([("c".into(), Duration::from_millis(2))].into())
+    }
+}
+
+#[tokio::test]
+async fn services_and_values_render() {
+    for (expression, wanted) in [
+        ("services('WEB') | map(attribute='endpoint') | join(' ')", "10.0.0.1:80 [fd00::2]:80 10.0.0.3:8080"),
+        ("services('web') | map(attribute='weight') | join", "151"),
+        ("services('api') | map(attribute='node.hostname') | join", "b"),
+        ("services('web', tag='v2')[0].meta.team ~ services('web')[0].node.tags.dc", "shopeast"),
+        ("services('web')[0].tags | join", "v2"),
+        ("services() | map(attribute='name') | unique | sort | join(' ')", "api web"),
+        ("services('missing') | length", "0"),
+        (
+            "all_services('web') | map(attribute='status') | join(' ')",
+            "passing passing passing unreachable failed",
+        ),
+        ("all_services('web')[3].id ~ ' ' ~ all_services('web')[3].addr", "web-2 10.9.9.9"),
+        ("nearest(services('web')) | map(attribute='node.name') | join", "acb"),
+        ("rtt(services('web')[2])", "2.0"),
+        ("kv('flags/dark') ~ kv('flags/empty', default='x') ~ kv('missing', default='-')", "on-"),
+        ("kv('missing', default=none) is none", "True"),
+        ("kv('motd') | multiline", "a\nb"),
+        ("kv('code')", "{{ 1 + 1 }}"),
+        ("kv_list('flags/') | to_json", r#"{"dark": "on", "empty": ""}"#),
+    ] {
+        assert_eq!(
+            Shop::new().render(&format!("{{{{ {expression} }}}}")).await.as_deref(),
+            Ok(wanted),
+            "{expression}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn missing_or_unprintable_data_fails_the_rendering() {
+    for (expression, message) in [
+        ("kv('missing')", "the key 'missing' does not exist"),
+        ("[kv('missing')] | join", "the key 'missing' does not exist"),
+        ("kv('missing', default=nothing)", "the key 'missing' does not exist"),
+        ("kv('motd')", "has a line break"),
+        ("kv('binary', default='x')", "the value of 'binary' is not UTF-8"),
+        ("kv_list('')", "the value of 'binary' is not UTF-8"),
+        ("kv(nothing, default='x')", "undefined"),
+        ("services(nothing)", "undefined"),
+        ("services('web', tag=nothing)", "undefined"),
+        ("services('web', tags='v2')", "unknown keyword argument 'tags'"),
+        ("services('web', 'v2')", "give one name"),
+    ] {
+        let error = Shop::new().render(&format!("{{{{ {expression} }}}}")).await.expect_err(expression);
+        assert!(error.to_string().contains(message), "{expression}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn state_that_has_not_arrived_fails_only_the_templates_that_use_it() {
+    let state =
+        SharedState { announcements: Err("no services yet".into()), values: Err("no values yet".into()) };
+    let shop = Shop { state, ..Shop::new() };
+
+    let error = async |text| shop.render(text).await.expect_err(text).to_string();
+    assert!(error("{{ services('web') }}").await.ends_with("no services yet"));
+    assert!(error("{{ kv('a', default='x') }}").await.ends_with("no values yet"));
+    assert!(error("{{ kv_list('') }}").await.ends_with("no values yet"));
+    assert_eq!(shop.render("{{ members(dc='east')[0].name }}").await.as_deref(), Ok("a"));
+}
+
+#[tokio::test]
+async fn needs_count_the_instances_and_the_tagged_members_of_a_service() {
+    for (selector, wanted) in
+        [("service=web", 4), ("service=api", 1), ("service=web,dc=east", 1), ("service=*", 2)]
+    {
+        let fixture = Fixture::new("x", json!({"needs": {selector: 9}}));
+
+        let result = fixture.group[0].render(&Shop::new()).await;
+
+        assert!(
+            matches!(result, Err(TemplateError::Needs(_, found, 9)) if found == wanted),
+            "{selector}: {result:?}"
+        );
+    }
+}
