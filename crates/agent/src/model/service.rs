@@ -1,8 +1,10 @@
 //! A service as its member announces it, and the rules for its fields.
 
 pub(crate) mod announcement;
+pub(crate) mod changes;
 pub(crate) mod document;
 pub(crate) mod instance;
+pub(crate) mod selection;
 #[cfg(test)]
 mod tests;
 

@@ -24,6 +24,7 @@ mod query;
 mod reachability;
 mod render;
 mod rtt;
+mod services;
 mod simulate;
 mod tags;
 pub(crate) mod version;
@@ -67,6 +68,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &reachability::COMMAND,
     &render::COMMAND,
     &rtt::COMMAND,
+    &services::COMMAND,
     &simulate::COMMAND,
     &tags::COMMAND,
     &version::COMMAND,

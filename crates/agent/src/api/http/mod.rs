@@ -11,6 +11,7 @@ mod members;
 mod queries;
 mod routes;
 mod service_discovery;
+mod services;
 mod socket;
 mod status;
 mod values;
@@ -29,11 +30,13 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_io_timeout::TimeoutWriter;
 use tower_service::Service as _;
 
 use self::auth::Auth;
+use self::error::{ApiResult, unavailable};
 use self::socket::Socket;
 use super::ClientErrorLogs;
 use super::connection_limit::{ConnectionLimit, Limits, Slot};
@@ -105,7 +108,7 @@ impl HttpServer {
                 connections: Api::LIMITS.queries,
                 ..Api::LIMITS
             }),
-            expensive_response: Mutex::default(),
+            expensive_response: Arc::default(),
             shutdown: std::sync::Mutex::new(Some(GracefulShutdown::new())),
             logs: ClientErrorLogs { auth: log(), protocol: log(), slow: log() },
         });
@@ -132,8 +135,8 @@ struct Api {
     /// The connections whose client has stopped sending while its query runs. Most of these clients have disconnected,
     /// so they do not count against the queries of the others.
     half_closed_queries: ConnectionLimit,
-    /// Held by [`Client::expensive`].
-    expensive_response: Mutex<()>,
+    /// Held by [`Client::expensive`] and [`Client::expensive_on_thread`].
+    expensive_response: Arc<Mutex<()>>,
     /// Closes each connection after its current response. `None` once that has begun.
     shutdown: std::sync::Mutex<Option<GracefulShutdown>>,
     logs: ClientErrorLogs,
@@ -207,6 +210,20 @@ impl Client {
         let response = build().into_response();
         tokio::task::yield_now().await;
         response
+    }
+
+    /// Like [`Self::expensive`], but the node also runs meanwhile. `build` can read a catalog, which never changes.
+    async fn expensive_on_thread<T: IntoResponse>(
+        &self,
+        build: impl FnOnce() -> T + Send + 'static,
+    ) -> ApiResult {
+        let guard = self.api.expensive_response.clone().lock_owned().await;
+        let response = spawn_blocking(move || {
+            // The thread runs on if the client disconnects.
+            let _guard = guard;
+            build().into_response()
+        });
+        response.await.map_err(unavailable)
     }
 
     /// Responds to requests until the connection ends.

@@ -19,7 +19,9 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::auth::AuthError;
 use super::error::{ApiResult, ErrorDocument, bad_request, error_document};
-use super::{Context, deprecated, events, history, members, queries, service_discovery, status, values};
+use super::{
+    Context, deprecated, events, history, members, queries, service_discovery, services, status, values,
+};
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::support::text::{printable, quote};
 use crate::telemetry::OTHER;
@@ -40,8 +42,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 #[openapi(components(schemas(ErrorDocument)), security(("token" = []), ()), info(
     title = "Serf agent",
     version = "1",
-    description = "Members, events, queries and metrics of one agent. If `rpc_auth` is set, all paths except \
-                   `/healthz` and `/v1/openapi.json` require it as a bearer token."
+    description = "Members, services, shared values, events, queries and metrics of one agent. If `rpc_auth` is \
+                   set, all paths except `/healthz` and `/v1/openapi.json` require it as a bearer token."
 ))]
 struct Description;
 
@@ -60,8 +62,11 @@ pub(super) fn router() -> Router {
         .routes(routes!(members::rtt))
         .routes(routes!(history::history))
         .routes(routes!(status::info))
-        .routes(routes!(service_discovery::prometheus_targets))
-        .routes(routes!(service_discovery::traefik_services))
+        .routes(routes!(services::list_services))
+        .routes(routes!(services::list_instances))
+        .routes(routes!(services::stream_service_changes))
+        .routes(routes!(service_discovery::prometheus::prometheus_targets))
+        .routes(routes!(service_discovery::traefik::traefik_services))
         .routes(routes!(service_discovery::render))
         .merge(values::routes())
         .routes(routes!(status::scrape_metrics))

@@ -1,0 +1,135 @@
+//! The document that Prometheus polls: members, or the instances of services.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum_extra::extract::Query;
+use serde::{Deserialize, Serialize};
+use serfdom::Status;
+use utoipa::{IntoParams, ToSchema};
+
+use super::service_selection;
+use super::targets::{Endpoints, Target, withdrawn};
+use crate::api::http::Context;
+use crate::api::http::error::{ApiResult, bad_request, try_later};
+use crate::api::http::services::catalog_with_services;
+use crate::model::catalog::Catalog;
+use crate::model::names::identifier;
+use crate::model::node::Node;
+use crate::model::selector::Selector;
+use crate::model::service::instance::Instance;
+use crate::model::service::selection::Selection;
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub(in crate::api::http) struct PrometheusQuery {
+    /// The tags that a member must have, as `KEY=VALUE,KEY=VALUE`. The value `*` matches any value.
+    r#where: String,
+    /// A port number, or NAME for the port in the tag `port_NAME`. Default: the port in the tag `port`.
+    port: String,
+    /// Also list members that have failed, are unreachable, fail a check or are drained, so that alerts on `up` see
+    /// them.
+    all: bool,
+    /// List the instances of this service instead of members. `*` selects all services.
+    service: Option<String>,
+    /// List only instances with this tag. May be repeated. Without `service`, it applies to all services.
+    tag: Vec<String>,
+}
+
+/// A member or an instance as a target of Prometheus.
+#[derive(Serialize, ToSchema)]
+struct TargetGroup {
+    /// One address, as `IP:PORT`.
+    targets: Vec<String>,
+    /// `__meta_serf_name`, `_address`, `_status`, `_available`, `_unreachable`, and `_tag_KEY` for each tag. An instance
+    /// also has `__meta_serf_service`, and `_service_` with `id`, `address`, `port`, `weight`, `status`, `tags` and
+    /// `meta_KEY`.
+    labels: BTreeMap<String, String>,
+}
+
+/// List targets for Prometheus
+///
+/// This is the document for `http_sd_configs`. Members without a port are left out.
+#[utoipa::path(get, path = "/v1/sd/prometheus", params(PrometheusQuery),
+    responses((status = 200, description = "One group for each member or instance.", body = [TargetGroup])))]
+pub(in crate::api::http) async fn prometheus_targets(
+    cx: Context,
+    Query(query): Query<PrometheusQuery>,
+) -> ApiResult {
+    let PrometheusQuery { r#where, port, all, service, tag } = query;
+    let endpoints = Endpoints::parse(&r#where, &port)?;
+
+    let Some(selection) = service_selection(service, tag)? else {
+        let catalog = cx.core().catalog().complete().await.map_err(try_later)?;
+        return cx.expensive_on_thread(move || Json(members(&catalog, &endpoints, all))).await;
+    };
+    if !port.is_empty() {
+        return Err(bad_request("an instance has its own port; remove 'port', or else 'service' and 'tag'"));
+    }
+
+    let catalog = catalog_with_services(&cx).await?;
+    cx.expensive_on_thread(move || Json(instances(&catalog, &endpoints.selector, &selection, all))).await
+}
+
+fn members(catalog: &Catalog, endpoints: &Endpoints, all: bool) -> Vec<TargetGroup> {
+    let targets: Vec<_> = catalog.nodes().filter_map(|node| endpoints.of(node)).collect();
+    let withdrawn = withdrawn(&targets);
+
+    let mut groups = Vec::new();
+    for Target { node, endpoint } in targets {
+        let is_available = node.is_available() && !withdrawn.contains(node.name.as_str());
+        if is_available || (all && node.status != Status::Left) {
+            let labels = member_labels(node, is_available);
+            groups.push(TargetGroup { targets: vec![endpoint.to_string()], labels });
+        }
+    }
+    groups
+}
+
+fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: bool) -> Vec<TargetGroup> {
+    let selected =
+        catalog.instances(|node, service| selection.matches(service) && members.matches(&node.tags));
+    let listed = selected.iter().filter(|instance| all || instance.is_available());
+
+    let group = |instance: &Instance<'_>| TargetGroup {
+        targets: vec![instance.endpoint().to_string()],
+        labels: instance_labels(instance),
+    };
+    listed.map(group).collect()
+}
+
+fn member_labels(node: &Node, is_available: bool) -> BTreeMap<String, String> {
+    let mut labels = BTreeMap::new();
+    for (key, value) in &node.tags {
+        labels.insert(format!("__meta_serf_tag_{}", identifier(key)), value.clone());
+    }
+    labels.insert("__meta_serf_name".into(), node.name.clone());
+    labels.insert("__meta_serf_address".into(), node.ip.to_string());
+    labels.insert("__meta_serf_status".into(), node.status.to_string());
+    labels.insert("__meta_serf_available".into(), is_available.to_string());
+
+    let is_unreachable = node.outage.is_some();
+    labels.insert("__meta_serf_unreachable".into(), is_unreachable.to_string());
+    labels
+}
+
+fn instance_labels(instance: &Instance<'_>) -> BTreeMap<String, String> {
+    let service = instance.service;
+    let mut labels = member_labels(instance.node, instance.is_available());
+
+    for (key, value) in service.meta.iter() {
+        labels.insert(format!("__meta_serf_service_meta_{}", identifier(key)), value.to_owned());
+    }
+    labels.insert("__meta_serf_service".into(), service.name.to_ascii_lowercase());
+    labels.insert("__meta_serf_service_id".into(), service.id.clone());
+    labels.insert("__meta_serf_service_address".into(), instance.ip().to_string());
+    labels.insert("__meta_serf_service_port".into(), service.port.to_string());
+    labels.insert("__meta_serf_service_weight".into(), service.weight.to_string());
+    labels.insert("__meta_serf_service_status".into(), instance.status().as_str().to_owned());
+
+    // With a comma at both ends, `.*,v2,.*` matches a tag at any position.
+    let tags = if service.tags.is_empty() { String::new() } else { format!(",{},", service.tags.join(",")) };
+    labels.insert("__meta_serf_service_tags".into(), tags);
+    labels
+}

@@ -1,0 +1,183 @@
+//! The document that Traefik polls: a service for each value of a tag, and for each service of the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum_extra::extract::Query;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use utoipa::IntoParams;
+
+use super::service_selection;
+use super::targets::{Endpoints, Target, withdrawn};
+use crate::api::http::Context;
+use crate::api::http::error::{ApiResult, bad_request};
+use crate::api::http::services::catalog_with_services;
+use crate::model::catalog::Catalog;
+use crate::model::names::is_hostname;
+use crate::model::selector::Selector;
+use crate::model::service::instance::Instance;
+use crate::model::service::selection::AnnouncedNames;
+use crate::model::service::{Service, WEIGHT_DEFAULT};
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub(in crate::api::http) struct TraefikQuery {
+    /// The tag whose values name the services. Default: `role`.
+    by: Option<String>,
+    /// The tags that a member must have, as for Prometheus.
+    r#where: String,
+    /// A port number or the name of a port, as for Prometheus. Default: `http`. Instances keep their own ports.
+    port: Option<String>,
+    /// List only this service, and no members by their tags. `*` selects all services.
+    service: Option<String>,
+    /// List only instances with this tag, and no members by their tags. May be repeated.
+    tag: Vec<String>,
+}
+
+/// Instances by the name of their service, in lower case.
+type Services<'a> = BTreeMap<String, Vec<Instance<'a>>>;
+/// Members by the value of a tag.
+type Roles<'a> = BTreeMap<&'a str, Vec<Target<'a>>>;
+
+/// List services for Traefik
+///
+/// This is the document for Traefik's HTTP provider. It has no routers, so a member cannot claim a host name.
+/// Without a service, the document is `{}`.
+#[utoipa::path(get, path = "/v1/sd/traefik", params(TraefikQuery), responses((status = 200,
+    description = "One service for each value of the tag, and for each announced service.", body = Object)))]
+pub(in crate::api::http) async fn traefik_services(
+    cx: Context,
+    Query(query): Query<TraefikQuery>,
+) -> ApiResult {
+    let TraefikQuery { by, r#where, port, service, tag } = query;
+    let endpoints = Endpoints::parse(&r#where, port.as_deref().unwrap_or("http"))?;
+    let selection = service_selection(service, tag)?;
+    if selection.is_some() && (by.is_some() || port.is_some()) {
+        return Err(bad_request("'by' and 'port' select members; remove them, or else 'service' and 'tag'"));
+    }
+    let catalog = catalog_with_services(&cx).await?;
+
+    let build = move || {
+        Json(match selection {
+            Some(selection) => {
+                let services = services(&catalog, &endpoints.selector, |service| selection.matches(service));
+                document(&services, Roles::new())
+            }
+            None => with_roles(&catalog, &endpoints, by.as_deref().unwrap_or("role")),
+        })
+    };
+    cx.expensive_on_thread(build).await
+}
+
+/// The document with the announced services, and the members that have the tag `by`.
+fn with_roles(catalog: &Catalog, endpoints: &Endpoints, by: &str) -> Value {
+    let announced = AnnouncedNames::of(catalog);
+    let services = services(catalog, &endpoints.selector, |service| announced.includes(service));
+
+    let mut roles = Roles::new();
+    for node in catalog.nodes() {
+        let Some(name) = node.tags.get(by).filter(|name| is_hostname(name)) else { continue };
+        let Some(target) = endpoints.of(node) else { continue };
+        let targets = roles.entry(name).or_default();
+
+        // An instance replaces its own member only, so the members of a role can change to a service one by one.
+        let is_replaced = Instance::all_of(node)
+            .any(|instance| instance.service.has_name(name) && announced.includes(instance.service));
+        if !is_replaced {
+            targets.push(target);
+        }
+    }
+    document(&services, roles)
+}
+
+fn services<'a>(
+    catalog: &'a Catalog,
+    members: &Selector,
+    is_selected: impl Fn(&Service) -> bool,
+) -> Services<'a> {
+    let mut services = Services::new();
+    for instance in catalog.instances(|node, service| is_selected(service) && members.matches(&node.tags)) {
+        services.entry(instance.service.name.to_ascii_lowercase()).or_default().push(instance);
+    }
+    services
+}
+
+fn document(services: &Services<'_>, roles: Roles<'_>) -> Value {
+    let names: BTreeSet<_> = services.keys().map(String::as_str).chain(roles.keys().copied()).collect();
+    // Traefik rejects an empty object at any other level, and then keeps its previous servers.
+    if names.is_empty() {
+        return json!({});
+    }
+
+    // A service without available servers stays, so that Traefik responds with 503 instead of 404.
+    let service = |name: &str| {
+        let mut servers =
+            instance_servers(services.get(&name.to_ascii_lowercase()).map_or(&[], Vec::as_slice));
+        servers.extend(member_servers(roles.get(name).map_or(&[], Vec::as_slice)));
+        json!({"loadBalancer": {"servers": servers}})
+    };
+    let services: Value = names.into_iter().map(|name| (name, service(name))).collect();
+    json!({"http": {"services": services}})
+}
+
+fn instance_servers(instances: &[Instance<'_>]) -> Vec<Value> {
+    let mut servers = Vec::new();
+    for instance in instances.iter().filter(|instance| instance.is_available()) {
+        let mut server = json!({"url": format!("http://{}", instance.endpoint())});
+        // Traefik has the same default. Its version 2 has no weights for servers.
+        if instance.service.weight != WEIGHT_DEFAULT {
+            server["weight"] = instance.service.weight.into();
+        }
+        servers.push(server);
+    }
+    servers
+}
+
+fn member_servers(targets: &[Target<'_>]) -> Vec<Value> {
+    let withdrawn = withdrawn(targets);
+
+    let mut servers = Vec::new();
+    for Target { node, endpoint } in targets {
+        if node.is_available() && !withdrawn.contains(node.name.as_str()) {
+            servers.push(json!({"url": format!("http://{endpoint}")}));
+        }
+    }
+    servers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::testing::catalog;
+
+    fn servers(lines: &[&str], name: &str) -> Value {
+        let endpoints = Endpoints::parse("", "http").expect("valid parameters");
+        let document = with_roles(&catalog(lines), &endpoints, "role");
+        document["http"]["services"][name]["loadBalancer"]["servers"].clone()
+    }
+
+    #[test]
+    fn instance_replaces_only_its_own_member_in_a_role() {
+        for role in ["web", "Web"] {
+            let lines = [
+                &*format!("a 10.0.0.1 alive role={role} port=80 | web 81 failing"),
+                &format!("b 10.0.0.2 alive role={role} port=80 | web 81 weight=3"),
+                &format!("c 10.0.0.3 alive role={role} port=80"),
+            ];
+            let wanted = json!([{"url": "http://10.0.0.2:81", "weight": 3}, {"url": "http://10.0.0.3:80"}]);
+            assert_eq!(servers(&lines, role), wanted);
+        }
+    }
+
+    #[test]
+    fn tags_make_an_instance_only_beside_an_announced_one() {
+        let tagged = "a 10.0.0.1 alive service=web port=80";
+        assert_eq!(servers(&[tagged, "b 10.0.0.2 alive | api 81"], "web"), Value::Null);
+        assert_eq!(
+            servers(&[tagged, "b 10.0.0.2 alive | web 81 drained"], "web"),
+            json!([{"url": "http://10.0.0.1:80"}])
+        );
+    }
+}

@@ -1,0 +1,170 @@
+//! The services of the cluster, and the stream of their changes.
+
+use std::sync::Arc;
+
+use axum::response::sse;
+use axum::{Json, extract::Path, http::StatusCode};
+use axum_extra::extract::Query;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use serde::Deserialize;
+use tokio::task::{coop::consume_budget, spawn_blocking};
+use utoipa::IntoParams;
+
+use super::auth::Auth;
+use super::error::{ApiResult, bad_request, try_later};
+use super::events::{event_stream, probed, server_sent};
+use super::{Client, Context};
+use crate::api::connection_limit::Resource;
+use crate::core::catalog::LiveCatalog;
+use crate::model::catalog::{Catalog, Completeness};
+use crate::model::service::changes::{ChangeDocument, ChangeTracker};
+use crate::model::service::document::{InstanceDocument, ServiceDocument};
+use crate::model::service::selection::{Errors, Selection};
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ServiceFilter {
+    /// A tag that an instance must have. May be repeated.
+    tag: Vec<String>,
+}
+
+/// List services
+///
+/// Returns the same document as `serf services -format=json`.
+#[utoipa::path(get, path = "/v1/services", params(ServiceFilter),
+    responses((status = 200, description = "The services, sorted by name.", body = [ServiceDocument])))]
+pub(super) async fn list_services(cx: Context, Query(filter): Query<ServiceFilter>) -> ApiResult {
+    let selection = selection(None, filter.tag)?;
+    let catalog = catalog_with_services(&cx).await?;
+    cx.expensive_on_thread(move || Json(selection.services(&catalog))).await
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub(super) struct InstanceFilter {
+    /// A tag that an instance must have. May be repeated.
+    tag: Vec<String>,
+    /// `true` for the instances that service discovery publishes, `false` for the others. Default: both.
+    available: Option<bool>,
+}
+
+/// List the instances of a service
+///
+/// Returns the same document as `serf services NAME -format=json`. The status is 404 if no member has the service.
+#[utoipa::path(get, path = "/v1/services/{name}",
+    params(("name" = String, Path, description = "The name of the service, in any case."), InstanceFilter),
+    responses((status = 200, description = "The instances, sorted by member.", body = [InstanceDocument])))]
+pub(super) async fn list_instances(
+    cx: Context,
+    Path(name): Path<String>,
+    Query(InstanceFilter { tag, available }): Query<InstanceFilter>,
+) -> ApiResult {
+    let selection = selection(Some(name), tag)?;
+    let catalog = catalog_with_services(&cx).await?;
+    let errors = errors_for(&cx);
+
+    let document = move || -> ApiResult<_> {
+        selection.require_known(&catalog).map_err(|error| (StatusCode::NOT_FOUND, error.to_string()))?;
+
+        let mut instances = selection.instances(&catalog, errors);
+        instances.retain(|instance| available.is_none_or(|wanted| instance.available == wanted));
+        Ok(Json(instances))
+    };
+    cx.expensive_on_thread(document).await
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ChangeFilter {
+    /// The name of a service, which need not exist yet. Default: all services.
+    name: Option<String>,
+    /// A tag that an instance must have. May be repeated.
+    tag: Vec<String>,
+}
+
+/// Stream the changes of instances
+///
+/// Sends server-sent events until the client disconnects or the agent exits: `added` for each current instance, then
+/// `synced`, then `added`, `changed` and `removed`. A slow client skips states, but always receives the latest one.
+#[utoipa::path(get, path = "/v1/service-changes", params(ChangeFilter), responses((status = 200,
+    description = "An endless stream of changes.", body = ChangeDocument, content_type = "text/event-stream")))]
+pub(super) async fn stream_service_changes(cx: Context, Query(filter): Query<ChangeFilter>) -> ApiResult {
+    let selection = selection(filter.name, filter.tag)?;
+    let live = cx.core().catalog().clone();
+
+    let next_change = live.next_change().boxed();
+    let catalog = catalog_with_services(&cx).await?;
+    let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
+
+    let tracker = ChangeTracker::new(selection, errors_for(&cx));
+    let follower = Follower { live, next_change, tracker };
+    let (current, follower) =
+        follower.advance(catalog).await.ok_or_else(|| try_later("the agent is busy"))?;
+
+    Ok(event_stream(probed(events(current, follower), cx.socket.clone()), active))
+}
+
+type Changes = Box<dyn Iterator<Item = ChangeDocument> + Send>;
+
+/// The position of one stream. It has no task and no queue: it reads the catalog when its client can take more.
+struct Follower {
+    live: Arc<LiveCatalog>,
+    /// Completes at the first change that the tracker may not have.
+    next_change: BoxFuture<'static, Result<(), serfdom::Error>>,
+    tracker: ChangeTracker,
+}
+
+impl Follower {
+    /// Waits for the next complete catalog. `None` when the node has shut down.
+    async fn next(mut self) -> Option<(Changes, Self)> {
+        loop {
+            self.next_change.await.ok()?;
+            self.next_change = self.live.next_change().boxed();
+
+            let catalog = self.live.current().await;
+            if catalog.completeness() == Completeness::Complete && !self.tracker.is_at(&catalog) {
+                return self.advance(catalog).await;
+            }
+        }
+    }
+
+    /// Runs on another thread, because all members of a large cluster can change at once.
+    async fn advance(mut self, catalog: Arc<Catalog>) -> Option<(Changes, Self)> {
+        spawn_blocking(move || (Box::new(self.tracker.advance(catalog)) as Changes, self)).await.ok()
+    }
+}
+
+fn events(current: Changes, follower: Follower) -> impl Stream<Item = sse::Event> {
+    let first = stream::iter(current.chain([ChangeDocument::synced()]));
+    let later = stream::unfold(follower, Follower::next).flat_map(stream::iter);
+
+    first.chain(later).then(|change| async move {
+        // The node runs between the parts of a long list.
+        consume_budget().await;
+        server_sent(&change.event, &change)
+    })
+}
+
+/// Rejects an empty tag, which is nearly always the result of an unset variable in a script.
+pub(super) fn selection(name: Option<String>, tags: Vec<String>) -> ApiResult<Selection> {
+    if tags.iter().any(String::is_empty) {
+        return Err(bad_request("'tag' is empty; give a tag of the service, or remove the parameter"));
+    }
+    Ok(Selection::new(name.filter(|name| !name.is_empty()), tags))
+}
+
+pub(super) async fn catalog_with_services(client: &Client) -> ApiResult<Arc<Catalog>> {
+    client.core().catalog().complete_with_services().await.map_err(try_later)
+}
+
+/// Every host can read from a listener that has neither a token nor a loopback address.
+fn errors_for(client: &Client) -> Errors {
+    match client.api.auth {
+        Auth::Token(_) | Auth::Local => Errors::Included,
+        Auth::ReadOnly => Errors::Omitted,
+    }
+}

@@ -1,0 +1,311 @@
+//! The changes of instances from one catalog to the next. The work depends on the members that have changed, not on
+//! the size of the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat_n;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serfdom::Name;
+use utoipa::ToSchema;
+
+use super::document::InstanceDocument;
+use super::instance::Instance;
+use super::selection::{Errors, Selection, document};
+use crate::model::catalog::{Catalog, Slot};
+use crate::model::node::Node;
+use crate::model::outages::{Rank, withdrawn};
+
+/// An item in a stream of changes. `node` and `id` together identify its instance.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[schema(as = ServiceChange)]
+#[non_exhaustive]
+pub struct ChangeDocument {
+    /// `added`, `changed` or `removed`. `synced` follows the instances that existed at the start of the stream.
+    pub event: String,
+    /// The instance after the change, or before its removal. `synced` has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance: Option<InstanceDocument>,
+}
+
+impl ChangeDocument {
+    /// The item that ends the first list of instances.
+    #[must_use]
+    pub fn synced() -> Self {
+        Self { event: "synced".to_owned(), instance: None }
+    }
+
+    /// The changes from one list of instances to another: first additions and changes, then removals.
+    #[must_use]
+    pub fn between(before: &[InstanceDocument], after: &[InstanceDocument]) -> Vec<Self> {
+        let change = |event: &str, instance: &InstanceDocument| Self {
+            event: event.to_owned(),
+            instance: Some(instance.clone()),
+        };
+        let mut remaining: BTreeMap<_, _> = before.iter().map(|old| ((&old.node, &old.id), old)).collect();
+
+        let mut changes = Vec::new();
+        for new in after {
+            match remaining.remove(&(&new.node, &new.id)) {
+                None => changes.push(change("added", new)),
+                Some(old) if old != new => changes.push(change("changed", new)),
+                Some(_) => {}
+            }
+        }
+        changes.extend(remaining.into_values().map(|old| change("removed", old)));
+        changes
+    }
+}
+
+/// Follows the selected instances through the versions of a catalog.
+pub(crate) struct ChangeTracker {
+    view: Arc<View>,
+    /// The instances that are in service, by the name of their service in lower case.
+    groups: BTreeMap<String, Group>,
+}
+
+/// The selected instances at one time.
+struct View {
+    catalog: Arc<Catalog>,
+    selection: Selection,
+    errors: Errors,
+    withdrawn: BTreeSet<Key>,
+}
+
+/// What the guard needs to know about one service.
+#[derive(Default)]
+struct Group {
+    reachable: usize,
+    unreachable: BTreeMap<Key, Rank>,
+}
+
+/// Identifies an instance. It has the order of a selection, by which the guard breaks ties.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    node: String,
+    slot: Slot,
+    id: String,
+}
+
+/// The slots of one member in two catalogs. They differ if it was removed and added again in between.
+#[derive(Default)]
+struct Places {
+    before: Option<Slot>,
+    after: Option<Slot>,
+}
+
+impl ChangeTracker {
+    /// Starts without instances, so the first catalog adds all of its own.
+    pub(crate) fn new(selection: Selection, errors: Errors) -> Self {
+        let catalog = Catalog::of_nodes(String::new(), [], false);
+        let view = View { catalog, selection, errors, withdrawn: BTreeSet::new() };
+        Self { view: Arc::new(view), groups: BTreeMap::new() }
+    }
+
+    pub(crate) fn is_at(&self, catalog: &Arc<Catalog>) -> bool {
+        Arc::ptr_eq(&self.view.catalog, catalog)
+    }
+
+    /// Moves to a later catalog, and returns the changes, sorted by member. The iterator builds the documents of one
+    /// member at a time, so a slow reader of a large cluster takes little memory.
+    pub(crate) fn advance(&mut self, catalog: Arc<Catalog>) -> impl Iterator<Item = ChangeDocument> + use<> {
+        let before = self.view.clone();
+        let mut slots = catalog.changes_since(&before.catalog);
+
+        for &slot in &slots {
+            if let Some(node) = before.catalog.at(slot) {
+                before.in_service(node).for_each(|instance| self.remove(slot, &instance));
+            }
+            if let Some(node) = catalog.at(slot) {
+                before.in_service(node).for_each(|instance| self.add(slot, &instance));
+            }
+        }
+
+        // The guard can change instances whose member has not changed.
+        let withdrawn: BTreeSet<_> = self.groups.values().flat_map(Group::withdrawn).collect();
+        slots.extend(withdrawn.symmetric_difference(&before.withdrawn).map(|key| key.slot));
+
+        let after = View { catalog, selection: before.selection.clone(), errors: before.errors, withdrawn };
+        let after = Arc::new(after);
+        self.view = after.clone();
+
+        places(&slots, &before.catalog, &after.catalog).into_iter().flat_map(move |places| {
+            ChangeDocument::between(&before.documents(places.before), &after.documents(places.after))
+        })
+    }
+
+    fn add(&mut self, slot: Slot, instance: &Instance<'_>) {
+        let group = self.groups.entry(instance.service.name.to_ascii_lowercase()).or_default();
+        match instance.node.rank() {
+            Some(rank) => _ = group.unreachable.insert(Key::of(slot, instance), rank),
+            None => group.reachable += 1,
+        }
+    }
+
+    fn remove(&mut self, slot: Slot, instance: &Instance<'_>) {
+        let name = instance.service.name.to_ascii_lowercase();
+        let Some(group) = self.groups.get_mut(&name) else { return };
+        match instance.node.rank() {
+            Some(_) => _ = group.unreachable.remove(&Key::of(slot, instance)),
+            None => group.reachable -= 1,
+        }
+
+        if group.reachable == 0 && group.unreachable.is_empty() {
+            self.groups.remove(&name);
+        }
+    }
+}
+
+/// The members in these slots of either catalog, sorted by name.
+fn places(slots: &[Slot], before: &Catalog, after: &Catalog) -> Vec<Places> {
+    let mut by_member = BTreeMap::<&Name, Places>::new();
+    for &slot in slots {
+        if let Some(node) = before.at(slot) {
+            by_member.entry(&node.id).or_default().before = Some(slot);
+        }
+        if let Some(node) = after.at(slot) {
+            by_member.entry(&node.id).or_default().after = Some(slot);
+        }
+    }
+    by_member.into_values().collect()
+}
+
+impl View {
+    fn selected<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = Instance<'a>> {
+        Instance::all_of(node).filter(|instance| self.selection.matches(instance.service))
+    }
+
+    fn in_service<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = Instance<'a>> {
+        self.selected(node).filter(Instance::is_in_service)
+    }
+
+    /// The selected instances of the member in a slot.
+    fn documents(&self, slot: Option<Slot>) -> Vec<InstanceDocument> {
+        let Some(slot) = slot else { return Vec::new() };
+        let instances = self.catalog.at(slot).into_iter().flat_map(|node| self.selected(node));
+
+        let guarded = |instance: Instance<'_>| {
+            let mut document = document(&instance, self.errors);
+            if instance.node.outage.is_some() && self.withdrawn.contains(&Key::of(slot, &instance)) {
+                document.available = false;
+            }
+            document
+        };
+        instances.map(guarded).collect()
+    }
+}
+
+impl Group {
+    fn withdrawn(&self) -> Vec<Key> {
+        if self.unreachable.is_empty() {
+            return Vec::new();
+        }
+
+        // The guard only counts the reachable instances, so they need no keys.
+        let reachable = repeat_n((None, None), self.reachable);
+        let unreachable = self.unreachable.iter().map(|(key, rank)| (Some(key), Some(*rank)));
+        withdrawn(reachable.chain(unreachable)).into_iter().flatten().cloned().collect()
+    }
+}
+
+impl Key {
+    fn of(slot: Slot, instance: &Instance<'_>) -> Self {
+        Self { node: instance.node.name.clone(), slot, id: instance.service.id.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::catalog::Editor;
+    use crate::model::testing::{node, outages};
+
+    /// A node whose member is unreachable since this second, if one is given.
+    fn member(name: &str, services: &str, unreachable_since: Option<u64>) -> Node {
+        let mut node = node(&format!("{name} 10.0.0.1 alive | {services}"));
+        node.outage = unreachable_since.map(|since| {
+            let outages = outages(&[&format!("{name} {since} silent")]);
+            Box::new(outages.get(name).expect("it is unreachable").clone())
+        });
+        node
+    }
+
+    fn summary(tracker: &mut ChangeTracker, editor: &mut Editor) -> Vec<String> {
+        let line = |ChangeDocument { event, instance }| {
+            let InstanceDocument { node, id, status, available, .. } = instance.expect("an instance");
+            format!("{event} {node}/{id} {status} {available}")
+        };
+        tracker.advance(editor.catalog()).map(line).collect()
+    }
+
+    #[test]
+    fn only_instances_that_have_changed_are_reported() {
+        let mut editor = Editor::new("a".into());
+        let mut tracker = ChangeTracker::new(Selection::default(), Errors::Included);
+        editor.insert(member("a", "api 1 | web 2", None));
+        assert_eq!(
+            summary(&mut tracker, &mut editor),
+            ["added a/api passing true", "added a/web passing true"]
+        );
+
+        editor.insert(member("a", "api 1 failing | web 2", None));
+        assert_eq!(summary(&mut tracker, &mut editor), ["changed a/api failing false"]);
+
+        editor.insert(member("a", "web 2", None));
+        assert_eq!(summary(&mut tracker, &mut editor), ["removed a/api failing false"]);
+    }
+
+    #[test]
+    fn guard_changes_the_instance_of_a_member_that_has_not_changed() {
+        let mut editor = Editor::new("a".into());
+        let mut tracker = ChangeTracker::new(Selection::default(), Errors::Included);
+        editor.insert(member("a", "web 80", None));
+        editor.insert(member("b", "web 80", Some(1)));
+        assert_eq!(summary(&mut tracker, &mut editor)[1], "added b/web unreachable false");
+
+        editor.insert(member("a", "web 80 drained", None));
+        let changes = summary(&mut tracker, &mut editor);
+        assert_eq!(changes, ["changed a/web drained false", "changed b/web unreachable true"]);
+    }
+
+    #[test]
+    fn changes_add_up_to_the_list_of_instances() {
+        const SERVICES: [&str; 5] = [
+            "web 1 tag=x",
+            "api 2 | WEB 1 tag=x failing",
+            "api 2 drained | web 1",
+            "web 1 id=a tag=x | web 2 id=b tag=X",
+            "api 3",
+        ];
+        for selection in [Selection::default(), Selection::new(Some("web".into()), vec!["x".into()])] {
+            let mut editor = Editor::new("a".into());
+            let mut tracker = ChangeTracker::new(selection.clone(), Errors::Omitted);
+            let mut copy = BTreeMap::new();
+
+            for step in 0..3000_u64 {
+                let random = |part: u8, limit: u64| {
+                    crate::model::names::stable_hash(&[&step.to_le_bytes(), &[part]]) % limit
+                };
+                let name = format!("n{}", random(0, 7));
+                let since = (random(1, 2) == 0).then(|| random(2, 3));
+                match SERVICES.get(random(3, 7) as usize) {
+                    Some(services) => editor.insert(member(&name, services, since)),
+                    None => editor.remove(&name.as_str().into()),
+                }
+                // A reader may skip versions, in which members swap their slots.
+                if random(4, 4) > 0 {
+                    continue;
+                }
+
+                for ChangeDocument { event, instance } in tracker.advance(editor.catalog()) {
+                    let instance = instance.expect("an instance");
+                    let key = (instance.node.clone(), instance.id.clone());
+                    let old = if event == "removed" { copy.remove(&key) } else { copy.insert(key, instance) };
+                    assert_eq!(old.is_none(), event == "added", "step {step}");
+                }
+                let listed = selection.instances(&editor.catalog(), Errors::Omitted);
+                assert_eq!(Vec::from_iter(copy.values().cloned()), listed, "step {step}");
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The tables of services and of their instances.
+
+use std::net::SocketAddr;
+
+use serfdom_agent::catalog::DRAINED_TAG;
+use serfdom_agent::remote::services;
+use serfdom_agent::services::{InstanceDocument, ServiceDocument};
+
+use super::*;
+use crate::table::for_people;
+
+pub(super) const NOT_READ: &str = "Error retrieving services";
+const NO_SERVICES: &str = "No member has a service. Add one to `services` in the configuration of an agent, or run \
+    `serf services register -name=NAME -port=PORT`.";
+
+pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) -> Result {
+    let agent = connect(flags).await?;
+
+    if selection.name.is_none() {
+        let services = request(NOT_READ, services::list(&agent, selection)).await?;
+        let rows: Vec<_> = services.iter().map(service_row).collect();
+        print(&["NAME", "AVAILABLE", "TAGS"], &rows, &services, selection, out);
+        return Ok(());
+    }
+
+    let instances = request(NOT_READ, services::find(&agent, selection)).await?;
+    let has_drain = instances.iter().any(|instance| instance.status == "drained");
+    let drained = if has_drain && !out.is_json { drained_members(&agent).await? } else { BTreeSet::new() };
+
+    let rows: Vec<_> = instances.iter().map(|instance| instance_row(instance, &drained)).collect();
+    print(&["NODE", "ID", "ENDPOINT", "STATUS", "TAGS", "REASON"], &rows, &instances, selection, out);
+    Ok(())
+}
+
+/// Prints the document or the table. An empty table becomes a hint, which is no part of the output.
+fn print(
+    heading: &[&str],
+    rows: &[Vec<Cell>],
+    document: &impl serde::Serialize,
+    selection: &Selection,
+    out: &mut Output,
+) {
+    if out.is_json || !rows.is_empty() {
+        let heading = if out.is_terminal { heading } else { &[] };
+        out.report(for_people(heading, rows, out.colours), document);
+    } else if selection.tags.is_empty() {
+        error_line(NO_SERVICES);
+    } else {
+        error_line(&escape_control(format!(
+            "No instance has the tag {}.",
+            selection.tags.join(" and the tag ")
+        )));
+    }
+}
+
+/// The drain of a member and that of a service end by different commands, so the table shows which one it is.
+async fn drained_members(agent: &Client) -> Result<BTreeSet<String>> {
+    let tags = Some([(DRAINED_TAG, "true")].into_iter().collect());
+    let members = async {
+        Ok(agent
+            .members_filtered(MembersFilteredRequest { tags, ..MembersFilteredRequest::default() })
+            .await?)
+    };
+    Ok(request(NOT_READ, members).await?.iter().map(|member| member.name.to_string()).collect())
+}
+
+fn service_row(service: &ServiceDocument) -> Vec<Cell> {
+    let style = match service.available {
+        0 => Style::Red,
+        available if available < service.instances => Style::Yellow,
+        _ => Style::Green,
+    };
+    let available = format!("{} of {}", service.available, service.instances);
+    let tags = Vec::from_iter(service.tags.iter().map(String::as_str)).join(",");
+    vec![(&service.name).into(), Cell(available.into(), style), Cell(tags.into(), Style::Dim)]
+}
+
+fn instance_row(instance: &InstanceDocument, drained_members: &BTreeSet<String>) -> Vec<Cell> {
+    let mut reasons = reasons(instance);
+    if instance.status == "drained" {
+        let subject = if drained_members.contains(&instance.node) { "its member" } else { "the service" };
+        reasons.insert(0, format!("{subject} is drained"));
+    }
+
+    vec![
+        (&instance.node).into(),
+        (&instance.id).into(),
+        endpoint(instance).into(),
+        Cell(instance.status.clone().into(), status_style(instance)),
+        Cell(instance.tags.join(",").into(), Style::Dim),
+        reasons.join("; ").into(),
+    ]
+}
+
+pub(super) fn endpoint(instance: &InstanceDocument) -> String {
+    SocketAddr::new(instance.addr, instance.port).to_string()
+}
+
+pub(super) fn status_style(instance: &InstanceDocument) -> Style {
+    match instance.status.as_str() {
+        "passing" => Style::Green,
+        "failed" | "failing" => Style::Red,
+        _ => Style::Yellow,
+    }
+}
+
+/// Why an instance is not passing, apart from a drain.
+pub(super) fn reasons(instance: &InstanceDocument) -> Vec<String> {
+    let reason = match instance.status.as_str() {
+        "passing" => return Vec::new(),
+        "failed" => "its member has failed",
+        "leaving" => "its member is leaving",
+        "unreachable" if instance.available => {
+            "its member does not answer; it stays available, because too few others would remain"
+        }
+        "unreachable" => "its member does not answer",
+        _ => return failing_checks(instance),
+    };
+    vec![reason.to_owned()]
+}
+
+fn failing_checks(instance: &InstanceDocument) -> Vec<String> {
+    let mut texts = Vec::new();
+    for check in instance.checks.iter().filter(|check| check.status == "failing") {
+        let kind = if check.scope == "node" { "node check" } else { "check" };
+        texts.push(match &check.error {
+            Some(error) => format!("{kind} '{}': {error}", check.name),
+            None => format!("{kind} '{}' fails", check.name),
+        });
+    }
+    texts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn example_is_a_list_of_services() {
+        let services: Vec<ServiceDocument> = serde_json::from_str(COMMAND.document).expect("services");
+        assert_eq!(json!(services), testing::example(&COMMAND));
+        assert_eq!(for_people(&[], &[service_row(&services[0])], false), b"web  2 of 3  v2");
+    }
+
+    #[test]
+    fn instance_has_one_printable_line_with_all_reasons() {
+        let instance = serde_json::from_value(json!({
+            "name": "web", "id": "web-1", "node": "a\n", "addr": "::1", "port": 80, "weight": 1, "tags": ["v2", "x|y"],
+            "meta": {}, "status": "drained", "available": false,
+            "checks": [
+                {"name": "disk", "scope": "node", "status": "failing"},
+                {"name": "tcp", "scope": "service", "status": "passing"},
+                {"name": "http", "scope": "service", "status": "failing", "error": "\u{1b}[2J"},
+            ],
+        }));
+        let row = instance_row(&instance.expect("an instance"), &BTreeSet::new());
+
+        assert_eq!(
+            String::from_utf8_lossy(&for_people(&[], &[row], false)),
+            "a\\n  web-1  [::1]:80  drained  v2,x|y  the service is drained; node check 'disk' fails; \
+             check 'http': \\x1b[2J"
+        );
+    }
+}
