@@ -111,6 +111,13 @@ impl Flag {
     }
 }
 
+impl Command {
+    /// Whether the arguments and the output are arbitrary data. Standard output then never has an error or a help text.
+    pub(crate) fn handles_data(&self) -> bool {
+        self.name == "kv"
+    }
+}
+
 /// The parsed flags of a command, and its other arguments.
 #[derive(Debug)]
 pub(crate) struct Flags {
@@ -118,14 +125,14 @@ pub(crate) struct Flags {
     /// In the order of the command line.
     given: Vec<(&'static str, Value)>,
     pub(crate) arguments: Vec<Text>,
-    /// Whether `--` ended the flags. Later arguments are then never meant as flags.
-    ended: bool,
+    /// The number of arguments before `--`, if that ended the flags. Later arguments are never meant as flags.
+    ended_at: Option<usize>,
 }
 
 impl Flags {
     /// An empty command line.
     pub(crate) fn new(command: &'static Command) -> Self {
-        Self { command, given: Vec::new(), arguments: Vec::new(), ended: false }
+        Self { command, given: Vec::new(), arguments: Vec::new(), ended_at: None }
     }
 
     /// Parses a command line. The first line of an error is as in Go's `flag` package; a hint may follow.
@@ -133,24 +140,32 @@ impl Flags {
     pub(crate) fn parse(command: &'static Command, words: &[Text]) -> Result<Self, String> {
         let (mut flags, mut words) = (Self::new(command), words.iter());
         while let Some(word) = words.next() {
-            let takes_flags = !flags.ended && (flags.arguments.is_empty() || command.has_trailing_flags);
-            let Some((name, value)) = split(word).filter(|_| takes_flags && *word != "-") else {
+            let takes_flags =
+                flags.ended_at.is_none() && (flags.arguments.is_empty() || command.has_trailing_flags);
+            let follows_data = command.handles_data() && !flags.arguments.is_empty();
+            let is_negative_number = follows_data && matches!(word.as_bytes(), [b'-', b'0'..=b'9', ..]);
+            let may_be_flag = takes_flags && *word != "-" && !is_negative_number;
+            let Some((name, value)) = split(word).filter(|_| may_be_flag) else {
                 flags.arguments.push(word.clone());
                 continue;
             };
             if *word == "--" {
-                flags.ended = true;
+                flags.ended_at = Some(flags.arguments.len());
                 continue;
             }
+            let hint =
+                if follows_data { "\nWrite -- before a key or a value that begins with '-'." } else { "" };
             if name.is_empty() || name.starts_with('-') {
-                return Err(format!("bad flag syntax: {word}"));
+                return Err(format!("bad flag syntax: {word}{hint}"));
             }
             let Some(flag) = command.flag(&name) else {
                 let meant = nearest(&name, command.flags().map(|flag| flag.name));
                 return Err(match meant {
                     _ if name == "h" || name == "help" => String::new(),
-                    Some(meant) => format!("flag provided but not defined: -{name}\nDid you mean -{meant}?"),
-                    None => format!("flag provided but not defined: -{name}"),
+                    Some(meant) => {
+                        format!("flag provided but not defined: -{name}\nDid you mean -{meant}?{hint}")
+                    }
+                    None => format!("flag provided but not defined: -{name}{hint}"),
                 });
             };
             let value = value.or_else(|| (flag.kind == Kind::Switch).then_some(b"true"));
@@ -214,7 +229,12 @@ impl Flags {
     /// The first argument that names a flag but was not parsed, because it follows another argument.
     pub(crate) fn flag_after_arguments(&self) -> Option<&Text> {
         let is_flag = |word| split(word).is_some_and(|(name, _)| self.command.flag(&name).is_some());
-        self.arguments.iter().find(|word| !self.ended && is_flag(word))
+        self.arguments.iter().find(|word| self.ended_at.is_none() && is_flag(word))
+    }
+
+    /// Whether the argument at this position follows `--`, so that even `-` stands for itself.
+    pub(crate) fn is_literal(&self, position: usize) -> bool {
+        self.ended_at.is_some_and(|end| position >= end)
     }
 
     fn row(&self, name: &str) -> Flag {

@@ -51,7 +51,11 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
             if !error.is_empty() {
                 error_line(&error);
             }
-            out.line(command.prefix.to_owned() + &help);
+            let help = command.prefix.to_owned() + &help;
+            match command.handles_data() {
+                true => error_line(&help),
+                false => out.line(help),
+            }
             return 1;
         }
     };
@@ -69,16 +73,16 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
     };
     let message = command.prefix.to_owned() + &message;
     // By default, errors go to standard output, as in HashiCorp's Serf.
-    match command.connects && flags.is_on("errors-stderr") {
+    match command.handles_data() || (command.connects && flags.is_on("errors-stderr")) {
         true => error_line(&message),
         false => out.line(message),
     }
     1
 }
 
-/// On a terminal, the whole help would push the error off the screen.
+/// On a terminal, the whole help would push the error off the screen. Scripts expect it from other commands.
 fn help_after_error(command: &Command, out: &Output) -> String {
-    match out.is_terminal {
+    match out.is_terminal || command.handles_data() {
         true => format!("Run `serf help {}` for all flags and examples.", command.name),
         false => help::command(command),
     }

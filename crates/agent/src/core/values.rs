@@ -1,13 +1,78 @@
 //! The shared values, as clients read and write them.
 
-use serfdom::Serf;
+pub(crate) mod document;
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use serfdom::{Error, Serf, SharedValues};
+
+use self::document::{Change, Value, check_key};
+use super::Core;
 use crate::config::Config;
+use crate::support::text::logged_name;
 
-pub(crate) struct ValueStore {}
+const NO_DATA_DIR: &str = "this agent keeps the shared values only in memory, so an outage of all nodes loses them; \
+    set data_dir or -data-dir";
+
+/// Writes shared values. [`Core::settled_values`] reads them.
+pub(crate) struct ValueStore {
+    serf: Serf,
+    /// True until the first write of an agent without a data directory.
+    must_warn: AtomicBool,
+}
 
 impl ValueStore {
-    pub(super) fn new(_serf: &Serf, _config: &Config) -> Self {
-        Self {}
+    pub(super) fn new(serf: &Serf, config: &Config) -> Self {
+        Self { serf: serf.clone(), must_warn: AtomicBool::new(config.node.data_dir.is_none()) }
+    }
+
+    /// Puts or deletes a key, and waits until `copies` members have that. Returns a warning for the client.
+    pub(crate) async fn write(&self, change: &Change, copies: usize) -> Result<Option<&'static str>, Error> {
+        let values = self.serf.values().with_copies(copies);
+        match change {
+            Change::Put(value) => values.with_flags(value.flags).put(&value.key, &*value.bytes).await?,
+            Change::Delete(key) => values.delete(key).await?,
+        }
+
+        log::debug!(target: "agent", "wrote a shared value: key={}", logged_name(change.key().as_bytes()));
+        Ok(self.take_warning())
+    }
+
+    fn take_warning(&self) -> Option<&'static str> {
+        if !self.must_warn.swap(false, Relaxed) {
+            return None;
+        }
+        log::warn!(target: "agent", "{NO_DATA_DIR}");
+        Some(NO_DATA_DIR)
+    }
+}
+
+impl Core {
+    /// Waits for the short time after the start in which the node only seems to be alone, or is about to catch up.
+    /// Reads then fail if the node still does not have the values of its cluster.
+    pub(crate) async fn settled_values(&self) -> SharedValues<'_> {
+        self.catalog.wait_until_settled().await;
+        self.serf.values()
+    }
+
+    /// `None` if the key does not exist.
+    pub(crate) async fn value(&self, key: &str) -> Result<Option<Value>, Error> {
+        check_key(key)?;
+        Ok(self.settled_values().await.get(key)?.map(Value::of))
+    }
+
+    /// The values whose keys begin with `prefix`, sorted by key.
+    pub(crate) async fn list_values(&self, prefix: &str) -> Result<Vec<Value>, Error> {
+        Ok(self.settled_values().await.list(prefix)?.into_iter().map(Value::of).collect())
+    }
+
+    /// Deletes the keys that begin with `prefix`. Returns their number.
+    pub(crate) async fn delete_values(&self, prefix: &str) -> Result<usize, Error> {
+        let values = self.settled_values().await;
+        let count = values.list(prefix)?.len();
+        values.delete_prefix(prefix).await?;
+
+        log::info!(target: "agent", "deleted shared values: prefix={} keys={count}", logged_name(prefix.as_bytes()));
+        Ok(count)
     }
 }

@@ -26,8 +26,7 @@ pub(super) fn name_and_payload(flags: &Flags, what: &str, missing: &str) -> Resu
     let (name, payload) = match (&flags.arguments[..], flags.given_text(PAYLOAD_FILE.name).as_deref()) {
         ([], _) => return usage(missing),
         ([name], None) => (name, Vec::new()),
-        ([name], Some("-")) => (name, read("payload", "-", Ok(io::stdin()), PAYLOAD_MAX)?),
-        ([name], Some(path)) => (name, read("payload", path, File::open(path), PAYLOAD_MAX)?),
+        ([name], Some(path)) => (name, read_file_or_stdin("payload", path, PAYLOAD_MAX)?),
         ([name, payload], None) => (name, payload.as_bytes().to_vec()),
         ([_, _], Some(_)) => return usage("A payload is an argument or -payload-file, not both."),
         _ => return usage("Too many command line arguments. Only a name and payload must be specified."),
@@ -56,6 +55,14 @@ pub(super) fn read_secret(what: &str, path: &str) -> Result<Secret> {
     let text = text.map_err(|reason| format!("Error reading the {what} in '{path}': it {reason}"))?;
     let verbatim = str::from_utf8(&bytes).unwrap_or(&text).trim_end_matches(['\r', '\n']).to_owned();
     Ok(Secret { text, verbatim })
+}
+
+/// Like [`read`], for a path that is `-` for standard input.
+pub(super) fn read_file_or_stdin(what: &str, path: &str, limit: u64) -> Result<Vec<u8>> {
+    match path {
+        "-" => read(what, path, Ok(io::stdin()), limit),
+        _ => read(what, path, File::open(path), limit),
+    }
 }
 
 /// Reads a file of at most `limit` bytes. `what` names its content in errors.

@@ -1,7 +1,211 @@
-//! Shared values.
+//! `/v1/kv`: shared values.
 
+use std::convert::Infallible;
+
+use axum::Json;
+use axum::body::{Body, Bytes};
+use axum::extract::Path;
+use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse;
+use axum_extra::extract::Query;
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use serfdom::{Error, Failure, StateError};
+use tokio::task::yield_now;
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::Context;
+use super::error::{ApiError, ApiResult, bad_request, node_error, try_later, unavailable};
+use super::routes::NoParameters;
+use crate::core::values::document::{Change, Value, ValueDocument};
+use crate::support::text::quote;
+
+/// A list is sent in pieces of about this many bytes. The node waits while the agent encodes a piece.
+const PIECE_BYTES: usize = 256 << 10;
+
+const NO_CONDITIONS: &str = "shared values have no locks and no conditional writes: the last write wins";
 
 pub(super) fn routes() -> OpenApiRouter {
-    OpenApiRouter::new()
+    // OpenAPI has no syntax for a parameter with slashes, so the router has another path than the document.
+    let (schemas, paths, methods) = routes!(get_value, put_value, delete_value);
+    let documented = OpenApiRouter::<()>::new().routes((schemas, paths, methods.clone())).into_openapi();
+    OpenApiRouter::with_openapi(documented).route("/v1/kv/{*key}", methods).routes(routes!(list_values))
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+struct ListParameters {
+    /// The text that the keys begin with. Default: all keys.
+    prefix: String,
+}
+
+/// Shared values, sorted by key.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "`list_values` writes this document in pieces")]
+struct SharedValueList {
+    values: Vec<ValueDocument>,
+}
+
+/// The bytes of a value.
+#[derive(ToSchema)]
+#[schema(value_type = String, format = Binary)]
+#[expect(dead_code, reason = "it only describes a body")]
+struct ValueBytes(Vec<u8>);
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct WriteParameters {
+    /// Respond when this many members have the write, the agent included. Default: 1.
+    #[param(minimum = 1)]
+    copies: Option<usize>,
+    /// A number to store with the value. Only for PUT. Default: 0.
+    flags: Option<u64>,
+    // Consul's clients send these. They get a better error than unknown parameters.
+    #[param(ignore)]
+    cas: Option<String>,
+    #[param(ignore)]
+    acquire: Option<String>,
+    #[param(ignore)]
+    release: Option<String>,
+}
+
+/// The result of a write.
+#[derive(Serialize, ToSchema)]
+struct WrittenValue {
+    /// The key.
+    key: String,
+    /// A warning for the operator, such as that the agent has no data directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
+}
+
+/// List shared values
+///
+/// Returns the same document as `serf kv export`. The status is 503 until the agent has caught up with its cluster.
+#[utoipa::path(get, path = "/v1/kv", params(ListParameters),
+    responses((status = 200, description = "The values, sorted by key.", body = SharedValueList)))]
+async fn list_values(cx: Context, Query(parameters): Query<ListParameters>) -> ApiResult {
+    let values = cx.core().list_values(&parameters.prefix).await.map_err(value_error)?;
+
+    let pieces = stream::unfold(values.into_iter().enumerate(), async |mut values| {
+        yield_now().await;
+        let piece = next_piece(&mut values);
+        if piece.is_empty() { None } else { Some((piece, values)) }
+    });
+    let document =
+        stream::iter([br#"{"values":["#.to_vec()]).chain(pieces).chain(stream::iter([b"]}".to_vec()]));
+
+    let body = Body::from_stream(document.map(Ok::<_, Infallible>));
+    Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
+}
+
+/// Encodes the next values of a list, which come with their positions. Empty at the end of the list.
+fn next_piece(values: &mut impl Iterator<Item = (usize, Value)>) -> Vec<u8> {
+    let mut piece = Vec::new();
+    while piece.len() < PIECE_BYTES
+        && let Some((position, value)) = values.next()
+    {
+        if position > 0 {
+            piece.push(b',');
+        }
+        serde_json::to_writer(&mut piece, &value).expect("the output is in memory");
+    }
+    piece
+}
+
+/// Read a shared value
+///
+/// The status is 404 if the key does not exist, and 503 until the agent has caught up with its cluster.
+#[utoipa::path(get, path = "/v1/kv/{key}",
+    params(("key" = String, Path, description = "The key. It may contain slashes.")),
+    responses((status = 200, description = "The bytes of the value.", body = ValueBytes,
+        content_type = "application/octet-stream",
+        headers(("x-serf-flags" = u64, description = "The number that the writer has stored with the value.")))))]
+async fn get_value(cx: Context, Path(key): Path<String>, _: Query<NoParameters>) -> ApiResult {
+    let Some(value) = cx.core().value(&key).await.map_err(value_error)? else {
+        return Err((StatusCode::NOT_FOUND, format!("the key {} does not exist", quote(key.as_bytes()))));
+    };
+
+    // Other members write the values. A browser must not render them.
+    let content_type = [(CONTENT_TYPE, "application/octet-stream")];
+    Ok((content_type, [("x-serf-flags", value.flags)], Bytes::from_owner(value.bytes)).into_response())
+}
+
+/// Write a shared value
+///
+/// The body is the value, whatever its content type, with at most 64 KiB. The last write wins. The status is 504 if too
+/// few members have confirmed their copies in time; the write is then in effect.
+#[utoipa::path(put, path = "/v1/kv/{key}",
+    params(("key" = String, Path, description = "The key. It may contain slashes."), WriteParameters),
+    request_body(content = Option<ValueBytes>, content_type = "application/octet-stream"),
+    responses((status = 200, description = "The agent has the value.", body = WrittenValue)))]
+async fn put_value(
+    cx: Context,
+    Path(key): Path<String>,
+    Query(parameters): Query<WriteParameters>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> ApiResult {
+    let mut value = Value::new(key, body).map_err(state_error)?;
+    value.flags = parameters.flags.unwrap_or_default();
+    write(&cx, Change::Put(value), &parameters, &headers).await
+}
+
+/// Delete a shared value
+///
+/// A key that does not exist is not an error.
+#[utoipa::path(delete, path = "/v1/kv/{key}",
+    params(("key" = String, Path, description = "The key. It may contain slashes."),
+        ("copies" = Option<usize>, Query, minimum = 1,
+            description = "Respond when this many members have the deletion, the agent included. Default: 1.")),
+    responses((status = 200, description = "The key is deleted.", body = WrittenValue)))]
+async fn delete_value(
+    cx: Context,
+    Path(key): Path<String>,
+    Query(parameters): Query<WriteParameters>,
+    headers: HeaderMap,
+) -> ApiResult {
+    if parameters.flags.is_some() {
+        return Err(bad_request("a deleted key has no 'flags'"));
+    }
+    write(&cx, Change::Delete(key), &parameters, &headers).await
+}
+
+async fn write(cx: &Context, change: Change, parameters: &WriteParameters, headers: &HeaderMap) -> ApiResult {
+    let WriteParameters { copies, cas, acquire, release, .. } = parameters;
+    let has_condition =
+        [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE].iter().any(|it| headers.contains_key(it));
+    if has_condition || cas.is_some() || acquire.is_some() || release.is_some() {
+        return Err(bad_request(NO_CONDITIONS));
+    }
+    if *copies == Some(0) {
+        return Err(bad_request("'copies' is 0; it counts the agent, so give at least 1"));
+    }
+
+    let warning = cx.core().values().write(&change, copies.unwrap_or(1)).await.map_err(value_error)?;
+    Ok(Json(WrittenValue { key: change.key().to_owned(), warning }).into_response())
+}
+
+fn value_error(error: Error) -> ApiError {
+    match error {
+        Error::Failed(Failure::State(error)) => state_error(error),
+        _ => node_error(error),
+    }
+}
+
+fn state_error(error: StateError) -> ApiError {
+    let status = match error {
+        StateError::NotCaughtUp => return try_later("the agent has not caught up with its cluster yet"),
+        StateError::TooManyWrites | StateError::Left | StateError::Unmarked => return unavailable(error),
+        StateError::ValueTooLong(_) | StateError::TooManyBytes(_) => StatusCode::PAYLOAD_TOO_LARGE,
+        StateError::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
+        StateError::TooFewCopies { .. } => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::BAD_REQUEST,
+    };
+    (status, error.to_string())
 }

@@ -11,10 +11,11 @@ use serfdom_proto::wire::swim::Kind;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::calls::values::reader;
 use super::client::{Client, Shared};
 use super::commands::{self, CATALOG_STATUS, ResponseWithWarnings, encoded_key, outcome};
 use super::listener::{ReadHalf, RpcListener};
-use super::streams::{Opened, StreamError, Streams};
+use super::streams::{Opened, StreamError, Streams, call_response};
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::api::connection_limit::Slot;
 use crate::api::server::Accepted;
@@ -131,10 +132,8 @@ impl Session {
                 outcome(seq, self.streams.received_queries().respond(request.id, payload).await)
             }
 
-            // A call may have several steps. A task completes it even if the connection is closed.
             Request::MembersFiltered(call) if call.status.as_bytes().starts_with(CALL_STATUS.as_bytes()) => {
-                let core = client.shared.core.clone();
-                tokio::spawn(async move { commands::call(&core, seq, call).await }).await?
+                return self.call(seq, call).await;
             }
 
             Request::Members => return self.list_members(seq, None).await,
@@ -174,6 +173,26 @@ impl Session {
             _ => reply(seq, "Unsupported command"),
         };
         client.respond(&response).await
+    }
+
+    /// Executes a call. Those for lists and watches of shared values belong to the connection.
+    async fn call(&mut self, seq: u64, call: MembersFilteredRequest) -> io::Result<()> {
+        let status = call.status.to_string();
+        let body = call.tags.iter().flatten().next().map(|(body, _)| body.as_bytes()).unwrap_or_default();
+
+        let response = match status.strip_prefix(CALL_STATUS) {
+            Some(reader::OPEN) => call_response(seq, self.streams.open_reader(seq, body).await),
+            Some(reader::NEXT) => match self.streams.request_page(seq, body) {
+                Ok(()) => return Ok(()),
+                Err(error) => call_response(seq, Err(error)),
+            },
+            // A call may have several steps. A task completes it even if the connection is closed.
+            _ => {
+                let core = self.client.shared.core.clone();
+                tokio::spawn(async move { commands::call(&core, seq, call).await }).await?
+            }
+        };
+        self.client.respond(&response).await
     }
 
     /// Responds to a request that opens a stream. The records of the stream follow the response.

@@ -1,4 +1,5 @@
-//! The streams of one client: events, the log, and the replies to its queries. Each has a task of its own.
+//! The streams of one client: events, the log, the replies to its queries, and its readers of shared values. Each has a
+//! task of its own.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -8,12 +9,13 @@ use std::{io, iter};
 
 use futures_util::future::BoxFuture;
 use serfdom::{Event, Events};
-use serfdom_client::message::{EventRecord, LogRecord, QueryRequest};
-use serfdom_client::{Text, record};
-use tokio::sync::{Semaphore, oneshot};
+use serfdom_client::message::{CallEnvelope, EventRecord, LogRecord, QueryRequest};
+use serfdom_client::{Text, record, reply_with};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::calls::values::reader::Reader;
 use super::client::Client;
 use super::queries::{self, InvalidFilter, ReceivedQueries};
 use super::records::event_record;
@@ -26,6 +28,8 @@ use crate::support::logging::{Watch, parse_level};
 /// Maximum number of event streams per client: one for each kind of event, and a few more. At the limit a new stream
 /// is rejected, because the same client owns all others.
 const STREAMS_MAX: usize = 64;
+/// Maximum number of lists and watches of shared values per client. Each can hold a list of all keys.
+const READERS_MAX: usize = 16;
 /// Maximum number of pending queries per client. Each is a task, and tools need far fewer. At the limit a new query is
 /// rejected.
 const QUERIES_MAX: usize = 256;
@@ -48,6 +52,10 @@ pub(super) enum StreamError {
     ClientStreamLimit,
     #[error("too many streams: {0}")]
     ServerStreamLimit(LimitReached),
+    #[error("too many lists and watches: the limit is {READERS_MAX} for each connection")]
+    ReaderLimit,
+    #[error("the list or watch has ended, or has too many pending requests")]
+    ReaderUnavailable,
     #[error("Unknown log level: {0}")]
     UnknownLogLevel(String),
     #[error("Monitor already exists")]
@@ -86,6 +94,9 @@ pub(super) struct Streams {
     /// Event streams, by the sequence number of the request that opened them.
     event_streams: BTreeMap<u64, StopHandle>,
     monitor: Option<Monitor>,
+    /// Readers of shared values, by the sequence number of the request that opened them. Each receives the sequence
+    /// numbers of the requests for its pages.
+    readers: BTreeMap<u64, mpsc::Sender<u64>>,
     query_permits: Arc<Semaphore>,
     received_queries: Arc<ReceivedQueries>,
 }
@@ -98,6 +109,7 @@ impl Streams {
             tasks: JoinSet::new(),
             event_streams: BTreeMap::new(),
             monitor: None,
+            readers: BTreeMap::new(),
             query_permits: Arc::new(Semaphore::new(QUERIES_MAX)),
             received_queries: Arc::default(),
         }
@@ -167,6 +179,39 @@ impl Streams {
                 log::error!(target: "agent.ipc", "Failed to stream response to ipc.client: {from}: {error}");
             }
         })))
+    }
+
+    /// Opens a list or a watch of shared values. Returns the result of the call.
+    pub(super) async fn open_reader(&mut self, seq: u64, body: &[u8]) -> Result<Vec<u8>, String> {
+        self.readers.retain(|_, requests| !requests.is_closed());
+        if self.readers.contains_key(&seq) {
+            return Err(StreamError::SequenceInUse.to_string());
+        }
+        if self.readers.len() >= READERS_MAX {
+            return Err(StreamError::ReaderLimit.to_string());
+        }
+        let held = self.slot.hold(Resource::EventStream);
+        let held = held.map_err(|limit| StreamError::ServerStreamLimit(limit).to_string())?;
+
+        let (reader, result) = Reader::open(self.client.core(), seq, body).await?;
+        let (sender, requests) = mpsc::channel(1);
+        self.readers.insert(seq, sender);
+
+        let client = self.client.clone();
+        self.start(Opened(Box::pin(async move {
+            let _held = held;
+            send_pages(reader, requests, &client).await;
+        })));
+        Ok(result)
+    }
+
+    /// Lets a reader respond to this request when it has a page. Other requests go on in the meantime.
+    pub(super) fn request_page(&self, seq: u64, body: &[u8]) -> Result<(), String> {
+        let reader = self.readers.get(&Reader::number(body)?);
+        match reader.map(|requests| requests.try_send(seq)) {
+            Some(Ok(())) => Ok(()),
+            _ => Err(StreamError::ReaderUnavailable.to_string()),
+        }
     }
 
     pub(super) fn start(&mut self, opened: Opened) {
@@ -259,6 +304,32 @@ impl Stream {
                 return result;
             }
         }
+    }
+}
+
+/// Responds to each request with the next page, until a list ends.
+async fn send_pages(mut reader: Reader, mut requests: mpsc::Receiver<u64>, client: &Client) {
+    // A request that is queued when the list ends still needs a response.
+    while let Some(seq) = requests.recv().await {
+        let page = reader.next_page().await;
+        if reader.has_ended() {
+            requests.close();
+        }
+        if client.write(&call_response(seq, page)).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Encodes the response to a call.
+pub(super) fn call_response(seq: u64, outcome: Result<Vec<u8>, String>) -> Vec<u8> {
+    let mut envelope = CallEnvelope::default();
+    match outcome {
+        Ok(result) => {
+            envelope.result = Some(result);
+            reply_with(seq, "", &envelope)
+        }
+        Err(error) => reply_with(seq, error, &envelope),
     }
 }
 

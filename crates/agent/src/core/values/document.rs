@@ -1,0 +1,180 @@
+//! Shared values and their changes, with the JSON that commands, the HTTP API and event handlers have in common.
+
+use std::sync::Arc;
+
+use base64ct::{Base64, Encoding};
+use serde::{Deserialize, Serialize};
+use serfdom::proto::serf::state::{KEY_MAX, VALUE_MAX};
+use serfdom::{SharedValue, StateError, ValueChange};
+
+use crate::support::text::quote;
+
+/// A shared value with its key.
+///
+/// In JSON it has `key`, and `flags` unless they are 0. Text is in `value`, and other bytes are in `value_base64`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(into = "ValueDocument", try_from = "ValueDocument")]
+#[non_exhaustive]
+pub struct Value {
+    /// The key: 1 to 512 bytes.
+    pub key: String,
+    /// The value: 0 to 64 KiB.
+    pub bytes: Arc<[u8]>,
+    /// A number that the writer stores with the value. The agent gives it no meaning.
+    pub flags: u64,
+}
+
+/// The latest change of a key. In JSON it is a [`Value`], or `key` with `"deleted": true`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(into = "ValueDocument", try_from = "ValueDocument")]
+#[non_exhaustive]
+pub enum Change {
+    /// The key has this value.
+    Put(Value),
+    /// This key is deleted.
+    Delete(String),
+}
+
+/// A shared value.
+#[derive(Default, Deserialize, Serialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, expecting = r#"an object such as {"key": "a", "value": "b"}"#)]
+#[schema(as = SharedValue)]
+pub(crate) struct ValueDocument {
+    /// The key.
+    key: String,
+    /// The value, if it is text: UTF-8 without control characters other than tabs and line breaks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    /// Any other value, in padded standard base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+    /// The number that the writer has stored with the value. Absent if it is 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    flags: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(ignore)]
+    deleted: Option<bool>,
+}
+
+/// Checks the length of a key.
+///
+/// # Errors
+///
+/// The key is empty, or has more than 512 bytes.
+pub fn check_key(key: &str) -> Result<(), StateError> {
+    if (1..=KEY_MAX).contains(&key.len()) { Ok(()) } else { Err(StateError::KeyLength(key.len())) }
+}
+
+impl Value {
+    /// A value with the flags 0.
+    ///
+    /// # Errors
+    ///
+    /// The key is empty or too long, or the value is too long.
+    pub fn new(key: impl Into<String>, bytes: impl AsRef<[u8]>) -> Result<Self, StateError> {
+        let (key, bytes) = (key.into(), bytes.as_ref());
+        check_key(&key)?;
+        if bytes.len() > VALUE_MAX {
+            return Err(StateError::ValueTooLong(bytes.len()));
+        }
+        Ok(Self { key, bytes: bytes.into(), flags: 0 })
+    }
+
+    pub(crate) fn of(value: SharedValue) -> Self {
+        Self { key: value.key, bytes: value.bytes, flags: value.flags }
+    }
+
+    /// JSON would take six bytes for each of the other control characters.
+    fn text(&self) -> Option<&str> {
+        let text = str::from_utf8(&self.bytes).ok()?;
+        let is_binary = text.contains(|it: char| it.is_control() && !matches!(it, '\t' | '\n' | '\r'));
+        if is_binary { None } else { Some(text) }
+    }
+}
+
+impl Change {
+    pub(crate) fn of(change: ValueChange) -> Self {
+        match change.value {
+            Some(value) => Self::Put(Value::of(value)),
+            None => Self::Delete(change.key),
+        }
+    }
+
+    /// The key that has changed.
+    pub fn key(&self) -> &str {
+        match self {
+            Self::Put(value) => &value.key,
+            Self::Delete(key) => key,
+        }
+    }
+
+    /// The value of the key. `None` if it is deleted.
+    pub fn value(&self) -> Option<&Value> {
+        match self {
+            Self::Put(value) => Some(value),
+            Self::Delete(_) => None,
+        }
+    }
+}
+
+impl ValueDocument {
+    /// With the value in base64, whose size does not depend on the bytes.
+    pub(crate) fn in_base64(value: &Value) -> Self {
+        Self { value_base64: Some(Base64::encode_string(&value.bytes)), ..Self::without_bytes(value) }
+    }
+
+    fn without_bytes(value: &Value) -> Self {
+        Self { key: value.key.clone(), flags: (value.flags != 0).then_some(value.flags), ..Self::default() }
+    }
+}
+
+impl From<Value> for ValueDocument {
+    fn from(value: Value) -> Self {
+        match value.text() {
+            Some(text) => Self { value: Some(text.to_owned()), ..Self::without_bytes(&value) },
+            None => Self::in_base64(&value),
+        }
+    }
+}
+
+impl From<Change> for ValueDocument {
+    fn from(change: Change) -> Self {
+        match change {
+            Change::Put(value) => value.into(),
+            Change::Delete(key) => Self { key, deleted: Some(true), ..Self::default() },
+        }
+    }
+}
+
+impl TryFrom<ValueDocument> for Value {
+    type Error = String;
+
+    fn try_from(document: ValueDocument) -> Result<Self, String> {
+        let ValueDocument { key, value, value_base64, flags, deleted } = document;
+        check_key(&key).map_err(|error| error.to_string())?;
+        let invalid = |reason: &str| format!("key {}: {reason}", quote(key.as_bytes()));
+
+        let bytes = match (value, value_base64) {
+            _ if deleted.is_some() => return Err(invalid("'deleted' does not belong to a value")),
+            (Some(text), None) => text.into_bytes(),
+            (None, Some(base64)) => Base64::decode_vec(&base64)
+                .map_err(|_| invalid("'value_base64' is not padded standard base64"))?,
+            (Some(_), Some(_)) => return Err(invalid("give 'value' or 'value_base64', not both")),
+            (None, None) => return Err(invalid("'value' is missing")),
+        };
+
+        let value = Self::new(key.as_str(), bytes).map_err(|error| invalid(&error.to_string()))?;
+        Ok(Self { flags: flags.unwrap_or_default(), ..value })
+    }
+}
+
+impl TryFrom<ValueDocument> for Change {
+    type Error = String;
+
+    fn try_from(document: ValueDocument) -> Result<Self, String> {
+        match document.deleted {
+            Some(true) => Ok(Self::Delete(document.key)),
+            _ => Value::try_from(document).map(Self::Put),
+        }
+    }
+}
