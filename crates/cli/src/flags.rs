@@ -12,6 +12,9 @@ use serfdom_client::Text;
 
 use crate::commands::{Command, Failure};
 
+/// The remedy for an argument that was taken for a flag.
+pub(crate) const DASH_HINT: &str = "Write -- before a key or a value that begins with '-'.";
+
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -153,8 +156,7 @@ impl Flags {
                 flags.ended_at = Some(flags.arguments.len());
                 continue;
             }
-            let hint =
-                if follows_data { "\nWrite -- before a key or a value that begins with '-'." } else { "" };
+            let hint = if follows_data { format!("\n{DASH_HINT}") } else { String::new() };
             if name.is_empty() || name.starts_with('-') {
                 return Err(format!("bad flag syntax: {word}{hint}"));
             }

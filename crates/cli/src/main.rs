@@ -14,7 +14,7 @@ use serfdom_agent::text::os_error;
 use serfdom_client::Text;
 
 use crate::commands::{Command, Failure, named, version};
-use crate::flags::Flags;
+use crate::flags::{DASH_HINT, Flags};
 use crate::output::{Output, error_line};
 
 /// Exit code if the command is missing or unknown.
@@ -101,7 +101,7 @@ fn classify(arguments: &[Text]) -> Request<'_> {
     // Flags before the command belong to `serf` itself. No command is read after `--`.
     let flags = || arguments.iter().take_while(|word| **word != "--");
     let (own, rest) = arguments.split_at(flags().take_while(|it| it.as_bytes().starts_with(b"-")).count());
-    let wants_help = flags().any(|word| matches!(word.as_bytes(), b"-h" | b"-help" | b"--help"));
+    let wants_help = flags().any(is_help);
     let is_version = |word: &Text| matches!(word.as_bytes(), b"-v" | b"-version" | b"--version");
     // After a command, `-v` may be a payload, unless it is the only argument.
     if own.iter().any(is_version) || matches!(rest, [name, only] if *name != "--" && is_version(only)) {
@@ -113,6 +113,10 @@ fn classify(arguments: &[Text]) -> Request<'_> {
     let topic = rest.first().filter(|_| *name == "help");
     match named(&topic.unwrap_or(name).to_string()) {
         Ok(command) if topic.is_some() => Request::Print(help::command(command)),
+        // `serf kv put KEY -h` must not look like a successful write.
+        Ok(command) if wants_help && command.handles_data() && help_follows_key(rest) => {
+            Request::Explain(format!("{}\n\n{DASH_HINT}", help::command(command)), 1)
+        }
         Ok(command) if wants_help => Request::Explain(help::command(command), 0),
         Ok(command) if own.is_empty() => Request::Run(command, rest),
         Ok(command) => {
@@ -123,6 +127,16 @@ fn classify(arguments: &[Text]) -> Request<'_> {
         Err(_) if *name == "help" && topic.is_none() => Request::Print(help::usage().trim_end().into()),
         Err(message) => Request::Explain(format!("{message}\n\n{}", help::usage()), UNKNOWN),
     }
+}
+
+fn is_help(word: &Text) -> bool {
+    matches!(word.as_bytes(), b"-h" | b"-help" | b"--help")
+}
+
+/// Whether a verb and another argument come before the flag for help.
+fn help_follows_key(arguments: &[Text]) -> bool {
+    let before = arguments.iter().take_while(|word| !is_help(word));
+    before.filter(|word| !word.as_bytes().starts_with(b"-")).count() >= 2
 }
 
 #[cfg(test)]

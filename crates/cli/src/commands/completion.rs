@@ -130,6 +130,9 @@ fn candidates(line: &[String], members: impl FnOnce() -> Vec<String>) -> Option<
         let flags = command.flags().map(|flag| (format!("{dashes}{}", flag.name), brief(flag)));
         return Some(matching(current, "", flags));
     }
+    if flag.is_none() && command.name == kv::COMMAND.name {
+        return Some(matching(current, "", kv::completions(&before[1..])?));
+    }
     let mut arguments = command.usage.split(|c: char| !c.is_ascii_uppercase());
     let argument = arguments.find(|word| !word.is_empty()).unwrap_or(command.name);
     let (name, placeholder) = flag.map_or(("", argument), |flag| (flag.name, flag.value));
@@ -208,6 +211,9 @@ mod tests {
             (&["agent", "-config-file", ""], None),
             (&["agent", "-config-file=x"], None),
             (&["completion", ""], Some(&["bash", "zsh", "fish"])),
+            (&["kv", "-format=json", "ex"], Some(&["export"])),
+            (&["kv", "get", "ex"], Some(&[])),
+            (&["kv", "import", ""], None),
             (&["force-leave", "o"], Some(&["one"])),
             (&["rtt", "one", "t"], Some(&["two words"])),
             (&["event", "-rpc-auth", ""], Some(&[])),

@@ -124,6 +124,15 @@ fn run(flags: &Flags, out: &mut Output) -> Result {
     (verb.run)(flags, out)
 }
 
+/// The words that may follow these on a command line, each with its arguments. `None` stands for files.
+pub(super) fn completions(before: &[String]) -> Option<Vec<(String, &'static str)>> {
+    match before.iter().find(|word| VERBS.iter().any(|verb| verb.name == *word)) {
+        None => Some(VERBS.iter().map(|verb| (verb.name.to_owned(), verb.usage)).collect()),
+        Some(verb) if verb == "import" => None,
+        Some(_) => Some(Vec::new()),
+    }
+}
+
 /// The verb that the first argument names. The error suggests a similar one.
 fn verb(flags: &Flags) -> Result<&'static Verb> {
     let word = flags.arguments.first().ok_or(Failure::Help)?.to_string();

@@ -8,6 +8,7 @@ use axum::extract::Path;
 use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
+use axum::routing::any;
 use axum_extra::extract::Query;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -32,7 +33,13 @@ pub(super) fn routes() -> OpenApiRouter {
     // OpenAPI has no syntax for a parameter with slashes, so the router has another path than the document.
     let (schemas, paths, methods) = routes!(get_value, put_value, delete_value);
     let documented = OpenApiRouter::<()>::new().routes((schemas, paths, methods.clone())).into_openapi();
-    OpenApiRouter::with_openapi(documented).route("/v1/kv/{*key}", methods).routes(routes!(list_values))
+
+    // An unset variable in a script must not look like a missing key.
+    let empty_key = async || bad_request("the key is empty; GET /v1/kv lists the keys");
+    OpenApiRouter::with_openapi(documented)
+        .route("/v1/kv/{*key}", methods)
+        .route("/v1/kv/", any(empty_key))
+        .routes(routes!(list_values))
 }
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -63,7 +70,7 @@ struct WriteParameters {
     /// Respond when this many members have the write, the agent included. Default: 1.
     #[param(minimum = 1)]
     copies: Option<usize>,
-    /// A number to store with the value. Only for PUT. Default: 0.
+    /// A number to store with the value. Default: 0.
     flags: Option<u64>,
     // Consul's clients send these. They get a better error than unknown parameters.
     #[param(ignore)]

@@ -1,5 +1,7 @@
-//! Shared values and their changes, with the JSON that commands, the HTTP API and event handlers have in common.
+//! Shared values and their changes, with the lines and the JSON that commands, the HTTP API and event handlers have in
+//! common.
 
+use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
 
 use base64ct::{Base64, Encoding};
@@ -7,11 +9,13 @@ use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::state::{KEY_MAX, VALUE_MAX};
 use serfdom::{SharedValue, StateError, ValueChange};
 
-use crate::support::text::quote;
+use crate::support::text::{printable, quote};
 
 /// A shared value with its key.
 ///
 /// In JSON it has `key`, and `flags` unless they are 0. Text is in `value`, and other bytes are in `value_base64`.
+/// It is displayed as one line: the key, a tab and the value. Backslashes, control characters and invalid UTF-8 are
+/// escaped.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(into = "ValueDocument", try_from = "ValueDocument")]
 #[non_exhaustive]
@@ -24,7 +28,8 @@ pub struct Value {
     pub flags: u64,
 }
 
-/// The latest change of a key. In JSON it is a [`Value`], or `key` with `"deleted": true`.
+/// The latest change of a key. In JSON it is a [`Value`], or `key` with `"deleted": true`. It is displayed as
+/// `put` with the [`Value`] or `delete` with the key, and a tab between them.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(into = "ValueDocument", try_from = "ValueDocument")]
 #[non_exhaustive]
@@ -114,6 +119,36 @@ impl Change {
             Self::Put(value) => Some(value),
             Self::Delete(_) => None,
         }
+    }
+}
+
+impl Display for Value {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        write!(out, "{}\t{}", Escaped(self.key.as_bytes()), Escaped(&self.bytes))
+    }
+}
+
+impl Display for Change {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Put(value) => write!(out, "put\t{value}"),
+            Self::Delete(key) => write!(out, "delete\t{}", Escaped(key.as_bytes())),
+        }
+    }
+}
+
+/// Puts any bytes on one line without a tab. Different bytes give different lines.
+struct Escaped<'a>(&'a [u8]);
+
+impl Display for Escaped<'_> {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        for chunk in self.0.utf8_chunks() {
+            out.write_str(&printable(&chunk.valid().replace('\\', r"\\")))?;
+            for byte in chunk.invalid() {
+                write!(out, "\\x{byte:02x}")?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,7 +1,7 @@
 //! `serf kv get`, `list` and `watch`.
 
 use serfdom_agent::remote::values::{self, Value};
-use serfdom_agent::text::{printable, quote};
+use serfdom_agent::text::quote;
 
 use super::transfer::Document;
 use super::{argument, call_failed, optional_argument, reason, valid_key};
@@ -43,7 +43,7 @@ pub(super) async fn list(flags: &Flags, out: &mut Output) -> Result {
         let rows: Vec<_> = values.iter().map(row).collect();
         out.line(for_people(&["KEY", "VALUE"], &rows, out.colours));
     } else {
-        out.line(values.iter().map(line).collect::<Vec<_>>().join("\n"));
+        out.line(values.iter().map(Value::to_string).collect::<Vec<_>>().join("\n"));
     }
     Ok(())
 }
@@ -63,11 +63,7 @@ pub(super) async fn watch(flags: &Flags, out: &mut Output) -> Result {
             for change in
                 changes.map_err(|error| format!("Error: the watch has ended: {}", reason(&error)))?
             {
-                let text = match change.value() {
-                    Some(value) => format!("put\t{}", line(value)),
-                    None => format!("delete\t{}", escaped(change.key().as_bytes())),
-                };
-                out.record(text, &change);
+                out.record(change.to_string(), &change);
             }
         }
         Ok(())
@@ -76,25 +72,14 @@ pub(super) async fn watch(flags: &Flags, out: &mut Output) -> Result {
 }
 
 fn row(value: &Value) -> Vec<Cell> {
-    let mut shown = escaped(&value.bytes);
-    if let Some((end, _)) = shown.char_indices().nth(SHOWN_MAX) {
-        shown = format!("{}... ({} bytes)", &shown[..end], value.bytes.len());
+    let line = value.to_string();
+    let (key, text) = line.split_once('\t').unwrap_or_default();
+    match text.char_indices().nth(SHOWN_MAX) {
+        Some((end, _)) => {
+            vec![key.into(), format!("{}... ({} bytes)", &text[..end], value.bytes.len()).into()]
+        }
+        None => vec![key.into(), text.into()],
     }
-    vec![escaped(value.key.as_bytes()).into(), shown.into()]
-}
-
-fn line(value: &Value) -> String {
-    format!("{}\t{}", escaped(value.key.as_bytes()), escaped(&value.bytes))
-}
-
-/// Puts any bytes on one line without a tab. Different bytes give different lines.
-fn escaped(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        text += &printable(&chunk.valid().replace('\\', r"\\"));
-        text.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
-    }
-    text
 }
 
 #[cfg(test)]
