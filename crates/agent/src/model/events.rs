@@ -13,12 +13,15 @@ use crate::support::text::lossy;
 pub const KINDS: [&str; 8] =
     ["*", "member-join", "member-leave", "member-failed", "member-update", "member-reap", "user", "query"];
 
+/// The type of the event for changes of shared values. Only event handlers receive it, and `*` does not select it.
+pub(crate) const VALUES_KIND: &str = "kv";
+
 /// A filter for events, by type and optionally by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventFilter {
-    /// One of [`KINDS`].
+    /// One of [`KINDS`]. The filter of an event handler may also have `kv`.
     pub kind: &'static str,
-    /// The name of a user event or query. Empty if any name passes.
+    /// The name of a user event or query, or the prefix of the keys for `kv`. Empty if any passes.
     pub name: String,
 }
 
@@ -31,6 +34,21 @@ impl EventFilter {
     pub fn parse_list(text: &str) -> Result<Vec<Self>, &str> {
         let text = if text.is_empty() { "*" } else { text };
         text.split(',').map(Self::parse).collect()
+    }
+
+    /// Like [`Self::parse_list`], but also accepts `kv` and `kv:PREFIX`.
+    pub(crate) fn parse_for_handler(text: &str) -> Result<Vec<Self>, &str> {
+        let text = if text.is_empty() { "*" } else { text };
+        let filters = text.split(',').map(|filter| match filter.split_once(':').unwrap_or((filter, "")) {
+            (VALUES_KIND, prefix) => Ok(Self { kind: VALUES_KIND, name: prefix.to_owned() }),
+            _ => Self::parse(filter),
+        });
+        filters.collect()
+    }
+
+    /// Whether the filter selects changes of shared values.
+    pub(crate) fn is_for_values(&self) -> bool {
+        self.kind == VALUES_KIND
     }
 
     fn parse(text: &str) -> Result<Self, &str> {

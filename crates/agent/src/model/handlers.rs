@@ -9,7 +9,7 @@ use serde_json::Value;
 use serfdom::{Event, MemberEvent, Name, Tags};
 
 use super::catalog::Catalog;
-use super::events::{EventFilter, KINDS};
+use super::events::{EventFilter, KINDS, VALUES_KIND};
 use super::names::stable_hash;
 use super::selector::Selector;
 use crate::support::text::nearest;
@@ -122,32 +122,53 @@ impl EventHandler {
         script: &str,
         conditions: &Conditions,
     ) -> Result<Vec<Self>, InvalidHandler> {
-        let filters = EventFilter::parse_list(filters)
-            .map_err(|filter| InvalidHandler { filter: filter.into(), script: script.into() })?;
+        let invalid =
+            |filter: &str, fault| InvalidHandler { filter: filter.into(), script: script.into(), fault };
+        let parsed = EventFilter::parse_for_handler(filters);
+        let parsed = parsed.map_err(|filter| invalid(filter, Fault::UnknownEvent))?;
+        if conditions.need_all_members() && parsed.iter().any(EventFilter::is_for_values) {
+            return Err(invalid(filters, Fault::ConditionForValues));
+        }
 
         let handler = |filter| Self { filter, script: script.into(), conditions: conditions.clone() };
-        Ok(filters.into_iter().map(handler).collect())
+        Ok(parsed.into_iter().map(handler).collect())
     }
 }
 
-/// The error for a handler whose filter has an unknown event type.
+/// The error for a handler whose filter has an unknown event type, or does not fit its conditions.
 #[derive(Debug, thiserror::Error)]
 #[error("Event '{filter}' invoking '{script}'")]
 pub struct InvalidHandler {
     filter: String,
     script: String,
+    fault: Fault,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Fault {
+    UnknownEvent,
+    /// Nodes merge changes differently, so they cannot agree on one that runs. A skipped run would lose its changes.
+    ConditionForValues,
 }
 
 impl InvalidHandler {
     /// Returns a hint for correcting the handler.
     pub(crate) fn hint(&self) -> String {
+        if self.fault == Fault::ConditionForValues {
+            return "'one_of' and 'majority' do not apply to 'kv'; select the nodes with 'where'".into();
+        }
+
         let kinds = &KINDS[1..];
         let written = self.filter.split(':').next().unwrap_or_default().trim();
+        // Without a colon, such a short word is rather a variable, as in `V=1 make`.
+        if self.filter.contains(':') && nearest(written, [VALUES_KIND]).is_some() {
+            return format!("did you mean '{VALUES_KIND}:PREFIX', without spaces?");
+        }
 
         match nearest(written, kinds.iter().copied()) {
             None => {
                 let note = "a command that contains '=' needs a filter first, as in '*=COMMAND'";
-                format!("events are '*' and {}; {note}", kinds.join(", "))
+                format!("events are '*' and {}, {VALUES_KIND}:PREFIX; {note}", kinds.join(", "))
             }
             Some(kind) if kind == written => {
                 format!(
@@ -162,7 +183,7 @@ impl InvalidHandler {
 /// When a handler runs for an event that passes its filter. By default it always does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Conditions {
-    /// `where`: the tags of the member that the event is about. For user events and queries, that is the local node.
+    /// `where`: the tags of the member that the event is about. For other events, that is the local node.
     subject: Option<Selector>,
     /// The members of which only one runs the handler.
     one_of: Option<Selector>,
@@ -185,6 +206,11 @@ impl Conditions {
         self.subject.is_some() || self.one_of.is_some()
     }
 
+    /// Whether a member with these tags passes `where`.
+    pub(crate) fn is_subject(&self, tags: &Tags) -> bool {
+        self.subject.as_ref().is_none_or(|subject| subject.matches(tags))
+    }
+
     /// Applies `where` and `one_of`. Returns the part of the event that the local node handles, if any.
     pub(crate) fn select(&self, event: &Arc<Event>, catalog: &Catalog) -> Option<Arc<Event>> {
         let local = catalog.local_name();
@@ -195,10 +221,8 @@ impl Conditions {
                 return None;
             }
         }
-        let is_handled = |tags: &Tags, key: &[u8]| {
-            let is_subject = self.subject.as_ref().is_none_or(|subject| subject.matches(tags));
-            is_subject && is_chosen(local, &candidates, key)
-        };
+        let is_handled =
+            |tags: &Tags, key: &[u8]| self.is_subject(tags) && is_chosen(local, &candidates, key);
 
         let key = match &**event {
             Event::Member(MemberEvent { kind, members }) => {
@@ -251,10 +275,28 @@ mod tests {
             ("member-join:x=y=z", "Event 'member-join:x' invoking 'y=z'", "only 'user' and 'query' take"),
             ("member-jion=x", "Event 'member-jion' invoking 'x'", "did you mean 'member-join'?"),
             ("Query:load=x", "Event 'Query:load' invoking 'x'", "did you mean 'query'?"),
+            ("KV:app/=x", "Event 'KV:app/' invoking 'x'", "did you mean 'kv:PREFIX'"),
+            ("V=1 make", "Event 'V' invoking '1 make'", "as in '*=COMMAND'"),
         ] {
             let error = EventHandler::parse_list(text).expect_err(text);
             assert_eq!(error.to_string(), message);
             assert!(error.hint().contains(hint), "{text}: {}", error.hint());
+        }
+    }
+
+    #[test]
+    fn handler_for_values_takes_a_prefix_and_only_the_condition_where() {
+        let parse = |settings| HandlerSettings::deserialize(settings).expect("known keys").parse();
+
+        let handlers =
+            parse(json!({"on": "kv,kv:a:b=c/", "run": "x", "where": {"role": "db"}})).expect("valid");
+        let filters: Vec<_> = handlers.iter().map(|it| (it.filter.kind, it.filter.name.as_str())).collect();
+        assert_eq!(filters, [("kv", ""), ("kv", "a:b=c/")]);
+        assert_eq!(EventFilter::parse_list("kv:a"), Err("kv:a"), "event streams have no such filter");
+
+        for (condition, value) in [("one_of", json!({})), ("majority", json!(true))] {
+            let error = parse(json!({"on": "user,kv:a", "run": "x", condition: value})).expect_err(condition);
+            assert!(error.hint().starts_with("'one_of' and 'majority' do not apply to 'kv'"));
         }
     }
 

@@ -1,6 +1,9 @@
 //! Event handlers: order, environment, input, output and timeouts.
 
+use serde_json::json;
+
 use crate::agents::{Agent, Program, until};
+use crate::kv::kv;
 
 /// An agent with a configuration file, not yet started.
 fn configured(name: &str, config: &str, flags: &[&str]) -> Agent {
@@ -234,4 +237,64 @@ fn exited_shell_is_reaped_while_its_output_is_open() {
         (!std::path::Path::new(&format!("/proc/{shell}")).exists()).then_some(())
     });
     agent.write("gate", "");
+}
+
+/// A script that appends its variables and its input to the file `runs`.
+const RECORDS: &str = r#"(echo "$SERF_EVENT $SERF_KV_PREFIX $SERF_KV_INITIAL"; cat) >>runs"#;
+
+#[test]
+fn handler_for_values_runs_after_the_catch_up_and_then_for_merged_changes() {
+    let mut seed = Agent::new(Program::Ours, "seed", &[]);
+    let waits = format!("kv:app/={RECORDS}; while [ ! -e gate ] && [ -e runs ]; do sleep 0.05; done");
+    let config = json!({"event_handlers": [waits, "*=echo $SERF_EVENT >>all"], "retry_join": [seed.gossip]});
+    seed.start(&[]);
+    kv(&seed, &["put", "app/a", "$(touch x)\n"]);
+    kv(&seed, &["put", "other", "1"]);
+
+    let agent = started("late", &config.to_string(), &[]);
+    let first = "kv app/ 1\nput\tapp/a\t$(touch x)\\n\n";
+    wait_for(&agent, "runs", first);
+
+    for change in [&["put", "app/b", "1"][..], &["put", "app/b", "2"], &["delete", "app/a"]] {
+        kv(&agent, change);
+    }
+    agent.write("gate", "");
+    wait_for(&agent, "runs", &format!("{first}kv app/ 0\ndelete\tapp/a\nput\tapp/b\t2\n"));
+
+    fire(&agent, "e", "");
+    until("the other handler has run", || agent.read("all").contains("user").then_some(()));
+    assert!(!agent.read("all").contains("kv"), "{}", agent.read("all"));
+}
+
+#[test]
+fn reload_runs_only_the_added_handler_for_values() {
+    let kept = format!("kv:a={RECORDS}");
+    let agent = started("a", &json!({"event_handlers": [kept, "kv=cat >>removed"]}).to_string(), &[]);
+    wait_for(&agent, "runs", "kv a 1\n");
+    kv(&agent, &["put", "b", "1"]);
+    wait_for(&agent, "removed", "put\tb\t1\n");
+
+    let config = json!({"event_handlers": [kept, "kv:b=cat >added"], "event_handler_json": true});
+    agent.write("config.json", &config.to_string());
+    agent.signal("-HUP");
+    let node = r#""self":{"name":"a","tags":{}}}"#;
+    let added = r#"{"event":"kv","prefix":"b","initial":true,"values":[{"key":"b","value":"1"}]"#;
+    wait_for(&agent, "added", &format!("{added},{node}\n"));
+
+    kv(&agent, &["put", "a", "2"]);
+    let changed = r#"{"event":"kv","prefix":"a","initial":false,"values":[{"key":"a","value":"2"}]"#;
+    wait_for(&agent, "runs", &format!("kv a 1\nkv a 0\n{changed},{node}\n"));
+    assert_eq!(agent.read("removed"), "put\tb\t1\n");
+}
+
+#[test]
+fn handler_for_values_receives_all_of_them_when_the_node_gets_the_tags_of_where() {
+    let config = json!({"event_handlers": [{"on": "kv", "where": {"role": "web"}, "run": RECORDS}]});
+    let agent = started("a", &config.to_string(), &[]);
+    kv(&agent, &["put", "a", "1"]);
+    agent.wait_log("'where' does not match");
+    assert_eq!(agent.read("runs"), "");
+
+    assert!(agent.cli("tags", &["-set", "role=web"]).status.success());
+    wait_for(&agent, "runs", "kv  1\nput\ta\t1\n");
 }

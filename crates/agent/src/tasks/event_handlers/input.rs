@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use serfdom::{Event, Member};
 use serfdom_proto::wire::tags::{self, Tags};
 
-use crate::model::events::EventDocument;
+use super::values::ValuesEvent;
+use crate::core::values::document::Change;
+use crate::model::events::{EventDocument, VALUES_KIND};
 use crate::model::names::identifier;
 use crate::support::platform::process::{environment_text, shell_safe};
 use crate::support::text;
@@ -114,12 +116,47 @@ impl LocalNode {
         variables
     }
 
+    /// Like [`Self::environment`], for changes of shared values. Keys and values are only on standard input.
+    pub(super) fn values_environment(&self, event: &ValuesEvent, json: bool) -> Vec<(OsString, OsString)> {
+        let mut variables =
+            self.environment(&HandlerEvent { kind: VALUES_KIND, ..HandlerEvent::default() }, json);
+        variables.push(("SERF_KV_PREFIX".into(), variable_value(event.prefix.as_bytes())));
+        variables.push(("SERF_KV_INITIAL".into(), if event.is_initial { "1" } else { "0" }.into()));
+        variables
+    }
+
+    /// The standard input for changes of shared values: a line for each key, or one line of JSON.
+    pub(super) fn values_input(&self, event: &ValuesEvent, json: bool) -> Vec<u8> {
+        #[derive(Serialize)]
+        struct Document<'a> {
+            event: &'static str,
+            prefix: &'a str,
+            initial: bool,
+            values: &'a [Change],
+        }
+
+        let ValuesEvent { prefix, is_initial, changes, .. } = event;
+        if json {
+            return self.json_line(Document {
+                event: VALUES_KIND,
+                prefix,
+                initial: *is_initial,
+                values: changes,
+            });
+        }
+        changes.iter().flat_map(|change| format!("{change}\n").into_bytes()).collect()
+    }
+
     /// Formats an event and this node as one line of JSON.
     pub(super) fn json(&self, event: &Event) -> Vec<u8> {
+        self.json_line(EventDocument::of(event))
+    }
+
+    fn json_line(&self, event: impl Serialize) -> Vec<u8> {
         #[derive(Serialize)]
-        struct Input {
+        struct Input<T> {
             #[serde(flatten)]
-            event: Option<EventDocument>,
+            event: T,
             #[serde(rename = "self")]
             node: Value,
         }
@@ -127,7 +164,7 @@ impl LocalNode {
         let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let tags: Value = self.tags.iter().map(|(name, value)| (lossy(name), lossy(value))).collect();
         let node = json!({ "name": lossy(&self.name), "tags": tags });
-        let input = Input { event: EventDocument::of(event), node };
+        let input = Input { event, node };
 
         let mut line = serde_json::to_vec(&input).expect("maps with string keys always serialize");
         line.push(b'\n');

@@ -5,6 +5,7 @@ mod input;
 mod majority;
 mod process;
 mod scheduler;
+mod values;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -22,7 +23,9 @@ use self::input::{HandlerEvent, LocalNode};
 use self::majority::confirm_majority;
 use self::process::ScriptRun;
 use self::scheduler::{Scheduler, Subject};
+use self::values::{ValueWatches, ValuesEvent};
 use crate::core::catalog::LiveCatalog;
+use crate::model::events::VALUES_KIND;
 use crate::model::handlers::{EventHandler, EventHandlers};
 use crate::support::logging::log_limiter::LogLimiter;
 use crate::support::text::logged_name;
@@ -59,6 +62,7 @@ impl Handlers {
             active: active.subscribe(),
             runs: runs.clone(),
             scheduler: Scheduler::new(),
+            value_watches: ValueWatches::new(serf, catalog),
             drops: LogLimiter::new("agent", log::Level::Warn),
             local: LocalNode { name: serf.name().as_bytes().to_vec(), ..LocalNode::default() },
         };
@@ -96,10 +100,15 @@ impl Handlers {
 
 /// An event for a script, and the handler settings at that time.
 struct Job {
-    event: Arc<Event>,
+    cause: Cause,
     handlers: Arc<EventHandlers>,
     /// The minimum size of the majority, if the run needs one.
     majority: Option<usize>,
+}
+
+enum Cause {
+    Event(Arc<Event>),
+    Values(ValuesEvent),
 }
 
 /// The task that receives events and starts scripts.
@@ -110,6 +119,7 @@ struct Runner {
     active: watch::Receiver<Arc<EventHandlers>>,
     runs: watch::Sender<()>,
     scheduler: Scheduler<Job>,
+    value_watches: ValueWatches,
     /// Limits the log lines about events that are dropped for slow scripts.
     drops: LogLimiter,
     /// The local node, with the tags that it had at the last run.
@@ -121,6 +131,7 @@ impl Runner {
     async fn run(mut self, mut events: Events) {
         let mut running = JoinSet::new();
         let mut patience_end = None;
+        self.value_watches.replace(&self.active.borrow().list);
 
         loop {
             while let Some((script, job)) = self.scheduler.next() {
@@ -138,6 +149,7 @@ impl Runner {
                 event = events.recv() => match event {
                     Some(Event::Lagged(count)) => {
                         log::warn!(target: "agent", "event handlers are too slow: dropped {count} events");
+                        self.value_watches.check_tags();
                     }
                     Some(event) => {
                         if self.needs_all_members() {
@@ -147,6 +159,8 @@ impl Runner {
                     }
                     None => break,
                 },
+                Some((script, event)) = self.value_watches.next() => self.enqueue_values(&script, event),
+                Ok(()) = self.active.changed() => self.value_watches.replace(&self.active.borrow().list),
                 Some(Ok(script)) = running.join_next() => self.scheduler.finish(&script),
                 Some(()) = OptionFuture::from(patience) => {
                     let script = self.scheduler.unblock().unwrap_or_default();
@@ -176,6 +190,10 @@ impl Runner {
             kind => log::info!(target: "agent", "Received event: {kind}"),
         }
 
+        if input.members.iter().any(|member| member.name == *self.serf.name()) {
+            self.value_watches.check_tags();
+        }
+
         let name = String::from_utf8_lossy(input.name);
         let size = input.size();
         let subject = if input.members.is_empty() { Subject::Other } else { Subject::Members };
@@ -192,13 +210,26 @@ impl Runner {
                 continue;
             };
 
-            let job = Job { event, handlers: handlers.clone(), majority: conditions.majority() };
+            let job = Job {
+                cause: Cause::Event(event),
+                handlers: handlers.clone(),
+                majority: conditions.majority(),
+            };
             let dropped = self.scheduler.enqueue(script, subject, size, job);
             if dropped > 0 {
                 self.telemetry.count(|agent| agent.dropped_handler_events += dropped);
                 self.drops.log(format_args!("script '{script}' is too slow: dropped its oldest event"));
             }
         }
+    }
+
+    fn enqueue_values(&mut self, script: &Arc<str>, event: ValuesEvent) {
+        let prefix = logged_name(event.prefix.as_bytes());
+        log::info!(target: "agent", "Received event: {VALUES_KIND}: prefix={prefix} keys={}", event.changes.len());
+
+        // The values share their memory with the node.
+        let job = Job { cause: Cause::Values(event), handlers: self.active.borrow().clone(), majority: None };
+        self.scheduler.enqueue(script, Subject::Values, 0, job);
     }
 
     fn start(&mut self, script: Arc<str>, job: Job) -> impl Future<Output = ()> + use<> {
@@ -208,11 +239,20 @@ impl Runner {
             self.local.tags = tags::decode(&local.meta).0;
         }
 
-        // All queued events have an input.
-        let input = HandlerEvent::of(&job.event).unwrap_or_default();
-        let environment = self.local.environment(&input, json);
-        let stdin = if json { self.local.json(&job.event) } else { input.text() };
-        let run = ScriptRun { script, kind: input.kind, environment, stdin, timeout };
+        let run = match &job.cause {
+            Cause::Event(event) => {
+                // All queued events have an input.
+                let input = HandlerEvent::of(event).unwrap_or_default();
+                let environment = self.local.environment(&input, json);
+                let stdin = if json { self.local.json(event) } else { input.text() };
+                ScriptRun { script, kind: input.kind, environment, stdin, timeout }
+            }
+            Cause::Values(event) => {
+                let environment = self.local.values_environment(event, json);
+                let stdin = self.local.values_input(event, json);
+                ScriptRun { script, kind: VALUES_KIND, environment, stdin, timeout }
+            }
+        };
 
         let serf = self.serf.clone();
         let telemetry = self.telemetry.clone();
@@ -232,7 +272,8 @@ impl Runner {
             let response = run.execute(input_guard, serf.closed()).await;
             telemetry.record_script_run(&run.script, start.elapsed());
 
-            if let Event::Query(query) = &*job.event
+            if let Cause::Event(event) = &job.cause
+                && let Event::Query(query) = &**event
                 && let Some(response) = response
                 && let Err(error) = query.respond(response).await
             {

@@ -162,8 +162,8 @@ impl ScriptRun {
         let Some(mut stdin) = stdin else { return };
         let Err(error) = stdin.write_all(&self.stdin).await else { return };
 
-        // Member events have a line for each member, and many scripts do not read all of them.
-        if !self.kind.starts_with("member-") {
+        // The other events have a line for each member or key, and many scripts do not read all of them.
+        if matches!(self.kind, "user" | "query") {
             log::error!(target: "agent", "Error writing payload: {}", os_error(&error));
         }
     }

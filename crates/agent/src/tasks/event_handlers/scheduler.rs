@@ -23,6 +23,8 @@ pub(super) enum Subject {
     Members,
     /// A user event or a query.
     Other,
+    /// Changes of shared values. Such a run is never dropped: each handler has at most one.
+    Values,
 }
 
 /// The waiting runs of one script.
@@ -31,6 +33,8 @@ struct Queue<J> {
     member_runs: VecDeque<Run<J>>,
     /// The runs for user events and queries, the oldest first.
     other_runs: VecDeque<Run<J>>,
+    /// The runs for shared values, the oldest first.
+    value_runs: VecDeque<Run<J>>,
     /// The size of all waiting runs.
     bytes: usize,
     is_running: bool,
@@ -59,6 +63,7 @@ impl<J> Scheduler<J> {
         match subject {
             Subject::Members => queue.member_runs.push_back(run),
             Subject::Other => queue.other_runs.push_back(run),
+            Subject::Values => queue.value_runs.push_back(run),
         }
 
         queue.drop_excess()
@@ -109,10 +114,20 @@ impl<J> Scheduler<J> {
 
 impl<J> Queue<J> {
     fn new() -> Self {
-        Self { member_runs: VecDeque::new(), other_runs: VecDeque::new(), bytes: 0, is_running: false }
+        Self {
+            member_runs: VecDeque::new(),
+            other_runs: VecDeque::new(),
+            value_runs: VecDeque::new(),
+            bytes: 0,
+            is_running: false,
+        }
     }
 
     fn len(&self) -> usize {
+        self.droppable() + self.value_runs.len()
+    }
+
+    fn droppable(&self) -> usize {
         self.member_runs.len() + self.other_runs.len()
     }
 
@@ -121,14 +136,14 @@ impl<J> Queue<J> {
     }
 
     fn oldest_number(&self) -> Option<u64> {
-        let first_runs = [self.member_runs.front(), self.other_runs.front()];
+        let first_runs = [self.member_runs.front(), self.other_runs.front(), self.value_runs.front()];
         first_runs.into_iter().flatten().map(|run| run.number).min()
     }
 
     fn take_oldest(&mut self) -> Option<J> {
         let oldest = self.oldest_number()?;
-        let is_member_run = self.member_runs.front().is_some_and(|run| run.number == oldest);
-        let runs = if is_member_run { &mut self.member_runs } else { &mut self.other_runs };
+        let all = [&mut self.member_runs, &mut self.other_runs, &mut self.value_runs];
+        let runs = all.into_iter().find(|runs| runs.front().is_some_and(|run| run.number == oldest))?;
 
         let run = runs.pop_front()?;
         self.bytes -= run.bytes;
@@ -140,7 +155,7 @@ impl<J> Queue<J> {
         let mut dropped = 0;
 
         // A single run may exceed the limit, or it could never start.
-        while self.bytes > QUEUE_SIZE_MAX && self.len() > 1 {
+        while self.bytes > QUEUE_SIZE_MAX && self.droppable() > 1 {
             let runs = if self.other_runs.is_empty() { &mut self.member_runs } else { &mut self.other_runs };
             let Some(run) = runs.pop_front() else { break };
             self.bytes -= run.bytes;
@@ -162,6 +177,18 @@ mod tests {
             assert_eq!(scheduler.enqueue(&script.into(), subject, 1, job), 0);
         }
         scheduler
+    }
+
+    #[test]
+    fn full_queue_keeps_the_run_for_values() {
+        let (mut scheduler, script) = (Scheduler::new(), "a".into());
+        scheduler.enqueue(&script, Subject::Values, 0, 1);
+        assert_eq!(scheduler.enqueue(&script, Subject::Other, QUEUE_SIZE_MAX + 1, 2), 0);
+        assert_eq!(scheduler.enqueue(&script, Subject::Members, QUEUE_SIZE_MAX, 3), 1);
+
+        assert_eq!(next(&mut scheduler), Some(("a".into(), 1)));
+        scheduler.finish(&script);
+        assert_eq!(next(&mut scheduler), Some(("a".into(), 3)));
     }
 
     fn next(scheduler: &mut Scheduler<u32>) -> Option<(String, u32)> {

@@ -1,0 +1,167 @@
+//! The watches of the handlers for shared values. Each such handler has a task, which requests one run at a time.
+//! The node merges the changes until that run has ended, so a slow script loses none and needs no queue.
+
+use std::convert::Infallible;
+use std::mem;
+use std::sync::Arc;
+
+use serfdom::{Error, Failure, Serf};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::{AbortHandle, JoinSet};
+
+use crate::core::catalog::LiveCatalog;
+use crate::core::values::document::Change;
+use crate::model::handlers::EventHandler;
+
+/// The input of one run.
+pub(super) struct ValuesEvent {
+    pub(super) prefix: String,
+    /// Whether `changes` are all current values, so that any other key with the prefix does not exist.
+    pub(super) is_initial: bool,
+    pub(super) changes: Vec<Change>,
+    /// Dropping this lets the watch request the next run.
+    _running: oneshot::Sender<Infallible>,
+}
+
+/// A script, and the input to run it with.
+type Request = (Arc<str>, ValuesEvent);
+
+/// The tasks end when this is dropped.
+pub(super) struct ValueWatches {
+    serf: Serf,
+    catalog: Arc<LiveCatalog>,
+    tasks: JoinSet<()>,
+    handlers: Vec<(EventHandler, AbortHandle)>,
+    /// Each task sends one request at a time, which bounds the queue.
+    sender: mpsc::UnboundedSender<Request>,
+    requests: mpsc::UnboundedReceiver<Request>,
+    tag_changes: watch::Sender<()>,
+}
+
+impl ValueWatches {
+    pub(super) fn new(serf: &Serf, catalog: &Arc<LiveCatalog>) -> Self {
+        let (sender, requests) = mpsc::unbounded_channel();
+        Self {
+            serf: serf.clone(),
+            catalog: catalog.clone(),
+            tasks: JoinSet::new(),
+            handlers: Vec::new(),
+            sender,
+            requests,
+            tag_changes: watch::Sender::new(()),
+        }
+    }
+
+    /// Starts and ends watches. A handler that has not changed keeps its watch, so it does not run again.
+    pub(super) fn replace(&mut self, handlers: &[EventHandler]) {
+        let mut former = mem::take(&mut self.handlers);
+        for handler in handlers.iter().filter(|handler| handler.filter.is_for_values()) {
+            let task = match former.iter().position(|(other, _)| other == handler) {
+                Some(position) => former.swap_remove(position).1,
+                None => self.start(handler),
+            };
+            self.handlers.push((handler.clone(), task));
+        }
+
+        former.iter().for_each(|(_, task)| task.abort());
+        // Removes the tasks that have ended.
+        while self.tasks.try_join_next().is_some() {}
+    }
+
+    /// Reports that the tags of the local node may have changed.
+    pub(super) fn check_tags(&self) {
+        self.tag_changes.send_replace(());
+    }
+
+    /// Waits until a handler has to run. This method is cancel safe.
+    pub(super) async fn next(&mut self) -> Option<Request> {
+        self.requests.recv().await
+    }
+
+    fn start(&mut self, handler: &EventHandler) -> AbortHandle {
+        let follower = Follower {
+            serf: self.serf.clone(),
+            catalog: self.catalog.clone(),
+            handler: handler.clone(),
+            requests: self.sender.clone(),
+            tag_changes: self.tag_changes.subscribe(),
+        };
+        self.tasks.spawn(follower.run())
+    }
+}
+
+/// The task of one handler.
+struct Follower {
+    serf: Serf,
+    catalog: Arc<LiveCatalog>,
+    handler: EventHandler,
+    requests: mpsc::UnboundedSender<Request>,
+    tag_changes: watch::Receiver<()>,
+}
+
+impl Follower {
+    async fn run(mut self) {
+        let script = self.handler.script.clone();
+        loop {
+            let Err(error) = self.follow().await;
+            let Error::Failed(Failure::State(error)) = error else { return };
+
+            // Shorter tags can end this.
+            log::warn!(target: "agent", "script '{script}' receives no shared values: {error}");
+            while self.serf.values().get("") == Err(error.clone()) {
+                if self.tag_changes.changed().await.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Runs the handler for the current values, and then for their changes, while the node matches its `where`.
+    async fn follow(&mut self) -> Result<Infallible, Error> {
+        self.wait_for_cluster().await?;
+
+        let prefix = self.handler.filter.name.clone();
+        loop {
+            let mut watch = self.serf.values().watch(&prefix);
+            let mut is_initial = true;
+            loop {
+                let changes = watch.changed().await?;
+                if !self.matches_local_node() {
+                    break;
+                }
+                self.run_script(is_initial, changes.into_iter().map(Change::of).collect()).await;
+                is_initial = false;
+            }
+
+            // The handler misses changes here, so it starts again with all values.
+            log::debug!(target: "agent", "skipped script '{}': 'where' does not match", self.handler.script);
+            while !self.matches_local_node() {
+                tokio::select! {
+                    Ok(()) = self.tag_changes.changed() => {}
+                    changes = watch.changed() => drop(changes?),
+                }
+            }
+        }
+    }
+
+    /// The values of the data directory may be outdated, and an agent without any state only seems to be alone.
+    async fn wait_for_cluster(&self) -> Result<(), Error> {
+        self.serf.caught_up().await?;
+        self.catalog.wait_until_settled().await;
+        self.serf.caught_up().await
+    }
+
+    fn matches_local_node(&self) -> bool {
+        self.serf.local_member().is_some_and(|local| self.handler.conditions.is_subject(&local.tags()))
+    }
+
+    /// Returns when the run has ended.
+    async fn run_script(&self, is_initial: bool, changes: Vec<Change>) {
+        let (running, ended) = oneshot::channel();
+        let prefix = self.handler.filter.name.clone();
+        let event = ValuesEvent { prefix, is_initial, changes, _running: running };
+
+        let _ = self.requests.send((self.handler.script.clone(), event));
+        let _ = ended.await;
+    }
+}
