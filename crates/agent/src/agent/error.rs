@@ -43,6 +43,18 @@ pub enum StartError {
         /// The limit that the tags exceed.
         source: TagsError,
     },
+    /// The file with the registered services cannot be read. The agent has not changed it.
+    #[error(
+        "Failed to restore the services: {reason}\n    (restore a backup, or move {} away and register the services again)",
+        path.display()
+    )]
+    #[non_exhaustive]
+    Services {
+        /// The file in `data_dir`.
+        path: PathBuf,
+        /// What is wrong with the file.
+        reason: String,
+    },
     /// The node cannot start, for example because its gossip port is taken.
     #[error("{}", node_message(.0))]
     Node(#[from] serfdom::StartError),

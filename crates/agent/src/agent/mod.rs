@@ -25,6 +25,7 @@ use crate::config::reload::{self, Plan};
 use crate::config::{Config, Diagnostic, Loaded, RpcAddress};
 use crate::core::Core;
 use crate::core::join::join;
+use crate::core::services::Registry;
 use crate::core::tags::TagsError;
 use crate::tasks::checks::Checks;
 use crate::tasks::event_handlers::Handlers;
@@ -138,7 +139,7 @@ pub struct Reloaded {
 impl Agent {
     /// Starts an agent. Returns when its servers accept clients, and an address of `start_join` has answered.
     ///
-    /// If the configuration has checks, it waits up to 8 s for their first results.
+    /// If the node or its services have checks, it waits up to 8 s for their first results.
     ///
     /// # Errors
     ///
@@ -276,10 +277,12 @@ impl Agent {
     }
 
     pub(crate) fn plan_reload(&self, loaded: Loaded) -> Result<Plan, Diagnostic> {
-        reload::plan(&self.config, loaded)
+        let plan = reload::plan(&self.config, loaded)?;
+        self.core.services().check_reload(&plan).map_err(|problem| reload::services_error(&problem))?;
+        Ok(plan)
     }
 
-    /// Applies a plan. The caller must run the returned future, which saves and announces the tags.
+    /// Applies a plan. The caller must run the returned future, which announces the services and the tags.
     ///
     /// After an error the tags and the checks both stay, because they share one size limit. The rest is applied.
     pub(crate) fn apply(
@@ -300,12 +303,17 @@ impl Agent {
             tasks.checks.replace(&self.core, plan.checks);
         }
 
+        self.core.services().reload(plan.services);
+
         self.core.set_templates(&plan.templates);
-        tasks.templates.replace(plan.templates, tasks.checks.first_results());
+        tasks.templates.replace(plan.templates, first_results(&tasks.checks, self.core.services()));
 
         tags?;
         let core = self.core.clone();
-        Ok(async move { core.publish_tags().await })
+        Ok(async move {
+            core.services().announced().await;
+            core.publish_tags().await
+        })
     }
 
     /// Stops the tasks that would react to the end of the node: joins, checks and templates. A second call does nothing.
@@ -313,6 +321,7 @@ impl Agent {
         self.tasks.retry_join.shutdown().await;
         self.tasks.unreached.shutdown().await;
         self.tasks.checks.finish().await;
+        self.core.services().finish().await;
         self.tasks.templates.stop();
     }
 
@@ -348,5 +357,15 @@ impl Agent {
         OptionFuture::from(http.map(HttpServer::close)).await;
         rpc.close().await;
         log::info!(target: "agent", "shutdown complete");
+    }
+}
+
+/// Waits until no check of the node or of a service fails only for lack of a result.
+fn first_results(checks: &Checks, services: &Registry) -> impl Future<Output = ()> + use<> {
+    let of_node = checks.first_results();
+    let services = services.clone();
+    async move {
+        of_node.await;
+        services.first_results().await;
     }
 }

@@ -4,7 +4,11 @@
 //! a healthy service out of service discovery, so it waits for their results. Its gossip ports are bound meanwhile:
 //! peers declare a member with closed ports failed at once, and a silent one only after a suspicion.
 
+use std::fs::DirBuilder;
+use std::io;
 use std::net::SocketAddr;
+#[cfg(unix)]
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,19 +23,20 @@ use tokio::time::timeout;
 
 use super::error::StartError;
 use super::transport::BoundTransport;
-use super::{Agent, Servers, ShutdownOnDrop, Tasks};
+use super::{Agent, Servers, ShutdownOnDrop, Tasks, first_results};
 use crate::api::dns::{self, DnsServer};
 use crate::api::http::{self, HttpServer};
 use crate::api::rpc::listener::BoundListener;
 use crate::api::rpc::{self, RpcServer};
 use crate::config::{Config, RpcAddress, keyring};
+use crate::core::services::Registry;
 use crate::core::tags::{RestoreError, TagStore};
 use crate::core::{Core, Parts};
 use crate::history::History;
 use crate::support::hints::advertise_warning;
 use crate::support::logging::Log;
 use crate::support::platform::open_files;
-use crate::tasks::checks::Checks;
+use crate::tasks::checks::{Checks, Observers};
 use crate::tasks::event_handlers::Handlers;
 use crate::tasks::mdns::Discovery;
 use crate::tasks::templates::TemplateRunner;
@@ -47,7 +52,8 @@ pub(crate) struct Starting {
     http: Option<http::BoundListener>,
     dns: Option<dns::BoundSockets>,
     log: Option<Log>,
-    tags: TagStore,
+    tags: Arc<TagStore>,
+    services: Registry,
     telemetry: Telemetry,
     collectors: Collectors,
     history: History,
@@ -68,6 +74,7 @@ impl Starting {
     pub(crate) async fn bind(mut config: Config, log: Option<Log>) -> Result<Self, StartError> {
         prepare_files(&config)?;
         let tags = TagStore::restore(&config)
+            .map(Arc::new)
             .map_err(|RestoreError { path, source }| StartError::Drain { path, source })?;
 
         // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
@@ -90,9 +97,14 @@ impl Starting {
         let (telemetry, collectors) =
             telemetry::start(&config.settings.statsd_addr, &config.settings.statsite_addr);
         let history = History::new(config.node.serf.gossip.name.clone());
-        let checks = Checks::start(telemetry.clone(), history.clone(), config.checks.clone());
+        let services = Registry::restore(&config, tags.clone(), telemetry.clone())
+            .map_err(|error| StartError::Services { path: error.path, reason: error.reason })?;
+        let observers =
+            Observers { telemetry: telemetry.clone(), history: history.clone(), services: services.clone() };
+        let checks = Checks::start(observers, config.checks.clone());
+
         let bound = Bound { config, gossip: gossip.address(), rpc };
-        Ok(Self { bound, gossip, http, dns, log, tags, telemetry, collectors, history, checks })
+        Ok(Self { bound, gossip, http, dns, log, tags, services, telemetry, collectors, history, checks })
     }
 
     pub(crate) fn bound(&self) -> &Bound {
@@ -103,14 +115,19 @@ impl Starting {
         &self.telemetry
     }
 
+    /// Whether [`Self::wait_for_checks`] may take time.
+    pub(crate) fn has_checks(&self) -> bool {
+        !self.bound.config.checks.is_empty() || self.services.has_attempts()
+    }
+
     /// Waits for the first results of the checks, but not until peers would declare the node failed.
     pub(crate) async fn wait_for_checks(&self) {
         let gossip = &self.bound.config.node.serf.gossip;
         // A suspicion begins at least one probe interval after the last ack. That leaves the node time to refute it.
         let limit = suspicion::shortest(gossip.suspicion_mult, 1, gossip.probe_interval).min(CHECKS_WAIT_MAX);
 
-        if timeout(limit, self.checks.first_results()).await.is_err() {
-            let names = self.checks.pending().join(",");
+        if timeout(limit, first_results(&self.checks, &self.services)).await.is_err() {
+            let names = [self.checks.pending(), self.services.pending()].concat().join(",");
             log::warn!(target: "agent", "no result after {limit:?}, starting as failing: checks={names}");
         }
     }
@@ -121,7 +138,19 @@ impl Starting {
         self,
         before_clients: impl FnOnce(&Bound) -> Result<(), StartError>,
     ) -> Result<Agent, StartError> {
-        let Self { bound, gossip, http, dns, log, tags, telemetry, collectors, history, mut checks } = self;
+        let Self {
+            bound,
+            gossip,
+            http,
+            dns,
+            log,
+            tags,
+            services,
+            telemetry,
+            collectors,
+            history,
+            mut checks,
+        } = self;
         let config = &bound.config;
         check_open_files(config);
 
@@ -131,14 +160,24 @@ impl Starting {
         node_config.transitions = Some(history.observer());
         node_config.transport = Arc::new(gossip);
         node_config.serf.tags = tags.at_start(failing.clone());
+        // Health must change on a full disk too, and must not return from the last run.
+        node_config.serf.store_member_state = false;
         let (serf, events) = Serf::start(node_config).await?;
         let node = ShutdownOnDrop { serf: serf.clone(), runtime: Handle::current() };
+        services.attach(&serf).await;
         warn_of_advertised_address(config, &serf);
 
         let retry_addresses = watch::Sender::new(config.settings.retry_join.clone());
         let retry_join = retry_addresses.subscribe();
-        let parts =
-            Parts { serf: serf.clone(), telemetry: telemetry.clone(), history, log, tags, retry_join };
+        let parts = Parts {
+            serf: serf.clone(),
+            telemetry: telemetry.clone(),
+            history,
+            log,
+            tags,
+            services,
+            retry_join,
+        };
         let core = Arc::new(Core::new(config, parts));
 
         let Opened { config, discovery, rpc } = match open(bound, &serf, &core, before_clients) {
@@ -159,7 +198,7 @@ impl Starting {
             Handlers::start(&serf, &telemetry, core.catalog(), events, config.event_handlers.clone());
         checks.update_tag(&core, failing);
         let mut templates = TemplateRunner::new(&serf, &telemetry, core.catalog());
-        templates.replace(config.templates.clone(), checks.first_results());
+        templates.replace(config.templates.clone(), first_results(&checks, core.services()));
 
         let tasks = Tasks {
             checks,
@@ -222,13 +261,24 @@ fn prepare_files(config: &Config) -> Result<(), StartError> {
 
     let keys = &config.node.serf.gossip.keys;
     if keyring::is_missing(path) {
-        serfdom::write_keyring(path, keys)
+        create_data_dir(config)
+            .and_then(|()| serfdom::write_keyring(path, keys))
             .map_err(|source| StartError::Keyring { path: path.to_owned(), source })?;
         log::info!(target: "agent", "Created keyring with the configured key in {file}");
     } else {
         log::info!(target: "agent", "Restored keyring with {} keys from {file}", keys.len());
     }
     Ok(())
+}
+
+/// The node creates the data directory too, but only after the keyring, which may be in it.
+fn create_data_dir(config: &Config) -> io::Result<()> {
+    let Some(directory) = &config.node.data_dir else { return Ok(()) };
+
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    builder.mode(0o700);
+    builder.recursive(true).create(directory)
 }
 
 fn check_open_files(config: &Config) {

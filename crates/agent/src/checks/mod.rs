@@ -3,6 +3,8 @@
 mod connect;
 mod http;
 mod response;
+pub(crate) mod service;
+pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -17,10 +19,12 @@ use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
 use serfdom_client::split_host_port;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use utoipa::ToSchema;
 
 use self::http::HttpCheck;
 use self::tls::Trust;
+pub(crate) use self::url::without_password;
 use crate::model::names::validate_name;
 use crate::support::duration_text;
 use crate::support::shell;
@@ -29,28 +33,42 @@ use crate::support::text::os_error;
 /// Minimum of `every`. Shorter intervals would keep the agent busy.
 const EVERY_MIN: Duration = Duration::from_millis(100);
 
-/// An item of `checks`, as written. An empty text means that a key is not set.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+/// A check of a node or of a service, as written. An empty text means that a key is not set.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(default, deny_unknown_fields, expecting = "an object with a name and one of http, tcp and run")]
 pub struct CheckSettings {
+    /// A check of a service needs none: the default is its kind, such as `http`, then `http-2`.
     name: String,
+    /// A URL that must answer with a status from 200 to 399.
     http: String,
     /// The name in the `Host` header and in the certificate, if it is not the host of `http`.
     #[serde(skip_serializing_if = "String::is_empty")]
     server_name: String,
-    /// A PEM file with the authorities to trust in place of the system's.
+    /// A PEM file with the authorities to trust in place of the system's. Only a configuration file can set it.
     #[serde(skip_serializing_if = "String::is_empty")]
     tls_ca_file: String,
     /// Whether to accept every certificate.
     #[serde(skip_serializing_if = "Not::not")]
     tls_skip_verify: bool,
+    /// `HOST:PORT`, which must accept a connection.
     tcp: String,
+    /// A command that must exit with 0. Only a configuration file can set it.
     run: String,
+    /// Only for a service: the check fails if the application sends no report for this long, such as `30s`.
+    #[serde(with = "duration_text", skip_serializing_if = "is_unset")]
+    #[schema(value_type = String, default = "")]
+    ttl: GoDuration,
+    /// Only for a registered service: the agent removes the service when the check has failed for this long.
+    #[serde(with = "duration_text", skip_serializing_if = "is_unset")]
+    #[schema(value_type = String, default = "")]
+    remove_after: GoDuration,
     /// Time between the starts of two attempts.
     #[serde(with = "duration_text")]
+    #[schema(value_type = String, default = "5s")]
     every: GoDuration,
     /// Time after which an attempt has failed.
     #[serde(with = "duration_text")]
+    #[schema(value_type = String, default = "5s")]
     timeout: GoDuration,
     /// Failed attempts in a row after which a passing check fails.
     falls: u32,
@@ -69,6 +87,8 @@ impl Default for CheckSettings {
             tls_skip_verify: false,
             tcp: String::new(),
             run: String::new(),
+            ttl: GoDuration::default(),
+            remove_after: GoDuration::default(),
             every: five_seconds,
             timeout: five_seconds,
             falls: 3,
@@ -99,9 +119,19 @@ enum Test {
 }
 
 impl CheckSettings {
-    /// Validates the settings. The error says what is wrong and what to do.
+    /// Validates a check of the node. The error says what is wrong and what to do.
     pub(crate) fn validate(&self) -> Result<Check, String> {
-        let Self { name, http, tcp, run, every, timeout, falls, rises, .. } = self;
+        if !is_unset(&self.ttl) || !is_unset(&self.remove_after) {
+            return Err(
+                "only a check of a service can have 'ttl' or 'remove_after'; move it into 'services'".into(),
+            );
+        }
+        self.attempts(&self.name)
+    }
+
+    /// Validates the keys of a check that makes attempts.
+    fn attempts(&self, name: &str) -> Result<Check, String> {
+        let Self { http, tcp, run, every, timeout, falls, rises, .. } = self;
         validate_name(name).map_err(|error| error.to_string())?;
 
         let kinds = [http, tcp, run].iter().filter(|text| !text.is_empty()).count();
@@ -125,7 +155,7 @@ impl CheckSettings {
             None => Test::Run(run.clone()),
         };
         Ok(Check {
-            name: name.clone(),
+            name: name.to_owned(),
             every: every.to_std(),
             falls: *falls,
             rises: *rises,
@@ -154,6 +184,27 @@ impl CheckSettings {
 }
 
 impl Check {
+    /// Makes attempts until the future is dropped, and passes on each result.
+    pub(crate) async fn repeat(&self, mut on_result: impl FnMut(Result<(), String>)) {
+        let mut ticks = interval(self.every);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
+        loop {
+            ticks.tick().await;
+            on_result(self.attempt().await);
+        }
+    }
+
+    /// The error of an attempt without what the server or the command has sent, which may be secret.
+    pub(crate) fn without_output<'a>(&self, error: &'a str) -> &'a str {
+        let before_output = match self.test {
+            Test::Http(_) => error.split_once(&format!(": {}", response::FIRST_LINE)),
+            Test::Run(_) => error.split_once(": "),
+            Test::Tcp(_) => None,
+        };
+        before_output.map_or(error, |(reason, _)| reason)
+    }
+
     /// Tests the service once. The error is the reason for the log.
     pub(crate) async fn attempt(&self) -> Result<(), String> {
         let limit = self.timeout;
@@ -172,6 +223,10 @@ pub(crate) fn all_failing(checks: &[Check]) -> String {
     let mut names: Vec<_> = checks.iter().map(|check| check.name.as_str()).collect();
     names.sort_unstable();
     names.join(",")
+}
+
+fn is_unset(time: &GoDuration) -> bool {
+    time.as_nanos() == 0
 }
 
 fn validate_address(text: &str) -> Result<(), String> {

@@ -13,6 +13,8 @@ const HEAD_MAX: u64 = 1 << 20;
 const BODY_MAX: u64 = 64 << 20;
 /// Maximum size of a line between the chunks of a body, in bytes.
 const CHUNK_LINE_MAX: u64 = 4 << 10;
+/// In an error, these words precede the text of the server.
+pub(super) const FIRST_LINE: &str = "the first line is";
 
 /// What a check needs of the head of a response.
 pub(super) struct Head {
@@ -82,7 +84,7 @@ fn parse_status(line: &str) -> io::Result<u16> {
     let digits = code.bytes().take_while(u8::is_ascii_digit).count();
     match code[..digits].parse() {
         Ok(status @ 100..=999) if version.starts_with("HTTP/") => Ok(status),
-        _ => Err(io::Error::other(format!("the first line is '{}'", logged_name(line.as_bytes())))),
+        _ => Err(io::Error::other(format!("{FIRST_LINE} '{}'", logged_name(line.as_bytes())))),
     }
 }
 

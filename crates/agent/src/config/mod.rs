@@ -19,6 +19,7 @@ mod read;
 mod reference_tests;
 pub(crate) mod reload;
 mod row;
+pub(crate) mod service;
 mod settings;
 pub mod tags;
 #[cfg(test)]
@@ -39,6 +40,8 @@ pub use self::diagnostic::{Diagnostic, Kind, Location};
 #[doc(hidden)]
 pub use self::keys::flag_default;
 pub use self::profile::Profile;
+use self::service::Definition;
+pub use self::service::ServiceSettings;
 use self::settings::PrivateSettings;
 pub use self::settings::Settings;
 use self::values::Values;
@@ -86,10 +89,11 @@ pub struct Config {
     /// The address of the DNS server. `None`: the server is disabled.
     pub dns_addr: Option<SocketAddr>,
     pub(crate) checks: Vec<Check>,
+    pub(crate) services: Vec<Definition>,
     pub(crate) templates: Vec<Template>,
     /// The settings that are not fields of `settings`, with defaults.
     #[debug(skip)]
-    #[allow(dead_code, reason = "the table has rows only in tests")]
+    #[allow(dead_code, reason = "only tests read it")]
     pub(crate) private: PrivateSettings,
     /// The values of all keys with their sources, for `-check-config` and for the comparison of a reload.
     #[debug(skip)]

@@ -29,7 +29,7 @@ pub(super) fn normalize(key: &str, mut value: Value) -> Result<Value, String> {
     Ok(value)
 }
 
-/// Normalizes an item of a list, such as a check. Keys on deeper levels are data, so they keep their case.
+/// Normalizes an item of a list, such as a check. The keys of its objects are data, so they keep their case.
 fn object(members: Map<String, Value>) -> Result<Map<String, Value>, String> {
     let mut normalized = Map::new();
     for (written, value) in members {
@@ -39,6 +39,12 @@ fn object(members: Map<String, Value>) -> Result<Map<String, Value>, String> {
         }
     }
     remove_nulls(&mut normalized);
+
+    // The checks of a service have the same form as those of the node.
+    let checks = normalized.get_mut("checks").and_then(Value::as_array_mut);
+    for check in checks.into_iter().flatten().filter_map(Value::as_object_mut) {
+        *check = object(std::mem::take(check))?;
+    }
     Ok(normalized)
 }
 

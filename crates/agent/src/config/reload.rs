@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use log::Level;
 use serfdom::Tags;
 
-use super::diagnostic::{Diagnostic, Fault};
+use super::diagnostic::{Diagnostic, Fault, Kind};
+use super::service::Definition;
 use super::{Config, Loaded, keys};
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
@@ -21,6 +22,7 @@ pub(crate) struct Plan {
     /// `None` if a file stores the tags. They may be too long.
     pub(crate) tags: Option<Tags>,
     pub(crate) checks: Vec<Check>,
+    pub(crate) services: Vec<Definition>,
     pub(crate) templates: Vec<Template>,
     pub(crate) signals: SignalSettings,
     /// The keys that differ from the start, but that a running agent does not change.
@@ -72,11 +74,17 @@ pub(crate) fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic>
         retry_join: config.settings.retry_join,
         tags: if has_tags_file { None } else { Some(config.node.serf.tags) },
         checks: config.checks,
+        services: config.services,
         templates: config.templates,
         signals,
         restart_for,
         next_start_errors,
     })
+}
+
+/// The error for a plan that is valid, but leaves no room for the services that the running agent would have.
+pub(crate) fn services_error(problem: &str) -> Diagnostic {
+    Diagnostic::new(Kind::Value, None, "services", format!("Invalid services: {problem}"), "")
 }
 
 /// The keys that differ in a later configuration, but that a running agent does not change, sorted.

@@ -102,7 +102,7 @@ pub(super) enum Secrecy {
     Key,
     /// The whole value, which may have any characters.
     Token,
-    /// `USER:PASSWORD` in the URLs of a list of checks.
+    /// `USER:PASSWORD` in the URLs of a list of checks, or of services.
     UrlPasswords,
 }
 

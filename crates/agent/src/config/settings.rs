@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use serfdom::duration::GoDuration;
 
 use super::row::{Protection, Row, Secrecy, settings};
+use super::service::ServiceSettings;
 use crate::checks::CheckSettings;
 use crate::model::handlers::HandlerSettings;
 use crate::templates::TemplateSettings;
@@ -65,7 +66,7 @@ settings! {
         dns_addr: String;
         /// Domain that the DNS server answers for.
         dns_domain: String = "serf";
-        /// [checks](checks.md) of the services on this node.
+        /// [checks](checks.md) of the node, which affect all its services.
         checks: Vec<CheckSettings>, secret(Secrecy::UrlPasswords), reloads;
         /// [templates](templates.md) for files that follow the cluster.
         templates: Vec<TemplateSettings>, reloads;
@@ -118,6 +119,10 @@ settings! {
     /// The settings that are not fields of [`Settings`]. The agent reads them from `Config::private`.
     #[debug("PrivateSettings")] // Some values may be secret.
     pub(crate) struct PrivateSettings {
+        /// Directory for the snapshot, drains, registered services and shared values.
+        data_dir: String, library, verbatim;
+        /// [services](services.md) of this node, each with its own checks.
+        services: Vec<ServiceSettings>, secret(Secrecy::UrlPasswords), reloads;
         /// For tests: a number that has a default and reloads.
         #[cfg(test)]
         example_limit as "example.limit": i64 = 7, zero_is_value, reloads;

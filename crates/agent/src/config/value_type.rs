@@ -6,6 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Number;
 use serfdom::duration::GoDuration;
 
+use super::service::ServiceSettings;
 use crate::checks::CheckSettings;
 use crate::model::handlers::HandlerSettings;
 use crate::support::duration_text;
@@ -73,6 +74,7 @@ field!(bool, ValueType::Boolean, std::ops::Not::not);
 field!(BTreeMap<String, String>, ValueType::Tags, BTreeMap::is_empty);
 field!(Vec<String>, ValueType::List, Vec::is_empty);
 field!(Vec<CheckSettings>, ValueType::List, Vec::is_empty);
+field!(Vec<ServiceSettings>, ValueType::List, Vec::is_empty);
 field!(Vec<TemplateSettings>, ValueType::List, Vec::is_empty);
 field!(Vec<HandlerSettings>, ValueType::Handlers, Vec::is_empty);
 

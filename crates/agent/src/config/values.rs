@@ -10,6 +10,7 @@ use serfdom::address::split_list;
 use super::diagnostic::{Diagnostic, Kind, Location};
 use super::keys;
 use super::row::Secrecy;
+use crate::checks::without_password;
 
 /// The value of a setting.
 #[derive(Clone, Default)]
@@ -148,17 +149,16 @@ fn note(key: &str, location: &Location, text: String) -> Diagnostic {
     Diagnostic::new(Kind::Note, Some(location.clone()), key, text, "")
 }
 
-/// Hides `USER:PASSWORD` in the URLs of a list of checks.
-fn without_passwords(mut checks: Value) -> Value {
-    let fields = checks.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut).flatten();
-    for (_, url) in fields.filter(|(key, _)| key.eq_ignore_ascii_case("http")) {
-        let Some((scheme, rest)) = url.as_str().and_then(|url| url.split_once("://")) else { continue };
-        let authority = rest.split(['/', '?']).next().unwrap_or_default();
-        if let Some(at) = authority.rfind('@') {
-            *url = format!("{scheme}://(not shown){}", &rest[at..]).into();
+/// Hides `USER:PASSWORD` in the URLs of a list of checks, or of services with their checks.
+fn without_passwords(mut list: Value) -> Value {
+    for (key, value) in list.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut).flatten() {
+        match (key.as_str(), value.as_str()) {
+            ("checks", _) => *value = without_passwords(value.take()),
+            ("http", Some(url)) => *value = without_password(url).into(),
+            _ => {}
         }
     }
-    checks
+    list
 }
 
 /// One line for each setting, as in a file, without secrets.

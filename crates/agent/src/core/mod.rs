@@ -10,6 +10,7 @@ pub(crate) mod keys;
 pub(crate) mod member_filter;
 pub(crate) mod queries;
 pub(crate) mod rendering;
+pub(crate) mod services;
 mod settling;
 pub(crate) mod tags;
 pub(crate) mod values;
@@ -28,6 +29,7 @@ use self::keys::{KeyCommand, KeyError, KeyOutcome};
 use self::member_filter::{Filter, FilterMatcher, MatchError};
 use self::queries::ClientQuery;
 use self::rendering::{NamedTemplates, RenderError};
+use self::services::Registry;
 use self::tags::{Changed, TagStore, TagsError};
 use self::values::ValueStore;
 use crate::config::Config;
@@ -45,7 +47,8 @@ pub(crate) struct Core {
     telemetry: Telemetry,
     history: History,
     log: Option<Log>,
-    tags: TagStore,
+    tags: Arc<TagStore>,
+    services: Registry,
     values: ValueStore,
     catalog: Arc<LiveCatalog>,
     matcher: FilterMatcher,
@@ -64,7 +67,8 @@ pub(crate) struct Parts {
     pub(crate) history: History,
     /// `None` if the program that runs the agent has a logger of its own.
     pub(crate) log: Option<Log>,
-    pub(crate) tags: TagStore,
+    pub(crate) tags: Arc<TagStore>,
+    pub(crate) services: Registry,
     /// The addresses of `retry_join`, as of the last reload.
     pub(crate) retry_join: watch::Receiver<Vec<String>>,
 }
@@ -85,7 +89,7 @@ pub(crate) enum Removal {
 
 impl Core {
     pub(crate) fn new(config: &Config, parts: Parts) -> Self {
-        let Parts { serf, telemetry, history, log, tags, retry_join } = parts;
+        let Parts { serf, telemetry, history, log, tags, services, retry_join } = parts;
         let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
         Self {
             values: ValueStore::new(&serf, config),
@@ -94,6 +98,7 @@ impl Core {
             history,
             log,
             tags,
+            services,
             catalog,
             matcher: FilterMatcher::default(),
             templates: NamedTemplates::new(&config.templates),
@@ -230,12 +235,19 @@ impl Core {
 
     /// Deletes and then sets tags; see [`TagStore::change`].
     pub(crate) async fn change_tags(&self, delete: &[String], set: Tags) -> Result<Changed, TagsError> {
-        self.tags.change(&self.serf, delete, set).await
+        self.tags.change(&self.serf, delete, set, || !self.services.is_empty()).await
     }
 
     /// Announces the names of the failing checks.
     pub(crate) async fn set_failing_checks(&self, names: String) -> Result<(), TagsError> {
         self.tags.set_failing(&self.serf, names).await
+    }
+
+    // Services
+
+    /// The services of this node.
+    pub(crate) fn services(&self) -> &Registry {
+        &self.services
     }
 
     // Shared values

@@ -13,6 +13,7 @@ use self::drain_file::DrainFile;
 use self::local::LocalTags;
 pub use self::local::TagsError;
 use crate::checks::all_failing;
+use crate::config::service::allow_services;
 use crate::config::{self, Config};
 use crate::model::health::{DRAINED, DRAINED_TAG, Health};
 use crate::model::tags::fit;
@@ -62,6 +63,9 @@ impl TagStore {
         {
             let path = file.path();
             local.restore_drain().map_err(|source| RestoreError { path: path.to_owned(), source })?;
+            if !config.services.is_empty() && !local.allows_services() {
+                return Err(RestoreError { path: path.to_owned(), source: TagsError::NoRoomForServices });
+            }
             log::info!(target: "agent", "restored the drain from {}; `serf drain off` ends it", path.display());
         }
         Ok(Self::new(local, None, drain_file))
@@ -79,12 +83,13 @@ impl TagStore {
     }
 
     /// Deletes and then sets tags: checks their size, saves them, then announces them. Tags that are too long or
-    /// cannot be saved change nothing.
+    /// cannot be saved change nothing. Tags have a lower limit while the node `has_services`.
     pub(super) async fn change(
         &self,
         serf: &Serf,
         delete: &[String],
         set: Tags,
+        has_services: impl FnOnce() -> bool,
     ) -> Result<Changed, TagsError> {
         let _publishing = self.publishing.lock().await;
         // Such a node would reject the tags after they are saved.
@@ -94,6 +99,9 @@ impl TagStore {
 
         let changes_drain = set.contains_key(DRAINED_TAG) || delete.iter().any(|key| key == DRAINED_TAG);
         let tags = self.local().with_change(delete, set)?;
+        if has_services() && !self.local().allows_services_with(&tags) {
+            return Err(TagsError::NoRoomForServices);
+        }
         let is_drained = Health::of(&tags).is_drained;
         self.save(&tags).await?;
         self.local().commit(tags);
@@ -106,6 +114,21 @@ impl TagStore {
         }
         self.announce(serf).await?;
         Ok(changed)
+    }
+
+    /// Holds back changes by clients, until the result is dropped.
+    pub(super) async fn lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.publishing.lock().await
+    }
+
+    /// Whether the tags are short enough for a node with services.
+    pub(super) fn allows_services(&self) -> bool {
+        self.local().allows_services()
+    }
+
+    /// Like [`Self::allows_services`], for the tags after [`Self::reload`].
+    pub(super) fn allows_services_after(&self, configured: Option<Tags>, checks: &str) -> bool {
+        allow_services(&self.local().reloaded(configured), checks)
     }
 
     /// Applies a reloaded configuration; see [`LocalTags::reload`]. [`Self::publish`] must follow.
@@ -169,7 +192,7 @@ impl TagStore {
         let reason = match (is_drained, starts_drained) {
             (true, true) => return None,
             (false, true) => format!("its configuration has the tag {DRAINED_TAG}={DRAINED}"),
-            (true, false) if !has_file => "set snapshot_path or tags_file to keep it".to_owned(),
+            (true, false) if !has_file => "set data_dir, snapshot_path or tags_file to keep it".to_owned(),
             _ => stored.err()?.to_string(),
         };
 

@@ -70,7 +70,6 @@ fn check(loaded: &Loaded) -> Result<(), ProcessError> {
 
 /// Starts the agent, and prints its banner. Also returns the signals that have arrived or will arrive.
 pub(super) async fn start(config: Config, log: &Log) -> Result<(Agent, Signal), ProcessError> {
-    let has_checks = !config.checks.is_empty();
     let starting = Starting::bind(config, Some(log.clone())).await?;
 
     // Until here a signal ends the process at once, even during a name lookup. Only process 1 does not receive it.
@@ -81,7 +80,7 @@ pub(super) async fn start(config: Config, log: &Log) -> Result<(Agent, Signal), 
 
     // The banner precedes a wait for checks, so that clients are queued meanwhile. Without that wait it follows all
     // errors of the start.
-    let agent = if has_checks {
+    let agent = if starting.has_checks() {
         print_banner(starting.bound())?;
         wait_for_checks(&starting, &mut signals).await;
         starting.run(|_| Ok(())).await?

@@ -1,4 +1,4 @@
-//! Runs the checks of an agent. The names of the failing checks are the value of the tag `failing`.
+//! Runs the checks of the node. The names of the failing checks are the value of the tag `failing`.
 
 #[cfg(test)]
 mod tests;
@@ -9,12 +9,15 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::sleep;
 
 use crate::checks::Check;
+use crate::checks::state::{State, log_result};
 use crate::core::Core;
+use crate::core::services::Registry;
 use crate::core::tags::TagsError;
 use crate::history::History;
+use crate::model::service::CheckResult;
 use crate::telemetry::Telemetry;
 
 /// Minimum time between two changes of the tag. Each change is gossiped to all members.
@@ -25,8 +28,7 @@ type States = BTreeMap<String, State>;
 
 /// The running checks of an agent. Dropping this stops them.
 pub(crate) struct Checks {
-    telemetry: Telemetry,
-    history: History,
+    observers: Observers,
     checks: Vec<Check>,
     states: watch::Sender<States>,
     runners: JoinSet<()>,
@@ -34,14 +36,21 @@ pub(crate) struct Checks {
     publisher: JoinSet<()>,
 }
 
+/// The parts that receive the result of each attempt.
+#[derive(Clone)]
+pub(crate) struct Observers {
+    pub(crate) telemetry: Telemetry,
+    pub(crate) history: History,
+    pub(crate) services: Registry,
+}
+
 impl Checks {
     /// Starts the checks. Each fails until its first result, so that the node receives no traffic before its services
     /// are ready. [`Self::update_tag`] must follow.
-    pub(crate) fn start(telemetry: Telemetry, history: History, checks: Vec<Check>) -> Self {
+    pub(crate) fn start(observers: Observers, checks: Vec<Check>) -> Self {
         let states = checks.iter().map(|check| (check.name.clone(), State::without_result(true))).collect();
         let mut this = Self {
-            telemetry,
-            history,
+            observers,
             checks,
             states: watch::Sender::new(states),
             runners: JoinSet::new(),
@@ -84,12 +93,12 @@ impl Checks {
         self.states.send_modify(|states| {
             // Until its first result, a new check leaves the node as it is: in service or not.
             let new = State::without_result(!failing(states).is_empty());
-            let state_of = |check: &Check| states.get(&check.name).copied().unwrap_or(new);
+            let state_of = |check: &Check| states.get(&check.name).unwrap_or(&new).clone();
             *states = checks.iter().map(|check| (check.name.clone(), state_of(check))).collect();
         });
         let is_kept = |name: &str| checks.iter().any(|check| check.name == name);
-        self.telemetry.count(|agent| agent.checks.retain(|name, _| is_kept(name)));
-        self.history.retain_check_errors(is_kept);
+        self.observers.telemetry.count(|agent| agent.checks.retain(|name, _| is_kept(name)));
+        self.observers.history.retain_check_errors(is_kept);
 
         self.checks = checks;
         self.start_runners();
@@ -99,14 +108,11 @@ impl Checks {
 
     /// Replaces the tasks, which stops the previous ones.
     fn start_runners(&mut self) {
+        self.observers.services.set_node_checks(results(&self.states.borrow()));
+
         self.runners = JoinSet::new();
         for check in &self.checks {
-            self.runners.spawn(run(
-                check.clone(),
-                self.states.clone(),
-                self.telemetry.clone(),
-                self.history.clone(),
-            ));
+            self.runners.spawn(run(check.clone(), self.states.clone(), self.observers.clone()));
         }
     }
 
@@ -129,65 +135,37 @@ fn failing(states: &States) -> String {
     names.join(",")
 }
 
-#[derive(Clone, Copy)]
-struct State {
-    is_failing: bool,
-    has_result: bool,
-    /// Number of results in a row that contradict `is_failing`.
-    streak: u32,
+/// The results for other members.
+fn results(states: &States) -> Vec<CheckResult> {
+    states.iter().map(|(name, state)| state.result(name)).collect()
 }
 
-impl State {
-    fn without_result(is_failing: bool) -> Self {
-        Self { is_failing, has_result: false, streak: 0 }
-    }
-
-    /// Records the result of an attempt. Returns whether it is the first one or changes `is_failing`.
-    fn record(&mut self, check: &Check, has_failed: bool) -> bool {
-        self.streak = if has_failed == self.is_failing { 0 } else { self.streak + 1 };
-
-        let streak_needed = if has_failed { check.falls } else { check.rises };
-        let decides = !self.has_result || self.streak >= streak_needed;
-        if decides {
-            *self = Self { is_failing: has_failed, has_result: true, streak: 0 };
-        }
-        decides
-    }
-}
-
-async fn run(check: Check, states: watch::Sender<States>, telemetry: Telemetry, history: History) {
+async fn run(check: Check, states: watch::Sender<States>, observers: Observers) {
+    let Observers { telemetry, history, services } = observers;
     let name = &check.name;
-    let mut ticks = interval(check.every);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-    loop {
-        ticks.tick().await;
-        let result = check.attempt().await;
-        let has_failed = result.is_err();
-        if let Err(error) = &result {
+    let record = |result: Result<(), String>| {
+        let error = result.as_ref().err();
+        if let Some(error) = error {
             history.set_check_error(name, error);
         }
 
         let has_changed = states.send_if_modified(|states| {
             let Some(state) = states.get_mut(name) else { return false };
-            let has_changed = state.record(&check, has_failed);
+            let has_changed = state.record(&check, error.map(|error| check.without_output(error)));
             telemetry.count(|agent| {
-                agent.checks.entry(name.clone()).or_default().record(has_failed, state.is_failing)
+                agent.checks.entry(name.clone()).or_default().record(error.is_some(), state.is_failing)
             });
+            services.set_node_checks(results(states));
             has_changed
         });
-        match result {
-            Ok(()) if has_changed => log::info!(target: "agent", "check '{name}' is passing"),
-            Ok(()) => {}
-            Err(reason) if has_changed => log::warn!(target: "agent", "check '{name}' is failing: {reason}"),
-            Err(reason) => log::debug!(target: "agent", "an attempt of check '{name}' failed: {reason}"),
-        }
-    }
+        log_result(format_args!("check '{name}'"), &result, has_changed);
+    };
+    check.repeat(record).await;
 }
 
 async fn first_results(mut states: watch::Receiver<States>) {
-    let is_decided = |state: &State| state.has_result || !state.is_failing;
-    let _ = states.wait_for(|states| states.values().all(is_decided)).await;
+    let _ = states.wait_for(|states| states.values().all(State::is_decided)).await;
 }
 
 /// Calls `set_tag` when the value of the tag differs from `announced`, at most once in [`TAG_INTERVAL`].

@@ -93,6 +93,10 @@ pub(crate) struct AgentStats {
     pub(crate) unusable_member_values: u64,
     /// Checks by name.
     pub(crate) checks: BTreeMap<String, Attempts>,
+    /// Number of services of this node.
+    pub(crate) services: u64,
+    /// The checks of services, by the ID of the service and the name of the check.
+    pub(crate) service_checks: BTreeMap<(String, String), Attempts>,
     /// Templates by the file that they write.
     pub(crate) templates: BTreeMap<String, Attempts>,
 }
@@ -110,6 +114,11 @@ impl Attempts {
     /// Records the result of one attempt, and the state after it.
     pub(crate) fn record(&mut self, has_failed: bool, is_failing: bool) {
         self.failures += u64::from(has_failed);
+        self.is_failing = is_failing;
+    }
+
+    /// Records a state that no attempt has caused.
+    pub(crate) fn set_failing(&mut self, is_failing: bool) {
         self.is_failing = is_failing;
     }
 

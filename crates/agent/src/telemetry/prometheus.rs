@@ -70,6 +70,10 @@ fn table(p: &mut Page, reading: &Reading) {
     p.gauge("serf_shared_keys", "Keys of shared values, including deleted ones.").value(gauges.shared_keys);
     p.gauge("serf_shared_bytes", "Size of the shared keys and values.").value(gauges.shared_bytes);
     p.gauge("serf_member_states", "Live members that have set a state.").value(gauges.member_states);
+    p.counter("serf_state_writes_total", "Writes of this node to shared values and to the state of its services.")
+        .value(serf.state_writes);
+    p.counter("serf_state_store_failures_total", "Failed writes of shared values to the data directory.")
+        .value(serf.state_store_failures);
     p.counter("serf_state_repairs_total", "Repairs of replicated state that this node has begun.")
         .value(serf.state_repairs);
     p.counter("serf_state_repair_failures_total", "Repairs whose peer failed or was too slow.")
@@ -81,6 +85,11 @@ fn table(p: &mut Page, reading: &Reading) {
     p.gauge("serf_check_failing", "1 while a check of this node fails, otherwise 0.")
         .by("check", checks(|it| it.is_failing.into()));
     p.counter("serf_check_failures_total", "Failed attempts of a check.").by("check", checks(|it| it.failures));
+    p.gauge("serf_local_services", "Services of this node, configured and registered.").value(agent.services);
+    p.gauge("serf_service_check_failing", "1 while a check of a service of this node fails, otherwise 0.")
+        .by_service_check(&agent.service_checks, |it| it.is_failing.into());
+    p.counter("serf_service_check_failures_total", "Failed attempts, failure reports and expiries of a service's check.")
+        .by_service_check(&agent.service_checks, |it| it.failures);
     p.gauge("serf_template_failing", "1 if the last update of a file failed, otherwise 0.")
         .by("file", files(|it| it.is_failing.into()));
     p.counter("serf_template_failures_total", "Failed updates of a file.").by("file", files(|it| it.failures));
@@ -254,6 +263,16 @@ impl Page {
     /// Writes one value for each value of a label.
     fn by(&mut self, label: &str, values: impl IntoIterator<Item = (impl AsRef<str>, impl Display)>) {
         values.into_iter().for_each(|(key, value)| self.sample("", &[(label, key.as_ref())], value));
+    }
+
+    fn by_service_check(
+        &mut self,
+        checks: &BTreeMap<(String, String), Attempts>,
+        value: fn(&Attempts) -> u64,
+    ) {
+        for ((id, check), attempts) in checks {
+            self.sample("", &[("service_id", id), ("check", check)], value(attempts));
+        }
     }
 
     fn dropped(&mut self, queue: &str, reasons: impl IntoIterator<Item = (&'static str, u64)>) {

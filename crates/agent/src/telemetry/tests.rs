@@ -41,9 +41,7 @@ fn every_statistic_of_the_node_is_exported() {
         "driver.wakes",
         "driver.stalled_time",
         "gauges.rejoined",
-        // The agent writes no state, and neither sends nor handles requests.
-        "serf.state_writes",
-        "serf.state_store_failures",
+        // The agent neither sends nor handles requests.
         "serf.requests_sent",
         "serf.requests_received",
     ];

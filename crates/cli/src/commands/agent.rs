@@ -70,7 +70,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::integer("retry-max").sets("retry_max_attempts")
             .help("Exit if no address of -retry-join has answered after this many retries. Default: no limit."),
         Flag::switch("rejoin").sets("rejoin_after_leave")
-            .help("Rejoin the cluster at startup, even after `serf leave`. Needs -snapshot."),
+            .help("Rejoin the cluster at startup, even after `serf leave`. Needs -data-dir or -snapshot."),
         Flag::text("log-level", "LEVEL").sets("log_level")
             .help("Print log lines of this level and above: trace, debug, info, warn or err."),
         Flag::text("log-format", "FORMAT").sets("log_format")
@@ -91,9 +91,12 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("dns-addr", "HOST:PORT").sets("dns_addr")
             .help("Answer DNS queries for names such as web.role.serf on this address. HOST defaults to 127.0.0.1, \
                 PORT to 8600. Default: off."),
+        Flag::text("data-dir", "PATH").sets("data_dir")
+            .help("Keep the snapshot, drains, registered services and shared values in this directory, so that they \
+                survive a restart. The agent creates it if it is missing."),
         Flag::text("snapshot", "PATH").sets("snapshot_path")
             .help("Save members and event times to this file. After a restart, the agent rejoins its cluster and \
-                delivers no event twice."),
+                delivers no event twice. Default: a file in -data-dir."),
         Flag::list("tag", "KEY=VALUE").help("Set a tag of this node."),
         Flag::text("tags-file", "PATH").sets("tags_file")
             .help("Read tags from this file, and write changes to it. Cannot be combined with other tags."),

@@ -68,8 +68,8 @@ async fn examine(flags: &Flags, address: &str) -> Result<DoctorResponse> {
     // The container image sets SERF_CONFIG_ENV for its agent, so only the flag itself bypasses the agent.
     if !sources.files.is_empty() || flags.given("config-env") == Some(true.into()) {
         let loaded = load(&sources, HostNames::Resolve);
-        // Probes need no listener and no snapshot, which this user may not be allowed to create.
-        let matters = |kind, key: &str| kind < Kind::Listen && key != "snapshot_path";
+        // Probes need no listener, snapshot or data directory, which this user may not be allowed to create.
+        let matters = |kind, key: &str| kind < Kind::Listen && !matches!(key, "snapshot_path" | "data_dir");
         return match loaded.diagnostics.iter().find(|it| it.is_error() && matters(it.kind, &it.key)) {
             Some(error) => Err(failed("Error in the configuration")(error)),
             None => Ok(serfdom_agent::doctor::examine_without_agent(&loaded.config, address).await),

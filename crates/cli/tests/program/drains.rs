@@ -70,8 +70,7 @@ fn drain_survives_a_crash_and_a_leave_until_it_is_ended() {
 #[test]
 fn drain_without_a_place_for_state_causes_a_warning() {
     let agent = started("a", &json!({}));
-    let warning =
-        "Warning: the drain will not survive a restart of the agent: set snapshot_path or tags_file";
+    let warning = "Warning: the drain will not survive a restart of the agent: set data_dir, snapshot_path or tags_file";
     assert!(drain(&agent, "on").starts_with(warning));
     assert_eq!(drain(&agent, "off"), "");
     assert!(!String::from_utf8_lossy(&agent.cli("info", &[]).stdout).contains("warnings"));

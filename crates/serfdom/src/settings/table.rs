@@ -248,6 +248,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         "create a missing `keyring_file` with `encrypt_key`; an existing file overrides `encrypt_key`"),
     row("snapshot_path", Text("path", |c, path| assign(&mut c.snapshot_path, Some(path.into()))),
         "file that stores members and clocks across restarts; see [Snapshot](running.md#snapshot)"),
+    row("data_dir", Text("path", |c, path| assign(&mut c.data_dir, Some(path.into()))),
+        "directory for all that the node keeps across restarts; see [Data directory](#data-directory)"),
     row("rejoin_after_leave", Switch(|c| &mut c.rejoin_after_leave),
         "rejoin the members in the snapshot even after a leave"),
     row("reconnect_interval", Time(Duration::ZERO, Duration::MAX, |c| &mut c.reconnect_interval),

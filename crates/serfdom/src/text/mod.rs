@@ -47,7 +47,7 @@ pub fn clean(text: &str) -> &str {
 /// Whether the text of a key in the configuration is used exactly as written, because a space can be part of it.
 pub fn is_verbatim(key: &str) -> bool {
     let is_name = matches!(key, "node_name" | "role" | "tags" | "discover" | "gossip.label");
-    is_name || matches!(key, "rpc_auth" | "tags_file" | "keyring_file" | "snapshot_path")
+    is_name || matches!(key, "rpc_auth" | "tags_file" | "keyring_file" | "snapshot_path" | "data_dir")
 }
 
 /// The text of a key in a file or flag, cleaned unless it [`is_verbatim`].

@@ -1,4 +1,4 @@
-//! The files that keep the state of the node: tags, keyring and snapshot. This module writes none of them.
+//! The files that keep the state of the node: tags, keyring, snapshot and data directory. This module writes none of them.
 
 use std::fs::File;
 use std::io;
@@ -8,11 +8,14 @@ use serfdom::{Key, Tags};
 
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, Location};
-use crate::config::settings::Settings;
+use crate::config::settings::{PrivateSettings, Settings};
 use crate::config::{keyring, tags};
 use crate::support::files::{self, FileError};
 use crate::support::platform::files::check_directory_access;
 use crate::support::text::os_error;
+
+/// The name of the snapshot in the data directory.
+const SNAPSHOT_FILE: &str = "snapshot";
 
 /// Replaces the tags with those in the tags file, if there is one.
 pub(super) fn load_tags(collector: &mut Collector, settings: &Settings, tags: &mut Tags) {
@@ -35,7 +38,9 @@ pub(super) fn load_tags(collector: &mut Collector, settings: &Settings, tags: &m
     for text in file.warnings {
         collector.warn("tags_file", text);
     }
-    if let Err(error) = validate_directory(path) {
+    if !is_in_data_dir(collector, path)
+        && let Err(error) = validate_directory(path)
+    {
         collector.warn("tags_file", format!("the file cannot be created: {}", os_error(&error)));
     }
 }
@@ -74,7 +79,9 @@ pub(super) fn keys(collector: &mut Collector, settings: &Settings, configured: O
             return collector.ok_or_report(Kind::Setup, "keyring_file", loaded, remedy).unwrap_or_default();
         }
 
-        if let Err(error) = validate_directory(path).map_err(FileError::of("open", path)) {
+        if !is_in_data_dir(collector, path)
+            && let Err(error) = validate_directory(path).map_err(FileError::of("open", path))
+        {
             let text = format!("Failed to write keyring file: {error}");
             collector.report(Kind::Setup, "keyring_file", text, "create its directory, or set another file");
         }
@@ -90,16 +97,55 @@ pub(super) fn keys(collector: &mut Collector, settings: &Settings, configured: O
     }
 }
 
-pub(super) fn validate_snapshot(collector: &mut Collector, settings: &Settings) {
-    if settings.snapshot_path.is_empty() {
+/// Puts the snapshot into the data directory, unless it has a path of its own.
+pub(super) fn set_default_snapshot(node: &mut serfdom::Config) {
+    if node.snapshot_path.is_none() {
+        node.snapshot_path = node.data_dir.as_ref().map(|directory| directory.join(SNAPSHOT_FILE));
+    }
+}
+
+/// Checks that the agent can write to the data directory, or create it with its parents.
+pub(super) fn validate_data_dir(collector: &mut Collector, settings: &PrivateSettings) {
+    if settings.data_dir.is_empty() {
         return;
     }
 
-    let path = Path::new(&settings.snapshot_path);
+    let path = Path::new(&settings.data_dir);
+    let existing = path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(Path::new("."));
+    let access = if existing.is_dir() {
+        check_directory_access(existing)
+    } else {
+        Err(io::ErrorKind::NotADirectory.into())
+    };
+
+    if let Err(error) = access {
+        let text = format!("cannot use {} for the node's data: {}", path.display(), os_error(&error));
+        let remedy = "set a directory that the agent's user can write to, or create";
+        collector.report(Kind::Start, "data_dir", text, remedy);
+    }
+}
+
+pub(super) fn validate_snapshot(collector: &mut Collector, node: &serfdom::Config) {
+    let Some(path) = &node.snapshot_path else { return };
+    let is_in_data_dir = is_in_data_dir(collector, path);
+    if is_in_data_dir && !path.exists() {
+        return;
+    }
+
     if let Err(error) = validate_file(path).map_err(FileError::of("open", path)) {
         let text = format!("Failed to setup snapshot: failed to open snapshot: {error}");
-        collector.report(Kind::Start, "snapshot_path", text, "create its directory, or set another file");
+        if is_in_data_dir && collector.values().location("snapshot_path").is_none() {
+            collector.report(Kind::Start, "data_dir", text, "the agent's user must own the files in it");
+        } else {
+            collector.report(Kind::Start, "snapshot_path", text, "create its directory, or set another file");
+        }
     }
+}
+
+/// Whether a file is in the data directory, which the agent creates and [`validate_data_dir`] examines.
+fn is_in_data_dir(collector: &Collector, file: &Path) -> bool {
+    let PrivateSettings { data_dir, .. } = collector.values().decode();
+    !data_dir.is_empty() && files::directory_of(file) == Path::new(&data_dir)
 }
 
 /// Checks that the agent can read and write this file, or create it.

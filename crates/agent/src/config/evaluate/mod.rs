@@ -8,18 +8,20 @@ mod listeners;
 mod logging;
 mod network;
 mod node;
+mod services;
 mod tasks;
 mod warnings;
 
 use super::address::HostNames;
 use super::collector::Collector;
 use super::profile::Profile;
-use super::settings::Settings;
+use super::settings::{PrivateSettings, Settings};
 use super::{Config, Sources};
 
 /// Evaluates all settings in the order of HashiCorp's agent, because scripts read the first error.
 pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNames) -> Config {
     let mut settings: Settings = collector.values().decode();
+    let private: PrivateSettings = collector.values().decode();
     if settings.node_name.is_empty() {
         settings.node_name = node::host_name(collector);
     }
@@ -46,18 +48,21 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     logging::validate_syslog(collector, &settings);
 
     node.bind = bind;
+    files::set_default_snapshot(&mut node);
     network::set_advertise_address(collector, &settings, advertise, &mut node);
     node::set_join_and_leave(collector, &settings, &mut node);
 
     files::load_tags(collector, &settings, &mut node.serf.tags);
     node.serf.gossip.keys = files::keys(collector, &settings, key);
     node::validate_limits(collector, node.serf.clone());
-    files::validate_snapshot(collector, &settings);
+    files::validate_data_dir(collector, &private);
+    files::validate_snapshot(collector, &node);
 
     let listeners = listeners::addresses(collector, &settings, names);
     listeners::validate_dns_domain(collector, &settings);
 
     let checks = tasks::checks(collector, &settings, &node.serf);
+    let services = services::evaluate(collector, &private.services, &checks, &node.serf);
     let templates = tasks::templates(collector, &settings);
 
     Config {
@@ -71,8 +76,9 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         http_addr: listeners.http,
         dns_addr: listeners.dns,
         checks,
+        services,
         templates,
-        private: collector.values().decode(),
+        private,
         values: collector.values().clone(),
     }
 }

@@ -3,6 +3,7 @@
 use serfdom::Tags;
 use serfdom::proto::serf::TagsTooLong;
 
+use crate::config::service::{TAGS_MAX, allow_services};
 use crate::model::health::{DRAINED, DRAINED_TAG, with_failing};
 use crate::model::tags::fit;
 
@@ -16,6 +17,11 @@ pub enum TagsError {
     /// The tags would exceed that limit if all checks failed. Nothing has changed.
     #[error("{TagsTooLong}, with the room for the names of failing checks")]
     NoRoomForChecks,
+    /// The tags would exceed the 509 bytes of a node with services, if all checks failed. Nothing has changed.
+    #[error(
+        "a node with services may have {TAGS_MAX} bytes of tags, with the names of its checks; shorten the tags"
+    )]
+    NoRoomForServices,
     /// The node is leaving, or has stopped. Nothing has changed.
     #[error("the agent is shutting down")]
     ShuttingDown,
@@ -82,6 +88,14 @@ impl LocalTags {
         Ok(tags)
     }
 
+    pub(super) fn allows_services(&self) -> bool {
+        self.allows_services_with(&self.tags)
+    }
+
+    pub(super) fn allows_services_with(&self, tags: &Tags) -> bool {
+        allow_services(tags, &self.checks)
+    }
+
     pub(super) fn commit(&mut self, tags: Tags) {
         self.tags = tags;
     }
@@ -97,32 +111,36 @@ impl LocalTags {
     /// Takes the names of all checks, and the configured tags unless a file stores them. The result of `serf drain`
     /// stays, unless the configured value of its tag has changed. An error changes nothing.
     pub(super) fn reload(&mut self, configured: Option<Tags>, checks: String) -> Result<(), TagsError> {
-        let Some(mut tags) = configured else {
-            check_size(&self.tags, &checks)?;
-            self.checks = checks;
-            return Ok(());
+        let configured_drain = match &configured {
+            Some(tags) => tags.get(DRAINED_TAG).cloned(),
+            None => self.configured_drain.clone(),
         };
-
-        let configured_drain = tags.get(DRAINED_TAG).cloned();
-        let keeps_drain = configured_drain == self.configured_drain;
-        if keeps_drain {
-            match self.tags.get(DRAINED_TAG) {
-                Some(value) => tags.insert(DRAINED_TAG.into(), value.clone()),
-                None => tags.remove(DRAINED_TAG),
-            };
-        }
+        let tags = self.reloaded(configured);
         check_size(&tags, &checks)?;
 
         if tags != self.tags {
             log::info!(target: "agent", "applying the tags of the configuration");
         }
-        if !keeps_drain {
+        if configured_drain != self.configured_drain {
             self.unstored_drain = Some(false);
         }
         self.tags = tags;
         self.checks = checks;
         self.configured_drain = configured_drain;
         Ok(())
+    }
+
+    /// The tags after [`Self::reload`].
+    pub(super) fn reloaded(&self, configured: Option<Tags>) -> Tags {
+        let Some(mut tags) = configured else { return self.tags.clone() };
+
+        if tags.get(DRAINED_TAG) == self.configured_drain.as_ref() {
+            match self.tags.get(DRAINED_TAG) {
+                Some(value) => tags.insert(DRAINED_TAG.into(), value.clone()),
+                None => tags.remove(DRAINED_TAG),
+            };
+        }
+        tags
     }
 }
 

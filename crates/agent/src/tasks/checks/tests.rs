@@ -15,7 +15,7 @@ fn first_result_decides_and_later_ones_need_a_streak() {
     let check = settings.validate().expect("valid");
     let mut state = State::without_result(true);
     let record = |result| {
-        state.record(&check, result == '-');
+        state.record(&check, (result == '-').then_some("refused"));
         if state.is_failing { '-' } else { '+' }
     };
     assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");
@@ -31,7 +31,7 @@ async fn tag_is_set_only_on_change_and_at_most_every_five_seconds() {
     let flap = async move {
         for (second, is_failing) in [(1, true), (2, false), (7, true), (8, false), (20, true), (30, true)] {
             sleep_until(start + Duration::from_secs(second)).await;
-            states.send_replace([("web".into(), State { is_failing, has_result: true, streak: 0 })].into());
+            states.send_replace([("web".into(), State::reported(is_failing.then_some("refused")))].into());
         }
     };
     tokio::join!(publisher, flap);

@@ -1,0 +1,177 @@
+//! One service of this node, with its drain and the states of its checks. The time is an argument.
+
+use std::time::Duration;
+
+use serfdom::duration::GoDuration;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::error::RegistryError;
+use crate::checks::service::{Kind, Origin, ServiceCheck};
+use crate::checks::state::State;
+use crate::config::service::Definition;
+use crate::model::service::Service;
+use crate::support::text::{list, logged_name};
+
+/// Dropping this stops its tasks.
+pub(super) struct Entry {
+    pub(super) definition: Definition,
+    pub(super) is_drained: bool,
+    /// In the order of the definition.
+    pub(super) checks: Vec<RunningCheck>,
+    /// The task that waits for [`Self::next_deadline`].
+    pub(super) timer: JoinSet<()>,
+}
+
+pub(super) struct RunningCheck {
+    pub(super) check: ServiceCheck,
+    pub(super) state: State,
+    /// When the last report of a `ttl` check expires. `None` if it has expired.
+    expires_at: Option<Instant>,
+    /// `None` while the check passes.
+    failing_since: Option<Instant>,
+    /// The task that makes the attempts. A `ttl` check has none.
+    pub(super) attempts: JoinSet<()>,
+}
+
+impl Entry {
+    /// Creates an entry that takes over the drain, and the states of the checks, from the one with the same ID.
+    pub(super) fn new(definition: Definition, previous: Option<Self>, now: Instant) -> Self {
+        let is_drained = previous.as_ref().is_some_and(|previous| previous.is_drained);
+
+        // The results for another address or port prove nothing.
+        let endpoint = |definition: &Definition| (definition.service.address, definition.service.port);
+        let previous = previous.filter(|previous| endpoint(&previous.definition) == endpoint(&definition));
+
+        // Until its first result, a new check leaves a service as it is. A new service fails.
+        let is_failing = previous.as_ref().is_none_or(Self::is_failing);
+        let mut known = previous.map(|previous| previous.checks).unwrap_or_default();
+
+        let mut checks = Vec::new();
+        for check in &definition.checks {
+            checks.push(match known.iter().position(|running| running.check == *check) {
+                Some(index) => known.swap_remove(index),
+                None => RunningCheck::new(check.clone(), is_failing, now),
+            });
+        }
+        Self { definition, is_drained, checks, timer: JoinSet::new() }
+    }
+
+    pub(super) fn is_registered(&self) -> bool {
+        self.definition.origin == Origin::Client
+    }
+
+    fn is_failing(&self) -> bool {
+        self.checks.iter().any(|running| running.state.is_failing)
+    }
+
+    /// The service as other members see it.
+    pub(super) fn announced(&self) -> Service {
+        let checks = self.checks.iter().map(|running| running.state.result(&running.check.name)).collect();
+        Service { is_drained: self.is_drained, checks, ..self.definition.service.clone() }
+    }
+
+    /// The positions of the checks that a report is for: the one with this name, or all that have a `ttl`.
+    pub(super) fn reported_checks(&self, name: Option<&str>) -> Result<Vec<usize>, RegistryError> {
+        let name_at = |index: usize| self.checks[index].check.name.as_str();
+        let id = self.definition.id();
+
+        let all: Vec<usize> =
+            (0..self.checks.len()).filter(|&index| self.checks[index].ttl().is_some()).collect();
+        if all.is_empty() {
+            return Err(RegistryError::Invalid(format!(
+                "the service '{id}' has no check with 'ttl', so it takes no reports; add one, or drain the service"
+            )));
+        }
+        let Some(name) = name else { return Ok(all) };
+
+        match all.iter().find(|&&index| name_at(index) == name) {
+            Some(&index) => Ok(vec![index]),
+            None => Err(RegistryError::Invalid(format!(
+                "the service '{id}' has no check '{}' with 'ttl'; it has {}",
+                logged_name(name.as_bytes()),
+                list(all.into_iter().map(name_at))
+            ))),
+        }
+    }
+
+    /// The earliest time at which a report expires, or the service is removed.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.checks.iter().flat_map(|running| [running.expires_at, running.removal_at()]).flatten().min()
+    }
+
+    /// The check that has failed for its `remove_after`.
+    pub(super) fn cause_of_removal(&self, now: Instant) -> Option<&ServiceCheck> {
+        let is_due = |running: &&RunningCheck| running.removal_at().is_some_and(|time| time <= now);
+        self.checks.iter().find(is_due).map(|running| &running.check)
+    }
+}
+
+impl RunningCheck {
+    /// The creation of a `ttl` check counts as its first report.
+    fn new(check: ServiceCheck, is_failing: bool, now: Instant) -> Self {
+        let state = match check.kind {
+            Kind::Attempts(_) => State::without_result(is_failing),
+            Kind::Ttl(_) => State::reported(None),
+        };
+
+        let mut running =
+            Self { check, state, expires_at: None, failing_since: None, attempts: JoinSet::new() };
+        running.restart_clocks(now);
+        running
+    }
+
+    pub(super) fn ttl(&self) -> Option<Duration> {
+        match self.check.kind {
+            Kind::Ttl(ttl) => Some(ttl),
+            Kind::Attempts(_) => None,
+        }
+    }
+
+    /// Grants the whole `ttl` and `remove_after` from now on.
+    pub(super) fn restart_clocks(&mut self, now: Instant) {
+        if self.state.is_failing {
+            self.expires_at = None;
+            self.failing_since = Some(now);
+        } else {
+            self.expires_at = self.ttl().map(|ttl| now + ttl);
+        }
+    }
+
+    /// Records the result of an attempt, or a report. Returns whether it is the first one or changes the status.
+    pub(super) fn record(&mut self, result: &Result<(), String>, now: Instant) -> bool {
+        let error = result.as_ref().err().map(|error| self.check.public_error(error));
+
+        let has_changed = match &self.check.kind {
+            Kind::Attempts(check) => self.state.record(check, error.as_deref()),
+            Kind::Ttl(ttl) => {
+                let was_failing = self.state.is_failing;
+                self.state = State::reported(error.as_deref());
+                self.expires_at = Some(now + *ttl);
+                self.state.is_failing != was_failing
+            }
+        };
+
+        self.failing_since = if self.state.is_failing { self.failing_since.or(Some(now)) } else { None };
+        has_changed
+    }
+
+    /// Whether a failure that the application has reported is still in effect.
+    pub(super) fn has_reported_failure(&self) -> bool {
+        self.state.is_failing && self.expires_at.is_some()
+    }
+
+    /// The error of a `ttl` check whose last report has expired. [`Self::record`] and [`Self::forget_report`] follow.
+    pub(super) fn expiry_error(&self, now: Instant) -> Option<String> {
+        let ttl = GoDuration::from(self.ttl()?);
+        (self.expires_at? <= now).then(|| format!("no report within {ttl}"))
+    }
+
+    pub(super) fn forget_report(&mut self) {
+        self.expires_at = None;
+    }
+
+    fn removal_at(&self) -> Option<Instant> {
+        Some(self.failing_since? + self.check.remove_after?)
+    }
+}
