@@ -71,6 +71,7 @@ struct WriteParameters {
     #[param(minimum = 1)]
     copies: Option<usize>,
     /// A number to store with the value. Default: 0.
+    #[param(format = "uint64")]
     flags: Option<u64>,
     // Consul's clients send these. They get a better error than unknown parameters.
     #[param(ignore)]
@@ -132,7 +133,7 @@ fn next_piece(values: &mut impl Iterator<Item = (usize, Value)>) -> Vec<u8> {
     params(("key" = String, Path, description = "The key. It may contain slashes.")),
     responses((status = 200, description = "The bytes of the value.", body = ValueBytes,
         content_type = "application/octet-stream",
-        headers(("x-serf-flags" = u64, description = "The number that the writer has stored with the value.")))))]
+        headers(("x-serf-flags" = String, description = "The number that the writer has stored with the value.")))))]
 async fn get_value(cx: Context, Path(key): Path<String>, _: Query<NoParameters>) -> ApiResult {
     let Some(value) = cx.core().value(&key).await.map_err(value_error)? else {
         return Err((StatusCode::NOT_FOUND, format!("the key {} does not exist", quote(key.as_bytes()))));

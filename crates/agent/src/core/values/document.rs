@@ -55,6 +55,7 @@ pub(crate) struct ValueDocument {
     value_base64: Option<String>,
     /// The number that the writer has stored with the value. Absent if it is 0.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = "uint64")]
     flags: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(ignore)]
