@@ -45,13 +45,13 @@ impl Reply {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    fn error(&self) -> String {
+    pub(crate) fn error(&self) -> String {
         let document = self.json();
         assert_eq!(document.as_object().map(serde_json::Map::len), Some(1), "{self:?}");
         document["error"].as_str().expect("a text").to_owned()
     }
 
-    fn has(&self, line: &str) -> bool {
+    pub(crate) fn has(&self, line: &str) -> bool {
         self.header.lines().any(|it| it == line)
     }
 }
@@ -127,7 +127,7 @@ impl Stream {
         (kind, serde_json::from_str(&data["data: ".len()..]).expect("JSON"))
     }
 
-    fn rest(mut self) -> String {
+    pub(crate) fn rest(mut self) -> String {
         let mut rest = String::new();
         self.0.read_to_string(&mut rest).expect("text to its end");
         rest

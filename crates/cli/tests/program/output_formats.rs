@@ -394,6 +394,7 @@ fn invalid_response_ends_every_command_without_a_panic() {
         ("monitor", &[], false),
         ("reachability", &[], false),
         ("rtt", &["x"], false),
+        ("services", &[], false),
     ] {
         let check = |address: &str, what: &str, succeeds: bool| {
             let out = run(address, command, args);

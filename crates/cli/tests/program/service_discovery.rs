@@ -131,9 +131,13 @@ fn file_is_kept_through_a_broken_template_and_a_restart() {
     agent.start(&[]);
     agent.wait_log("did not update out: the agent has found no other member yet");
     assert_eq!(agent.read("out"), "a;b;");
-    for path in ["/v1/render/n", "/v1/sd/prometheus", "/v1/sd/traefik"] {
-        assert_eq!(get(&address(&agent, "HTTP"), path).status, 503);
+    let services = ["/v1/services", "/v1/services/web", "/v1/service-changes", "/v1/sd/prometheus?service=*"];
+    for path in ["/v1/render/n", "/v1/sd/prometheus", "/v1/sd/traefik"].into_iter().chain(services) {
+        let reply = get(&address(&agent, "HTTP"), path);
+        assert!(reply.status == 503 && reply.has("retry-after: 1"), "{path}: {reply:?}");
     }
+    let (is_listed, error) = run(&agent, "services", "list");
+    assert!(!is_listed && error.contains("the agent has found no other member yet"), "{error}");
 }
 
 #[test]

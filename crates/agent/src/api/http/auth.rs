@@ -51,7 +51,7 @@ impl Auth {
         }
     }
 
-    /// Checks a request. `is_read_only` is false for requests that fire an event or send a query.
+    /// Checks a request. `is_read_only` is false for requests that change something or send a query.
     pub(super) fn check(&self, headers: &HeaderMap, is_read_only: bool) -> Result<(), AuthError> {
         match self {
             Self::Token(token) => verify_token(headers, token),

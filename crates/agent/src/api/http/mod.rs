@@ -7,6 +7,7 @@ mod deprecated;
 mod error;
 mod events;
 mod history;
+mod local;
 mod members;
 mod queries;
 mod routes;

@@ -20,7 +20,8 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 use super::auth::AuthError;
 use super::error::{ApiResult, ErrorDocument, bad_request, error_document};
 use super::{
-    Context, deprecated, events, history, members, queries, service_discovery, services, status, values,
+    Context, deprecated, events, history, local, members, queries, service_discovery, services, status,
+    values,
 };
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::support::text::{printable, quote};
@@ -68,6 +69,7 @@ pub(super) fn router() -> Router {
         .routes(routes!(service_discovery::prometheus::prometheus_targets))
         .routes(routes!(service_discovery::traefik::traefik_services))
         .routes(routes!(service_discovery::render))
+        .merge(local::routes())
         .merge(values::routes())
         .routes(routes!(status::scrape_metrics))
         .routes(routes!(deprecated::deprecated_event))

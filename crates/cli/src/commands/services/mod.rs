@@ -1,10 +1,11 @@
 //! `serf services`: lists and watches the services of the cluster, and changes those of the agent's node.
 
 mod list;
+mod register;
 mod watch;
 
 use serfdom_agent::remote::CallError;
-use serfdom_agent::remote::services::Selection;
+use serfdom_agent::remote::services::{self, Selection};
 
 use super::*;
 
@@ -15,11 +16,28 @@ pub(crate) const COMMAND: Command = Command {
     about: "Show the services of the cluster, or change those of the agent's node. The actions are:\n\
         `list [NAME]` lists all services, or the instances of one with their status. It is the default action, so \
         the word is needed only for a service that has the name of an action.\n\
-        `watch [NAME]` prints the current instances, and then each change, until interrupted.",
+        `watch [NAME]` prints the current instances, and then each change, until interrupted.\n\
+        `register FILE` registers the services in a JSON file, or in standard input if FILE is -. It has one service, a \
+        list, or a configuration with `services`. Without FILE, flags describe one service. A service replaces a \
+        registered one with the same ID. Only the agent's configuration can have checks with `run`.\n\
+        `deregister ID` removes a registered service.\n\
+        `pass ID` and `fail ID` report the result of a check that has a `ttl`.",
     #[rustfmt::skip]
     flags: &[
         FORMAT,
-        Flag::list("tag", "TAG").help("Show only instances with this tag."),
+        Flag::list("tag", "TAG").help("Show only instances with this tag. With register, give the service this tag."),
+        Flag::text("name", "NAME").help("Register a service with this name."),
+        Flag::text("port", "PORT").help("Register the service with this port."),
+        Flag::text("id", "ID").help("Register the service with this ID instead of its name."),
+        Flag::text("address", "IP").help("Register the service with this address instead of the node's."),
+        Flag::text("weight", "N").help("Give the service this share of the traffic, from 1 to 65535, instead of 1."),
+        Flag::list("meta", "KEY=VALUE").help("Give the service this metadata."),
+        Flag::text("http", "URL").help("Check the service with requests to this URL."),
+        Flag::text("tcp", "HOST:PORT").help("Check the service with connections to this address."),
+        Flag::duration("ttl").help("Let the service fail if it does not report `pass` for this long."),
+        Flag::duration("remove-after").help("Remove the service when one of its checks has failed for this long."),
+        Flag::text("check", "NAME").help("With pass and fail, report only for the check with this name."),
+        Flag::text("note", "TEXT").help("With fail, show this text as the error of the check on all members."),
     ],
     has_trailing_flags: true,
     document: r#"[{"name": "web", "instances": 3, "available": 2, "tags": ["v2"]}]"#,
@@ -28,25 +46,97 @@ pub(crate) const COMMAND: Command = Command {
         `drained`, `failing`, `unreachable` or `passing`.\n\
         `watch` prints one line for each change. In JSON, it has `instance` and `event`: `added`, `changed` or \
         `removed`. The event `synced` follows the current instances. The command reads the instances four times a \
-        second, or less often in a large cluster, so it can miss a short change.",
-    failure: "No member has the service NAME, or the agent was not reached, has no services, or rejected the request.",
+        second, or less often in a large cluster, so it can miss a short change.\n\
+        The other actions print one line for each service. In JSON, it has `id`. Warnings go to standard error.",
+    failure: "NAME or ID is unknown, a service is invalid, or the agent was not reached or rejected the request. \
+        `register` validates a whole file first. If the agent then rejects a service, the earlier ones stay.",
     examples: &[
         ("serf services", "List the services, with the number of available instances."),
         ("serf services web", "Find out which instance is missing, and why."),
         ("serf services watch web", "Follow a deployment."),
+        ("serf services register -name=web -port=80 -http=http://127.0.0.1/health", "Register a web server."),
+        (
+            "serf services register -name=jobs -port=9000 -ttl=30s -remove-after=10m",
+            "Register a service that must run `serf services pass jobs` at least every 30 s.",
+        ),
+        (
+            "serf services fail jobs -note='no database'",
+            "Take it out of service discovery until it passes again.",
+        ),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
 };
 
+/// The actions, each with its own flags.
+const ACTIONS: [(&str, &[&str]); 6] = [
+    ("list", &["tag"]),
+    ("watch", &["tag"]),
+    ("register", register::FLAGS),
+    ("deregister", &[]),
+    ("pass", &["check"]),
+    ("fail", &["check", "note"]),
+];
+
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let words: Vec<_> = flags.arguments.iter().map(Text::to_string).collect();
     let words: Vec<_> = words.iter().map(String::as_str).collect();
 
-    match words[..] {
-        ["watch", ref name @ ..] => watch::run(&selection(name, flags)?, flags, out).await,
-        ["list", ref name @ ..] | ref name => list::run(&selection(name, flags)?, flags, out).await,
+    let (action, arguments) = match words[..] {
+        [action, ref arguments @ ..] if ACTIONS.iter().any(|(name, _)| *name == action) => {
+            (action, arguments)
+        }
+        [unknown, _, ..] => return Err(unknown_action(unknown)),
+        _ => ("list", &words[..]),
+    };
+    reject_other_flags(action, flags)?;
+
+    match action {
+        "list" => list::run(&selection(arguments, flags)?, flags, out).await,
+        "watch" => watch::run(&selection(arguments, flags)?, flags, out).await,
+        "register" => register::run(arguments, flags, out).await,
+        _ => change(action, arguments, flags, out).await,
     }
+}
+
+fn unknown_action(word: &str) -> Failure {
+    let meant = nearest(word, ACTIONS.map(|(name, _)| name));
+    let hint = meant.map(|meant| format!(" Did you mean '{meant}'?")).unwrap_or_default();
+    Failure::Usage(format!("There is no action '{}'.{hint}", escape_control(word)))
+}
+
+/// A flag of another action would have no effect, as in `serf services -name=web`.
+fn reject_other_flags(action: &str, flags: &Flags) -> Result {
+    let own = ACTIONS.iter().filter(|(name, _)| *name == action).flat_map(|(_, names)| *names);
+    let own: Vec<_> = own.collect();
+
+    for (other, names) in ACTIONS {
+        if let Some(name) = names.iter().find(|name| flags.given(name).is_some() && !own.contains(name)) {
+            return Err(Failure::Usage(format!(
+                "-{name} is a flag of `serf services {other}`, not of `{action}`."
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Runs `deregister`, `pass` or `fail`.
+async fn change(action: &str, arguments: &[&str], flags: &Flags, out: &mut Output) -> Result {
+    let [id] = arguments else { return Err(Failure::Usage(format!("Write `serf services {action} ID`."))) };
+    let agent = connect(flags).await?;
+
+    let text = if action == "deregister" {
+        let applied = request("Error deregistering the service", services::deregister(&agent, id)).await?;
+        applied.warning.iter().for_each(|warning| info::warn(warning));
+        out.with_name("Deregistered the service '", id, "'")
+    } else {
+        let result = if action == "pass" { Ok(()) } else { Err(flags.text("note")) };
+        let check = flags.given_text("check");
+        request("Error reporting the result", services::report(&agent, id, check.as_deref(), result)).await?;
+        out.with_name(&format!("Reported '{action}' for the service '"), id, "'")
+    };
+    out.record(text, &json!({"id": id}));
+    Ok(())
 }
 
 /// The instances that the optional name and `-tag` select.

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum_extra::extract::Query;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use utoipa::IntoParams;
 
 use super::service_selection;
@@ -36,6 +35,37 @@ pub(in crate::api::http) struct TraefikQuery {
     tag: Vec<String>,
 }
 
+#[derive(Serialize)]
+struct Document {
+    /// `None` without services. Traefik rejects an empty object at any other level, and then keeps its previous servers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    http: Option<Http>,
+}
+
+#[derive(Serialize)]
+struct Http {
+    services: BTreeMap<String, HttpService>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct HttpService {
+    load_balancer: LoadBalancer,
+}
+
+#[derive(Serialize)]
+struct LoadBalancer {
+    servers: Vec<Server>,
+}
+
+#[derive(Serialize)]
+struct Server {
+    url: String,
+    /// `None` for the default, which is also Traefik's. Older versions of Traefik have no weights for servers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    weight: Option<u16>,
+}
+
 /// Instances by the name of their service, in lower case.
 type Services<'a> = BTreeMap<String, Vec<Instance<'a>>>;
 /// Members by the value of a tag.
@@ -63,7 +93,7 @@ pub(in crate::api::http) async fn traefik_services(
         Json(match selection {
             Some(selection) => {
                 let services = services(&catalog, &endpoints.selector, |service| selection.matches(service));
-                document(&services, Roles::new())
+                document(&services, &Roles::new())
             }
             None => with_roles(&catalog, &endpoints, by.as_deref().unwrap_or("role")),
         })
@@ -72,7 +102,7 @@ pub(in crate::api::http) async fn traefik_services(
 }
 
 /// The document with the announced services, and the members that have the tag `by`.
-fn with_roles(catalog: &Catalog, endpoints: &Endpoints, by: &str) -> Value {
+fn with_roles(catalog: &Catalog, endpoints: &Endpoints, by: &str) -> Document {
     let announced = AnnouncedNames::of(catalog);
     let services = services(catalog, &endpoints.selector, |service| announced.includes(service));
 
@@ -89,7 +119,7 @@ fn with_roles(catalog: &Catalog, endpoints: &Endpoints, by: &str) -> Value {
             targets.push(target);
         }
     }
-    document(&services, roles)
+    document(&services, &roles)
 }
 
 fn services<'a>(
@@ -104,44 +134,35 @@ fn services<'a>(
     services
 }
 
-fn document(services: &Services<'_>, roles: Roles<'_>) -> Value {
+fn document(services: &Services<'_>, roles: &Roles<'_>) -> Document {
     let names: BTreeSet<_> = services.keys().map(String::as_str).chain(roles.keys().copied()).collect();
-    // Traefik rejects an empty object at any other level, and then keeps its previous servers.
     if names.is_empty() {
-        return json!({});
+        return Document { http: None };
     }
 
     // A service without available servers stays, so that Traefik responds with 503 instead of 404.
     let service = |name: &str| {
-        let mut servers =
-            instance_servers(services.get(&name.to_ascii_lowercase()).map_or(&[], Vec::as_slice));
+        let instances = services.get(&name.to_ascii_lowercase()).into_iter().flatten();
+        let mut servers: Vec<_> = instances.filter(|it| it.is_available()).map(instance_server).collect();
         servers.extend(member_servers(roles.get(name).map_or(&[], Vec::as_slice)));
-        json!({"loadBalancer": {"servers": servers}})
+        HttpService { load_balancer: LoadBalancer { servers } }
     };
-    let services: Value = names.into_iter().map(|name| (name, service(name))).collect();
-    json!({"http": {"services": services}})
+    let services = names.into_iter().map(|name| (name.to_owned(), service(name))).collect();
+    Document { http: Some(Http { services }) }
 }
 
-fn instance_servers(instances: &[Instance<'_>]) -> Vec<Value> {
-    let mut servers = Vec::new();
-    for instance in instances.iter().filter(|instance| instance.is_available()) {
-        let mut server = json!({"url": format!("http://{}", instance.endpoint())});
-        // Traefik has the same default. Its version 2 has no weights for servers.
-        if instance.service.weight != WEIGHT_DEFAULT {
-            server["weight"] = instance.service.weight.into();
-        }
-        servers.push(server);
-    }
-    servers
+fn instance_server(instance: &Instance<'_>) -> Server {
+    let weight = Some(instance.service.weight).filter(|weight| *weight != WEIGHT_DEFAULT);
+    Server { url: format!("http://{}", instance.endpoint()), weight }
 }
 
-fn member_servers(targets: &[Target<'_>]) -> Vec<Value> {
+fn member_servers(targets: &[Target<'_>]) -> Vec<Server> {
     let withdrawn = withdrawn(targets);
 
     let mut servers = Vec::new();
     for Target { node, endpoint } in targets {
         if node.is_available() && !withdrawn.contains(node.name.as_str()) {
-            servers.push(json!({"url": format!("http://{endpoint}")}));
+            servers.push(Server { url: format!("http://{endpoint}"), weight: None });
         }
     }
     servers
@@ -149,12 +170,14 @@ fn member_servers(targets: &[Target<'_>]) -> Vec<Value> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::model::testing::catalog;
 
     fn servers(lines: &[&str], name: &str) -> Value {
         let endpoints = Endpoints::parse("", "http").expect("valid parameters");
-        let document = with_roles(&catalog(lines), &endpoints, "role");
+        let document = json!(with_roles(&catalog(lines), &endpoints, "role"));
         document["http"]["services"][name]["loadBalancer"]["servers"].clone()
     }
 

@@ -1,10 +1,15 @@
 //! The calls for services.
 
+mod file;
+mod local;
+
 use serfdom_client::Client;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{CallError, Outcome, call, decode, encode, unknown};
+pub use self::file::{Definition, InvalidFile, parse, validate};
+pub use self::local::{Applied, deregister, register, report, set_drained};
+use super::{CallError, Outcome, call, decode, encode};
 use crate::core::Core;
 use crate::model::catalog::Catalog;
 pub use crate::model::service::changes::ChangeDocument;
@@ -64,7 +69,7 @@ pub(super) async fn execute(core: &Core, verb: &str, body: &[u8]) -> Outcome {
             read(core, move |catalog| encode_known(catalog, &selection)).await
         }
         "announced" => read(core, encode_announced).await,
-        _ => Err(unknown(&format!("services-{verb}"))),
+        _ => local::execute(core, verb, body).await,
     }
 }
 

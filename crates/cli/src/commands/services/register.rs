@@ -1,0 +1,112 @@
+//! Registers services from a file, or one from flags.
+
+use serfdom_agent::config::ServiceSettings;
+use serfdom_agent::remote::services::{self, Definition, parse, validate};
+
+use super::*;
+use crate::commands::input::read_file_or_stdin;
+
+/// The flags that describe a service.
+pub(super) const FLAGS: &[&str] =
+    &["name", "port", "id", "address", "weight", "tag", "meta", "http", "tcp", "ttl", "remove-after"];
+/// In bytes, as for a configuration file.
+const FILE_MAX: u64 = 16 << 20;
+
+/// A valid service, and the start of an error about it.
+struct Request {
+    settings: ServiceSettings,
+    context: String,
+}
+
+pub(super) async fn run(arguments: &[&str], flags: &Flags, out: &mut Output) -> Result {
+    let has_flags = FLAGS.iter().any(|name| flags.given(name).is_some());
+    let requests = match (arguments, has_flags) {
+        ([], true) => vec![of_flags(flags)?],
+        ([path], false) => of_file(path)?,
+        _ => {
+            let forms =
+                "Write `serf services register FILE`, or `serf services register -name=NAME -port=PORT`.";
+            return Err(Failure::Usage(forms.into()));
+        }
+    };
+
+    let agent = connect(flags).await?;
+    let mut warnings = BTreeSet::new();
+    for Request { settings, context } in requests {
+        let applied = request(&context, services::register(&agent, &settings)).await?;
+        out.record(out.with_name("Registered the service '", &applied.id, "'"), &json!({"id": applied.id}));
+
+        if let Some(warning) = applied.warning
+            && warnings.insert(warning.clone())
+        {
+            info::warn(&warning);
+        }
+    }
+    Ok(())
+}
+
+fn of_file(path: &str) -> Result<Vec<Request>> {
+    let file = serfdom::text::decode(&read_file_or_stdin("services", path, FILE_MAX)?);
+    let name = if path == "-" { "standard input".to_owned() } else { escape_control(path) };
+    if let Some(warning) = file.warning() {
+        info::warn(&format!("{name}: {warning}"));
+    }
+
+    let definitions = parse(&file.text).map_err(|error| format!("Error in {name}:{error}"))?;
+    let request = |Definition { line, settings, .. }| Request {
+        settings,
+        context: format!("Error registering the service in {name}:{line}"),
+    };
+    Ok(definitions.into_iter().map(request).collect())
+}
+
+fn of_flags(flags: &Flags) -> Result<Request> {
+    if flags.given("name").is_none() || flags.given("port").is_none() {
+        return Err(Failure::Usage("A service needs -name and -port.".into()));
+    }
+
+    let mut service = json!({"tags": flags.list(&["tag"]), "meta": meta(flags)?, "checks": checks(flags)?});
+    for key in ["name", "id", "address"] {
+        if let Some(text) = flags.given(key) {
+            service[key] = text;
+        }
+    }
+    for key in ["port", "weight"] {
+        if let Some(text) = flags.given_text(key) {
+            let invalid =
+                |_| format!("Error: -{key} is {}; set a number from 1 to 65535", quote(text.as_bytes()));
+            service[key] = text.parse::<u16>().map_err(invalid)?.into();
+        }
+    }
+
+    let context = "Error registering the service";
+    let settings = serde_json::from_value(service).map_err(|error| escape_control(error.to_string()));
+    let settings = settings.map_err(failed(context))?;
+    validate(&settings).map_err(failed(context))?;
+    Ok(Request { settings, context: context.to_owned() })
+}
+
+fn meta(flags: &Flags) -> Result<BTreeMap<String, String>> {
+    let mut meta = BTreeMap::new();
+    for text in flags.list(&["meta"]) {
+        let Some((key, value)) = text.split_once('=') else {
+            return Err(format!("Error: -meta is {}; write KEY=VALUE", quote(text.as_bytes())).into());
+        };
+        meta.insert(key.to_owned(), value.to_owned());
+    }
+    Ok(meta)
+}
+
+/// One check for each of `-http`, `-tcp` and `-ttl`.
+fn checks(flags: &Flags) -> Result<Vec<Value>> {
+    let kinds = ["http", "tcp", "ttl"].into_iter();
+    let mut checks: Vec<_> = kinds.filter_map(|kind| Some(json!({kind: flags.given(kind)?}))).collect();
+
+    if let Some(time) = flags.given("remove-after") {
+        if checks.is_empty() {
+            return Err(Failure::Usage("-remove-after needs a check: -http, -tcp or -ttl.".into()));
+        }
+        checks.iter_mut().for_each(|check| check["remove_after"] = time.clone());
+    }
+    Ok(checks)
+}
