@@ -52,7 +52,7 @@ create() { machines+=("$1"); "${backend}_create" "$1" >/dev/null; }
 start_web_server() {
     create "$1"
     on "$1" "echo $1 >index.html; busybox httpd -f -p 8080 >/dev/null 2>&1 & echo \$! >httpd.pid"
-    on "$1" "serf agent -node=$1 -config-file=web.json -retry-join=$("${backend}_address" lb) -retry-interval=1s >log 2>&1 &"
+    on "$1" "serf agent -node=$1 -config-file=web.json -encrypt-file=key -retry-join=$("${backend}_address" lb) -retry-interval=1s >log 2>&1 &"
 }
 # Waits until twelve requests in a row succeed, and reach exactly these servers.
 expect() {
@@ -63,8 +63,8 @@ expect() {
         sleep 0.2
     done
     echo "  After $((SECONDS - start)) s, requests go to: $(paste -sd ' ' <<<"$responses")"
-    echo "  serf members:"
-    on lb 'serf members' | sed 's/^/    /'
+    echo "  serf services web:"
+    on lb 'serf services web' | sed 's/^/    /'
     echo "  haproxy.cfg:"
     on lb 'cat haproxy.cfg' | grep '^ *server'
     echo
@@ -87,11 +87,12 @@ cp "$program" "$root/bin/serf"
 cp "$(command -v haproxy)" "$(command -v busybox)" "$root/bin"
 for command in sh cat; do ln -s busybox "$root/bin/$command"; done
 cp "$here"/{web.json,lb.json,haproxy.cfg.j2} "$root/demo"
+(umask 077; "$program" keygen >"$root/demo/key")
 "${backend}_setup" >/dev/null
 
 echo "[1/5] Start a load balancer and three web servers ($backend)"
 create lb
-on lb 'serf agent -node=lb -config-file=lb.json >log 2>&1 &'
+on lb 'serf agent -node=lb -config-file=lb.json -encrypt-file=key >log 2>&1 &'
 for server in web-1 web-2 web-3; do start_web_server "$server"; done
 expect web-1 web-2 web-3
 
@@ -107,7 +108,7 @@ echo "[4/5] Add web-4"
 start_web_server web-4
 expect web-3 web-4
 
-echo "[5/5] Drain web-3"
-on web-3 'serf drain on' >/dev/null
+echo "[5/5] Drain the service on web-3"
+on web-3 'serf drain -service=web on' >/dev/null
 expect web-4
 echo "The proxy has followed all changes."

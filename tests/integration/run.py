@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 from harness import get, isolate, run, start, until, write
@@ -18,7 +19,7 @@ from harness import get, isolate, run, start, until, write
 GUIDES = Path(__file__).resolve().parents[2] / "docs/guides"
 REQUIRED = "ansible caddy curl dig dnsmasq haproxy hey ip memcached nginx nutcracker prometheus unbound".split()
 # The configuration files of the agents.
-WEB_SERVER = "web cache deploy"
+WEB_SERVER = "web cache deploy flags"
 LOAD_BALANCER = "haproxy nginx dns dnsmasq twemproxy hosts http failover"
 
 # Stands in for systemd: it starts a program, or reloads it with the signal that Debian's unit uses.
@@ -31,15 +32,24 @@ case $2:$pid in
     nutcracker:*)
         while kill $pid 2>/dev/null; do sleep 0.02; done
         nutcracker -d -c /etc/nutcracker/nutcracker.yml -p /run/nutcracker.pid ;;
+    my-app:) cp /var/lib/serf/flags.env /var/lib/serf/loaded.env ;;
     *) kill -HUP $pid ;;
 esac
 """
 
 
+def pages():
+    return "".join(page.read_text() for page in GUIDES.glob("*.md"))
+
+
+def as_printed(command):
+    assert command in pages(), f"no guide has `{command}`"
+    return command
+
+
 def block(label):
     """The code block of a guide that follows this file name."""
-    pages = "".join(page.read_text() for page in GUIDES.glob("*.md"))
-    [text] = re.findall(rf"`{re.escape(label)}`:\n\n```\w+\n(.*?)```", pages, re.S)
+    [text] = re.findall(rf"`{re.escape(label)}`:\n\n```\w+\n(.*?)```", pages(), re.S)
     # Retries would hide a stopped server that a proxy still lists.
     text = text.replace("option redispatch 1", "retries 0").replace("lb_retries 3", "")
     return text.replace("proxy_pass", "proxy_next_upstream off; proxy_pass").replace("}};", "}} max_fails=0;")
@@ -50,7 +60,7 @@ def paste(path, old="", new=""):
 
 
 class WebServer:
-    """A network namespace with an agent, a web server and memcached. Its address is 10.0.0.NUMBER."""
+    """A network namespace with an agent, a web server, an API and memcached. Its address is 10.0.0.NUMBER."""
 
     def __init__(self, number):
         self.name = name = f"web-{number}"
@@ -58,30 +68,40 @@ class WebServer:
         run(f"ip netns add {name} && ip link add {name} type veth peer name eth0 netns {name}"
             f" && ip link set {name} master switch up && ip -n {name} addr add 10.0.0.{number}/24 dev eth0"
             f" && ip -n {name} link set eth0 up && ip -n {name} link set lo up")
-        write(f"/run/{name}.conf", f"daemon off; master_process off; pid /run/{name}.pid; events {{}}"
-              f" http {{ access_log off; server {{ listen 8080; return 200 {name}; }} }}")
+        for service, port in ("web", 8080), ("api", 9000):
+            write(f"/run/{name}-{service}.conf", f"daemon off; master_process off; pid /run/{name}-{service}.pid;"
+                  f" events {{}} http {{ access_log off; server {{ listen {port}; return 200 {name}; }} }}")
+        os.mkdir(f"{name}-data")
+        self.api = start(f"{name}-api", f"{self.inside} nginx -c /run/{name}-api.conf")
         self.cache = start(f"{name}-memcached", f"{self.inside} memcached -u root -t 1")
         until(name, lambda: socket.create_connection((f"10.0.0.{number}", 11211)).close(), None)
         self.start_service()
-        until(name, lambda: get(f"http://10.0.0.{number}:8080"), name)
+        for port in 8080, 9000:
+            until(name, lambda: get(f"http://10.0.0.{number}:{port}"), name)
 
     def start_service(self):
-        self.service = start(f"{self.name}-service", f"{self.inside} nginx -c /run/{self.name}.conf")
+        self.service = start(f"{self.name}-service", f"{self.inside} nginx -c /run/{self.name}-web.conf")
 
     def start_agent(self):
-        self.agent = start(self.name, f"{self.inside} {agent(self.name, WEB_SERVER)} -retry-join=10.0.0.100")
+        # `ip netns exec` gives each agent its own mounts, and so its own data directory.
+        command = f"mount --bind {self.name}-data /var/lib/serf && exec {agent(self.name, WEB_SERVER)}"
+        self.agent = start(self.name, f"{self.inside} sh -c '{command} -retry-join=10.0.0.100'")
+
+    def flags(self):
+        """The file that the application has loaded last."""
+        return Path(f"{self.name}-data/loaded.env").read_text()
 
     def serf(self, arguments):
         run(f"{self.inside} serf {arguments}")
 
     def crash(self):
-        for process in self.agent, self.service, self.cache:
+        for process in self.agent, self.service, self.api, self.cache:
             process.kill()
 
 
 def agent(name, files):
     flags = " ".join(f"-config-file=/etc/serf/{file}.json" for file in files.split())
-    return f"serf agent -node={name} -log-level=debug {flags}"
+    return f"serf agent -node={name} -log-level=debug {flags} {as_printed('-encrypt-file=/etc/serf/key')}"
 
 
 def numbers(text):
@@ -93,8 +113,8 @@ def printed_by(command):
     return lambda: numbers(run(command))
 
 
-def behind_proxy(port):
-    return lambda: numbers(" ".join(get(f"http://127.0.0.1:{port}/") for _ in range(30)))
+def behind_proxy(port, path="/"):
+    return lambda: numbers(" ".join(get(f"http://127.0.0.1:{port}{path}") for _ in range(30)))
 
 
 def scraped_by(job):
@@ -115,12 +135,13 @@ def behind_twemproxy():
 
 def start_programs():
     """Starts the agent of the load balancer and all programs. Returns how to ask each for its web servers."""
-    for file in "haproxy.cfg.j2 dnsmasq.hosts.j2 nutcracker.yml.j2 hosts.j2 app.env.j2 takeover.sh".split():
+    for file in "haproxy.cfg.j2 dnsmasq.hosts.j2 nutcracker.yml.j2 hosts.j2 app.env.j2 flags.env.j2 takeover.sh".split():
         paste(f"/etc/serf/{file}")
     for file in "dnsmasq.d/serf.conf dnsmasq.d/hosts.conf traefik/routers.yml ansible/serf".split():
         paste(f"/etc/{file}")
     for file in f"{WEB_SERVER} {LOAD_BALANCER}".split():
         paste(f"/etc/serf/{file}.json")
+    run("umask 077; serf keygen > /etc/serf/key")
     paste("/etc/serf/deploy.sh", "sleep 10", "sleep 0")
     # All programs share one address here, so they need different ports.
     paste("/etc/serf/nginx.conf.j2", "listen 80", "listen 81")
@@ -140,21 +161,20 @@ def start_programs():
     start("prometheus", "prometheus --config.file=prometheus.yml --storage.tsdb.path=data")
     dig = "dig +short +time=1 @127.0.0.1"
     programs = {
-        "dig": printed_by(f"{dig} -p 8600 web.role.serf"),
-        "dig +tcp": printed_by(f"{dig} -p 8600 +tcp _http._tcp.web.role.serf SRV"),
-        "dig +bufsize=512": printed_by(f"{dig} -p 8600 +bufsize=512 +dnssec nearest.web.role.serf"),
-        "dig +noedns": printed_by(f"{dig} -p 8600 +noedns pages.cache.web.role.serf TXT"),
-        "dnsmasq, forwarding": printed_by(f"{dig} web.role.serf"),
-        "Unbound, stub zone": printed_by(f"{dig} -p 54 _http._tcp.web.role.serf SRV"),
+        "dig": printed_by(f"{dig} -p 8600 web.service.serf"),
+        "dig +tcp": printed_by(f"{dig} -p 8600 +tcp _web._tcp.service.serf SRV"),
+        "dig +bufsize=512": printed_by(f"{dig} -p 8600 +bufsize=512 +dnssec nearest.web.service.serf"),
+        "dig +noedns": printed_by(f"{dig} -p 8600 +noedns web.role.web.service.serf TXT"),
+        "dnsmasq, forwarding": printed_by(f"{dig} web.service.serf"),
+        "Unbound, stub zone": printed_by(f"{dig} -p 54 web.service.serf SRV"),
         "dnsmasq, template": printed_by(f"{dig} www.example.internal"),
         "HAProxy, template": behind_proxy(80),
         "nginx, template": behind_proxy(81),
-        "twemproxy, template": behind_twemproxy,
         "HAProxy, server-template": behind_proxy(82),
         "Caddy, dynamic srv": behind_proxy(83),
         "Prometheus, http_sd": scraped_by("web"),
         "Prometheus, dns_sd": scraped_by("web-dns"),
-        "Ansible": printed_by("ansible -i /etc/ansible/serf tag_role_web --list-hosts"),
+        "Ansible": printed_by("ansible -i /etc/ansible/serf service_web --list-hosts"),
     }
     if shutil.which("traefik"):
         start("traefik", "traefik")
@@ -165,26 +185,30 @@ def start_programs():
 
 
 def follow(programs, event, action, wanted):
-    """Returns the seconds from the action until each program has exactly the wanted web servers."""
+    """Returns for each program the seconds from the action until it has exactly the wanted web servers."""
     print(f"{event}: waiting for web servers {sorted(wanted)}", flush=True)
     begin = time.monotonic()
     action()
     with ThreadPoolExecutor(len(programs)) as pool:
-        return list(pool.map(lambda name: until(f"{name} after {event}", programs[name], wanted) - begin, programs))
+        ends = pool.map(lambda name: until(f"{name} after {event}", programs[name], wanted), programs)
+        return {name: end - begin for name, end in zip(programs, ends)}
 
 
-def drain_under_load(name, port, server):
-    """Drains and stops the third web server while the proxy serves 1,000 requests a second."""
-    until(name, behind_proxy(port), {1, 2, 3})
+def status(url):
+    return run(f"curl -s -o /dev/null -w '%{{http_code}}' {url}")
+
+
+def instances(service):
+    """The status of each instance, by the name of its member."""
+    return {each["node"]: each["status"] for each in json.loads(get(f"http://127.0.0.1:7374/v1/services/{service}"))["instances"]}
+
+
+@contextmanager
+def no_request_lost(name, port):
+    """The proxy serves 1,000 requests a second for the web servers meanwhile."""
     load = subprocess.Popen(f"exec hey -z 5m -c 20 -q 50 http://127.0.0.1:{port}/", shell=True, text=True,
                             stdout=subprocess.PIPE)
-    server.serf("drain on")
-    until(name, behind_proxy(port), {1, 2})
-    server.service.terminate()
-    until("the check", lambda: "failing=web" in run("serf members"), True)
-    server.start_service()
-    server.serf("drain off")
-    until(name, behind_proxy(port), {1, 2, 3})
+    yield
     load.send_signal(signal.SIGINT)
     report = load.communicate()[0]
     statuses = dict(re.findall(r"\[(\d+)\]\s+(\d+) responses", report))
@@ -193,33 +217,80 @@ def drain_under_load(name, port, server):
     print(f"{name}: {statuses['200']} requests at {rate} a second, none lost")
 
 
+def drain_under_load(name, port, server):
+    """Drains and stops the third web server."""
+    until(name, behind_proxy(port), {1, 2, 3})
+    with no_request_lost(name, port):
+        server.serf(as_printed("drain -service=web on"))
+        until(name, behind_proxy(port), {1, 2})
+        assert instances("api")["web-3"] == "passing"
+        server.service.terminate()
+        server.service.wait()
+        server.start_service()
+        until("the web server", lambda: get("http://10.0.0.3:8080"), "web-3")
+        server.serf(as_printed("drain -service=web off"))
+        until(name, behind_proxy(port), {1, 2, 3})
+
+
+def stop_apis_under_load(first, *others):
+    """The API stops on one machine, and then on all. The web servers stay."""
+    until("the APIs", behind_proxy(80, "/api/"), {1, 2, 3})
+    with no_request_lost("HAProxy while the APIs stop", 80):
+        first.api.kill()
+        until("HAProxy without one API", lambda: numbers(run("grep :api /etc/haproxy/haproxy.cfg")), {2, 3})
+        until("the other APIs", behind_proxy(80, "/api/"), {2, 3})
+        for server in others:
+            server.api.kill()
+        until("HAProxy without APIs", lambda: ":api" in Path("/etc/haproxy/haproxy.cfg").read_text(), False)
+        assert status("http://127.0.0.1/api/") == "503"
+        until("the web servers", behind_proxy(80), {1, 2, 3})
+
+
 def remove_last_server(programs, servers):
     """The programs that poll a document accept one without servers. The web servers keep running."""
-    def traefik_status():
-        return run("curl -s -o /dev/null -w '%{http_code}' http://127.0.0.1:84/")
-
     polling = {name: programs[name] for name in ["Prometheus, http_sd", "Prometheus, dns_sd", "Ansible"]}
     follow(polling, "last drain", lambda: servers[1].serf("drain on"), set())
     if "Traefik" in programs:
-        until("Traefik without available servers", traefik_status, "503")
+        until("Traefik without available servers", lambda: status("http://127.0.0.1:84/"), "503")
         follow({"Traefik": programs["Traefik"]}, "return", lambda: servers[1].serf("drain off"), {2})
 
     run("serf force-leave -prune web-3")
     for server in servers:
-        server.serf("tags -delete role")
+        server.serf("leave")
+        server.agent.wait()
     if "Traefik" in programs:
-        until("Traefik without services", traefik_status, "404")
+        until("Traefik without services", lambda: status("http://127.0.0.1:84/"), "404")
+
+
+def flag_reaches_machine_that_was_down(running, down):
+    """The machine `down` has crashed. Its agent starts after the write, and crashes again."""
+    assert down.flags() == "NEW_CHECKOUT='off'\n"
+    run(f"{running.inside} {as_printed('serf kv put flags/new-checkout on')}")
+    until("the flag", running.flags, "NEW_CHECKOUT='on'\n")
+
+    begin = time.monotonic()
+    down.start_agent()
+    seconds = until("the flag on the machine that was down", down.flags, as_printed("NEW_CHECKOUT='on'\n")) - begin
+    print(f"the machine that was down has the flag {seconds:.1f} s after the start of its agent")
+
+    run(as_printed("serf kv delete flags/new-checkout"))
+    until("the default of the flag", down.flags, "NEW_CHECKOUT='off'\n")
+    down.crash()
+    until("the second crash", lambda: instances("web")["web-3"], "failed")
 
 
 def scenario():
     programs = start_programs()
+    # twemproxy follows another service, which stays while a web server fails.
+    with_cache = programs | {"twemproxy, template": behind_twemproxy}
     one, two, three = map(WebServer, [1, 2, 3])
-    follow(programs, "start", lambda: (one.start_agent(), two.start_agent()), {1, 2})
-    times = {"join": follow(programs, "join", three.start_agent, {1, 2, 3})}
+    follow(with_cache, "start", lambda: (one.start_agent(), two.start_agent()), {1, 2})
+    times = {"join": follow(with_cache, "join", three.start_agent, {1, 2, 3})}
     drain_under_load("HAProxy", 80, three)
     drain_under_load("nginx", 81, three)
+    stop_apis_under_load(one, two, three)
 
-    output = run("serf query -tag 'role=^web$' -at-a-time=2 -stop-on-failure deploy v17")
+    output = run(as_printed("serf query -tag 'role=^web$' -at-a-time=2 -stop-on-failure deploy v17"))
     assert output.count("running v17") == 3, output
     one.serf("tags -set db=primary -set 'db_name={{ 6 * 7 }}; $(false)'")
     until("app.env", lambda: run('eval "$(serf render /etc/serf/app.env.j2)"; echo "$DATABASE_NAME"'),
@@ -230,18 +301,21 @@ def scenario():
 
     follow(programs, "deploy", lambda: None, {1, 2, 3})
     times["check"] = follow(programs, "check", two.service.kill, {1, 3})
+    until("twemproxy while a web server fails", behind_twemproxy, {1, 2, 3})
+    until("the tag role", printed_by("dig +short @127.0.0.1 -p 8600 web.role.serf"), {1, 2, 3})
     follow(programs, "recovery", two.start_service, {1, 2, 3})
-    times["drain"] = follow(programs, "drain", lambda: one.serf("drain on"), {2, 3})
-    times["crash"] = follow(programs, "crash", three.crash, {2})
+    times["drain"] = follow(with_cache, "drain", lambda: one.serf("drain on"), {2, 3})
+    times["crash"] = follow(with_cache, "crash", three.crash, {2})
     until("/etc/hosts", printed_by("getent -s files hosts"), {1, 2})
     until("Prometheus with all=true", scraped_by("node"), {1, 2, 3})
     until("failover", lambda: "lb takes over 10.0.0.3" in Path("lb.log").read_text(), True)
 
+    flag_reaches_machine_that_was_down(two, three)
     remove_last_server(programs, [one, two])
 
     print(f"\n{'seconds until it follows':26}" + "".join(f"{event:>7}" for event in times))
-    for name, *row in zip(programs, *times.values()):
-        print(f"{name:26}" + "".join(f"{seconds:7.1f}" for seconds in row))
+    for name in with_cache:
+        print(f"{name:26}" + "".join(f"{row[name]:7.1f}" if name in row else f"{'-':>7}" for row in times.values()))
 
 
 def isolated(serf):
@@ -250,7 +324,8 @@ def isolated(serf):
     # /etc/hosts is a mount point, as in a container.
     run("cp -a /etc etc && rm -rf etc/resolv.conf etc/dnsmasq.d && mount --bind etc /etc"
         " && cp /etc/hosts hosts && mount --bind hosts /etc/hosts && mkdir -p /etc/nutcracker"
-        " && for d in /run /var/log/nginx /var/lib/nginx; do mount -t tmpfs -o mode=755 none $d; done"
+        " && for d in /run /var/log/nginx /var/lib; do mount -t tmpfs -o mode=755 none $d; done"
+        " && mkdir /var/lib/nginx /var/lib/serf"
         " && ip link add switch address 02:00:00:00:00:01 type bridge"
         " && ip addr add 10.0.0.100/24 dev switch && ip link set switch up")
     write("/etc/resolv.conf", "nameserver 127.0.0.1\n")
