@@ -182,7 +182,8 @@ def isolated(serf):
 
     start("dns", f"serf agent -node=dns -bind={AGENT} -dns-addr=0.0.0.0:8600")
     expect("@127.0.0.1 -p 8600 dns.node.serf", [AGENT])
-    start("web-1", f"{REMOTE} serf agent -node=web-1 -bind={MEMBER} -tag role=web -tag port=8080 -retry-join={AGENT}")
+    start("web-1", f"{REMOTE} serf agent -node=web-1 -bind={MEMBER} -retry-join={AGENT}"
+                   " -tag role=web -tag service=web -tag port=8080")
     expect("@127.0.0.1 -p 8600 web.role.serf", [MEMBER])
 
     for test in [
