@@ -200,7 +200,7 @@ def status(url):
 
 def instances(service):
     """The status of each instance, by the name of its member."""
-    return {each["node"]: each["status"] for each in json.loads(get(f"http://127.0.0.1:7374/v1/services/{service}"))["instances"]}
+    return {each["node"]: each["status"] for each in json.loads(run(f"serf services {service} -format=json"))}
 
 
 @contextmanager
