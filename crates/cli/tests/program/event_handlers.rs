@@ -298,3 +298,28 @@ fn handler_for_values_receives_all_of_them_when_the_node_gets_the_tags_of_where(
     assert!(agent.cli("tags", &["-set", "role=web"]).status.success());
     wait_for(&agent, "runs", "kv  1\nput\ta\t1\n");
 }
+
+#[test]
+fn handler_for_values_does_not_act_on_the_outdated_data_directory() {
+    let mut seed = started("seed", "{}", &[]);
+    let config =
+        json!({"event_handlers": [format!("kv={RECORDS}")], "data_dir": "data", "retry_join": [seed.gossip]});
+    kv(&seed, &["put", "k", "old"]);
+    let mut agent = started("a", &config.to_string(), &[]);
+    wait_for(&agent, "runs", "kv  1\nput\tk\told\n");
+    kv(&agent, &["put", "own", "1"]);
+    wait_for(&agent, "runs", "kv  1\nput\tk\told\nkv  0\nput\town\t1\n");
+    assert!(!agent.log().contains("only in memory"), "{}", agent.log());
+
+    agent.kill();
+    seed.kill();
+    agent.write("runs", "");
+    agent.start(&[]);
+    assert_eq!(kv(&agent, &["list"]), "k\told\nown\t1\n", "clients can read the data directory");
+
+    agent.kill();
+    seed.start(&[]);
+    kv(&seed, &["put", "k", "new"]);
+    agent.start(&[]);
+    wait_for(&agent, "runs", "kv  1\nput\tk\tnew\nput\town\t1\n");
+}
