@@ -1,5 +1,6 @@
 """DNS over UDP, cheap enough to leave the processor to the agents."""
 
+import contextlib
 import re
 import socket
 import struct
@@ -33,11 +34,18 @@ def addresses(response: bytes) -> set[str] | None:
 
 def resolve(server: tuple[str, int], name: str) -> set[str] | None:
     """The addresses of a name. None if the server sends no response, or an error."""
-    with socket.socket(type=socket.SOCK_DGRAM) as client:
+    return resolve_at_all([server], name).get(server)
+
+
+def resolve_at_all(servers: list[tuple[str, int]], name: str) -> dict[tuple[str, int], set[str] | None]:
+    """Asks several servers at once. The result lacks those that send no response."""
+    query = question(name)
+    results: dict[tuple[str, int], set[str] | None] = {}
+    with socket.socket(type=socket.SOCK_DGRAM) as client, contextlib.suppress(TimeoutError):
         client.settimeout(2)
-        try:
-            client.connect(server)
-            client.send(question(name))
-            return addresses(client.recv(4096))
-        except OSError:
-            return None
+        for server in servers:
+            client.sendto(query, server)
+        for _ in servers:
+            response, server = client.recvfrom(4096)
+            results[server] = addresses(response)
+    return results

@@ -4,8 +4,8 @@
     benches/service_changes.py PROGRAM
 
 Checks: a `ttl` check of one agent fails and passes in turn, about twice a second. The time runs from the HTTP request until
-the DNS server of the last agent shows the change. The servers are asked one after the other, so each time includes up to one
-round of queries.
+the DNS server of the last agent shows the change. Each time includes a round of queries to the servers, whose duration is
+printed too.
 
 Values: a value is written while an agent is down, or does not exist yet. The time runs from the start of its process until
 its template has the value. The benchmark ends with an error if an agent renders an earlier value after its start.
@@ -22,7 +22,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from dns_client import resolve
+from dns_client import resolve, resolve_at_all
 from local_agent import HOST, LocalAgent, free_port, until
 
 NAME = "web.service.serf"
@@ -72,8 +72,13 @@ class Cluster(contextlib.ExitStack):
     def await_dns(self, addresses: set[str]) -> float:
         """Returns the seconds until all servers have these addresses."""
         start = time.monotonic()
-        for agent in self.agents:
-            until(f"DNS of {agent.name}", functools.partial(resolve, agent.dns, NAME), addresses, POLL)
+        behind = [agent.dns for agent in self.agents]
+        while behind:
+            # Polling all servers would take the processors from the gossip.
+            server = behind.pop()
+            until(f"DNS at {server}", functools.partial(resolve, server, NAME), addresses, POLL)
+            results = resolve_at_all(behind, NAME)
+            behind = [server for server in behind if results.get(server) != addresses]
         return time.monotonic() - start
 
 
