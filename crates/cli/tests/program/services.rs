@@ -94,7 +94,7 @@ fn file_is_registered_only_if_all_its_services_are_valid() {
         (r#"{"name": "a b", "port": 1}"#, "'name' is 'a b'"),
         (r#"{"name": "api", "port": 70000}"#, "70000"),
         (r#"{"name": "api", "prot": 1}"#, "prot"),
-        (r#"{"name": "api", "port": 1, "checks": [{"run": "true"}]}"#, "'run'"),
+        (r#"{"name": "api", "port": 1, "checks": [{"run": "true"}]}"#, "runs a command"),
         (r#"{"name": "api", "port": 1,}"#, "comma"),
         (web, "the service in line 2 also has the ID 'web'"),
     ] {
@@ -159,7 +159,7 @@ fn invalid_writes_over_http_change_nothing() {
     let with_command = json!({"name": "api", "port": 1, "checks": [{"run": command}]}).to_string();
     let long_tag = json!({"role": null, "x": "x".repeat(600)}).to_string();
     for (request, body, status, error) in [
-        ("PUT services/api", &*with_command, 400, "'run'"),
+        ("PUT services/api", &*with_command, 400, "runs a command"),
         ("PUT services/api", "", 400, "the body is empty"),
         ("PUT services/api", "name: api", 400, "YAML"),
         ("PUT services/api", r#"{"name": "api", "port": 0}"#, 400, "'port'"),

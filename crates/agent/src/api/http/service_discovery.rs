@@ -6,12 +6,18 @@ pub(super) mod traefik;
 
 use axum::{extract::Path, http::StatusCode};
 use axum_extra::extract::Query;
+use serde::{Deserialize, Deserializer};
 
 use super::error::{ApiResult, bad_request, try_later, unavailable};
 use super::{Context, routes::NoParameters, services};
 use crate::core::rendering::RenderError;
 use crate::model::service::selection::Selection;
 use crate::templates::TemplateError;
+
+/// Reads an optional parameter. By default an empty one counts as missing, which would hide an unset variable.
+fn given<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
+    String::deserialize(input).map(Some)
+}
 
 /// The services that the parameters `service` and `tag` select. `None` without these parameters.
 fn service_selection(name: Option<String>, tags: Vec<String>) -> ApiResult<Option<Selection>> {

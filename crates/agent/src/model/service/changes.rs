@@ -272,7 +272,7 @@ mod tests {
     fn changes_add_up_to_the_list_of_instances() {
         const SERVICES: [&str; 5] = [
             "web 1 tag=x",
-            "api 2 | WEB 1 tag=x failing",
+            "WEB 1 tag=x failing | api 2",
             "api 2 drained | web 1",
             "web 1 id=a tag=x | web 2 id=b tag=X",
             "api 3",

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use serfdom::Status;
 use utoipa::{IntoParams, ToSchema};
 
-use super::service_selection;
 use super::targets::{Endpoints, Target, withdrawn};
+use super::{given, service_selection};
 use crate::api::http::Context;
 use crate::api::http::error::{ApiResult, bad_request, try_later};
 use crate::api::http::services::catalog_with_services;
@@ -32,6 +32,7 @@ pub(in crate::api::http) struct PrometheusQuery {
     /// them.
     all: bool,
     /// List the instances of this service instead of members. `*` selects all services.
+    #[serde(deserialize_with = "given")]
     service: Option<String>,
     /// List only instances with this tag. May be repeated. Without `service`, it applies to all services.
     tag: Vec<String>,

@@ -7,8 +7,8 @@ use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
 use utoipa::IntoParams;
 
-use super::service_selection;
 use super::targets::{Endpoints, Target, withdrawn};
+use super::{given, service_selection};
 use crate::api::http::Context;
 use crate::api::http::error::{ApiResult, bad_request};
 use crate::api::http::services::catalog_with_services;
@@ -30,6 +30,7 @@ pub(in crate::api::http) struct TraefikQuery {
     /// A port number or the name of a port, as for Prometheus. Default: `http`. Instances keep their own ports.
     port: Option<String>,
     /// List only this service, and no members by their tags. `*` selects all services.
+    #[serde(deserialize_with = "given")]
     service: Option<String>,
     /// List only instances with this tag, and no members by their tags. May be repeated.
     tag: Vec<String>,
