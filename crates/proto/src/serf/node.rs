@@ -149,6 +149,12 @@ impl Node {
         self.table().iter().map(Record::name).chain(self.layer.recovery().silent().names()).cloned()
     }
 
+    /// The members with any status that have one of these addresses, in no order.
+    pub fn members_at(&self, addresses: &[swim::Address]) -> Vec<Member> {
+        let is_wanted = |record: &&Record| addresses.iter().any(|address| record.addr().same_socket(address));
+        self.table().iter().filter(is_wanted).map(Record::to_member).collect()
+    }
+
     /// Whether [`Node::member`] returns a member.
     pub fn has_member(&self, name: &[u8]) -> bool {
         self.table().get(name).is_some()

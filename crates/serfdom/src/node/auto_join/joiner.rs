@@ -24,8 +24,11 @@ pub(in crate::node) trait Joiner: Send + Sync + 'static {
     /// Whether the peer answers one ping.
     fn ping(&self, peer: Peer) -> Pending<'_, bool>;
 
-    /// All members with any status, including the local one.
-    fn members(&self) -> Vec<KnownMember>;
+    /// The members with any status at these addresses. Copying all members of a large cluster would pause the node.
+    fn members_at(&self, addresses: &[Address]) -> Vec<KnownMember>;
+
+    /// The numbers of the members.
+    fn counts(&self) -> MemberCounts;
 
     /// Changes with the member list. It closes when the node stops.
     fn members_version(&self) -> watch::Receiver<u64>;
@@ -42,6 +45,30 @@ pub(in crate::node) struct KnownMember {
     pub(in crate::node) name: Name,
     pub(in crate::node) addr: Address,
     pub(in crate::node) status: Status,
+}
+
+/// The numbers of members by status, including the local one.
+pub(in crate::node) struct MemberCounts {
+    pub(in crate::node) alive: usize,
+    pub(in crate::node) leaving: usize,
+    pub(in crate::node) left: usize,
+    pub(in crate::node) failed: usize,
+    pub(in crate::node) local: Status,
+}
+
+impl MemberCounts {
+    /// Each status that another member has.
+    pub(super) fn statuses_of_others(&self) -> Vec<Status> {
+        let counts = [
+            (Status::Alive, self.alive),
+            (Status::Leaving, self.leaving),
+            (Status::Left, self.left),
+            (Status::Failed, self.failed),
+        ];
+        let of_others =
+            counts.into_iter().filter(|&(status, count)| count > usize::from(status == self.local));
+        of_others.map(|(status, _)| status).collect()
+    }
 }
 
 /// A node that joins in the background, and the receiver of its reports.
@@ -81,9 +108,4 @@ impl JoiningNode {
         const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
         self.now() + time.min(YEAR)
     }
-}
-
-/// Number of members that are alive.
-pub(super) fn count_alive(members: &[KnownMember]) -> usize {
-    members.iter().filter(|member| member.status == Status::Alive).count()
 }

@@ -133,9 +133,7 @@ impl RetryJoin {
 
     /// The states of the other members.
     fn others(&self) -> Vec<Status> {
-        let members = self.node.joiner.members();
-        let others = members.iter().filter(|member| member.name != *self.node.endpoint.name());
-        others.map(|member| member.status).collect()
+        self.node.joiner.counts().statuses_of_others()
     }
 }
 

@@ -8,13 +8,14 @@
 
 use std::collections::BTreeMap;
 use std::future::{pending, poll_fn};
+use std::slice;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use serfdom_proto::serf::Status;
 use serfdom_proto::swim::{Address, Name, Peer};
 
-use crate::node::auto_join::joiner::{JoiningNode, KnownMember, count_alive};
+use crate::node::auto_join::joiner::{JoiningNode, KnownMember};
 use crate::node::auto_join::progress::JoinProgress;
 use crate::node::auto_join::random::random;
 use crate::node::error::Error;
@@ -114,7 +115,7 @@ impl Seeds {
     }
 
     async fn join(&mut self, address: Address) {
-        let name = former_name(&self.node.joiner.members(), &address);
+        let name = former_name(&self.node.joiner.members_at(slice::from_ref(&address)), &address);
 
         if let Err(error) = self.node.join_peer(Peer { addr: address.clone(), name }).await {
             self.node.report(JoinProgress::SeedFailed(&error));
@@ -125,7 +126,8 @@ impl Seeds {
         }
 
         // A seed that is leaving still answers for a moment.
-        if status_at(&self.node.joiner.members(), &address) != Some(Status::Left) {
+        if status_at(&self.node.joiner.members_at(slice::from_ref(&address)), &address) != Some(Status::Left)
+        {
             self.node.report(JoinProgress::SeedJoined(&address.to_string()));
             self.seeds.insert(address, Seed::Present);
         }
@@ -143,9 +145,10 @@ impl Seeds {
 
         loop {
             self.node.endpoint.runtime().sleep_until(self.next_round).await;
-            let members = self.node.joiner.members();
+            let addresses: Vec<Address> = self.seeds.keys().cloned().collect();
+            let members = self.node.joiner.members_at(&addresses);
             let now = self.node.now();
-            // Also limits how often a large member list is built.
+            // Also limits how often a large member list is searched.
             self.next_round = now + ROUND;
 
             for (address, seed) in &mut self.seeds {
@@ -156,7 +159,7 @@ impl Seeds {
                 if let Some(address) = self.ping_awaited(&members).await {
                     return address;
                 }
-            } else if count_alive(&members) <= 1 && self.unresolved.values().any(|end| now < *end) {
+            } else if self.node.joiner.counts().alive <= 1 && self.unresolved.values().any(|end| now < *end) {
                 // A lookup can take seconds, so it must not delay pings.
                 self.look_up_unresolved(now).await;
             } else if changes.changed().await.is_err() {
@@ -168,7 +171,7 @@ impl Seeds {
     /// Pings the awaited seeds. The live members share the work. Returns the first seed that answers. An ack that
     /// takes longer than a round counts too.
     async fn ping_awaited(&self, members: &[KnownMember]) -> Option<Address> {
-        let alive = count_alive(members);
+        let alive = self.node.joiner.counts().alive;
 
         let mut pings = Vec::new();
         for (address, seed) in &self.seeds {

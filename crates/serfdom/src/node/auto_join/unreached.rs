@@ -3,11 +3,11 @@
 //! They may belong to another part of a split cluster. After a restart of one part, neither has the other in its
 //! member list. A member that fails later needs no such calls: the node itself tries to reconnect to it.
 
-use std::collections::HashSet;
+use std::net::SocketAddr;
 
-use serfdom_proto::swim::Peer;
+use serfdom_proto::swim::{Address, Peer};
 
-use crate::node::auto_join::joiner::{JoiningNode, count_alive};
+use crate::node::auto_join::joiner::JoiningNode;
 use crate::node::auto_join::progress::JoinProgress;
 use crate::node::auto_join::random::random;
 use crate::node::join::JoinFailure;
@@ -22,6 +22,16 @@ struct Target {
     text: String,
     /// None if the text must be resolved for each call.
     peer: Option<Peer>,
+}
+
+impl Target {
+    /// None if only a lookup gives the address.
+    fn address(&self) -> Option<Address> {
+        match &self.peer {
+            Some(peer) => Some(peer.addr.clone()),
+            None => self.text.parse::<SocketAddr>().ok().map(Address::from),
+        }
+    }
 }
 
 impl Unreached {
@@ -50,10 +60,11 @@ impl Unreached {
             return;
         }
 
-        let members = node.joiner.members();
-        let known: HashSet<String> = members.iter().map(|member| member.addr.to_string()).collect();
-        self.0.retain(|target| !known.contains(&target.text));
-        if self.is_empty() || random() * count_alive(&members) as f64 > ATTEMPTS {
+        let addresses: Vec<Address> = self.0.iter().filter_map(Target::address).collect();
+        let members = node.joiner.members_at(&addresses);
+        let is_known = |address: Address| members.iter().any(|member| member.addr.same_socket(&address));
+        self.0.retain(|target| !target.address().is_some_and(is_known));
+        if self.is_empty() || random() * node.joiner.counts().alive as f64 > ATTEMPTS {
             return;
         }
 

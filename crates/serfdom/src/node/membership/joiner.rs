@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use serfdom_proto::serf::Status;
-use serfdom_proto::swim::{self, Command, Outcome, Peer, State};
+use serfdom_proto::swim::{self, Address, Command, Outcome, Peer, State};
 use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::driver::requests::{Closed, RequestSender};
 use crate::driver::shared::SharedMachine;
-use crate::node::auto_join::joiner::{Joiner, KnownMember, Pending};
+use crate::node::auto_join::joiner::{Joiner, KnownMember, MemberCounts, Pending};
 use crate::node::error::{Error, MembershipError};
 use crate::node::join::{JoinTargets, Joined};
 use crate::node::membership::handler::MembershipHandler;
@@ -53,8 +53,24 @@ impl Joiner for MembershipJoiner {
         Box::pin(async move { self.requests.execute(|id| Command::Ping { id, peer }).await.is_ok() })
     }
 
-    fn members(&self) -> Vec<KnownMember> {
-        self.machine.read(|machine| machine.gossip().members().iter().map(known_member).collect())
+    fn members_at(&self, addresses: &[Address]) -> Vec<KnownMember> {
+        let is_wanted =
+            |member: &&swim::Member| addresses.iter().any(|address| member.addr.same_socket(address));
+        self.machine
+            .read(|machine| machine.gossip().members().iter().filter(is_wanted).map(known_member).collect())
+    }
+
+    fn counts(&self) -> MemberCounts {
+        self.machine.read(|machine| {
+            let members = machine.gossip().members();
+            MemberCounts {
+                alive: members.count(State::Alive) + members.count(State::Suspect),
+                leaving: 0,
+                left: members.count(State::Left),
+                failed: members.count(State::Dead),
+                local: known_member(machine.gossip().local()).status,
+            }
+        })
     }
 
     fn members_version(&self) -> watch::Receiver<u64> {

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use serfdom_proto::serf::{Command, Member, Node, NodeState, Outcome};
-use serfdom_proto::swim::Peer;
+use serfdom_proto::serf::{Command, Member, Node, NodeState, Outcome, Status};
+use serfdom_proto::swim::{Address, Peer};
 use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::driver::requests::{Closed, RequestSender};
 use crate::driver::shared::SharedMachine;
 use crate::identity::{Identity, NodeAddress};
-use crate::node::auto_join::joiner::{Joiner, KnownMember, Pending};
+use crate::node::auto_join::joiner::{Joiner, KnownMember, MemberCounts, Pending};
 use crate::node::error::Error;
 use crate::node::join::{JoinTargets, Joined};
 use crate::node::serf::handler::SerfHandler;
@@ -64,13 +64,18 @@ impl<I: Identity, A: NodeAddress> Joiner for SerfJoiner<I, A> {
         Box::pin(async move { self.requests.execute(|id| Command::Ping { id, peer }).await.is_ok() })
     }
 
-    fn members(&self) -> Vec<KnownMember> {
-        let known = |member: &Member<I, A>| KnownMember {
-            name: member.name.to_name(),
-            addr: member.addr.to_address(),
-            status: member.status,
-        };
-        self.members.get().iter().map(known).collect()
+    fn members_at(&self, addresses: &[Address]) -> Vec<KnownMember> {
+        let known = |Member { name, addr, status, .. }| KnownMember { name, addr, status };
+        self.node.read(|node| node.members_at(addresses)).into_iter().map(known).collect()
+    }
+
+    fn counts(&self) -> MemberCounts {
+        self.node.read(|node| {
+            let gauges = node.gauges();
+            let (leaving, left, failed) = (gauges.leaving, gauges.left, gauges.failed);
+            let local = node.local_member().map_or(Status::None, |member| member.status);
+            MemberCounts { alive: gauges.members - leaving - left - failed, leaving, left, failed, local }
+        })
     }
 
     fn members_version(&self) -> watch::Receiver<u64> {
