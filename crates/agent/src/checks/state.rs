@@ -52,7 +52,7 @@ impl State {
     }
 
     pub(crate) fn result(&self, name: &str) -> CheckResult {
-        CheckResult { name: name.to_owned(), is_failing: self.is_failing, error: self.error.clone() }
+        CheckResult { name: name.into(), is_failing: self.is_failing, error: self.error.clone() }
     }
 }
 

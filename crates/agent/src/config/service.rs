@@ -88,10 +88,10 @@ impl ServiceSettings {
     /// The error says what is wrong and what to do.
     pub(crate) fn validate(&self, origin: Origin) -> Result<Definition, String> {
         let service = Service {
-            id: self.effective_id().to_owned(),
+            id: self.effective_id().into(),
             address: self.address,
             weight: self.weight,
-            tags: self.tags.as_slice().into(),
+            tags: self.tags.iter().map(Into::into).collect(),
             meta: self.meta.clone().into(),
             ..Service::new(&self.name, self.port)
         };

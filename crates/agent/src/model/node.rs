@@ -93,8 +93,7 @@ impl Node {
 
     /// The checks of the node. An announced result is newer than the tag `failing`, which changes at most once in 5 s.
     pub(crate) fn checks(&self) -> impl Iterator<Item = CheckResult> {
-        let failing =
-            |name: &str| CheckResult { name: name.to_owned(), is_failing: true, error: String::new() };
+        let failing = |name: &str| CheckResult { name: name.into(), is_failing: true, error: String::new() };
         self.announced_checks.iter().cloned().chain(self.only_in_tag().map(failing))
     }
 

@@ -71,7 +71,7 @@ pub(crate) fn service(line: &str) -> Service {
             ("id", id) => service.id = id.into(),
             ("address", address) => service.address = Some(address.parse().expect("an address")),
             ("weight", weight) => service.weight = weight.parse().expect("a weight"),
-            ("tag", tag) => tags.push(tag.to_owned()),
+            ("tag", tag) => tags.push(tag.into()),
             (key, value) => _ = meta.insert(key.to_owned(), value.to_owned()),
         }
     }

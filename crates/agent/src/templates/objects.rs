@@ -88,14 +88,14 @@ impl Object for Instance {
         let service = &self.service;
         let ip = service.address.unwrap_or(self.member.entry.ip);
         Some(match key.as_str()? {
-            "name" => service.name.to_ascii_lowercase().into(),
+            "name" => service.lower_name().into(),
             "id" => service.id.as_str().into(),
             "node" => Value::from_dyn_object(self.member.clone()),
             "addr" => ip.to_string().into(),
             "port" => service.port.into(),
             "endpoint" => SocketAddr::new(ip, service.port).to_string().into(),
             "weight" => service.weight.into(),
-            "tags" => service.tags.iter().map(String::as_str).collect(),
+            "tags" => service.tags.iter().map(|tag| tag.as_str()).collect(),
             "meta" => Value::from_pairs(service.meta.iter()),
             "status" => self.status.as_str().into(),
             "available" => self.is_available.into(),

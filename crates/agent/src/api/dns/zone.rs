@@ -244,7 +244,7 @@ impl Indexes {
     fn edit(&mut self, edit: Edit, id: HostId, host: &Host) {
         let Some(service) = host.service() else { return self.edit_member(edit, id, &host.node) };
 
-        self.by_service.edit(edit, service.name.to_ascii_lowercase(), id);
+        self.by_service.edit(edit, service.lower_name(), id);
         for tag in &service.tags {
             self.by_service_tag.edit(edit, &service.name, tag, id);
         }

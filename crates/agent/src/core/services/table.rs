@@ -74,7 +74,7 @@ impl Table {
             }
             for running in entry.checks.iter().filter(|it| it.ttl().is_some() && it.state.is_failing) {
                 let CheckResult { name, error, .. } = running.state.result(&running.check.name);
-                stored.failing.entry(id.clone()).or_default().insert(name, error);
+                stored.failing.entry(id.clone()).or_default().insert(name.into(), error);
             }
         }
         stored

@@ -135,7 +135,7 @@ impl ChangeTracker {
     }
 
     fn add(&mut self, slot: Slot, instance: &Instance<'_>) {
-        let group = self.groups.entry(instance.service.name.to_ascii_lowercase()).or_default();
+        let group = self.groups.entry(instance.service.lower_name()).or_default();
         match instance.node.rank() {
             Some(rank) => _ = group.unreachable.insert(Key::of(slot, instance), rank),
             None => group.reachable += 1,
@@ -143,7 +143,7 @@ impl ChangeTracker {
     }
 
     fn remove(&mut self, slot: Slot, instance: &Instance<'_>) {
-        let name = instance.service.name.to_ascii_lowercase();
+        let name = instance.service.lower_name();
         let Some(group) = self.groups.get_mut(&name) else { return };
         match instance.node.rank() {
             Some(_) => _ = group.unreachable.remove(&Key::of(slot, instance)),
@@ -210,7 +210,7 @@ impl Group {
 
 impl Key {
     fn of(slot: Slot, instance: &Instance<'_>) -> Self {
-        Self { node: instance.node.name.clone(), slot, id: instance.service.id.clone() }
+        Self { node: instance.node.name.clone(), slot, id: instance.service.id.to_string() }
     }
 }
 

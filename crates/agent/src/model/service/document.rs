@@ -75,7 +75,7 @@ impl ServiceDocument {
     pub(crate) fn all_of(instances: &[Instance<'_>]) -> Vec<Self> {
         let mut by_name = BTreeMap::new();
         for instance in instances {
-            let name = instance.service.name.to_ascii_lowercase();
+            let name = instance.service.lower_name();
             let empty = |name: &String| Self {
                 name: name.clone(),
                 instances: 0,
@@ -86,7 +86,7 @@ impl ServiceDocument {
 
             service.instances += 1;
             service.available += usize::from(instance.is_available());
-            service.tags.extend(instance.service.tags.iter().cloned());
+            service.tags.extend(instance.service.tags.iter().map(ToString::to_string));
         }
         by_name.into_values().collect()
     }
@@ -99,13 +99,13 @@ impl InstanceDocument {
         let own_checks = service.checks.iter().map(|check| CheckDocument::of(check.clone(), "service"));
 
         Self {
-            name: service.name.clone(),
-            id: service.id.clone(),
+            name: service.name.to_string(),
+            id: service.id.to_string(),
             node: node.name.clone(),
             addr: instance.ip(),
             port: service.port,
             weight: service.weight,
-            tags: service.tags.to_vec(),
+            tags: service.tags.iter().map(ToString::to_string).collect(),
             meta: service.meta.to_map(),
             status: instance.status().as_str().to_owned(),
             available: instance.is_available(),
@@ -118,6 +118,6 @@ impl CheckDocument {
     fn of(CheckResult { name, is_failing, error }: CheckResult, scope: &str) -> Self {
         let status = if is_failing { "failing" } else { "passing" };
         let error = if error.is_empty() { None } else { Some(error) };
-        Self { name, scope: scope.to_owned(), status: status.to_owned(), error }
+        Self { name: name.into(), scope: scope.to_owned(), status: status.to_owned(), error }
     }
 }

@@ -103,7 +103,7 @@ pub(crate) fn withdraw_unreachable(selection: &mut [Instance<'_>]) {
 
     let mut by_service = BTreeMap::<String, Vec<usize>>::new();
     for (at, instance) in selection.iter().enumerate().filter(|(_, instance)| instance.is_in_service()) {
-        by_service.entry(instance.service.name.to_ascii_lowercase()).or_default().push(at);
+        by_service.entry(instance.service.lower_name()).or_default().push(at);
     }
 
     for positions in by_service.into_values() {

@@ -88,10 +88,10 @@ impl AnnouncedNames {
     pub(crate) fn of(catalog: &Catalog) -> Self {
         let services = catalog.nodes().flat_map(Instance::all_of).map(|instance| instance.service);
         let announced = services.filter(|service| !service.is_from_tags);
-        Self(announced.map(|service| service.name.to_ascii_lowercase()).collect())
+        Self(announced.map(|service| service.lower_name()).collect())
     }
 
     pub(crate) fn includes(&self, service: &Service) -> bool {
-        !service.is_from_tags || self.0.contains(&service.name.to_ascii_lowercase())
+        !service.is_from_tags || self.0.contains(&service.lower_name())
     }
 }

@@ -122,8 +122,8 @@ fn instance_labels(instance: &Instance<'_>) -> BTreeMap<String, String> {
     for (key, value) in service.meta.iter() {
         labels.insert(format!("__meta_serf_service_meta_{}", identifier(key)), value.to_owned());
     }
-    labels.insert("__meta_serf_service".into(), service.name.to_ascii_lowercase());
-    labels.insert("__meta_serf_service_id".into(), service.id.clone());
+    labels.insert("__meta_serf_service".into(), service.lower_name());
+    labels.insert("__meta_serf_service_id".into(), service.id.to_string());
     labels.insert("__meta_serf_service_address".into(), instance.ip().to_string());
     labels.insert("__meta_serf_service_port".into(), service.port.to_string());
     labels.insert("__meta_serf_service_weight".into(), service.weight.to_string());

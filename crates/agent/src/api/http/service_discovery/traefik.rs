@@ -130,7 +130,7 @@ fn services<'a>(
 ) -> Services<'a> {
     let mut services = Services::new();
     for instance in catalog.instances(|node, service| is_selected(service) && members.matches(&node.tags)) {
-        services.entry(instance.service.name.to_ascii_lowercase()).or_default().push(instance);
+        services.entry(instance.service.lower_name()).or_default().push(instance);
     }
     services
 }
