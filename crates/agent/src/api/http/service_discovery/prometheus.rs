@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
+use axum::response::{IntoResponse, Response};
+use axum::{Json, http::header::CONTENT_TYPE};
 use axum_extra::extract::Query;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serfdom::Status;
 use utoipa::{IntoParams, ToSchema};
 
@@ -70,7 +71,7 @@ pub(in crate::api::http) async fn prometheus_targets(
     }
 
     let catalog = catalog_with_services(&cx).await?;
-    cx.expensive_on_thread(move || Json(instances(&catalog, &endpoints.selector, &selection, all))).await
+    cx.expensive_on_thread(move || instances(&catalog, &endpoints.selector, &selection, all)).await
 }
 
 fn members(catalog: &Catalog, endpoints: &Endpoints, all: bool) -> Vec<TargetGroup> {
@@ -88,7 +89,8 @@ fn members(catalog: &Catalog, endpoints: &Endpoints, all: bool) -> Vec<TargetGro
     groups
 }
 
-fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: bool) -> Vec<TargetGroup> {
+/// Encodes one group at a time. The labels of all instances would take several times the memory of the document.
+fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: bool) -> Response {
     let selected =
         catalog.instances(|node, service| selection.matches(service) && members.matches(&node.tags));
     let listed = selected.iter().filter(|instance| all || instance.is_available());
@@ -97,7 +99,10 @@ fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: 
         targets: vec![instance.endpoint().to_string()],
         labels: instance_labels(instance),
     };
-    listed.map(group).collect()
+
+    let mut json = serde_json::Serializer::new(Vec::new());
+    json.collect_seq(listed.map(group)).expect("maps have string keys, and the output is in memory");
+    ([(CONTENT_TYPE, "application/json")], json.into_inner()).into_response()
 }
 
 fn member_labels(node: &Node, is_available: bool) -> BTreeMap<String, String> {
