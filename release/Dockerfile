@@ -2,8 +2,11 @@
 FROM scratch
 LABEL org.opencontainers.image.title="Serfdom" org.opencontainers.image.licenses="MIT OR Apache-2.0"
 COPY serf /bin/serf
-# An empty directory. A volume that is mounted here gets its owner, so the agent can write a snapshot to it.
-COPY --chown=65534:65534 state /var/lib/serf
+# The empty directory /var/lib/serf. A volume that is mounted there gets its owner, and its mode for `--user`.
+COPY --chown=65534:65534 state /var/lib
+# As a volume, it is writable with `--read-only` too.
+VOLUME /var/lib/serf
+ENV SERF_DATA_DIR=/var/lib/serf
 # A number, because the image has no list of users. The agent needs no privileges.
 USER 65534:65534
 # The agent and the health check then read the same SERF_RPC_ADDR and SERF_RPC_AUTH.

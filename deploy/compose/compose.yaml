@@ -11,7 +11,7 @@ x-serf: &serf
   networks: [gossip]
   # Checks more often than the image does by default.
   healthcheck: { test: ["CMD", "serf", "info"], interval: 2s, timeout: 5s, retries: 3 }
-  # The agent writes nothing and needs no privileges. A snapshot (-snapshot) needs a volume that user 65534 may write to.
+  # The agent writes only to its volume /var/lib/serf, and needs no privileges.
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
