@@ -70,6 +70,10 @@ fn insert(
 fn report_unknown(collector: &mut Collector, written: &str, location: &Location) {
     let capitals = written.to_ascii_uppercase();
     let Some(name) = capitals.strip_prefix("SERF_") else { return };
+    // Kubernetes sets these for a service named `serf`. They resemble `SERF_SERVICES`.
+    if name == "SERVICE_HOST" || name.starts_with("SERVICE_PORT") {
+        return;
+    }
 
     if let Some(key) = name.strip_prefix("GOSSIP_")
         && let Some(text) = serfdom::Settings::removed_key_warning(&format!("gossip.{key}"))
