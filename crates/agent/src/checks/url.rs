@@ -85,7 +85,8 @@ impl Url {
 
 /// Hides `USER:PASSWORD` in a URL, which need not be valid or have a scheme.
 pub(crate) fn without_password(url: &str) -> String {
-    let scheme = url.split_once("://").map(|(scheme, _)| scheme).filter(|scheme| !scheme.contains('@'));
+    let scheme =
+        url.split_once("://").map(|(scheme, _)| scheme).filter(|scheme| !scheme.contains(['@', '/']));
     let (start, rest) = url.split_at(scheme.map_or(0, |scheme| scheme.len() + "://".len()));
 
     let authority = rest.split(['/', '?']).next().unwrap_or_default();

@@ -533,3 +533,107 @@ fn simulation_accepts_addresses_and_keys_of_another_machine() {
     let unknown = sources(&[], vec![flag("profile", "profile", "moon")]);
     assert_eq!(cluster_config(&unknown).expect_err("unknown").key, "profile");
 }
+
+/// The first line of `-check-config` for a file with this service on its second line.
+fn service_error(service: &Value) -> String {
+    first_line(&format!("{{\"services\": [{{\"name\": \"db\", \"port\": 1}},\n{service}]}}"))
+}
+
+#[test]
+fn invalid_service_is_rejected_with_its_line() {
+    let with = |key: &str, value: Value| json!({"name": "web", "port": 80, key: value});
+    let check = |check: Value| with("checks", json!([check]));
+    for (service, wanted) in [
+        (with("port", json!(0)), "'port' is 0; set a number from 1 to 65535"),
+        (with("port", json!(70000)), "'port' is 70000; set a number"),
+        (with("port", json!("80")), "'port' is \"80\"; set a number from 1 to 65535, without quotes"),
+        (json!({"name": "web"}), "missing field `port`"),
+        (with("name", json!("my.web")), "'name' is 'my.web', which DNS cannot hold"),
+        (with("id", json!("db")), "the service at a.json:1:15 has the ID 'db' too"),
+        (with("weight", json!(-1)), "'weight' is -1"),
+        (with("address", json!("db.example")), "'address' is \"db.example\"; set an IP address"),
+        (with("prot", json!(1)), "unknown field `prot`"),
+        (with("meta", json!({"a": "x".repeat(70_000)})), "the limit is 65536"),
+        (check(json!({})), "checks[0]: set exactly one of 'http', 'tcp', 'run' and 'ttl'"),
+        (check(json!({"ttl": "1s", "tcp": "a:1"})), "set exactly one"),
+        (check(json!({"ttl": "-1s"})), "'ttl' is -1s; set at least 100ms"),
+        (check(json!({"ttl": "1s", "falls": 1})), "makes no attempts"),
+        (check(json!({"ttl": "1s", "remove_after": "1m"})), "only a registered service"),
+        (with("checks", json!([{"name": "a", "ttl": "1s"}, {"name": "a", "ttl": "1s"}])), "another check"),
+    ] {
+        let line = service_error(&service);
+        assert!(line.starts_with("a.json:2:1: 'services[1]': ") && line.contains(wanted), "{wanted}: {line}");
+    }
+}
+
+#[test]
+fn services_of_several_files_add_up_and_need_their_own_ids() {
+    let web = r#"{"services": [{"name": "web", "port": 80}]}"#;
+    let second =
+        r#"{"Services": [{"Name": "web", "id": "b", "port": 81, "Checks": [{"TTL": "1s", "name": null}]}]}"#;
+    let loaded = checked(&[("a.json", web), ("b.json", second)], Vec::new()).1;
+    assert_eq!((loaded.error(), loaded.config.services.len()), (None, 2));
+
+    let lines = checked(&[("a.json", web), ("b.json", web)], Vec::new()).0;
+    assert!(lines[0].starts_with("b.json:1:15: ") && lines[0].contains("at a.json:1:15"), "{lines:?}");
+}
+
+#[test]
+fn checks_of_a_service_are_named_after_their_kind() {
+    let checks = json!([{"http": "a"}, {"http": "b"}, {"ttl": "1s"}, {"name": "http-2", "tcp": "a:1"}]);
+    let text = json!({"services": [{"name": "web", "port": 80, "checks": checks}]}).to_string();
+    let config = checked(&[("a.json", &text)], Vec::new()).1.config;
+
+    let names: Vec<_> = config.services[0].checks.iter().map(|check| check.name.as_str()).collect();
+    assert_eq!(names, ["http", "http-3", "ttl", "http-2"]);
+}
+
+#[test]
+fn check_of_the_node_needs_a_name_and_has_no_ttl() {
+    assert!(first_line(r#"{"checks": [{"tcp": "a:1"}]}"#).contains("'name' is \"\""));
+    for check in [json!({"name": "a", "ttl": "1s"}), json!({"name": "a", "tcp": "a:1", "remove_after": "1s"})]
+    {
+        assert!(first_line(&json!({"checks": [check]}).to_string()).contains("only a check of a service"));
+    }
+}
+
+#[test]
+fn services_need_a_node_that_exchanges_state() {
+    let line = |mut settings: Value| {
+        settings["services"] = json!([{"name": "web", "port": 80}]);
+        first_line(&settings.to_string())
+    };
+    let tags = |length| json!({"a": "x".repeat(length)});
+
+    assert!(line(json!({"protocol": 2})).contains("protocol 2 cannot announce services"));
+    assert_eq!(line(json!({"tags": tags(502)})), "Configuration is valid!");
+    assert!(line(json!({"tags": tags(503)})).contains("509 bytes"));
+    assert!(line(json!({"tags": tags(493), "checks": [{"name": "a", "run": "true"}]})).contains("509 bytes"));
+}
+
+#[test]
+fn passwords_in_the_checks_of_services_are_not_shown() {
+    let checks = json!([{"http": "http://user:hunter2@web/"}, {"HTTP": "user:hunter2@web/?to=http://a"}]);
+    let text = json!({"services": [{"name": "web", "port": 80, "checks": checks}]}).to_string();
+    let output = checked(&[("a.json", &text)], Vec::new()).0.join("\n");
+    assert!(output.contains("http://(not shown)@web/") && !output.contains("hunter2"), "{output}");
+}
+
+#[test]
+fn data_dir_has_the_snapshot_unless_it_has_its_own_path_and_is_not_created() {
+    let directory = Directory::private();
+    let data_dir = directory.path().join("missing/data");
+    let node = |more: &[_]| {
+        let flags = [&[flag("data-dir", "data_dir", json!(data_dir))], more].concat();
+        load(&sources(&[], flags), HostNames::Skip).into_config().expect("valid").node
+    };
+
+    assert_eq!(node(&[]).data_dir.as_ref(), Some(&data_dir));
+    assert_eq!(node(&[]).snapshot_path, Some(data_dir.join("snapshot")));
+    let own = directory.path().join("own");
+    assert_eq!(node(&[flag("snapshot", "snapshot_path", json!(own))]).snapshot_path, Some(own));
+    assert!(!directory.path().join("missing").exists());
+
+    let line = first_line(r#"{"data_dir": "DIR/a.json/data"}"#);
+    assert!(line.starts_with("a.json:1:14: 'data_dir': cannot use a.json/data"), "{line}");
+}

@@ -17,12 +17,12 @@ pub(crate) fn started(name: &str, config: &Value) -> Agent {
     agent
 }
 
-fn reload(agent: &Agent, config: &Value) {
+pub(crate) fn reload(agent: &Agent, config: &Value) {
     agent.write("config.json", &config.to_string());
     agent.signal("-HUP");
 }
 
-fn restart(agent: &mut Agent) {
+pub(crate) fn restart(agent: &mut Agent) {
     agent.kill();
     agent.start(&[]);
 }
@@ -44,7 +44,7 @@ fn wait_tags(agent: &Agent, wanted: &str) {
 
 #[test]
 fn drain_survives_a_crash_and_a_leave_until_it_is_ended() {
-    for key in ["snapshot_path", "tags_file"] {
+    for key in ["snapshot_path", "tags_file", "data_dir"] {
         // The first event is the node's own join, with the tags of its first announcement.
         let handler = "member-join=cut -f4 >joined";
         let mut agent = started("a", &json!({key: "state", "event_handlers": [handler]}));

@@ -1,5 +1,6 @@
 //! Files that a released agent wrote open whole. `compatibility/README.md` describes the files.
 
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value, json};
@@ -7,6 +8,8 @@ use serfdom_agent::config::{Config, HostNames, Sources, load};
 use serfdom_proto::serf::snapshot::{Replay, Snapshot};
 
 use crate::agents::{Agent, Program, until};
+use crate::drains::configured;
+use crate::service_registry::instance;
 
 /// The members of the snapshot that have neither left nor failed, sorted by name. The last one wrote the file.
 const MEMBERS: [(&str, &str); 4] = [
@@ -124,6 +127,31 @@ fn agent_has_all_stored_keys_and_tags() {
     let note = r#"a "b" <c> & d=e,f\g"#;
     let tags = json!({"city": "Zürich", "drained": "true", "empty": "", "note": note, "role": "web"});
     assert_eq!(printed(&agent, "members", &[])["members"][0]["tags"], tags);
+}
+
+#[test]
+fn services_file_of_format_1_has_all_registrations_drains_and_failures() {
+    // The checks get a server of this test.
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = server.local_addr().expect("bound").to_string();
+    let content = fixture("../../formats/services-1.json").replace("127.0.0.9:9000", &address);
+    let mut agent = configured("a", &json!({"data_dir": ".", "services": [{"name": "db", "port": 5432}]}));
+    agent.write("services.json", &content);
+    agent.start(&[]);
+
+    let api = instance(&agent, "api");
+    let fields = ["id", "addr", "port", "weight", "tags", "meta", "status"].map(|key| &api[key]);
+    assert_eq!(json!(fields), json!(["api-1", "127.0.0.9", 9000, 3, ["v2"], {"city": "Zürich"}, "failing"]));
+    let names = [0, 1, 2].map(|index| &api["checks"][index]["name"]);
+    assert_eq!(names, ["ready", "tcp", "ttl"]);
+    assert_eq!(api["checks"][2]["error"], "no database");
+    assert_eq!(instance(&agent, "db")["status"], "drained");
+    assert_eq!(instance(&agent, "web")["available"], true);
+
+    // The agent writes the same bytes.
+    assert!(agent.cli("drain", &["-service=web", "on"]).status.success());
+    assert!(agent.cli("drain", &["-service=web", "off"]).status.success());
+    assert_eq!(agent.read("services.json"), content);
 }
 
 /// The value of each key that the agent evaluates, and of each number, duration and switch of the node.

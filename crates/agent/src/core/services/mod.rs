@@ -12,6 +12,8 @@ mod error;
 mod file;
 mod shared;
 mod table;
+#[cfg(test)]
+mod tests;
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -159,13 +161,13 @@ impl Registry {
         // A change of the tags finds no services before the first one is added, so it must wait.
         let _tags = if self.is_empty() { Some(self.tags.lock().await) } else { None };
 
-        let (mut stored, is_unsaved) = {
+        let mut stored = {
             let table = &shared.state().table;
             self.check_registration(table, &definition)?;
-            (table.stored(), table.is_unsaved)
+            table.stored()
         };
-        // An application may repeat its registration often.
-        if is_unsaved || !stored.registered.contains(&definition.settings) {
+        // An application may repeat its registration often, also on a full disk.
+        if !stored.registered.contains(&definition.settings) {
             stored.registered.retain(|other| other.effective_id() != definition.id());
             stored.registered.push(definition.settings.clone());
             stored.registered.sort_by(|a, b| a.effective_id().cmp(b.effective_id()));
