@@ -88,7 +88,7 @@ impl Catalog {
 
     /// The [available](Node::is_available) members that match the selector, unreachable ones included.
     pub(crate) fn available<'a>(&'a self, selector: &'a Selector) -> impl Iterator<Item = &'a Node> {
-        self.nodes().filter(|node| node.is_available() && selector.matches(&node.tags))
+        self.nodes().filter(|node| node.is_available() && selector.selects(node))
     }
 
     /// The selected instances with any status, sorted by member. The guard applies to each service of the selection.

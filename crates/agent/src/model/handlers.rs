@@ -238,7 +238,7 @@ impl Conditions {
             Event::Query(query) => event_key(&query.name, query.ltime),
             _ => return None,
         };
-        if is_handled(&catalog.local_node()?.tags, &key) { Some(event.clone()) } else { None }
+        if is_handled(&catalog.local_node()?.tags.to_map(), &key) { Some(event.clone()) } else { None }
     }
 }
 

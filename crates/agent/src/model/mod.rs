@@ -13,4 +13,5 @@ pub(crate) mod service;
 pub(crate) mod tags;
 #[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod text_map;
 pub(crate) mod view;

@@ -10,6 +10,7 @@ use super::outages::{Outage, Rank};
 use super::service::announcement::Announcement;
 use super::service::{CheckResult, Service};
 use super::tags;
+use super::text_map::TextMap;
 use crate::support::text::lossy;
 
 /// A member with an IP address. Invalid UTF-8 in its name and tags is replaced by U+FFFD.
@@ -24,7 +25,7 @@ pub(crate) struct Node {
     pub(crate) ip: IpAddr,
     pub(crate) status: Status,
     pub(crate) health: Health,
-    pub(crate) tags: Tags,
+    pub(crate) tags: TextMap,
     /// Present if the member is unreachable. Service discovery applies it to each selection. Event handlers ignore it.
     pub(crate) outage: Option<Box<Outage>>,
     /// The announced services sorted by ID, and then the one of the tags.
@@ -41,13 +42,15 @@ impl Node {
     }
 
     pub(super) fn new(id: Name, ip: IpAddr, status: Status, tags: Tags) -> Self {
+        let health = Health::of(&tags);
+        let tags = TextMap::from(tags);
         Self {
             name: lossy(id.as_bytes()),
             hostname: hostname_of(id.as_bytes()),
             id,
             ip,
             status,
-            health: Health::of(&tags),
+            health,
             outage: None,
             services: Service::of_tags(&tags).into_iter().collect(),
             announced_checks: Box::default(),
@@ -88,7 +91,7 @@ impl Node {
 
     /// The port of a service; see [`tags::port`].
     pub(crate) fn port(&self, service: &str) -> Option<u16> {
-        tags::port(&self.tags, service)
+        tags::port(self.tags.iter(), service)
     }
 
     /// The checks of the node. An announced result is newer than the tag `failing`, which changes at most once in 5 s.

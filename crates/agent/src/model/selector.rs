@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::node::Node;
 use super::tags::{has_control_character, is_invalid_port};
 
 /// The tags that a member must have.
@@ -33,7 +34,15 @@ pub struct InvalidSelector(String);
 impl Selector {
     /// Whether a member with these tags is selected.
     pub fn matches(&self, tags: &BTreeMap<String, String>) -> bool {
-        self.0.iter().all(|(key, wanted)| match tags.get(key) {
+        self.matches_values(|key| tags.get(key).map(String::as_str))
+    }
+
+    pub(crate) fn selects(&self, node: &Node) -> bool {
+        self.matches_values(|key| node.tags.get(key))
+    }
+
+    fn matches_values<'a>(&self, value_of: impl Fn(&str) -> Option<&'a str>) -> bool {
+        self.0.iter().all(|(key, wanted)| match value_of(key) {
             None => false,
             Some(value) if wanted == "*" => !is_invalid_port(key, value) && !has_control_character(value),
             Some(value) => value == wanted,

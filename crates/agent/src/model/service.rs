@@ -8,16 +8,15 @@ pub(crate) mod selection;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Not;
 
 use compact_str::CompactString;
-use serde::{Deserialize, Serialize, Serializer};
-use serfdom::Tags;
+use serde::{Deserialize, Serialize};
 
 use super::names::LABEL_MAX;
 use super::tags::{has_control_character, parse_port};
+use super::text_map::TextMap;
 use crate::support::text::logged_name;
 
 /// The tag that makes a member an instance of a service, together with the tag `port`.
@@ -28,7 +27,7 @@ pub(crate) const WEIGHT_DEFAULT: u16 = 1;
 
 /// One service of a member, with the results of its checks. Readers ignore fields that later versions add.
 ///
-/// Each agent keeps the services of all members. So short texts are stored inline, which saves a third of the memory.
+/// Each agent keeps the services of all members. So short texts are stored inline, without an allocation.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Service {
     /// Unique on its member.
@@ -42,8 +41,8 @@ pub(crate) struct Service {
     pub(crate) weight: u16,
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
     pub(crate) tags: Box<[CompactString]>,
-    #[serde(default, skip_serializing_if = "Meta::is_empty")]
-    pub(crate) meta: Meta,
+    #[serde(default, skip_serializing_if = "TextMap::is_empty")]
+    pub(crate) meta: TextMap,
     /// Whether this service alone is drained.
     #[serde(default, rename = "drained", skip_serializing_if = "Not::not")]
     pub(crate) is_drained: bool,
@@ -64,11 +63,6 @@ pub(crate) struct CheckResult {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) error: String,
 }
-
-/// The metadata of a service, sorted by key. A tree would take ten times the memory.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(from = "BTreeMap<String, String>")]
-pub(crate) struct Meta(Box<[(CompactString, CompactString)]>);
 
 /// What is wrong with a service.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -109,7 +103,7 @@ impl Service {
             address: None,
             weight: WEIGHT_DEFAULT,
             tags: Box::default(),
-            meta: Meta::default(),
+            meta: TextMap::default(),
             is_drained: false,
             checks: Box::default(),
             is_from_tags: false,
@@ -117,7 +111,7 @@ impl Service {
     }
 
     /// The service that the tags `service` and `port` of a member describe, if both are valid.
-    pub(super) fn of_tags(tags: &Tags) -> Option<Self> {
+    pub(super) fn of_tags(tags: &TextMap) -> Option<Self> {
         let name = tags.get(SERVICE_TAG).filter(|name| is_name(name))?;
         let port = parse_port(tags.get("port")?)?;
         Some(Self { is_from_tags: true, ..Self::new(name, port) })
@@ -185,30 +179,4 @@ fn is_id(text: &str) -> bool {
     text.len() <= ID_MAX
         && text.starts_with(is_word)
         && text.chars().all(|character| is_word(character) || "-.:".contains(character))
-}
-
-impl Meta {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
-    }
-
-    pub(crate) fn to_map(&self) -> BTreeMap<String, String> {
-        self.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
-    }
-}
-
-impl From<BTreeMap<String, String>> for Meta {
-    fn from(map: BTreeMap<String, String>) -> Self {
-        Self(map.iter().map(|(key, value)| (key.into(), value.into())).collect())
-    }
-}
-
-impl Serialize for Meta {
-    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
-        output.collect_map(self.iter())
-    }
 }

@@ -19,13 +19,17 @@ pub(crate) fn fit(tags: &Tags) -> bool {
 
 /// The port in the tag `port_SERVICE` or, without that tag, in `port`. The service matches in any case.
 /// `None` if both tags are missing, or if the value is not a port.
-pub(crate) fn port(tags: &Tags, service: &str) -> Option<u16> {
+pub(crate) fn port<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>, service: &str) -> Option<u16> {
+    let mut unnamed = None;
     for (key, value) in tags {
         if key.strip_prefix("port_").is_some_and(|name| name.eq_ignore_ascii_case(service)) {
             return parse_port(value);
         }
+        if key == "port" {
+            unnamed = Some(value);
+        }
     }
-    parse_port(tags.get("port")?)
+    parse_port(unnamed?)
 }
 
 /// Whether a tag is `port` or `port_NAME`, but its value is not a port.

@@ -112,7 +112,7 @@ impl Entry {
             hostname: node.hostname.clone(),
             ip: node.ip,
             status: node.status.to_string(),
-            tags: node.tags.clone(),
+            tags: node.tags.to_map(),
         }
     }
 
@@ -137,6 +137,6 @@ impl Entry {
     /// The port in the tag `port_SERVICE` or, without that tag, in `port`. The service matches in any case.
     /// `None` if both tags are missing, or if the value is not a port.
     pub fn port(&self, service: &str) -> Option<u16> {
-        tags::port(&self.tags, service)
+        tags::port(self.tags.iter().map(|(key, value)| (key.as_str(), value.as_str())), service)
     }
 }

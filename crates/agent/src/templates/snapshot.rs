@@ -120,7 +120,7 @@ impl Snapshot {
         let name = others.0.remove(SERVICE_TAG).unwrap_or_default();
 
         let instances =
-            self.catalog.instances(|node, service| service.has_name(&name) && others.matches(&node.tags));
+            self.catalog.instances(|node, service| service.has_name(&name) && others.selects(node));
         let has_no_instance = |node: &&Node| !node.services.iter().any(|service| service.has_name(&name));
         let members: Vec<_> = self.catalog.available(selector).filter(has_no_instance).collect();
         let withdrawn = withdrawn(members.iter().map(|node| (&node.name, node.rank())));

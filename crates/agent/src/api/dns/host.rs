@@ -59,7 +59,7 @@ impl Port {
     pub(super) fn of_member(node: &Node) -> Self {
         if !node.is_available() {
             Self::Fixed(None)
-        } else if node.tags.keys().any(|key| key.starts_with("port_")) {
+        } else if node.tags.iter().any(|(key, _)| key.starts_with("port_")) {
             Self::InTags
         } else {
             Self::Fixed(node.port(""))

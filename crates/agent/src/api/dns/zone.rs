@@ -265,7 +265,7 @@ impl Indexes {
         }
 
         self.available.edit(edit, id);
-        for (key, value) in &node.tags {
+        for (key, value) in node.tags.iter() {
             self.by_tag.edit(edit, key, value, id);
 
             // The tag must not keep a service with checks in the answer.

@@ -75,7 +75,7 @@ impl Warnings {
             warnings.push(format!("the name is not a valid and unique host name; using {}", node.hostname));
         }
 
-        for (key, value) in &node.tags {
+        for (key, value) in node.tags.iter() {
             let problem = if is_invalid_port(key, value) {
                 format!("is {}, which is not a port; set a number from 1 to 65535", quote(value.as_bytes()))
             } else if has_control_character(value) {

@@ -43,10 +43,10 @@ fn named_port_takes_precedence_even_if_it_is_invalid() {
 #[test]
 fn wildcard_does_not_match_invalid_ports_or_control_characters() {
     let selector: Selector = "role=*, port=*".parse().expect("valid");
-    assert!(selector.matches(&node("alive role=web port=65535").tags));
-    assert!(!selector.matches(&node("alive role=web\r port=80").tags));
+    assert!(selector.selects(&node("alive role=web port=65535")));
+    assert!(!selector.selects(&node("alive role=web\r port=80")));
     for port in ["", "0", "65536", "+80", "-1", "80;", "80\n"] {
-        assert!(!selector.matches(&node(&format!("alive role=web port={port}")).tags), "{port}");
+        assert!(!selector.selects(&node(&format!("alive role=web port={port}"))), "{port}");
     }
     for text in ["", "role", "=web", "role=web,", "role=web,role=db"] {
         text.parse::<Selector>().expect_err(text);

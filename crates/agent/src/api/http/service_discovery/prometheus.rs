@@ -91,8 +91,7 @@ fn members(catalog: &Catalog, endpoints: &Endpoints, all: bool) -> Vec<TargetGro
 
 /// Encodes one group at a time. The labels of all instances would take several times the memory of the document.
 fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: bool) -> Response {
-    let selected =
-        catalog.instances(|node, service| selection.matches(service) && members.matches(&node.tags));
+    let selected = catalog.instances(|node, service| selection.matches(service) && members.selects(node));
     let listed = selected.iter().filter(|instance| all || instance.is_available());
 
     let group = |instance: &Instance<'_>| TargetGroup {
@@ -107,8 +106,8 @@ fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: 
 
 fn member_labels(node: &Node, is_available: bool) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
-    for (key, value) in &node.tags {
-        labels.insert(format!("__meta_serf_tag_{}", identifier(key)), value.clone());
+    for (key, value) in node.tags.iter() {
+        labels.insert(format!("__meta_serf_tag_{}", identifier(key)), value.to_owned());
     }
     labels.insert("__meta_serf_name".into(), node.name.clone());
     labels.insert("__meta_serf_address".into(), node.ip.to_string());

@@ -36,7 +36,7 @@ impl Endpoints {
 
     /// A member with its address, if the member is selected and has the port.
     pub(super) fn of<'n>(&self, node: &'n Node) -> Option<Target<'n>> {
-        if !self.selector.matches(&node.tags) {
+        if !self.selector.selects(node) {
             return None;
         }
         let port = parse_port(&self.port).or_else(|| node.port(&self.port))?;

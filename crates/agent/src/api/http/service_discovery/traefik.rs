@@ -129,7 +129,7 @@ fn services<'a>(
     is_selected: impl Fn(&Service) -> bool,
 ) -> Services<'a> {
     let mut services = Services::new();
-    for instance in catalog.instances(|node, service| is_selected(service) && members.matches(&node.tags)) {
+    for instance in catalog.instances(|node, service| is_selected(service) && members.selects(node)) {
         services.entry(instance.service.lower_name()).or_default().push(instance);
     }
     services
