@@ -114,13 +114,6 @@ impl Flag {
     }
 }
 
-impl Command {
-    /// Whether the arguments and the output are arbitrary data. Standard output then never has an error or a help text.
-    pub(crate) fn handles_data(&self) -> bool {
-        self.name == "kv"
-    }
-}
-
 /// The parsed flags of a command, and its other arguments.
 #[derive(Debug)]
 pub(crate) struct Flags {
@@ -145,7 +138,7 @@ impl Flags {
         while let Some(word) = words.next() {
             let takes_flags =
                 flags.ended_at.is_none() && (flags.arguments.is_empty() || command.has_trailing_flags);
-            let follows_data = command.handles_data() && !flags.arguments.is_empty();
+            let follows_data = command.handles_data && !flags.arguments.is_empty();
             let is_negative_number = follows_data && matches!(word.as_bytes(), [b'-', b'0'..=b'9', ..]);
             let may_be_flag = takes_flags && *word != "-" && !is_negative_number;
             let Some((name, value)) = split(word).filter(|_| may_be_flag) else {

@@ -52,7 +52,7 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
                 error_line(&error);
             }
             let help = command.prefix.to_owned() + &help;
-            match command.handles_data() {
+            match command.handles_data {
                 true => error_line(&help),
                 false => out.line(help),
             }
@@ -73,7 +73,7 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
     };
     let message = command.prefix.to_owned() + &message;
     // By default, errors go to standard output, as in HashiCorp's Serf.
-    match command.handles_data() || (command.connects && flags.is_on("errors-stderr")) {
+    match command.handles_data || (command.connects && flags.is_on("errors-stderr")) {
         true => error_line(&message),
         false => out.line(message),
     }
@@ -82,7 +82,7 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
 
 /// On a terminal, the whole help would push the error off the screen. Scripts expect it from other commands.
 fn help_after_error(command: &Command, out: &Output) -> String {
-    match out.is_terminal || command.handles_data() {
+    match out.is_terminal || command.handles_data {
         true => format!("Run `serf help {}` for all flags and examples.", command.name),
         false => help::command(command),
     }
@@ -114,7 +114,7 @@ fn classify(arguments: &[Text]) -> Request<'_> {
     match named(&topic.unwrap_or(name).to_string()) {
         Ok(command) if topic.is_some() => Request::Print(help::command(command)),
         // `serf kv put KEY -h` must not look like a successful write.
-        Ok(command) if wants_help && command.handles_data() && help_follows_key(rest) => {
+        Ok(command) if wants_help && command.handles_data && help_follows_key(rest) => {
             Request::Explain(format!("{}\n\n{DASH_HINT}", help::command(command)), 1)
         }
         Ok(command) if wants_help => Request::Explain(help::command(command), 0),

@@ -29,7 +29,8 @@ pub(crate) const COMMAND: Command = Command {
         then from flags. Later sources override earlier ones.\n\
         An event handler is a shell command that runs for events: COMMAND for all events, TYPE=COMMAND for one type, \
         TYPE,TYPE=COMMAND for several. Types are member-join, member-leave, member-failed, member-update, member-reap, \
-        user, user:NAME, query, query:NAME and *.",
+        user, user:NAME, query, query:NAME and *. The type kv:PREFIX stands for changes of shared values, which * does \
+        not include.",
     #[rustfmt::skip]
     flags: &[
         Flag::text("bind", "ADDRESS").sets("bind")

@@ -133,6 +133,9 @@ fn candidates(line: &[String], members: impl FnOnce() -> Vec<String>) -> Option<
     if flag.is_none() && command.name == kv::COMMAND.name {
         return Some(matching(current, "", kv::completions(&before[1..])?));
     }
+    if flag.is_none() && command.name == services::COMMAND.name {
+        return Some(matching(current, "", services::completions(&before[1..])?));
+    }
     let mut arguments = command.usage.split(|c: char| !c.is_ascii_uppercase());
     let argument = arguments.find(|word| !word.is_empty()).unwrap_or(command.name);
     let (name, placeholder) = flag.map_or(("", argument), |flag| (flag.name, flag.value));
@@ -214,6 +217,8 @@ mod tests {
             (&["kv", "-format=json", "ex"], Some(&["export"])),
             (&["kv", "get", "ex"], Some(&[])),
             (&["kv", "import", ""], None),
+            (&["services", "de"], Some(&["deregister"])),
+            (&["services", "register", ""], None),
             (&["force-leave", "o"], Some(&["one"])),
             (&["rtt", "one", "t"], Some(&["two words"])),
             (&["event", "-rpc-auth", ""], Some(&[])),

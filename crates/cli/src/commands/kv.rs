@@ -37,6 +37,7 @@ pub(crate) const COMMAND: Command = Command {
         FORMAT,
     ],
     has_trailing_flags: true,
+    handles_data: true,
     document: r#"{"values": [
   {"key": "flags/dark-mode", "value": "on"},
   {"key": "logo", "value_base64": "iVBORw==", "flags": 7}

@@ -92,6 +92,8 @@ pub(crate) struct Command {
     pub(crate) ignores_arguments: bool,
     /// Whether flags may follow arguments. The commands of HashiCorp's Serf do not allow that.
     pub(crate) has_trailing_flags: bool,
+    /// Whether the arguments and the output are arbitrary data. Standard output then never has an error or a help text.
+    pub(crate) handles_data: bool,
     /// Text before error messages.
     pub(crate) prefix: &'static str,
     /// Example of what `-format=json` prints. Empty if the command has no JSON output.
@@ -117,6 +119,7 @@ impl Command {
         connects: true,
         ignores_arguments: false,
         has_trailing_flags: false,
+        handles_data: false,
         prefix: "",
         document: "",
         output: "",

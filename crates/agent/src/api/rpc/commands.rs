@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serfdom::{KeyReport, Name};
 use serfdom_client::message::{
-    CALL_STATUS, CONDITIONS_TAG, CallEnvelope, Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest,
+    CALL_STATUS, CONDITIONS_TAG, Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest,
     GetCoordinateRequest, GetCoordinateResponse, HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest,
     KeyResponse, MembersFilteredRequest, MembersResponse, StatsResponse, TagsRequest,
 };
@@ -12,6 +12,7 @@ use serfdom_client::{Pairs, Text, reply, reply_with};
 
 use super::calls;
 use super::records::{conditions_response, member_record, utf8_pairs};
+use super::streams::call_response;
 use crate::core::catalog::Published;
 use crate::core::info::Scripts;
 use crate::core::keys::{EncodedKey, KeyCommand, KeyOutcome};
@@ -97,14 +98,7 @@ pub(super) async fn call(core: &Core, seq: u64, request: MembersFilteredRequest)
     let name = status.strip_prefix(CALL_STATUS).unwrap_or_default();
     let body = request.tags.iter().flatten().next().map(|(body, _)| body.as_bytes());
 
-    let mut envelope = CallEnvelope::default();
-    match calls::execute(core, name, body.unwrap_or_default()).await {
-        Ok(result) => {
-            envelope.result = Some(result);
-            reply_with(seq, "", &envelope)
-        }
-        Err(error) => reply_with(seq, error, &envelope),
-    }
+    call_response(seq, calls::execute(core, name, body.unwrap_or_default()).await)
 }
 
 pub(super) fn coordinate(core: &Core, seq: u64, request: &GetCoordinateRequest) -> Vec<u8> {

@@ -99,6 +99,15 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 }
 
+/// The words for the shell's completion after these. `None` stands for the names of files.
+pub(super) fn completions(before: &[String]) -> Option<Vec<(String, &'static str)>> {
+    match before.iter().find(|word| ACTIONS.iter().any(|(action, _)| action == word)) {
+        None => Some(ACTIONS.iter().map(|(action, _)| ((*action).to_owned(), "")).collect()),
+        Some(action) if action == "register" => None,
+        Some(_) => Some(Vec::new()),
+    }
+}
+
 fn unknown_action(word: &str) -> Failure {
     let meant = nearest(word, ACTIONS.map(|(name, _)| name));
     let hint = meant.map(|meant| format!(" Did you mean '{meant}'?")).unwrap_or_default();
