@@ -166,7 +166,8 @@ impl Layer {
 
     fn cluster(&self) -> Cluster {
         let is_joining = self.joins.running().is_some();
-        if is_joining || self.recovery.awaits_state(&self.cx, self.members.table()) {
+        let is_cut_off = !self.recovery.silent().is_empty();
+        if is_joining || is_cut_off || self.recovery.awaits_state(&self.cx, self.members.table()) {
             Cluster::Incomplete
         } else if self.recovery.first_state().is_merged() {
             Cluster::Complete

@@ -4,7 +4,9 @@ use serfdom_proto::serf::Status;
 use serfdom_proto::serf::state::{StateError, Write};
 use serfdom_sim::{Link, NodeIndex, Sim};
 
-use crate::{MS, SECOND, agrees, await_agreement, cluster, newcomer, node, put, register, value, write};
+use crate::{
+    MS, SECOND, agrees, await_agreement, cluster, newcomer, node, put, register, unmarked, value, write,
+};
 
 /// A cluster with more values than one page holds, and with a state of its first node.
 fn filled(nodes: usize) -> Sim {
@@ -82,6 +84,24 @@ fn latecomers_that_are_cut_off_after_their_join_stay_behind() {
         sim.network.heal();
         await_agreement(sim, 60 * SECOND);
     }
+}
+
+#[test]
+fn failed_member_keeps_a_latecomer_from_its_values_but_not_from_the_states_of_live_members() {
+    let sim = &mut Sim::new(1);
+    for config in [unmarked(0), newcomer(1), newcomer(2)] {
+        sim.add(config).unwrap();
+    }
+    sim.join(1, 0);
+    sim.run(5 * SECOND);
+    sim.power_off(1);
+
+    sim.join(2, 0);
+    sim.run(60 * SECOND);
+
+    assert_eq!(sim.status(2, 1), Status::Failed);
+    assert_eq!(node(sim, 2).member_states().map(|states| states.len()), Ok(2));
+    assert_eq!(node(sim, 2).value("k"), Err(StateError::NotCaughtUp));
 }
 
 #[test]

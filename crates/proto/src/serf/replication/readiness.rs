@@ -1,8 +1,8 @@
 //! Whether this node has caught up with its cluster.
 //!
 //! A node has caught up with a set when it has all entries of a peer that has caught up. If no peer has, it needs
-//! the entries of all live peers, and these must outnumber the failed ones. Until then it asks more and more peers
-//! for their digests.
+//! the entries of all live peers. For shared values, these must outnumber the failed ones. Until then it asks more and
+//! more peers for their digests.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -25,7 +25,7 @@ const DOUBLINGS_MAX: u32 = 5;
 pub(crate) enum Cluster {
     /// The node neither has nor expects peers.
     None,
-    /// The member list is incomplete, or a join may still extend it.
+    /// The member list is incomplete, a join may still extend it, or the node is cut off.
     Incomplete,
     Complete,
 }
@@ -106,7 +106,8 @@ impl Readiness {
                 extension::readers(cx, table).filter(|record| !consulted.contains(record.name()));
             let chosen: Vec<Peer> = unconsulted.take(scale as usize).map(|record| record.to_peer()).collect();
 
-            if chosen.is_empty() && is_majority(table, consulted) {
+            // The state of a failed member is hidden, so it cannot be missing.
+            if chosen.is_empty() && (set == Set::MemberStates || is_majority(table, consulted)) {
                 self.complete(set);
             } else if peers.is_empty() {
                 // One reply has the digests of both sets.
