@@ -58,12 +58,15 @@ impl Node {
         }
     }
 
-    /// Adds what the member announces. A service replaces the one of the tags if it has the same name or ID.
+    /// Adds what the member announces. A service replaces the one of the tags if it has the same name.
     pub(crate) fn with_announcement(self, announcement: Announcement) -> Self {
         let Announcement { mut services, node_checks } = announcement;
-        if let Some(of_tags) = Service::of_tags(&self.tags)
-            && !services.iter().any(|service| service.has_name(&of_tags.name) || service.id == of_tags.id)
+        if let Some(mut of_tags) = Service::of_tags(&self.tags)
+            && !services.iter().any(|service| service.has_name(&of_tags.name))
         {
+            while services.iter().any(|service| service.id == of_tags.id) {
+                of_tags.id.push_str(".tag");
+            }
             services.push(of_tags);
         }
         Self { services: services.into(), announced_checks: node_checks.into(), ..self }

@@ -44,7 +44,7 @@ pub(super) fn lookup<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, 
     let Some(below) = strip_domain(zone, labels) else { return lookup_reverse(zone, labels) };
 
     // NXDOMAIN or a short list would make a proxy drop its servers while its agent restarts.
-    let is_service = matches!(below.last(), Some(&SERVICE_TAG | &ADDRESS_LABEL));
+    let is_service = below.last() == Some(&ADDRESS_LABEL) || split_at_service(below).is_some();
     if is_service && zone.catalog.completeness() != Completeness::Complete {
         return Err(OptRcode::SERVFAIL);
     }
@@ -87,7 +87,7 @@ fn lookup_reverse<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRco
 /// Finds the labels after `_PORT_NAME._tcp`.
 fn find_with_port<'a>(zone: &Zone, labels: &[&str], port_name: &'a str) -> Option<Lookup<'a>> {
     // In `_web._tcp.service`, the name of the port is also that of the service (RFC 2782).
-    let of_service = if labels == [SERVICE_TAG] { find_service(zone, port_name, &[]) } else { None };
+    let of_service = if labels == [SERVICE_TAG] { find_service(zone, port_name, &[], &[]) } else { None };
 
     match of_service.or_else(|| find(zone, labels))? {
         Lookup::Hosts { hosts, .. } if labels.last() == Some(&"node") && !is_available(zone, &hosts) => None,
@@ -111,22 +111,37 @@ fn find<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
             Lookup::of(indexes.by_name.get(&name).to_vec(), Order::Random).or_else(parent)
         }
         _ if zone.catalog.awaits_join() => None,
-        [SERVICE_TAG] if !indexes.by_service.is_empty() => Some(Lookup::Parent),
-        [rest @ .., name, SERVICE_TAG] => find_service(zone, name, rest),
         [ADDRESS_LABEL] if !indexes.by_address.is_empty() => Some(Lookup::Parent),
         [label, ADDRESS_LABEL] if !indexes.by_address.get(*label).is_empty() => {
             Lookup::of(indexes.by_address.get(*label).to_vec(), Order::Random)
         }
-        labels => find_by_tags(zone, labels, |pairs| with_tags(zone, pairs)),
+        labels => match split_at_service(labels) {
+            Some(([before @ .., name], pairs)) => find_service(zone, name, before, pairs),
+            // Finding out whether these members have a service would take a look at each.
+            Some(([], pairs)) if !indexes.by_service.is_empty() => {
+                (pairs.is_empty() || !with_tags(zone, pairs).is_empty()).then_some(Lookup::Parent)
+            }
+            _ => find_by_tags(zone, labels, |pairs| with_tags(zone, pairs)),
+        },
     }
 }
 
-/// Finds `[nearest.][TAG.][VALUE.KEY.]...` before `NAME.service`. The pairs are tags of the members.
-fn find_service<'a>(zone: &Zone, name: &str, labels: &[&str]) -> Option<Lookup<'a>> {
+/// The labels before the key `service`, and the pairs after it. Like any tag, it may stand among other pairs.
+fn split_at_service<'l, 'a>(labels: &'l [&'a str]) -> Option<(&'l [&'a str], &'l [&'a str])> {
+    if labels.last() == Some(&"node") {
+        return None;
+    }
+    let key = (0..labels.len()).rev().step_by(2).find(|&at| labels[at] == SERVICE_TAG)?;
+    Some((&labels[..key], &labels[key + 1..]))
+}
+
+/// Finds `[nearest.][TAG.][VALUE.KEY.]...` before `NAME.service`. The pairs, also those after it, are tags of the members.
+fn find_service<'a>(zone: &Zone, name: &str, labels: &[&str], pairs_after: &[&str]) -> Option<Lookup<'a>> {
     let indexes = &zone.indexes;
-    let with_service_tag = |tag, pairs, order| {
-        Lookup::of(on_members_with(zone, indexes.by_service_tag.get(name, tag), pairs), order)
-    };
+    let select =
+        |hosts: &[HostId], pairs: &[&str]| on_members_with(zone, hosts, &[pairs, pairs_after].concat());
+    let with_service_tag =
+        |tag, pairs, order| Lookup::of(select(indexes.by_service_tag.get(name, tag), pairs), order);
 
     let tagged = match labels {
         ["nearest", tag, pairs @ ..] if pairs.len() % 2 == 0 => {
@@ -137,9 +152,7 @@ fn find_service<'a>(zone: &Zone, name: &str, labels: &[&str]) -> Option<Lookup<'
         }
         _ => None,
     };
-    tagged.or_else(|| {
-        find_by_tags(zone, labels, |pairs| on_members_with(zone, indexes.by_service.get(name), pairs))
-    })
+    tagged.or_else(|| find_by_tags(zone, labels, |pairs| select(indexes.by_service.get(name), pairs)))
 }
 
 /// Finds `[nearest.][VALUE.KEY.]...`. `select` returns the hosts for the pairs.

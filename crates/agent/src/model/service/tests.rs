@@ -129,6 +129,7 @@ fn node_affects_all_its_services_and_a_service_only_itself() {
         ("a 10.0.0.1 left | web 3", &[]),
         ("a 10.0.0.1 alive service=web port=80", &["passing"]),
         ("a 10.0.0.1 alive service=web port=80 | WEB 3 failing", &["failing"]),
+        ("a 10.0.0.1 alive service=web port=80 | api 3 id=web failing", &["failing", "passing"]),
         ("a 10.0.0.1 alive service=web", &[]),
         ("a 10.0.0.1 alive service=a.b port=80", &[]),
     ] {

@@ -34,6 +34,9 @@ fn service_names_resolve_to_available_instances() {
         ("_http._tcp.web.service.serf SRV", all),
         ("v2.web.service.serf A", "NOERROR 10.0.0.1, 10.9.9.9"),
         ("west.dc.web.service.serf A", "NOERROR 10.0.0.2, 10.0.0.3, 10.9.9.9"),
+        ("web.service.west.dc.serf A", "NOERROR 10.0.0.2, 10.0.0.3, 10.9.9.9"),
+        ("v2.web.service.east.dc.serf A", "NOERROR 10.0.0.1"),
+        ("service.east.dc.serf A", "NOERROR"),
         ("v2.west.dc.web.service.serf A", "NOERROR 10.9.9.9"),
         ("nearest.v2.web.service.serf SRV", "NOERROR 1 1 80 a.node.serf, 2 1 81 0a090909.addr.serf"),
         ("v2.east.dc.web.service.serf TXT", r#"NOERROR "node=a" "id=web" "tag=V2" "team=shop""#),
@@ -58,7 +61,7 @@ fn answers_for_the_tag_service_stay() {
     for (question, wanted) in [
         ("cache.service.serf A", "NOERROR 10.0.0.8"),
         ("nearest.cache.service.serf A", "NOERROR 10.0.0.8"),
-        ("web.service.west.dc.serf A", "NOERROR 10.0.0.3"),
+        ("web.service.8080.port.serf A", "NOERROR 10.0.0.3"),
         ("_admin._tcp.8080.port.web.service.serf SRV", "NOERROR 1 1 8081 c.node.serf"),
         ("east.dc.serf A", "NOERROR 10.0.0.1"),
     ] {
@@ -91,11 +94,11 @@ fn services_fail_until_they_have_arrived_but_tags_resolve() {
 
 #[test]
 fn no_name_of_a_service_exists_below_one_that_does_not() {
-    let labels = ["_web", "_tcp", "nearest", "web", "v2", "west", "dc"];
+    let labels = ["_web", "_tcp", "nearest", "web", "v2", "west", "dc", "service"];
     let zone = shop();
 
-    let mut names = vec![vec!["service", "serf"]];
-    for _ in 0..6 {
+    let mut names = vec![vec!["service", "serf"], vec!["west", "dc", "serf"]];
+    for _ in 0..5 {
         let mut children = Vec::new();
         for (parent, label) in names.iter().flat_map(|name| labels.map(|label| (name, label))) {
             let child = [&[label], &parent[..]].concat();
