@@ -177,7 +177,10 @@ impl LiveCatalog {
             return Completeness::AwaitsJoin;
         }
         match self.serf.member_states().get(self.serf.name()) {
-            Err(StateError::NotCaughtUp) => Completeness::AwaitsServices,
+            // A single node has all services, also while it tries to join.
+            Err(StateError::NotCaughtUp) if self.serf.stats().gauges.members > 1 => {
+                Completeness::AwaitsServices
+            }
             // A node that exchanges no state has only the services of tags, like HashiCorp's agents.
             _ => Completeness::Complete,
         }

@@ -3,14 +3,18 @@
 pub(crate) mod document;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use serfdom::{Error, Serf, SharedValues};
+use tokio::time::{Instant, timeout_at};
 
 use self::document::{Change, Value, check_key};
 use super::Core;
 use crate::config::Config;
 use crate::support::text::logged_name;
 
+/// How long after the start reads wait for the values of a peer.
+const FIRST_ANSWER_WAIT: Duration = Duration::from_secs(1);
 const NO_DATA_DIR: &str = "this agent keeps the shared values only in memory, so an outage of all nodes loses them; \
     set data_dir or -data-dir";
 
@@ -19,11 +23,16 @@ pub(crate) struct ValueStore {
     serf: Serf,
     /// True until the first write of an agent without a data directory.
     must_warn: AtomicBool,
+    first_answer_due: Instant,
 }
 
 impl ValueStore {
     pub(super) fn new(serf: &Serf, config: &Config) -> Self {
-        Self { serf: serf.clone(), must_warn: AtomicBool::new(config.node.data_dir.is_none()) }
+        Self {
+            serf: serf.clone(),
+            must_warn: AtomicBool::new(config.node.data_dir.is_none()),
+            first_answer_due: Instant::now() + FIRST_ANSWER_WAIT,
+        }
     }
 
     /// Puts or deletes a key, and waits until `copies` members have that. Returns a warning for the client.
@@ -51,6 +60,10 @@ impl Core {
     /// Waits for the short time after the start in which the node only seems to be alone, or is about to catch up.
     /// Reads then fail if the node still does not have the values of its cluster.
     pub(crate) async fn settled_values(&self) -> SharedValues<'_> {
+        // The values of the data directory may be outdated, and a peer usually answers within milliseconds.
+        if Instant::now() < self.values.first_answer_due {
+            let _ = timeout_at(self.values.first_answer_due, self.serf.caught_up()).await;
+        }
         self.catalog.wait_until_settled().await;
         self.serf.values()
     }
