@@ -97,7 +97,7 @@ pub mod platform {
 pub mod remote {
     //! Services and shared values of a running agent, through a [`Client`](serfdom_client::Client).
 
-    pub use crate::api::rpc::calls::snapshot::shared_state;
+    pub use crate::api::rpc::calls::snapshot::StateReader;
     pub use crate::api::rpc::calls::{CallError, services, values};
 }
 

@@ -1,24 +1,24 @@
 //! Keeps the files of an agent's templates up to date.
 
+mod subscribers;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use log::Level;
-use serfdom::{NodeState, Serf};
+use serfdom::Serf;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
+use self::subscribers::{RecordedCluster, Subscribers};
 use crate::core::catalog::LiveCatalog;
 use crate::telemetry::Telemetry;
 use crate::templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 
 const TARGET: &str = "agent.template";
-/// Minimum time between two notifications of a change.
-const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long an agent that stops waits for updates that have begun. The systemd unit allows 30 s for the whole stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -47,28 +47,6 @@ struct Shared {
 struct Group {
     templates: Vec<Template>,
     locks: Locks,
-}
-
-/// The notifications for the groups.
-#[derive(Default)]
-struct Changes {
-    of_catalog: watch::Sender<()>,
-    of_catalog_or_values: watch::Sender<()>,
-}
-
-impl Changes {
-    fn of(&self, group: &Group) -> watch::Receiver<()> {
-        if group.templates.iter().any(Template::may_use_values) {
-            self.of_catalog_or_values.subscribe()
-        } else {
-            self.of_catalog.subscribe()
-        }
-    }
-
-    fn notify_all(&self) {
-        self.of_catalog.send_replace(());
-        self.of_catalog_or_values.send_replace(());
-    }
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -114,10 +92,13 @@ impl TemplateRunner {
         let shared = self.shared.clone();
         let replaced = shared.files.subscribe();
         self.tasks.spawn(async move {
-            let changes = Changes::default();
-            let followers: Vec<_> =
-                groups.iter().map(|group| shared.follow(group, changes.of(group))).collect();
-            tokio::join!(shared.notify(checked, changes, replaced), join_all(followers));
+            let mut subscribers = Subscribers::default();
+            let mut followers = Vec::new();
+            for group in &groups {
+                let (cluster, changes) = subscribers.add(&shared.catalog, &group.templates);
+                followers.push(shared.follow(group, cluster, changes));
+            }
+            tokio::join!(shared.notify(checked, subscribers, replaced), join_all(followers));
         });
     }
 
@@ -161,16 +142,13 @@ impl Shared {
     async fn notify(
         &self,
         checked: impl Future<Output = ()>,
-        changes: Changes,
+        subscribers: Subscribers,
         mut replaced: watch::Receiver<BTreeSet<String>>,
     ) {
         let notify = async {
             // Until its checks have results the local node counts as failing, and would be removed from its own files.
             checked.await;
-            tokio::select! {
-                () = self.follow_catalog(&changes) => {}
-                () = self.follow_values(&changes) => {}
-            }
+            subscribers.notify(&self.serf, &self.catalog).await;
         };
 
         tokio::select! {
@@ -180,39 +158,8 @@ impl Shared {
         }
     }
 
-    /// Ends when the node leaves: it must not remove itself from its own files.
-    async fn follow_catalog(&self, changes: &Changes) {
-        while self.serf.state() == NodeState::Alive {
-            let next_change = self.catalog.next_change();
-            changes.notify_all();
-
-            let (changed, ()) = tokio::join!(next_change, sleep(CHANGE_INTERVAL));
-            if changed.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Never ends. A node that exchanges no state tries again after each change of the catalog.
-    async fn follow_values(&self, changes: &Changes) {
-        if changes.of_catalog_or_values.is_closed() {
-            return pending().await;
-        }
-
-        let mut values = self.serf.values().watch("");
-        loop {
-            let next_change = self.catalog.next_change();
-            if values.changed().await.is_ok() {
-                changes.of_catalog_or_values.send_replace(());
-            } else {
-                let _ = next_change.await;
-            }
-            sleep(CHANGE_INTERVAL).await;
-        }
-    }
-
     /// Updates the files of a group until the sender of `changes` is dropped.
-    async fn follow(&self, group: &Group, mut changes: watch::Receiver<()>) {
+    async fn follow(&self, group: &Group, cluster: RecordedCluster, mut changes: watch::Receiver<()>) {
         // The first notification follows the checks.
         let _ = changes.changed().await;
 
@@ -224,7 +171,7 @@ impl Shared {
 
         let report =
             |template: &Template, outcome: &Outcome, is_news| self.report(template, outcome, is_news);
-        follow(&group.templates, &*self.catalog, changes, report).await;
+        follow(&group.templates, &cluster, changes, report).await;
     }
 
     fn report(&self, template: &Template, outcome: &Outcome, is_news: bool) {

@@ -12,6 +12,7 @@ mod snapshot;
 mod target;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -28,8 +29,9 @@ use self::engine::Source;
 pub use self::follow::{follow, update};
 use self::functions::Input;
 pub use self::snapshot::{SharedState, Snapshot};
-pub(crate) use self::snapshot::{list_announcements, list_values};
+pub(crate) use self::snapshot::{Texts, list_announcements};
 use self::target::Candidate;
+pub(crate) use self::usage::Usage;
 pub use self::worker::enable_workers;
 use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
 use crate::model::names::validate_name;

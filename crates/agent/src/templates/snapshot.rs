@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serfdom::{Serf, SharedValue};
 
+use super::usage::{Rendering, Usage};
 use crate::model::catalog::{AWAITS_SERVICES, Catalog, Completeness};
 use crate::model::node::Node;
 use crate::model::outages::{Outage, Outages, withdrawn};
@@ -23,6 +24,7 @@ pub struct Snapshot {
     /// Why the services cannot be listed.
     services_error: Option<String>,
     values: Values,
+    rendering: Option<Arc<Rendering>>,
 }
 
 #[derive(Clone)]
@@ -33,16 +35,18 @@ enum Values {
 }
 
 /// The services and the shared values that an agent has sent. Each is an error if the agent could not tell.
-#[derive(Clone, derive_more::Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
 #[debug("SharedState")]
 pub struct SharedState {
     /// By the name of the member.
     pub(crate) announcements: Result<BTreeMap<String, Announcement>, String>,
-    pub(crate) values: Result<BTreeMap<String, Text>, String>,
+    pub(crate) values: Result<Arc<Texts>, String>,
 }
 
 /// A shared value. `None` if it is not UTF-8.
-pub(crate) type Text = Option<String>;
+pub(crate) type Text = Option<Arc<str>>;
+/// Shared values by their keys.
+pub(crate) type Texts = BTreeMap<String, Text>;
 
 /// What a function of a template needs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -61,13 +65,13 @@ pub(super) enum Row {
     Value(String, Text),
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(PartialEq, Deserialize, Serialize)]
 pub(super) struct MemberRow {
     pub(super) entry: Entry,
     pub(super) outage: Option<Outage>,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(PartialEq, Deserialize, Serialize)]
 pub(super) struct InstanceRow {
     pub(super) member: MemberRow,
     pub(super) service: Service,
@@ -79,11 +83,11 @@ impl Snapshot {
     /// A cluster without shared values, whose only services are those of the tags `service` and `port`.
     #[must_use]
     pub fn new(members: &view::Catalog, outages: &Outages) -> Self {
-        let state = SharedState { announcements: Ok(BTreeMap::new()), values: Ok(BTreeMap::new()) };
+        let state = SharedState { announcements: Ok(BTreeMap::new()), values: Ok(Arc::default()) };
         Self::with_state(members, outages, Arc::new(state))
     }
 
-    /// A cluster with the services and values of [`remote::shared_state`](crate::remote::shared_state).
+    /// A cluster with the services and values of a [`StateReader`](crate::remote::StateReader).
     #[must_use]
     pub fn with_state(members: &view::Catalog, outages: &Outages, state: Arc<SharedState>) -> Self {
         let node = |entry: &Entry| {
@@ -98,12 +102,24 @@ impl Snapshot {
             catalog: Catalog::of_nodes(members.local.clone(), nodes, members.awaits_join),
             services_error: state.announcements.as_ref().err().cloned(),
             values: Values::Copy(state),
+            rendering: None,
         }
     }
 
     pub(crate) fn of_node(catalog: Arc<Catalog>, serf: Serf) -> Self {
         let services_error = check_services(&catalog).err();
-        Self { catalog, services_error, values: Values::Node(serf) }
+        Self { catalog, services_error, values: Values::Node(serf), rendering: None }
+    }
+
+    /// Makes the snapshot record what it is asked for.
+    pub(crate) fn recording(self, usage: &Arc<Usage>) -> Self {
+        Self { rendering: Some(Arc::new(Rendering::begin(usage))), ..self }
+    }
+
+    fn record(&self, query: &Query) {
+        if let Some(rendering) = &self.rendering {
+            rendering.record(query);
+        }
     }
 
     pub(super) fn local_name(&self) -> &str {
@@ -118,6 +134,8 @@ impl Snapshot {
     pub(super) fn count(&self, selector: &Selector) -> usize {
         let mut others = selector.clone();
         let name = others.0.remove(SERVICE_TAG).unwrap_or_default();
+        self.record(&Query::Members);
+        self.record(&Query::Instances { name: Some(name.clone()), tag: None, only_available: true });
 
         let instances =
             self.catalog.instances(|node, service| service.has_name(&name) && others.selects(node));
@@ -130,6 +148,8 @@ impl Snapshot {
 
     /// Passes the rows of an answer to `send` one by one, so that a large cluster is never copied as a whole.
     pub(super) fn answer(&self, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), String> {
+        self.record(query);
+
         match query {
             Query::Members => self.catalog.nodes().for_each(|node| send(Row::Member(MemberRow::of(node)))),
             Query::Instances { name, tag, only_available } => {
@@ -169,9 +189,12 @@ impl Values {
         }
     }
 
-    fn list(&self, prefix: &str) -> Result<BTreeMap<String, Text>, String> {
+    fn list(&self, prefix: &str) -> Result<Texts, String> {
         match self {
-            Self::Node(serf) => list_values(serf, prefix),
+            Self::Node(serf) => {
+                let values = serf.values().list(prefix).map_err(|error| error.to_string())?;
+                Ok(values.iter().map(|value| (value.key.clone(), text_of(value))).collect())
+            }
             Self::Copy(state) => {
                 let all = state.values.as_ref().map_err(String::clone)?;
                 let selected = all.iter().filter(|(key, _)| key.starts_with(prefix));
@@ -196,24 +219,18 @@ pub(crate) fn list_announcements(catalog: &Catalog) -> Result<BTreeMap<String, A
     Ok(catalog.nodes().map(|node| (node.name.clone(), node.announcement().without_errors())).collect())
 }
 
-/// The shared values of a node whose keys have this prefix.
-pub(crate) fn list_values(serf: &Serf, prefix: &str) -> Result<BTreeMap<String, Text>, String> {
-    let values = serf.values().list(prefix).map_err(|error| error.to_string())?;
-    Ok(values.into_iter().map(|value| (value.key.clone(), text_of(&value))).collect())
-}
-
 fn text_of(value: &SharedValue) -> Text {
-    value.text().map(str::to_owned)
+    value.text().map(Arc::from)
 }
 
 impl MemberRow {
-    fn of(node: &Node) -> Self {
+    pub(super) fn of(node: &Node) -> Self {
         Self { entry: Entry::of_node(node), outage: node.outage.as_deref().cloned() }
     }
 }
 
 impl InstanceRow {
-    fn of(instance: &Instance<'_>) -> Self {
+    pub(super) fn of(instance: &Instance<'_>) -> Self {
         Self {
             member: MemberRow::of(instance.node),
             // Templates do not show the checks.

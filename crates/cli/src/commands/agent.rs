@@ -90,7 +90,7 @@ pub(crate) const COMMAND: Command = Command {
             .help("Serve the HTTP API and Prometheus metrics on this address. HOST defaults to 127.0.0.1, PORT to \
                 7374. Default: off."),
         Flag::text("dns-addr", "HOST:PORT").sets("dns_addr")
-            .help("Answer DNS queries for names such as web.role.serf on this address. HOST defaults to 127.0.0.1, \
+            .help("Answer DNS queries for names such as web.service.serf on this address. HOST defaults to 127.0.0.1, \
                 PORT to 8600. Default: off."),
         Flag::text("data-dir", "PATH").sets("data_dir")
             .help("Keep the snapshot, drains, registered services and shared values in this directory, so that they \

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serfdom_agent::catalog::{Catalog, Outages, RoundTrips};
 use serfdom_agent::platform::{Signal, SignalKind};
-use serfdom_agent::remote::shared_state;
+use serfdom_agent::remote::StateReader;
 use serfdom_agent::templates::{Cluster, SharedState, Snapshot, Template, TemplateSettings, follow, update};
 use tokio::sync::watch;
 
@@ -61,9 +61,9 @@ const POLL_FACTOR: u32 = 20;
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let template = load(flags)?;
-    let client = connect(flags).await?;
-    let data = request_data(&client, &template).await?;
-    let latest = Latest { client, data: Arc::new(data), reachability_changes: 0 };
+    let connection = Connection::new(connect(flags).await?);
+    let data = connection.request_data(&template).await?;
+    let latest = Latest { connection, data: Arc::new(data), reachability_changes: 0 };
     let agent = RemoteAgent(watch::Sender::new(latest));
     if flags.is_on("dry") || flags.text("to").is_empty() {
         require_complete(&agent.catalog())?;
@@ -133,16 +133,28 @@ fn log_error(text: &str) {
     error_line(&with_time(text));
 }
 
-/// Requests what the template may use.
-async fn request_data(client: &Client, template: &Template) -> Result<Data> {
-    let request = async {
-        let (catalog, outages) = request_catalog(client, node_name(client).await?.to_string()).await?;
-        let state =
-            shared_state(client, template).await.map_err(failed("Error retrieving services and values"))?;
-        Ok(Data { catalog: Arc::new(catalog), outages, state: Arc::new(state) })
-    };
-    let result = timeout(TIMEOUT, request).await;
-    result.map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))?
+struct Connection {
+    client: Client,
+    state: StateReader,
+}
+
+impl Connection {
+    fn new(client: Client) -> Arc<Self> {
+        Arc::new(Self { state: StateReader::new(client.clone()), client })
+    }
+
+    /// Requests what the template may use.
+    async fn request_data(&self, template: &Template) -> Result<Data> {
+        let request = async {
+            let local = node_name(&self.client).await?.to_string();
+            let (catalog, outages) = request_catalog(&self.client, local).await?;
+            let state =
+                self.state.read(template).await.map_err(failed("Error retrieving services and values"))?;
+            Ok(Data { catalog: Arc::new(catalog), outages, state: Arc::new(state) })
+        };
+        let result = timeout(TIMEOUT, request).await;
+        result.map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))?
+    }
 }
 
 struct RemoteAgent(watch::Sender<Latest>);
@@ -150,7 +162,7 @@ struct RemoteAgent(watch::Sender<Latest>);
 /// The connection to an agent, and its latest data.
 #[derive(Clone)]
 struct Latest {
-    client: Client,
+    connection: Arc<Connection>,
     data: Arc<Data>,
     reachability_changes: u64,
 }
@@ -169,13 +181,13 @@ impl RemoteAgent {
         loop {
             sleep(pause).await;
             let old = self.0.borrow().clone();
-            let (mut client, start) = (old.client, Instant::now());
-            let (mut data, has_reconnected) = match request_data(&client, template).await {
+            let (mut connection, start) = (old.connection, Instant::now());
+            let (mut data, has_reconnected) = match connection.request_data(template).await {
                 Ok(data) => {
                     pause = (start.elapsed() * POLL_FACTOR).clamp(POLL_INTERVAL, TIMEOUT);
                     (data, false)
                 }
-                Err(_) => (recover(flags, template, &mut client).await, true),
+                Err(_) => (recover(flags, template, &mut connection).await, true),
             };
             // An agent that leaves must not remove its node from the file.
             if data.catalog.local_entry().is_some_and(|local| local.status != "alive") {
@@ -191,27 +203,27 @@ impl RemoteAgent {
             let has_changed = data != *old.data;
             let is_reachability_new = !data.outages.names().eq(old.data.outages.names());
             let reachability_changes = old.reachability_changes + u64::from(is_reachability_new);
-            self.0.send_replace(Latest { client, data: Arc::new(data), reachability_changes });
+            self.0.send_replace(Latest { connection, data: Arc::new(data), reachability_changes });
             changed.send_if_modified(|()| has_changed);
         }
     }
 
     /// Requests the services and values for a template that may use more than the last one. [`Self::poll`] reports errors.
     async fn refresh_state(&self, template: &Template) {
-        let client = self.0.borrow().client.clone();
-        if let Ok(Ok(state)) = timeout(TIMEOUT, shared_state(&client, template)).await {
+        let connection = self.0.borrow().connection.clone();
+        if let Ok(Ok(state)) = timeout(TIMEOUT, connection.state.read(template)).await {
             self.0.send_modify(|latest| Arc::make_mut(&mut latest.data).state = Arc::new(state));
         }
     }
 }
 
 /// Replaces a lost connection. Returns the first data that the new one delivers.
-async fn recover(flags: &Flags, template: &Template, client: &mut Client) -> Data {
+async fn recover(flags: &Flags, template: &Template, connection: &mut Arc<Connection>) -> Data {
     let mut reported = String::new();
     loop {
         let attempt = async {
-            *client = reconnect(flags).await?;
-            request_data(client, template).await
+            *connection = Connection::new(reconnect(flags).await?);
+            connection.request_data(template).await
         };
         match attempt.await {
             Ok(data) => {
@@ -243,7 +255,7 @@ impl Cluster for RemoteAgent {
     }
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {
-        let (client, catalog) = (self.0.borrow().client.clone(), self.catalog());
+        let (client, catalog) = (self.0.borrow().connection.client.clone(), self.catalog());
         let mut coordinates = BTreeMap::new();
         for name in catalog.entries.iter().map(|entry| &entry.name) {
             let found =

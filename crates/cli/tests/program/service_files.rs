@@ -1,5 +1,6 @@
 //! Files and DNS answers that follow the services and the shared values of running agents.
 
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
@@ -115,6 +116,62 @@ fn file_follows_a_value_and_stays_when_its_key_is_deleted() {
     assert!(run(&writer, "kv", "delete flags/dark").0);
     until("both have refused", || (refusals()[0] > agent && refusals()[1] > command).then_some(()));
     assert_eq!([lb.read("out"), lb.read("copy")], ["dark=off"; 2]);
+}
+
+#[test]
+fn changes_that_a_template_does_not_use_do_not_delay_its_file() {
+    let file = json!({"from": "in", "to": "out", "wait": "1s", "wait_max": "1h"});
+    let services = json!([{"name": "web", "port": 80}, {"name": "api", "port": 9000}]);
+    let template = "{{ kv('flag', default='off') }} {{ services('web') | length }} {{ members() | length }}";
+    let agent = configured("a", &json!({"templates": [file], "services": services}), template, &[]);
+
+    let mut round = 0;
+    let mut wait_during_other_changes = |content: &str| {
+        until(content, || {
+            round += 1;
+            assert!(run(&agent, "kv", &format!("put other {round}")).0);
+            assert!(run(&agent, "drain", &format!("-service=api {}", ["on", "off"][round % 2])).0);
+            (agent.read("out") == content).then_some(())
+        });
+    };
+
+    wait_during_other_changes("off 1 1");
+    assert!(run(&agent, "kv", "put flag on").0);
+    wait_during_other_changes("on 1 1");
+    assert!(run(&agent, "drain", "-service=web on").0);
+    wait_during_other_changes("on 0 1");
+    assert!(run(&agent, "drain", "on").0);
+    wait_during_other_changes("on 0 0");
+}
+
+#[test]
+fn single_agent_keeps_its_services_while_a_join_is_pending() {
+    let services = json!([{"name": "web", "port": 80}]);
+    let config = json!({"dns_addr": ":0", "services": services, "gossip": {"tcp_timeout": "1m"}});
+    let agent = configured("a", &config, "", &[]);
+    assert_eq!(resolve(&agent, "web.service.serf"), (0, 1));
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+
+    let mut join = Command::new(Program::Ours.path());
+    join.args(["join", "-rpc-addr", &agent.rpc, &silent.local_addr().unwrap().to_string()]);
+    let _join = KillOnDrop(join.stdout(Stdio::null()).spawn().unwrap());
+    let _connection = silent.accept().unwrap();
+
+    assert_eq!(resolve(&agent, "web.service.serf"), (0, 1));
+}
+
+#[test]
+fn render_command_works_beside_values_that_exceed_one_response() {
+    let agent = configured("a", &json!({}), "{{ kv('flag') }}", &[]);
+    // In JSON, each of these bytes takes six.
+    let zeros = "A".repeat(87_000);
+    let values: Vec<_> =
+        (0..180).map(|n| json!({"key": format!("zeros/{n}"), "value_base64": zeros})).collect();
+    agent.write("values.json", &json!({"values": values}).to_string());
+    assert!(run(&agent, "kv", &format!("import {}", agent.path("values.json").display())).0);
+    assert!(run(&agent, "kv", "put flag on").0);
+
+    assert_eq!(run(&agent, "render", &agent.path("in").display().to_string()), (true, "on".into()));
 }
 
 #[test]

@@ -32,11 +32,10 @@ impl Shop {
         let catalog = catalog_with_outages(&members, &["d 1 silent"]);
 
         let texts = [("flags/dark", "on"), ("flags/empty", ""), ("motd", "a\nb"), ("code", "{{ 1 + 1 }}")];
-        let mut values: BTreeMap<_, _> =
-            texts.map(|(key, text)| (key.to_owned(), Some(text.to_owned()))).into();
+        let mut values: BTreeMap<_, _> = texts.map(|(key, text)| (key.to_owned(), Some(text.into()))).into();
         values.insert("binary".into(), None);
         Self {
-            state: SharedState { announcements: list_announcements(&catalog), values: Ok(values) },
+            state: SharedState { announcements: list_announcements(&catalog), values: Ok(Arc::new(values)) },
             catalog,
         }
     }

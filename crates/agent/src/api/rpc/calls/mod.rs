@@ -48,7 +48,7 @@ pub(super) async fn execute(core: &Core, name: &str, body: &[u8]) -> Outcome {
     match name.split_once('-') {
         Some(("services", verb)) => services::execute(core, verb, body).await,
         Some(("values", verb)) => values::execute(core, verb, body).await,
-        Some(("snapshot", "read")) => snapshot::execute(core, body).await,
+        Some(("snapshot", "services")) => snapshot::execute(core).await,
         _ => Err(unknown(name)),
     }
 }

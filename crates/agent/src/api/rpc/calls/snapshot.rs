@@ -1,50 +1,110 @@
-//! The call with which `serf render` reads services and shared values.
+//! How `serf render` reads services and shared values.
 
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serfdom::StateError;
 use serfdom_client::Client;
+use tokio::sync::{OnceCell, watch};
+use tokio::task::JoinSet;
 
-use super::{CallError, Outcome, call, decode, encode};
+use super::values::{self, Change};
+use super::{CallError, Outcome, call, encode};
 use crate::core::Core;
-use crate::templates::{SharedState, Template, list_announcements, list_values};
+use crate::templates::{SharedState, Template, Texts, list_announcements};
 
-#[derive(Deserialize, Serialize)]
-struct Request {
-    services: bool,
-    values: bool,
+/// The reason that no template can see, because it lacks the name of the function.
+const UNREQUESTED: &str = "they were not requested";
+
+/// Reads the services and the shared values of an agent, for [`Snapshot::with_state`](crate::templates::Snapshot).
+#[derive(derive_more::Debug)]
+#[debug("StateReader")]
+pub struct StateReader {
+    client: Client,
+    values: OnceCell<ValueCopy>,
 }
 
-/// Requests the services and the shared values, as far as this template may use them. With an agent that has none, the
-/// template fails where it uses them.
-///
-/// # Errors
-///
-/// The connection has failed, or the response is malformed.
-pub async fn shared_state(client: &Client, template: &Template) -> Result<SharedState, CallError> {
-    let request = Request { services: template.may_use_services(), values: template.may_use_values() };
-    if !request.services && !request.values {
-        return Ok(unread("they were not requested"));
+/// All shared values. They are transferred once, and a watch keeps them up to date.
+struct ValueCopy {
+    latest: watch::Receiver<Result<Arc<Texts>, String>>,
+    _task: JoinSet<()>,
+}
+
+impl StateReader {
+    /// Sends nothing until [`Self::read`].
+    #[must_use]
+    pub fn new(client: Client) -> Self {
+        Self { client, values: OnceCell::new() }
     }
 
-    match call(client, "snapshot-read", &request).await {
-        Err(error @ CallError::Unsupported) => Ok(unread(&error.to_string())),
+    /// The services and the shared values, as far as this template may use them. With an agent that has none, the
+    /// template fails where it uses them.
+    ///
+    /// # Errors
+    ///
+    /// The connection has failed, or a response is malformed.
+    pub async fn read(&self, template: &Template) -> Result<SharedState, CallError> {
+        let mut state =
+            SharedState { announcements: Err(UNREQUESTED.into()), values: Err(UNREQUESTED.into()) };
+
+        if template.may_use_services() {
+            state.announcements = or_unsupported(call(&self.client, "snapshot-services", &()).await)?;
+        }
+        if template.may_use_values() {
+            let copy = self.values.get_or_try_init(|| ValueCopy::start(&self.client)).await;
+            state.values = or_unsupported(copy.map(|copy| copy.latest.borrow().clone()))?;
+        }
+        Ok(state)
+    }
+}
+
+impl ValueCopy {
+    async fn start(client: &Client) -> Result<Self, CallError> {
+        let mut values = values::watch(client, "").await?;
+        let (sender, latest) = watch::channel(Err(StateError::NotCaughtUp.to_string()));
+        if values.was_caught_up() {
+            let changes = values.changed().await?;
+            sender.send_modify(|texts| apply(texts, changes));
+        }
+
+        // A lost connection also fails the next request for the members.
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            loop {
+                match values.changed().await {
+                    Ok(changes) => sender.send_modify(|texts| apply(texts, changes)),
+                    Err(error) => return sender.send_modify(|texts| *texts = Err(error.to_string())),
+                }
+            }
+        });
+        Ok(Self { latest, _task: task })
+    }
+}
+
+fn apply(copy: &mut Result<Arc<Texts>, String>, changes: Vec<Change>) {
+    let mut texts = copy.as_deref().map_or_else(|_| BTreeMap::new(), Texts::clone);
+    for change in changes {
+        match change {
+            Change::Put(value) => texts.insert(value.key, str::from_utf8(&value.bytes).ok().map(Arc::from)),
+            Change::Delete(key) => texts.remove(&key),
+        };
+    }
+    *copy = Ok(Arc::new(texts));
+}
+
+/// An agent without calls is an error of the template, not of the connection.
+fn or_unsupported<T>(result: Result<Result<T, String>, CallError>) -> Result<Result<T, String>, CallError> {
+    match result {
+        Err(error @ CallError::Unsupported) => Ok(Err(error.to_string())),
         result => result,
     }
 }
 
-pub(super) async fn execute(core: &Core, body: &[u8]) -> Outcome {
-    let request: Request = decode(body)?;
-    let mut state = unread("they were not requested");
+/// Executes `snapshot-services`.
+pub(super) async fn execute(core: &Core) -> Outcome {
+    let catalog = core.catalog().settled().await;
 
-    core.catalog().wait_until_settled().await;
-    if request.services {
-        state.announcements = list_announcements(&*core.catalog().current().await);
-    }
-    if request.values {
-        state.values = list_values(core.node(), "");
-    }
-    encode(&state)
-}
-
-fn unread(reason: &str) -> SharedState {
-    SharedState { announcements: Err(reason.to_owned()), values: Err(reason.to_owned()) }
+    // Copying the services of a large cluster would pause the node.
+    let encoded = tokio::task::spawn_blocking(move || encode(&list_announcements(&catalog))).await;
+    encoded.map_err(|error| error.to_string())?
 }
