@@ -376,7 +376,8 @@ const IGNORED_KEYS: &[&str] = &[
     "log_level", "log_format", "enable_syslog", "syslog_facility", "statsite_addr", "statsd_addr",
     "rpc_addr", "rpc_auth", "MsgpackUseNewTimeFormat", "http_addr", "dns_addr", "dns_domain", "checks", "templates",
     "discover", "mdns", "event_handlers", "event_handler_patience", "event_handler_timeout", "event_handler_json",
-    "leave_on_terminate", "skip_leave_on_interrupt", "services",
+    "leave_on_terminate", "skip_leave_on_interrupt", "services", "consul_addr", "consul_config_dir",
+    "consul_datacenter",
 ];
 
 /// Reads a file up to [`FILE_MAX`], because a device or pipe may be endless.
