@@ -38,7 +38,7 @@ PORT = 8500
 PASSING = "/v1/health/service/web?passing"
 # With `cached`, a client of Consul answers without its servers.
 REQUESTS = {"health/service": PASSING, "health/service?cached": f"{PASSING}&cached"}
-REQUEST_COUNT = 1500
+REQUEST_COUNT = 1000
 REST_SECONDS = 3.0
 # The shortest time between the return of a node and the next failure.
 PAUSE_SECONDS = 1.0
@@ -277,7 +277,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", metavar="PROGRAM", type=os.path.abspath)
     parser.add_argument("consul", metavar="CONSUL", type=os.path.abspath)
-    parser.add_argument("--runs", type=int, default=5, help="failures of each kind in each system (default: 5)")
+    parser.add_argument("--runs", type=int, default=4, help="failures of each kind in each system (default: 4)")
     arguments = parser.parse_args()
     if arguments.runs < 1:
         parser.error(f"--runs is {arguments.runs}: use 1 or more")
