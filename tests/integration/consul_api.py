@@ -1,0 +1,433 @@
+#!/usr/bin/env python3
+"""Sends one script of requests to Consul and to Serfdom, and compares the answers. See README.md."""
+
+import json
+import re
+import shutil
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Any
+
+from consul_cluster import WEB_PORT, Agent, Answer, WebServer, start_cluster
+from harness import isolate, run, until
+
+WEB = f"10.0.0.1:{WEB_PORT}"
+INDEXES = ["CreateIndex", "ModifyIndex"]
+UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+Record = dict[str, Any]
+
+
+def objects(value: Any) -> Iterator[Record]:
+    """All objects in a document."""
+    if isinstance(value, dict):
+        yield value
+    if isinstance(value, dict | list):
+        for child in list(value.values() if isinstance(value, dict) else value):
+            yield from objects(child)
+
+
+@dataclass
+class Difference:
+    """`erase` removes the difference from Consul's record and from ours. It may assert what we answer instead."""
+
+    reason: str
+    erase: Callable[[str, Record, Record], None]
+
+
+DIFFERENCES: list[Difference] = []
+
+
+def difference(erase: Callable[[str, Record, Record], None]) -> None:
+    DIFFERENCES.append(Difference(erase.__doc__ or "", erase))
+
+
+# All accepted differences. The test fails if one of them does not occur.
+
+
+@difference
+def no_servers(request: str, consul: Record, ours: Record) -> None:
+    """There are no servers. The service `consul` is absent, and the leader is the agent that answers."""
+    if request.startswith("GET catalog/services"):
+        consul["body"].pop("consul", None)
+    if request.startswith("GET catalog/node/n1"):
+        del consul["body"]["Services"]["consul"]
+
+
+@difference
+def own_sentences(request: str, consul: Record, ours: Record) -> None:
+    """Errors, and the texts that the agent itself writes into a check, are our own sentences."""
+    if consul.get("status", 0) >= 400 and consul["body"] and ours["status"] >= 400 and ours["body"]:
+        consul["body"] = ours["body"] = "a sentence"
+    for check in objects([consul, ours]):
+        if "CheckID" in check and check["Type"] != "ttl":
+            check["Output"] = "a sentence"
+
+
+@difference
+def member_tags(request: str, consul: Record, ours: Record) -> None:
+    """The tags of a member are its metadata. Consul's own tags and metadata describe its servers and segments."""
+    for each in objects(consul):
+        each.pop("consul-network-segment", None)
+    if request.startswith("DNS") and "ANSWER" in consul:
+        consul["ANSWER"] = [line for line in consul["ANSWER"] if "consul-network-segment" not in line]
+    for member in objects([consul, ours]):
+        if "ProtocolCur" in member:
+            member["Tags"] = {}
+
+
+@difference
+def no_additional_metadata(request: str, consul: Record, ours: Record) -> None:
+    """DNS has the metadata of a node only in answers to TXT questions, and not in the additional section."""
+    if additional := [line for line in consul.pop("ADDITIONAL", []) if " TXT " not in line]:
+        consul["ADDITIONAL"] = additional
+
+
+@difference
+def agent_self(request: str, consul: Record, ours: Record) -> None:
+    """`agent/self` has the fields that clients read, and not Consul's internal settings and statistics."""
+    if request == "GET agent/self":
+        for body in consul["body"], ours["body"]:
+            for name in "DebugConfig", "Stats", "Coord":
+                body[name] = type(body[name]).__name__
+            for name in "Revision", "Server", "Version":
+                body["Config"][name] = type(body["Config"][name]).__name__
+
+
+@difference
+def unknown_ids(request: str, consul: Record, ours: Record) -> None:
+    """A write to an unknown ID gets 404, as from later versions of Consul. Clients then register again."""
+    if request.startswith("PUT agent/") and "/unknown" in request and ours["status"] == 404:
+        consul.update(ours)
+
+
+@difference
+def refusals(request: str, consul: Record, ours: Record) -> None:
+    """What needs a quorum gets 501, and `filter` gets 400. An approximation would give wrong results."""
+    status = 501 if re.search(r" (session|txn|query|catalog/register)|[?&](cas|acquire|release)=", request) else None
+    if status := 400 if "filter=" in request else status:
+        assert ours["status"] == status and ours["body"], f"{request}: {ours}"
+        consul.update(ours)
+
+
+class Script:
+    """Sends requests to the first of two agents, and records the answers."""
+
+    def __init__(self, program: str) -> None:
+        self.agents = self.first, self.second = start_cluster(program, 2)
+        self.records: list[tuple[str, Record]] = []
+
+    def send(self, method: str, path: str, body: object = None, agent: Agent | None = None) -> Answer:
+        answer = (agent or self.first).send(method, path, body)
+        shown = "" if body is None else f" {str(body)[:200]}"
+        self.records.append((f"{method} {re.sub(r'index=[0-9]+', 'index=N', path)}{shown}", record_of(answer)))
+        return answer
+
+    def get(self, *paths: str) -> None:
+        for path in paths:
+            self.send("GET", path)
+
+    def put(self, path: str, body: object = None, agent: Agent | None = None) -> None:
+        self.send("PUT", path, body, agent)
+
+    def register(self, service: object, agent: Agent | None = None) -> None:
+        self.put("agent/service/register", service, agent)
+
+    def note(self, fact: str, value: object) -> None:
+        self.records.append((fact, {"value": value}))
+
+    def dig(self, *questions: str) -> None:
+        for question in questions:
+            text = run(f"dig +tcp +time=10 +noall +comments +answer +authority +additional -p 8600 @{self.first.host} {question}")
+            record: Record = {"code": re.findall(r"status: (\w+)", text), "authoritative": " aa" in text}
+            for section, lines in re.findall(r";; (\w+) SECTION:\n((?:.+\n)+)", text):
+                # The data of an SOA record has a clock as its serial number.
+                record[section] = sorted(re.sub(r"SOA .*", "SOA", " ".join(line.split())) for line in lines.splitlines())
+            self.records.append((f"DNS {question}", record))
+
+    def settle(self, **statuses: str) -> None:
+        """Waits for these statuses of services on the first node, and until its catalog has all local state of both agents."""
+        for service, status in statuses.items():
+            until(f"the check of {service}", lambda it=service: self.first.get("agent/checks")[f"service:{it}"]["Status"], status)
+        for agent in self.agents:
+            until(f"the catalog entries of {agent.label}", lambda it=agent: self.missing_in_catalog(it), set())
+
+    def missing_in_catalog(self, agent: Agent) -> set[tuple[object, ...]]:
+        def summary(services: Record, checks: list[Record]) -> set[tuple[object, ...]]:
+            entries = {(id, it["Port"], *(it["Tags"] or [])) for id, it in services.items() if id != "consul"}
+            return entries | {(it["CheckID"], it["Status"]) for it in checks if it["CheckID"] != "serfHealth"}
+
+        local = summary(agent.get("agent/services"), agent.get("agent/checks").values())
+        return local ^ summary(self.first.get(f"catalog/node/{agent.name}")["Services"], self.first.get(f"health/node/{agent.name}"))
+
+    def index(self, path: str) -> int:
+        return self.first.send("GET", path).index
+
+
+def record_of(answer: Answer) -> Record:
+    """The answer without the values of indexes and node IDs."""
+    is_json = answer.headers.get_content_type() == "application/json" and answer.text
+    body = json.loads(answer.text) if is_json else answer.text
+    for each in objects(body):
+        each.update({name: each[name] > 0 for name in INDEXES if name in each})
+        each.update({name: "a UUID" for name in ["ID", "NodeID"] if UUID.fullmatch(str(each.get(name)))})
+        each.update({name: "a hash" for name in ["ContentHash"] if name in each})
+
+    # Consul takes these lists from hash tables.
+    if isinstance(body, list) and all(isinstance(each, dict) and "Addr" in each for each in body):
+        body.sort(key=lambda member: member["Name"])
+    if isinstance(body, dict) and all(isinstance(tags, list) for tags in body.values()):
+        body = {name: sorted(tags) for name, tags in body.items()}
+
+    record = {"status": answer.status, "body": body}
+    if answer.status in (200, 404):
+        record["index"] = "X-Consul-Index" in answer.headers and answer.index > 0
+        record["leader"] = answer.headers["X-Consul-KnownLeader"]
+        record["contact"] = "X-Consul-LastContact" in answer.headers
+    return record
+
+
+def empty_cluster(s: Script) -> None:
+    s.get("status/leader", "status/peers", "catalog/datacenters", "catalog/nodes", "catalog/services", "agent/self", "agent/members")
+    s.get("agent/services", "agent/checks", "agent/service/unknown", "catalog/node/n2", "catalog/node/unknown")
+    s.get("catalog/service/unknown", "health/service/unknown", "health/checks/unknown", "health/node/unknown")
+    s.get("health/node/n2", "health/state/any", "health/state/critical")
+
+
+def catalog(s: Script) -> None:
+    check = {"TTL": "10m", "Status": "passing"}
+    s.register({"Name": "web", "Port": 80, "Tags": ["v1", "Blue"], "Meta": {"version": "1"}, "Check": check})
+    s.register({"Name": "web", "ID": "web-b", "Port": 81, "Tags": ["v2", "Blue"], "Address": "10.0.0.9", "Check": check,
+                "Weights": {"Passing": 5, "Warning": 2}}, s.second)
+    s.register({"Name": "db", "Port": 5432, "Address": "db.example.test", "EnableTagOverride": True,
+                "TaggedAddresses": {"wan": {"Address": "192.0.2.1", "Port": 15432}}}, s.second)
+    s.settle()
+
+    s.get("agent/services", "agent/service/web", "agent/checks", "catalog/services", "catalog/node/n1", "catalog/node/n2")
+    s.get("catalog/service/web", "catalog/service/db", "health/service/web", "health/service/db", "health/checks/web")
+    s.get("health/node/n2", "health/state/any", "health/state/passing", "health/state/warning")
+    for query in ["tag=v1", "tag=blue", "tag=v2&tag=Blue", "tag=v1&tag=v2", "node-meta=rack:r2", "node-meta=rack:none"]:
+        s.get(f"catalog/service/web?{query}", f"health/service/web?{query}")
+    s.get("catalog/service/WEB", "health/service/WEB", "catalog/nodes?node-meta=rack:r2", "catalog/services?node-meta=rack:r1")
+    s.get("health/state/any?node-meta=rack:r1", "health/checks/web?node-meta=rack:r1", "health/service/web?near=_agent")
+    s.get(*(f"catalog/services?{query}" for query in ["stale", "consistent", "dc=dc1", "unknown=1", "pretty", "token=any"]))
+
+
+def dns(s: Script) -> None:
+    s.dig("web.service.consul A", "web.service.consul SRV", "web.service.dc1.consul A", "WEB.Service.Consul A", "web.service.consul AAAA")
+    s.dig("v1.web.service.consul A", "v2.web.service.dc1.consul SRV", "none.web.service.consul A", "unknown.service.consul A")
+    s.dig("_web._tcp.service.consul SRV", "_web._v2.service.consul SRV", "db.service.consul A", "db.service.consul SRV")
+    s.dig("n2.node.consul A", "n2.node.dc1.consul A", "n2.node.consul TXT", "unknown.node.consul A", "0a000009.addr.dc1.consul A")
+
+
+def statuses_and_maintenance(s: Script) -> None:
+    def look() -> None:
+        s.settle()
+        s.get("agent/checks", "health/service/web", "health/service/web?passing", "health/state/critical")
+        s.dig("web.service.consul SRV")
+
+    for update in "warn/service:web?note=slow", "fail/service:web?note=down":
+        s.put(f"agent/check/{update}")
+        look()
+    s.get("health/service/web?passing=1", "health/service/web?passing=false", "catalog/service/web")
+    s.put("agent/check/update/service:web", {"Status": "warning", "Output": "busy"})
+    s.get("agent/checks")
+    s.put("agent/check/pass/service:web")
+    look()
+
+    for path in "agent/service/maintenance/web", "agent/maintenance":
+        for query in "enable=true&reason=upgrade", "enable=false":
+            s.put(f"{path}?{query}")
+            look()
+
+
+def registration_forms(s: Script) -> None:
+    nulls = dict.fromkeys(["ID", "Tags", "Address", "Port", "Meta", "Weights", "Check", "Checks"])
+    forms = {
+        "bare": {"Name": "bare"},
+        "nulls": {"Name": "nulls", **nulls},
+        "lower": {"name": "lower", "port": 1, "tags": ["a"], "meta": {"Key": "Value"}, "check": {"ttl": "10m"}},
+        "upper": {"NAME": "upper", "PORT": 2, "CHECKS": [{"TTL": "10m"}, {"TTL": "1m30s", "STATUS": "warning"}]},
+        "named": {"Name": "named", "Port": 3, "Check": {"CheckID": "mine", "Name": "My check", "Notes": "a note", "TTL": "10m"}},
+        "empty": {"Name": "empty", "Port": 4, "Tags": [], "Meta": {}, "Check": {}, "Checks": []},
+        "web:10.0.0.1:80": {"Name": "Long_Name", "ID": "web:10.0.0.1:80", "Port": 5, "Address": "2001:db8::1",
+                            "Tags": ["traefik.http.routers.a.rule=Host(`a.test`) && PathPrefix(`/ä`)", "urlprefix-/a strip=/a"]},
+    }
+    for id, form in forms.items():
+        s.register(form)
+        s.settle()
+        s.get(f"agent/service/{id}", f"health/service/{form.get('Name', id)}")
+
+    s.register({"Name": "bare", "Port": 9, "Tags": ["replaced"]})
+    s.put("agent/check/register", {"ID": "added", "Name": "Added", "ServiceID": "bare", "TTL": "10m"})
+    s.put("agent/check/pass/added")
+    s.settle()
+    s.get("health/service/bare")
+    s.put("agent/check/deregister/added")
+    s.put("agent/check/register", {"Name": "of-node", "TTL": "10m"})
+    s.settle()
+    s.get("health/service/bare", "health/service/bare?passing")
+    s.put("agent/check/deregister/of-node")
+
+    for id in forms:
+        s.put(f"agent/service/deregister/{id}")
+    s.settle()
+    s.get("catalog/services")
+
+
+def checks_that_the_agent_runs(s: Script) -> None:
+    # Each check starts with another status than its result.
+    checks = {
+        "ok": ({"HTTP": f"http://{WEB}/status/200", "Interval": "1s", "Timeout": "10s"}, "passing"),
+        "busy": ({"HTTP": f"http://{WEB}/status/429", "Interval": "1s"}, "warning"),
+        "broken": ({"HTTP": f"http://{WEB}/status/503", "Interval": "1s", "Status": "passing"}, "critical"),
+        "open": ({"TCP": WEB, "Interval": "1s"}, "passing"),
+        "closed": ({"TCP": "10.0.0.1:9", "Interval": "1s", "Status": "passing"}, "critical"),
+        "expired": ({"TTL": "1s", "Status": "passing"}, "critical"),
+    }
+    for name, (check, _) in checks.items():
+        s.register({"Name": name, "Port": WEB_PORT, "Check": check})
+    s.settle(**{name: status for name, (_, status) in checks.items()})
+
+    for name in checks:
+        s.get(f"health/checks/{name}")
+        s.put(f"agent/service/deregister/{name}")
+    s.settle()
+
+
+def values(s: Script) -> None:
+    s.get("kv/missing", "kv/missing?recurse", "kv/missing?keys", "kv/missing?raw")
+    for key, value in {"a": "1", "ab": "2", "a/b": "ü", "a/c/d": b"\xff\x00", "a/empty": "", "a/dir/": "", "a/x%20y": "3"}.items():
+        s.put(f"kv/{key}", value)
+    s.put("kv/flagged?flags=42", "4")
+    s.get("kv/a", "kv/a/b", "kv/a/b?raw", "kv/a/c/d", "kv/a/c/d?raw", "kv/a/empty", "kv/a/x%20y", "kv/flagged", "kv/a/c")
+    s.get("kv/a?recurse", "kv/a/?recurse=1", "kv/?recurse", "kv/?keys", "kv/a/?keys&separator=/", "kv/a?keys&separator=/")
+
+    for path in "kv/missing", "kv/a", "kv/a/c?recurse", "kv/a?recurse":
+        s.send("DELETE", path)
+        s.get("kv/?keys")
+
+
+def indexes(s: Script) -> None:
+    def changes(action: str, body: object, *paths: str) -> None:
+        before = {path: s.index(path) for path in paths}
+        assert s.first.send(*action.split(), body).status == 200, action
+        s.settle()
+        for path, index in before.items():
+            s.note(f"{action} raises the index of {path}", s.index(path) > index)
+
+    changes("PUT agent/check/fail/service:web", None, "health/service/web", "health/service/db", "health/state/any")
+    changes("PUT agent/check/pass/service:web", None, "health/service/web?passing", "health/checks/web", "kv/flagged")
+    changes("PUT agent/service/register", {"Name": "brief"}, "catalog/services", "catalog/service/brief", "health/service/web")
+    changes("PUT agent/service/deregister/brief", None, "catalog/services", "health/service/brief", "catalog/service/web")
+    changes("PUT kv/k/1", "one", "kv/k/1", "kv/k?recurse", "kv/flagged", "health/service/web")
+    changes("PUT kv/k/1", "one", "kv/k/1", "kv/k?recurse")
+    changes("PUT kv/k/2", "two", "kv/k/1", "kv/k?recurse", "kv/k?keys")
+    changes("DELETE kv/k/2", None, "kv/k/2", "kv/k?recurse")
+
+
+def blocking(s: Script) -> None:
+    for path in "health/service/web?tag=v1", "catalog/services?stale", "kv/k/1?stale", "kv/missing?stale":
+        index = s.index(path)
+        s.note(f"an expired wait keeps the index of {path}", s.send("GET", f"{path}&index={index}&wait=50ms").index == index)
+    # The request would time out if the agent waited.
+    s.get("health/service/db?index=1&wait=10m", "health/service/db?index=0&wait=10m")
+
+    for path, agent, change, body in [
+        ("health/service/web?passing", s.second, "agent/check/fail/service:web-b", None),
+        ("catalog/service/late?stale", s.second, "agent/service/register", {"Name": "late", "Port": 1}),
+        ("kv/later?stale", s.second, "kv/later", "here"),
+    ]:
+        index = s.index(path)
+        with ThreadPoolExecutor() as pool:
+            query = pool.submit(s.send, "GET", f"{path}&index={index}&wait=10m")
+            agent.put(change, body)
+            s.note(f"{change} ends a query of {path} with a higher index", query.result().index > index)
+
+
+def bad_input(s: Script) -> None:
+    queries = ["index=x", "index=1&wait=x", "index=1&wait=5", "dc=other", "ns=team", "stale&consistent", "passing=maybe"]
+    s.get(*(f"health/service/web?{query}" for query in queries))
+    s.get("health/service/", "catalog/service/", "catalog/node/", "health/state/", "kv/", "no/such/route", "agent/service/register")
+    s.send("POST", "agent/service/register", {"Name": "posted"})
+    s.send("DELETE", "catalog/services")
+
+    for body in ["", "{", "[]", {}, {"Name": 1}, {"Port": 80}]:
+        s.register(body)
+    for fields in [{"Port": "80"}, {"Tags": "a"}, {"Address": "0.0.0.0"}, {"Weights": {"Passing": -1}}, {"Check": {"TTL": "soon"}},
+                   {"Check": {"TTL": "1m", "Status": "fine"}}, {"Check": {"HTTP": f"http://{WEB}"}}]:
+        s.register({"Name": "bad", **fields})
+    s.put("agent/check/register", {"TTL": "1m"})
+    s.put("agent/check/update/service:web", {"Status": "fine"})
+    for path in "check/pass/unknown", "check/deregister/unknown", "service/deregister/unknown", "service/maintenance/unknown?enable=true":
+        s.put(f"agent/{path}")
+    for path in "agent/maintenance", "agent/maintenance?enable=maybe", "agent/service/maintenance/web", "kv/", "kv/bad?flags=x":
+        s.put(path)
+    s.put("kv/bad", "x" * (512 * 1024 + 1))
+    s.get("agent/services", "agent/checks", "kv/?keys")
+
+
+def refused(s: Script) -> None:
+    s.get("session/list", "query", "health/service/web?filter=Service.Port==80")
+    s.put("session/create", {})
+    s.put("txn", [])
+    for query in "cas=0", "acquire=00000000-0000-0000-0000-000000000000", "release=00000000-0000-0000-0000-000000000000":
+        s.put(f"kv/lock?{query}", "mine")
+    s.send("DELETE", "kv/lock?cas=1")
+
+
+def failed_member(s: Script) -> None:
+    index = s.index("health/service/db")
+    s.second.kill()
+    until("the failure", lambda: s.first.get("health/service/db?passing"), [])
+
+    s.note("a failure raises the index", s.index("health/service/db") > index)
+    s.get("health/service/db", "catalog/service/db", "catalog/nodes", "catalog/services", "health/node/n2", "agent/members")
+    s.dig("db.service.consul SRV", "n2.node.consul A")
+
+
+def play(program: str) -> list[tuple[str, Record]]:
+    script = Script(program)
+    for part in [empty_cluster, catalog, dns, statuses_and_maintenance, registration_forms, checks_that_the_agent_runs,
+                 values, indexes, blocking, bad_input, refused, failed_member]:
+        part(script)
+    script.first.kill()
+    return script.records
+
+
+def unequal(consul: Any, ours: Any, path: str = "") -> Iterator[str]:
+    """The places at which two documents differ."""
+    if isinstance(consul, dict) and isinstance(ours, dict):
+        for key in consul | ours:
+            yield from unequal(consul.get(key, "(absent)"), ours.get(key, "(absent)"), f"{path}.{key}")
+    elif isinstance(consul, list) and isinstance(ours, list) and len(consul) == len(ours):
+        for position, pair in enumerate(zip(consul, ours)):
+            yield from unequal(*pair, f"{path}[{position}]")
+    elif json.dumps(consul) != json.dumps(ours):
+        yield f"{path}: Consul {json.dumps(consul)[:300]}, Serfdom {json.dumps(ours)[:300]}"
+
+
+def compare(reference: list[tuple[str, Record]], subject: list[tuple[str, Record]]) -> None:
+    faults = []
+    unused = {each.reason for each in DIFFERENCES}
+    for (request, consul), (_, ours) in zip(reference, subject, strict=True):
+        for each in DIFFERENCES:
+            before = set(unequal(consul, ours))
+            each.erase(request, consul, ours)
+            if before - set(unequal(consul, ours)):
+                unused.discard(each.reason)
+        faults += [f"{request}\n    {place}" for place in unequal(consul, ours)]
+
+    assert not faults, "the answers differ:\n" + "\n".join(faults)
+    assert not unused, f"these differences do not occur; remove them: {unused}"
+    print(f"ok: {len(reference)} answers are equal, apart from these differences:", *(each.reason for each in DIFFERENCES), sep="\n- ")
+
+
+def test(serf: str) -> None:
+    WebServer(1)
+    compare(play(shutil.which("consul")), play(serf))
+
+
+if __name__ == "__main__":
+    sys.exit(isolate(test, "PROGRAM", ["dig", "ip"], ["consul"]))

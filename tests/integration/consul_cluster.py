@@ -1,0 +1,145 @@
+"""What the tests of Consul's API share: agents of either program at the same addresses, and web servers to check."""
+
+import http.client
+import http.server
+import json
+import subprocess
+import threading
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from harness import TIMEOUT, run, start, until, write
+
+GOSSIP_PORT = 8301
+WEB_PORT = 8080
+
+
+@dataclass
+class Answer:
+    status: int
+    headers: http.client.HTTPMessage
+    text: str
+
+    @property
+    def index(self) -> int:
+        return int(self.headers["X-Consul-Index"])
+
+
+class Agent:
+    """The node nNUMBER. It gossips at 10.0.0.NUMBER, and serves HTTP and DNS at 127.0.0.NUMBER.
+
+    The program is Consul if its file has that name. The first node is then the only server.
+    """
+
+    def __init__(self, program: str, number: int) -> None:
+        self.program = program
+        self.is_consul = Path(program).name == "consul"
+        self.number = number
+        self.name = f"n{number}"
+        self.ip = f"10.0.0.{number}"
+        self.host = f"127.0.0.{number}"
+        self.address = f"{self.host}:8500"
+        self.label = f"{'consul' if self.is_consul else 'serf'}-{self.name}"
+        run(f"ip address replace {self.ip}/32 dev lo")
+
+        join = {"retry_join": [f"10.0.0.1:{GOSSIP_PORT}"], "retry_interval": "1s"} if number > 1 else {}
+        common = {"node_name": self.name, "data_dir": str(Path(self.label).absolute()), **join}
+        write(f"{self.label}.json", json.dumps(common | (self.consul_settings() if self.is_consul else self.serf_settings())))
+
+    def consul_settings(self) -> dict[str, object]:
+        server = {"server": True, "bootstrap": True, "performance": {"raft_multiplier": 1}} if self.number == 1 else {}
+        return server | {
+            "bind_addr": self.ip,
+            "client_addr": self.host,
+            "node_meta": {"rack": f"r{self.number}"},
+            "disable_update_check": True,
+            # By default, the output of a check reaches the catalog up to five minutes after its status.
+            "check_update_interval": "0s",
+            "limits": {"http_max_conns_per_client": 20_000},
+        }
+
+    def serf_settings(self) -> dict[str, object]:
+        return {
+            "bind": f"{self.ip}:{GOSSIP_PORT}",
+            "rpc_addr": f"{self.host}:7373",
+            "dns_addr": f"{self.host}:8600",
+            "consul_addr": self.address,
+            "tags": {"rack": f"r{self.number}"},
+        }
+
+    def start(self) -> None:
+        self.process: subprocess.Popen[bytes] = start(self.label, f"{self.program} agent -config-file={self.label}.json")
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def send(self, method: str, path: str, body: object = None, timeout: float = TIMEOUT) -> Answer:
+        """Sends a request for a path below /v1/. A body that is not text or bytes goes as JSON."""
+        if body is not None and not isinstance(body, bytes):
+            body = (body if isinstance(body, str) else json.dumps(body)).encode()
+
+        connection = http.client.HTTPConnection(self.address, timeout=timeout)
+        try:
+            connection.request(method, f"/v1/{path}", body)
+            response = connection.getresponse()
+            return Answer(response.status, response.headers, response.read().decode(errors="backslashreplace"))
+        finally:
+            connection.close()
+
+    def get(self, path: str) -> Any:
+        """The document at a path. An error status raises an OSError, which `until` retries."""
+        answer = self.send("GET", path)
+        if answer.status != 200:
+            raise OSError(f"GET {path} at {self.label}: {answer.status} {answer.text}")
+        return json.loads(answer.text)
+
+    def put(self, path: str, body: object = None) -> None:
+        answer = self.send("PUT", path, body)
+        assert answer.status == 200, f"PUT {path} at {self.label}: {answer.status} {answer.text}"
+
+
+def start_cluster(program: str, size: int) -> list[Agent]:
+    """Returns when each agent lists all nodes as healthy."""
+    agents = [Agent(program, number) for number in range(1, size + 1)]
+    agents[0].start()
+    until("the first node", lambda: len(agents[0].get("health/state/passing")), 1)
+
+    for agent in agents[1:]:
+        agent.start()
+    for agent in agents:
+        until(f"the nodes of {agent.label}", lambda it=agent: len(it.get("health/state/passing")), size)
+        until(f"the metadata at {agent.label}", lambda it=agent: all("rack" in (node["Meta"] or {}) for node in it.get("catalog/nodes")))
+    return agents
+
+
+class WebServer(http.server.ThreadingHTTPServer):
+    """Responds with the name of its node. /status/N has the status N, and /health has the status in `health`."""
+
+    def __init__(self, number: int) -> None:
+        run(f"ip address replace 10.0.0.{number}/32 dev lo")
+        super().__init__((f"10.0.0.{number}", WEB_PORT), WebHandler)
+        self.node = f"n{number}"
+        self.health = 200
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def handle_error(self, request: object, client_address: object) -> None:
+        """Killed agents reset their connections."""
+
+
+class WebHandler(http.server.BaseHTTPRequestHandler):
+    server: WebServer
+
+    def do_GET(self) -> None:
+        status = self.server.health if self.path == "/health" else 200
+        if self.path.startswith("/status/"):
+            status = int(self.path.removeprefix("/status/"))
+
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(self.server.node)))
+        self.end_headers()
+        self.wfile.write(self.server.node.encode())
+
+    def log_message(self, format: str, *args: object) -> None:
+        """Checks would fill the output of the test."""
