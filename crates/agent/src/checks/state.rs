@@ -52,7 +52,12 @@ impl State {
     }
 
     pub(crate) fn result(&self, name: &str) -> CheckResult {
-        CheckResult { name: name.into(), is_failing: self.is_failing, error: self.error.clone() }
+        CheckResult {
+            name: name.into(),
+            is_failing: self.is_failing,
+            error: self.error.clone(),
+            ..CheckResult::default()
+        }
     }
 }
 

@@ -118,8 +118,11 @@ pub(crate) fn check_size<'a>(
         Service { checks, ..definition.service.clone() }
     };
 
-    let announcement =
-        Announcement { services: definitions.into_iter().map(announced).collect(), node_checks };
+    let announcement = Announcement {
+        services: definitions.into_iter().map(announced).collect(),
+        node_checks,
+        ..Announcement::default()
+    };
     announcement.check_size().map_err(|error| error.to_string())
 }
 

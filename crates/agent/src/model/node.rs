@@ -32,6 +32,8 @@ pub(crate) struct Node {
     pub(crate) services: Box<[Service]>,
     /// The checks of the node, if it announces them.
     announced_checks: Box<[CheckResult]>,
+    /// Why the node is drained. It may be empty, and counts only while the node is drained.
+    pub(crate) drain_reason: Box<str>,
 }
 
 impl Node {
@@ -54,13 +56,14 @@ impl Node {
             outage: None,
             services: Service::of_tags(&tags).into_iter().collect(),
             announced_checks: Box::default(),
+            drain_reason: Box::default(),
             tags,
         }
     }
 
     /// Adds what the member announces. A service replaces the one of the tags if it has the same name.
     pub(crate) fn with_announcement(self, announcement: Announcement) -> Self {
-        let Announcement { mut services, node_checks } = announcement;
+        let Announcement { mut services, node_checks, drain_reason } = announcement;
         if let Some(mut of_tags) = Service::of_tags(&self.tags)
             && !services.iter().any(|service| service.has_name(&of_tags.name))
         {
@@ -69,13 +72,22 @@ impl Node {
             }
             services.push(of_tags);
         }
-        Self { services: services.into(), announced_checks: node_checks.into(), ..self }
+        Self {
+            services: services.into(),
+            announced_checks: node_checks.into(),
+            drain_reason: drain_reason.into(),
+            ..self
+        }
     }
 
     /// The argument of [`Self::with_announcement`].
     pub(crate) fn announcement(&self) -> Announcement {
         let services = self.services.iter().filter(|service| !service.is_from_tags);
-        Announcement { services: services.cloned().collect(), node_checks: self.announced_checks.to_vec() }
+        Announcement {
+            services: services.cloned().collect(),
+            node_checks: self.announced_checks.to_vec(),
+            drain_reason: self.drain_reason.to_string(),
+        }
     }
 
     pub(crate) fn is_alive(&self) -> bool {
@@ -99,7 +111,8 @@ impl Node {
 
     /// The checks of the node. An announced result is newer than the tag `failing`, which changes at most once in 5 s.
     pub(crate) fn checks(&self) -> impl Iterator<Item = CheckResult> {
-        let failing = |name: &str| CheckResult { name: name.into(), is_failing: true, error: String::new() };
+        let failing =
+            |name: &str| CheckResult { name: name.into(), is_failing: true, ..CheckResult::default() };
         self.announced_checks.iter().cloned().chain(self.only_in_tag().map(failing))
     }
 

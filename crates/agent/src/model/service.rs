@@ -2,18 +2,20 @@
 
 pub(crate) mod announcement;
 pub(crate) mod changes;
+pub(crate) mod details;
 pub(crate) mod document;
 pub(crate) mod instance;
 pub(crate) mod selection;
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Not;
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
+use self::details::{CheckDetails, Details};
 use super::names::LABEL_MAX;
 use super::tags::{has_control_character, parse_port};
 use super::text_map::TextMap;
@@ -32,10 +34,11 @@ pub(crate) const WEIGHT_DEFAULT: u16 = 1;
 pub(crate) struct Service {
     /// Unique on its member.
     pub(crate) id: CompactString,
-    /// A DNS label. It matches in any case.
+    /// A DNS label. It matches in any case. That of a service with details may have dots.
     pub(crate) name: CompactString,
+    /// 0 if it has none. Only a service with details can lack it.
     pub(crate) port: u16,
-    /// `None` for the address of the member.
+    /// `None` for the address of the member, or for [`Self::host`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<IpAddr>,
     pub(crate) weight: u16,
@@ -48,20 +51,29 @@ pub(crate) struct Service {
     pub(crate) is_drained: bool,
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
     pub(crate) checks: Box<[CheckResult]>,
+    /// Present if it has Consul's definition, or a reason for its drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) details: Option<Box<Details>>,
     /// Whether it stands for the tags `service` and `port`.
     #[serde(skip)]
     pub(crate) is_from_tags: bool,
 }
 
 /// The state of one check.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct CheckResult {
     pub(crate) name: CompactString,
     #[serde(default, rename = "failing", skip_serializing_if = "Not::not")]
     pub(crate) is_failing: bool,
-    /// The last error of a failing check. It may be empty.
+    /// Whether it warns. The service stays available.
+    #[serde(default, rename = "warning", skip_serializing_if = "Not::not")]
+    pub(crate) is_warning: bool,
+    /// The last error of a check that fails or warns. With details, also the output while it passes. It may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) error: String,
+    /// Present if it has Consul's definition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) details: Option<Box<CheckDetails>>,
 }
 
 /// What is wrong with a service.
@@ -84,6 +96,13 @@ pub(crate) enum InvalidService {
     Weight,
     #[error("'address' is {0}, which no client can reach; set the IP address of the service, or remove it")]
     Address(IpAddr),
+    #[error("'address' is '{}'; set an IP address or a host name, without a port", logged_name(.0.as_bytes()))]
+    Host(String),
+    #[error(
+        "the name '{}' of a tagged address is empty, or it or its address has a line break or control character",
+        logged_name(.0.as_bytes())
+    )]
+    TaggedAddress(String),
     #[error("the tag '{}' is empty, or has a line break or control character", logged_name(.0.as_bytes()))]
     Tag(String),
     #[error(
@@ -106,6 +125,7 @@ impl Service {
             meta: TextMap::default(),
             is_drained: false,
             checks: Box::default(),
+            details: None,
             is_from_tags: false,
         }
     }
@@ -121,13 +141,16 @@ impl Service {
     pub(crate) fn validate(&self) -> Result<(), InvalidService> {
         let is_invalid = |text: &str| text.is_empty() || has_control_character(text);
 
-        if !is_name(&self.name) {
+        let has_details = self.details.is_some();
+        let is_dotted = self.name.len() <= ID_MAX && self.name.split('.').all(is_name);
+
+        if !(is_name(&self.name) || (has_details && is_dotted)) {
             return Err(InvalidService::Name(self.name.to_string()));
         }
         if !is_id(&self.id) {
             return Err(InvalidService::Id(self.id.to_string()));
         }
-        if self.port == 0 {
+        if self.port == 0 && !has_details {
             return Err(InvalidService::Port);
         }
         if self.weight == 0 {
@@ -136,6 +159,7 @@ impl Service {
         if let Some(address) = self.address.filter(IpAddr::is_unspecified) {
             return Err(InvalidService::Address(address));
         }
+        self.details().validate()?;
         if let Some(tag) = self.tags.iter().find(|tag| is_invalid(tag)) {
             return Err(InvalidService::Tag(tag.to_string()));
         }
@@ -162,6 +186,88 @@ impl Service {
     pub(crate) fn is_failing(&self) -> bool {
         self.checks.iter().any(|check| check.is_failing)
     }
+
+    pub(crate) fn is_warning(&self) -> bool {
+        self.checks.iter().any(|check| check.is_warning)
+    }
+
+    pub(crate) fn details(&self) -> &Details {
+        self.details.as_deref().unwrap_or(&details::NONE)
+    }
+
+    pub(crate) fn port(&self) -> Option<u16> {
+        if self.port == 0 { None } else { Some(self.port) }
+    }
+
+    /// The address, if it is a host name.
+    pub(crate) fn host(&self) -> Option<&str> {
+        Some(self.details().host.as_str()).filter(|host| !host.is_empty())
+    }
+
+    /// Its own IP address or host name. Empty if it has the address of its member.
+    pub(crate) fn address_text(&self) -> String {
+        self.address.map_or_else(|| self.details().host.clone(), |ip| ip.to_string())
+    }
+
+    /// The host name or the IP address, on a member with this address.
+    pub(crate) fn address_on(&self, member: IpAddr) -> String {
+        self.host().map_or_else(|| self.address.unwrap_or(member).to_string(), str::to_owned)
+    }
+
+    /// `HOST:PORT` on a member with this address. `None` without a port.
+    pub(crate) fn endpoint_on(&self, member: IpAddr) -> Option<String> {
+        let port = self.port()?;
+        Some(match self.host() {
+            Some(host) => format!("{host}:{port}"),
+            None => SocketAddr::new(self.address.unwrap_or(member), port).to_string(),
+        })
+    }
+
+    /// The weight while a check warns.
+    pub(crate) fn warning_weight(&self) -> u16 {
+        self.details().warning_weight.unwrap_or(WEIGHT_DEFAULT)
+    }
+
+    /// The ID of the check at this position in Consul's API.
+    pub(crate) fn check_id(&self, index: usize) -> String {
+        let check = &self.checks[index];
+        if check.details.is_some() {
+            check.name.to_string()
+        } else {
+            default_check_id(&self.id, index, self.checks.len())
+        }
+    }
+}
+
+impl CheckResult {
+    /// The name for people.
+    pub(crate) fn title(&self) -> &str {
+        self.details.as_ref().map_or(&self.name, |details| &details.title)
+    }
+
+    pub(crate) fn notes(&self) -> &str {
+        self.details.as_ref().map_or("", |details| &details.notes)
+    }
+
+    /// Empty for a check without details.
+    pub(crate) fn kind(&self) -> &str {
+        self.details.as_ref().map_or("", |details| &details.kind)
+    }
+
+    pub(crate) fn consul_status(&self) -> &'static str {
+        if self.is_failing {
+            "critical"
+        } else if self.is_warning {
+            "warning"
+        } else {
+            "passing"
+        }
+    }
+}
+
+/// The ID that Consul's clients compute for the check at `index` of the `count` checks of a service.
+pub(crate) fn default_check_id(service: &str, index: usize, count: usize) -> String {
+    if count == 1 { format!("service:{service}") } else { format!("service:{service}:{}", index + 1) }
 }
 
 /// A leading `_` would make the name the label of a protocol.

@@ -51,7 +51,7 @@ pub(crate) fn catalog_with_outages(lines: &[impl AsRef<str>], unreachable: &[&st
 pub(crate) fn node(line: &str) -> Node {
     let mut parts = line.split(" | ");
     let node = Node::of(&member(parts.next().expect("a member"))).expect("an address");
-    node.with_announcement(Announcement { services: parts.map(service).collect(), node_checks: Vec::new() })
+    node.with_announcement(Announcement { services: parts.map(service).collect(), ..Announcement::default() })
 }
 
 /// Creates a service from `NAME PORT`, and any of `failing`, `drained`, `id=`, `address=`, `weight=`, `tag=` and
@@ -64,8 +64,13 @@ pub(crate) fn service(line: &str) -> Service {
     for word in &words[2..] {
         match word.split_once('=').unwrap_or((word, "")) {
             ("failing", _) => {
-                service.checks =
-                    [CheckResult { name: "http".into(), is_failing: true, error: "refused".into() }].into();
+                service.checks = [CheckResult {
+                    name: "http".into(),
+                    is_failing: true,
+                    error: "refused".into(),
+                    ..CheckResult::default()
+                }]
+                .into();
             }
             ("drained", _) => service.is_drained = true,
             ("id", id) => service.id = id.into(),

@@ -86,14 +86,14 @@ impl Object for Member {
 impl Object for Instance {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let service = &self.service;
-        let ip = service.address.unwrap_or(self.member.entry.ip);
+        let ip = self.member.entry.ip;
         Some(match key.as_str()? {
             "name" => service.lower_name().into(),
             "id" => service.id.as_str().into(),
             "node" => Value::from_dyn_object(self.member.clone()),
-            "addr" => ip.to_string().into(),
-            "port" => service.port.into(),
-            "endpoint" => SocketAddr::new(ip, service.port).to_string().into(),
+            "addr" => service.address_on(ip).into(),
+            "port" => service.port().into(),
+            "endpoint" => service.endpoint_on(ip).unwrap_or_else(|| service.address_on(ip)).into(),
             "weight" => service.weight.into(),
             "tags" => service.tags.iter().map(|tag| tag.as_str()).collect(),
             "meta" => Value::from_pairs(service.meta.iter()),

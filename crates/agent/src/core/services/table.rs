@@ -59,7 +59,7 @@ impl Table {
 
     pub(super) fn announcement(&self) -> Announcement {
         let services = self.entries.values().map(Entry::announced).collect();
-        Announcement { services, node_checks: self.node_checks.clone() }
+        Announcement { services, node_checks: self.node_checks.clone(), drain_reason: String::new() }
     }
 
     /// What must survive a restart.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serfdom::MemberState;
 use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 
+use super::details::Details;
 use super::{CheckResult, Service};
 use crate::support::text::{logged_name, printable};
 
@@ -13,6 +14,8 @@ use crate::support::text::{logged_name, printable};
 const SERVICE_PREFIX: &str = "serfdom:service:";
 /// The key of the checks of the node.
 const CHECKS_KEY: &str = "serfdom:checks";
+/// The key of the reason why the node is drained.
+const DRAIN_KEY: &str = "serfdom:drain";
 /// Maximum length of the error of a check in bytes. With it, most services still fit into one datagram.
 pub(crate) const ERROR_MAX: usize = 256;
 
@@ -25,6 +28,8 @@ pub(crate) struct Announcement {
     /// Sorted by ID.
     pub(crate) services: Vec<Service>,
     pub(crate) node_checks: Vec<CheckResult>,
+    /// Why the node is drained. It may be empty.
+    pub(crate) drain_reason: String,
 }
 
 /// The services of a node do not fit into its member state.
@@ -55,6 +60,11 @@ impl Announcement {
                     Ok(checks) => announcement.node_checks = checks,
                     Err(_) => problems.push("the results of its checks are malformed".to_owned()),
                 }
+            } else if key == DRAIN_KEY {
+                match serde_json::from_slice(value) {
+                    Ok(reason) => announcement.drain_reason = reason,
+                    Err(_) => problems.push("the reason of its drain is malformed".to_owned()),
+                }
             }
         }
         (announcement, problems)
@@ -74,13 +84,16 @@ impl Announcement {
         if bytes > MEMBER_STATE_BYTES_MAX { Err(TooLarge(bytes)) } else { Ok(()) }
     }
 
-    /// The records of the member state. Errors are shortened, and left out if the state has no room for them.
+    /// The records of the member state. Errors are shortened. They and reasons are left out if it has no room.
     pub(crate) fn encode(&self) -> Records {
         let mut fitting = self.without_errors();
+        if size(&fitting.records()) > MEMBER_STATE_BYTES_MAX {
+            fitting.remove_reasons();
+        }
         let mut room = MEMBER_STATE_BYTES_MAX.saturating_sub(size(&fitting.records()));
 
         for (check, original) in fitting.checks_mut().zip(self.checks()) {
-            if !original.is_failing {
+            if !original.is_failing && !original.is_warning && original.details.is_none() {
                 continue;
             }
             let error = &original.error[..original.error.floor_char_boundary(ERROR_MAX)];
@@ -103,6 +116,17 @@ impl Announcement {
         copy
     }
 
+    fn remove_reasons(&mut self) {
+        self.drain_reason.clear();
+        for service in &mut self.services {
+            let Some(details) = &mut service.details else { continue };
+            details.drain_reason.clear();
+            if **details == Details::default() {
+                service.details = None;
+            }
+        }
+    }
+
     /// A node without services announces its checks only while one fails, so it has no state at rest.
     fn records(&self) -> Records {
         let record = |service: &Service| (format!("{SERVICE_PREFIX}{}", service.id), json(service));
@@ -111,6 +135,9 @@ impl Announcement {
         let is_failing = self.node_checks.iter().any(|check| check.is_failing);
         if !self.node_checks.is_empty() && (is_failing || !records.is_empty()) {
             records.insert(CHECKS_KEY.to_owned(), json(&self.node_checks));
+        }
+        if !self.drain_reason.is_empty() {
+            records.insert(DRAIN_KEY.to_owned(), json(&self.drain_reason));
         }
         records
     }
@@ -126,7 +153,7 @@ impl Announcement {
 
 /// Whether a key of the member state is one of [`Announcement::encode`]. A program that embeds the agent may set others.
 pub(crate) fn is_record(key: &str) -> bool {
-    key.starts_with(SERVICE_PREFIX) || key == CHECKS_KEY
+    key.starts_with(SERVICE_PREFIX) || key == CHECKS_KEY || key == DRAIN_KEY
 }
 
 fn decode_service(id: &str, record: &[u8]) -> Result<Service, String> {

@@ -1,7 +1,6 @@
 //! Services as JSON, for the command line and the HTTP API.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -35,11 +34,10 @@ pub struct InstanceDocument {
     pub id: String,
     /// The name of the member.
     pub node: String,
-    /// The IP address: that of the service, or else that of the member.
-    #[schema(value_type = String)]
-    pub addr: IpAddr,
-    /// The port.
-    pub port: u16,
+    /// The IP address or host name of the service, or else the IP address of the member.
+    pub addr: String,
+    /// The port. A service with Consul's definition may have none.
+    pub port: Option<u16>,
     /// Its share of the traffic, relative to the other instances.
     pub weight: u16,
     /// The tags of the service.
@@ -63,9 +61,9 @@ pub struct CheckDocument {
     pub name: String,
     /// `node` or `service`.
     pub scope: String,
-    /// `passing` or `failing`.
+    /// `passing`, `warning` or `failing`.
     pub status: String,
-    /// The last error of a failing check, if its member has announced one.
+    /// The last error of a check that fails or warns, if its member has announced one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -102,8 +100,8 @@ impl InstanceDocument {
             name: service.name.to_string(),
             id: service.id.to_string(),
             node: node.name.clone(),
-            addr: instance.ip(),
-            port: service.port,
+            addr: instance.address(),
+            port: service.port(),
             weight: service.weight,
             tags: service.tags.iter().map(ToString::to_string).collect(),
             meta: service.meta.to_map(),
@@ -115,9 +113,15 @@ impl InstanceDocument {
 }
 
 impl CheckDocument {
-    fn of(CheckResult { name, is_failing, error }: CheckResult, scope: &str) -> Self {
-        let status = if is_failing { "failing" } else { "passing" };
-        let error = if error.is_empty() { None } else { Some(error) };
+    fn of(CheckResult { name, is_failing, is_warning, error, .. }: CheckResult, scope: &str) -> Self {
+        let status = if is_failing {
+            "failing"
+        } else if is_warning {
+            "warning"
+        } else {
+            "passing"
+        };
+        let error = if error.is_empty() || !(is_failing || is_warning) { None } else { Some(error) };
         Self { name: name.into(), scope: scope.to_owned(), status: status.to_owned(), error }
     }
 }

@@ -1,7 +1,7 @@
 //! An instance: a service together with its member. Both decide whether it receives traffic.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use serfdom::Status;
 
@@ -55,12 +55,19 @@ impl<'a> Instance<'a> {
         services.iter().map(move |service| Self { node, service, is_withdrawn: false })
     }
 
+    /// It is that of the member if the service has a host name.
     pub(crate) fn ip(&self) -> IpAddr {
         self.service.address.unwrap_or(self.node.ip)
     }
 
-    pub(crate) fn endpoint(&self) -> SocketAddr {
-        SocketAddr::new(self.ip(), self.service.port)
+    /// The host name, or else the IP address.
+    pub(crate) fn address(&self) -> String {
+        self.service.address_on(self.node.ip)
+    }
+
+    /// `HOST:PORT`, or `None` for a service without a port.
+    pub(crate) fn endpoint(&self) -> Option<String> {
+        self.service.endpoint_on(self.node.ip)
     }
 
     pub(crate) fn status(&self) -> InstanceStatus {

@@ -22,7 +22,12 @@ fn state(records: &Records) -> MemberState {
 }
 
 fn check(name: &str, error: &str) -> CheckResult {
-    CheckResult { name: name.into(), is_failing: !error.is_empty(), error: error.into() }
+    CheckResult {
+        name: name.into(),
+        is_failing: !error.is_empty(),
+        error: error.into(),
+        ..CheckResult::default()
+    }
 }
 
 fn statuses(node: &Node) -> Vec<&'static str> {
@@ -56,6 +61,7 @@ fn invalid_fields_are_named() {
 #[test]
 fn format_of_the_records_does_not_change() {
     let announcement = Announcement {
+        drain_reason: String::new(),
         services: vec![service("web 80 id=w address=10.0.0.9 weight=2 tag=v2 team=shop drained failing")],
         node_checks: vec![check("disk", "")],
     };
@@ -90,7 +96,7 @@ fn invalid_records_of_a_peer_are_left_out_and_unknown_fields_are_ignored() {
 
 #[test]
 fn node_without_services_announces_its_checks_only_while_one_fails() {
-    let of = |error| Announcement { services: Vec::new(), node_checks: vec![check("disk", error)] };
+    let of = |error| Announcement { node_checks: vec![check("disk", error)], ..Announcement::default() };
 
     assert!(of("").encode().is_empty());
     assert_eq!(Announcement::decode(&state(&of("full").encode())).0, of("full"));
@@ -100,7 +106,7 @@ fn node_without_services_announces_its_checks_only_while_one_fails() {
 fn services_that_fit_also_fit_when_all_fail_with_long_errors() {
     let of = |count: usize, error: &str| {
         let service = |n| Service { checks: [check("http", error)].into(), ..service(&format!("s{n} 80")) };
-        Announcement { services: (0..count).map(service).collect(), node_checks: Vec::new() }
+        Announcement { services: (0..count).map(service).collect(), ..Announcement::default() }
     };
     let count = (400..).step_by(10).take_while(|count| of(*count, "").check_size().is_ok()).last();
     let count = count.expect("400 services fit");
@@ -140,8 +146,11 @@ fn node_affects_all_its_services_and_a_service_only_itself() {
 #[test]
 fn announced_result_of_a_node_check_overrides_the_slower_tag() {
     let with = |tag: &str, error| {
-        let announcement =
-            Announcement { services: vec![service("web 80")], node_checks: vec![check("disk", error)] };
+        let announcement = Announcement {
+            services: vec![service("web 80")],
+            node_checks: vec![check("disk", error)],
+            ..Announcement::default()
+        };
         node(&format!("a 10.0.0.1 alive failing={tag}")).with_announcement(announcement)
     };
 

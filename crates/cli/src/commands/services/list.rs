@@ -1,7 +1,5 @@
 //! The tables of services and of their instances.
 
-use std::net::SocketAddr;
-
 use serfdom_agent::catalog::DRAINED_TAG;
 use serfdom_agent::remote::services;
 use serfdom_agent::services::{InstanceDocument, ServiceDocument};
@@ -93,7 +91,12 @@ fn instance_row(instance: &InstanceDocument, drained_members: &BTreeSet<String>)
 }
 
 pub(super) fn endpoint(instance: &InstanceDocument) -> String {
-    SocketAddr::new(instance.addr, instance.port).to_string()
+    let address = &instance.addr;
+    match instance.port {
+        Some(port) if address.contains(':') => format!("[{address}]:{port}"),
+        Some(port) => format!("{address}:{port}"),
+        None => address.clone(),
+    }
 }
 
 pub(super) fn status_style(instance: &InstanceDocument) -> Style {

@@ -94,13 +94,13 @@ fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: 
     let selected = catalog.instances(|node, service| selection.matches(service) && members.selects(node));
     let listed = selected.iter().filter(|instance| all || instance.is_available());
 
-    let group = |instance: &Instance<'_>| TargetGroup {
-        targets: vec![instance.endpoint().to_string()],
-        labels: instance_labels(instance),
+    // A service without a port is no target.
+    let group = |instance: &Instance<'_>| {
+        Some(TargetGroup { targets: vec![instance.endpoint()?], labels: instance_labels(instance) })
     };
 
     let mut json = serde_json::Serializer::new(Vec::new());
-    json.collect_seq(listed.map(group)).expect("maps have string keys, and the output is in memory");
+    json.collect_seq(listed.filter_map(group)).expect("maps have string keys, and the output is in memory");
     ([(CONTENT_TYPE, "application/json")], json.into_inner()).into_response()
 }
 
@@ -128,7 +128,7 @@ fn instance_labels(instance: &Instance<'_>) -> BTreeMap<String, String> {
     }
     labels.insert("__meta_serf_service".into(), service.lower_name());
     labels.insert("__meta_serf_service_id".into(), service.id.to_string());
-    labels.insert("__meta_serf_service_address".into(), instance.ip().to_string());
+    labels.insert("__meta_serf_service_address".into(), instance.address());
     labels.insert("__meta_serf_service_port".into(), service.port.to_string());
     labels.insert("__meta_serf_service_weight".into(), service.weight.to_string());
     labels.insert("__meta_serf_service_status".into(), instance.status().as_str().to_owned());

@@ -144,7 +144,8 @@ fn document(services: &Services<'_>, roles: &Roles<'_>) -> Document {
     // A service without available servers stays, so that Traefik responds with 503 instead of 404.
     let service = |name: &str| {
         let instances = services.get(&name.to_ascii_lowercase()).into_iter().flatten();
-        let mut servers: Vec<_> = instances.filter(|it| it.is_available()).map(instance_server).collect();
+        let mut servers: Vec<_> =
+            instances.filter(|it| it.is_available()).filter_map(instance_server).collect();
         servers.extend(member_servers(roles.get(name).map_or(&[], Vec::as_slice)));
         HttpService { load_balancer: LoadBalancer { servers } }
     };
@@ -152,9 +153,10 @@ fn document(services: &Services<'_>, roles: &Roles<'_>) -> Document {
     Document { http: Some(Http { services }) }
 }
 
-fn instance_server(instance: &Instance<'_>) -> Server {
+/// `None` for a service without a port.
+fn instance_server(instance: &Instance<'_>) -> Option<Server> {
     let weight = Some(instance.service.weight).filter(|weight| *weight != WEIGHT_DEFAULT);
-    Server { url: format!("http://{}", instance.endpoint()), weight }
+    Some(Server { url: format!("http://{}", instance.endpoint()?), weight })
 }
 
 fn member_servers(targets: &[Target<'_>]) -> Vec<Server> {

@@ -1,0 +1,91 @@
+//! The fields that most services and checks lack. Consul's clients register them, and expect them back.
+
+use std::collections::BTreeMap;
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+use super::InvalidService;
+use crate::model::names::LABEL_MAX;
+use crate::model::tags::has_control_character;
+
+/// Maximum length of a host name in bytes, as in DNS.
+const HOST_MAX: usize = 253;
+
+/// What a service has if it has no details.
+pub(super) static NONE: Details = Details {
+    host: String::new(),
+    warning_weight: None,
+    tagged_addresses: BTreeMap::new(),
+    enable_tag_override: false,
+    drain_reason: String::new(),
+};
+
+/// The rare fields of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Details {
+    /// The address of the service if it is a host name, or else empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) host: String,
+    /// The weight while a check warns. It may be 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warning_weight: Option<u16>,
+    /// Further addresses, by a name such as `wan`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) tagged_addresses: BTreeMap<String, TaggedAddress>,
+    /// It has no effect, because only its own agent can change a service.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) enable_tag_override: bool,
+    /// Why the service is drained. It may be empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) drain_reason: String,
+}
+
+/// A further address of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct TaggedAddress {
+    pub(crate) address: String,
+    pub(crate) port: u16,
+}
+
+/// The rare fields of a check. The name of a check that has them is its ID in Consul's API.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct CheckDetails {
+    /// The name for people, which need not be unique.
+    pub(crate) title: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) notes: String,
+    /// `http`, `tcp`, `ttl` or `script`.
+    pub(crate) kind: String,
+}
+
+impl Details {
+    pub(super) fn validate(&self) -> Result<(), InvalidService> {
+        if !self.host.is_empty() && !is_host(&self.host) {
+            return Err(InvalidService::Host(self.host.clone()));
+        }
+
+        for (name, TaggedAddress { address, .. }) in &self.tagged_addresses {
+            if name.is_empty() || has_control_character(name) || has_control_character(address) {
+                return Err(InvalidService::TaggedAddress(name.clone()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A host name is safe in DNS, in URLs and in configuration files. Names of containers may have `_`.
+fn is_host(text: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=LABEL_MAX).contains(&label.len())
+            && !label.starts_with('-')
+            && label.chars().all(|character| character.is_ascii_alphanumeric() || "-_".contains(character))
+    };
+    let name = text.strip_suffix('.').unwrap_or(text);
+
+    // Digits and dots alone are a mistyped IP address.
+    let is_number = name.chars().all(|character| character.is_ascii_digit() || character == '.');
+    name.len() <= HOST_MAX && name.split('.').all(is_label) && !is_number
+}
