@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
+use futures_util::future::{OptionFuture, join_all};
 use serfdom::{JoinFailure, Joined, NodeState, Serf};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -97,6 +97,7 @@ impl Drop for ShutdownOnDrop {
 struct Servers {
     rpc: RpcServer,
     http: Option<HttpServer>,
+    consul: Option<HttpServer>,
     dns: Option<DnsServer>,
 }
 
@@ -177,6 +178,11 @@ impl Agent {
     /// The address of the HTTP API, with the actual port. `None` if it is disabled.
     pub fn http_addr(&self) -> Option<SocketAddr> {
         self.config.http_addr
+    }
+
+    /// The address of Consul's API, with the actual port. `None` if it is disabled.
+    pub fn consul_addr(&self) -> Option<SocketAddr> {
+        self.config.consul_addr
     }
 
     /// The address of the DNS server, with the actual port. `None` if it is disabled.
@@ -336,9 +342,9 @@ impl Agent {
         }
         self.node.serf.shutdown().await;
 
-        let Servers { rpc, http, dns } = self.servers;
+        let Servers { rpc, http, consul, dns } = self.servers;
         let Tasks { templates, handlers, collectors, discovery, .. } = self.tasks;
-        OptionFuture::from(http.as_ref().map(HttpServer::finish)).await;
+        join_all(http.iter().chain(&consul).map(HttpServer::finish)).await;
 
         let scripts = async {
             handlers.finish().await;
@@ -354,7 +360,7 @@ impl Agent {
         // These are last, because event handlers may still use them.
         discovery.close().await;
         OptionFuture::from(dns.map(DnsServer::close)).await;
-        OptionFuture::from(http.map(HttpServer::close)).await;
+        join_all(http.into_iter().chain(consul).map(HttpServer::close)).await;
         rpc.close().await;
         log::info!(target: "agent", "shutdown complete");
     }

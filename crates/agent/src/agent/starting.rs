@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use super::error::StartError;
 use super::transport::BoundTransport;
 use super::{Agent, Servers, ShutdownOnDrop, Tasks, first_results};
+use crate::api::consul;
 use crate::api::dns::{self, DnsServer};
 use crate::api::http::{self, HttpServer};
 use crate::api::rpc::listener::BoundListener;
@@ -50,6 +51,7 @@ pub(crate) struct Starting {
     bound: Bound,
     gossip: BoundTransport,
     http: Option<http::BoundListener>,
+    consul: Option<http::BoundListener>,
     dns: Option<dns::BoundSockets>,
     log: Option<Log>,
     tags: Arc<TagStore>,
@@ -88,6 +90,10 @@ impl Starting {
             let listener = http.insert(http::BoundListener::bind(*address).await?);
             *address = listener.address();
         }
+        let mut consul = None;
+        if let Some(address) = &mut config.consul_addr {
+            *address = consul.insert(consul::bind(*address).await?).address();
+        }
         let mut dns = None;
         if let Some(address) = &mut config.dns_addr {
             let sockets = dns.insert(dns::BoundSockets::bind(*address, &config.settings.dns_domain).await?);
@@ -104,7 +110,20 @@ impl Starting {
         let checks = Checks::start(observers, config.checks.clone());
 
         let bound = Bound { config, gossip: gossip.address(), rpc };
-        Ok(Self { bound, gossip, http, dns, log, tags, services, telemetry, collectors, history, checks })
+        Ok(Self {
+            bound,
+            gossip,
+            http,
+            consul,
+            dns,
+            log,
+            tags,
+            services,
+            telemetry,
+            collectors,
+            history,
+            checks,
+        })
     }
 
     pub(crate) fn bound(&self) -> &Bound {
@@ -142,6 +161,7 @@ impl Starting {
             bound,
             gossip,
             http,
+            consul,
             dns,
             log,
             tags,
@@ -188,10 +208,14 @@ impl Starting {
                 return Err(error);
             }
         };
+        let token = &config.settings.rpc_auth;
+        let datacenter = &config.private.consul_datacenter;
+        let dns_datacenter = config.consul_addr.map(|_| datacenter.clone());
         let servers = Servers {
             rpc,
-            http: http.map(|listener| HttpServer::start(core.clone(), listener, &config.settings.rpc_auth)),
-            dns: dns.map(|sockets| DnsServer::start(core.clone(), sockets)),
+            http: http.map(|listener| HttpServer::start(core.clone(), listener, token)),
+            consul: consul.map(|listener| consul::start(core.clone(), listener, token, datacenter)),
+            dns: dns.map(|sockets| DnsServer::start(core.clone(), sockets, dns_datacenter)),
         };
 
         let handlers =

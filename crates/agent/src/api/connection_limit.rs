@@ -5,7 +5,7 @@
 //!
 //! - Connections that have not authenticated have an eighth of the slots. Beyond it, the oldest of them is closed.
 //! - At the limit of connections, the one that has been idle longest is closed. If none is idle, the one that has
-//!   been active longest is closed.
+//!   been active longest is closed. Connections that wait for a change come last.
 //! - At the limit of streams or queries, the connection that holds the most of them is closed.
 
 use std::cmp::Reverse;
@@ -19,6 +19,9 @@ use crate::support::platform::open_files;
 /// Connections that have not authenticated have one slot in this many, so they cannot displace the others. Each
 /// client needs such a slot until it has sent its token.
 const UNAUTHENTICATED_SHARE: usize = 8;
+
+/// The open files that a large listener leaves to gossip, checks, scripts and the other listeners.
+const RESERVED_FILES: usize = 4096;
 
 /// The limit for all connections of one listener. Clones share the limit.
 #[derive(Clone, Debug)]
@@ -40,6 +43,8 @@ pub(super) struct Limits {
 pub(super) enum Resource {
     EventStream,
     Query,
+    /// A request that waits for a change. Its server limits these.
+    Wait,
     Nothing,
 }
 
@@ -73,6 +78,7 @@ struct Connection {
 struct Held {
     streams: usize,
     queries: usize,
+    waits: usize,
     others: usize,
 }
 
@@ -89,6 +95,7 @@ impl Held {
         match resource {
             Resource::EventStream => &mut self.streams,
             Resource::Query => &mut self.queries,
+            Resource::Wait => &mut self.waits,
             Resource::Nothing => &mut self.others,
         }
     }
@@ -122,6 +129,17 @@ impl ConnectionLimit {
     pub(super) fn new(mut max: Limits) -> Self {
         max.connections = max.connections.min(open_files::limit() / 4);
         Self { table: Arc::default(), max }
+    }
+
+    /// Like [`Self::new`], for thousands of connections. It may also have all open files beyond [`RESERVED_FILES`].
+    pub(super) fn large(mut max: Limits) -> Self {
+        let files = open_files::limit();
+        max.connections = max.connections.min(files.saturating_sub(RESERVED_FILES).max(files / 4));
+        Self { table: Arc::default(), max }
+    }
+
+    pub(super) fn connections_max(&self) -> usize {
+        self.max.connections
     }
 
     /// Admits a connection, and closes another one at the limit. `is_authenticated` is true if the listener
@@ -170,9 +188,9 @@ impl Table {
             unauthenticated.next()
         } else {
             // Idle connections come first, and then the one whose state is oldest.
-            self.connections
-                .iter()
-                .min_by_key(|(_, connection)| (connection.held.is_active(), connection.since))
+            self.connections.iter().min_by_key(|(_, connection)| {
+                (connection.held.waits > 0, connection.held.is_active(), connection.since)
+            })
         };
         replaced.map(|(number, _)| *number)
     }
@@ -191,6 +209,11 @@ impl Slot {
         self.start(Resource::Nothing)
     }
 
+    /// Starts to wait for a change. At the limit, all connections that do not wait are closed first.
+    pub(super) fn begin_wait(self: &Arc<Self>) -> ActiveRequest {
+        self.start(Resource::Wait)
+    }
+
     /// Starts a request that holds a resource. At the limit, closes the connection that holds the most.
     /// Fails if that is this connection.
     pub(super) fn hold(self: &Arc<Self>, resource: Resource) -> Result<ActiveRequest, LimitReached> {
@@ -201,7 +224,7 @@ impl Slot {
             Resource::Query => {
                 LimitReached { limit: self.limit.max.queries, subject: "queries are under way" }
             }
-            Resource::Nothing => return Ok(self.begin()),
+            Resource::Wait | Resource::Nothing => return Ok(self.start(resource)),
         };
 
         let held = |connection: &Connection| connection.held.get(resource);
@@ -295,6 +318,15 @@ pub(super) mod tests {
         let _active: Vec<_> = [1, 0].into_iter().map(|n: usize| all[n].slot.begin()).collect();
         all.push(limit.admit(true));
         assert_eq!(closed(&mut all), [(1, connections(2))], "the longest active one");
+    }
+
+    #[test]
+    fn waiting_connection_outlasts_an_active_one() {
+        let limit = limit(2, 9);
+        let mut all: Vec<Admission> = (0..2).map(|_| limit.admit(true)).collect();
+        let _requests = [all[0].slot.begin_wait(), all[1].slot.begin()];
+        all.push(limit.admit(true));
+        assert_eq!(closed(&mut all), [(1, connections(2))]);
     }
 
     #[test]

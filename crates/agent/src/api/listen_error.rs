@@ -4,12 +4,12 @@ use std::io;
 
 use crate::support::text::os_error;
 
-/// The agent cannot listen at `rpc_addr`, `http_addr` or `dns_addr`. The text has the remedy on a second line.
+/// The agent cannot listen at `rpc_addr`, `http_addr`, `consul_addr` or `dns_addr`. The second line has the remedy.
 #[derive(Debug, thiserror::Error)]
 #[error("Error starting {server} listener: listen {address}: bind: {}\n    ({remedy})", os_error(.source))]
 #[non_exhaustive]
 pub struct ListenError {
-    /// `RPC`, `HTTP` or `DNS`.
+    /// `RPC`, `HTTP`, `Consul` or `DNS`.
     pub server: &'static str,
     /// The error of the system.
     pub source: io::Error,

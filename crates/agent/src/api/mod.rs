@@ -1,7 +1,8 @@
-//! The servers for clients: RPC, HTTP and DNS. Each decodes requests, calls [`crate::core::Core`], and encodes the
+//! The servers for clients: RPC, HTTP, Consul's API and DNS. Each decodes requests, calls [`crate::core::Core`], and encodes the
 //! results. [`server`] accepts their connections.
 
 mod connection_limit;
+pub(crate) mod consul;
 pub(crate) mod dns;
 pub(crate) mod http;
 pub(crate) mod listen_error;

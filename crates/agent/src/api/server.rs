@@ -54,6 +54,11 @@ pub(super) trait Protocol: Send + Sync + 'static {
     /// The level of the log line about a failed accept.
     const ACCEPT_ERROR_LEVEL: log::Level = log::Level::Warn;
 
+    /// The limit that admits the connections.
+    fn connection_limit(&self) -> ConnectionLimit {
+        ConnectionLimit::new(Self::LIMITS)
+    }
+
     /// Whether a new connection counts as unauthenticated until [`Slot::authenticate`].
     fn requires_token(&self) -> bool;
 
@@ -113,7 +118,7 @@ impl Server {
 }
 
 async fn accept_clients<P: Protocol>(protocol: Arc<P>, listener: P::Listener, connections: &mut JoinSet<()>) {
-    let limit = ConnectionLimit::new(P::LIMITS);
+    let limit = protocol.connection_limit();
     let limit_log = LogLimiter::new(P::LOG_TARGET, log::Level::Warn);
     let error_log = LogLimiter::new(P::LOG_TARGET, P::ACCEPT_ERROR_LEVEL);
 

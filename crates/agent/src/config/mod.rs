@@ -88,12 +88,13 @@ pub struct Config {
     pub http_addr: Option<SocketAddr>,
     /// The address of the DNS server. `None`: the server is disabled.
     pub dns_addr: Option<SocketAddr>,
+    /// The address of Consul's API. `None`: the API is disabled.
+    pub(crate) consul_addr: Option<SocketAddr>,
     pub(crate) checks: Vec<Check>,
     pub(crate) services: Vec<Definition>,
     pub(crate) templates: Vec<Template>,
     /// The settings that are not fields of `settings`, with defaults.
     #[debug(skip)]
-    #[allow(dead_code, reason = "only tests read it")]
     pub(crate) private: PrivateSettings,
     /// The values of all keys with their sources, for `-check-config` and for the comparison of a reload.
     #[debug(skip)]

@@ -123,6 +123,10 @@ settings! {
         data_dir: String, library, verbatim;
         /// [services](services.md) of this node, each with its own checks.
         services: Vec<ServiceSettings>, secret(Secrecy::UrlPasswords), reloads;
+        /// Address of Consul's API, or `:` for `127.0.0.1:8500`; disabled if not set.
+        consul_addr: String;
+        /// Name of the datacenter in Consul's API and DNS names.
+        consul_datacenter: String = "dc1";
         /// For tests: a number that has a default and reloads.
         #[cfg(test)]
         example_limit as "example.limit": i64 = 7, zero_is_value, reloads;

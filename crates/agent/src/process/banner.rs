@@ -60,6 +60,7 @@ fn facts(config: &Config, bind: SocketAddr, rpc_port: Option<u16>) -> Vec<Fact> 
         fact("                       RPC addr", "rpc_addr", json!(rpc_addr)),
         fact("                      HTTP addr", "http_addr", json!(config.http_addr)),
         fact("                       DNS addr", "dns_addr", json!(config.dns_addr)),
+        fact("                    Consul addr", "consul_addr", json!(config.consul_addr)),
         fact("                      Encrypted", "encrypted", json!(!gossip.keys.is_empty())),
         fact("                       Snapshot", "snapshot", json!(node.snapshot_path.is_some())),
         fact("                        Profile", "profile", json!(config.profile.to_string())),

@@ -79,6 +79,11 @@ pub(crate) struct AgentStats {
     pub(crate) dropped_http_connections: u64,
     pub(crate) invalid_http_connections: u64,
     pub(crate) dropped_http_events: u64,
+    /// Requests to Consul's API by status code.
+    pub(crate) consul_requests: BTreeMap<u16, u64>,
+    /// Number of blocking queries that are open.
+    pub(crate) consul_blocking_queries: u64,
+    pub(crate) consul_wakeups: u64,
     pub(crate) dropped_handler_events: u64,
     /// Samples not sent to statsd or statsite because there were too many.
     dropped_samples: u64,

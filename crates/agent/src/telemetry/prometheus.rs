@@ -102,6 +102,13 @@ fn table(p: &mut Page, reading: &Reading) {
     p.gauge("serf_member_unusable_values", "Names and tags of live members that DNS or templates cannot use.")
         .value(agent.unusable_member_values);
 
+    // Consul's API
+    p.counter("serf_consul_requests_total", "Requests to Consul's API by status code.")
+        .by("code", agent.consul_requests.iter().map(|(code, count)| (code.to_string(), count)));
+    p.gauge("serf_consul_blocking_queries", "Open blocking queries of Consul's clients.")
+        .value(agent.consul_blocking_queries);
+    p.counter("serf_consul_wakeups_total", "Blocking queries that a change has ended.").value(agent.consul_wakeups);
+
     p.counter("serf_dropped_total", "Messages, connections and other items that were dropped, by reason.");
     p.dropped("coordinate", [("invalid", serf.rejected_coordinates)]);
     p.dropped("datagram", [("full", driver.datagrams_dropped), ("invalid", gossip.bad_packets)]);

@@ -92,6 +92,13 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("dns-addr", "HOST:PORT").sets("dns_addr")
             .help("Answer DNS queries for names such as web.service.serf on this address. HOST defaults to 127.0.0.1, \
                 PORT to 8600. Default: off."),
+        Flag::text("consul-addr", "HOST:PORT").sets("consul_addr")
+            .help("Serve Consul's API on this address, and Consul's names on the DNS server. HOST defaults to \
+                127.0.0.1, PORT to 8500, so ':' is Consul's usual address. Default: off."),
+        Flag::text("consul-config-dir", "PATH").sets("consul_config_dir")
+            .help("Read services from Consul's JSON files in this directory."),
+        Flag::text("consul-datacenter", "NAME").sets("consul_datacenter")
+            .help("Use this name for the datacenter in Consul's API and DNS names."),
         Flag::text("data-dir", "PATH").sets("data_dir")
             .help("Keep the snapshot, drains, registered services and shared values in this directory, so that they \
                 survive a restart. The agent creates it if it is missing."),

@@ -102,7 +102,7 @@ pub(crate) struct DnsServer {
 }
 
 impl DnsServer {
-    pub(crate) fn start(core: Arc<Core>, sockets: BoundSockets) -> Self {
+    pub(crate) fn start(core: Arc<Core>, sockets: BoundSockets, _consul_datacenter: Option<String>) -> Self {
         let random = RandomState::new();
         let state = State {
             zone: Zone::new(sockets.apex),

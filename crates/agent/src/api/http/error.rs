@@ -13,10 +13,10 @@ use serfdom::{Closed, Error, Failure};
 const MESSAGE_MAX: usize = 4 << 10;
 
 /// A status and a message with the remedy. Like the errors of axum, it is text until [`error_document`] converts it.
-pub(super) type ApiError = (StatusCode, String);
-pub(super) type ApiResult<T = Response> = Result<T, ApiError>;
+pub(in crate::api) type ApiError = (StatusCode, String);
+pub(in crate::api) type ApiResult<T = Response> = Result<T, ApiError>;
 
-pub(super) fn bad_request(message: impl ToString) -> ApiError {
+pub(in crate::api) fn bad_request(message: impl ToString) -> ApiError {
     (StatusCode::BAD_REQUEST, message.to_string())
 }
 

@@ -1,16 +1,16 @@
-//! The HTTP API, which `docs/http-api.md` describes.
+//! The HTTP API, which `docs/http-api.md` describes. Its server also carries the routes of [`super::consul`].
 
 #![allow(unused_qualifications, reason = "the code that `utoipa::path` generates has them")]
 
 mod auth;
 mod deprecated;
-mod error;
+pub(super) mod error;
 mod events;
 mod history;
 mod local;
 mod members;
 mod queries;
-mod routes;
+pub(super) mod routes;
 mod service_discovery;
 mod services;
 mod socket;
@@ -40,7 +40,7 @@ use self::auth::Auth;
 use self::error::{ApiResult, unavailable};
 use self::socket::Socket;
 use super::ClientErrorLogs;
-use super::connection_limit::{ConnectionLimit, Limits, Slot};
+use super::connection_limit::{ActiveRequest, ConnectionLimit, Limits, Slot};
 use super::listen_error::ListenError;
 use super::server::{Accepted, Protocol, Server};
 use crate::core::Core;
@@ -66,12 +66,17 @@ pub(crate) struct BoundListener {
 impl BoundListener {
     pub(crate) async fn bind(address: SocketAddr) -> Result<Self, ListenError> {
         let remedy = "set another address with -http-addr or 'http_addr', or remove the setting to disable the HTTP API";
-        let error = |source| ListenError {
-            server: "HTTP",
-            address: format!("tcp {address}"),
-            source,
-            remedy: remedy.into(),
-        };
+        Self::bind_as("HTTP", address, remedy).await
+    }
+
+    /// Binds the address of another API. `server` and `remedy` are for the error.
+    pub(super) async fn bind_as(
+        server: &'static str,
+        address: SocketAddr,
+        remedy: &str,
+    ) -> Result<Self, ListenError> {
+        let error =
+            |source| ListenError { server, address: format!("tcp {address}"), source, remedy: remedy.into() };
 
         let listener = TcpListener::bind(address).await.map_err(error)?;
         let address = listener.local_addr().map_err(error)?;
@@ -93,10 +98,23 @@ pub(crate) struct HttpServer {
 impl HttpServer {
     /// Starts to accept clients. They must send `token`, unless it is empty.
     pub(crate) fn start(core: Arc<Core>, bound: BoundListener, token: &str) -> Self {
+        let limit = ConnectionLimit::new(Api::LIMITS);
+        Self::start_with(core, bound, token, routes::router(), limit, "members, tags, events and statistics")
+    }
+
+    /// Like [`Self::start`], with other routes. `readable` names what they show, for the warning about open access.
+    pub(super) fn start_with(
+        core: Arc<Core>,
+        bound: BoundListener,
+        token: &str,
+        router: Router,
+        limit: ConnectionLimit,
+        readable: &str,
+    ) -> Self {
         let BoundListener { listener, address } = bound;
         let auth = Auth::new(token.as_bytes(), address.ip());
         if matches!(auth, Auth::ReadOnly) {
-            let risk = "clients without a token can read members, tags, events and statistics";
+            let risk = format!("clients without a token can read {readable}");
             log::warn!(target: "agent.http", "{risk} at {address}: set rpc_auth, or listen on loopback");
         }
 
@@ -104,7 +122,8 @@ impl HttpServer {
         let api = Arc::new(Api {
             core,
             auth,
-            router: routes::router(),
+            router,
+            limit,
             half_closed_queries: ConnectionLimit::new(Limits {
                 connections: Api::LIMITS.queries,
                 ..Api::LIMITS
@@ -133,6 +152,7 @@ struct Api {
     core: Arc<Core>,
     auth: Auth,
     router: Router,
+    limit: ConnectionLimit,
     /// The connections whose client has stopped sending while its query runs. Most of these clients have disconnected,
     /// so they do not count against the queries of the others.
     half_closed_queries: ConnectionLimit,
@@ -154,6 +174,10 @@ impl Protocol for Api {
     /// A stream may buffer [`serfdom::Config::event_queue`] events for a slow client, and a query its responses.
     const LIMITS: Limits = Limits { connections: CONNECTIONS_MAX, streams: 64, queries: 32 };
     const LOG_TARGET: &'static str = "agent.http";
+
+    fn connection_limit(&self) -> ConnectionLimit {
+        self.limit.clone()
+    }
 
     fn requires_token(&self) -> bool {
         matches!(self.auth, Auth::Token(_))
@@ -189,7 +213,7 @@ impl Protocol for Api {
 }
 
 /// A connected client.
-struct Client {
+pub(super) struct Client {
     api: Arc<Api>,
     address: SocketAddr,
     socket: Socket,
@@ -201,8 +225,30 @@ struct Client {
 type Context = Extension<Arc<Client>>;
 
 impl Client {
-    fn core(&self) -> &Core {
+    pub(super) fn core(&self) -> &Core {
         &self.api.core
+    }
+
+    pub(super) fn shared_core(&self) -> &Arc<Core> {
+        &self.api.core
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        matches!(self.api.auth, Auth::ReadOnly)
+    }
+
+    /// See [`Slot::begin_wait`].
+    pub(super) fn begin_wait(&self) -> ActiveRequest {
+        self.slot.begin_wait()
+    }
+
+    /// See [`Socket::input_ended`].
+    pub(super) async fn input_ended(&self) {
+        self.socket.input_ended().await;
     }
 
     /// Builds a response that takes long in a large cluster. The node runs between two such responses.

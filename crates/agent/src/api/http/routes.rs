@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use axum::extract::{MatchedPath, Request};
-use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, HeaderValue};
+use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
 use axum::http::{Version, request::Parts};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
@@ -18,7 +18,7 @@ use utoipa::openapi::{Content, Deprecated, Ref, ResponseBuilder};
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::auth::AuthError;
-use super::error::{ApiResult, ErrorDocument, bad_request, error_document};
+use super::error::{ApiError, ApiResult, ErrorDocument, bad_request, error_document};
 use super::{
     Context, deprecated, events, history, local, members, queries, service_discovery, services, status,
     values,
@@ -28,7 +28,7 @@ use crate::support::text::{printable, quote};
 use crate::telemetry::OTHER;
 
 /// Maximum length of a URL, in bytes. Enough for several long regular expressions.
-const URL_MAX: usize = 4 << 10;
+pub(in crate::api) const URL_MAX: usize = 4 << 10;
 /// Maximum length of a URL in the log, in bytes.
 const LOGGED_MAX: usize = 256;
 /// Maximum size of a body, in bytes. The largest user event has 9 KiB, and less than twice as much in JSON.
@@ -75,7 +75,7 @@ pub(super) fn router() -> Router {
         .routes(routes!(deprecated::deprecated_event))
         .routes(routes!(deprecated::deprecated_query))
         .routes(routes!(deprecated::deprecated_stats))
-        .route_layer(from_fn(authorize))
+        .route_layer(from_fn(authorize::<BODY_MAX>))
         .routes(routes!(status::health))
         .split_for_parts();
 
@@ -106,7 +106,7 @@ async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, nex
     let url = request.uri().to_string();
 
     let mut response = if url.len() > URL_MAX {
-        (StatusCode::URI_TOO_LONG, format!("the URL is longer than {URL_MAX} bytes")).into_response()
+        url_too_long().into_response()
     } else if route.is_none() {
         let path = quote(request.uri().path().as_bytes());
         let message = format!("unknown path {path}; see /v1/openapi.json for all paths");
@@ -119,9 +119,7 @@ async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, nex
     if status >= 400 {
         response = error_document(response).await;
     }
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    // Names and payloads come from other nodes. A browser must not interpret them as HTML.
-    response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    forbid_caching_and_sniffing(response.headers_mut());
 
     let path = route.as_ref().map_or(OTHER, MatchedPath::as_str);
     let took = start.elapsed();
@@ -130,13 +128,27 @@ async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, nex
     response
 }
 
+pub(in crate::api) fn url_too_long() -> ApiError {
+    (StatusCode::URI_TOO_LONG, format!("the URL is longer than {URL_MAX} bytes"))
+}
+
+pub(in crate::api) fn forbid_caching_and_sniffing(headers: &mut HeaderMap) {
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // Names and payloads come from other nodes. A browser must not interpret them as HTML.
+    headers.insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+}
+
 /// Formats a URL for the log: escaped, and cut after [`LOGGED_MAX`] bytes.
-fn logged(url: &str) -> String {
+pub(in crate::api) fn logged(url: &str) -> String {
     printable(&url[..url.floor_char_boundary(LOGGED_MAX)])
 }
 
-/// Checks the authorization of a request, and reads its body.
-async fn authorize(cx: Context, request: Request, next: Next) -> ApiResult {
+/// Checks the authorization of a request, and reads its body of at most `MAX` bytes.
+pub(in crate::api) async fn authorize<const MAX: usize>(
+    cx: Context,
+    request: Request,
+    next: Next,
+) -> ApiResult {
     let (mut parts, body) = request.into_parts();
     complete_host(&mut parts);
     if let Err(error) = cx.api.auth.check(&parts.headers, parts.method.is_safe()) {
@@ -163,7 +175,7 @@ async fn authorize(cx: Context, request: Request, next: Next) -> ApiResult {
     cx.slot.authenticate();
 
     let late = |_| (StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
-    let read = timeout(BODY_TIMEOUT, read_body(body)).await.map_err(late)?;
+    let read = timeout(BODY_TIMEOUT, read_body(body, MAX)).await.map_err(late)?;
     let body = read?;
 
     // The request is complete. From here on the connection counts as active.
@@ -181,7 +193,7 @@ fn complete_host(request: &mut Parts) {
     }
 }
 
-async fn read_body(body: Body) -> ApiResult<Vec<u8>> {
+async fn read_body(body: Body, max: usize) -> ApiResult<Vec<u8>> {
     let mut pieces = body.into_data_stream();
     let mut all = Vec::new();
     let mut size = 0;
@@ -189,13 +201,13 @@ async fn read_body(body: Body) -> ApiResult<Vec<u8>> {
         let Some(piece) = pieces.next().await else { break };
         let piece = piece.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
         size += piece.len();
-        if size <= BODY_MAX {
+        if size <= max {
             all.extend_from_slice(&piece);
         }
     }
 
-    if size > BODY_MAX {
-        return Err((StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than {BODY_MAX} bytes")));
+    if size > max {
+        return Err((StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than {max} bytes")));
     }
     Ok(all)
 }

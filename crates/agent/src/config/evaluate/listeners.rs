@@ -1,4 +1,4 @@
-//! The addresses of the listeners for RPC, HTTP and DNS.
+//! The addresses of the listeners for RPC, HTTP, DNS and Consul's API.
 
 use std::net::SocketAddr;
 
@@ -9,8 +9,8 @@ use crate::config::RpcAddress;
 use crate::config::address::{self, HostNames, UNSPECIFIED};
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, listener_name};
-use crate::config::settings::Settings;
-use crate::model::names::is_hostname;
+use crate::config::settings::{PrivateSettings, Settings};
+use crate::model::names::{LABEL_MAX, is_hostname};
 use crate::support::platform::socket;
 use crate::support::text::os_error;
 
@@ -18,21 +18,40 @@ use crate::support::text::os_error;
 const HTTP_PORT: u16 = 7374;
 /// The port of a `dns_addr` without one.
 const DNS_PORT: u16 = 8600;
+/// The port of a `consul_addr` without one.
+const CONSUL_PORT: u16 = 8500;
 
 /// The addresses of all listeners. `None`: the listener is disabled.
 pub(super) struct Addresses {
     pub(super) rpc: RpcAddress,
     pub(super) http: Option<SocketAddr>,
     pub(super) dns: Option<SocketAddr>,
+    pub(super) consul: Option<SocketAddr>,
 }
 
-pub(super) fn addresses(collector: &mut Collector, settings: &Settings, names: HostNames) -> Addresses {
+pub(super) fn addresses(
+    collector: &mut Collector,
+    settings: &Settings,
+    private: &PrivateSettings,
+    names: HostNames,
+) -> Addresses {
     let mut resolver = Resolver { collector, names, listeners: Vec::new() };
 
     let rpc = resolver.add_rpc(&settings.rpc_addr);
     let http = resolver.add_optional("http_addr", &settings.http_addr, HTTP_PORT);
     let dns = resolver.add_optional("dns_addr", &settings.dns_addr, DNS_PORT);
-    Addresses { rpc, http, dns }
+    let consul = resolver.add_optional("consul_addr", &private.consul_addr, CONSUL_PORT);
+    Addresses { rpc, http, dns, consul }
+}
+
+/// The datacenter is one label of Consul's DNS names.
+pub(super) fn validate_datacenter(collector: &mut Collector, private: &PrivateSettings) {
+    let name = &private.consul_datacenter;
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    if name.len() > LABEL_MAX || !name.bytes().all(is_allowed) {
+        let remedy = format!("use up to {LABEL_MAX} letters in lower case, digits, '-' and '_', such as dc1");
+        collector.reject("consul_datacenter", format!("Invalid datacenter {name:?}"), remedy);
+    }
 }
 
 pub(super) fn validate_dns_domain(collector: &mut Collector, settings: &Settings) {

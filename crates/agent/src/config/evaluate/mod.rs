@@ -58,8 +58,9 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     files::validate_data_dir(collector, &private);
     files::validate_snapshot(collector, &node);
 
-    let listeners = listeners::addresses(collector, &settings, names);
+    let listeners = listeners::addresses(collector, &settings, &private, names);
     listeners::validate_dns_domain(collector, &settings);
+    listeners::validate_datacenter(collector, &private);
 
     let checks = tasks::checks(collector, &settings, &node.serf);
     let services = services::evaluate(collector, &private.services, &checks, &node.serf);
@@ -75,6 +76,7 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         rpc_addr: listeners.rpc,
         http_addr: listeners.http,
         dns_addr: listeners.dns,
+        consul_addr: listeners.consul,
         checks,
         services,
         templates,

@@ -1,0 +1,248 @@
+//! Blocking queries: a client sends the index of the result that it has, and waits for another result.
+//!
+//! While clients wait, one task follows the source of their results. After a change it encodes each result that the
+//! change may concern, once for all its clients. It wakes them only if the encoding differs.
+
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use serfdom::Closed;
+use serfdom::duration::GoDuration;
+use tokio::sync::{Mutex, SemaphorePermit, watch};
+use tokio::task::{spawn_blocking, yield_now};
+use tokio::time::sleep;
+
+use super::error::{ApiResult, server_error};
+pub(super) use super::index::Answer;
+use super::index::Indexes;
+use super::request::{Context, invalid};
+use crate::core::Core;
+use crate::telemetry::Telemetry;
+
+/// The wait of a query without `wait`, as in Consul.
+const WAIT_DEFAULT: Duration = Duration::from_secs(300);
+/// The longest wait, as in Consul. It also frees the query of a client whose machine has disappeared.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+/// A wait is longer by a random part, up to one in this many, so that clients do not return together.
+const JITTER_SHARE: u32 = 16;
+/// A result of more bytes is encoded on another thread, so that the node runs meanwhile.
+const INLINE_MAX: usize = 64 << 10;
+
+/// What the results of a group of routes are made from.
+pub(super) trait Source: 'static {
+    /// All that a result depends on, besides the state.
+    type Query: Clone + Eq + Hash + Send + Sync + 'static;
+    /// A snapshot that is cheap to clone.
+    type State: Clone + Send + Sync + 'static;
+    type Changes: Send;
+
+    /// Waits for the first change after this call. The error means that the node has shut down.
+    fn next_change(core: &Core) -> impl Future<Output = Result<(), serfdom::Error>> + Send + 'static;
+
+    /// Fails while the agent could give only a partial answer.
+    fn state(core: &Arc<Core>) -> impl Future<Output = ApiResult<Self::State>> + Send;
+
+    /// `None` if the states are the same.
+    fn changes(before: &Self::State, after: &Self::State) -> Option<Self::Changes>;
+
+    /// Whether the result of a query may have changed. A needless `true` costs an encoding, but wakes no client.
+    fn concerns(changes: &Self::Changes, query: &Self::Query) -> bool;
+
+    fn answer(state: &Self::State, query: &Self::Query) -> Answer;
+
+    /// Whether a result can change although the state does not. Each request then encodes it.
+    fn is_volatile(_query: &Self::Query) -> bool {
+        false
+    }
+}
+
+/// The results of one source.
+pub(super) struct Results<S: Source>(Arc<Mutex<Table<S>>>);
+
+struct Table<S: Source> {
+    /// The state of all answers in `indexes`. `None` until the first request.
+    state: Option<S::State>,
+    indexes: Indexes<S::Query>,
+    has_follower: bool,
+}
+
+impl<S: Source> Default for Results<S> {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(Table { state: None, indexes: Indexes::default(), has_follower: false })))
+    }
+}
+
+impl<S: Source> Results<S> {
+    /// Responds with the result of a query. If the client has that result, first waits for another.
+    pub(super) async fn read(&self, cx: &Context, query: S::Query) -> ApiResult {
+        let known = known_index(cx)?;
+        let wait = wait(cx)?;
+
+        let mut table = self.0.lock().await;
+        let (index, answer) = table.current(cx, &query).await?;
+        let changes = if known == Some(index) { table.indexes.subscribe(&query) } else { None };
+        let Some(mut changes) = changes else { return Ok(indexed(index, answer)) };
+
+        let open = OpenQuery::new(cx)?;
+        if !table.has_follower {
+            table.has_follower = true;
+            tokio::spawn(follow(self.0.clone(), cx.core().clone()));
+        }
+        drop((table, answer));
+
+        open.wait(cx, &mut changes, wait).await?;
+        let (index, answer) = self.0.lock().await.current(cx, &query).await?;
+        Ok(indexed(index, answer))
+    }
+}
+
+impl<S: Source> Table<S> {
+    async fn current(&mut self, cx: &Context, query: &S::Query) -> ApiResult<(u64, Answer)> {
+        // Boxed, because each open query would otherwise keep room for this future.
+        let state = Box::pin(self.advance(cx.core())).await?;
+        match self.indexes.get(query) {
+            Some(kept) if !S::is_volatile(query) => Ok(kept),
+            _ => self.encode(state, query, cx.url_length).await,
+        }
+    }
+
+    /// Moves to the current state, and returns it.
+    async fn advance(&mut self, core: &Arc<Core>) -> ApiResult<S::State> {
+        let state = S::state(core).await?;
+        if let Some(before) = self.state.replace(state.clone())
+            && let Some(changes) = S::changes(&before, &state)
+        {
+            self.indexes.mark_outdated(|query| S::concerns(&changes, query));
+        }
+        Ok(state)
+    }
+
+    async fn encode(
+        &mut self,
+        state: S::State,
+        query: &S::Query,
+        url_length: usize,
+    ) -> ApiResult<(u64, Answer)> {
+        let answer = if self.indexes.last_size(query).is_some_and(|size| size <= INLINE_MAX) {
+            S::answer(&state, query)
+        } else {
+            let query = query.clone();
+            spawn_blocking(move || S::answer(&state, &query)).await.map_err(server_error)?
+        };
+        Ok((self.indexes.set(query, url_length, answer.clone()), answer))
+    }
+
+    /// Encodes the results that clients wait for, if they may have changed.
+    async fn refresh(&mut self, core: &Arc<Core>) -> ApiResult<()> {
+        let state = self.advance(core).await?;
+        for query in self.indexes.awaited_and_outdated() {
+            // The length of a URL counts only for an unknown query.
+            self.encode(state.clone(), &query, 0).await?;
+            yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+/// Keeps the awaited results current. Ends with the node, or at a change for which no client waits.
+async fn follow<S: Source>(shared: Arc<Mutex<Table<S>>>, core: Arc<Core>) {
+    loop {
+        let change = S::next_change(&core);
+        let mut table = shared.lock().await;
+        if !table.indexes.is_any_awaited() {
+            table.has_follower = false;
+            return;
+        }
+
+        let start = Instant::now();
+        if table.refresh(&core).await.is_err() {
+            // Each client then reads the error itself.
+            table.indexes.wake_all();
+        }
+        drop(table);
+
+        // During a stream of changes, this leaves half of the time to the node and the clients.
+        sleep(start.elapsed()).await;
+        if change.await.is_err() {
+            return;
+        }
+    }
+}
+
+/// A query that waits. It counts against the limit and in the metrics until it is dropped.
+struct OpenQuery<'a> {
+    telemetry: &'a Telemetry,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl<'a> OpenQuery<'a> {
+    fn new(cx: &'a Context) -> ApiResult<Self> {
+        let permit = cx.api.open_queries.try_acquire().map_err(|_| {
+            let max = cx.api.queries_max;
+            let message = format!("{max} blocking queries are open; try again later, or ask another agent");
+            (StatusCode::TOO_MANY_REQUESTS, message)
+        })?;
+
+        let telemetry = cx.core().telemetry();
+        telemetry.count(|agent| agent.consul_blocking_queries += 1);
+        Ok(Self { telemetry, _permit: permit })
+    }
+
+    async fn wait(self, cx: &Context, changes: &mut watch::Receiver<u64>, limit: Duration) -> ApiResult<()> {
+        let _waiting = cx.client.begin_wait();
+        tokio::select! {
+            biased;
+            () = cx.core().node().closed() => return Err(server_error(Closed)),
+            _ = changes.changed() => self.telemetry.count(|agent| agent.consul_wakeups += 1),
+            // The client has gone, or has only closed its sending side and still reads the answer.
+            () = cx.client.input_ended() => {}
+            () = sleep(limit) => {}
+        }
+        Ok(())
+    }
+}
+
+impl Drop for OpenQuery<'_> {
+    fn drop(&mut self) {
+        self.telemetry.count(|agent| agent.consul_blocking_queries -= 1);
+    }
+}
+
+/// The index of the result that the client has.
+fn known_index(cx: &Context) -> ApiResult<Option<u64>> {
+    match cx.value("index") {
+        // Spring sends -1 in its first request.
+        None | Some("" | "-1") => Ok(None),
+        Some(text) => {
+            let remedy = "send the number from the header X-Consul-Index";
+            text.parse().map(Some).map_err(|_| invalid("index", text, remedy))
+        }
+    }
+}
+
+fn wait(cx: &Context) -> ApiResult<Duration> {
+    let asked = match cx.value("wait") {
+        None | Some("") => Duration::ZERO,
+        Some(text) => {
+            let remedy = "use a duration with a unit, such as 30s or 5m";
+            let duration = text.parse::<GoDuration>().ok().filter(|duration| duration.as_nanos() >= 0);
+            duration.ok_or_else(|| invalid("wait", text, remedy))?.to_std()
+        }
+    };
+
+    let wait = if asked.is_zero() { WAIT_DEFAULT } else { asked.min(WAIT_MAX) };
+    let random = u32::from(RandomState::new().hash_one(()) as u16);
+    Ok(wait + wait / JITTER_SHARE * random / u32::from(u16::MAX))
+}
+
+fn indexed(index: u64, answer: Answer) -> Response {
+    let mut response = answer.into_response();
+    let headers = response.headers_mut();
+    headers.insert("x-consul-index", index.into());
+    headers.insert("x-consul-knownleader", const { HeaderValue::from_static("true") });
+    headers.insert("x-consul-lastcontact", const { HeaderValue::from_static("0") });
+    response
+}

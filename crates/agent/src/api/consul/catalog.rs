@@ -1,0 +1,68 @@
+//! The routes under `/v1/catalog`. They list instances in any state of health.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
+use serde::Serialize;
+
+use super::blocking::Answer;
+use super::objects::{FlatEntry, NodeObject, ServiceObject};
+use super::request::Context;
+use super::selection::{View, missing_argument};
+use super::source::Route;
+
+pub(super) fn routes() -> Router {
+    let service = async |cx: Context, Path(name): Path<String>| {
+        Route::CatalogService(name.to_ascii_lowercase()).read(&cx).await
+    };
+    let node = async |cx: Context, Path(name): Path<String>| Route::CatalogNode(name).read(&cx).await;
+
+    Router::new()
+        .route("/v1/catalog/datacenters", get(async |cx: Context| cx.json(&[cx.datacenter()])))
+        .route("/v1/catalog/services", get(async |cx: Context| Route::CatalogServices.read(&cx).await))
+        .route("/v1/catalog/nodes", get(async |cx: Context| Route::CatalogNodes.read(&cx).await))
+        .route("/v1/catalog/service/{*name}", get(service))
+        .route("/v1/catalog/node/{*name}", get(node))
+        .route("/v1/catalog/service/", get(missing_argument))
+        .route("/v1/catalog/node/", get(missing_argument))
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NodeWithServices<'a> {
+    node: NodeObject<'a>,
+    services: BTreeMap<&'a str, ServiceObject<'a>>,
+}
+
+pub(super) fn services(view: &View<'_>) -> Answer {
+    let instances = view.instances(|_| true);
+    let mut tags = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for service in instances.iter().map(|instance| instance.service) {
+        tags.entry(&service.name).or_default().extend(service.tags.iter().map(|tag| tag.as_str()));
+    }
+
+    // Some clients read the instances again only when this index rises. As in Consul, each registration raises it.
+    let definitions =
+        instances.iter().map(|it| (&it.node.name, it.node.ip, ServiceObject::local(it.service)));
+    view.answer(&tags).also_following(&Answer::json(&definitions.collect::<Vec<_>>(), false))
+}
+
+pub(super) fn service(view: &View<'_>, name: &str) -> Answer {
+    let instances = view.instances(|service| service.has_name(name));
+    let entries = instances.iter().map(|it| FlatEntry::new(it.node, it.service, &view.options.datacenter));
+    view.answer(&entries.collect::<Vec<_>>())
+}
+
+pub(super) fn nodes(view: &View<'_>) -> Answer {
+    let nodes = view.nodes().into_iter().map(|node| NodeObject::new(node, &view.options.datacenter));
+    view.answer(&nodes.collect::<Vec<_>>())
+}
+
+pub(super) fn node(view: &View<'_>, name: &str) -> Answer {
+    view.answer(&view.node(name).map(|node| NodeWithServices {
+        node: NodeObject::new(node, &view.options.datacenter),
+        services: node.services.iter().map(|it| (it.id.as_str(), ServiceObject::new(it))).collect(),
+    }))
+}

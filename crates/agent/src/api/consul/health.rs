@@ -1,0 +1,148 @@
+//! The routes under `/v1/health`, and the check `serfHealth`, which says whether a member answers.
+//!
+//! That check is critical as soon as a member is unreachable, long before it is declared failed. The guard limits this
+//! to half of the instances of a selection, as it does in DNS.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
+use serde::Serialize;
+use serfdom::{Name, Status};
+
+use super::blocking::Answer;
+use super::objects::{
+    CRITICAL, CheckObject, NodeObject, PASSING, ServiceObject, node_checks, service_checks,
+};
+use super::request::Context;
+use super::selection::{View, missing_argument};
+use super::source::Route;
+use crate::model::catalog::Catalog;
+use crate::model::node::Node;
+use crate::model::outages::withdrawn;
+use crate::model::service::instance::Instance;
+
+pub(super) fn routes() -> Router {
+    let service = async |cx: Context, Path(name): Path<String>| {
+        Route::HealthService(name.to_ascii_lowercase()).read(&cx).await
+    };
+    let checks = async |cx: Context, Path(name): Path<String>| {
+        Route::HealthChecks(name.to_ascii_lowercase()).read(&cx).await
+    };
+    let state = async |cx: Context, Path(status): Path<String>| {
+        Route::HealthState(status.to_ascii_lowercase()).read(&cx).await
+    };
+    let node = async |cx: Context, Path(name): Path<String>| Route::HealthNode(name).read(&cx).await;
+
+    Router::new()
+        .route("/v1/health/service/{*name}", get(service))
+        .route("/v1/health/checks/{*name}", get(checks))
+        .route("/v1/health/state/{*status}", get(state))
+        .route("/v1/health/node/{*name}", get(node))
+        .route("/v1/health/service/", get(missing_argument))
+        .route("/v1/health/checks/", get(missing_argument))
+        .route("/v1/health/state/", get(missing_argument))
+        .route("/v1/health/node/", get(missing_argument))
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Entry<'a> {
+    node: NodeObject<'a>,
+    service: ServiceObject<'a>,
+    checks: Vec<CheckObject<'a>>,
+}
+
+pub(super) fn service(view: &View<'_>, name: &str) -> Answer {
+    // The guard must not count on instances that the client does not get.
+    let is_passing_only = view.options.is_passing_only;
+    let instances =
+        view.instances(|service| service.has_name(name) && !(is_passing_only && service.is_warning()));
+
+    let mut entries = Vec::with_capacity(instances.len());
+    for instance in instances {
+        let Instance { node, service, .. } = instance;
+        let mut checks = node_checks(node, view.errors());
+        checks.push(serf_health(node, instance.is_available()));
+        checks.extend(service_checks(&node.name, service, view.errors()));
+
+        if !is_passing_only || checks.iter().all(|check| check.status == PASSING) {
+            let node = NodeObject::new(node, &view.options.datacenter);
+            entries.push(Entry { node, service: ServiceObject::new(service), checks });
+        }
+    }
+    view.answer(&entries)
+}
+
+pub(super) fn checks(view: &View<'_>, name: &str) -> Answer {
+    let instances = view.instances(|service| service.has_name(name));
+    let checks = instances.iter().flat_map(|it| service_checks(&it.node.name, it.service, view.errors()));
+    view.answer(&checks.collect::<Vec<_>>())
+}
+
+pub(super) fn state(view: &View<'_>, status: &str) -> Answer {
+    let mut checks = all_checks(view, view.nodes());
+    checks.retain(|check| status == "any" || check.status == status);
+    view.answer(&checks)
+}
+
+pub(super) fn node(view: &View<'_>, name: &str) -> Answer {
+    view.answer(&all_checks(view, view.node(name).into_iter().collect()))
+}
+
+/// The checks of these members and of their services.
+fn all_checks<'a>(view: &View<'a>, nodes: Vec<&'a Node>) -> Vec<CheckObject<'a>> {
+    let has_outage = nodes.iter().any(|node| node.outage.is_some());
+    let kept = if has_outage { kept_members(view.catalog) } else { HashMap::new() };
+
+    let mut checks = Vec::new();
+    for node in nodes {
+        let services = kept.get(&node.id);
+        let mut serf_health = serf_health(node, services.is_some());
+        if let Some(services) = services.filter(|services| !services.is_empty()) {
+            // This also raises the index when the guard decides otherwise for one of the services.
+            serf_health.output = format!("{}: {}", serf_health.output, services.join(", ")).into();
+        }
+
+        checks.extend(node_checks(node, view.errors()));
+        checks.push(serf_health);
+        checks.extend(node.services.iter().flat_map(|it| service_checks(&node.name, it, view.errors())));
+    }
+    checks
+}
+
+/// The unreachable members that the guard keeps, each with the IDs of its kept instances. A client that reads lists of
+/// checks drops all instances of a critical member, so one kept instance keeps its member.
+fn kept_members(catalog: &Catalog) -> HashMap<&Name, Vec<&str>> {
+    let mut kept = HashMap::<_, Vec<_>>::new();
+    for instance in catalog.instances(|_, _| true) {
+        if instance.node.outage.is_some() && instance.is_available() {
+            kept.entry(&instance.node.id).or_default().push(instance.service.id.as_str());
+        }
+    }
+
+    // For a member without instances in service, the selection is the cluster.
+    let alive = || catalog.nodes().filter(|node| node.is_alive());
+    let withdrawn = withdrawn(alive().map(|node| (&node.id, node.rank())));
+    for node in alive().filter(|node| node.outage.is_some() && !withdrawn.contains(&node.id)) {
+        if !Instance::all_of(node).any(|instance| instance.is_in_service()) {
+            kept.insert(&node.id, Vec::new());
+        }
+    }
+    kept
+}
+
+/// `is_kept` says whether the guard keeps the member if it is unreachable.
+fn serf_health(node: &Node, is_kept: bool) -> CheckObject<'_> {
+    let (status, output) = match node.status {
+        Status::Alive if node.outage.is_none() => (PASSING, "The member is alive"),
+        Status::Alive if is_kept => (PASSING, "The member is unreachable, but too few others would remain"),
+        Status::Alive => (CRITICAL, "The member is unreachable"),
+        Status::Failed => (CRITICAL, "The member has failed"),
+        _ => (CRITICAL, "The member is leaving"),
+    };
+    let check = CheckObject::of_node(&node.name, "serfHealth", "Serf Health Status", status);
+    CheckObject { output: Cow::Borrowed(output), ..check }
+}

@@ -1,0 +1,81 @@
+//! Consul's HTTP API, for programs that are written for Consul. It translates to the core, and its only state is the
+//! index of each result. Connections and access are those of [`super::http`].
+
+mod agent;
+mod blocking;
+mod catalog;
+mod error;
+mod health;
+mod index;
+mod kv;
+mod objects;
+mod refusals;
+mod register;
+mod request;
+mod routes;
+mod selection;
+mod source;
+mod status;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use self::blocking::Results;
+use super::connection_limit::{ConnectionLimit, Limits};
+use super::http::{BoundListener, HttpServer};
+use super::listen_error::ListenError;
+use crate::core::Core;
+
+/// Maximum number of connections. Prometheus holds one open for each service.
+const CONNECTIONS_MAX: usize = 16_384;
+/// Blocking queries leave one connection in this many to other requests.
+const UNBLOCKED_SHARE: usize = 16;
+/// The agent warns if the limit of open files leaves room for fewer blocking queries.
+const QUERIES_EXPECTED: usize = 5_000;
+
+/// What all requests share.
+struct Api {
+    datacenter: Arc<str>,
+    listener: SocketAddr,
+    results: AllResults,
+    /// Each open blocking query holds a permit.
+    open_queries: Semaphore,
+    /// The number of these permits.
+    queries_max: usize,
+}
+
+/// The results of blocking reads, by their source.
+#[derive(Default)]
+struct AllResults {
+    catalog: Results<source::Members>,
+}
+
+pub(crate) async fn bind(address: SocketAddr) -> Result<BoundListener, ListenError> {
+    let remedy = "stop Consul on this machine, or set another address with -consul-addr or 'consul_addr'";
+    BoundListener::bind_as("Consul", address, remedy).await
+}
+
+/// Starts to accept clients. They must send `token`, unless it is empty.
+pub(crate) fn start(core: Arc<Core>, bound: BoundListener, token: &str, datacenter: &str) -> HttpServer {
+    let limit = ConnectionLimit::large(Limits { connections: CONNECTIONS_MAX, streams: 0, queries: 0 });
+    let queries_max = limit.connections_max() - limit.connections_max().div_ceil(UNBLOCKED_SHARE);
+    if queries_max < QUERIES_EXPECTED {
+        log::warn!(
+            target: "agent.http",
+            "the limit of open files allows only {queries_max} blocking queries of Consul's clients; raise it with \
+             'ulimit -n' or LimitNOFILE"
+        );
+    }
+
+    let api = Api {
+        datacenter: datacenter.into(),
+        listener: bound.address(),
+        results: AllResults::default(),
+        open_queries: Semaphore::new(queries_max),
+        queries_max,
+    };
+    let readable = "members, services and shared values";
+    HttpServer::start_with(core, bound, token, routes::router(Arc::new(api)), limit, readable)
+}

@@ -1,0 +1,311 @@
+//! Consul's JSON objects for nodes, services and checks. They borrow from the catalog.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+use compact_str::CompactString;
+use serde::{Serialize, Serializer};
+use serfdom::Name;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::model::node::Node;
+use crate::model::service::selection::Errors;
+use crate::model::service::{CheckResult, Service};
+use crate::model::text_map::TextMap;
+
+pub(super) const PASSING: &str = "passing";
+pub(super) const CRITICAL: &str = "critical";
+
+/// A UUID that all agents derive from the name of a member.
+#[derive(Clone, Copy)]
+pub(super) struct NodeId(u128);
+
+pub(super) fn node_id(name: &Name) -> NodeId {
+    NodeId(xxh3_128(name.as_bytes()))
+}
+
+impl NodeId {
+    /// The length of a UUID with its four hyphens.
+    const LENGTH: usize = 36;
+
+    pub(super) fn is(self, text: &str) -> bool {
+        text.len() == Self::LENGTH && self.to_string().eq_ignore_ascii_case(text)
+    }
+}
+
+impl fmt::Display for NodeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [a, b, c, d] =
+            [(self.0 >> 96) as u32, (self.0 >> 64) as u32, (self.0 >> 32) as u32, self.0 as u32];
+        write!(f, "{a:08x}-{:04x}-{:04x}-{:04x}-{:04x}{d:08x}", b >> 16, b as u16, c >> 16, c as u16)
+    }
+}
+
+impl Serialize for NodeId {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        output.collect_str(self)
+    }
+}
+
+/// Only whole results have an index here. Objects have these fields because clients decode them.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ObjectIndexes {
+    create_index: u64,
+    modify_index: u64,
+}
+
+const INDEXES: ObjectIndexes = ObjectIndexes { create_index: 1, modify_index: 1 };
+
+/// The object `{}`.
+#[derive(Clone, Copy, Serialize)]
+pub(super) struct Empty {}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct NodeObject<'a> {
+    #[serde(flatten)]
+    identity: NodeIdentity<'a>,
+    meta: &'a TextMap,
+    #[serde(flatten)]
+    indexes: ObjectIndexes,
+}
+
+impl<'a> NodeObject<'a> {
+    pub(super) fn new(node: &'a Node, datacenter: &'a str) -> Self {
+        Self { identity: NodeIdentity::new(node, datacenter), meta: &node.tags, indexes: INDEXES }
+    }
+}
+
+/// The fields that a node and a flat entry share.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NodeIdentity<'a> {
+    #[serde(rename = "ID")]
+    id: NodeId,
+    node: &'a str,
+    address: IpAddr,
+    datacenter: &'a str,
+    #[serde(serialize_with = "node_addresses")]
+    tagged_addresses: IpAddr,
+}
+
+impl<'a> NodeIdentity<'a> {
+    fn new(node: &'a Node, datacenter: &'a str) -> Self {
+        Self {
+            id: node_id(&node.id),
+            node: &node.name,
+            address: node.ip,
+            datacenter,
+            tagged_addresses: node.ip,
+        }
+    }
+}
+
+/// A member has one address for all networks.
+fn node_addresses<S: Serializer>(ip: &IpAddr, output: S) -> Result<S::Ok, S::Error> {
+    let [lan, wan] = if ip.is_ipv4() { ["lan_ipv4", "wan_ipv4"] } else { ["lan_ipv6", "wan_ipv6"] };
+    output.collect_map(["lan", lan, "wan", wan].map(|name| (name, ip)))
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ServiceObject<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    service: &'a str,
+    tags: &'a [CompactString],
+    address: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tagged_addresses: BTreeMap<&'a str, AddressObject<'a>>,
+    meta: &'a TextMap,
+    port: u16,
+    weights: Weights,
+    enable_tag_override: bool,
+    #[serde(flatten)]
+    indexes: Option<ObjectIndexes>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AddressObject<'a> {
+    address: &'a str,
+    port: u16,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Weights {
+    passing: u16,
+    warning: u16,
+}
+
+impl<'a> ServiceObject<'a> {
+    /// The form in the catalog.
+    pub(super) fn new(service: &'a Service) -> Self {
+        Self { indexes: Some(INDEXES), ..Self::local(service) }
+    }
+
+    /// The form without indexes.
+    pub(super) fn local(service: &'a Service) -> Self {
+        let details = service.details();
+        let addresses = details.tagged_addresses.iter();
+        let addresses = addresses
+            .map(|(name, it)| (name.as_str(), AddressObject { address: &it.address, port: it.port }));
+
+        Self {
+            id: &service.id,
+            service: &service.name,
+            tags: &service.tags,
+            address: service.address_text(),
+            tagged_addresses: addresses.collect(),
+            meta: &service.meta,
+            port: service.port,
+            weights: Weights { passing: service.weight, warning: service.warning_weight() },
+            enable_tag_override: details.enable_tag_override,
+            indexes: None,
+        }
+    }
+}
+
+/// An instance with the fields of its node and of its service side by side.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct FlatEntry<'a> {
+    #[serde(flatten)]
+    node: NodeIdentity<'a>,
+    node_meta: &'a TextMap,
+    service_kind: &'static str,
+    #[serde(rename = "ServiceID")]
+    service_id: &'a str,
+    service_name: &'a str,
+    service_tags: &'a [CompactString],
+    service_address: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    service_tagged_addresses: BTreeMap<&'a str, AddressObject<'a>>,
+    service_weights: Weights,
+    service_meta: &'a TextMap,
+    service_port: u16,
+    service_enable_tag_override: bool,
+    #[serde(flatten)]
+    indexes: ObjectIndexes,
+}
+
+impl<'a> FlatEntry<'a> {
+    pub(super) fn new(node: &'a Node, service: &'a Service, datacenter: &'a str) -> Self {
+        let service = ServiceObject::local(service);
+        Self {
+            node: NodeIdentity::new(node, datacenter),
+            node_meta: &node.tags,
+            service_kind: "",
+            service_id: service.id,
+            service_name: service.service,
+            service_tags: service.tags,
+            service_address: service.address,
+            service_tagged_addresses: service.tagged_addresses,
+            service_weights: service.weights,
+            service_meta: service.meta,
+            service_port: service.port,
+            service_enable_tag_override: service.enable_tag_override,
+            indexes: INDEXES,
+        }
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct CheckObject<'a> {
+    pub(super) node: &'a str,
+    #[serde(rename = "CheckID")]
+    pub(super) check_id: Cow<'a, str>,
+    pub(super) name: Cow<'a, str>,
+    pub(super) status: &'static str,
+    pub(super) notes: Cow<'a, str>,
+    pub(super) output: Cow<'a, str>,
+    #[serde(rename = "ServiceID")]
+    pub(super) service_id: &'a str,
+    pub(super) service_name: &'a str,
+    pub(super) service_tags: &'a [CompactString],
+    #[serde(rename = "Type")]
+    pub(super) kind: &'a str,
+    pub(super) definition: Empty,
+    #[serde(flatten)]
+    pub(super) indexes: ObjectIndexes,
+}
+
+impl<'a> CheckObject<'a> {
+    /// A check of a node, without notes and output.
+    pub(super) fn of_node(
+        node: &'a str,
+        id: impl Into<Cow<'a, str>>,
+        name: impl Into<Cow<'a, str>>,
+        status: &'static str,
+    ) -> Self {
+        Self {
+            node,
+            check_id: id.into(),
+            name: name.into(),
+            status,
+            notes: Cow::default(),
+            output: Cow::default(),
+            service_id: "",
+            service_name: "",
+            service_tags: &[],
+            kind: "",
+            definition: Empty {},
+            indexes: INDEXES,
+        }
+    }
+
+    /// The check that stands for a drain. Clients look for its ID.
+    fn maintenance(node: &'a str, id: impl Into<Cow<'a, str>>, name: &'a str, reason: &'a str) -> Self {
+        Self { notes: reason.into(), kind: "maintenance", ..Self::of_node(node, id, name, CRITICAL) }
+    }
+}
+
+/// The checks of a node, without `serfHealth`.
+pub(super) fn node_checks(node: &Node, errors: Errors) -> Vec<CheckObject<'_>> {
+    let mut checks = Vec::new();
+    if node.health.is_drained {
+        let name = "Node Maintenance Mode";
+        checks.push(CheckObject::maintenance(&node.name, "_node_maintenance", name, &node.drain_reason));
+    }
+
+    checks.extend(node.checks().map(|check| {
+        let (id, name) = (check.name.to_string(), check.title().to_owned());
+        let object = CheckObject::of_node(&node.name, id, name, check.consul_status());
+        CheckObject { output: output(&check, errors).to_owned().into(), ..object }
+    }));
+    checks
+}
+
+pub(super) fn service_checks<'a>(
+    node: &'a str,
+    service: &'a Service,
+    errors: Errors,
+) -> Vec<CheckObject<'a>> {
+    let maintenance = service.is_drained.then(|| {
+        let id = format!("_service_maintenance:{}", service.id);
+        CheckObject::maintenance(node, id, "Service Maintenance Mode", &service.details().drain_reason)
+    });
+    let results = service.checks.iter().enumerate().map(|(at, check)| CheckObject {
+        notes: check.notes().into(),
+        output: output(check, errors).into(),
+        kind: check.kind(),
+        ..CheckObject::of_node(node, service.check_id(at), check.title(), check.consul_status())
+    });
+
+    let of_service = |check| CheckObject {
+        service_id: &service.id,
+        service_name: &service.name,
+        service_tags: &service.tags,
+        ..check
+    };
+    maintenance.into_iter().chain(results).map(of_service).collect()
+}
+
+fn output(check: &CheckResult, errors: Errors) -> &str {
+    if errors == Errors::Included { &check.error } else { "" }
+}

@@ -1,0 +1,93 @@
+//! The routes of the API, and what all requests have in common.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::extract::{Request, State};
+use axum::http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use axum::http::{StatusCode, Uri};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Router};
+
+use super::error::{ApiError, ApiResult, not_found};
+use super::request::Context;
+use super::{Api, agent, catalog, health, kv, refusals, register, status};
+use crate::api::http::Client;
+use crate::api::http::routes::{URL_MAX, authorize, forbid_caching_and_sniffing, logged, url_too_long};
+
+/// Maximum size of a body, in bytes: twice the largest shared value, and the largest registration.
+const BODY_MAX: usize = 128 << 10;
+
+pub(super) fn router(api: Arc<Api>) -> Router {
+    Router::new()
+        .merge(catalog::routes())
+        .merge(health::routes())
+        .merge(agent::routes())
+        .merge(register::routes())
+        .merge(status::routes())
+        .merge(kv::routes())
+        .merge(refusals::routes())
+        .fallback(unknown_path)
+        .layer(from_fn(check_parameters))
+        .layer(from_fn(authorize::<BODY_MAX>))
+        .layer(from_fn_with_state(api, complete))
+}
+
+async fn unknown_path(uri: Uri) -> ApiError {
+    not_found(format!("unknown path '{}'; this agent serves only a part of Consul's API", logged(uri.path())))
+}
+
+async fn check_parameters(cx: Context, request: Request, next: Next) -> ApiResult {
+    cx.check_parameters()?;
+    Ok(next.run(request).await)
+}
+
+/// Runs the handler of a request with its [`Context`]. Sets the common headers, and counts and logs the request.
+async fn complete(
+    State(api): State<Arc<Api>>,
+    Extension(client): Extension<Arc<Client>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let start = Instant::now();
+    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let (path, query) = (uri.path(), uri.query().unwrap_or_default());
+
+    let mut response = if path.len() + query.len() > URL_MAX {
+        url_too_long().into_response()
+    } else {
+        let cx = Context::new(api, client.clone(), path, query);
+        set_bearer_token(&cx, request.headers_mut());
+        request.extensions_mut().insert(cx);
+        next.run(request).await
+    };
+
+    match response.status() {
+        // Consul's clients take 401 to mean that no token is needed.
+        StatusCode::UNAUTHORIZED => *response.status_mut() = StatusCode::FORBIDDEN,
+        StatusCode::METHOD_NOT_ALLOWED => {
+            let message = "method not allowed; the header Allow lists those of this path";
+            response = (StatusCode::METHOD_NOT_ALLOWED, message).into_response();
+        }
+        _ => {}
+    }
+    forbid_caching_and_sniffing(response.headers_mut());
+
+    let status = response.status().as_u16();
+    client.core().telemetry().count(|agent| *agent.consul_requests.entry(status).or_default() += 1);
+    // The parameters stay out of the log, because the token may be among them.
+    log::debug!(target: "agent.http", "{} {method} {} {status} in {:?}", client.address(), logged(path), start.elapsed());
+    response
+}
+
+/// Moves a token from Consul's two places to the header that the access rules read.
+fn set_bearer_token(cx: &Context, headers: &mut HeaderMap) {
+    let of_url = cx.value("token").map(str::as_bytes);
+    let of_header = headers.get("x-consul-token").map(HeaderValue::as_bytes);
+    let Some(token) = of_url.into_iter().chain(of_header).find(|token| !token.is_empty()) else { return };
+
+    // A token that no header can hold counts as a wrong one.
+    let value = HeaderValue::from_bytes(&[b"Bearer ", token].concat());
+    headers.insert(AUTHORIZATION, value.unwrap_or(const { HeaderValue::from_static("Bearer ") }));
+}

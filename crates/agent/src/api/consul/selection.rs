@@ -1,0 +1,120 @@
+//! The parameters that select and sort members and instances.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use serfdom::{Serf, Status};
+
+use super::blocking::Answer;
+use super::error::{ApiError, ApiResult, bad_request};
+use super::objects::node_id;
+use super::request::Context;
+use crate::model::catalog::Catalog;
+use crate::model::node::Node;
+use crate::model::service::Service;
+use crate::model::service::instance::Instance;
+use crate::model::service::selection::Errors;
+
+/// What a result depends on, besides its path and the catalog.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct Options {
+    pub(super) datacenter: Arc<str>,
+    pub(super) is_passing_only: bool,
+    /// The member from which distances count.
+    pub(super) near: Option<String>,
+    tags: Vec<String>,
+    node_meta: Vec<(String, String)>,
+    is_pretty: bool,
+    has_errors: bool,
+}
+
+impl Options {
+    pub(super) fn of(cx: &Context) -> ApiResult<Self> {
+        let pair = |text: &str| {
+            let (key, value) = text.split_once(':').unwrap_or((text, ""));
+            (key.to_owned(), value.to_owned())
+        };
+        let near = cx.value("near").filter(|name| !name.is_empty());
+
+        Ok(Self {
+            datacenter: cx.api.datacenter.clone(),
+            is_passing_only: cx.flag("passing")?,
+            near: near
+                .map(|name| if name == "_agent" { cx.core().name().to_string() } else { name.to_owned() }),
+            tags: cx.values("tag").filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
+            node_meta: cx.values("node-meta").filter(|text| !text.is_empty()).map(pair).collect(),
+            is_pretty: cx.is_pretty(),
+            has_errors: cx.errors() == Errors::Included,
+        })
+    }
+}
+
+/// The catalog as one request sees it.
+pub(super) struct View<'a> {
+    pub(super) catalog: &'a Catalog,
+    pub(super) serf: &'a Serf,
+    pub(super) options: &'a Options,
+}
+
+impl<'a> View<'a> {
+    pub(super) fn errors(&self) -> Errors {
+        if self.options.has_errors { Errors::Included } else { Errors::Omitted }
+    }
+
+    pub(super) fn answer(&self, value: &impl Serialize) -> Answer {
+        Answer::json(value, self.options.is_pretty)
+    }
+
+    /// The selected members, in the order of the result.
+    pub(super) fn nodes(&self) -> Vec<&'a Node> {
+        let mut nodes: Vec<_> = self.listed().filter(|node| self.has_meta(node)).collect();
+        self.sort(&mut nodes, |node| node);
+        nodes
+    }
+
+    /// The member with this name or ID. Another case matches only if no member has exactly this name.
+    pub(super) fn node(&self, name: &str) -> Option<&'a Node> {
+        let is_similar = |node: &&Node| node.name.eq_ignore_ascii_case(name) || node_id(&node.id).is(name);
+        self.listed().find(|node| node.name == name).or_else(|| self.listed().find(is_similar))
+    }
+
+    /// The selected instances, in the order of the result. The guard applies to this selection.
+    pub(super) fn instances(&self, is_selected: impl Fn(&Service) -> bool) -> Vec<Instance<'a>> {
+        let has_tags = |service: &Service| self.options.tags.iter().all(|tag| service.has_tag(tag));
+        let mut instances = self
+            .catalog
+            .instances(|node, service| is_selected(service) && has_tags(service) && self.has_meta(node));
+        self.sort(&mut instances, |instance| instance.node);
+        instances
+    }
+
+    /// A member that has left is in no result. A failed one stays.
+    fn listed(&self) -> impl Iterator<Item = &'a Node> + use<'a> {
+        self.catalog.nodes().filter(|node| node.status != Status::Left)
+    }
+
+    fn has_meta(&self, node: &Node) -> bool {
+        self.options.node_meta.iter().all(|(key, value)| node.tags.get(key) == Some(value))
+    }
+
+    /// Sorts by the distance from `near`, if that member has a coordinate. Members without one come last.
+    fn sort<T>(&self, items: &mut [T], node_of: impl Fn(&T) -> &Node) {
+        let Some(origin) = self.options.near.as_ref().and_then(|name| self.node(name)) else { return };
+        let mut coordinates: HashMap<_, _> = self.serf.coordinates().into_iter().collect();
+        coordinates.extend(self.serf.coordinate().map(|own| (self.serf.name().clone(), own)));
+        let Some(start) = coordinates.get(&origin.id) else { return };
+
+        items.sort_by_cached_key(|item| {
+            let node = node_of(item);
+            let distance = coordinates.get(&node.id).map_or(Duration::MAX, |end| start.distance_to(end));
+            (node.id != origin.id, distance)
+        });
+    }
+}
+
+/// The handler for a path that ends before its argument.
+pub(super) async fn missing_argument() -> ApiError {
+    bad_request("the path is incomplete; add the name of a service or a node, or a status")
+}

@@ -1,0 +1,96 @@
+//! The catalog as the source of blocking queries: which results a change of a member can concern.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use serfdom::Serf;
+
+use super::blocking::{Answer, Source};
+use super::error::{ApiResult, server_error};
+use super::request::Context;
+use super::selection::{Options, View};
+use super::{catalog, health};
+use crate::core::Core;
+use crate::model::catalog::Catalog;
+
+/// A route with the argument from its path. The names of services are in lower case.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) enum Route {
+    CatalogServices,
+    CatalogService(String),
+    CatalogNodes,
+    CatalogNode(String),
+    HealthService(String),
+    HealthChecks(String),
+    HealthState(String),
+    HealthNode(String),
+}
+
+impl Route {
+    /// Responds to a request, which may block.
+    pub(super) async fn read(self, cx: &Context) -> ApiResult {
+        let options = Options::of(cx)?;
+        cx.results().catalog.read(cx, Arc::new((self, options))).await
+    }
+}
+
+/// The members with their services.
+pub(super) struct Members;
+
+impl Source for Members {
+    type Query = Arc<(Route, Options)>;
+    /// The node has the coordinates.
+    type State = (Arc<Catalog>, Serf);
+    /// The services of the members that have changed, in lower case. The guard affects only these services.
+    type Changes = HashSet<String>;
+
+    fn next_change(core: &Core) -> impl Future<Output = Result<(), serfdom::Error>> + Send + 'static {
+        core.catalog().next_change()
+    }
+
+    async fn state(core: &Arc<Core>) -> ApiResult<Self::State> {
+        let catalog = core.catalog().complete_with_services().await.map_err(server_error)?;
+        Ok((catalog, core.node().clone()))
+    }
+
+    fn changes((before, _): &Self::State, (after, _): &Self::State) -> Option<Self::Changes> {
+        if Arc::ptr_eq(before, after) {
+            return None;
+        }
+
+        let slots = after.changes_since(before);
+        let nodes = slots.into_iter().flat_map(|slot| [before.at(slot), after.at(slot)]).flatten();
+        Some(nodes.flat_map(|node| &node.services).map(|service| service.lower_name()).collect())
+    }
+
+    fn concerns(services: &Self::Changes, query: &Self::Query) -> bool {
+        match &query.0 {
+            Route::CatalogService(name) | Route::HealthService(name) | Route::HealthChecks(name) => {
+                services.contains(name)
+            }
+            Route::CatalogServices => !services.is_empty(),
+            Route::CatalogNodes | Route::CatalogNode(_) | Route::HealthState(_) | Route::HealthNode(_) => {
+                true
+            }
+        }
+    }
+
+    fn answer((catalog, serf): &Self::State, query: &Self::Query) -> Answer {
+        let (route, options) = &**query;
+        let view = View { catalog, serf, options };
+        match route {
+            Route::CatalogServices => catalog::services(&view),
+            Route::CatalogService(name) => catalog::service(&view, name),
+            Route::CatalogNodes => catalog::nodes(&view),
+            Route::CatalogNode(name) => catalog::node(&view, name),
+            Route::HealthService(name) => health::service(&view, name),
+            Route::HealthChecks(name) => health::checks(&view, name),
+            Route::HealthState(status) => health::state(&view, status),
+            Route::HealthNode(name) => health::node(&view, name),
+        }
+    }
+
+    fn is_volatile(query: &Self::Query) -> bool {
+        query.1.near.is_some()
+    }
+}
