@@ -36,7 +36,7 @@ pub(crate) fn connect(address: &str) -> TcpStream {
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) status: u16,
-    header: String,
+    pub(crate) header: String,
     pub(crate) body: String,
 }
 

@@ -61,7 +61,7 @@ impl Cluster {
 }
 
 /// Forwards datagrams to an address, until none has come for [`WAIT_MAX`]. Returns its own address.
-fn relay(to: String) -> String {
+pub(crate) fn relay(to: String) -> String {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout can be set");
     let address = socket.local_addr().expect("it is bound").to_string();

@@ -60,7 +60,7 @@ pub(super) struct ObjectIndexes {
 const INDEXES: ObjectIndexes = ObjectIndexes { create_index: 1, modify_index: 1 };
 
 /// The object `{}`.
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy, Default, Serialize)]
 pub(super) struct Empty {}
 
 #[derive(Serialize)]
@@ -104,9 +104,14 @@ impl<'a> NodeIdentity<'a> {
     }
 }
 
+/// The names under which `TaggedAddresses` has an IP address.
+fn address_names(ip: IpAddr) -> [&'static str; 2] {
+    if ip.is_ipv4() { ["lan_ipv4", "wan_ipv4"] } else { ["lan_ipv6", "wan_ipv6"] }
+}
+
 /// A member has one address for all networks.
 fn node_addresses<S: Serializer>(ip: &IpAddr, output: S) -> Result<S::Ok, S::Error> {
-    let [lan, wan] = if ip.is_ipv4() { ["lan_ipv4", "wan_ipv4"] } else { ["lan_ipv6", "wan_ipv6"] };
+    let [lan, wan] = address_names(*ip);
     output.collect_map(["lan", lan, "wan", wan].map(|name| (name, ip)))
 }
 
@@ -125,13 +130,31 @@ pub(super) struct ServiceObject<'a> {
     weights: Weights,
     enable_tag_override: bool,
     #[serde(flatten)]
-    indexes: Option<ObjectIndexes>,
+    in_catalog: Option<CatalogFields>,
+}
+
+/// The fields that only the catalog's form of a service has. They are the same for all services.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct CatalogFields {
+    proxy: NoProxy,
+    connect: Empty,
+    #[serde(flatten)]
+    indexes: ObjectIndexes,
+}
+
+/// The proxy of a service that is not in Consul's mesh.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NoProxy {
+    mesh_gateway: Empty,
+    expose: Empty,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct AddressObject<'a> {
-    address: &'a str,
+    address: Cow<'a, str>,
     port: u16,
 }
 
@@ -145,15 +168,23 @@ struct Weights {
 impl<'a> ServiceObject<'a> {
     /// The form in the catalog.
     pub(super) fn new(service: &'a Service) -> Self {
-        Self { indexes: Some(INDEXES), ..Self::local(service) }
+        let fields = CatalogFields { proxy: NoProxy::default(), connect: Empty {}, indexes: INDEXES };
+        let mut object = Self { in_catalog: Some(fields), ..Self::local(service) };
+
+        for name in service.address.into_iter().flat_map(address_names) {
+            let own = || AddressObject { address: object.address.clone().into(), port: object.port };
+            object.tagged_addresses.entry(name).or_insert_with(own);
+        }
+        object
     }
 
     /// The form without indexes.
     pub(super) fn local(service: &'a Service) -> Self {
         let details = service.details();
         let addresses = details.tagged_addresses.iter();
-        let addresses = addresses
-            .map(|(name, it)| (name.as_str(), AddressObject { address: &it.address, port: it.port }));
+        let addresses = addresses.map(|(name, it)| {
+            (name.as_str(), AddressObject { address: it.address.as_str().into(), port: it.port })
+        });
 
         Self {
             id: &service.id,
@@ -165,7 +196,7 @@ impl<'a> ServiceObject<'a> {
             port: service.port,
             weights: Weights { passing: service.weight, warning: service.warning_weight() },
             enable_tag_override: details.enable_tag_override,
-            indexes: None,
+            in_catalog: None,
         }
     }
 }
@@ -189,13 +220,15 @@ pub(super) struct FlatEntry<'a> {
     service_meta: &'a TextMap,
     service_port: u16,
     service_enable_tag_override: bool,
+    service_proxy: NoProxy,
+    service_connect: Empty,
     #[serde(flatten)]
     indexes: ObjectIndexes,
 }
 
 impl<'a> FlatEntry<'a> {
     pub(super) fn new(node: &'a Node, service: &'a Service, datacenter: &'a str) -> Self {
-        let service = ServiceObject::local(service);
+        let service = ServiceObject::new(service);
         Self {
             node: NodeIdentity::new(node, datacenter),
             node_meta: &node.tags,
@@ -209,6 +242,8 @@ impl<'a> FlatEntry<'a> {
             service_meta: service.meta,
             service_port: service.port,
             service_enable_tag_override: service.enable_tag_override,
+            service_proxy: NoProxy::default(),
+            service_connect: Empty {},
             indexes: INDEXES,
         }
     }

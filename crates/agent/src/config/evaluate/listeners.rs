@@ -50,7 +50,7 @@ pub(super) fn validate_datacenter(collector: &mut Collector, private: &PrivateSe
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     if name.len() > LABEL_MAX || !name.bytes().all(is_allowed) {
         let remedy = format!("use up to {LABEL_MAX} letters in lower case, digits, '-' and '_', such as dc1");
-        collector.reject("consul_datacenter", format!("Invalid datacenter {name:?}"), remedy);
+        collector.reject("consul_datacenter", format!("Invalid datacenter {name:?}"), &remedy);
     }
 }
 
