@@ -138,7 +138,8 @@ impl Functions {
             Some(Row::Value(key, value)) => utf8(&key, value).map(Some),
             _ => Ok(None),
         })?;
-        found.or(default.filter(|default| !default.is_undefined())).ok_or_else(|| {
+        let default = default.filter(|default| !default.is_undefined());
+        found.or(default).ok_or_else(|| {
             let key = logged_name(key.as_bytes());
             invalid(format!(
                 "the key '{key}' does not exist; set it with `serf kv put`, or add default=VALUE"

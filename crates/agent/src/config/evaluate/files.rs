@@ -111,7 +111,7 @@ pub(super) fn validate_data_dir(collector: &mut Collector, settings: &PrivateSet
     }
 
     let path = Path::new(&settings.data_dir);
-    let existing = path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(Path::new("."));
+    let existing = path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or_else(|| Path::new("."));
     let access = if existing.is_dir() {
         check_directory_access(existing)
     } else {

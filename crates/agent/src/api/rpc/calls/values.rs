@@ -154,7 +154,7 @@ async fn write_all(core: &Core, request: WriteRequest<Change>) -> Written {
         match result {
             Ok(warning) => {
                 written.count += 1;
-                written.warning = written.warning.or(warning.map(str::to_owned));
+                written.warning = written.warning.or_else(|| warning.map(str::to_owned));
             }
             Err(error) if written.rejected.is_none() => {
                 written.rejected = Some(Rejected { key: change.key().to_owned(), reason: error.to_string() });
