@@ -9,9 +9,10 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::connect::connect;
+use super::outcome::{Outcome, Status};
 use super::response::{Head, read_head};
 use super::tls::{self, Trust};
-use super::url::Url;
+use super::url::{Request, Url};
 use crate::support::text::os_error;
 
 /// How long the server may take to close the connection after the end of its response.
@@ -32,6 +33,8 @@ pub(super) struct HttpCheck {
     /// The name in the `Host` header and in the certificate.
     server_name: String,
     trust: Trust,
+    /// Present if Consul's rules apply.
+    consul: Option<Request>,
     /// Locked while a connection is open, so that a check has at most one.
     #[eq(skip)]
     turn: Arc<Mutex<()>>,
@@ -52,17 +55,23 @@ impl HttpCheck {
         }
 
         trust.validate()?;
-        Ok(Self { url, server_name, trust, turn: Arc::default() })
+        Ok(Self { url, server_name, trust, consul: None, turn: Arc::default() })
+    }
+
+    /// With Consul's rules, a status from 200 to 299 is a success, and 429 is a warning.
+    pub(super) fn with_consul_rules(self, request: Request) -> Self {
+        Self { consul: Some(request), ..self }
     }
 
     /// Sends the request. A status from 200 to 399 is a success. Returns as soon as the headers have arrived.
-    pub(super) async fn attempt(&self, limit: Duration, every: Duration) -> Result<(), String> {
+    pub(super) async fn attempt(&self, limit: Duration, every: Duration) -> Outcome {
         let turn = self.turn.clone().lock_owned().await;
         let start = Instant::now();
-        let Ok(exchanged) = timeout(limit, self.exchange()).await else {
-            return Err(format!("timed out after {limit:?}"));
+        let (head, connection) = match timeout(limit, self.exchange()).await {
+            Ok(Ok(exchanged)) => exchanged,
+            Ok(Err(error)) => return Outcome::new(Status::Critical, error),
+            Err(_) => return Outcome::new(Status::Critical, format!("timed out after {limit:?}")),
         };
-        let (head, connection) = exchanged?;
         let status = head.status;
 
         // A server that cannot send all of its response logs an error, or even ends.
@@ -73,10 +82,24 @@ impl HttpCheck {
             drop(turn);
         });
 
-        match StatusCode::from_u16(status) {
-            Ok(status) if status.is_success() || status.is_redirection() => Ok(()),
-            Ok(status) => Err(format!("HTTP status {status}")),
-            Err(_) => Err(format!("HTTP status {status}")),
+        self.outcome(status)
+    }
+
+    fn outcome(&self, status: u16) -> Outcome {
+        let text = match StatusCode::from_u16(status) {
+            Ok(status) => format!("HTTP status {status}"),
+            Err(_) => format!("HTTP status {status}"),
+        };
+
+        match (status, self.consul.is_some()) {
+            (200..=399, false) => Outcome::new(Status::Passing, ""),
+            (200..=299, true) => Outcome::new(Status::Passing, text),
+            (300..=399, true) => Outcome::new(
+                Status::Critical,
+                format!("{text}; a check follows no redirect, so set the final URL"),
+            ),
+            (429, true) => Outcome::new(Status::Warning, text),
+            _ => Outcome::new(Status::Critical, text),
         }
     }
 
@@ -84,7 +107,8 @@ impl HttpCheck {
         let mut connection = BufReader::new(self.open().await?);
 
         // A server may respond and close before it has read the request, so only the response counts.
-        let _ = connection.write_all(self.url.request(&self.server_name).as_bytes()).await;
+        let _ =
+            connection.write_all(self.url.request(&self.server_name, self.consul.as_ref()).as_bytes()).await;
         let _ = connection.flush().await;
 
         match read_head(&mut connection).await {

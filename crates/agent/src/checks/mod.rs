@@ -1,7 +1,9 @@
 //! One check: its settings and its attempts.
 
 mod connect;
+pub(crate) mod consul;
 mod http;
+pub(crate) mod outcome;
 mod response;
 pub(crate) mod service;
 pub(crate) mod state;
@@ -23,6 +25,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use utoipa::ToSchema;
 
 use self::http::HttpCheck;
+use self::outcome::{Outcome, Status};
 use self::tls::Trust;
 pub(crate) use self::url::without_password;
 use crate::model::names::validate_name;
@@ -116,6 +119,8 @@ enum Test {
     Tcp(String),
     /// Runs this command.
     Run(String),
+    /// Runs this program with these arguments, without a shell. The exit status 1 is a warning.
+    Program(Vec<String>),
 }
 
 impl CheckSettings {
@@ -185,7 +190,7 @@ impl CheckSettings {
 
 impl Check {
     /// Makes attempts until the future is dropped, and passes on each result.
-    pub(crate) async fn repeat(&self, mut on_result: impl FnMut(Result<(), String>)) {
+    pub(crate) async fn repeat(&self, mut on_result: impl FnMut(Outcome)) {
         let mut ticks = interval(self.every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -199,22 +204,23 @@ impl Check {
     pub(crate) fn without_output<'a>(&self, error: &'a str) -> &'a str {
         let before_output = match self.test {
             Test::Http(_) => error.split_once(&format!(": {}", response::FIRST_LINE)),
-            Test::Run(_) => error.split_once(": "),
+            Test::Run(_) | Test::Program(_) => error.split_once(": "),
             Test::Tcp(_) => None,
         };
         before_output.map_or(error, |(reason, _)| reason)
     }
 
-    /// Tests the service once. The error is the reason for the log.
-    pub(crate) async fn attempt(&self) -> Result<(), String> {
+    /// Tests the service once.
+    pub(crate) async fn attempt(&self) -> Outcome {
         let limit = self.timeout;
         let result = match &self.test {
             // Boxed, so that the other kinds of checks do not hold the memory of a TLS handshake.
             Test::Http(request) => return Box::pin(request.attempt(limit, self.every)).await,
+            Test::Program(args) => return attempt_program(args, limit).await,
             Test::Tcp(address) => timeout(limit, attempt_tcp(address)).await,
             Test::Run(command) => timeout(limit, shell::run(command, None, limit)).await,
         };
-        result.unwrap_or_else(|_| Err(format!("timed out after {limit:?}")))
+        result.unwrap_or_else(|_| Err(format!("timed out after {limit:?}"))).into()
     }
 }
 
@@ -235,6 +241,14 @@ fn validate_address(text: &str) -> Result<(), String> {
         return Err("the port is 0".into());
     }
     Ok(())
+}
+
+async fn attempt_program(args: &[String], limit: Duration) -> Outcome {
+    match shell::run_program(args, limit).await {
+        Ok(()) => Outcome::new(Status::Passing, ""),
+        Err(failure) if failure.code == Some(1) => Outcome::new(Status::Warning, failure.text),
+        Err(failure) => Outcome::new(Status::Critical, failure.text),
+    }
 }
 
 /// Opens a connection, and closes it.

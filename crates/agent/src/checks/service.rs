@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use serfdom::duration::GoDuration;
 
+use super::outcome::Status;
 use super::{Check, CheckSettings, EVERY_MIN, Test, is_unset, without_password};
 use crate::model::names::validate_name;
 use crate::model::service::announcement::ERROR_MAX;
+use crate::model::service::details::CheckDetails;
 use crate::support::text::printable;
 
 /// Maximum number of checks of a service. Each one takes a task, and room in the member state.
-const CHECKS_MAX: usize = 64;
+pub(super) const CHECKS_MAX: usize = 64;
 /// Maximum length of the URL or address in a check that a client registers, in bytes. The agent stores it.
-const TARGET_MAX: usize = 2048;
+pub(super) const TARGET_MAX: usize = 2048;
 
 /// Where a service comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +31,10 @@ pub(crate) struct ServiceCheck {
     pub(crate) kind: Kind,
     /// The agent removes the service when the check has failed for this long.
     pub(crate) remove_after: Option<Duration>,
+    /// The status before the first result, if Consul's definition sets it.
+    pub(crate) initial: Option<Status>,
+    /// Present if it has Consul's definition.
+    pub(crate) details: Option<Box<CheckDetails>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,7 +119,8 @@ impl CheckSettings {
             }
             None => Kind::Attempts(Box::new(self.attempts(&name)?)),
         };
-        Ok(ServiceCheck { name, kind, remove_after: optional_time("remove_after", self.remove_after)? })
+        let remove_after = optional_time("remove_after", self.remove_after)?;
+        Ok(ServiceCheck { name, kind, remove_after, initial: None, details: None })
     }
 
     fn validate_origin(&self, origin: Origin) -> Result<(), String> {
@@ -156,19 +163,26 @@ impl ServiceCheck {
     pub(crate) fn public_error(&self, error: &str) -> String {
         let error = match &self.kind {
             // The output of the operator's own command is the reason of its failure.
-            Kind::Attempts(check) if !matches!(check.test, Test::Run(_)) => check.without_output(error),
+            Kind::Attempts(check) if !matches!(check.test, Test::Run(_) | Test::Program(_)) => {
+                check.without_output(error)
+            }
             Kind::Attempts(_) | Kind::Ttl(_) => error,
         };
 
-        let mut line = String::new();
-        for word in error.split_whitespace() {
-            if line.len() >= ERROR_MAX {
-                break;
-            }
-            let word = if word.contains(':') { without_password(word) } else { word.to_owned() };
-            line += &printable(&word[..word.floor_char_boundary(ERROR_MAX)]);
-            line.push(' ');
-        }
-        line[..line.floor_char_boundary(ERROR_MAX)].trim_end().to_owned()
+        public_line(error)
     }
+}
+
+/// A text as all members see it: one short line, without passwords in URLs.
+pub(crate) fn public_line(text: &str) -> String {
+    let mut line = String::new();
+    for word in text.split_whitespace() {
+        if line.len() >= ERROR_MAX {
+            break;
+        }
+        let word = if word.contains(':') { without_password(word) } else { word.to_owned() };
+        line += &printable(&word[..word.floor_char_boundary(ERROR_MAX)]);
+        line.push(' ');
+    }
+    line[..line.floor_char_boundary(ERROR_MAX)].trim_end().to_owned()
 }

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use super::Check;
+use super::outcome::{Outcome, Status};
 use crate::model::service::CheckResult;
 
 /// The error of a check that fails because its first attempt has not ended.
@@ -11,10 +12,11 @@ const NO_RESULT: &str = "no result yet";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct State {
     pub(crate) is_failing: bool,
+    is_warning: bool,
     pub(crate) has_result: bool,
     /// Number of results in a row that contradict `is_failing`.
     streak: u32,
-    /// The last error of a failing check, for all members. Empty while it passes.
+    /// The last error of a failing check, or else the output of the last outcome, for all members.
     error: String,
 }
 
@@ -27,10 +29,52 @@ impl State {
     pub(crate) fn reported(error: Option<&str>) -> Self {
         Self {
             is_failing: error.is_some(),
+            is_warning: false,
             has_result: true,
             streak: 0,
             error: error.unwrap_or_default().into(),
         }
+    }
+
+    /// The state after an outcome that decides alone.
+    pub(crate) fn of(outcome: &Outcome) -> Self {
+        Self {
+            is_failing: outcome.status == Status::Critical,
+            is_warning: outcome.status == Status::Warning,
+            ..Self::reported(Some(&outcome.output))
+        }
+    }
+
+    /// The state before the first attempt.
+    pub(crate) fn initial(status: Status) -> Self {
+        Self { is_warning: status == Status::Warning, ..Self::without_result(status == Status::Critical) }
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        if self.is_failing {
+            Status::Critical
+        } else if self.is_warning {
+            Status::Warning
+        } else {
+            Status::Passing
+        }
+    }
+
+    /// The argument of [`Self::of`].
+    pub(crate) fn outcome(&self) -> Outcome {
+        Outcome::new(self.status(), &self.error)
+    }
+
+    /// Like [`Self::record`], but a warning and the output of a success count too.
+    pub(crate) fn record_outcome(&mut self, check: &Check, outcome: &Outcome) -> bool {
+        let before = self.status();
+        let error = if outcome.status == Status::Critical { Some(outcome.output.as_str()) } else { None };
+
+        let decides = self.record(check, error);
+        if error.is_none() && !self.is_failing {
+            *self = Self::of(outcome);
+        }
+        decides || self.status() != before
     }
 
     /// Records the result of an attempt. Returns whether it is the first one or changes `is_failing`.
@@ -56,7 +100,8 @@ impl State {
             name: name.into(),
             is_failing: self.is_failing,
             error: self.error.clone(),
-            ..CheckResult::default()
+            is_warning: self.is_warning,
+            details: None,
         }
     }
 }

@@ -31,7 +31,7 @@ async fn http_check_passes_with_status_200_to_399() {
             assert!(request.starts_with(b"GET /?full HTTP/1.1\r\nHost: 127.0.0.1:"));
             stream.write_all(response.as_bytes()).await.expect("written");
         };
-        let result = tokio::join!(check.attempt(), serve).0;
+        let result = tokio::join!(check.attempt(), serve).0.into_result();
         assert!(format!("{result:?}").contains(wanted), "{response}: {result:?}");
     }
 }
@@ -40,15 +40,15 @@ async fn http_check_passes_with_status_200_to_399() {
 async fn silent_server_passes_tcp_check_and_fails_http_check() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
-    assert_eq!(check(json!({"tcp": address})).attempt().await, Ok(()));
+    assert_eq!(check(json!({"tcp": address})).attempt().await.into_result(), Ok(()));
     let short_form = address.to_string().replace("127.0.0.1", "127.1");
-    assert_eq!(check(json!({"tcp": short_form})).attempt().await, Ok(()));
+    assert_eq!(check(json!({"tcp": short_form})).attempt().await.into_result(), Ok(()));
     let http = check(json!({"http": format!("http://{address}"), "timeout": "50ms"}));
-    assert_eq!(http.attempt().await, Err("timed out after 50ms".into()));
+    assert_eq!(http.attempt().await.into_result(), Err("timed out after 50ms".into()));
 }
 
 #[tokio::test]
 async fn failed_command_reports_its_output_on_one_line() {
-    let result = check(json!({"run": "echo disk; echo full >&2; exit 3"})).attempt().await;
+    let result = check(json!({"run": "echo disk; echo full >&2; exit 3"})).attempt().await.into_result();
     assert_eq!(result, Err("exit status 3: disk full".into()));
 }

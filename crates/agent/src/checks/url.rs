@@ -5,6 +5,9 @@ use std::net::Ipv6Addr;
 use base64ct::{Base64, Encoding};
 use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
 
+/// The headers that say where a message ends. A check cannot replace them.
+const FRAMING_HEADERS: [&str; 3] = ["Connection", "Content-Length", "Transfer-Encoding"];
+
 /// A valid `http` or `https` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Url {
@@ -22,6 +25,16 @@ pub(super) struct Url {
 enum Scheme {
     Http,
     Https,
+}
+
+/// What a check sends besides its URL.
+#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
+#[debug("Request({method})")] // The headers and the body may be secret.
+pub(super) struct Request {
+    pub(super) method: String,
+    /// Valid names and values. They replace the default headers with these names.
+    pub(super) headers: Vec<(String, String)>,
+    pub(super) body: String,
 }
 
 impl Scheme {
@@ -69,17 +82,36 @@ impl Url {
     }
 
     /// The request for this URL, to the virtual host `server_name`.
-    pub(super) fn request(&self, server_name: &str) -> String {
+    pub(super) fn request(&self, server_name: &str, custom: Option<&Request>) -> String {
         let mut host = bracketed(server_name);
         if self.port != self.scheme.default_port() {
             host += &format!(":{}", self.port);
         }
 
-        let mut request = format!("GET {} HTTP/1.1\r\nHost: {host}\r\n", self.target);
+        let method = custom.map_or("GET", |custom| &custom.method);
+        let body = custom.map_or("", |custom| &custom.body);
+        let custom = custom.map_or(&[][..], |custom| &custom.headers);
+
+        let mut defaults = vec![("Host", host)];
         if let Some(credentials) = &self.credentials {
-            request += &format!("Authorization: Basic {credentials}\r\n");
+            defaults.push(("Authorization", format!("Basic {credentials}")));
         }
-        request + "User-Agent: serf-check\r\nAccept: */*\r\nConnection: close\r\n\r\n"
+        defaults.extend([("User-Agent", "serf-check".to_owned()), ("Accept", "*/*".to_owned())]);
+        defaults.retain(|(name, _)| !custom.iter().any(|(other, _)| other.eq_ignore_ascii_case(name)));
+
+        let mut request = format!("{method} {} HTTP/1.1\r\n", self.target);
+        for (name, value) in defaults {
+            request += &format!("{name}: {value}\r\n");
+        }
+        for (name, value) in custom {
+            if !FRAMING_HEADERS.iter().any(|framing| framing.eq_ignore_ascii_case(name)) {
+                request += &format!("{name}: {value}\r\n");
+            }
+        }
+        if !body.is_empty() || !matches!(method, "GET" | "HEAD") {
+            request += &format!("Content-Length: {}\r\n", body.len());
+        }
+        request + "Connection: close\r\n\r\n" + body
     }
 }
 
@@ -193,7 +225,7 @@ mod tests {
         ] {
             let url = Url::parse(text).expect(text);
             assert_eq!(url.address(), address);
-            assert!(url.request(url.server_name()).starts_with(start), "{url:?}");
+            assert!(url.request(url.server_name(), None).starts_with(start), "{url:?}");
         }
     }
 

@@ -6,6 +6,7 @@
 
 pub mod address;
 mod collector;
+pub(crate) mod consul;
 mod diagnostic;
 mod evaluate;
 pub(crate) mod interface;

@@ -11,12 +11,13 @@ use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN}
 use serfdom_proto::wire::tags::encode_pairs;
 use utoipa::ToSchema;
 
+use super::consul::definition::ConsulService;
 use crate::checks::service::{self, Origin, ServiceCheck};
 use crate::checks::state::State;
-use crate::checks::{Check, CheckSettings};
+use crate::checks::{Check, CheckSettings, consul};
 use crate::model::health::with_failing;
 use crate::model::service::announcement::Announcement;
-use crate::model::service::{CheckResult, Service, WEIGHT_DEFAULT};
+use crate::model::service::{CheckResult, Service, WEIGHT_DEFAULT, default_check_id};
 use crate::support::text::logged_name;
 
 /// Maximum size of the tags of a node with services, in bytes. Three bytes after them announce that it has a state.
@@ -62,7 +63,37 @@ pub(crate) struct Definition {
     pub(crate) service: Service,
     pub(crate) checks: Vec<ServiceCheck>,
     pub(crate) origin: Origin,
-    pub(crate) settings: ServiceSettings,
+    pub(crate) written: Written,
+}
+
+/// A service as written, in one of the two formats.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Written {
+    Native(ServiceSettings),
+    Consul(ConsulService),
+}
+
+impl Written {
+    pub(crate) fn id(&self) -> &str {
+        match self {
+            Self::Native(settings) => settings.effective_id(),
+            Self::Consul(service) => &service.id,
+        }
+    }
+
+    /// The error says what is wrong and what to do.
+    pub(crate) fn validate(&self, origin: Origin) -> Result<Definition, String> {
+        let written = match self {
+            Self::Native(settings) => return settings.validate(origin),
+            Self::Consul(written) => written,
+        };
+
+        let service = written.service();
+        service.validate().map_err(|error| error.to_string())?;
+
+        let checks = consul::validate(&written.checks, origin)?;
+        Ok(Definition { service, checks, origin, written: self.clone() })
+    }
 }
 
 impl ServiceSettings {
@@ -98,7 +129,7 @@ impl ServiceSettings {
         service.validate().map_err(|error| error.to_string())?;
 
         let checks = service::validate(&self.checks, origin)?;
-        Ok(Definition { service, checks, origin, settings: self.clone() })
+        Ok(Definition { service, checks, origin, written: Written::Native(self.clone()) })
     }
 }
 
@@ -106,6 +137,33 @@ impl Definition {
     pub(crate) fn id(&self) -> &str {
         &self.service.id
     }
+
+    /// The IDs of its checks in Consul's API, in their order.
+    pub(crate) fn check_ids(&self) -> impl Iterator<Item = String> {
+        self.checks.iter().enumerate().map(|(index, check)| match check.details {
+            Some(_) => check.name.clone(),
+            None => default_check_id(self.id(), index, self.checks.len()),
+        })
+    }
+}
+
+/// Checks that no other service has the ID of a check with Consul's definition. Reports name only that ID.
+pub(crate) fn check_ids_are_free<'a>(
+    definition: &Definition,
+    others: impl IntoIterator<Item = &'a Definition>,
+) -> Result<(), String> {
+    if matches!(definition.written, Written::Native(_)) {
+        return Ok(());
+    }
+
+    for other in others {
+        if let Some(id) = other.check_ids().find(|id| definition.checks.iter().any(|check| check.name == *id))
+        {
+            let (id, other) = (logged_name(id.as_bytes()), other.id());
+            return Err(format!("a check of the service '{other}' has the ID '{id}' too; set another one"));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that these services, and the checks of the node, fit into its member state.
@@ -114,7 +172,9 @@ pub(crate) fn check_size<'a>(
     node_checks: Vec<CheckResult>,
 ) -> Result<(), String> {
     let announced = |definition: &Definition| {
-        let checks = definition.checks.iter().map(|check| passing(&check.name)).collect();
+        let result =
+            |check: &ServiceCheck| CheckResult { details: check.details.clone(), ..passing(&check.name) };
+        let checks = definition.checks.iter().map(result).collect();
         Service { checks, ..definition.service.clone() }
     };
 

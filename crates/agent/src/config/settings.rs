@@ -125,6 +125,8 @@ settings! {
         services: Vec<ServiceSettings>, secret(Secrecy::UrlPasswords), reloads;
         /// Address of Consul's API, or `:` for `127.0.0.1:8500`; disabled if not set.
         consul_addr: String;
+        /// Directory with Consul's JSON files, whose `service` and `services` become services of this node.
+        consul_config_dir: String, verbatim, reloads;
         /// Name of the datacenter in Consul's API and DNS names.
         consul_datacenter: String = "dc1";
         /// For tests: a number that has a default and reloads.

@@ -36,6 +36,7 @@ use crate::config::Config;
 use crate::doctor::{self, Doctor};
 use crate::history::{CheckErrors, History, UnknownMember};
 use crate::model::handlers::EventHandlers;
+use crate::model::health::DRAINED_TAG;
 use crate::support::logging::{Log, Watch};
 use crate::support::text::{logged_name, logged_payload};
 use crate::telemetry::Telemetry;
@@ -235,7 +236,13 @@ impl Core {
 
     /// Deletes and then sets tags; see [`TagStore::change`].
     pub(crate) async fn change_tags(&self, delete: &[String], set: Tags) -> Result<Changed, TagsError> {
-        self.tags.change(&self.serf, delete, set, || !self.services.is_empty()).await
+        let ends_drain = delete.iter().any(|key| key == DRAINED_TAG) && !set.contains_key(DRAINED_TAG);
+        let changed = self.tags.change(&self.serf, delete, set, || !self.services.is_empty()).await?;
+
+        if ends_drain {
+            self.services.set_node_drain_reason("").await;
+        }
+        Ok(changed)
     }
 
     /// Announces the names of the failing checks.

@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{sleep, timeout};
 
-use crate::support::platform::process::{OwnedPipe, ProcessTree, SHELL, shell, signal_description};
+use crate::support::platform::process::{OwnedPipe, ProcessTree, SHELL, direct, shell, signal_description};
 use crate::support::platform::reaper::Reservation;
 use crate::support::text::{os_error, printable};
 
@@ -24,10 +24,16 @@ pub(crate) fn spawn(
     script: &str,
     setup: impl FnOnce(&mut Command),
 ) -> io::Result<(Child, Output, Reservation)> {
+    spawn_command(shell(script), setup)
+}
+
+fn spawn_command(
+    mut command: Command,
+    setup: impl FnOnce(&mut Command),
+) -> io::Result<(Child, Output, Reservation)> {
     let (read_end, write_end) = io::pipe()?;
     let pipe = ChildStdout::from_std(OwnedPipe::from(read_end).into())?;
 
-    let mut command = shell(script);
     // The output of a script can reach the log and other members.
     command.env_remove("SERF_ENCRYPT_KEY");
     command.stdout(write_end.try_clone()?).stderr(write_end);
@@ -43,19 +49,41 @@ pub(crate) fn spawn(
 /// the background continue. At the time limit, or if the future is dropped, all its processes are killed.
 /// The error is one line for the operator: how the script ended, and the end of its output.
 pub(crate) async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(), String> {
+    let mut command = shell(script);
+    if let Some(file) = file {
+        command.env("SERF_FILE", file);
+    }
+    run_command(command, SHELL, limit).await.map_err(|failure| failure.text)
+}
+
+/// Like [`run`], for a program and its arguments. No shell interprets them.
+pub(crate) async fn run_program(args: &[String], limit: Duration) -> Result<(), Failure> {
+    let name = args.first().map_or("", String::as_str);
+    let mut command = direct(name);
+    command.args(args.iter().skip(1));
+    run_command(command, &printable(name), limit).await
+}
+
+/// How a command has failed.
+pub(crate) struct Failure {
+    /// The exit status, if it has one.
+    pub(crate) code: Option<i32>,
+    /// One line for the operator.
+    pub(crate) text: String,
+}
+
+async fn run_command(command: Command, name: &str, limit: Duration) -> Result<(), Failure> {
+    let without_code = |text| Failure { code: None, text };
     let setup = |command: &mut Command| {
-        if let Some(file) = file {
-            command.env("SERF_FILE", file);
-        }
         ProcessTree::prepare(command.stdin(Stdio::null()));
     };
-    let (leader, mut output, _reservation) =
-        spawn(script, setup).map_err(|error| format!("cannot start {SHELL}: {}", os_error(&error)))?;
+    let (leader, mut output, _reservation) = spawn_command(command, setup)
+        .map_err(|error| without_code(format!("cannot start {name}: {}", os_error(&error))))?;
     let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
 
     let status = tokio::select! {
-        status = group.leader.wait() => status.map_err(|error| os_error(&error))?,
-        () = sleep(limit) => return Err(format!("timed out after {limit:?}")),
+        status = group.leader.wait() => status.map_err(|error| without_code(os_error(&error)))?,
+        () = sleep(limit) => return Err(without_code(format!("timed out after {limit:?}"))),
         never = output.read(REPORTED_MAX).then(|()| pending()) => never,
     };
     if status.success() {
@@ -70,11 +98,12 @@ pub(crate) async fn run(script: &str, file: Option<&Path>, limit: Duration) -> R
     let words: Vec<&str> = text.split_whitespace().collect();
 
     let description = exit_description(status);
-    if words.is_empty() {
-        Err(description)
+    let text = if words.is_empty() {
+        description
     } else {
-        Err(format!("{description}: {}", printable(&words.join(" "))))
-    }
+        format!("{description}: {}", printable(&words.join(" ")))
+    };
+    Err(Failure { code: status.code(), text })
 }
 
 /// The processes of a script. Dropping this kills them, unless the leader's exit status has been read.

@@ -161,7 +161,7 @@ async fn run(check: Check, states: watch::Sender<States>, observers: Observers) 
         });
         log_result(format_args!("check '{name}'"), &result, has_changed);
     };
-    check.repeat(record).await;
+    check.repeat(|outcome| record(outcome.into_result())).await;
 }
 
 async fn first_results(mut states: watch::Receiver<States>) {

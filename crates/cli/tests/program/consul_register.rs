@@ -1,1 +1,218 @@
-//! Consul's API: register.
+//! Consul's API: registrations, reports, maintenance, and Consul's service files.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+
+use serde_json::{Value, json};
+
+use crate::agents::{Agent, Program, converge, until};
+use crate::http::{Reply, get, send};
+use crate::service_discovery::run;
+
+fn agent(name: &str) -> Agent {
+    Agent::new(Program::Ours, name, &["-consul-addr=:0", "-http-addr=:0"])
+}
+
+/// The address of a listener in the last banner.
+fn address(agent: &Agent, listener: &str) -> String {
+    until("the banner has the address", || {
+        let log = agent.log();
+        let (_, rest) = log.rsplit_once(&format!("{listener} addr: '"))?;
+        Some(rest.split_once('\'')?.0.to_owned())
+    })
+}
+
+fn started(name: &str) -> (Agent, String) {
+    let mut agent = agent(name);
+    agent.start(&[]);
+    let api = address(&agent, "Consul");
+    (agent, api)
+}
+
+fn try_put(api: &str, path: &str, body: &Value) -> Reply {
+    send(api, &format!("PUT /v1/agent/{path}"), &[], &body.to_string())
+}
+
+fn put(api: &str, path: &str, body: &Value) {
+    let reply = try_put(api, path, body);
+    assert_eq!((reply.status, reply.body.as_str()), (200, ""), "{path}");
+}
+
+/// The local checks, as `ID=STATUS`.
+fn statuses(api: &str) -> Vec<String> {
+    let checks = get(api, "/v1/agent/checks").json();
+    let line = |(id, check): (&String, &Value)| format!("{id}={}", check["Status"].as_str().expect("a text"));
+    checks.as_object().expect("an object").iter().map(line).collect()
+}
+
+#[test]
+fn registration_reaches_peers_and_survives_a_restart_as_it_came() {
+    let (mut a, (b, peer)) = (agent("a"), started("b"));
+    let data = format!("-data-dir={}", a.path("data").display());
+    a.start(&[&data]);
+    b.join(&a);
+    converge(&[&a, &b]);
+
+    let api = address(&a, "Consul");
+    let web = json!({
+        "name": "web", "ID": "web-1", "address": "web-1.example", "PORT": 80, "Tags": null, "Unknown": 1,
+        "Weights": {"Passing": 3, "Warning": 0}, "EnableTagOverride": true,
+        "TaggedAddresses": {"wan": {"Address": "192.0.2.1", "Port": 81}},
+        "Checks": [{"ttl": "1h", "Notes": "a note"}, {"TTL": "1h", "Status": "passing"}],
+    });
+    put(&api, "service/register", &web);
+    assert_eq!(statuses(&api), ["service:web-1:1=critical", "service:web-1:2=passing"]);
+
+    put(&api, "check/warn/service:web-1:1?note=slow", &Value::Null);
+    put(&api, "service/register", &web);
+    until("a warning is in service", || {
+        run(&b, "services", "web").1.contains("web-1.example:80  passing").then_some(())
+    });
+    assert_eq!(get(&peer, "/v1/health/service/web?passing").json(), json!([]));
+
+    put(&api, "service/maintenance/web-1?enable=true&reason=upgrade", &Value::Null);
+    put(&api, "maintenance?enable=true&reason=kernel", &Value::Null);
+    let (service, checks) =
+        (get(&api, "/v1/agent/service/web-1").json(), get(&api, "/v1/agent/checks").json());
+    assert_eq!(service["Address"], "web-1.example");
+    for key in ["Weights", "TaggedAddresses", "EnableTagOverride"] {
+        assert_eq!(service[key], web[key]);
+    }
+    assert_eq!(checks["service:web-1:1"]["Output"], "slow");
+    assert_eq!(checks["service:web-1:1"]["Notes"], "a note");
+    assert_eq!(checks["_service_maintenance:web-1"]["Notes"], "upgrade");
+    assert_eq!(checks["_node_maintenance"]["Notes"], "kernel");
+
+    a.kill();
+    a.start(&[&data]);
+    let api = address(&a, "Consul");
+    assert_eq!(get(&api, "/v1/agent/service/web-1").json(), service);
+    assert_eq!(get(&api, "/v1/agent/checks").json(), checks);
+}
+
+#[test]
+fn registration_keeps_other_checks_unless_it_replaces_them() {
+    let (_agent, api) = started("a");
+    let job = json!({"Name": "batch.job", "Check": {"TTL": "1h"}});
+    put(&api, "service/register", &job);
+    for name in ["disk/space", "memory"] {
+        put(&api, "check/register", &json!({"Name": name, "ServiceID": "batch.job", "TTL": "1h"}));
+    }
+
+    put(&api, "check/update/disk/space", &json!({"Status": "passing", "Output": "fine"}));
+    put(&api, "check/deregister/memory", &Value::Null);
+    put(&api, "service/register", &job);
+    assert_eq!(statuses(&api), ["disk/space=passing", "service:batch.job=critical"]);
+
+    put(&api, "service/register?replace-existing-checks", &job);
+    assert_eq!(statuses(&api), ["service:batch.job=critical"]);
+
+    put(&api, "service/deregister/batch.job", &Value::Null);
+    assert_eq!(get(&api, "/v1/agent/services").json(), json!({}));
+}
+
+#[test]
+fn service_without_a_port_is_listed_but_is_no_target() {
+    let (agent, api) = started("a");
+    put(&api, "service/register", &json!({"Name": "web", "ID": "job"}));
+    put(&api, "service/register", &json!({"Name": "web", "Address": "web.example", "Port": 80}));
+
+    let http = address(&agent, "HTTP");
+    let instances = get(&http, "/v1/services/web").json();
+    assert_eq!((&instances[0]["port"], &instances[1]["addr"]), (&Value::Null, &json!("web.example")));
+
+    let groups = get(&http, "/v1/sd/prometheus?service=web").json();
+    assert_eq!(groups.as_array().map(Vec::len), Some(1));
+    assert_eq!(groups[0]["targets"], json!(["web.example:80"]));
+}
+
+#[test]
+fn http_check_sends_its_request_and_follows_the_rules_of_consul() {
+    let (agent, api) = started("a");
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}/health", server.local_addr().expect("an address"));
+
+    for (code, status) in [(204, "passing"), (429, "warning"), (302, "critical")] {
+        let check = json!({"HTTP": format!("{url}/{code}"), "Interval": "1h", "Method": "POST", "Header": {"X-Key": ["s3cret"]}});
+        put(&api, "service/register", &json!({"Name": "web", "Check": check}));
+
+        let (mut stream, _) = server.accept().expect("an attempt");
+        let lines = BufReader::new(&stream).lines().map(|line| line.expect("a line"));
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        assert!(
+            head[0].starts_with("POST /health") && head.contains(&"X-Key: s3cret".to_owned()),
+            "{head:?}"
+        );
+        write!(stream, "HTTP/1.1 {code} X\r\nContent-Length: 0\r\n\r\n").expect("written");
+
+        let has_result = || get(&api, "/v1/agent/checks").body.contains(&format!("HTTP status {code}"));
+        until(status, || has_result().then_some(()));
+        assert_eq!(statuses(&api), [format!("service:web={status}")]);
+    }
+    assert!(!agent.log().contains("s3cret") && !get(&api, "/v1/health/service/web").body.contains("s3cret"));
+}
+
+#[test]
+fn rejected_request_names_its_cause_and_changes_nothing() {
+    let (_agent, api) = started("a");
+    put(&api, "service/register", &json!({"Name": "web", "Port": 80, "Check": {"TTL": "1h"}}));
+    let state = || (get(&api, "/v1/agent/services").json(), statuses(&api));
+    let before = state();
+
+    let with_check = |check: Value| json!({"Name": "web", "Check": check});
+    let header = json!({"HTTP": "http://127.0.0.1:1", "Interval": "1s", "Header": {"A": ["b\r\nC: d"]}});
+    for (path, body, status, cause) in [
+        ("service/register", json!({"Port": 80}), 400, "'Name'"),
+        ("service/register", json!({"Name": "web", "Port": 65536}), 400, "'Port'"),
+        ("service/register", json!({"Name": "web", "Address": "a b"}), 400, "host name"),
+        ("service/register", json!({"Name": "web", "Connect": {"SidecarService": {}}}), 501, "mesh"),
+        ("service/register", with_check(json!({"Args": ["true"], "Interval": "1s"})), 400, "command"),
+        ("service/register", with_check(json!({"GRPC": "127.0.0.1:1", "Interval": "1s"})), 501, "'GRPC'"),
+        ("service/register", with_check(json!({"TTL": "10"})), 400, "unit"),
+        ("service/register", with_check(header), 400, "header 'A'"),
+        (
+            "service/register",
+            json!({"Name": "db", "Check": {"CheckID": "service:web", "TTL": "1h"}}),
+            400,
+            "too",
+        ),
+        ("check/register", json!({"Name": "disk", "TTL": "1h"}), 501, "'ServiceID'"),
+        ("check/pass/other", Value::Null, 404, "no check"),
+        ("check/update/service:web", json!({"Status": "fine"}), 400, "'Status'"),
+        ("maintenance", Value::Null, 400, "'enable'"),
+    ] {
+        let reply = try_put(&api, path, &body);
+        assert!(reply.status == status && reply.body.contains(cause), "{body}: {reply:?}");
+    }
+    assert_eq!(state(), before);
+}
+
+#[cfg(unix)]
+#[test]
+fn service_files_load_and_an_invalid_one_fails_a_reload_with_its_line() {
+    let mut agent = agent("a");
+    fs::create_dir(agent.path("consul.d")).expect("created");
+    let check = json!({"args": ["test", "$HOME", "=", "$OTHER"], "interval": "1h"});
+    let web =
+        json!({"server": true, "service": {"name": "web", "enable_tag_override": true, "check": check}});
+    agent.write("consul.d/web.json", &web.to_string());
+    agent.write("consul.d/old.hcl", "");
+    agent.start(&[&format!("-consul-config-dir={}", agent.path("consul.d").display())]);
+
+    let api = address(&agent, "Consul");
+    agent.wait_log("'server' is ignored");
+    agent.wait_log("old.hcl");
+    until("exit status 1 warns", || (statuses(&api) == ["service:web=warning"]).then_some(()));
+    assert_eq!(get(&api, "/v1/agent/service/web").json()["EnableTagOverride"], true);
+
+    agent.write("consul.d/web.json", "{\"services\": [\n{\"name\": \"db\"},\n{\"name\": \"a b\"}]}");
+    agent.signal("-HUP");
+    agent.wait_log("web.json:3:1");
+    assert_eq!(statuses(&api), ["service:web=warning"]);
+
+    agent.write("consul.d/web.json", r#"{"services": [{"name": "db"}]}"#);
+    agent.signal("-HUP");
+    until("the service is replaced", || (get(&api, "/v1/agent/service/db").status == 200).then_some(()));
+    assert_eq!(get(&api, "/v1/agent/service/web").status, 404);
+}

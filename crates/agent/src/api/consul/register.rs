@@ -1,5 +1,175 @@
-//! The routes that change the services of this node.
+//! The services and checks of this agent: registration, reports and maintenance.
 
-pub(super) fn routes() -> axum::Router {
-    axum::Router::new()
+use std::collections::BTreeMap;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::routing::{MethodRouter, get, put};
+use bytes::Bytes;
+use serde_json::Value;
+use serfdom::Tags;
+
+use super::error::{ApiError, ApiResult, bad_request, not_found, server_error};
+use super::objects::{ServiceObject, node_checks, service_checks};
+use super::request::Context;
+use crate::checks::outcome::{Outcome, Status};
+use crate::config::consul::json::{self, Rejection};
+use crate::core::services::{OtherChecks, RegistryError};
+use crate::model::health::{DRAINED, DRAINED_TAG};
+use crate::model::node::Node;
+use crate::support::text::printable;
+
+pub(super) fn routes() -> Router {
+    Router::new()
+        .route("/v1/agent/services", get(list_services))
+        .route("/v1/agent/service/{id}", get(show_service))
+        .route("/v1/agent/service/register", put(register_service))
+        .route("/v1/agent/service/deregister/{*id}", put(deregister_service))
+        .route("/v1/agent/service/maintenance/{*id}", put(set_service_maintenance))
+        .route("/v1/agent/maintenance", put(set_node_maintenance))
+        .route("/v1/agent/checks", get(list_checks))
+        .route("/v1/agent/check/register", put(register_check))
+        .route("/v1/agent/check/deregister/{*id}", put(deregister_check))
+        .route("/v1/agent/check/pass/{*id}", report(Status::Passing))
+        .route("/v1/agent/check/warn/{*id}", report(Status::Warning))
+        .route("/v1/agent/check/fail/{*id}", report(Status::Critical))
+        .route("/v1/agent/check/update/{*id}", put(update_check))
+}
+
+// Reads
+
+async fn list_services(cx: Context) -> ApiResult {
+    let node = local_node(&cx)?;
+    let services = node.services.iter().map(|service| (service.id.as_str(), ServiceObject::local(service)));
+    Ok(cx.json(&BTreeMap::from_iter(services)))
+}
+
+async fn show_service(cx: Context, Path(id): Path<String>) -> ApiResult {
+    let node = local_node(&cx)?;
+    match node.services.iter().find(|service| service.id == id) {
+        Some(service) => Ok(cx.json(&ServiceObject::local(service))),
+        None => Err(registry_error(RegistryError::Unknown(id))),
+    }
+}
+
+async fn list_checks(cx: Context) -> ApiResult {
+    let node = local_node(&cx)?;
+    let mut checks = node_checks(&node, cx.errors());
+    for service in &node.services {
+        checks.extend(service_checks(&node.name, service, cx.errors()));
+    }
+
+    let by_id: BTreeMap<&str, _> = checks.iter().map(|check| (&*check.check_id, check)).collect();
+    Ok(cx.json(&by_id))
+}
+
+/// This node with all changes so far. Unlike the catalog, it does not wait for a join.
+fn local_node(cx: &Context) -> ApiResult<Node> {
+    let node = cx.core().node().local_member().as_ref().and_then(Node::of);
+    let node = node.ok_or_else(|| server_error("this node is not running"))?;
+    Ok(node.with_announcement(cx.core().services().announcement()))
+}
+
+// Services
+
+async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
+    let replaces = cx.flag("replace-existing-checks")?;
+    let other_checks = if replaces { OtherChecks::Removed } else { OtherChecks::Kept };
+
+    let service = json::service(parse(&body)?, &mut Vec::new()).map_err(rejection)?;
+    cx.core().services().register_consul(service, other_checks).await.map_err(registry_error)
+}
+
+/// An unknown service is no error, so a client can repeat the request.
+async fn deregister_service(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
+    match cx.core().services().deregister(&id).await {
+        Ok(_) | Err(RegistryError::Unknown(_)) => Ok(()),
+        Err(error) => Err(registry_error(error)),
+    }
+}
+
+// Checks
+
+async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
+    let (service, check) = json::check_of_service(parse(&body)?).map_err(rejection)?;
+    cx.core().services().register_check(service, check).await.map_err(registry_error)
+}
+
+/// An unknown check is no error: clients remove the checks of a service after the service.
+async fn deregister_check(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
+    match cx.core().services().deregister_check(id).await {
+        Ok(()) | Err(RegistryError::UnknownCheck(_)) => Ok(()),
+        Err(error) => Err(registry_error(error)),
+    }
+}
+
+fn report(status: Status) -> MethodRouter {
+    put(move |cx: Context, Path(id): Path<String>| async move {
+        let outcome = Outcome::new(status, cx.value("note").unwrap_or_default());
+        cx.core().services().report_check(&id, outcome).await.map_err(registry_error)
+    })
+}
+
+async fn update_check(cx: Context, Path(id): Path<String>, body: Bytes) -> ApiResult<()> {
+    let outcome = json::report(parse(&body)?).map_err(rejection)?;
+    cx.core().services().report_check(&id, outcome).await.map_err(registry_error)
+}
+
+// Maintenance
+
+async fn set_service_maintenance(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
+    let is_enabled = is_enabled(&cx)?;
+    let reason = cx.value("reason").unwrap_or_default();
+
+    let changed = cx.core().services().set_drain(&id, is_enabled, reason).await;
+    changed.map(drop).map_err(registry_error)
+}
+
+async fn set_node_maintenance(cx: Context) -> ApiResult<()> {
+    let core = cx.core();
+    if !is_enabled(&cx)? {
+        return core
+            .change_tags(&[DRAINED_TAG.to_owned()], Tags::new())
+            .await
+            .map(drop)
+            .map_err(server_error);
+    }
+
+    let drained = Tags::from([(DRAINED_TAG.to_owned(), DRAINED.to_owned())]);
+    core.change_tags(&[], drained).await.map_err(server_error)?;
+    core.services().set_node_drain_reason(cx.value("reason").unwrap_or_default()).await;
+    Ok(())
+}
+
+fn is_enabled(cx: &Context) -> ApiResult<bool> {
+    if cx.value("enable").is_none_or(str::is_empty) {
+        return Err(bad_request("'enable' is missing; add enable=true or enable=false"));
+    }
+    cx.flag("enable")
+}
+
+// Bodies and errors
+
+fn parse(body: &[u8]) -> ApiResult<Value> {
+    serde_json::from_str(&serfdom::text::decode(body).text).map_err(|error| {
+        bad_request(format!("the body is not valid JSON: {}", printable(&error.to_string())))
+    })
+}
+
+fn rejection(rejection: Rejection) -> ApiError {
+    match rejection {
+        Rejection::Invalid(text) => bad_request(text),
+        Rejection::Unsupported(text) => (StatusCode::NOT_IMPLEMENTED, text),
+    }
+}
+
+fn registry_error(error: RegistryError) -> ApiError {
+    match error {
+        RegistryError::Invalid(_) | RegistryError::Configured(_) => bad_request(error),
+        RegistryError::Unknown(_) | RegistryError::UnknownCheck(_) => not_found(error),
+        RegistryError::NotSaved(_) | RegistryError::NotAnnounced(_) | RegistryError::ShuttingDown => {
+            server_error(error)
+        }
+    }
 }

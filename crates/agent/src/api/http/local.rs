@@ -288,7 +288,7 @@ fn tags_error(error: TagsError) -> ApiError {
 fn registry_error(error: RegistryError) -> ApiError {
     let status = match error {
         RegistryError::Invalid(..) => StatusCode::BAD_REQUEST,
-        RegistryError::Unknown(..) => StatusCode::NOT_FOUND,
+        RegistryError::Unknown(..) | RegistryError::UnknownCheck(..) => StatusCode::NOT_FOUND,
         RegistryError::Configured(..) => StatusCode::CONFLICT,
         RegistryError::NotSaved(..) => StatusCode::INSUFFICIENT_STORAGE,
         RegistryError::ShuttingDown | RegistryError::NotAnnounced(_) => StatusCode::SERVICE_UNAVAILABLE,

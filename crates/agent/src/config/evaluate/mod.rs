@@ -63,7 +63,7 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     listeners::validate_datacenter(collector, &private);
 
     let checks = tasks::checks(collector, &settings, &node.serf);
-    let services = services::evaluate(collector, &private.services, &checks, &node.serf);
+    let services = services::evaluate(collector, &private, &checks, &node.serf);
     let templates = tasks::templates(collector, &settings);
 
     Config {

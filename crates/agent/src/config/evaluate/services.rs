@@ -1,48 +1,61 @@
-//! The list of services. An invalid item is reported and left out.
+//! The services of `services` and of `consul_config_dir`. An invalid one is reported and left out.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serfdom::proto::serf;
 
 use crate::checks::service::Origin;
 use crate::checks::{Check, all_failing};
 use crate::config::collector::Collector;
+use crate::config::consul::directory;
+use crate::config::diagnostic::{Kind, Location};
 use crate::config::service::{
-    Definition, ServiceSettings, all_passing, allow_services, check_node, check_size,
+    Definition, Written, all_passing, allow_services, check_ids_are_free, check_node, check_size,
 };
+use crate::config::settings::PrivateSettings;
+
+/// Where a service is written.
+enum Place {
+    /// An item of `services`, such as `services[0]`.
+    Key(String),
+    ConsulFile(Location),
+}
 
 pub(super) fn evaluate(
     collector: &mut Collector,
-    written: &[ServiceSettings],
+    settings: &PrivateSettings,
     node_checks: &[Check],
     node: &serf::Config,
 ) -> Vec<Definition> {
+    let written = written(collector, settings);
+
     let mut services = Vec::new();
+    let mut places = Vec::new();
     let mut index_of_id = BTreeMap::new();
-    for (index, settings) in written.iter().enumerate() {
-        let first = *index_of_id.entry(settings.effective_id()).or_insert(index);
-        match settings.validate(Origin::Configuration) {
-            Ok(service) if first == index => services.push((index, service)),
-            Ok(service) => {
-                let place =
-                    collector.values().location(&key(first)).map_or_else(|| key(first), ToString::to_string);
-                let id = service.id();
-                reject(
-                    collector,
-                    index,
-                    &format!("the service at {place} has the ID '{id}' too; set another 'id'"),
-                );
+    for (index, (place, service)) in written.iter().enumerate() {
+        let first = *index_of_id.entry(service.id()).or_insert(index);
+        let validated = service.validate(Origin::Configuration).and_then(|service| {
+            if first != index {
+                let (other, id) = (written[first].0.describe(collector), service.id());
+                return Err(format!("the service at {other} has the ID '{id}' too; set another 'id'"));
             }
-            Err(problem) => reject(collector, index, &problem),
+            check_ids_are_free(&service, &services).map(|()| service)
+        });
+
+        match validated {
+            Ok(service) => {
+                services.push(service);
+                places.push(place);
+            }
+            Err(problem) => place.reject(collector, &problem),
         }
     }
-
-    let (indices, services): (Vec<_>, Vec<_>) = services.into_iter().unzip();
-    let Some(&first) = indices.first() else { return services };
+    let Some(first) = places.first() else { return services };
 
     let has_room = allow_services(&node.tags, &all_failing(node_checks));
     if let Err(problem) = check_node(node.protocol_version, has_room) {
-        reject(collector, first, &problem);
+        first.reject(collector, &problem);
     }
 
     let check_first = |count: usize| check_size(&services[..count], all_passing(node_checks));
@@ -50,15 +63,40 @@ pub(super) fn evaluate(
         // The error is at the first service that does not fit.
         let counts: Vec<usize> = (1..services.len()).collect();
         let fitting = counts.partition_point(|&count| check_first(count).is_ok());
-        reject(collector, indices[fitting], &problem);
+        places[fitting].reject(collector, &problem);
     }
     services
 }
 
-fn reject(collector: &mut Collector, index: usize, problem: &str) {
-    collector.reject(&key(index), format!("Invalid service: {problem}"), "");
+fn written(collector: &mut Collector, settings: &PrivateSettings) -> Vec<(Place, Written)> {
+    let mut written = Vec::new();
+    for (index, service) in settings.services.iter().enumerate() {
+        written.push((Place::Key(format!("services[{index}]")), Written::Native(service.clone())));
+    }
+
+    if !settings.consul_config_dir.is_empty() {
+        for (location, service) in directory::read(collector, Path::new(&settings.consul_config_dir)) {
+            written.push((Place::ConsulFile(location), Written::Consul(service)));
+        }
+    }
+    written
 }
 
-fn key(index: usize) -> String {
-    format!("services[{index}]")
+impl Place {
+    fn describe(&self, collector: &Collector) -> String {
+        match self {
+            Self::Key(key) => {
+                collector.values().location(key).map_or_else(|| key.clone(), ToString::to_string)
+            }
+            Self::ConsulFile(location) => location.to_string(),
+        }
+    }
+
+    fn reject(&self, collector: &mut Collector, problem: &str) {
+        let text = format!("Invalid service: {problem}");
+        match self {
+            Self::Key(key) => collector.reject(key, text, ""),
+            Self::ConsulFile(location) => collector.report_source(Kind::Value, location, text, ""),
+        }
+    }
 }

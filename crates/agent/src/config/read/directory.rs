@@ -46,7 +46,7 @@ pub(super) fn read(collector: &mut Collector, directory: &Path, skipped: &mut Sk
 
 /// The files of a directory, sorted by the bytes of their names. Sub-directories are left out. Links to
 /// directories are not, so reading them fails.
-fn files_in(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+pub(in crate::config) fn files_in(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
     let mut paths = BTreeSet::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
@@ -57,7 +57,7 @@ fn files_in(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
     Ok(paths)
 }
 
-fn is_json(path: &Path) -> bool {
+pub(in crate::config) fn is_json(path: &Path) -> bool {
     path.as_os_str().as_encoded_bytes().ends_with(b".json")
 }
 

@@ -66,19 +66,19 @@ fn decode(collector: &mut Collector, path: &Path, content: &[u8]) {
     }
 }
 
-fn location_of(error: &serde_json::Error, path: &Path) -> Location {
+pub(in crate::config) fn location_of(error: &serde_json::Error, path: &Path) -> Location {
     Location::Position(path.into(), error.line(), error.column().max(1))
 }
 
 /// The message of an error without its position, which refers to a part of the file.
-fn without_position(error: &serde_json::Error) -> String {
+pub(in crate::config) fn without_position(error: &serde_json::Error) -> String {
     let position = format!(" at line {} column {}", error.line(), error.column());
     error.to_string().trim_end_matches(&position).to_owned()
 }
 
 /// A place in a text.
 #[derive(Clone, Copy)]
-struct Cursor {
+pub(in crate::config) struct Cursor {
     /// In bytes, from 0.
     offset: usize,
     line: usize,
@@ -87,7 +87,15 @@ struct Cursor {
 }
 
 impl Cursor {
-    const START: Self = Self { offset: 0, line: 1, column: 1 };
+    pub(in crate::config) const START: Self = Self { offset: 0, line: 1, column: 1 };
+
+    /// Moves to a part of the text of a file, and returns its place.
+    pub(in crate::config) fn locate(&mut self, path: &Arc<Path>, text: &str, part: &RawValue) -> Location {
+        // Raw values borrow from the text, so the difference of the addresses is the offset.
+        let offset = part.get().as_ptr().addr().saturating_sub(text.as_ptr().addr());
+        self.move_to(text, offset);
+        Location::Position(path.clone(), self.line, self.column)
+    }
 
     fn move_to(&mut self, text: &str, offset: usize) {
         if offset < self.offset {
@@ -219,10 +227,7 @@ impl Decoder<'_> {
     }
 
     fn locate(&mut self, part: &RawValue) -> Location {
-        // Raw values borrow from the text, so the difference of the addresses is the offset.
-        let offset = part.get().as_ptr().addr().saturating_sub(self.text.as_ptr().addr());
-        self.cursor.move_to(self.text, offset);
-        Location::Position(self.path.clone(), self.cursor.line, self.cursor.column)
+        self.cursor.locate(&self.path, self.text, part)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Reads files, then variables, then flags. Later values override earlier ones.
 
-mod directory;
+pub(super) mod directory;
 mod environment;
-mod file;
+pub(super) mod file;
 
 use serde_json::Value;
 

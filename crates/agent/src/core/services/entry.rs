@@ -7,16 +7,19 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::error::RegistryError;
+use crate::checks::outcome::Outcome;
 use crate::checks::service::{Kind, Origin, ServiceCheck};
 use crate::checks::state::State;
 use crate::config::service::Definition;
-use crate::model::service::Service;
+use crate::model::service::{CheckResult, Service};
 use crate::support::text::{list, logged_name};
 
 /// Dropping this stops its tasks.
 pub(super) struct Entry {
     pub(super) definition: Definition,
     pub(super) is_drained: bool,
+    /// Empty if the service is not drained, or no client has given a reason.
+    pub(super) drain_reason: String,
     /// In the order of the definition.
     pub(super) checks: Vec<RunningCheck>,
     /// The task that waits for [`Self::next_deadline`].
@@ -38,9 +41,11 @@ impl Entry {
     /// Creates an entry that takes over the drain, and the states of the checks, from the one with the same ID.
     pub(super) fn new(definition: Definition, previous: Option<Self>, now: Instant) -> Self {
         let is_drained = previous.as_ref().is_some_and(|previous| previous.is_drained);
+        let drain_reason =
+            previous.as_ref().map(|previous| previous.drain_reason.clone()).unwrap_or_default();
 
         // The results for another address or port prove nothing.
-        let endpoint = |definition: &Definition| (definition.service.address, definition.service.port);
+        let endpoint = |definition: &Definition| (definition.service.address_text(), definition.service.port);
         let previous = previous.filter(|previous| endpoint(&previous.definition) == endpoint(&definition));
 
         // Until its first result, a new check leaves a service as it is. A new service fails.
@@ -54,7 +59,7 @@ impl Entry {
                 None => RunningCheck::new(check.clone(), is_failing, now),
             });
         }
-        Self { definition, is_drained, checks, timer: JoinSet::new() }
+        Self { definition, is_drained, drain_reason, checks, timer: JoinSet::new() }
     }
 
     pub(super) fn is_registered(&self) -> bool {
@@ -67,8 +72,13 @@ impl Entry {
 
     /// The service as other members see it.
     pub(super) fn announced(&self) -> Service {
-        let checks = self.checks.iter().map(|running| running.state.result(&running.check.name)).collect();
-        Service { is_drained: self.is_drained, checks, ..self.definition.service.clone() }
+        let checks = self.checks.iter().map(RunningCheck::result).collect();
+        let mut service = Service { is_drained: self.is_drained, checks, ..self.definition.service.clone() };
+
+        if !self.drain_reason.is_empty() {
+            service.details.get_or_insert_default().drain_reason.clone_from(&self.drain_reason);
+        }
+        service
     }
 
     /// The positions of the checks that a report is for: the one with this name, or all that have a `ttl`.
@@ -108,17 +118,27 @@ impl Entry {
 }
 
 impl RunningCheck {
-    /// The creation of a `ttl` check counts as its first report.
+    /// The creation of a `ttl` check counts as its first report, unless its definition has a status.
     fn new(check: ServiceCheck, is_failing: bool, now: Instant) -> Self {
-        let state = match check.kind {
-            Kind::Attempts(_) => State::without_result(is_failing),
-            Kind::Ttl(_) => State::reported(None),
+        let state = match (&check.kind, check.initial) {
+            (Kind::Attempts(_), None) => State::without_result(is_failing),
+            (Kind::Attempts(_), Some(status)) => State::initial(status),
+            (Kind::Ttl(_), None) => State::reported(None),
+            (Kind::Ttl(_), Some(status)) => State::of(&Outcome::new(status, "")),
         };
 
         let mut running =
             Self { check, state, expires_at: None, failing_since: None, attempts: JoinSet::new() };
         running.restart_clocks(now);
         running
+    }
+
+    fn result(&self) -> CheckResult {
+        CheckResult { details: self.check.details.clone(), ..self.state.result(&self.check.name) }
+    }
+
+    pub(super) fn is_native(&self) -> bool {
+        self.check.details.is_none()
     }
 
     pub(super) fn ttl(&self) -> Option<Duration> {
@@ -139,16 +159,16 @@ impl RunningCheck {
     }
 
     /// Records the result of an attempt, or a report. Returns whether it is the first one or changes the status.
-    pub(super) fn record(&mut self, result: &Result<(), String>, now: Instant) -> bool {
-        let error = result.as_ref().err().map(|error| self.check.public_error(error));
+    pub(super) fn record(&mut self, outcome: &Outcome, now: Instant) -> bool {
+        let outcome = Outcome::new(outcome.status, self.check.public_error(&outcome.output));
 
         let has_changed = match &self.check.kind {
-            Kind::Attempts(check) => self.state.record(check, error.as_deref()),
+            Kind::Attempts(check) => self.state.record_outcome(check, &outcome),
             Kind::Ttl(ttl) => {
-                let was_failing = self.state.is_failing;
-                self.state = State::reported(error.as_deref());
+                let before = self.state.status();
+                self.state = State::of(&outcome);
                 self.expires_at = Some(now + *ttl);
-                self.state.is_failing != was_failing
+                outcome.status != before
             }
         };
 

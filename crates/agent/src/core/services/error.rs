@@ -11,6 +11,9 @@ pub(crate) enum RegistryError {
     /// The node has no service with this ID.
     #[error("this node has no service with the ID '{}'", logged_name(.0.as_bytes()))]
     Unknown(String),
+    /// The node has no check with this ID.
+    #[error("this node has no check with the ID '{}'", logged_name(.0.as_bytes()))]
+    UnknownCheck(String),
     /// The service with this ID comes from the configuration.
     #[error("the service '{0}' is in the configuration; change it there and reload the agent, or drain it")]
     Configured(String),

@@ -7,7 +7,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
+use crate::checks::outcome::Outcome;
 use crate::config::ServiceSettings;
+use crate::config::consul::definition::ConsulService;
+use crate::config::service::Written;
 use crate::support::files::{self, FileError};
 use crate::support::text::printable;
 
@@ -21,16 +24,71 @@ const FORMAT: u32 = 1;
 pub(super) struct Stored {
     format: u32,
     /// The services that clients have registered.
-    pub(super) registered: Vec<ServiceSettings>,
+    registered: Vec<ServiceSettings>,
+    /// The services that clients have registered through Consul's API.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    consul: Vec<ConsulService>,
     /// The IDs of the drained services, configured ones too.
     pub(super) drained: BTreeSet<String>,
     /// The errors of the failing `ttl` checks, by ID and name. No attempt could find them again.
     pub(super) failing: BTreeMap<String, BTreeMap<String, String>>,
+    /// The last reports for the other `ttl` checks, if they warn or have Consul's definition, by ID and name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) reports: BTreeMap<String, BTreeMap<String, Outcome>>,
+    /// The reasons of the drains that have one, by ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) drain_reasons: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) node_drain_reason: String,
 }
 
 impl Default for Stored {
     fn default() -> Self {
-        Self { format: FORMAT, registered: Vec::new(), drained: BTreeSet::new(), failing: BTreeMap::new() }
+        Self {
+            format: FORMAT,
+            registered: Vec::new(),
+            consul: Vec::new(),
+            drained: BTreeSet::new(),
+            failing: BTreeMap::new(),
+            reports: BTreeMap::new(),
+            drain_reasons: BTreeMap::new(),
+            node_drain_reason: String::new(),
+        }
+    }
+}
+
+impl Stored {
+    /// The registered services of both formats.
+    pub(super) fn services(&self) -> impl Iterator<Item = Written> {
+        let native = self.registered.iter().cloned().map(Written::Native);
+        native.chain(self.consul.iter().cloned().map(Written::Consul))
+    }
+
+    pub(super) fn contains(&self, service: &Written) -> bool {
+        match service {
+            Written::Native(settings) => self.registered.contains(settings),
+            Written::Consul(service) => self.consul.contains(service),
+        }
+    }
+
+    /// Adds a service whose ID is free. The lists stay sorted by ID.
+    pub(super) fn insert(&mut self, service: &Written) {
+        let id = service.id();
+        match service {
+            Written::Native(settings) => {
+                let index = self.registered.partition_point(|other| other.effective_id() < id);
+                self.registered.insert(index, settings.clone());
+            }
+            Written::Consul(service) => {
+                let index = self.consul.partition_point(|other| other.id.as_str() < id);
+                self.consul.insert(index, service.clone());
+            }
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: &str) {
+        self.registered.retain(|settings| settings.effective_id() != id);
+        self.consul.retain(|service| service.id != id);
     }
 }
 
@@ -78,7 +136,7 @@ impl ServicesFile {
         serde_json::from_str(text).map_err(damaged)
     }
 
-    /// Replaces the file, and returns when it is on the disk. Only the agent's user can read it: URLs may have passwords.
+    /// Replaces the file, and returns when it is on the disk. Only the agent's user can read it: checks may have secrets.
     pub(super) async fn write(&self, stored: Stored) -> Result<(), FileError> {
         let path = self.0.clone();
         let write = move || {

@@ -5,8 +5,10 @@
 //! | `entry` | one service, with the states and deadlines of its checks |
 //! | `table` | all services, and the rules for their changes |
 //! | `shared` | the tasks: checks, timers, and writes of the member state and the file |
+//! | `consul` | the changes that Consul's clients make |
 //! | `file` | the file in the data directory |
 
+mod consul;
 mod entry;
 mod error;
 mod file;
@@ -21,6 +23,7 @@ use std::sync::Arc;
 use serfdom::Serf;
 use tokio::time::Instant;
 
+pub(crate) use self::consul::OtherChecks;
 pub(crate) use self::error::RegistryError;
 use self::file::{ReadError, ServicesFile};
 use self::shared::Shared;
@@ -29,9 +32,10 @@ use super::tags::TagStore;
 use crate::checks::all_failing;
 use crate::checks::service::Origin;
 use crate::config::reload::Plan;
-use crate::config::service::{Definition, all_passing, check_node, check_size};
+use crate::config::service::{Definition, Written, all_passing, check_node, check_size};
 use crate::config::{Config, ServiceSettings};
 use crate::model::service::CheckResult;
+use crate::model::service::announcement::Announcement;
 use crate::telemetry::Telemetry;
 
 /// The reason why a change does not survive a restart, for an agent without a data directory.
@@ -98,15 +102,8 @@ impl Registry {
 
     /// Adds a service, or replaces the registered one with its ID. A drain stays, and so do the states of equal checks.
     pub(crate) async fn register(&self, settings: ServiceSettings) -> Result<Registered, RegistryError> {
-        let definition = settings.validate(Origin::Client).map_err(RegistryError::Invalid)?;
-        let id = definition.id().to_owned();
-
-        let registry = self.clone();
-        complete(async move {
-            registry.store_and_add(definition).await?;
-            registry.shared.announce().await.map_err(RegistryError::NotAnnounced)
-        })
-        .await?;
+        let id = settings.effective_id().to_owned();
+        self.add(|_| Ok(Written::Native(settings))).await?;
 
         let warning = format!("the registration will not survive a restart of the agent: {NO_DATA_DIR}");
         Ok(Registered { id, warning: self.shared.file.is_none().then_some(warning) })
@@ -139,8 +136,20 @@ impl Registry {
         id: &str,
         is_drained: bool,
     ) -> Result<Option<String>, RegistryError> {
+        self.set_drain(id, is_drained, "").await
+    }
+
+    /// Like [`Self::set_drained`], with a reason for all members. It may be empty.
+    pub(crate) async fn set_drain(
+        &self,
+        id: &str,
+        is_drained: bool,
+        reason: &str,
+    ) -> Result<Option<String>, RegistryError> {
         self.shared.check_running()?;
-        self.shared.change(Some(id), |table| table.set_drained(id, is_drained))?;
+        self.shared.change(Some(id), |table| {
+            table.set_drained(id, is_drained).map(|()| table.set_drain_reason(id, reason))
+        })?;
 
         let mut unsaved = self.announce_and_save().await?;
         if is_drained && self.shared.file.is_none() {
@@ -152,11 +161,40 @@ impl Registry {
         Ok(unsaved.map(|reason| format!("{result} a restart of the agent: {reason}")))
     }
 
+    /// Announces why the node is drained, if it can have a member state. A failed write is logged and repeated.
+    pub(crate) async fn set_node_drain_reason(&self, reason: &str) {
+        let can_announce = check_node(self.protocol, self.tags.allows_services()).is_ok();
+        let reason = if can_announce { reason } else { "" };
+
+        if self.shared.change(None, |table| table.set_node_drain_reason(reason)) {
+            let _ = self.announce_and_save().await;
+        }
+    }
+
+    /// Registers the service that `write` returns. No other registration changes the table in between.
+    async fn add(
+        &self,
+        write: impl FnOnce(&Table) -> Result<Written, RegistryError> + Send + 'static,
+    ) -> Result<(), RegistryError> {
+        let registry = self.clone();
+        complete(async move {
+            registry.store_and_add(write).await?;
+            registry.shared.announce().await.map_err(RegistryError::NotAnnounced)
+        })
+        .await
+    }
+
     /// Stores a registration, and only then adds it to the table.
-    async fn store_and_add(&self, definition: Definition) -> Result<(), RegistryError> {
+    async fn store_and_add(
+        &self,
+        write: impl FnOnce(&Table) -> Result<Written, RegistryError>,
+    ) -> Result<(), RegistryError> {
         let shared = &self.shared;
         let _saving = shared.saving.lock().await;
         shared.check_running()?;
+
+        let written = write(&shared.state().table)?;
+        let definition = written.validate(Origin::Client).map_err(RegistryError::Invalid)?;
 
         // A change of the tags finds no services before the first one is added, so it must wait.
         let _tags = if self.is_empty() { Some(self.tags.lock().await) } else { None };
@@ -167,10 +205,9 @@ impl Registry {
             table.stored()
         };
         // An application may repeat its registration often, also on a full disk.
-        if !stored.registered.contains(&definition.settings) {
-            stored.registered.retain(|other| other.effective_id() != definition.id());
-            stored.registered.push(definition.settings.clone());
-            stored.registered.sort_by(|a, b| a.effective_id().cmp(b.effective_id()));
+        if !stored.contains(&written) {
+            stored.remove(written.id());
+            stored.insert(&written);
             shared.write(stored.clone()).await.map_err(|error| RegistryError::NotSaved(error.to_string()))?;
         }
 
@@ -208,6 +245,11 @@ impl Registry {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.shared.state().table.entries.is_empty()
+    }
+
+    /// The services and the checks of the node, with all changes so far.
+    pub(crate) fn announcement(&self) -> Announcement {
+        self.shared.state().table.announcement()
     }
 
     /// Whether a service has a check that makes attempts.

@@ -14,6 +14,7 @@ use super::error::RegistryError;
 use super::file::{ServicesFile, Stored};
 use super::table::{Change, Table};
 use crate::checks::Check;
+use crate::checks::outcome::Outcome;
 use crate::checks::service::Kind;
 use crate::model::service::announcement::is_record;
 use crate::support::files::FileError;
@@ -279,9 +280,9 @@ impl Shared {
 }
 
 async fn make_attempts(shared: Weak<Shared>, id: String, check: Box<Check>) {
-    let record = |result| {
+    let record = |outcome: Outcome| {
         if let Some(shared) = shared.upgrade() {
-            shared.change(Some(&id), |table| table.record_attempt(&id, &check, result, Instant::now()));
+            shared.change(Some(&id), |table| table.record_attempt(&id, &check, outcome, Instant::now()));
         }
     };
     check.repeat(record).await;

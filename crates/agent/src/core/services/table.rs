@@ -11,9 +11,10 @@ use super::entry::Entry;
 use super::error::RegistryError;
 use super::file::Stored;
 use crate::checks::Check;
-use crate::checks::service::{Kind, Origin};
+use crate::checks::outcome::{Outcome, Status};
+use crate::checks::service::{Kind, Origin, public_line};
 use crate::checks::state::{State, log_result};
-use crate::config::service::{Definition, all_passing, check_size};
+use crate::config::service::{Definition, all_passing, check_ids_are_free, check_size};
 use crate::model::service::CheckResult;
 use crate::model::service::announcement::Announcement;
 use crate::support::text::logged_name;
@@ -23,6 +24,7 @@ pub(super) struct Table {
     /// By ID.
     pub(super) entries: BTreeMap<String, Entry>,
     node_checks: Vec<CheckResult>,
+    node_drain_reason: String,
     /// The largest change since the last announcement.
     pub(super) unannounced: Change,
     /// Whether the file may differ from [`Self::stored`].
@@ -45,6 +47,7 @@ impl Table {
         Self {
             entries: BTreeMap::new(),
             node_checks: all_passing(node_checks),
+            node_drain_reason: String::new(),
             unannounced: Change::None,
             is_unsaved: false,
             telemetry,
@@ -57,24 +60,48 @@ impl Table {
         self.entries.get(id).ok_or_else(|| RegistryError::Unknown(id.to_owned()))
     }
 
+    /// The service that has the check with this ID of Consul's API, and the position of the check.
+    pub(super) fn find_check(&self, id: &str) -> Result<(String, usize), RegistryError> {
+        for (service, entry) in &self.entries {
+            if let Some(index) = entry.definition.check_ids().position(|other| other == id) {
+                return Ok((service.clone(), index));
+            }
+        }
+        Err(RegistryError::UnknownCheck(id.to_owned()))
+    }
+
     pub(super) fn announcement(&self) -> Announcement {
         let services = self.entries.values().map(Entry::announced).collect();
-        Announcement { services, node_checks: self.node_checks.clone(), drain_reason: String::new() }
+        Announcement {
+            services,
+            node_checks: self.node_checks.clone(),
+            drain_reason: self.node_drain_reason.clone(),
+        }
     }
 
     /// What must survive a restart.
     pub(super) fn stored(&self) -> Stored {
         let mut stored = Stored::default();
+        stored.node_drain_reason.clone_from(&self.node_drain_reason);
+
         for (id, entry) in &self.entries {
             if entry.is_registered() {
-                stored.registered.push(entry.definition.settings.clone());
+                stored.insert(&entry.definition.written);
             }
             if entry.is_drained {
                 stored.drained.insert(id.clone());
             }
-            for running in entry.checks.iter().filter(|it| it.ttl().is_some() && it.state.is_failing) {
-                let CheckResult { name, error, .. } = running.state.result(&running.check.name);
-                stored.failing.entry(id.clone()).or_default().insert(name.into(), error);
+            if !entry.drain_reason.is_empty() {
+                stored.drain_reasons.insert(id.clone(), entry.drain_reason.clone());
+            }
+
+            for running in entry.checks.iter().filter(|running| running.ttl().is_some()) {
+                let (name, outcome) = (running.check.name.clone(), running.state.outcome());
+                if outcome.status == Status::Critical {
+                    stored.failing.entry(id.clone()).or_default().insert(name, outcome.output);
+                } else if outcome.status == Status::Warning || !running.is_native() {
+                    stored.reports.entry(id.clone()).or_default().insert(name, outcome);
+                }
             }
         }
         stored
@@ -106,6 +133,7 @@ impl Table {
         }
 
         let others = self.entries.values().map(|entry| &entry.definition).filter(|other| other.id() != id);
+        check_ids_are_free(definition, others.clone()).map_err(RegistryError::Invalid)?;
         check_size(others.chain([definition]), self.node_checks.clone()).map_err(RegistryError::Invalid)
     }
 
@@ -139,14 +167,14 @@ impl Table {
     /// A registration that is invalid, or does not fit beside the configuration, is left out.
     pub(super) fn restore(&mut self, stored: Stored, node: &Result<(), String>, now: Instant) {
         let mut definitions = Vec::new();
-        for settings in stored.registered {
-            let id = settings.effective_id();
+        for written in stored.services() {
+            let id = written.id();
             if self.entries.contains_key(id) {
                 log_replacement(id);
                 self.is_unsaved = true;
                 continue;
             }
-            match node.clone().and_then(|()| settings.validate(Origin::Client)) {
+            match node.clone().and_then(|()| written.validate(Origin::Client)) {
                 Ok(definition) => definitions.push(definition),
                 Err(problem) => log_omission(id, &problem),
             }
@@ -167,21 +195,40 @@ impl Table {
         for id in &stored.drained {
             let Some(entry) = self.entries.get_mut(id) else { continue };
             entry.is_drained = true;
+            entry.drain_reason =
+                stored.drain_reasons.get(id).map(|reason| public_line(reason)).unwrap_or_default();
             log::info!(target: "agent", "restored the drain of service '{id}'; `serf drain -service={id} off` ends it");
         }
+        self.node_drain_reason = public_line(&stored.node_drain_reason);
+        if !self.node_drain_reason.is_empty() {
+            self.note(Change::Status);
+        }
+
         for (id, errors) in &stored.failing {
-            let Some(entry) = self.entries.get_mut(id) else { continue };
-            for running in entry.checks.iter_mut().filter(|running| running.ttl().is_some()) {
-                if let Some(error) = errors.get(&running.check.name) {
-                    running.state = State::reported(Some(&running.check.public_error(error)));
-                }
+            for (name, error) in errors {
+                self.restore_report(id, name, Status::Critical, error);
             }
-            self.update_metrics(id);
+        }
+        for (id, reports) in &stored.reports {
+            for (name, outcome) in reports {
+                self.restore_report(id, name, outcome.status, &outcome.output);
+            }
         }
 
         // Otherwise a service that returns later would get the state of its predecessor.
         let is_gone = |id: &String| !self.entries.contains_key(id);
-        self.is_unsaved |= stored.drained.iter().chain(stored.failing.keys()).any(is_gone);
+        self.is_unsaved |=
+            stored.drained.iter().chain(stored.failing.keys()).chain(stored.reports.keys()).any(is_gone);
+    }
+
+    fn restore_report(&mut self, id: &str, name: &str, status: Status, output: &str) {
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        for running in &mut entry.checks {
+            if running.check.name == name && running.ttl().is_some() {
+                running.state = State::of(&Outcome::new(status, public_line(output)));
+            }
+        }
+        self.update_metrics(id);
     }
 
     /// Adds or replaces a service that [`Self::check_registration`] has accepted.
@@ -196,8 +243,8 @@ impl Table {
         // A registration shows that the application runs, but does not withdraw its report of a failure.
         for index in 0..self.entries[&id].checks.len() {
             let running = &self.entries[&id].checks[index];
-            if running.ttl().is_some() && !running.has_reported_failure() {
-                self.record(&id, index, Ok(()), now);
+            if running.ttl().is_some() && running.is_native() && !running.has_reported_failure() {
+                self.record(&id, index, Ok(()).into(), now);
             }
         }
     }
@@ -218,12 +265,38 @@ impl Table {
         if mem::replace(&mut entry.is_drained, is_drained) == is_drained {
             return Ok(());
         }
+        entry.drain_reason.clear();
 
         self.note(Change::Status);
         self.is_unsaved = true;
         let verb = if is_drained { "drained" } else { "ended the drain of" };
         log::info!(target: "agent", "{verb} service '{id}'");
         Ok(())
+    }
+
+    /// An empty reason leaves that of a drain as it is.
+    pub(super) fn set_drain_reason(&mut self, id: &str, reason: &str) {
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        let reason = public_line(reason);
+
+        if entry.is_drained && !reason.is_empty() && entry.drain_reason != reason {
+            entry.drain_reason = reason;
+            self.note(Change::Status);
+            self.is_unsaved = true;
+        }
+    }
+
+    /// Returns whether the reason has changed.
+    pub(super) fn set_node_drain_reason(&mut self, reason: &str) -> bool {
+        let reason = public_line(reason);
+        if self.node_drain_reason == reason {
+            return false;
+        }
+
+        self.node_drain_reason = reason;
+        self.note(Change::Status);
+        self.is_unsaved = true;
+        true
     }
 
     fn insert(&mut self, definition: Definition, now: Instant) {
@@ -259,14 +332,14 @@ impl Table {
         &mut self,
         id: &str,
         check: &Check,
-        result: Result<(), String>,
+        outcome: impl Into<Outcome>,
         now: Instant,
     ) {
         let Some(entry) = self.entries.get(id) else { return };
         let is_check = |kind: &Kind| matches!(kind, Kind::Attempts(own) if **own == *check);
 
         if let Some(index) = entry.checks.iter().position(|running| is_check(&running.check.kind)) {
-            self.record(id, index, result, now);
+            self.record(id, index, outcome.into(), now);
         }
     }
 
@@ -287,8 +360,27 @@ impl Table {
             note => entry.checks[indices[0]].check.public_error(note),
         });
         for index in indices {
-            self.record(id, index, result.clone(), now);
+            self.record(id, index, result.clone().into(), now);
         }
+        Ok(())
+    }
+
+    /// Records a report for the `ttl` check with this ID of Consul's API.
+    pub(super) fn report_check(
+        &mut self,
+        id: &str,
+        outcome: Outcome,
+        now: Instant,
+    ) -> Result<(), RegistryError> {
+        let (service, index) = self.find_check(id)?;
+        if self.entries[&service].checks[index].ttl().is_none() {
+            return Err(RegistryError::Invalid(format!(
+                "the check '{id}' has no TTL, so it takes no reports; register it with 'TTL'"
+            )));
+        }
+
+        // The output of a client is not fit for the log.
+        self.record(&service, index, Outcome::new(outcome.status, public_line(&outcome.output)), now);
         Ok(())
     }
 
@@ -306,20 +398,20 @@ impl Table {
         let errors: Vec<_> = entry.checks.iter().map(|running| running.expiry_error(now)).collect();
         for (index, error) in errors.into_iter().enumerate() {
             let Some(error) = error else { continue };
-            self.record(id, index, Err(error), now);
+            self.record(id, index, Err(error).into(), now);
             if let Some(entry) = self.entries.get_mut(id) {
                 entry.checks[index].forget_report();
             }
         }
     }
 
-    fn record(&mut self, id: &str, index: usize, result: Result<(), String>, now: Instant) {
+    fn record(&mut self, id: &str, index: usize, outcome: Outcome, now: Instant) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let running = &mut entry.checks[index];
         let name = running.check.name.clone();
 
         let before = running.state.result(&name);
-        let has_changed = running.record(&result, now);
+        let has_changed = running.record(&outcome, now);
         let after = running.state.result(&name);
 
         self.is_unsaved |= has_changed && running.ttl().is_some();
@@ -327,7 +419,13 @@ impl Table {
             self.note(if has_changed { Change::Status } else { Change::Text });
         }
 
-        log_result(format_args!("check '{name}' of service '{id}'"), &result, has_changed);
+        let is_warning = outcome.status == Status::Warning;
+        let result = outcome.into_result();
+        if is_warning && has_changed {
+            log::warn!(target: "agent", "check '{name}' of service '{id}' warns: {}", after.error);
+        } else {
+            log_result(format_args!("check '{name}' of service '{id}'"), &result, has_changed);
+        }
         self.telemetry.count(|agent| {
             agent
                 .service_checks

@@ -43,6 +43,10 @@ pub(crate) mod process {
 
     pub(crate) type OwnedPipe = OwnedHandle;
 
+    pub(crate) fn direct(program: &str) -> Command {
+        Command::new(program)
+    }
+
     pub(crate) fn shell(script: &str) -> Command {
         let mut command = Command::new(SHELL);
         // `cmd` does not understand escaped quotes. With /S it removes the outer quotes and keeps all others.

@@ -25,12 +25,17 @@ pub(crate) type OwnedPipe = OwnedFd;
 
 /// Creates the command that runs a script.
 pub(crate) fn shell(script: &str) -> Command {
-    let mut command = Command::new(SHELL);
+    let mut command = direct(SHELL);
     match open_files::INHERITED.get() {
         None => command.args(["-c", script]),
         Some(limit) => command.args(["-c", WITH_FILE_LIMIT, SHELL, &limit.to_string(), script]),
     };
+    command
+}
 
+/// Creates the command that runs a program without a shell.
+pub(crate) fn direct(program: &str) -> Command {
+    let mut command = Command::new(program);
     // The service manager has set these for this process only.
     command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
     command

@@ -1,0 +1,78 @@
+//! A service with Consul's definition, as the agent stores it.
+
+use std::collections::BTreeMap;
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+use crate::checks::consul::ConsulCheck;
+use crate::model::service::Service;
+use crate::model::service::details::{Details, TaggedAddress};
+
+/// A service as written, with the defaults of its ID and weights.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct ConsulService {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    /// An IP address, a host name, or empty for the address of the node.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) address: String,
+    /// 0 if it has none.
+    pub(crate) port: u16,
+    pub(crate) passing_weight: u16,
+    pub(crate) warning_weight: u16,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) tags: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) meta: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) tagged_addresses: BTreeMap<String, TaggedAddress>,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) enable_tag_override: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) checks: Vec<ConsulCheck>,
+}
+
+impl ConsulService {
+    /// The service without its checks. It is not validated.
+    pub(crate) fn service(&self) -> Service {
+        // Java writes an IPv6 address in brackets.
+        let bare = self.address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        let address = bare.unwrap_or(&self.address).parse().ok();
+
+        let details = Details {
+            host: if address.is_some() { String::new() } else { self.address.clone() },
+            warning_weight: Some(self.warning_weight),
+            tagged_addresses: self.tagged_addresses.clone(),
+            enable_tag_override: self.enable_tag_override,
+            drain_reason: String::new(),
+        };
+        Service {
+            id: self.id.as_str().into(),
+            address,
+            weight: self.passing_weight,
+            tags: self.tags.iter().map(Into::into).collect(),
+            meta: self.meta.clone().into(),
+            details: Some(Box::new(details)),
+            ..Service::new(&self.name, self.port)
+        }
+    }
+
+    /// Adds a check, or replaces the one with its ID.
+    pub(crate) fn set_check(&mut self, check: ConsulCheck) {
+        match self.checks.iter_mut().find(|other| other.id == check.id) {
+            Some(other) => *other = check,
+            None => self.checks.push(check),
+        }
+    }
+
+    /// Adds the checks of an earlier definition whose IDs this one lacks.
+    pub(crate) fn keep_checks_of(&mut self, earlier: &Self) {
+        for check in &earlier.checks {
+            if self.checks.iter().all(|own| own.id != check.id) {
+                self.checks.push(check.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Reads Consul's definitions from JSON. Keys match in any case and with any underscores, and `null` is no value.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use serfdom::duration::GoDuration;
+
+use super::definition::ConsulService;
+use crate::checks::consul::ConsulCheck;
+use crate::checks::outcome::{Outcome, Status};
+use crate::model::service::details::TaggedAddress;
+use crate::model::service::{WEIGHT_DEFAULT, default_check_id};
+use crate::support::text::logged_name;
+
+/// The keys that select a kind of check that the agent cannot run.
+const OTHER_KINDS: [&str; 7] =
+    ["GRPC", "H2PING", "UDP", "OSService", "AliasService", "AliasNode", "TCPUseTLS"];
+/// The keys that run a command in a shell or in a container.
+const COMMAND_KINDS: [&str; 2] = ["Script", "DockerContainerID"];
+const NUMBER: &str = "a number from 0 to 65535, without quotes";
+
+/// Why a definition is not accepted. The text says what is wrong and what to do.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Rejection {
+    #[error("{0}")]
+    Invalid(String),
+    /// Consul would accept it.
+    #[error("{0}")]
+    Unsupported(String),
+}
+
+/// Reads a service. Adds the keys that have no effect to `ignored`.
+pub(crate) fn service(value: Value, ignored: &mut Vec<String>) -> Result<ConsulService, Rejection> {
+    let mut object = Object::of("the service", value)?;
+    reject_mesh(&mut object)?;
+
+    let name = object.text("Name")?;
+    if name.is_empty() {
+        return Err(Rejection::Invalid("the service has no name; set 'Name'".into()));
+    }
+    let id = or_default(object.text("ID")?, || name.clone());
+    let (passing_weight, warning_weight) = weights(object.take("Weights"), ignored)?;
+
+    let mut written: Vec<Value> = object.take("Check").into_iter().collect();
+    written.extend(object.read::<Vec<Value>>("Checks", "a list of checks")?);
+    written.retain(|check| !is_blank(check));
+
+    let count = written.len();
+    let mut checks = Vec::new();
+    for (index, value) in written.into_iter().enumerate() {
+        let mut object = Object::of("a check", value)?;
+        let mut check = check(&mut object)?;
+        object.finish(ignored);
+
+        check.id = or_default(check.id, || default_check_id(&id, index, count));
+        check.name = or_default(check.name, || format!("Service '{name}' check"));
+        checks.push(check);
+    }
+
+    let service = ConsulService {
+        id,
+        name,
+        address: object.text("Address")?,
+        port: object.read("Port", NUMBER)?,
+        passing_weight,
+        warning_weight,
+        tags: object.read("Tags", "a list of texts")?,
+        meta: object.read("Meta", "an object whose values are texts")?,
+        tagged_addresses: tagged_addresses(object.read("TaggedAddresses", "an object")?, ignored)?,
+        enable_tag_override: object.read("EnableTagOverride", "true or false")?,
+        checks,
+    };
+    object.finish(ignored);
+    Ok(service)
+}
+
+/// Reads a check that is registered alone. Also returns the ID of its service.
+pub(crate) fn check_of_service(value: Value) -> Result<(String, ConsulCheck), Rejection> {
+    let mut object = Object::of("the check", value)?;
+    let mut check = check(&mut object)?;
+    if check.name.is_empty() {
+        return Err(Rejection::Invalid("the check has no name; set 'Name'".into()));
+    }
+    check.id = or_default(check.id, || check.name.clone());
+
+    let service = object.text("ServiceID")?;
+    if service.is_empty() {
+        return Err(Rejection::Unsupported(
+            "a client cannot register a check of the whole node; set 'ServiceID', or add the check to 'checks' in \
+             the agent's configuration"
+                .into(),
+        ));
+    }
+    Ok((service, check))
+}
+
+/// Reads the report for a `TTL` check.
+pub(crate) fn report(value: Value) -> Result<Outcome, Rejection> {
+    let mut object = Object::of("the report", value)?;
+    let missing = || Rejection::Invalid("set 'Status' to passing, warning or critical".into());
+    Ok(Outcome::new(object.status()?.ok_or_else(missing)?, object.text("Output")?))
+}
+
+fn reject_mesh(service: &mut Object) -> Result<(), Rejection> {
+    // An empty sidecar asks for one with all defaults.
+    let mut connect = Object::of("'Connect'", service.take("Connect").unwrap_or_default())?;
+    let uses_connect =
+        connect.take("SidecarService").is_some() || connect.has("Native") || connect.has("Proxy");
+
+    let kind = service.text("Kind")?;
+    if uses_connect || service.has("Proxy") || !matches!(kind.as_str(), "" | "typical") {
+        return Err(Rejection::Unsupported(
+            "Serfdom has no service mesh; remove 'Kind', 'Proxy' and 'Connect' from the service".into(),
+        ));
+    }
+    Ok(())
+}
+
+/// The weights while the service passes, and while it warns.
+fn weights(value: Option<Value>, ignored: &mut Vec<String>) -> Result<(u16, u16), Rejection> {
+    let Some(value) = value else { return Ok((WEIGHT_DEFAULT, WEIGHT_DEFAULT)) };
+
+    let mut object = Object::of("'Weights'", value)?;
+    let (passing, warning) = (object.read("Passing", NUMBER)?, object.read("Warning", NUMBER)?);
+    object.finish(ignored);
+
+    if passing == 0 {
+        return Err(Rejection::Invalid("set 'Passing' in 'Weights' to a number from 1 to 65535".into()));
+    }
+    Ok((passing, warning))
+}
+
+fn tagged_addresses(
+    written: BTreeMap<String, Value>,
+    ignored: &mut Vec<String>,
+) -> Result<BTreeMap<String, TaggedAddress>, Rejection> {
+    let mut addresses = BTreeMap::new();
+    for (name, value) in written {
+        let mut object = Object::of("a tagged address", value)?;
+        addresses.insert(
+            name,
+            TaggedAddress { address: object.text("Address")?, port: object.read("Port", NUMBER)? },
+        );
+        object.finish(ignored);
+    }
+    Ok(addresses)
+}
+
+fn check(object: &mut Object) -> Result<ConsulCheck, Rejection> {
+    if let Some(key) = COMMAND_KINDS.into_iter().find(|key| object.has(key)) {
+        return Err(Rejection::Invalid(format!(
+            "the agent runs no check with '{key}'; use 'HTTP', 'TCP' or 'TTL', or 'Args' in a file in \
+             'consul_config_dir'"
+        )));
+    }
+    if let Some(key) = OTHER_KINDS.into_iter().find(|key| object.has(key)) {
+        return Err(Rejection::Unsupported(format!(
+            "Serfdom cannot run a check with '{key}'; use 'HTTP', 'TCP' or 'TTL'"
+        )));
+    }
+
+    let (id, check_id) = (object.text("ID")?, object.text("CheckID")?);
+    let mut args: Vec<String> = object.read("Args", "a list of texts")?;
+    args.extend(object.read::<Vec<String>>("ScriptArgs", "a list of texts")?);
+
+    Ok(ConsulCheck {
+        id: or_default(check_id, || id),
+        name: object.text("Name")?,
+        notes: object.text("Notes")?,
+        status: object.status()?.unwrap_or_default(),
+        http: object.text("HTTP")?,
+        method: object.text("Method")?,
+        header: object.read("Header", "an object whose values are lists of texts")?,
+        body: object.text("Body")?,
+        tls_server_name: object.text("TLSServerName")?,
+        tls_skip_verify: object.read("TLSSkipVerify", "true or false")?,
+        tcp: object.text("TCP")?,
+        args,
+        ttl: object.time("TTL")?,
+        interval: object.time("Interval")?,
+        timeout: object.time("Timeout")?,
+        deregister_critical_service_after: object.time("DeregisterCriticalServiceAfter")?,
+        success_before_passing: object.read("SuccessBeforePassing", "a number")?,
+        failures_before_critical: object.read("FailuresBeforeCritical", "a number")?,
+    })
+}
+
+fn or_default(text: String, default: impl FnOnce() -> String) -> String {
+    if text.is_empty() { default() } else { text }
+}
+
+/// Whether a value sets nothing. Clients in typed languages send such values for all keys that they do not use.
+fn is_blank(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(is_set) => !is_set,
+        Value::Number(_) => value == 0,
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(members) => members.values().all(is_blank),
+    }
+}
+
+/// The members of an object that are not read yet: the key as written and the value, by their folded key.
+struct Object(BTreeMap<String, (String, Value)>);
+
+impl Object {
+    fn of(what: &str, value: Value) -> Result<Self, Rejection> {
+        let written = match value {
+            Value::Object(members) => members,
+            Value::Null => serde_json::Map::new(),
+            _ => return Err(Rejection::Invalid(format!("{what} is not a JSON object; write it in braces"))),
+        };
+
+        let mut members = BTreeMap::new();
+        for (key, value) in written.into_iter().filter(|(_, value)| !value.is_null()) {
+            if let Some((key, _)) = members.insert(folded(&key), (key, value)) {
+                let key = logged_name(key.as_bytes());
+                return Err(Rejection::Invalid(format!("{what} has '{key}' in two spellings; remove one")));
+            }
+        }
+        Ok(Self(members))
+    }
+
+    fn take(&mut self, key: &str) -> Option<Value> {
+        self.0.remove(&folded(key)).map(|(_, value)| value)
+    }
+
+    fn has(&self, key: &str) -> bool {
+        self.0.get(&folded(key)).is_some_and(|(_, value)| !is_blank(value))
+    }
+
+    /// A missing key has the default. The error does not quote the value, which may be secret.
+    fn read<T: DeserializeOwned + Default>(&mut self, key: &str, expected: &str) -> Result<T, Rejection> {
+        let Some(value) = self.take(key) else { return Ok(T::default()) };
+        serde_json::from_value(value)
+            .map_err(|_| Rejection::Invalid(format!("'{key}' is invalid; set {expected}")))
+    }
+
+    fn text(&mut self, key: &str) -> Result<String, Rejection> {
+        self.read(key, "a text in quotes")
+    }
+
+    /// A text such as `1m30s`, or a number of nanoseconds.
+    fn time(&mut self, key: &str) -> Result<GoDuration, Rejection> {
+        let text = match self.take(key).filter(|value| !is_blank(value)) {
+            None => return Ok(GoDuration::default()),
+            Some(Value::String(text)) => text,
+            Some(Value::Number(number)) => format!("{number}ns"),
+            Some(other) => other.to_string(),
+        };
+
+        match text.parse() {
+            Ok(time) if !text.starts_with('-') => Ok(time),
+            _ => Err(Rejection::Invalid(format!(
+                "'{key}' is '{}'; set a time with a unit, such as \"10s\"",
+                logged_name(text.as_bytes())
+            ))),
+        }
+    }
+
+    fn status(&mut self) -> Result<Option<Status>, Rejection> {
+        match self.text("Status")?.as_str() {
+            "" => Ok(None),
+            "passing" => Ok(Some(Status::Passing)),
+            "warning" => Ok(Some(Status::Warning)),
+            "critical" => Ok(Some(Status::Critical)),
+            other => Err(Rejection::Invalid(format!(
+                "'Status' is '{}'; set passing, warning or critical",
+                logged_name(other.as_bytes())
+            ))),
+        }
+    }
+
+    fn finish(self, ignored: &mut Vec<String>) {
+        ignored.extend(self.0.into_values().filter(|(_, value)| !is_blank(value)).map(|(key, _)| key));
+    }
+}
+
+fn folded(key: &str) -> String {
+    key.replace('_', "").to_ascii_lowercase()
+}
