@@ -7,31 +7,49 @@ use domain::base::Name;
 
 use super::index::HostId;
 use crate::model::node::Node;
-use crate::model::service::{Service, WEIGHT_DEFAULT};
+use crate::model::service::Service;
 
 /// The label below the domain for the instances that have an address of their own.
 pub(super) const ADDRESS_LABEL: &str = "addr";
 
 /// A live member, or an instance that is in service. A member that is drained or fails a check has its name and address,
 /// but no tag or service selects it.
+#[derive(Clone)]
 pub(super) struct Host {
     pub(super) node: Arc<Node>,
     /// The host of its member. A member has its own number here.
     pub(super) member: HostId,
-    /// The target of its SRV records: `HOSTNAME.node.DOMAIN`, or `HEX.addr.DOMAIN`.
-    pub(super) name: Arc<Name<Vec<u8>>>,
-    pub(super) ip: IpAddr,
-    /// These two save a look at the node for each record.
+    pub(super) names: Names,
+    /// `None` for an instance whose address is a host name.
+    pub(super) ip: Option<IpAddr>,
+    /// These three save a look at the node for each record.
+    pub(super) weight: u16,
     pub(super) is_unreachable: bool,
     pub(super) port: Port,
     /// The position of its service in the node. `None` for a member.
     pub(super) service: Option<u16>,
 }
 
+/// The targets of the SRV records of a host. Both are the address of an instance if that is a host name.
+#[derive(Clone)]
+pub(super) struct Names {
+    /// `HOSTNAME.node.DOMAIN`, or `HEX.addr.DOMAIN`.
+    pub(super) native: Arc<Name<Vec<u8>>>,
+    /// `HOSTNAME.node.DATACENTER.consul`, or `HEX.addr.DATACENTER.consul`. The native name if there is no such name.
+    pub(super) consul: Arc<Name<Vec<u8>>>,
+}
+
+/// The rules by which a name was found. They also apply to its records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Naming {
+    Native,
+    Consul,
+}
+
 /// The port of a host.
 #[derive(Clone, Copy)]
 pub(super) enum Port {
-    /// The same for all names. A member that is not available has none.
+    /// The same for all names. A member that is not available has none, and an instance may lack it.
     Fixed(Option<u16>),
     /// The member has named ports.
     InTags,
@@ -50,8 +68,11 @@ impl Host {
         }
     }
 
-    pub(super) fn weight(&self) -> u16 {
-        self.service().map_or(WEIGHT_DEFAULT, |service| service.weight)
+    pub(super) fn name(&self, naming: Naming) -> &Name<Vec<u8>> {
+        match naming {
+            Naming::Native => &self.names.native,
+            Naming::Consul => &self.names.consul,
+        }
     }
 }
 

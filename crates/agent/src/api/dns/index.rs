@@ -81,6 +81,11 @@ impl PairIndex {
         self.0.get(first).map_or(&[], |index| index.get(second))
     }
 
+    /// The second texts of the keys with this first one, in no order.
+    pub(super) fn seconds(&self, first: &str) -> impl Iterator<Item = &String> {
+        self.0.get(first).into_iter().flat_map(|index| index.0.keys())
+    }
+
     pub(super) fn has(&self, first: &str) -> bool {
         self.0.contains_key(first)
     }

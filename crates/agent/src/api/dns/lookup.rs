@@ -1,10 +1,10 @@
-//! The names of the zone: finds the hosts that a name stands for.
+//! The native names of the zone: finds the hosts that a name stands for.
 
 use std::net::IpAddr;
 
 use domain::base::iana::OptRcode;
 
-use super::host::ADDRESS_LABEL;
+use super::host::{ADDRESS_LABEL, Naming};
 use super::index::{HostId, intersect};
 use super::zone::{NAME_SERVER, Zone};
 use crate::model::catalog::Completeness;
@@ -19,10 +19,12 @@ pub(super) enum Lookup<'a> {
     /// The name has no records, but longer names may have some. Resolvers that ask label by label
     /// (RFC 9156) would stop at NXDOMAIN.
     Parent,
+    /// The name spells this address.
+    Address(IpAddr),
     /// The members with the address of a reverse name.
     Reverse(Vec<HostId>),
     /// At least one host. `port_name` is empty unless the name begins with `_NAME._tcp` or `_NAME._udp`.
-    Hosts { hosts: Vec<HostId>, port_name: &'a str, order: Order },
+    Hosts { hosts: Vec<HostId>, port_name: &'a str, order: Order, naming: Naming },
 }
 
 /// The order of the hosts in an answer.
@@ -34,14 +36,14 @@ pub(super) enum Order {
 
 impl Lookup<'_> {
     /// `None` without a host.
-    fn of(hosts: Vec<HostId>, order: Order) -> Option<Self> {
-        if hosts.is_empty() { None } else { Some(Self::Hosts { hosts, port_name: "", order }) }
+    pub(super) fn of(hosts: Vec<HostId>, order: Order, naming: Naming) -> Option<Self> {
+        if hosts.is_empty() { None } else { Some(Self::Hosts { hosts, port_name: "", order, naming }) }
     }
 }
 
 /// Finds a name by its labels in lower case, without the root label. The error is the response code.
 pub(super) fn lookup<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, OptRcode> {
-    let Some(below) = strip_domain(zone, labels) else { return lookup_reverse(zone, labels) };
+    let Some(below) = zone.domain.strip(labels) else { return lookup_reverse(zone, labels) };
 
     // NXDOMAIN or a short list would make a proxy drop its servers while its agent restarts.
     let is_service = below.last() == Some(&ADDRESS_LABEL) || split_at_service(below).is_some();
@@ -64,17 +66,6 @@ pub(super) fn lookup<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, 
     }
 }
 
-/// The labels before the domain. `None` if the name is outside the domain.
-fn strip_domain<'l, 'a>(zone: &Zone, labels: &'l [&'a str]) -> Option<&'l [&'a str]> {
-    // The count includes the root label.
-    let domain_start = labels.len().saturating_sub(zone.apex.label_count() - 1);
-    let (below, domain) = labels.split_at(domain_start);
-
-    let apex = zone.apex.iter().filter(|label| !label.is_root()).map(|label| label.as_slice());
-    let domain = domain.iter().map(|label| label.as_bytes());
-    if apex.eq(domain) { Some(below) } else { None }
-}
-
 /// Finds a name outside the domain. Only the reverse names of members exist there.
 fn lookup_reverse<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
     let ip = reverse_address(labels).ok_or(OptRcode::REFUSED)?;
@@ -91,7 +82,7 @@ fn find_with_port<'a>(zone: &Zone, labels: &[&str], port_name: &'a str) -> Optio
 
     match of_service.or_else(|| find(zone, labels))? {
         Lookup::Hosts { hosts, .. } if labels.last() == Some(&"node") && !is_available(zone, &hosts) => None,
-        Lookup::Hosts { hosts, order, .. } => Some(Lookup::Hosts { hosts, port_name, order }),
+        Lookup::Hosts { hosts, order, naming, .. } => Some(Lookup::Hosts { hosts, port_name, order, naming }),
         other => Some(other),
     }
 }
@@ -105,15 +96,11 @@ fn find<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
     let indexes = &zone.indexes;
     match labels {
         ["node"] => Some(Lookup::Parent),
-        [name @ .., "node"] => {
-            let name = name.join(".");
-            let parent = || (!indexes.by_parent.get(&name).is_empty()).then_some(Lookup::Parent);
-            Lookup::of(indexes.by_name.get(&name).to_vec(), Order::Random).or_else(parent)
-        }
+        [name @ .., "node"] => find_node(zone, name, Naming::Native),
         _ if zone.catalog.awaits_join() => None,
         [ADDRESS_LABEL] if !indexes.by_address.is_empty() => Some(Lookup::Parent),
         [label, ADDRESS_LABEL] if !indexes.by_address.get(*label).is_empty() => {
-            Lookup::of(indexes.by_address.get(*label).to_vec(), Order::Random)
+            Lookup::of(indexes.by_address.get(*label).to_vec(), Order::Random, Naming::Native)
         }
         labels => match split_at_service(labels) {
             Some(([before @ .., name], pairs)) => find_service(zone, name, before, pairs),
@@ -124,6 +111,13 @@ fn find<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
             _ => find_by_tags(zone, labels, |pairs| with_tags(zone, pairs)),
         },
     }
+}
+
+/// Finds the labels before `node`.
+pub(super) fn find_node<'a>(zone: &Zone, labels: &[&str], naming: Naming) -> Option<Lookup<'a>> {
+    let name = labels.join(".");
+    let parent = || (!zone.indexes.by_parent.get(&name).is_empty()).then_some(Lookup::Parent);
+    Lookup::of(zone.indexes.by_name.get(&name).to_vec(), Order::Random, naming).or_else(parent)
 }
 
 /// The labels before the key `service`, and the pairs after it. Like any tag, it may stand among other pairs.
@@ -140,8 +134,9 @@ fn find_service<'a>(zone: &Zone, name: &str, labels: &[&str], pairs_after: &[&st
     let indexes = &zone.indexes;
     let select =
         |hosts: &[HostId], pairs: &[&str]| on_members_with(zone, hosts, &[pairs, pairs_after].concat());
-    let with_service_tag =
-        |tag, pairs, order| Lookup::of(select(indexes.by_service_tag.get(name, tag), pairs), order);
+    let with_service_tag = |tag, pairs, order| {
+        Lookup::of(select(indexes.by_service_tag.get(name, tag), pairs), order, Naming::Native)
+    };
 
     let tagged = match labels {
         ["nearest", tag, pairs @ ..] if pairs.len() % 2 == 0 => {
@@ -162,8 +157,8 @@ fn find_by_tags<'a>(
     select: impl Fn(&[&str]) -> Vec<HostId>,
 ) -> Option<Lookup<'a>> {
     match labels {
-        pairs if pairs.len() % 2 == 0 => Lookup::of(select(pairs), Order::Random),
-        ["nearest", pairs @ ..] => Lookup::of(select(pairs), Order::NearestFirst),
+        pairs if pairs.len() % 2 == 0 => Lookup::of(select(pairs), Order::Random, Naming::Native),
+        ["nearest", pairs @ ..] => Lookup::of(select(pairs), Order::NearestFirst, Naming::Native),
         [key, pairs @ ..] if zone.indexes.by_tag.has(key) && !select(pairs).is_empty() => {
             Some(Lookup::Parent)
         }

@@ -1,5 +1,6 @@
-//! The DNS server: its sockets. [`zone`] has the hosts, [`lookup`] defines their names, and [`response`] writes the messages.
+//! The DNS server: its sockets. [`zone`] has the hosts, [`lookup`] and [`consul`] define their names, and [`response`] writes the messages.
 
+mod consul;
 mod edns;
 mod host;
 mod index;
@@ -102,10 +103,11 @@ pub(crate) struct DnsServer {
 }
 
 impl DnsServer {
-    pub(crate) fn start(core: Arc<Core>, sockets: BoundSockets, _consul_datacenter: Option<String>) -> Self {
+    /// With a datacenter, the server also answers Consul's names.
+    pub(crate) fn start(core: Arc<Core>, sockets: BoundSockets, consul_datacenter: Option<String>) -> Self {
         let random = RandomState::new();
         let state = State {
-            zone: Zone::new(sockets.apex),
+            zone: Zone::new(sockets.apex, consul_datacenter.as_deref()),
             by_distance: None,
             rng: Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8)),
         };

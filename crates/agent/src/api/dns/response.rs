@@ -9,14 +9,15 @@ use domain::base::rdata::ComposeRecordData;
 use domain::base::record::ComposeRecord;
 use domain::base::wire::Composer;
 use domain::base::{Header, Message, MessageBuilder, Name, ParsedName, Question, Rtype, ToName, Ttl};
-use domain::rdata::{A, Aaaa, Ns, Ptr, Soa, Srv, Txt};
+use domain::rdata::{A, Aaaa, Cname, Ns, Ptr, Soa, Srv, Txt};
 use serfdom_proto::swim::Rng;
 
+use super::consul::lookup_in_all_domains;
 use super::edns::{Edns, Malformed};
-use super::host::Host;
+use super::host::{Host, Naming};
 use super::index::HostId;
-use super::lookup::{Lookup, Order, lookup};
-use super::zone::{Family, Zone};
+use super::lookup::{Lookup, Order};
+use super::zone::{Domain, Family, Zone};
 use crate::model::catalog::Slot;
 
 /// Size of a UDP response that every client accepts, in bytes (RFC 1035, section 4.2.1).
@@ -88,7 +89,15 @@ pub(super) fn respond<'a>(
     message.set_push_limit(push_limit(transport, edns));
 
     let answer = message.answer();
-    let mut response = Response { zone, transport, server, answer, targets: Vec::new(), has_ns: false };
+    let mut response = Response {
+        zone,
+        domain: &zone.domain,
+        transport,
+        server,
+        answer,
+        targets: Vec::new(),
+        has_ns: false,
+    };
     let code = if query.header().opcode() != Opcode::QUERY {
         OptRcode::NOTIMP
     } else if is_malformed {
@@ -147,6 +156,8 @@ fn shuffled(mut hosts: Vec<HostId>, rng: &mut Rng) -> impl Iterator<Item = HostI
 /// A response whose answer section is being written.
 struct Response<'a> {
     zone: &'a Zone,
+    /// The domain of the question.
+    domain: &'a Domain,
     answer: AnswerBuilder<Vec<u8>>,
     transport: Transport,
     /// The address of the name server. The client reaches it, which is not true of every advertised address.
@@ -161,6 +172,7 @@ struct Response<'a> {
 /// The host that an SRV record refers to.
 struct Target<'a> {
     host: &'a Host,
+    name: &'a Name<Vec<u8>>,
     port: u16,
     /// The position of the host's name in the message.
     position: usize,
@@ -183,19 +195,26 @@ impl<'z> Response<'z> {
 
         let name = question.qname().to_canonical_name();
         let labels = text_labels(&name);
-        let found = match lookup(self.zone, &labels) {
+        self.domain = self.zone.domain_of(&labels);
+        let found = match lookup_in_all_domains(self.zone, &labels) {
             Ok(found) => found,
             Err(code) => return code,
         };
 
         let written = match found {
             Lookup::Apex => self.push_apex(rtype),
-            Lookup::NameServer => self.push_name_server(rtype),
+            Lookup::NameServer => self.push_single_address(rtype, self.server),
+            Lookup::Address(ip) => self.push_single_address(rtype, ip),
             Lookup::Parent => Ok(()),
             Lookup::Reverse(hosts) if [Rtype::PTR, Rtype::ANY].contains(&rtype) => self.push_names(&hosts),
             Lookup::Reverse(_) => return OptRcode::REFUSED,
-            Lookup::Hosts { mut hosts, port_name, order } => {
+            Lookup::Hosts { mut hosts, port_name, order, naming } => {
+                // A name has one CNAME record at most, and no addresses beside it (RFC 2181, section 10.1).
+                let is_alias = [Rtype::A, Rtype::AAAA, Rtype::CNAME, Rtype::ANY].contains(&rtype)
+                    && self.zone.have_host_names(&hosts);
                 match rtype {
+                    _ if is_alias => {}
+                    Rtype::ANY => self.zone.retain_with_ip(&mut hosts),
                     Rtype::A => self.zone.retain_family(&mut hosts, Family::Ipv4),
                     Rtype::AAAA => self.zone.retain_family(&mut hosts, Family::Ipv6),
                     _ => {}
@@ -207,8 +226,10 @@ impl<'z> Response<'z> {
                     Order::Random => &mut shuffled(hosts, rng),
                 };
                 match rtype {
-                    Rtype::SRV => self.push_services(ordered, port_name, order),
+                    _ if is_alias => self.push_alias(ordered),
+                    Rtype::SRV => self.push_services(ordered, port_name, order, naming),
                     Rtype::A | Rtype::AAAA | Rtype::ANY => self.push_addresses(ordered),
+                    Rtype::TXT if naming == Naming::Consul => self.push_node_metadata(ordered),
                     Rtype::TXT => self.push_tags(ordered),
                     _ => Ok(()),
                 }
@@ -223,20 +244,20 @@ impl<'z> Response<'z> {
 
     fn push_apex(&mut self, rtype: Rtype) -> Pushed {
         if [Rtype::SOA, Rtype::ANY].contains(&rtype) {
-            self.answer.push(soa(self.zone))?;
+            self.answer.push(soa(self.domain))?;
         }
 
         if [Rtype::NS, Rtype::ANY].contains(&rtype) {
-            self.answer.push(Record { owner: QUESTION, data: Ns::new(&self.zone.name_server) })?;
+            self.answer.push(Record { owner: QUESTION, data: Ns::new(&self.domain.name_server) })?;
             self.has_ns = true;
         }
         Ok(())
     }
 
-    fn push_name_server(&mut self, rtype: Rtype) -> Pushed {
-        let own_type = if self.server.is_ipv4() { Rtype::A } else { Rtype::AAAA };
+    fn push_single_address(&mut self, rtype: Rtype, ip: IpAddr) -> Pushed {
+        let own_type = if ip.is_ipv4() { Rtype::A } else { Rtype::AAAA };
         if [own_type, Rtype::ANY].contains(&rtype) {
-            push_address(&mut self.answer, QUESTION, self.server)?;
+            push_address(&mut self.answer, QUESTION, ip)?;
         }
         Ok(())
     }
@@ -244,7 +265,7 @@ impl<'z> Response<'z> {
     /// Adds one PTR record for each member.
     fn push_names(&mut self, hosts: &[HostId]) -> Pushed {
         for &host in hosts {
-            let name = &*self.zone.host(host).name;
+            let name = self.zone.host(host).name(Naming::Native);
             self.answer.push(Record { owner: QUESTION, data: Ptr::new(name) })?;
         }
         Ok(())
@@ -254,17 +275,25 @@ impl<'z> Response<'z> {
     fn push_addresses(&mut self, hosts: Hosts<'_>) -> Pushed {
         let mut added = HashSet::with_capacity(UDP_MIN / ADDRESS_SIZE);
         for host in hosts {
-            let ip = self.zone.host(host).ip;
-            if added.insert(ip) {
+            if let Some(ip) = self.zone.host(host).ip
+                && added.insert(ip)
+            {
                 push_address(&mut self.answer, QUESTION, ip)?;
             }
         }
         Ok(())
     }
 
+    /// Adds a CNAME record with the host name of the first host.
+    fn push_alias(&mut self, hosts: Hosts<'_>) -> Pushed {
+        let Some(host) = hosts.next() else { return Ok(()) };
+        let name = self.zone.host(host).name(Naming::Native);
+        self.answer.push(Record { owner: QUESTION, data: Cname::new(name) })
+    }
+
     /// Adds one SRV record for each host that has the port. In the order by distance, earlier hosts have priority.
-    fn push_services(&mut self, hosts: Hosts<'_>, port_name: &str, order: Order) -> Pushed {
-        let selection = self.select_targets(hosts, port_name);
+    fn push_services(&mut self, hosts: Hosts<'_>, port_name: &str, order: Order, naming: Naming) -> Pushed {
+        let selection = self.select_targets(hosts, port_name, naming);
         self.targets = selection.targets;
 
         for (index, target) in self.targets.iter().enumerate() {
@@ -273,7 +302,7 @@ impl<'z> Response<'z> {
                 Order::NearestFirst => index as u16 + 1,
                 Order::Random => 1,
             };
-            let data = Srv::new(priority, target.host.weight(), target.port, &*target.host.name);
+            let data = Srv::new(priority, target.host.weight, target.port, target.name);
             if let Err(error) = self.answer.push(Record { owner: QUESTION, data }) {
                 self.targets.truncate(index);
                 return Err(error);
@@ -284,7 +313,7 @@ impl<'z> Response<'z> {
     }
 
     /// Chooses the hosts for SRV records, by the sizes that their records will have.
-    fn select_targets(&self, hosts: Hosts<'_>, port_name: &str) -> Selection<'z> {
+    fn select_targets(&self, hosts: Hosts<'_>, port_name: &str, naming: Naming) -> Selection<'z> {
         let limit = self.answer.push_limit().unwrap_or_default();
         let mut answer_end = self.answer.as_slice().len();
         let mut addresses_size = 0;
@@ -296,9 +325,9 @@ impl<'z> Response<'z> {
             let host = self.zone.host(host);
             let Some(port) = host.port(port_name) else { continue };
             let position = answer_end + POINTER_SIZE + FIELDS_SIZE + SRV_FIELDS_SIZE;
-            let target = Target { host, port, position };
+            let target = Target { host, name: host.name(naming), port, position };
 
-            answer_end = position + target.host.name.len();
+            answer_end = position + target.name.len();
             addresses_size += target.address_size();
             if answer_end + addresses_size < limit {
                 with_addresses += 1;
@@ -325,6 +354,22 @@ impl<'z> Response<'z> {
         Ok(())
     }
 
+    /// Adds one TXT record for each tag of the first host's member, as Consul does for the metadata of a node.
+    fn push_node_metadata(&mut self, hosts: Hosts<'_>) -> Pushed {
+        let Some(host) = hosts.next() else { return Ok(()) };
+
+        for (key, value) in self.zone.host(host).node.tags.iter() {
+            let mut string = Vec::new();
+            append_pair(&mut string, key, value);
+            if !string.is_empty()
+                && let Ok(data) = Txt::from_octets(string)
+            {
+                self.answer.push(Record { owner: QUESTION, data })?;
+            }
+        }
+        Ok(())
+    }
+
     /// Completes the header. Adds the authority section and the additional section, as far as they fit.
     fn finish(mut self, query: Header, code: OptRcode, edns: Option<Edns>) -> Vec<u8> {
         let is_authoritative = [OptRcode::NOERROR, OptRcode::NXDOMAIN].contains(&code);
@@ -340,14 +385,14 @@ impl<'z> Response<'z> {
         let is_negative = is_authoritative && !header.tc() && self.answer.counts().ancount() == 0;
         let mut authority = self.answer.authority();
         // A negative answer needs this record: resolvers take the TTL from it (RFC 2308, sections 3 and 5).
-        if is_negative && authority.push(soa(self.zone)).is_err() {
+        if is_negative && authority.push(soa(self.domain)).is_err() {
             authority.header_mut().set_tc(true);
         }
 
         // Missing additional records are not a truncation (RFC 2181, section 9).
         let mut additional = authority.additional();
         if self.has_ns {
-            let _ = push_address(&mut additional, self.zone.name_server.as_slice(), self.server);
+            let _ = push_address(&mut additional, self.domain.name_server.as_slice(), self.server);
         }
         for target in &self.targets {
             if target.push_address(&mut additional).is_err() {
@@ -372,15 +417,17 @@ struct Selection<'a> {
 impl Target<'_> {
     /// The size of the record that [`Self::push_address`] adds, in bytes.
     fn address_size(&self) -> usize {
-        let owner_size = if self.position < POINTER_LIMIT { POINTER_SIZE } else { self.host.name.len() };
-        let ip_size = if self.host.ip.is_ipv4() { 4 } else { 16 };
+        let Some(ip) = self.host.ip else { return 0 };
+        let owner_size = if self.position < POINTER_LIMIT { POINTER_SIZE } else { self.name.len() };
+        let ip_size = if ip.is_ipv4() { 4 } else { 16 };
         owner_size + FIELDS_SIZE + ip_size
     }
 
     fn push_address(&self, additional: &mut AdditionalBuilder<Vec<u8>>) -> Pushed {
+        let Some(ip) = self.host.ip else { return Ok(()) };
         let owner =
-            if self.position < POINTER_LIMIT { &pointer(self.position) } else { self.host.name.as_slice() };
-        push_address(additional, owner, self.host.ip)
+            if self.position < POINTER_LIMIT { &pointer(self.position) } else { self.name.as_slice() };
+        push_address(additional, owner, ip)
     }
 }
 
@@ -460,12 +507,12 @@ fn push_address(to: &mut impl RecordSectionBuilder<Vec<u8>>, owner: &[u8], ip: I
 }
 
 /// The zone has no secondary servers, so only the last field, the TTL of negative answers, has an effect.
-fn soa(zone: &Zone) -> impl ComposeRecord {
+fn soa(domain: &Domain) -> impl ComposeRecord {
     const SERIAL: u32 = 1;
     const REFRESH: Ttl = Ttl::HOUR;
     const RETRY: Ttl = Ttl::MINUTE;
     const EXPIRE: Ttl = Ttl::DAY;
 
-    let data = Soa::new(&zone.apex, &zone.apex, SERIAL.into(), REFRESH, RETRY, EXPIRE, TTL);
-    (&zone.apex, TTL, data)
+    let data = Soa::new(&domain.apex, &domain.apex, SERIAL.into(), REFRESH, RETRY, EXPIRE, TTL);
+    (&domain.apex, TTL, data)
 }

@@ -1,5 +1,6 @@
 //! Names, records, sizes and hostile queries, without sockets.
 
+mod consul;
 mod services;
 
 use std::collections::BTreeSet;
@@ -18,7 +19,7 @@ const UDP: Transport = Transport::Udp(usize::MAX);
 const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 53));
 
 fn zone_of(catalog: Arc<Catalog>) -> Zone {
-    let mut zone = Zone::new("serf".parse().expect("a name"));
+    let mut zone = Zone::new("serf".parse().expect("a name"), None);
     while !zone.step_towards(&catalog) {}
     zone
 }

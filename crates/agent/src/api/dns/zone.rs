@@ -6,25 +6,26 @@ use std::time::Duration;
 
 use domain::base::Name;
 
-use super::host::{ADDRESS_LABEL, Host, Port, address_label};
+use super::host::{ADDRESS_LABEL, Host, Names, Port, address_label};
 use super::index::{Edit, HostId, HostList, Index, PairIndex};
 use crate::model::catalog::{Catalog, RoundTrips, Slot, round_trip};
 use crate::model::node::Node;
 use crate::model::outages::withdrawn;
-use crate::model::service::SERVICE_TAG;
 use crate::model::service::instance::Instance;
+use crate::model::service::{SERVICE_TAG, Service, WEIGHT_DEFAULT};
 
 /// The label of the name server below the domain.
 pub(super) const NAME_SERVER: &str = "ns";
+/// The domain of Consul's names.
+const CONSUL: &str = "consul";
 /// The members of one step. A step then takes about a millisecond.
 const STEP: usize = 64;
 
 pub(super) struct Zone {
     pub(super) catalog: Arc<Catalog>,
-    /// The domain.
-    pub(super) apex: Name<Vec<u8>>,
-    /// `ns.DOMAIN`.
-    pub(super) name_server: Name<Vec<u8>>,
+    pub(super) domain: Domain,
+    /// Present if the agent serves Consul's API.
+    pub(super) consul: Option<ConsulDomain>,
     pub(super) indexes: Indexes,
     hosts: Vec<Option<Host>>,
     free_hosts: Vec<HostId>,
@@ -33,6 +34,20 @@ pub(super) struct Zone {
     /// The slots whose hosts are still those of an older catalog, in descending order.
     outdated: Vec<Slot>,
     counts: Counts,
+}
+
+/// A domain that has the hosts of the zone.
+pub(super) struct Domain {
+    pub(super) apex: Name<Vec<u8>>,
+    /// `ns.DOMAIN`.
+    pub(super) name_server: Name<Vec<u8>>,
+}
+
+/// The domain `consul`.
+pub(super) struct ConsulDomain {
+    pub(super) domain: Domain,
+    /// In lower case.
+    pub(super) datacenter: String,
 }
 
 /// All texts are in lower case.
@@ -61,6 +76,7 @@ pub(super) struct Indexes {
 struct Counts {
     ipv4: usize,
     ipv6: usize,
+    with_host_name: usize,
     unreachable: usize,
 }
 
@@ -71,13 +87,44 @@ pub(super) enum Family {
     Ipv6,
 }
 
+impl Domain {
+    fn new(apex: Name<Vec<u8>>) -> Self {
+        Self { name_server: format!("{NAME_SERVER}.{apex}").parse().unwrap_or_else(|_| apex.clone()), apex }
+    }
+
+    /// The labels before the domain. `None` if the name is outside the domain.
+    pub(super) fn strip<'l, 'a>(&self, labels: &'l [&'a str]) -> Option<&'l [&'a str]> {
+        // The count includes the root label.
+        let domain_start = labels.len().saturating_sub(self.apex.label_count() - 1);
+        let (below, domain) = labels.split_at(domain_start);
+
+        let domain = domain.iter().map(|label| label.as_bytes());
+        if self.labels().eq(domain) { Some(below) } else { None }
+    }
+
+    /// Whether the domain has this name, or lies below it.
+    pub(super) fn ends_with(&self, labels: &[&str]) -> bool {
+        let last = self.labels().rev().take(labels.len());
+        last.eq(labels.iter().rev().map(|label| label.as_bytes()))
+    }
+
+    fn labels(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
+        self.apex.iter().filter(|label| !label.is_root()).map(|label| label.as_slice())
+    }
+}
+
 impl Zone {
-    /// A zone without hosts.
-    pub(super) fn new(apex: Name<Vec<u8>>) -> Self {
+    /// A zone without hosts. With a datacenter, it also has Consul's names.
+    pub(super) fn new(apex: Name<Vec<u8>>, consul_datacenter: Option<&str>) -> Self {
+        let consul = consul_datacenter.map(|datacenter| ConsulDomain {
+            domain: Domain::new(CONSUL.parse().expect("the constant is a label")),
+            datacenter: datacenter.to_ascii_lowercase(),
+        });
+
         Self {
             catalog: Catalog::new(String::new(), &[], true),
-            name_server: format!("{NAME_SERVER}.{apex}").parse().unwrap_or_else(|_| apex.clone()),
-            apex,
+            domain: Domain::new(apex),
+            consul,
             indexes: Indexes::default(),
             hosts: Vec::new(),
             free_hosts: Vec::new(),
@@ -122,43 +169,67 @@ impl Zone {
 
     /// Adds a member and its instances, unless its name does not fit into a DNS name.
     fn add_hosts(&mut self, node: &Arc<Node>) -> Vec<HostId> {
-        let Some(name) = self.name_below(&node.hostname.to_ascii_lowercase(), "node") else {
+        let Some(names) = self.names_below(&node.hostname.to_ascii_lowercase(), "node") else {
             return Vec::new();
         };
-        let member = self.free_hosts.last().copied().unwrap_or(self.hosts.len() as HostId);
-        let is_unreachable = node.outage.is_some();
-        let host = |name, ip, port, service| Host {
+        let member = Host {
             node: node.clone(),
-            member,
-            name,
-            ip,
-            is_unreachable,
-            port,
-            service,
+            member: self.free_hosts.last().copied().unwrap_or(self.hosts.len() as HostId),
+            names,
+            ip: Some(node.ip),
+            weight: WEIGHT_DEFAULT,
+            is_unreachable: node.outage.is_some(),
+            port: Port::of_member(node),
+            service: None,
         };
 
-        let mut ids = vec![self.add(host(name.clone(), node.ip, Port::of_member(node), None))];
+        let mut ids = vec![self.add(member.clone())];
+        let is_node_warning = node.checks().any(|check| check.is_warning);
         for (position, instance) in (0..).zip(Instance::all_of(node)) {
+            let service = instance.service;
             // The member stands for the service of its tags.
-            if instance.service.is_from_tags || !instance.is_in_service() {
+            if service.is_from_tags || !instance.is_in_service() {
                 continue;
             }
+            let Some(names) = self.names_of(service, &member) else { continue };
 
-            let ip = instance.ip();
-            let name = if ip == node.ip {
-                Some(name.clone())
-            } else {
-                self.name_below(&address_label(ip), ADDRESS_LABEL)
-            };
-            if let Some(name) = name {
-                ids.push(self.add(host(name, ip, Port::Fixed(Some(instance.service.port)), Some(position))));
-            }
+            let is_warning = is_node_warning || service.is_warning();
+            ids.push(self.add(Host {
+                node: node.clone(),
+                names,
+                ip: if service.host().is_some() { None } else { Some(instance.ip()) },
+                weight: if is_warning { service.warning_weight() } else { service.weight },
+                port: Port::Fixed(service.port()),
+                service: Some(position),
+                ..member
+            }));
         }
         ids
     }
 
-    fn name_below(&self, name: &str, kind: &str) -> Option<Arc<Name<Vec<u8>>>> {
-        format!("{name}.{kind}.{}", self.apex).parse().ok().map(Arc::new)
+    /// The names of an instance on this member.
+    fn names_of(&self, service: &Service, member: &Host) -> Option<Names> {
+        if let Some(host) = service.host() {
+            let name = Arc::new(host.parse::<Name<Vec<u8>>>().ok()?);
+            return Some(Names { native: name.clone(), consul: name });
+        }
+        let Some(ip) = service.address else { return Some(member.names.clone()) };
+
+        let mut names = self.names_below(&address_label(ip), ADDRESS_LABEL)?;
+        if ip == member.node.ip {
+            names.native = member.names.native.clone();
+        }
+        Some(names)
+    }
+
+    fn names_below(&self, name: &str, kind: &str) -> Option<Names> {
+        let parse = |text: String| text.parse::<Name<Vec<u8>>>().ok().map(Arc::new);
+        let in_consul =
+            |domain: &ConsulDomain| parse(format!("{name}.{kind}.{}.{CONSUL}", domain.datacenter));
+
+        let native = parse(format!("{name}.{kind}.{}", self.domain.apex))?;
+        let consul = self.consul.as_ref().and_then(in_consul).unwrap_or_else(|| native.clone());
+        Some(Names { native, consul })
     }
 
     fn add(&mut self, host: Host) -> HostId {
@@ -182,15 +253,35 @@ impl Zone {
         !self.indexes.by_ip.get(&ip).is_empty()
     }
 
-    /// Keeps the hosts whose address has this family.
+    /// The domain whose SOA and NS records apply to a name.
+    pub(super) fn domain_of(&self, labels: &[&str]) -> &Domain {
+        match &self.consul {
+            Some(consul) if self.domain.strip(labels).is_none() => &consul.domain,
+            _ => &self.domain,
+        }
+    }
+
+    /// Whether the addresses of all of these hosts are host names.
+    pub(super) fn have_host_names(&self, hosts: &[HostId]) -> bool {
+        hosts.iter().all(|&id| self.host(id).ip.is_none())
+    }
+
+    /// Keeps the hosts that have an IP address.
+    pub(super) fn retain_with_ip(&self, hosts: &mut Vec<HostId>) {
+        if self.counts.with_host_name > 0 {
+            hosts.retain(|&id| self.host(id).ip.is_some());
+        }
+    }
+
+    /// Keeps the hosts that have an IP address of this family.
     pub(super) fn retain_family(&self, hosts: &mut Vec<HostId>, family: Family) {
-        let Counts { ipv4, ipv6, .. } = self.counts;
+        let Counts { ipv4, ipv6, with_host_name, .. } = self.counts;
         let (in_family, others) = if family == Family::Ipv4 { (ipv4, ipv6) } else { (ipv6, ipv4) };
 
         if in_family == 0 {
             hosts.clear();
-        } else if others > 0 {
-            hosts.retain(|&id| self.host(id).ip.is_ipv4() == (family == Family::Ipv4));
+        } else if others + with_host_name > 0 {
+            hosts.retain(|&id| self.host(id).ip.is_some_and(|ip| ip.is_ipv4() == (family == Family::Ipv4)));
         }
     }
 
@@ -248,8 +339,10 @@ impl Indexes {
         for tag in &service.tags {
             self.by_service_tag.edit(edit, &service.name, tag, id);
         }
-        if host.ip != host.node.ip {
-            self.by_address.edit(edit, address_label(host.ip), id);
+        if let Some(ip) = host.ip
+            && ip != host.node.ip
+        {
+            self.by_address.edit(edit, address_label(ip), id);
         }
     }
 
@@ -281,7 +374,11 @@ impl Counts {
     fn edit(&mut self, edit: Edit, host: &Host) {
         let change = |count: &mut usize| *count = if edit == Edit::Add { *count + 1 } else { *count - 1 };
 
-        change(if host.ip.is_ipv4() { &mut self.ipv4 } else { &mut self.ipv6 });
+        change(match host.ip {
+            Some(IpAddr::V4(_)) => &mut self.ipv4,
+            Some(IpAddr::V6(_)) => &mut self.ipv6,
+            None => &mut self.with_host_name,
+        });
         if host.is_unreachable {
             change(&mut self.unreachable);
         }
