@@ -1,14 +1,17 @@
 //! The shared values, as clients read and write them.
 
 pub(crate) mod document;
+pub(crate) mod versions;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use serfdom::{Error, Serf, SharedValues};
 use tokio::time::{Instant, timeout_at};
 
 use self::document::{Change, Value, check_key};
+use self::versions::{Version, Versions};
 use super::Core;
 use crate::config::Config;
 use crate::support::text::logged_name;
@@ -24,6 +27,8 @@ pub(crate) struct ValueStore {
     /// True until the first write of an agent without a data directory.
     must_warn: AtomicBool,
     first_answer_due: Instant,
+    /// `None` until a client has asked for a version.
+    versions: Mutex<Option<Versions>>,
 }
 
 impl ValueStore {
@@ -32,6 +37,7 @@ impl ValueStore {
             serf: serf.clone(),
             must_warn: AtomicBool::new(config.node.data_dir.is_none()),
             first_answer_due: Instant::now() + FIRST_ANSWER_WAIT,
+            versions: Mutex::new(None),
         }
     }
 
@@ -45,6 +51,21 @@ impl ValueStore {
 
         log::debug!(target: "agent", "wrote a shared value: key={}", logged_name(change.key().as_bytes()));
         Ok(self.take_warning())
+    }
+
+    /// The version that includes all writes so far.
+    pub(crate) fn version(&self) -> Version {
+        self.with_versions(Versions::current)
+    }
+
+    /// Waits for the first change after this call. The error means that the node has shut down, or has no values.
+    pub(crate) fn next_change(&self) -> impl Future<Output = Result<(), Error>> + Send + use<> {
+        self.with_versions(Versions::next_change)
+    }
+
+    fn with_versions<T>(&self, work: impl FnOnce(&mut Versions) -> T) -> T {
+        let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        work(versions.get_or_insert_with(|| Versions::new(self.serf.values().watch(""))))
     }
 
     fn take_warning(&self) -> Option<&'static str> {
