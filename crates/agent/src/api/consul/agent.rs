@@ -1,5 +1,110 @@
-//! The routes that describe this agent and its members.
+//! `/v1/agent/self` and `/v1/agent/members`: this agent and its member list.
 
-pub(super) fn routes() -> axum::Router {
-    axum::Router::new()
+use axum::Router;
+use axum::routing::get;
+use serde::Serialize;
+use serde_json::json;
+use serfdom::{Member, Tags};
+
+use super::error::{ApiResult, server_error};
+use super::objects::node_id;
+use super::refusals::not_implemented;
+use super::request::Context;
+use crate::model::tags;
+use crate::support::text::lossy;
+
+/// The version of Consul that the agent reports. Nomad places services only on nodes with at least this one.
+const CONSUL_VERSION: &str = "1.8.0";
+/// The protocol between Consul's agents that `consul members` shows.
+const CONSUL_PROTOCOL: &str = "2";
+
+pub(super) fn routes() -> Router {
+    Router::new().route("/v1/agent/self", get(describe_self)).route("/v1/agent/members", get(list_members))
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct MemberObject {
+    name: String,
+    addr: String,
+    port: u16,
+    tags: Tags,
+    /// 1 is alive, 2 leaving, 3 left and 4 failed.
+    status: u8,
+    protocol_min: u8,
+    protocol_max: u8,
+    protocol_cur: u8,
+    delegate_min: u8,
+    delegate_max: u8,
+    delegate_cur: u8,
+}
+
+async fn describe_self(cx: Context) -> ApiResult {
+    let node = cx.core().node();
+    let member = node.local_member().ok_or_else(|| server_error("the agent is not a member of a cluster"))?;
+    let coordinate = node.coordinate().map_or_else(
+        || json!({}),
+        |it| json!({"Vec": it.vec, "Error": it.error, "Adjustment": it.adjustment, "Height": it.height}),
+    );
+
+    Ok(cx.json(&json!({
+        "Config": {
+            "Datacenter": cx.datacenter(),
+            "NodeName": lossy(member.name.as_bytes()),
+            "NodeID": node_id(&member.name),
+            "Revision": concat!("serfdom-", env!("CARGO_PKG_VERSION")),
+            "Server": false,
+            "Version": CONSUL_VERSION,
+        },
+        "DebugConfig": {"ConnectEnabled": false, "GRPCPort": -1},
+        "Coord": coordinate,
+        "Member": MemberObject::new(&member, cx.datacenter()),
+        "Stats": {"build": {"program": "serfdom", "version": env!("CARGO_PKG_VERSION")}},
+        "Meta": tags::of(&member),
+    })))
+}
+
+/// Like `serf members`, this is the list that the agent has at the moment, also before it has joined.
+async fn list_members(cx: Context) -> ApiResult {
+    if cx.flag("wan")? {
+        return Err(not_implemented("Serfdom has no WAN pool, because it has no servers; ask without 'wan'"));
+    }
+
+    let members = cx.core().members();
+    let objects: Vec<_> = members.iter().map(|member| MemberObject::new(member, cx.datacenter())).collect();
+    Ok(cx.json(&objects))
+}
+
+impl MemberObject {
+    fn new(member: &Member, datacenter: &str) -> Self {
+        // `consul members` fills its columns from these. They replace tags of the member, which `Meta` keeps.
+        let mut tags = tags::of(member);
+        let id = node_id(&member.name).to_string();
+        for (key, value) in [
+            ("build", CONSUL_VERSION),
+            ("dc", datacenter),
+            ("id", &id),
+            ("role", "node"),
+            ("segment", ""),
+            ("vsn", CONSUL_PROTOCOL),
+        ] {
+            tags.insert(key.to_owned(), value.to_owned());
+        }
+
+        let versions = &member.versions;
+        Self {
+            name: lossy(member.name.as_bytes()),
+            // Consul's clients read it as an IP address.
+            addr: member.addr.host.ip().map(|ip| ip.to_string()).unwrap_or_default(),
+            port: member.addr.port,
+            tags,
+            status: member.status as u8,
+            protocol_min: versions.protocol_min,
+            protocol_max: versions.protocol_max,
+            protocol_cur: versions.protocol_cur,
+            delegate_min: versions.delegate_min,
+            delegate_max: versions.delegate_max,
+            delegate_cur: versions.delegate_cur,
+        }
+    }
 }

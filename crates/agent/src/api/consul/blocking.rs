@@ -51,7 +51,7 @@ pub(super) trait Source: 'static {
     /// Whether the result of a query may have changed. A needless `true` costs an encoding, but wakes no client.
     fn concerns(changes: &Self::Changes, query: &Self::Query) -> bool;
 
-    fn answer(state: &Self::State, query: &Self::Query) -> Answer;
+    fn answer(state: &Self::State, query: &Self::Query) -> ApiResult<Answer>;
 
     /// Whether a result can change although the state does not. Each request then encodes it.
     fn is_volatile(_query: &Self::Query) -> bool {
@@ -127,10 +127,10 @@ impl<S: Source> Table<S> {
         url_length: usize,
     ) -> ApiResult<(u64, Answer)> {
         let answer = if self.indexes.last_size(query).is_some_and(|size| size <= INLINE_MAX) {
-            S::answer(&state, query)
+            S::answer(&state, query)?
         } else {
             let query = query.clone();
-            spawn_blocking(move || S::answer(&state, &query)).await.map_err(server_error)?
+            spawn_blocking(move || S::answer(&state, &query)).await.map_err(server_error)??
         };
         Ok((self.indexes.set(query, url_length, answer.clone()), answer))
     }

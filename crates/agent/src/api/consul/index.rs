@@ -46,8 +46,9 @@ impl Answer {
         Self::new(StatusCode::OK, Some("application/json"), body.into_boxed_slice().into())
     }
 
+    /// Other members write these bytes, so a browser must not render them.
     pub(super) fn raw(body: Bytes) -> Self {
-        Self::new(StatusCode::OK, Some("text/plain"), body)
+        Self::new(StatusCode::OK, Some("application/octet-stream"), body)
     }
 
     pub(super) fn not_found() -> Self {

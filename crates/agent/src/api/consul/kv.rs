@@ -1,5 +1,224 @@
-//! The routes for shared values.
+//! `/v1/kv`: the shared values as Consul's key/value store.
 
-pub(super) fn routes() -> axum::Router {
-    axum::Router::new()
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::routing::get;
+use base64ct::{Base64, Encoding};
+use bytes::Bytes;
+use serde::Serialize;
+use serfdom::proto::serf::state::KEY_MAX;
+use serfdom::{Error, Failure, Serf, SharedValue, StateError};
+
+use super::blocking::{Answer, Source};
+use super::error::{ApiError, ApiResult, bad_request, server_error};
+use super::refusals::check_unconditional;
+use super::request::Context;
+use crate::core::Core;
+use crate::core::values::document::{Change, Value, check_key};
+use crate::core::values::versions::{ChangedKeys, Version};
+use crate::support::text::quote;
+
+pub(super) fn routes() -> Router {
+    let methods = get(read).put(write).delete(delete);
+    Router::new()
+        .route("/v1/kv/{*key}", methods.clone())
+        .route("/v1/kv/", methods.clone())
+        .route("/v1/kv", methods)
+}
+
+/// The source of blocking queries for keys.
+pub(super) struct Values;
+
+/// What a client reads.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct Query {
+    /// A key or a prefix.
+    key: String,
+    form: Form,
+    is_pretty: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Form {
+    /// The pair of one key.
+    Pair,
+    /// The bytes of one key.
+    Raw,
+    /// The pairs with a prefix.
+    Pairs,
+    /// The keys with a prefix. Unless the separator is empty, they end at its first occurrence after the prefix.
+    Keys { separator: String },
+}
+
+/// Answers come from the node, so that the values exist only once. They are at least as recent as the version.
+#[derive(Clone)]
+pub(super) struct State {
+    serf: Serf,
+    version: Version,
+}
+
+/// A key with its value.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Pair<'a> {
+    lock_index: u64,
+    key: &'a str,
+    flags: u64,
+    /// In base64. `None` if it is empty.
+    value: Option<String>,
+    /// Both indexes are the stamp of the last write, which is the same on all agents. Nodes keep no time of creation.
+    create_index: u64,
+    modify_index: u64,
+}
+
+async fn read(cx: Context, key: Option<Path<String>>) -> ApiResult {
+    let key = requested_key(&cx, key)?;
+    let form = if cx.flag("keys")? {
+        Form::Keys { separator: cx.value("separator").unwrap_or_default().to_owned() }
+    } else if cx.flag("recurse")? {
+        Form::Pairs
+    } else {
+        check_key(&key).map_err(state_error)?;
+        if cx.flag("raw")? { Form::Raw } else { Form::Pair }
+    };
+
+    let query = Query { key, form, is_pretty: cx.is_pretty() };
+    cx.results().values.read(&cx, query).await
+}
+
+async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult {
+    let mut value = Value::new(requested_key(&cx, key)?, body).map_err(state_error)?;
+    if let Some(flags) = cx.value("flags") {
+        value.flags = flags.parse().map_err(|_| {
+            bad_request(format!(
+                "'flags' is {}; give a number from 0 to {}",
+                quote(flags.as_bytes()),
+                u64::MAX
+            ))
+        })?;
+    }
+
+    cx.core().values().write(&Change::Put(value), 1).await.map_err(value_error)?;
+    Ok(cx.json(&true))
+}
+
+async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
+    let key = requested_key(&cx, key)?;
+
+    if cx.flag("recurse")? {
+        cx.core().delete_values(&key).await.map_err(value_error)?;
+    } else {
+        check_key(&key).map_err(state_error)?;
+        cx.core().values().write(&Change::Delete(key), 1).await.map_err(value_error)?;
+    }
+    Ok(cx.json(&true))
+}
+
+/// The key or prefix of a request that has no lock and no condition. It may be empty.
+fn requested_key(cx: &Context, key: Option<Path<String>>) -> ApiResult<String> {
+    check_unconditional(|name| cx.has(name))?;
+
+    let key = key.map(|Path(key)| key).unwrap_or_default();
+    if key.len() > KEY_MAX {
+        return Err(state_error(StateError::KeyLength(key.len())));
+    }
+    Ok(key)
+}
+
+impl Source for Values {
+    type Query = Query;
+    type State = State;
+    type Changes = ChangedKeys;
+
+    fn next_change(core: &Core) -> impl Future<Output = Result<(), Error>> + Send + 'static {
+        core.values().next_change()
+    }
+
+    async fn state(core: &Arc<Core>) -> ApiResult<State> {
+        // Any read fails while the node has not caught up.
+        core.settled_values().await.get("").map_err(state_error)?;
+        Ok(State { serf: core.node().clone(), version: core.values().version() })
+    }
+
+    fn changes(before: &State, after: &State) -> Option<ChangedKeys> {
+        after.version.changes_since(&before.version)
+    }
+
+    fn concerns(changes: &ChangedKeys, query: &Query) -> bool {
+        match query.form {
+            Form::Pair | Form::Raw => changes.has(&query.key),
+            Form::Pairs | Form::Keys { .. } => changes.has_prefix(&query.key),
+        }
+    }
+
+    fn answer(state: &State, query: &Query) -> ApiResult<Answer> {
+        query.answer(&state.serf).map_err(state_error)
+    }
+}
+
+impl Query {
+    fn answer(&self, serf: &Serf) -> Result<Answer, StateError> {
+        let values = match self.form {
+            Form::Pair | Form::Raw => Vec::from_iter(serf.values().get(&self.key)?),
+            Form::Pairs | Form::Keys { .. } => serf.values().list(&self.key)?,
+        };
+        let Some(first) = values.first() else { return Ok(Answer::not_found()) };
+
+        Ok(match &self.form {
+            Form::Raw => Answer::raw(Bytes::from_owner(first.bytes.clone())),
+            Form::Pair | Form::Pairs => {
+                Answer::json(&Vec::from_iter(values.iter().map(Pair::of)), self.is_pretty)
+            }
+            Form::Keys { separator } => {
+                Answer::json(&cut_keys(&values, &self.key, separator), self.is_pretty)
+            }
+        })
+    }
+}
+
+impl<'a> Pair<'a> {
+    fn of(value: &'a SharedValue) -> Self {
+        Self {
+            lock_index: 0,
+            key: &value.key,
+            flags: value.flags,
+            value: (!value.bytes.is_empty()).then(|| Base64::encode_string(&value.bytes)),
+            create_index: value.stamp,
+            modify_index: value.stamp,
+        }
+    }
+}
+
+/// The keys of sorted values with this prefix, each up to the first separator after the prefix.
+fn cut_keys<'a>(values: &'a [SharedValue], prefix: &str, separator: &str) -> Vec<&'a str> {
+    let cut = |key: &'a str| match key[prefix.len()..].find(separator) {
+        Some(at) if !separator.is_empty() => &key[..prefix.len() + at + separator.len()],
+        _ => key,
+    };
+
+    let mut keys: Vec<_> = values.iter().map(|value| cut(&value.key)).collect();
+    keys.dedup();
+    keys
+}
+
+fn value_error(error: Error) -> ApiError {
+    match error {
+        Error::Failed(Failure::State(error)) => state_error(error),
+        _ => server_error(error.to_string()),
+    }
+}
+
+/// Clients retry after 500, so only errors that can pass get it.
+fn state_error(error: StateError) -> ApiError {
+    let status = match error {
+        StateError::KeyLength(_) => StatusCode::BAD_REQUEST,
+        StateError::ValueTooLong(_) | StateError::TooManyBytes(_) | StateError::TooManyKeys => {
+            StatusCode::PAYLOAD_TOO_LARGE
+        }
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    (status, error.to_string())
 }

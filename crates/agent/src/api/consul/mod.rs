@@ -50,6 +50,7 @@ struct Api {
 #[derive(Default)]
 struct AllResults {
     catalog: Results<source::Members>,
+    values: Results<kv::Values>,
 }
 
 pub(crate) async fn bind(address: SocketAddr) -> Result<BoundListener, ListenError> {

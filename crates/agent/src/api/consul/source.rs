@@ -75,10 +75,10 @@ impl Source for Members {
         }
     }
 
-    fn answer((catalog, serf): &Self::State, query: &Self::Query) -> Answer {
+    fn answer((catalog, serf): &Self::State, query: &Self::Query) -> ApiResult<Answer> {
         let (route, options) = &**query;
         let view = View { catalog, serf, options };
-        match route {
+        Ok(match route {
             Route::CatalogServices => catalog::services(&view),
             Route::CatalogService(name) => catalog::service(&view, name),
             Route::CatalogNodes => catalog::nodes(&view),
@@ -87,7 +87,7 @@ impl Source for Members {
             Route::HealthChecks(name) => health::checks(&view, name),
             Route::HealthState(status) => health::state(&view, status),
             Route::HealthNode(name) => health::node(&view, name),
-        }
+        })
     }
 
     fn is_volatile(query: &Self::Query) -> bool {

@@ -1,5 +1,22 @@
-//! The routes about servers, which this agent answers for itself.
+//! `/v1/status`. There are no servers, so each agent names itself as the leader and as the only peer.
 
-pub(super) fn routes() -> axum::Router {
-    axum::Router::new()
+use std::net::SocketAddr;
+
+use axum::Router;
+use axum::routing::get;
+
+use super::request::Context;
+
+/// The port of Consul's servers. Clients expect it in these addresses, and do not connect to it.
+const SERVER_PORT: u16 = 8300;
+
+pub(super) fn routes() -> Router {
+    Router::new()
+        .route("/v1/status/leader", get(async |cx: Context| cx.json(&own_address(&cx))))
+        .route("/v1/status/peers", get(async |cx: Context| cx.json(&[own_address(&cx)])))
+}
+
+fn own_address(cx: &Context) -> SocketAddr {
+    let advertised = cx.core().node().advertise_addr().host.ip();
+    SocketAddr::new(advertised.unwrap_or(cx.listener().ip()), SERVER_PORT)
 }
