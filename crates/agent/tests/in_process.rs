@@ -202,7 +202,9 @@ async fn taken_port_is_reported_with_its_server_and_a_remedy() {
     let taken = TcpListener::bind(ANY_PORT).await.expect("a port");
     let address = taken.local_addr().expect("bound");
 
-    for (key, server) in [("rpc_addr", "RPC"), ("http_addr", "HTTP"), ("dns_addr", "DNS")] {
+    for (key, server) in
+        [("rpc_addr", "RPC"), ("http_addr", "HTTP"), ("dns_addr", "DNS"), ("consul_addr", "Consul")]
+    {
         let error = Agent::start(config("a", &[(key, json!(address))])).await.expect_err("the port is taken");
         assert!(error.to_string().contains(&format!("'{key}'")), "{error}");
         let StartError::Listen(error) = error else { panic!("{error}") };

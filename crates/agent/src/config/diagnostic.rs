@@ -37,7 +37,7 @@ pub enum Kind {
     Setup,
     /// The node cannot start.
     Start,
-    /// The agent cannot listen at `rpc_addr`, `http_addr` or `dns_addr`.
+    /// The agent cannot listen at `rpc_addr`, `http_addr`, `consul_addr` or `dns_addr`.
     Listen,
 }
 

@@ -51,6 +51,13 @@ fn private_key_of_serde_json_causes_an_error_and_no_panic() {
 }
 
 #[test]
+fn consul_api_is_off_or_at_consuls_address() {
+    let address = |file| checked(&[("a.json", file)], Vec::new()).1.config.consul_addr;
+    assert_eq!(address("{}"), None);
+    assert_eq!(address(r#"{"consul_addr": ":"}"#), Some(([127, 0, 0, 1], 8500).into()));
+}
+
+#[test]
 fn http_and_dns_have_default_ports() {
     let config = checked(&[("a.json", r#"{"http_addr": ":", "dns_addr": ":"}"#)], Vec::new()).1.config;
     assert_eq!(
@@ -459,6 +466,8 @@ fn invalid_checks_templates_and_handlers_are_reported_with_their_place() {
         (json!({"event_handlers": [{"on": "*", "run": "x", "oneof": {}}]}), "unknown field `oneof`"),
         (json!({"dns_domain": "a..b"}), "Invalid DNS domain"),
         (json!({"dns_addr": ":7373"}), "already used by the RPC listener"),
+        (json!({"consul_addr": ":7373"}), "already used by the RPC listener"),
+        (json!({"consul_datacenter": "East.1"}), "Invalid datacenter"),
     ] {
         let line = first_line(&settings.to_string());
         assert!(line.starts_with("a.json:1:") && line.contains(wanted), "{line}");
