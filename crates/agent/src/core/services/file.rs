@@ -24,7 +24,7 @@ const FORMAT: u32 = 1;
 pub(super) struct Stored {
     format: u32,
     /// The services that clients have registered.
-    registered: Vec<ServiceSettings>,
+    pub(super) registered: Vec<ServiceSettings>,
     /// The services that clients have registered through Consul's API.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     consul: Vec<ConsulService>,
