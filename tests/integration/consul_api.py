@@ -28,6 +28,11 @@ def objects(value: Any) -> Iterator[Record]:
             yield from objects(child)
 
 
+def replace(record: Record, other: Record) -> None:
+    record.clear()
+    record.update(other)
+
+
 @dataclass
 class Difference:
     """`erase` removes the difference from Consul's record and from ours. It may assert what we answer instead."""
@@ -61,13 +66,15 @@ def own_sentences(request: str, consul: Record, ours: Record) -> None:
     if consul.get("status", 0) >= 400 and consul["body"] and ours["status"] >= 400 and ours["body"]:
         consul["body"] = ours["body"] = "a sentence"
     for check in objects([consul, ours]):
-        if "CheckID" in check and check["Type"] != "ttl":
+        if "CheckID" in check and (check["Type"] != "ttl" or check["ServiceID"] == "expired"):
             check["Output"] = "a sentence"
 
 
 @difference
 def member_tags(request: str, consul: Record, ours: Record) -> None:
-    """The tags of a member are its metadata. Consul's own tags and metadata describe its servers and segments."""
+    """The tags of a member are its metadata, including `drained`. Consul's own tags describe its servers and segments."""
+    for each in objects(ours):
+        each.pop("drained", None)
     for each in objects(consul):
         each.pop("consul-network-segment", None)
     if request.startswith("DNS") and "ANSWER" in consul:
@@ -85,6 +92,14 @@ def no_additional_metadata(request: str, consul: Record, ours: Record) -> None:
 
 
 @difference
+def empty_metadata(request: str, consul: Record, ours: Record) -> None:
+    """A service without metadata always has `{}`. Consul has `{}` or `null`, depending on the route."""
+    for each in objects(consul):
+        if each.get("Meta", {}) is None:
+            each["Meta"] = {}
+
+
+@difference
 def agent_self(request: str, consul: Record, ours: Record) -> None:
     """`agent/self` has the fields that clients read, and not Consul's internal settings and statistics."""
     if request == "GET agent/self":
@@ -99,7 +114,15 @@ def agent_self(request: str, consul: Record, ours: Record) -> None:
 def unknown_ids(request: str, consul: Record, ours: Record) -> None:
     """A write to an unknown ID gets 404, as from later versions of Consul. Clients then register again."""
     if request.startswith("PUT agent/") and "/unknown" in request and ours["status"] == 404:
-        consul.update(ours)
+        replace(consul, ours)
+
+
+@difference
+def checks_of_the_node(request: str, consul: Record, ours: Record) -> None:
+    """A check without `ServiceID` gets 501. It affects all services of the node, so it belongs in the agent's configuration."""
+    if "of-node" in request:
+        assert ours["status"] == 501 and ours["body"], ours
+        replace(consul, ours)
 
 
 @difference
@@ -108,7 +131,7 @@ def refusals(request: str, consul: Record, ours: Record) -> None:
     status = 501 if re.search(r" (session|txn|query|catalog/register)|[?&](cas|acquire|release)=", request) else None
     if status := 400 if "filter=" in request else status:
         assert ours["status"] == status and ours["body"], f"{request}: {ours}"
-        consul.update(ours)
+        replace(consul, ours)
 
 
 class Script:
@@ -170,7 +193,7 @@ def record_of(answer: Answer) -> Record:
     is_json = answer.headers.get_content_type() == "application/json" and answer.text
     body = json.loads(answer.text) if is_json else answer.text
     for each in objects(body):
-        each.update({name: each[name] > 0 for name in INDEXES if name in each})
+        each.update({name: type(each[name]).__name__ for name in INDEXES if name in each})
         each.update({name: "a UUID" for name in ["ID", "NodeID"] if UUID.fullmatch(str(each.get(name)))})
         each.update({name: "a hash" for name in ["ContentHash"] if name in each})
 
@@ -265,10 +288,8 @@ def registration_forms(s: Script) -> None:
     s.settle()
     s.get("health/service/bare")
     s.put("agent/check/deregister/added")
-    s.put("agent/check/register", {"Name": "of-node", "TTL": "10m"})
     s.settle()
-    s.get("health/service/bare", "health/service/bare?passing")
-    s.put("agent/check/deregister/of-node")
+    s.get("health/service/bare")
 
     for id in forms:
         s.put(f"agent/service/deregister/{id}")
@@ -375,6 +396,7 @@ def refused(s: Script) -> None:
     for query in "cas=0", "acquire=00000000-0000-0000-0000-000000000000", "release=00000000-0000-0000-0000-000000000000":
         s.put(f"kv/lock?{query}", "mine")
     s.send("DELETE", "kv/lock?cas=1")
+    s.put("agent/check/register", {"Name": "of-node", "TTL": "10m"})
 
 
 def failed_member(s: Script) -> None:

@@ -284,8 +284,9 @@ def change_answers_only_its_queries(agent: Agent) -> None:
     def sockets() -> int:
         return len(run(f"ss -Htn state established state close-wait src {agent.address}").splitlines())
 
-    def accepted() -> int:
-        return len(os.listdir(f"/proc/{agent.process.pid}/fd"))
+    def blocked() -> int:
+        metrics = get(f"http://{agent.host}:7374/metrics")
+        return int(re.findall(r"^serf_consul_blocking_queries (\d+)", metrics, re.MULTILINE)[0])
 
     names = [f"queried-{number}" for number in range(QUERIED_SERVICES)]
     for name in names:
@@ -299,7 +300,7 @@ def change_answers_only_its_queries(agent: Agent) -> None:
         for _ in range(QUERIES // QUERIED_SERVICES):
             connections.append(socket.create_connection((agent.host, 8500), TIMEOUT))
             connections[-1].sendall(request.encode())
-    until("the open queries", lambda: accepted() >= QUERIES)
+    until("the open queries", sockets if agent.is_consul else blocked, QUERIES)
 
     # A wrong answer to the first change has arrived when the answers to the second have.
     for name in names[:2]:
@@ -320,6 +321,7 @@ def change_answers_only_its_queries(agent: Agent) -> None:
     print(f"ok: a change answers only its own of {QUERIES} queries")
 
     if not agent.is_consul:
+        until("the closed queries", blocked, 0)
         until("the sockets of closed queries", sockets, 0)
         print("ok: closed connections free their queries")
 

@@ -63,6 +63,7 @@ class Agent:
         return {
             "bind": f"{self.ip}:{GOSSIP_PORT}",
             "rpc_addr": f"{self.host}:7373",
+            "http_addr": f"{self.host}:7374",
             "dns_addr": f"{self.host}:8600",
             "consul_addr": self.address,
             "tags": {"rack": f"r{self.number}"},
