@@ -85,6 +85,14 @@ def member_tags(request: str, consul: Record, ours: Record) -> None:
 
 
 @difference
+def protocol_version(request: str, consul: Record, ours: Record) -> None:
+    """`DelegateCur` of a member is 5, the version of Serf's protocol that it speaks. Consul speaks version 4."""
+    for member in objects(consul):
+        if "DelegateCur" in member:
+            member["DelegateCur"] = 5
+
+
+@difference
 def no_additional_metadata(request: str, consul: Record, ours: Record) -> None:
     """DNS has the metadata of a node only in answers to TXT questions, and not in the additional section."""
     if additional := [line for line in consul.pop("ADDITIONAL", []) if " TXT " not in line]:
