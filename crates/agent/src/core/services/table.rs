@@ -420,9 +420,10 @@ impl Table {
         }
 
         let is_warning = outcome.status == Status::Warning;
-        let result = outcome.into_result();
+        let reason = if outcome.output.is_empty() { "no reason is given" } else { &outcome.output };
+        let result = Outcome::new(outcome.status, reason).into_result();
         if is_warning && has_changed {
-            log::warn!(target: "agent", "check '{name}' of service '{id}' warns: {}", after.error);
+            log::warn!(target: "agent", "check '{name}' of service '{id}' warns: {reason}");
         } else {
             log_result(format_args!("check '{name}' of service '{id}'"), &result, has_changed);
         }
