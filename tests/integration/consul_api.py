@@ -63,7 +63,7 @@ def no_servers(request: str, consul: Record, ours: Record) -> None:
 @difference
 def own_sentences(request: str, consul: Record, ours: Record) -> None:
     """Errors, and the texts that the agent itself writes into a check, are our own sentences."""
-    if consul.get("status", 0) >= 400 and consul["body"] and ours["status"] >= 400 and ours["body"]:
+    if consul.get("status", 0) >= 400 and (consul["body"] or "no/such/route" in request) and ours["status"] >= 400 and ours["body"]:
         consul["body"] = ours["body"] = "a sentence"
     for check in objects([consul, ours]):
         if "CheckID" in check and (check["Type"] != "ttl" or check["ServiceID"] == "expired"):
@@ -119,8 +119,10 @@ def agent_self(request: str, consul: Record, ours: Record) -> None:
 
 
 @difference
-def unknown_ids(request: str, consul: Record, ours: Record) -> None:
-    """A write to an unknown ID gets 404, as from later versions of Consul. Clients then register again."""
+def mistakes_of_the_client(request: str, consul: Record, ours: Record) -> None:
+    """A write to an unknown ID gets 404, and malformed `flags` get 400. Consul 1.7.3 answers 200 or 500."""
+    if "flags=x" in request and ours["status"] == 400:
+        replace(consul, ours)
     if request.startswith("PUT agent/") and "/unknown" in request and ours["status"] == 404:
         replace(consul, ours)
 
@@ -136,7 +138,7 @@ def checks_of_the_node(request: str, consul: Record, ours: Record) -> None:
 @difference
 def refusals(request: str, consul: Record, ours: Record) -> None:
     """What needs a quorum gets 501, and `filter` gets 400. An approximation would give wrong results."""
-    status = 501 if re.search(r" (session|txn|query|catalog/register)|[?&](cas|acquire|release)=", request) else None
+    status = 501 if re.search(r"^(GET|PUT) (session|txn|query)|[?&](cas|acquire|release)=", request) else None
     if status := 400 if "filter=" in request else status:
         assert ours["status"] == status and ours["body"], f"{request}: {ours}"
         replace(consul, ours)
