@@ -129,6 +129,8 @@ pub(super) struct ServiceObject<'a> {
     port: u16,
     weights: Weights,
     enable_tag_override: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_hash: Option<String>,
     #[serde(flatten)]
     in_catalog: Option<CatalogFields>,
 }
@@ -178,6 +180,13 @@ impl<'a> ServiceObject<'a> {
         object
     }
 
+    /// The form of `agent/service/ID`, with a hash that changes with its content.
+    pub(super) fn single(service: &'a Service) -> Self {
+        let object = Self { in_catalog: None, ..Self::new(service) };
+        let content = serde_json::to_vec(&object).expect("all keys are strings");
+        Self { content_hash: Some(format!("{:032x}", xxh3_128(&content))), ..object }
+    }
+
     /// The form without indexes.
     pub(super) fn local(service: &'a Service) -> Self {
         let details = service.details();
@@ -196,6 +205,7 @@ impl<'a> ServiceObject<'a> {
             port: service.port,
             weights: Weights { passing: service.weight, warning: service.warning_weight() },
             enable_tag_override: details.enable_tag_override,
+            content_hash: None,
             in_catalog: None,
         }
     }

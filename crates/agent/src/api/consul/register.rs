@@ -46,9 +46,15 @@ async fn list_services(cx: Context) -> ApiResult {
 }
 
 async fn show_service(cx: Context, Path(id): Path<String>) -> ApiResult {
+    // An immediate answer would make the client ask without a pause.
+    if cx.value("hash").is_some_and(|hash| !hash.is_empty()) {
+        let text = "Serfdom does not block on 'hash'; remove it, or watch /v1/health/service/NAME";
+        return Err((StatusCode::NOT_IMPLEMENTED, text.to_owned()));
+    }
+
     let node = local_node(&cx)?;
     match node.services.iter().find(|service| service.id == id) {
-        Some(service) => Ok(cx.json(&ServiceObject::local(service))),
+        Some(service) => Ok(cx.json(&ServiceObject::single(service))),
         None => Err(registry_error(RegistryError::Unknown(id))),
     }
 }
