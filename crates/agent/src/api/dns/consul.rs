@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use domain::base::iana::OptRcode;
+use serfdom::Status;
 
 use super::host::{ADDRESS_LABEL, Host, Naming};
 use super::index::HostId;
@@ -45,7 +46,7 @@ fn find_in_domain<'a>(zone: &Zone, domain: &ConsulDomain, labels: &[&str]) -> Re
 fn find<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
     match labels {
         ["node" | "service" | ADDRESS_LABEL] => Ok(Lookup::Parent),
-        [name @ .., "node"] => match find_node(zone, name, Naming::Consul) {
+        [name @ .., "node"] => match find_member(zone, name) {
             Some(found) => Ok(found),
             None if zone.catalog.awaits_join() => Err(OptRcode::SERVFAIL),
             None => Err(OptRcode::NXDOMAIN),
@@ -56,6 +57,26 @@ fn find<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
         [.., last] if last.starts_with('_') => find_service(zone, labels),
         _ => Err(OptRcode::NXDOMAIN),
     }
+}
+
+/// A failed member keeps its address, as in Consul. The indexes have only live members, so a miss searches the catalog.
+fn find_member<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
+    let mut found = find_node(zone, labels, Naming::Consul);
+    if matches!(found, Some(Lookup::Hosts { .. })) {
+        return found;
+    }
+
+    let name = labels.join(".");
+    for node in zone.catalog.nodes().filter(|node| node.status == Status::Failed) {
+        let hostname = &node.hostname;
+        if hostname.eq_ignore_ascii_case(&name) {
+            return Some(Lookup::Address(node.ip));
+        }
+        if hostname.match_indices('.').any(|(dot, _)| hostname[dot + 1..].eq_ignore_ascii_case(&name)) {
+            found = Some(Lookup::Parent);
+        }
+    }
+    found
 }
 
 /// Finds `[TAG.]NAME` or `_NAME._TAG`.

@@ -21,6 +21,7 @@ fn shop() -> Arc<Catalog> {
         "b.lan 10.0.0.2 alive | web 81 address=10.9.9.9 tag=v2 weight=5",
         "c 10.0.0.3 alive service=web port=8080",
         "d 10.0.0.4 alive service=cache",
+        "e.old 10.0.0.5 failed | web 80",
     ])
 }
 
@@ -45,6 +46,8 @@ fn consul_names_resolve_to_available_instances() {
         ("a.node.consul TXT", r#"NOERROR "rack=r1", "role=web""#),
         ("0a090909.addr.dc1.consul A", "NOERROR 10.9.9.9"),
         ("fd000000000000000000000000000009.addr.consul AAAA", "NOERROR fd00::9"),
+        ("e.old.node.consul A", "NOERROR 10.0.0.5"),
+        ("old.node.consul A", "NOERROR"),
         ("consul NS", "NOERROR ns.consul."),
         ("ns.consul A", "NOERROR 10.0.0.53"),
         ("web.service.consul AAAA", "NOERROR"),
