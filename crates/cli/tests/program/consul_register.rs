@@ -216,3 +216,22 @@ fn service_files_load_and_an_invalid_one_fails_a_reload_with_its_line() {
     until("the service is replaced", || (get(&api, "/v1/agent/service/db").status == 200).then_some(()));
     assert_eq!(get(&api, "/v1/agent/service/web").status, 404);
 }
+
+#[test]
+fn concurrent_change_of_a_check_does_not_bring_a_deregistered_service_back() {
+    let mut agent = agent("a");
+    agent.start(&[&format!("-data-dir={}", agent.path("data").display())]);
+    let api = address(&agent, "Consul");
+
+    for round in 0..30 {
+        put(&api, "service/register", &json!({"Name": "web", "Port": 80}));
+
+        let check = json!({"Name": "extra", "ServiceID": "web", "TTL": "1h"});
+        std::thread::scope(|scope| {
+            scope.spawn(|| try_put(&api, "check/register", &check));
+            scope.spawn(|| put(&api, "service/deregister/web", &Value::Null));
+        });
+
+        assert_eq!(get(&api, "/v1/agent/services").json(), json!({}), "round {round}");
+    }
+}

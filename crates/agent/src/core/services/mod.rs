@@ -112,7 +112,11 @@ impl Registry {
     /// Removes a registered service. A full disk does not prevent that, but causes a warning.
     pub(crate) async fn deregister(&self, id: &str) -> Result<Option<String>, RegistryError> {
         self.shared.check_running()?;
-        self.shared.change(Some(id), |table| table.deregister(id))?;
+        {
+            // A change of its checks that waits for the disk would add the service again.
+            let _saving = self.shared.saving.lock().await;
+            self.shared.change(Some(id), |table| table.deregister(id))?;
+        }
 
         let unsaved = self.announce_and_save().await?;
         Ok(unsaved.map(|reason| format!("the service may return after a restart of the agent: {reason}")))
