@@ -147,18 +147,15 @@ impl Definition {
     }
 }
 
-/// Checks that no other service has the ID of a check with Consul's definition. Reports name only that ID.
+/// Checks that no check with Consul's definition shares its ID with one of another service. Reports name only that ID.
 pub(crate) fn check_ids_are_free<'a>(
     definition: &Definition,
     others: impl IntoIterator<Item = &'a Definition>,
 ) -> Result<(), String> {
-    if matches!(definition.written, Written::Native(_)) {
-        return Ok(());
-    }
+    let is_native = |definition: &Definition| matches!(definition.written, Written::Native(_));
 
-    for other in others {
-        if let Some(id) = other.check_ids().find(|id| definition.checks.iter().any(|check| check.name == *id))
-        {
+    for other in others.into_iter().filter(|other| !is_native(definition) || !is_native(other)) {
+        if let Some(id) = other.check_ids().find(|id| definition.check_ids().any(|own| own == *id)) {
             let (id, other) = (logged_name(id.as_bytes()), other.id());
             return Err(format!("a check of the service '{other}' has the ID '{id}' too; set another one"));
         }

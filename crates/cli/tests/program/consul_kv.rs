@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::agents::{Agent, Program};
 use crate::http::{Reply, connect, get, read_reply, send};
 use crate::kv::kv;
-use crate::service_discovery::address;
+use crate::service_discovery::{address, wait_metric};
 
 fn served(name: &str, flags: &[&str]) -> (Agent, String) {
     let agent = Agent::started(Program::Ours, name, &[&["-consul-addr=127.0.0.1:0"], flags].concat());
@@ -23,7 +23,7 @@ fn write(api: &str, request: &str, body: &str) {
     assert_eq!((reply.status, reply.body.trim()), (200, "true"), "{request}");
 }
 
-fn index(reply: &Reply) -> u64 {
+pub(crate) fn index(reply: &Reply) -> u64 {
     let index = reply.header.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
     index.and_then(|index| index.parse().ok()).expect("an index")
 }
@@ -149,4 +149,17 @@ fn agent_describes_itself_as_a_consul_client() {
     let leader = format!("{}:8300", agent.gossip.split(':').next().expect("an address"));
     assert_eq!(get(&api, "/v1/status/leader").json(), json!(leader));
     assert_eq!(get(&api, "/v1/status/peers").json(), json!([leader]));
+}
+
+#[test]
+fn query_with_the_modify_index_of_its_value_waits() {
+    let (agent, api) = served("a", &["-http-addr=:0"]);
+    write(&api, "PUT /v1/kv/key", "one");
+    let modify_index = get(&api, "/v1/kv/key").json()[0]["ModifyIndex"].clone();
+
+    let mut query = connect(&api);
+    let request = format!("GET /v1/kv/key?index={modify_index} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    query.write_all(request.as_bytes()).unwrap();
+
+    wait_metric(&agent, "serf_consul_blocking_queries 1");
 }

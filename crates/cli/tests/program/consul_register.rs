@@ -235,3 +235,29 @@ fn concurrent_change_of_a_check_does_not_bring_a_deregistered_service_back() {
         assert_eq!(get(&api, "/v1/agent/services").json(), json!({}), "round {round}");
     }
 }
+
+#[test]
+fn changed_registration_keeps_its_report_and_raises_the_index_of_all_checks() {
+    let (_agent, api) = started("a");
+    let index = || crate::consul_kv::index(&get(&api, "/v1/health/state/any"));
+    put(&api, "service/register", &json!({"Name": "web", "Port": 80, "Check": {"TTL": "1h"}}));
+    put(&api, "check/pass/service:web", &Value::Null);
+    put(&api, "service/register", &json!({"Name": "plain", "Port": 80}));
+    let before = index();
+
+    put(&api, "service/register", &json!({"Name": "plain", "Port": 81}));
+    assert!(index() > before);
+
+    put(&api, "service/register", &json!({"Name": "web", "Port": 81, "Check": {"TTL": "2h"}}));
+    assert_eq!(statuses(&api), ["service:web=passing"]);
+}
+
+#[test]
+fn own_registration_cannot_take_the_id_of_a_consul_check() {
+    let (agent, api) = started("a");
+    put(&api, "service/register", &json!({"Name": "web", "Check": {"CheckID": "service:jobs", "TTL": "1h"}}));
+
+    let (is_registered, error) = run(&agent, "services", "register -name=jobs -port=1 -ttl=1h");
+
+    assert!(!is_registered && error.contains("has the ID 'service:jobs' too"), "{error}");
+}

@@ -53,6 +53,11 @@ pub(super) trait Source: 'static {
 
     fn answer(state: &Self::State, query: &Self::Query) -> ApiResult<Answer>;
 
+    /// Whether the body of the current result has this index. Clients may wait with it instead of that of the header.
+    fn is_own_index(_core: &Core, _query: &Self::Query, _index: u64) -> bool {
+        false
+    }
+
     /// Whether a result can change although the state does not. Each request then encodes it.
     fn is_volatile(_query: &Self::Query) -> bool {
         false
@@ -83,7 +88,8 @@ impl<S: Source> Results<S> {
 
         let mut table = self.0.lock().await;
         let (index, answer) = table.current(cx, &query).await?;
-        let changes = if known == Some(index) { table.indexes.subscribe(&query) } else { None };
+        let is_current = |known| known == index || S::is_own_index(cx.core(), &query, known);
+        let changes = if known.is_some_and(is_current) { table.indexes.subscribe(&query) } else { None };
         let Some(mut changes) = changes else { return Ok(indexed(index, answer)) };
 
         let open = OpenQuery::new(cx)?;

@@ -12,6 +12,7 @@ use super::objects::{FlatEntry, NodeObject, ServiceObject};
 use super::request::Context;
 use super::selection::{View, missing_argument};
 use super::source::Route;
+use crate::model::service::instance::Instance;
 
 pub(super) fn routes() -> Router {
     let service = async |cx: Context, Path(name): Path<String>| {
@@ -43,10 +44,14 @@ pub(super) fn services(view: &View<'_>) -> Answer {
         tags.entry(&service.name).or_default().extend(service.tags.iter().map(|tag| tag.as_str()));
     }
 
-    // Some clients read the instances again only when this index rises. As in Consul, each registration raises it.
-    let definitions =
-        instances.iter().map(|it| (&it.node.name, it.node.ip, ServiceObject::local(it.service)));
-    view.answer(&tags).also_following(&Answer::json(&definitions.collect::<Vec<_>>(), false))
+    view.answer(&tags).also_following(&definitions(&instances))
+}
+
+/// Some clients read the instances again only when the index of a list of services or checks rises. As in Consul, each
+/// registration raises it.
+pub(super) fn definitions(instances: &[Instance<'_>]) -> Answer {
+    let all = instances.iter().map(|it| (&it.node.name, it.node.ip, ServiceObject::local(it.service)));
+    Answer::json(&all.collect::<Vec<_>>(), false)
 }
 
 pub(super) fn service(view: &View<'_>, name: &str) -> Answer {

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serfdom::{Name, Status};
 
 use super::blocking::Answer;
+use super::catalog::definitions;
 use super::objects::{
     CRITICAL, CheckObject, NodeObject, PASSING, ServiceObject, node_checks, service_checks,
 };
@@ -85,7 +86,9 @@ pub(super) fn checks(view: &View<'_>, name: &str) -> Answer {
 pub(super) fn state(view: &View<'_>, status: &str) -> Answer {
     let mut checks = all_checks(view, view.nodes());
     checks.retain(|check| status == "any" || check.status == status);
-    view.answer(&checks)
+
+    let answer = view.answer(&checks);
+    if status == "any" { answer.also_following(&definitions(&view.instances(|_| true))) } else { answer }
 }
 
 pub(super) fn node(view: &View<'_>, name: &str) -> Answer {

@@ -157,6 +157,11 @@ impl Source for Values {
     fn answer(state: &State, query: &Query) -> ApiResult<Answer> {
         query.answer(&state.serf).map_err(state_error)
     }
+
+    fn is_own_index(core: &Core, query: &Query, index: u64) -> bool {
+        let stamp = || Some(core.node().values().get(&query.key).ok()??.stamp);
+        matches!(query.form, Form::Pair | Form::Raw) && stamp() == Some(index)
+    }
 }
 
 impl Query {

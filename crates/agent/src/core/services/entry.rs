@@ -1,5 +1,6 @@
 //! One service of this node, with its drain and the states of its checks. The time is an argument.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serfdom::duration::GoDuration;
@@ -44,6 +45,12 @@ impl Entry {
         let drain_reason =
             previous.as_ref().map(|previous| previous.drain_reason.clone()).unwrap_or_default();
 
+        // As in Consul, the last report outlasts any change of the definition.
+        let reported =
+            previous.iter().flat_map(|previous| &previous.checks).filter(|it| it.takes_consul_reports());
+        let mut reports: BTreeMap<_, _> =
+            reported.map(|it| (it.check.name.clone(), it.state.clone())).collect();
+
         // The results for another address or port prove nothing.
         let endpoint = |definition: &Definition| (definition.service.address_text(), definition.service.port);
         let previous = previous.filter(|previous| endpoint(&previous.definition) == endpoint(&definition));
@@ -56,7 +63,8 @@ impl Entry {
         for check in &definition.checks {
             checks.push(match known.iter().position(|running| running.check == *check) {
                 Some(index) => known.swap_remove(index),
-                None => RunningCheck::new(check.clone(), is_failing, now),
+                None => RunningCheck::new(check.clone(), is_failing, now)
+                    .with_report(reports.remove(&check.name), now),
             });
         }
         Self { definition, is_drained, drain_reason, checks, timer: JoinSet::new() }
@@ -133,6 +141,20 @@ impl RunningCheck {
         running
     }
 
+    fn with_report(mut self, report: Option<State>, now: Instant) -> Self {
+        if let Some(state) = report
+            && self.takes_consul_reports()
+        {
+            self.state = state;
+            self.restart_clocks(now);
+        }
+        self
+    }
+
+    fn takes_consul_reports(&self) -> bool {
+        !self.is_native() && self.ttl().is_some()
+    }
+
     fn result(&self) -> CheckResult {
         CheckResult { details: self.check.details.clone(), ..self.state.result(&self.check.name) }
     }
@@ -155,6 +177,7 @@ impl RunningCheck {
             self.failing_since = Some(now);
         } else {
             self.expires_at = self.ttl().map(|ttl| now + ttl);
+            self.failing_since = None;
         }
     }
 

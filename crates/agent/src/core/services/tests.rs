@@ -9,7 +9,9 @@ use tokio::time::advance;
 
 use super::table::Change;
 use super::*;
+use crate::checks::outcome::{Outcome, Status};
 use crate::checks::service::Kind;
+use crate::config::consul::json;
 use crate::config::{HostNames, Sources, load};
 use crate::model::service::announcement::Announcement;
 use crate::support::files::testing::Directory;
@@ -182,4 +184,21 @@ async fn dropped_registration_is_completed() {
     }
     let stored = ServicesFile::in_directory(directory.path()).read().expect("valid");
     assert_eq!(stored.registered, [settings(80, json!([]))]);
+}
+
+#[test]
+fn restored_report_of_a_consul_client_prevents_the_removal() {
+    let check = json!({"TTL": "10m", "DeregisterCriticalServiceAfter": "1m"});
+    let service = json::service(json!({"Name": "web", "Port": 80, "Check": check}), &mut Vec::new());
+    let definition =
+        Written::Consul(service.unwrap_or_else(|_| panic!("valid"))).validate(Origin::Client).expect("valid");
+    let (mut first_run, start) = (table(), Instant::now());
+    first_run.register(definition, start);
+    first_run.report_check("service:web", Outcome::new(Status::Passing, ""), start).expect("known");
+
+    let mut table = table();
+    table.restore(first_run.stored(), &Ok(()), start);
+    table.entries.get_mut("web").expect("restored").checks[0].restart_clocks(start);
+
+    assert_eq!(table.entries["web"].next_deadline(), Some(start + 600 * SECOND));
 }
