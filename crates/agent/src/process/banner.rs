@@ -110,6 +110,11 @@ mod tests {
             )
         );
         assert!(long.ends_with(": true\n                   mDNS cluster: prod\n"));
+
+        config.consul_addr = Some(address(8500));
+        let long = banner(&config, address(7946), None);
+        assert!(long.contains("8600'\n                    Consul addr: '127.0.0.1:8500'\n"));
+
         config.is_log_json = true;
         let object: Value = serde_json::from_str(&banner(&config, address(7946), None)).expect("JSON");
         // Time, level, target and message are in place of the first line.

@@ -175,7 +175,7 @@ fn wrong_request_gets_a_sentence() {
         ("GET /v1/catalog/nodes?stale&consistent", 400, "exclude each other"),
         ("GET /v1/catalog/nodes?dc=dc1", 500, "only 'east'"),
         ("GET /v1/health/service/", 400, "incomplete"),
-        ("GET /v1/none", 404, "unknown path"),
+        ("GET /v1/none", 404, "has no route /v1/none"),
         ("POST /v1/catalog/nodes", 405, "method not allowed"),
     ] {
         let reply = send(&api, request, &[], "");

@@ -18,5 +18,5 @@ pub(super) fn routes() -> Router {
 
 fn own_address(cx: &Context) -> SocketAddr {
     let advertised = cx.core().node().advertise_addr().host.ip();
-    SocketAddr::new(advertised.unwrap_or(cx.listener().ip()), SERVER_PORT)
+    SocketAddr::new(advertised.unwrap_or_else(|| cx.listener().ip()), SERVER_PORT)
 }
