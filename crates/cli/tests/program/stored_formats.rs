@@ -9,6 +9,8 @@ use serfdom_proto::serf::snapshot::{Replay, Snapshot};
 
 use crate::agents::{Agent, Program, until};
 use crate::drains::configured;
+use crate::http::get;
+use crate::service_discovery::address;
 use crate::service_registry::instance;
 
 /// The members of the snapshot that have neither left nor failed, sorted by name. The last one wrote the file.
@@ -151,6 +153,33 @@ fn services_file_of_format_1_has_all_registrations_drains_and_failures() {
     // The agent writes the same bytes.
     assert!(agent.cli("drain", &["-service=web", "on"]).status.success());
     assert!(agent.cli("drain", &["-service=web", "off"]).status.success());
+    assert_eq!(agent.read("services.json"), content);
+}
+
+#[test]
+fn services_file_of_format_1_has_all_that_consul_clients_have_registered() {
+    // The checks get a server of this test.
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let target = server.local_addr().expect("bound").to_string();
+    let content = fixture("../../formats/services-1-consul.json").replace("127.0.0.9:9000", &target);
+    let mut agent = configured("a", &json!({"data_dir": ".", "consul_addr": ":0"}));
+    agent.write("services.json", &content);
+    agent.write("snapshot.drained", "");
+    agent.start(&[]);
+    agent.wait_log("Consul addr: '");
+    let api = address(&agent, "Consul");
+
+    let web = get(&api, "/v1/agent/service/web-1").json();
+    let fields = ["Address", "Port", "Weights", "EnableTagOverride"].map(|key| &web[key]);
+    assert_eq!(json!(fields), json!(["web-1.example", 80, {"Passing": 3, "Warning": 2}, true]));
+    let checks = get(&api, "/v1/agent/checks").json();
+    assert_eq!([&checks["alive"]["Status"], &checks["alive"]["Output"]], ["warning", "slow"]);
+    assert_eq!(checks["_service_maintenance:worker"]["Notes"], "upgrade");
+    assert_eq!(checks["_node_maintenance"]["Notes"], "kernel");
+
+    // The agent writes the same bytes.
+    assert!(agent.cli("drain", &["-service=web-1", "on"]).status.success());
+    assert!(agent.cli("drain", &["-service=web-1", "off"]).status.success());
     assert_eq!(agent.read("services.json"), content);
 }
 
