@@ -33,7 +33,7 @@ def test(archive, cleanup):
     cleanup.callback(run, f"docker network rm {NAME} && docker volume rm {NAME}")
     size = sum(map(int, run(f"docker history --human=false --format '{{{{.Size}}}}' {IMAGE}").split()))
     print(f"the image has {size / 1e6:.2f} MB")
-    assert size < 15e6
+    assert size < 10e6
 
     print("the environment configures the agent and its health check")
     key = run(f"docker run --rm {IMAGE} keygen").strip()
