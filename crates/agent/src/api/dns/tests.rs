@@ -155,13 +155,17 @@ fn names_resolve_to_available_members() {
 #[test]
 fn no_name_exists_below_one_that_does_not() {
     let labels = ["_http", "_tcp", "nearest", "node", "web", "role", "east", "dc", "a", "d", "ns"];
-    let zone = small();
-    let mut names = vec![vec!["serf"]];
+    assert_no_name_below_a_missing_one(&small(), &["serf"], &labels);
+}
+
+/// Tries all names with up to five of these labels before `top`.
+fn assert_no_name_below_a_missing_one(zone: &Zone, top: &[&str], labels: &[&str]) {
+    let mut names = vec![top.to_vec()];
     for _ in 0..5 {
         let mut children = Vec::new();
-        for (parent, label) in names.iter().flat_map(|name| labels.map(|label| (name, label))) {
+        for (parent, label) in names.iter().flat_map(|name| labels.iter().map(move |&label| (name, label))) {
             let child = [&[label], &parent[..]].concat();
-            assert!(lookup(&zone, parent).is_ok() || lookup(&zone, &child).is_err(), "{child:?}");
+            assert!(lookup(zone, parent).is_ok() || lookup(zone, &child).is_err(), "{child:?}");
             children.push(child);
         }
         names = children;

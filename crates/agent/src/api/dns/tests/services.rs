@@ -2,7 +2,7 @@
 
 use serfdom_proto::swim::Rng;
 
-use super::{large, lookup, summary, zone_of};
+use super::{assert_no_name_below_a_missing_one, large, summary, zone_of};
 use crate::api::dns::zone::Zone;
 use crate::model::catalog::{Completeness, Editor};
 use crate::model::testing::{self, catalog, catalog_with_outages};
@@ -95,17 +95,9 @@ fn services_fail_until_they_have_arrived_but_tags_resolve() {
 #[test]
 fn no_name_of_a_service_exists_below_one_that_does_not() {
     let labels = ["_web", "_tcp", "nearest", "web", "v2", "west", "dc", "service"];
-    let zone = shop();
 
-    let mut names = vec![vec!["service", "serf"], vec!["west", "dc", "serf"]];
-    for _ in 0..5 {
-        let mut children = Vec::new();
-        for (parent, label) in names.iter().flat_map(|name| labels.map(|label| (name, label))) {
-            let child = [&[label], &parent[..]].concat();
-            assert!(lookup(&zone, parent).is_ok() || lookup(&zone, &child).is_err(), "{child:?}");
-            children.push(child);
-        }
-        names = children;
+    for top in [&["service", "serf"][..], &["west", "dc", "serf"]] {
+        assert_no_name_below_a_missing_one(&shop(), top, &labels);
     }
 }
 
