@@ -15,7 +15,6 @@ use self::warnings::Warnings;
 use super::settling::Settling;
 use crate::config::Config;
 use crate::model::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, Completeness, RoundTrips};
-use crate::model::outages::Outages;
 use crate::model::view;
 use crate::telemetry::Telemetry;
 use crate::templates::{Cluster, Snapshot};
@@ -195,11 +194,6 @@ impl LiveCatalog {
 impl Cluster for LiveCatalog {
     fn catalog(&self) -> Arc<view::Catalog> {
         Arc::new(view::Catalog::of(&self.get()))
-    }
-
-    fn catalog_with_outages(&self) -> (Arc<view::Catalog>, Outages) {
-        let catalog = self.get();
-        (Arc::new(view::Catalog::of(&catalog)), catalog.outages())
     }
 
     fn snapshot(&self) -> Snapshot {

@@ -15,7 +15,6 @@ pub(crate) use self::editor::Editor;
 pub(crate) use self::slots::Slot;
 use self::slots::Slots;
 use super::node::Node;
-use super::outages::Outages;
 use super::selector::Selector;
 use super::service::Service;
 use super::service::instance::{Instance, withdraw_unreachable};
@@ -99,12 +98,6 @@ impl Catalog {
 
         withdraw_unreachable(&mut selection);
         selection
-    }
-
-    /// Collects the unreachable members.
-    pub(crate) fn outages(&self) -> Outages {
-        let outages = self.nodes().filter_map(|node| Some((node.name.clone(), *node.outage.clone()?)));
-        Outages::new(outages.collect())
     }
 
     pub(crate) fn completeness(&self) -> Completeness {

@@ -66,10 +66,6 @@ impl Outages {
         Self { by_name }
     }
 
-    pub(super) fn new(by_name: BTreeMap<String, Outage>) -> Self {
-        Self { by_name }
-    }
-
     /// The names of the unreachable members, sorted.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.by_name.keys().map(String::as_str)

@@ -8,9 +8,11 @@ use serde_json::json;
 
 use super::Fixture;
 use crate::model::catalog::{self, RoundTrips};
-use crate::model::testing::catalog_with_outages;
+use crate::model::testing::{catalog_with_outages, outages};
 use crate::model::view::Catalog;
 use crate::templates::{Cluster, SharedState, Snapshot, TemplateError, list_announcements};
+
+const UNREACHABLE: &[&str] = &["d 1 silent"];
 
 /// A cluster as `serf render` receives it.
 struct Shop {
@@ -29,7 +31,7 @@ impl Shop {
             "f 10.0.0.6 left | web 80",
             "g 10.0.0.7 alive service=web",
         ];
-        let catalog = catalog_with_outages(&members, &["d 1 silent"]);
+        let catalog = catalog_with_outages(&members, UNREACHABLE);
 
         let texts = [("flags/dark", "on"), ("flags/empty", ""), ("motd", "a\nb"), ("code", "{{ 1 + 1 }}")];
         let mut values: BTreeMap<_, _> = texts.map(|(key, text)| (key.to_owned(), Some(text.into()))).into();
@@ -51,7 +53,7 @@ impl Cluster for Shop {
     }
 
     fn snapshot(&self) -> Snapshot {
-        Snapshot::with_state(&self.catalog(), &self.catalog.outages(), Arc::new(self.state.clone()))
+        Snapshot::with_state(&self.catalog(), &outages(UNREACHABLE), Arc::new(self.state.clone()))
     }
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {
