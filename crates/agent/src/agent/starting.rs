@@ -27,6 +27,7 @@ use super::{Agent, Servers, ShutdownOnDrop, Tasks, first_results};
 use crate::api::consul;
 use crate::api::dns::{self, DnsServer};
 use crate::api::http::{self, HttpServer};
+use crate::api::peers;
 use crate::api::rpc::listener::BoundListener;
 use crate::api::rpc::{self, RpcServer};
 use crate::config::{Config, RpcAddress, keyring};
@@ -184,6 +185,7 @@ impl Starting {
         node_config.serf.store_member_state = false;
         let (serf, events) = Serf::start(node_config).await?;
         let node = ShutdownOnDrop { serf: serf.clone(), runtime: Handle::current() };
+        let requests = serf.incoming_requests();
         services.attach(&serf).await;
         warn_of_advertised_address(config, &serf);
 
@@ -217,6 +219,8 @@ impl Starting {
             consul: consul.map(|listener| consul::start(core.clone(), listener, token, datacenter)),
             dns: dns.map(|sockets| DnsServer::start(core.clone(), sockets, dns_datacenter)),
         };
+
+        tokio::spawn(peers::serve(core.clone(), requests));
 
         let handlers =
             Handlers::start(&serf, &telemetry, core.catalog(), events, config.event_handlers.clone());

@@ -1,11 +1,12 @@
-//! The servers for clients: RPC, HTTP, Consul's API and DNS. Each decodes requests, calls [`crate::core::Core`], and encodes the
-//! results. [`server`] accepts their connections.
+//! The servers for clients and for other agents: RPC, HTTP, Consul's API, DNS and [`peers`]. Each decodes requests, calls
+//! [`crate::core::Core`], and encodes the results. [`server`] accepts the connections of clients.
 
 mod connection_limit;
 pub(crate) mod consul;
 pub(crate) mod dns;
 pub(crate) mod http;
 pub(crate) mod listen_error;
+pub(crate) mod peers;
 pub(crate) mod rpc;
 mod server;
 

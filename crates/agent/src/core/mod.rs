@@ -8,6 +8,7 @@ pub(crate) mod info;
 pub(crate) mod join;
 pub(crate) mod keys;
 pub(crate) mod member_filter;
+pub(crate) mod peers;
 pub(crate) mod queries;
 pub(crate) mod rendering;
 pub(crate) mod services;

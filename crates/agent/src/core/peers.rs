@@ -1,0 +1,44 @@
+//! Calls from this agent to the agent of one member. They travel on a stream of their own, and never through gossip.
+//!
+//! The body of a request is the name of the call, a line break, and JSON. The response is JSON.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serfdom::{Name, Serf};
+
+use crate::support::text::printable;
+
+/// Why a call has no result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerError {
+    /// The request was not delivered, was rejected, or has timed out.
+    #[error(transparent)]
+    Node(#[from] serfdom::Error),
+    #[error("the response of the member is malformed: {0}")]
+    Malformed(String),
+}
+
+/// Sends a call to a member, and waits for its result. The name is `SUBJECT-VERB`.
+#[expect(dead_code, reason = "no call exists yet")]
+pub(crate) async fn call<T: DeserializeOwned>(
+    serf: &Serf,
+    member: &Name,
+    name: &str,
+    request: &impl Serialize,
+    timeout: Duration,
+) -> Result<T, PeerError> {
+    let mut body = format!("{name}\n").into_bytes();
+    serde_json::to_writer(&mut body, request).expect("all keys are strings");
+
+    let response = serf.request(member.clone(), body, timeout).await?;
+    serde_json::from_slice(&response).map_err(|error| PeerError::Malformed(printable(&error.to_string())))
+}
+
+/// Splits the body of a request into the name of its call and the JSON.
+pub(crate) fn split(body: &[u8]) -> Option<(&str, &[u8])> {
+    let end = body.iter().position(|&byte| byte == b'\n')?;
+    let name = str::from_utf8(&body[..end]).ok()?;
+    Some((name, &body[end + 1..]))
+}
