@@ -17,7 +17,7 @@ from pathlib import Path
 from harness import get, isolate, run, start, until, write
 
 GUIDES = Path(__file__).resolve().parents[2] / "docs/guides"
-REQUIRED = "ansible caddy curl dig dnsmasq haproxy hey ip memcached nginx nutcracker prometheus unbound".split()
+REQUIRED = "ansible caddy curl dig dnsmasq haproxy hey ip memcached nginx nutcracker pgrep prometheus unbound".split()
 # The configuration files of the agents.
 WEB_SERVER = "web cache deploy flags"
 LOAD_BALANCER = "haproxy nginx dns dnsmasq twemproxy hosts http failover"
@@ -217,19 +217,34 @@ def no_request_lost(name, port):
     print(f"{name}: {statuses['200']} requests at {rate} a second, none lost")
 
 
+def workers(proxy):
+    """The processes that serve the requests of a proxy."""
+    master = Path(f"/run/{proxy.lower()}.pid").read_text().strip()
+    return set(run(f"pgrep -P {master}").split())
+
+
+def until_both_proxies_use(wanted):
+    """A proxy that lags behind would apply this change in the middle of its own test."""
+    for name, port in ("HAProxy", 80), ("nginx", 81):
+        until(name, behind_proxy(port), wanted)
+
+
 def drain_under_load(name, port, server):
     """Drains and stops the third web server."""
-    until(name, behind_proxy(port), {1, 2, 3})
+    until_both_proxies_use({1, 2, 3})
     with no_request_lost(name, port):
+        former_workers = workers(name)
         server.serf(as_printed("drain -service=web on"))
-        until(name, behind_proxy(port), {1, 2})
+        until_both_proxies_use({1, 2})
+        # After a reload, the former workers still serve their open connections. The guide's pause waits for that.
+        until(f"the former workers of {name}", lambda: workers(name) & former_workers, set())
         assert instances("api")["web-3"] == "passing"
         server.service.terminate()
         server.service.wait()
         server.start_service()
         until("the web server", lambda: get("http://10.0.0.3:8080"), "web-3")
         server.serf(as_printed("drain -service=web off"))
-        until(name, behind_proxy(port), {1, 2, 3})
+        until_both_proxies_use({1, 2, 3})
 
 
 def stop_apis_under_load(first, *others):
