@@ -126,7 +126,7 @@ records! {
         current: Option<MemberState> = "Current", "The state of the requested member, if it is in the member list.";
     }
 
-    /// A change of a member, of one of its checks or of its drain, or a stall of the agent.
+    /// A change of a member, of one of its services, checks or drains, or a stall of the agent.
     #[non_exhaustive]
     HistoryEntry {
         time: Text = "Time", "When the agent saw the change: RFC 3339, in its time zone.";
@@ -134,6 +134,8 @@ records! {
         change: Text = "Change", "What has changed, such as `failed`, `check-failing` or `drained`.";
         cause: Option<Text> = "Cause", "For a change of the member's state, one word such as `refused` or `silent`.";
         reporter: Option<Text> = "Reporter", "The node that has declared the member unreachable or failed.";
+        service: Option<Text> = "Service", "The name of the service that has changed.";
+        service_id: Option<Text> = "ServiceID", "The ID of that service on its member.";
         check: Option<Text> = "Check", "The name of the check that has changed.";
         seconds: Option<f64> = "Seconds", "The duration of a stall.";
         reason: Text = "Reason", "The reason as a phrase for operators. May be empty.";

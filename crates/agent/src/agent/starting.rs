@@ -187,6 +187,7 @@ impl Starting {
         let node = ShutdownOnDrop { serf: serf.clone(), runtime: Handle::current() };
         let requests = serf.incoming_requests();
         services.attach(&serf).await;
+        tokio::spawn(history.clone().follow_services(serf.clone()));
         warn_of_advertised_address(config, &serf);
 
         let retry_addresses = watch::Sender::new(config.settings.retry_join.clone());

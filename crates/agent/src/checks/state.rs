@@ -4,10 +4,7 @@ use std::fmt::Display;
 
 use super::Check;
 use super::outcome::{Outcome, Status};
-use crate::model::service::CheckResult;
-
-/// The error of a check that fails because its first attempt has not ended.
-const NO_RESULT: &str = "no result yet";
+use crate::model::service::{CheckResult, NO_RESULT};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct State {

@@ -27,7 +27,8 @@ struct EntryDocument {
     /// Name of the member. A name of more than 256 bytes is shortened.
     node: String,
     /// `joined`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, `removed`, `check-failing`,
-    /// `check-passing`, `drained`, `undrained` or `stalled`.
+    /// `check-passing`, `drained`, `undrained` or `stalled`. For a service: `service-registered`,
+    /// `service-deregistered`, `service-failing`, `service-passing`, `service-drained` or `service-undrained`.
     change: String,
     /// For a change of the member's state: `joined`, `answered`, `flapping`, `silent`, `refused`, `reported`, `left`,
     /// `forced` or `expired`.
@@ -36,13 +37,19 @@ struct EntryDocument {
     /// The node that has declared the member unreachable or failed, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     reporter: Option<String>,
+    /// Name of the service that has changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service: Option<String>,
+    /// ID of that service on its member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service_id: Option<String>,
     /// Name of the check that has changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     check: Option<String>,
     /// Duration of a stall.
     #[serde(skip_serializing_if = "Option::is_none")]
     seconds: Option<f64>,
-    /// The reason as a phrase for operators. May be empty.
+    /// The reason as a phrase for operators, such as the error of a check. May be empty.
     reason: String,
 }
 
@@ -90,6 +97,8 @@ impl EntryDocument {
             change: entry.change.to_string(),
             cause: entry.cause.as_ref().map(Text::to_string),
             reporter: entry.reporter.as_ref().map(Text::to_string),
+            service: entry.service.as_ref().map(Text::to_string),
+            service_id: entry.service_id.as_ref().map(Text::to_string),
             check: entry.check.as_ref().map(Text::to_string),
             seconds: entry.seconds,
             reason: entry.reason.to_string(),

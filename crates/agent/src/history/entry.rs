@@ -9,6 +9,7 @@ use serfdom::{Cause, Condition, Member, Name, Status, TransitionKind};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::model::health::{failing_checks, is_drained};
+use crate::model::service::Service;
 use crate::support::text::lossy;
 
 /// Maximum length of a stored name or error, in bytes. Each host name fits. Peers can send names of 16 KiB.
@@ -28,16 +29,21 @@ pub(super) struct Entry {
     pub(super) reporter: Option<Name>,
     /// A phrase for operators. Empty if the change has no known reason.
     pub(super) reason: Cow<'static, str>,
-    /// The error of a check of this node.
+    /// The name of the service whose ID is in the subject.
+    pub(super) service: Option<Name>,
+    /// The error of a check, as its member has announced it.
     pub(super) error: Option<String>,
+    /// The error of a check of this node, with the output of its command.
+    pub(super) local_error: Option<String>,
     /// The duration of a stall.
     pub(super) duration: Option<Duration>,
 }
 
-/// What has changed: a member, or one of its checks. Both names are [`shortened`].
+/// What has changed: a member, one of its services, or a check of either. All names are [`shortened`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subject {
     pub(super) node: Name,
+    pub(super) service_id: Option<Name>,
     pub(super) check: Option<Name>,
 }
 
@@ -56,6 +62,12 @@ pub(super) enum Change {
     Drained,
     Undrained,
     Stalled,
+    ServiceRegistered,
+    ServiceDeregistered,
+    ServiceFailing,
+    ServicePassing,
+    ServiceDrained,
+    ServiceUndrained,
 }
 
 /// The entries that share a limit. An entry replaces only those of its own topic.
@@ -69,6 +81,12 @@ pub(super) enum Topic {
     Check,
     Drain,
     Stall,
+    /// The services in the first announcement of a member.
+    FirstServices,
+    /// Later registrations, and removals.
+    Service,
+    ServiceCheck,
+    ServiceDrain,
 }
 
 /// The parts of a [`serfdom::Transition`], which tests cannot create.
@@ -194,15 +212,25 @@ impl Entry {
         Self {
             instant: Instant::now(),
             time: SystemTime::now(),
-            subject: Subject { node: shortened(node), check: None },
+            subject: Subject { node: shortened(node), service_id: None, check: None },
             change,
             topic,
             cause: None,
             reporter: None,
             reason: Cow::Borrowed(""),
+            service: None,
             error: None,
+            local_error: None,
             duration: None,
         }
+    }
+
+    /// A change of a service at this moment, without details.
+    pub(super) fn of_service(node: &Name, service: &Service, change: Change, topic: Topic) -> Self {
+        let mut entry = Self::new(node, change, topic);
+        entry.subject.service_id = Some(service.id.as_str().into());
+        entry.service = Some(service.name.as_str().into());
+        entry
     }
 
     /// A stall that has just ended. It has the time of its start, so it precedes the changes that it has caused.
@@ -235,6 +263,12 @@ impl Change {
             Self::Drained => "drained",
             Self::Undrained => "undrained",
             Self::Stalled => "stalled",
+            Self::ServiceRegistered => "service-registered",
+            Self::ServiceDeregistered => "service-deregistered",
+            Self::ServiceFailing => "service-failing",
+            Self::ServicePassing => "service-passing",
+            Self::ServiceDrained => "service-drained",
+            Self::ServiceUndrained => "service-undrained",
         }
     }
 }
@@ -252,7 +286,7 @@ pub(super) fn shortened(name: &Name) -> Name {
     Name::from(format!("{start}{end}"))
 }
 
-/// Cuts the error of a check after [`TEXT_MAX`] bytes.
+/// Cuts the error of a check, or the reason of a drain, after [`TEXT_MAX`] bytes.
 pub(super) fn shortened_error(error: &str) -> String {
     let kept = &error[..error.floor_char_boundary(TEXT_MAX)];
     if kept.len() < error.len() { format!("{kept}...") } else { kept.to_owned() }

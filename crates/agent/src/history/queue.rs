@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::entry::{Entry, Subject};
 
-/// Maximum number of entries of one topic. An entry takes about 1 KiB if all its texts have their maximum length.
+/// Maximum number of entries of one topic. An entry takes about 1.5 KiB if all its texts have their maximum length.
 pub(super) const ENTRIES_MAX: usize = 1000;
-/// Maximum number of those for one member or check. So one that flaps cannot replace the entries of the others.
+/// Maximum number of those for one member, service or check. So one that flaps cannot replace the entries of the others.
 pub(super) const SUBJECT_ENTRIES_MAX: usize = 50;
 
 #[derive(Default)]
@@ -48,6 +48,14 @@ impl Queue {
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter()
+    }
+
+    /// The latest entry of a subject.
+    pub(super) fn latest_mut(&mut self, subject: &Subject) -> Option<&mut Entry> {
+        if !self.counts.contains_key(subject) {
+            return None;
+        }
+        self.entries.iter_mut().rfind(|entry| entry.subject == *subject)
     }
 
     /// The number of entries that newer ones have replaced.

@@ -18,13 +18,17 @@ pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
     record.change = entry.change.as_str().into();
     record.cause = entry.cause.map(Text::from);
     record.reporter = entry.reporter.as_ref().map(name_text);
+    record.service = entry.service.as_ref().map(name_text);
+    record.service_id = entry.subject.service_id.as_ref().map(name_text);
     record.check = entry.subject.check.as_ref().map(name_text);
     record.seconds = entry.duration.map(|duration| duration.as_millis() as f64 / 1000.0);
 
-    record.reason = match &entry.error {
-        Some(error) if errors == CheckErrors::Included => error.as_str().into(),
-        _ => entry.reason.as_bytes().into(),
+    let error = match errors {
+        CheckErrors::Included => entry.local_error.as_deref().or(entry.error.as_deref()),
+        CheckErrors::Announced => entry.error.as_deref(),
+        CheckErrors::Omitted => None,
     };
+    record.reason = error.unwrap_or(&entry.reason).into();
     record
 }
 

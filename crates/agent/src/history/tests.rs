@@ -1,6 +1,8 @@
 //! Which entries the changes of a node cause, and which of them the limits keep.
 
+use serde_json::{Value, json};
 use serfdom::{Cause, Status, TransitionKind};
+use serfdom_proto::wire::msgpack::{Dialect, Writer};
 
 use super::queue::{ENTRIES_MAX, SUBJECT_ENTRIES_MAX};
 use super::*;
@@ -35,11 +37,12 @@ fn silent() -> Cause {
     Cause::Silent { reporter: "c".into() }
 }
 
-/// The change, the check and the reason of each entry of a member.
+/// The change, the service, the check and the reason of each entry of a member.
 fn lines_with(history: &History, node: &str, errors: CheckErrors) -> Vec<String> {
     let line = |entry: &Entry| {
         let record = entry_record(entry, errors);
-        let words = [record.change, record.check.unwrap_or_default(), record.reason];
+        let [id, check] = [record.service_id, record.check].map(Option::unwrap_or_default);
+        let words = [record.change, id, check, record.reason];
         let words: Vec<_> = words.iter().filter(|word| !word.is_empty()).map(ToString::to_string).collect();
         words.join(": ")
     };
@@ -105,7 +108,7 @@ fn checks_and_drains_are_recorded_at_joins_and_updates_and_other_tags_are_not() 
 }
 
 #[test]
-fn only_the_checks_of_this_node_have_an_error() {
+fn only_the_checks_of_this_node_have_an_error_without_an_announcement() {
     let history = &History::new("a".into());
     history.set_check_error("web", "HTTP status 500");
     history.set_check_error("removed", "exit status 1");
@@ -185,4 +188,103 @@ fn long_texts_are_shortened_and_names_stay_distinct() {
         assert!(format!("{entry:?}").len() < 1200, "{entry:?}");
         assert_eq!(history.entries(Some(&entry.subject.node)).len(), 1, "the short name selects it too");
     }
+}
+
+/// Records a member state. The keys lack `serfdom:`.
+fn announce(history: &History, node: &str, records: &[(&str, Value)]) {
+    let mut bytes = Vec::new();
+    let mut writer = Writer::new(&mut bytes, Dialect::Gossip);
+    for (key, value) in records {
+        writer.str(format!("serfdom:{key}").as_bytes());
+        writer.str(value.to_string().as_bytes());
+    }
+    history.record_state(&node.into(), MemberState::from_bytes(&bytes).expect("sorted keys"));
+}
+
+/// The record of the service `web`, with further fields.
+fn web(mut fields: Value) -> (&'static str, Value) {
+    for (key, value) in
+        [("id", json!("web")), ("name", json!("web")), ("port", json!(80)), ("weight", json!(1))]
+    {
+        fields.as_object_mut().expect("an object").entry(key).or_insert(value);
+    }
+    ("service:web", fields)
+}
+
+fn failing_web(error: &str) -> (&'static str, Value) {
+    web(json!({"checks": [{"name": "http", "failing": true, "error": error}]}))
+}
+
+#[test]
+fn each_change_of_a_service_has_one_entry() {
+    let history = &History::new("a".into());
+    for record in [
+        failing_web("no result yet"),
+        web(json!({"checks": [{"name": "http"}]})),
+        failing_web("HTTP status 500"),
+        failing_web("HTTP status 503"),
+        failing_web("no result yet"),
+        web(json!({"drained": true, "details": {"drain_reason": "upgrade"}})),
+        web(json!({"tags": ["v2"]})),
+        web(json!({"port": 81, "address": "10.0.0.9"})),
+    ] {
+        announce(history, "b", &[record]);
+    }
+    announce(history, "b", &[]);
+
+    let expected = [
+        "service-registered: web: port 80",
+        "service-failing: web: http: HTTP status 500",
+        "service-passing: web: http",
+        "service-drained: web: upgrade",
+        "service-undrained: web",
+        "service-registered: web: port 81 of 10.0.0.9",
+        "service-deregistered: web",
+    ];
+    assert_eq!(lines(history, "b"), expected);
+    assert_eq!(lines_with(history, "b", CheckErrors::Omitted)[1], "service-failing: web: http");
+}
+
+#[test]
+fn error_of_a_node_check_is_listed_whether_tag_or_state_arrives_first() {
+    let history = &History::new("a".into());
+    history.set_check_error("disk", "exit status 1: secret");
+    let checks = json!([{"name": "disk", "failing": true, "error": "exit status 1"}]);
+    let state = [("checks", checks), ("drain", json!("new disk"))];
+
+    announce(history, "a", &state);
+    update(history, "a alive", "a alive failing=disk drained=true");
+    update(history, "b alive", "b alive failing=disk drained=true");
+    announce(history, "b", &state);
+
+    for node in ["a", "b"] {
+        let expected = ["check-failing: disk: exit status 1", "drained: new disk"];
+        assert_eq!(lines_with(history, node, CheckErrors::Announced), expected);
+    }
+    assert_eq!(lines(history, "a")[0], "check-failing: disk: exit status 1: secret");
+}
+
+#[test]
+fn services_outlast_a_failure_of_their_member_but_not_its_leave() {
+    let history = &History::new("a".into());
+    announce(history, "b", &[web(json!({}))]);
+    change(history, "b failed", silent());
+    announce(history, "b", &[web(json!({}))]);
+    assert_eq!(lines(history, "b"), ["service-registered: web: port 80", "failed: silent, reported by c"]);
+
+    change(history, "b left", Cause::Forced);
+    assert!(history.state().announced.is_empty());
+}
+
+#[test]
+fn services_of_a_large_join_replace_no_failure_and_no_removal() {
+    let history = &History::new("a".into());
+    announce(history, "b", &[failing_web("timeout")]);
+    announce(history, "b", &[]);
+    for n in 0..10_000 {
+        announce(history, &format!("n{n}"), &[web(json!({}))]);
+    }
+
+    assert_eq!(lines(history, "b"), ["service-failing: web: http: timeout", "service-deregistered: web"]);
+    assert_eq!(history.entries(None).len(), ENTRIES_MAX + 2);
 }

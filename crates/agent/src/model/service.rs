@@ -26,6 +26,8 @@ pub(crate) const SERVICE_TAG: &str = "service";
 /// Maximum length of an ID in bytes. It has room for a host name, a container ID and a port.
 pub(crate) const ID_MAX: usize = 256;
 pub(crate) const WEIGHT_DEFAULT: u16 = 1;
+/// The error of a check that fails because its first attempt has not ended.
+pub(crate) const NO_RESULT: &str = "no result yet";
 
 /// One service of a member, with the results of its checks. Readers ignore fields that later versions add.
 ///
@@ -240,6 +242,11 @@ impl Service {
 }
 
 impl CheckResult {
+    /// Whether it fails only for lack of a result.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.is_failing && self.error == NO_RESULT
+    }
+
     /// The name for people.
     pub(crate) fn title(&self) -> &str {
         self.details.as_ref().map_or(&self.name, |details| &details.title)

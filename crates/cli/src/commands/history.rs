@@ -1,4 +1,4 @@
-//! `serf history`: lists the latest changes of members, checks and drains.
+//! `serf history`: lists the latest changes of members, services, checks and drains.
 
 use chrono::DateTime;
 use serfdom_agent::members::HistoryDocument;
@@ -12,11 +12,14 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "List the latest changes of members, with their reasons",
     usage: "[options] [NODE]",
     about: "List what the agent has seen since its start, the oldest first: members that joined, became unreachable, \
-        failed or left, changes of their checks and drains, and the agent's own stalls. With NODE, list only the \
-        changes of this member, and its current state.\n\
+        failed or left, changes of their services, checks and drains, and the agent's own stalls. With NODE, list \
+        only the changes of this member, and its current state.\n\
         The times have the agent's time zone, like its log. The agent keeps 1,000 entries of each topic, such as \
-        failures or checks, and at most 50 of them for one member or check.",
-    flags: &[FORMAT],
+        failures or checks, and at most 50 of them for one member, service or check.",
+    flags: &[
+        FORMAT,
+        Flag::text("service", "NAME").help("List only the changes of the service with this name or ID."),
+    ],
     has_trailing_flags: true,
     document: r#"{
   "entries": [{
@@ -30,14 +33,17 @@ pub(crate) const COMMAND: Command = Command {
   }
 }"#,
     output: "`change` is `joined`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, `removed`, \
-        `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. A change of a check has `check`, and a \
-        stall has `seconds`. `reason` is for people, and its words may change.\n\
+        `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. A change of a service is \
+        `service-registered`, `service-deregistered`, `service-failing`, `service-passing`, `service-drained` or \
+        `service-undrained`, and has `service` and `service_id`. A change of a check has `check`, and a stall has \
+        `seconds`. `reason` is for people, and its words may change. For a failing check, it is the error.\n\
         `dropped` counts the entries of all members that newer ones have replaced. `current` is present if NODE is in \
         the member list.",
     failure: "NODE is unknown, the agent keeps no history, or it was not reached.",
     examples: &[
         ("serf history", "List the changes of all members."),
         ("serf history web-2", "Find out since when and why a member is out of service."),
+        ("serf history -service=web", "Find out when the instances of a service have failed, and why."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
@@ -55,9 +61,15 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let Ok(response) = timeout(TIMEOUT, agent.history(node.cloned())).await else {
         return Err(format!("Error retrieving the history: no response within {TIMEOUT:?}").into());
     };
-    let history = response.map_err(failed("Error retrieving the history"))?.ok_or(NO_HISTORY)?;
+    let mut history = response.map_err(failed("Error retrieving the history"))?.ok_or(NO_HISTORY)?;
 
-    out.report(text(&history, node.is_some(), out), &HistoryDocument::of(&history));
+    if let Some(service) = flags.given_text("service") {
+        select_service(&mut history, &service);
+    }
+    let text = text(&history, node.is_some(), out);
+    if out.is_json || !text.is_empty() {
+        out.report(text, &HistoryDocument::of(&history));
+    }
     if history.dropped > 0 {
         note(&format!(
             "older entries are missing. The agent has dropped {} of all members.",
@@ -65,6 +77,21 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         ));
     }
     Ok(())
+}
+
+/// Keeps the entries of the service with this name or ID. A note explains an empty result.
+fn select_service(history: &mut HistoryResponse, service: &str) {
+    let names = history.entries.iter().filter_map(|entry| entry.service.as_ref());
+    let names: BTreeSet<String> = names.map(Text::to_string).collect();
+
+    let has_name = |name: &Text| name.as_bytes().eq_ignore_ascii_case(service.as_bytes());
+    history.entries.retain(|entry| entry.service.iter().chain(&entry.service_id).any(has_name));
+
+    if history.entries.is_empty() {
+        let meant = nearest(service, names.iter().map(String::as_str));
+        let hint = meant.map(|meant| format!(" Did you mean '{meant}'?")).unwrap_or_default();
+        note(&escape_control(format!("the history has no change of the service '{service}'.{hint}")));
+    }
 }
 
 /// The table of the entries. For one member, a line with its current state follows.
@@ -85,19 +112,17 @@ fn text(history: &HistoryResponse, is_of_one_member: bool, out: &Output) -> Vec<
 
 fn row(entry: &HistoryEntry) -> Vec<Cell> {
     let style = match entry.change.as_bytes() {
-        b"failed" | b"check-failing" => Style::Red,
-        b"unreachable" | b"flapping" | b"drained" | b"stalled" => Style::Yellow,
+        b"failed" | b"check-failing" | b"service-failing" => Style::Red,
+        b"unreachable" | b"flapping" | b"drained" | b"stalled" | b"service-drained" => Style::Yellow,
         b"joined" | b"reachable" | b"check-passing" | b"undrained" => Style::Green,
+        b"service-registered" | b"service-passing" | b"service-undrained" => Style::Green,
         _ => Style::Plain,
     };
-    let details = match &entry.check {
-        Some(check) if entry.reason.is_empty() => check.to_string(),
-        Some(check) => format!("{check}: {}", entry.reason),
-        None => entry.reason.to_string(),
-    };
+    let details = entry.service_id.iter().chain(&entry.check).chain([&entry.reason]);
+    let details: Vec<_> = details.filter(|text| !text.is_empty()).map(Text::to_string).collect();
 
     let change = Cell(entry.change.as_bytes().to_vec(), style);
-    vec![log_time(&entry.time).into(), (&entry.node).into(), change, details.into()]
+    vec![log_time(&entry.time).into(), (&entry.node).into(), change, details.join(": ").into()]
 }
 
 fn state_text(state: &MemberState) -> String {

@@ -76,7 +76,7 @@ fn failure_leave_and_removal_are_listed_with_their_reasons() {
 }
 
 #[test]
-fn check_and_drain_are_listed_by_all_members_and_the_error_only_over_rpc() {
+fn check_and_drain_are_listed_by_all_members_and_the_output_only_over_rpc() {
     let check = json!({"name": "web", "run": "! cat broken", "every": "100ms", "falls": 1});
     let config = json!({"checks": [check]}).to_string();
     let (a, http) = served("a", "-http-addr=:0", &["-config-file=config.json"], &[("config.json", &config)]);
@@ -87,8 +87,10 @@ fn check_and_drain_are_listed_by_all_members_and_the_error_only_over_rpc() {
     a.write("broken", "secret");
     let own = wait_change(&a, "a", "check-failing");
     assert_eq!([&own["check"], &own["reason"]], ["web", "exit status 1: secret"]);
-    let seen = wait_change(&b, "a", "check-failing");
-    assert_eq!([&seen["check"], &seen["reason"]], ["web", ""]);
+    let seen = until("the error has arrived", || {
+        Some(wait_change(&b, "a", "check-failing")).filter(|entry| entry["reason"] != "")
+    });
+    assert_eq!([&seen["check"], &seen["reason"]], ["web", "exit status 1"]);
 
     assert!(a.cli("drain", &["on"]).status.success());
     wait_change(&b, "a", "drained");
@@ -100,6 +102,44 @@ fn check_and_drain_are_listed_by_all_members_and_the_error_only_over_rpc() {
     assert!(!reply.body.contains(r#""node":"b""#));
     assert!(get(&http, "/v1/history").body.contains(r#""node":"b""#));
     assert_eq!(get(&http, "/v1/history?node=c").status, 404);
+}
+
+#[test]
+fn changes_of_a_service_are_listed_by_all_members_and_its_failure_by_none() {
+    let (a, http) = served("a", "-http-addr=:0", &[], &[]);
+    let mut b = Agent::started(Program::Ours, "b", &[]);
+    b.join(&a);
+    converge(&[&a, &b]);
+
+    let register = ["register", "-name=web", "-id=web-1", "-port=80", "-ttl=1h"];
+    for (command, args, change) in [
+        ("services", &register[..], "service-registered"),
+        ("services", &["fail", "web-1", "-note=no database"], "service-failing"),
+        ("services", &["pass", "web-1"], "service-passing"),
+        ("drain", &["-service=web-1", "on"], "service-drained"),
+        ("drain", &["-service=web-1", "off"], "service-undrained"),
+        ("services", &["deregister", "web-1"], "service-deregistered"),
+        ("services", &register, "service-registered"),
+    ] {
+        assert!(b.cli(command, args).status.success(), "{args:?}");
+        for agent in [&a, &b] {
+            let entry = wait_change(agent, "b", change);
+            assert_eq!([&entry["service"], &entry["service_id"]], ["web", "web-1"]);
+        }
+    }
+
+    let text = run(&a, "history", &["-service=WEB"]);
+    assert!(text.contains("  b  service-failing       web-1: ttl: no database\n"), "{text}");
+    assert_eq!(text.lines().count(), 7 + 1, "{text}");
+    assert_eq!(run(&a, "history", &["-service=api"]), "(0)");
+    assert!(get(&http, "/v1/history").body.contains(r#""reason":"no database""#));
+
+    b.kill_after_probe_by(&a);
+    wait_change(&a, "b", "failed");
+    // The same task lists this registration, and so has seen the failure.
+    assert!(a.cli("services", &register).status.success());
+    wait_change(&a, "a", "service-registered");
+    assert_eq!(entries(&a, "b").last().expect("an entry")["change"], "failed");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The latest changes of members, checks and drains.
+//! The latest changes of members, services, checks and drains.
 
 use axum::{Json, http::StatusCode};
 use axum_extra::extract::Query;
@@ -8,8 +8,10 @@ use utoipa::IntoParams;
 
 use super::Context;
 use super::error::ApiResult;
+use super::services::errors_for;
 use crate::history::CheckErrors;
 use crate::history::document::HistoryDocument;
+use crate::model::service::selection::Errors;
 
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -19,16 +21,20 @@ pub(super) struct HistoryFilter {
     node: Option<String>,
 }
 
-/// List the latest changes of members, checks and drains
+/// List the latest changes of members, services, checks and drains
 ///
-/// Returns the same document as `serf history -format=json`, except that it has no errors of checks.
+/// Returns the same document as `serf history -format=json`, except that the errors of checks lack the output of
+/// commands. A listener that has neither a token nor a loopback address returns no errors.
 #[utoipa::path(get, path = "/v1/history", params(HistoryFilter),
     responses((status = 200, description = "The changes, the oldest first.", body = HistoryDocument)))]
 pub(super) async fn history(cx: Context, Query(filter): Query<HistoryFilter>) -> ApiResult {
     let node = filter.node.filter(|node| !node.is_empty()).map(Name::from);
 
-    // Without a token, every client can read this.
-    let response = || match cx.core().history(node, CheckErrors::Omitted) {
+    let errors = match errors_for(&cx) {
+        Errors::Included => CheckErrors::Announced,
+        Errors::Omitted => CheckErrors::Omitted,
+    };
+    let response = || match cx.core().history(node, errors) {
         Ok(history) => Ok(Json(HistoryDocument::of(&history))),
         Err(error) => Err((StatusCode::NOT_FOUND, error.to_string())),
     };

@@ -162,7 +162,7 @@ pub(super) async fn catalog_with_services(client: &Client) -> ApiResult<Arc<Cata
 }
 
 /// Every host can read from a listener that has neither a token nor a loopback address.
-fn errors_for(client: &Client) -> Errors {
+pub(super) fn errors_for(client: &Client) -> Errors {
     match client.api.auth {
         Auth::Token(_) | Auth::Local => Errors::Included,
         Auth::ReadOnly => Errors::Omitted,

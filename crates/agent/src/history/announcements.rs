@@ -1,0 +1,145 @@
+//! How the changes of what members announce become entries: their services, and the checks and drains of those.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compact_str::CompactString;
+use serfdom::{MemberState, Name};
+
+use super::entry::{Change, Entry, Topic, shortened, shortened_error};
+use crate::model::service::announcement::Announcement;
+use crate::model::service::{CheckResult, Service};
+
+/// The last state of a member that has announced something.
+#[derive(Clone, Default)]
+pub(super) struct Announced {
+    /// It shares its bytes with the node. A decoded copy would take several times their memory.
+    state: MemberState,
+    /// The checks whose latest entry is a failure. `state` lacks that while a check waits for its first result.
+    failing: BTreeSet<CheckKey>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct CheckKey {
+    service_id: CompactString,
+    name: CompactString,
+}
+
+/// The result of [`compare`].
+pub(super) struct Comparison {
+    pub(super) entries: Vec<Entry>,
+    pub(super) announcement: Announcement,
+    /// The argument for the next comparison.
+    pub(super) announced: Announced,
+}
+
+impl Announced {
+    pub(super) fn decode(&self) -> Announcement {
+        Announcement::decode(&self.state).0
+    }
+}
+
+/// Compares the state of a member with its previous one.
+pub(super) fn compare(node: &Name, previous: Option<&Announced>, state: MemberState) -> Comparison {
+    // A join lists all services of a cluster. They have a limit of their own, and so replace no later change.
+    let topic = if previous.is_some() { Topic::Service } else { Topic::FirstServices };
+    let nothing = Announced::default();
+    let previous = previous.unwrap_or(&nothing);
+
+    let before = previous.decode();
+    let (after, _problems) = Announcement::decode(&state);
+    let mut removed: BTreeMap<_, _> = before.services.iter().map(|service| (&service.id, service)).collect();
+
+    let mut entries = Vec::new();
+    let mut failing = BTreeSet::new();
+    for service in &after.services {
+        let old = removed.remove(&service.id);
+        if old.is_none_or(|old| is_moved(old, service)) {
+            entries.push(registration(node, service, topic));
+        }
+
+        entries.extend(check_entries(node, service, &previous.failing, &mut failing));
+        entries.extend(drain_entry(node, old, service));
+    }
+    for service in removed.into_values() {
+        entries.push(Entry::of_service(node, service, Change::ServiceDeregistered, Topic::Service));
+    }
+
+    Comparison { entries, announcement: after, announced: Announced { state, failing } }
+}
+
+/// Whether clients find the service under another name or at another endpoint.
+fn is_moved(old: &Service, new: &Service) -> bool {
+    old.name != new.name || old.port != new.port || old.address_text() != new.address_text()
+}
+
+fn registration(node: &Name, service: &Service, topic: Topic) -> Entry {
+    let address = service.address_text();
+    let reason = match service.port() {
+        Some(port) if address.is_empty() => format!("port {port}"),
+        Some(port) => format!("port {port} of {address}"),
+        None => address,
+    };
+    Entry { reason: reason.into(), ..Entry::of_service(node, service, Change::ServiceRegistered, topic) }
+}
+
+/// Adds the failing checks of a service to `failing`. A failing check that is removed counts as passing.
+fn check_entries(
+    node: &Name,
+    service: &Service,
+    failed_before: &BTreeSet<CheckKey>,
+    failing: &mut BTreeSet<CheckKey>,
+) -> Vec<Entry> {
+    let key = |name: &str| CheckKey { service_id: service.id.clone(), name: name.into() };
+    let entry = |name: &str, change| {
+        let mut entry = Entry::of_service(node, service, change, Topic::ServiceCheck);
+        entry.subject.check = Some(shortened(&name.into()));
+        entry
+    };
+
+    let mut entries = Vec::new();
+    for check in service.checks.iter().filter(|check| check.is_failing) {
+        let key = key(&check.name);
+        if failed_before.contains(&key) {
+            failing.insert(key);
+        } else if !check.is_pending() {
+            failing.insert(key);
+            entries.push(Entry { error: error_of(check), ..entry(&check.name, Change::ServiceFailing) });
+        }
+    }
+
+    let of_service = failed_before.range(key("")..).take_while(|key| key.service_id == service.id);
+    for key in of_service.filter(|key| !failing.contains(key)) {
+        entries.push(entry(&key.name, Change::ServicePassing));
+    }
+    entries
+}
+
+fn drain_entry(node: &Name, old: Option<&Service>, service: &Service) -> Option<Entry> {
+    let change = match (old.is_some_and(|old| old.is_drained), service.is_drained) {
+        (false, true) => Change::ServiceDrained,
+        (true, false) => Change::ServiceUndrained,
+        _ => return None,
+    };
+
+    let reason = shortened_error(&service.details().drain_reason).into();
+    Some(Entry { reason, ..Entry::of_service(node, service, change, Topic::ServiceDrain) })
+}
+
+fn error_of(check: &CheckResult) -> Option<String> {
+    (!check.error.is_empty()).then(|| shortened_error(&check.error))
+}
+
+/// Adds what a member announces to the entry for a change of its tags: the error of a check, or the reason of a drain.
+pub(super) fn complete(entry: &mut Entry, announcement: &Announcement) {
+    match (entry.change, &entry.subject.check) {
+        (Change::CheckFailing, Some(name)) if entry.error.is_none() => {
+            let has_name = |check: &&CheckResult| check.name.as_bytes() == name.as_bytes();
+            let check = announcement.node_checks.iter().find(has_name);
+            entry.error = check.filter(|check| check.is_failing && !check.is_pending()).and_then(error_of);
+        }
+        (Change::Drained, _) if entry.reason.is_empty() => {
+            entry.reason = shortened_error(&announcement.drain_reason).into();
+        }
+        _ => {}
+    }
+}
