@@ -114,7 +114,7 @@ pub use driver::diagnostics::DriverStats;
 pub use driver::requests::Closed;
 pub use identity::{ConversionError, Identity, NodeAddress};
 #[doc(hidden)]
-pub use node::auto_join::{progress::JoinProgress, retry::RetryJoin};
+pub use node::auto_join::{progress::JoinProgress, retry::RetryJoin, sources::SeedSource};
 pub use node::error::{Error, MembershipError, StartError};
 pub use node::join::{JoinFailure, JoinFailures, Joined};
 pub use node::membership::Membership;

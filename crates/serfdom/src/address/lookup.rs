@@ -17,11 +17,18 @@ pub fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         return found;
     }
 
-    let read = |path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
-    let (resolv_conf, host_name) = (read("/etc/resolv.conf"), read("/proc/sys/kernel/hostname"));
-    let variable = env::var("LOCALDOMAIN").ok();
-    let domains = variable.as_deref().unwrap_or_else(|| search_domains(&resolv_conf, &host_name));
-    search(host, domains, ask).map_or(found, Ok)
+    let domains = system_search_domains(&read("/etc/resolv.conf"));
+    search(host, &domains, ask).map_or(found, Ok)
+}
+
+/// The search domains of this machine, separated by spaces. The argument is the content of `/etc/resolv.conf`.
+pub fn system_search_domains(resolv_conf: &str) -> String {
+    let configured = |_| search_domains(resolv_conf, &read("/proc/sys/kernel/hostname")).to_owned();
+    env::var("LOCALDOMAIN").unwrap_or_else(configured)
+}
+
+fn read(path: &str) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
 /// The search domains, separated by spaces: those of the last line that has some, or the domain of the host name.

@@ -1,12 +1,15 @@
 //! The parser for all addresses in settings, variables and flags, and the lookup of their hosts.
 
 mod lookup;
+mod source;
 
 use std::net::{IpAddr, Ipv6Addr};
 
 use serfdom_proto::wire::host::{self, InvalidIpv4};
 
-pub use self::lookup::lookup;
+pub use self::lookup::{lookup, system_search_domains};
+pub use self::source::{COMMAND_PREFIX, SourceEntry};
+use self::source::{split_at_command, without_host_prefix};
 use crate::text::{clean, is_blank, trim, variable};
 
 /// The parts of `HOST`, `HOST:PORT`, `[HOST]`, `[HOST]:PORT`, or an IPv6 address without brackets.
@@ -129,8 +132,23 @@ fn is_placeholder(text: &str) -> bool {
     text.contains(['$', '{', '}'])
 }
 
-/// The addresses in an item of a join list. Commas, semicolons or spaces separate them. The result is never empty.
+/// The items of a join list in a variable. Spaces do not separate them, because the name of a node may contain some.
+pub fn variable_items(text: &str) -> Vec<&str> {
+    let (addresses, command) = split_at_command(text);
+    variable::items(addresses).chain(command).collect()
+}
+
+/// The entries in an item of a join list. Commas, semicolons or spaces separate them, but a command takes the rest of
+/// the item. The result is never empty.
 pub fn split_list(item: &str) -> Vec<&str> {
+    match split_at_command(clean(item)) {
+        ("", Some(command)) => vec![command],
+        (_, None) => split_addresses(item).into_iter().map(without_host_prefix).collect(),
+        (addresses, Some(command)) => [split_list(addresses), vec![command]].concat(),
+    }
+}
+
+fn split_addresses(item: &str) -> Vec<&str> {
     let item = clean(item);
     let words: Vec<_> = variable::words(item).collect();
     // In `web 1/10.0.0.7`, the space is part of the node's name.
@@ -177,8 +195,23 @@ mod tests {
             ("a/b c/d", &["a/b", "c/d"]),
             ("10.0.0.6,web/10.0.0.7", &["10.0.0.6", "web/10.0.0.7"]),
             ("web 1/10.0.0.7", &["web 1/10.0.0.7"]),
+            ("dns+a:1, dnssrv+b dns+c/d", &["a:1", "dnssrv+b", "dns+c/d"]),
         ] {
             assert_eq!(split_list(item), addresses, "{item}");
+        }
+    }
+
+    #[test]
+    fn command_takes_the_rest_of_an_item_or_variable() {
+        for (text, entries) in [
+            ("exec=list a,b; echo 'c' exec=d", &["exec=list a,b; echo 'c' exec=d"][..]),
+            ("a, b,exec=/bin/list x,y", &["a", "b", "exec=/bin/list x,y"]),
+            (r#""exec=list "x y"""#, &[r#"exec=list "x y""#]),
+            ("'a','exec=list x,y'", &["a", "exec=list x,y"]),
+            ("noexec=a,b", &["noexec=a", "b"]),
+        ] {
+            assert_eq!(split_list(text), entries, "{text}");
+            assert_eq!(variable_items(text), entries, "{text}");
         }
     }
 }

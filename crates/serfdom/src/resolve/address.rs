@@ -5,7 +5,7 @@ use std::str::FromStr;
 use serfdom_proto::swim::Name;
 use serfdom_proto::wire::host::{self, InvalidIpv4};
 
-use crate::address::{HostPort, SyntaxError, is_url};
+use crate::address::{HostPort, SourceEntry, SyntaxError, is_url};
 use crate::text::clean;
 
 /// The address of a node to join: `[name/]host[:port]`, such as `web-1/[fd00::1]:7946`.
@@ -52,6 +52,9 @@ pub enum AddressError {
     /// A host without brackets, or the port, contains a colon, as in `host:80:80`.
     #[error("{}", SyntaxError::Colons)]
     Colons,
+    /// The text begins with `exec=` or `dnssrv+`. Only the agent evaluates those, in its setting `retry_join`.
+    #[error("exec= and dnssrv+ work only in the agent's setting 'retry_join'")]
+    Source,
 }
 
 impl FromStr for JoinAddress {
@@ -59,6 +62,9 @@ impl FromStr for JoinAddress {
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let text = clean(text);
+        if SourceEntry::parse(text).is_some() {
+            return Err(AddressError::Source);
+        }
         if is_url(text) {
             return Err(AddressError::Url);
         }
@@ -142,6 +148,8 @@ mod tests {
             ("ho]st:80", AddressError::Bracket),
             ("tcp://host:80", AddressError::Url),
             ("host:80:80", AddressError::Colons),
+            ("exec=/bin/seeds", AddressError::Source),
+            ("dnssrv+_serf._tcp.example.com", AddressError::Source),
         ] {
             assert_eq!(text.parse::<JoinAddress>(), Err(error), "{text}");
         }

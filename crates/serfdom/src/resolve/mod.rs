@@ -98,6 +98,10 @@ pub enum ResolveError {
         /// Why the type rejects this address.
         reason: ConversionError,
     },
+    /// A command in the agent's `retry_join` has failed, or has printed no address.
+    #[doc(hidden)]
+    #[error("{0}")]
+    Command(String),
 }
 
 impl ResolveError {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::InvalidValue;
-use crate::address::split_list;
+use crate::address::{COMMAND_PREFIX, split_list, variable_items};
 use crate::config::Config;
 use crate::duration::GoDuration;
 use crate::text::variable;
@@ -16,7 +16,7 @@ pub(super) const KEYS: [&str; 5] =
 pub(super) fn parse(key: &str, text: &str) -> Value {
     let value = match key {
         "replay_on_join" => variable::boolean(text).map(Value::from),
-        "start_join" | "retry_join" if !variable::is_json(text) => Some(variable::list(key, text).into()),
+        "start_join" | "retry_join" if !variable::is_json(text) => Some(variable_items(text).into()),
         _ => serde_json::from_str(text).ok(),
     };
     value.unwrap_or_else(|| text.into())
@@ -48,7 +48,13 @@ fn addresses(value: &Value) -> Option<Vec<String>> {
     let items = value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice);
     let mut addresses = Vec::new();
     for item in items.iter().filter(|item| !item.is_null()) {
-        addresses.extend(split_list(item.as_str()?).into_iter().map(str::to_owned));
+        addresses.extend(split_list(item.as_str()?).into_iter().map(without_command));
     }
     Some(addresses)
+}
+
+/// The node runs no command, and logs the entry in its error. So the command is dropped: it may contain secrets.
+fn without_command(entry: &str) -> String {
+    let kept = if entry.starts_with(COMMAND_PREFIX) { COMMAND_PREFIX } else { entry };
+    kept.to_owned()
 }

@@ -5,6 +5,7 @@ pub(crate) mod progress;
 mod random;
 pub(crate) mod retry;
 mod seeds;
+pub(crate) mod sources;
 mod unreached;
 
 use std::sync::Arc;

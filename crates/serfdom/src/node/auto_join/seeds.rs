@@ -18,6 +18,7 @@ use serfdom_proto::swim::{Address, Name, Peer};
 use crate::node::auto_join::joiner::{JoiningNode, KnownMember};
 use crate::node::auto_join::progress::JoinProgress;
 use crate::node::auto_join::random::random;
+use crate::node::auto_join::sources::{self, Sources};
 use crate::node::error::Error;
 use crate::node::join::{JoinFailure, JoinFailures, Joined};
 use crate::resolve::ResolveError;
@@ -47,18 +48,20 @@ enum Seed {
 /// The resolved join addresses of a node.
 pub(super) struct Seeds {
     node: JoiningNode,
+    sources: Sources,
     seeds: BTreeMap<Address, Seed>,
-    /// The join addresses whose lookup has failed, each with the time until which it is repeated.
+    /// The join addresses and sources whose lookup has failed, each with the time until which it is repeated.
     unresolved: BTreeMap<String, Instant>,
     next_round: Instant,
     next_lookup: Instant,
 }
 
 impl Seeds {
-    pub(super) fn new(node: &JoiningNode) -> Self {
+    pub(super) fn new(node: &JoiningNode, sources: Sources) -> Self {
         let now = node.now();
         Self {
             node: node.clone(),
+            sources,
             seeds: BTreeMap::new(),
             unresolved: BTreeMap::new(),
             next_round: now,
@@ -104,6 +107,21 @@ impl Seeds {
         let end = self.node.deadline(time);
         while let Some(address) = self.next_answer_before(end).await {
             self.join(address).await;
+        }
+    }
+
+    /// Waits for a future, and joins each seed that answers meanwhile.
+    pub(super) async fn wait_for<T>(&mut self, future: impl Future<Output = T>) -> T {
+        let join_seeds = async {
+            loop {
+                let address = self.next_answer().await;
+                self.join(address).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            output = future => output,
+            never = join_seeds => never,
         }
     }
 
@@ -202,12 +220,29 @@ impl Seeds {
         }
         self.next_lookup = now + LOOKUP_INTERVAL;
 
-        let texts: Vec<String> = self.unresolved.keys().cloned().collect();
+        let mut texts: Vec<String> = self.unresolved.keys().cloned().collect();
+        texts.retain(|text| self.sources.iter().all(|source| source.name() != text));
         let targets = self.node.endpoint.resolve(texts).await;
         self.unresolved.retain(|text, _| !targets.has_resolved(text));
+        self.await_peers(targets.peers(), now);
 
+        for source in self.sources.clone().iter() {
+            // A slow source must not delay the pings of an address that is already found.
+            if !self.unresolved.contains_key(source.name()) || self.seeds.values().any(Seed::is_awaited) {
+                continue;
+            }
+
+            let peers = sources::resolve(&self.node, source).await.peers();
+            if !peers.is_empty() {
+                self.unresolved.remove(source.name());
+                self.await_peers(peers, now);
+            }
+        }
+    }
+
+    fn await_peers(&mut self, peers: Vec<Peer>, now: Instant) {
         let room = SEEDS_MAX.saturating_sub(self.seeds.len());
-        for peer in targets.peers().into_iter().take(room) {
+        for peer in peers.into_iter().take(room) {
             self.seeds.entry(peer.addr).or_insert(Seed::Awaited(now + PING_TIME));
         }
     }
