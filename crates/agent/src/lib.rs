@@ -18,6 +18,7 @@ mod telemetry;
 
 mod checks;
 mod history;
+mod seeds;
 pub mod templates;
 
 pub mod config;

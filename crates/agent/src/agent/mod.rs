@@ -27,6 +27,7 @@ use crate::core::Core;
 use crate::core::join::join;
 use crate::core::services::Registry;
 use crate::core::tags::TagsError;
+use crate::seeds::JoinList;
 use crate::tasks::checks::Checks;
 use crate::tasks::event_handlers::Handlers;
 use crate::tasks::join::{follow_addresses, retry_join};
@@ -112,7 +113,7 @@ struct Tasks {
     /// The task for the addresses of `start_join` that have not answered.
     unreached: JoinSet<()>,
     /// The addresses of `retry_join`, as of the last reload.
-    retry_addresses: watch::Sender<Vec<String>>,
+    retry_addresses: watch::Sender<JoinList>,
 }
 
 /// Why an agent cannot go on. The result of [`Agent::stopped`].
@@ -300,8 +301,8 @@ impl Agent {
         self.core.set_event_handlers(plan.event_handlers.clone());
         tasks.handlers.replace(plan.event_handlers);
 
-        if *tasks.retry_addresses.borrow() != plan.retry_join {
-            tasks.retry_addresses.send_replace(plan.retry_join);
+        if !tasks.retry_addresses.borrow().has_entries(&plan.retry_join) {
+            tasks.retry_addresses.send_replace(JoinList::new(&plan.retry_join));
         }
 
         let tags = self.core.reload_tags(plan.tags, all_failing(&plan.checks));

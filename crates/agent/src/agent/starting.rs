@@ -35,6 +35,7 @@ use crate::core::services::Registry;
 use crate::core::tags::{RestoreError, TagStore};
 use crate::core::{Core, Parts};
 use crate::history::History;
+use crate::seeds::JoinList;
 use crate::support::hints::advertise_warning;
 use crate::support::logging::Log;
 use crate::support::platform::open_files;
@@ -190,7 +191,7 @@ impl Starting {
         tokio::spawn(history.clone().follow_services(serf.clone()));
         warn_of_advertised_address(config, &serf);
 
-        let retry_addresses = watch::Sender::new(config.settings.retry_join.clone());
+        let retry_addresses = watch::Sender::new(JoinList::new(&config.settings.retry_join));
         let retry_join = retry_addresses.subscribe();
         let parts = Parts {
             serf: serf.clone(),

@@ -181,6 +181,37 @@ fn valid_configuration_is_shown_with_locations_and_without_secrets() {
 }
 
 #[test]
+fn seed_command_stays_whole_and_is_shown_without_its_arguments() {
+    let text = r#"{"retry_join": ["dns+a:1, dnssrv+_serf._tcp.b", "exec=TOKEN=s3cret ./list s3cret,b c"]}"#;
+    let (lines, loaded) = checked(&[("a.json", text)], Vec::new());
+
+    let entries = ["a:1", "dnssrv+_serf._tcp.b", "exec=TOKEN=s3cret ./list s3cret,b c"];
+    assert_eq!(loaded.config.settings.retry_join, entries);
+    assert_eq!(lines[0], "Configuration is valid!");
+    assert!(lines[3].contains(r#"["a:1","dnssrv+_serf._tcp.b","exec=./list ..."]"#), "{lines:?}");
+    assert!(!format!("{loaded} {loaded:?}").contains("s3cret"));
+}
+
+#[test]
+fn mistakes_in_seed_sources_are_reported() {
+    for (text, message) in [
+        (
+            r#"{"start_join": ["exec=list s3cret"]}"#,
+            "'start_join[0]': exec= and dnssrv+ work only in 'retry_join'",
+        ),
+        (r#"{"start_join": ["dnssrv+a"]}"#, "use 'retry_join' or -retry-join"),
+        (r#"{"retry_join": ["a", "exec= "]}"#, "'retry_join[1]': the command is missing"),
+        (r#"{"retry_join": ["dnssrv+"]}"#, "is not a domain name"),
+        (r#"{"retry_join": ["dnssrv+a..b"]}"#, "is not a domain name"),
+        (r#"{"retry_join": ["dnssrv+a:7946"]}"#, "the records have the ports"),
+        (r#"{"retry_join": ["provider=aws tag_key=a"]}"#, "exec=discover -q addrs provider="),
+    ] {
+        let line = first_line(text);
+        assert!(line.contains(message) && !line.contains("s3cret"), "{text}: {line}");
+    }
+}
+
+#[test]
 fn each_error_is_reported_with_location_and_remedy() {
     for (text, line) in [
         (

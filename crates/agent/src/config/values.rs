@@ -11,6 +11,7 @@ use super::diagnostic::{Diagnostic, Kind, Location};
 use super::keys;
 use super::row::Secrecy;
 use crate::checks::without_password;
+use crate::seeds::shown;
 
 /// The value of a setting.
 #[derive(Clone, Default)]
@@ -161,6 +162,11 @@ fn without_passwords(mut list: Value) -> Value {
     list
 }
 
+/// Hides the arguments of the commands in a join list.
+fn without_arguments(list: &Value) -> Value {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str).map(shown).collect()
+}
+
 /// One line for each setting, as in a file, without secrets.
 impl fmt::Display for Values {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -168,6 +174,9 @@ impl fmt::Display for Values {
             let value = match keys::row(key).map_or(Secrecy::Public, |row| row.secrecy) {
                 Secrecy::Key | Secrecy::Token => "(not shown)".into(),
                 Secrecy::UrlPasswords => without_passwords(value.clone()).to_string(),
+                Secrecy::Public if keys::row(key).is_some_and(|row| row.has_addresses) => {
+                    without_arguments(value).to_string()
+                }
                 Secrecy::Public => value.to_string(),
             };
             let mut locations: Vec<_> = locations.iter().map(ToString::to_string).collect();

@@ -1,5 +1,7 @@
 //! One join, with its log lines and hints. Clients and the tasks that join by themselves share it.
 
+use serfdom::address::SourceEntry;
+use serfdom::text::clean;
 use serfdom::{Error, ExchangeError, JoinFailure, JoinFailures, Joined, Serf};
 
 use crate::support::text::printable;
@@ -15,6 +17,10 @@ const RPC_PORT: u16 = 7373;
 pub(crate) enum JoinError {
     #[error("too many addresses for one join: {0}; the limit is {ADDRESSES_MAX}")]
     TooManyAddresses(usize),
+    #[error(
+        "a client cannot join exec= or dnssrv+; name an address, or add the entry to 'retry_join' and reload"
+    )]
+    Source,
     #[error(transparent)]
     Node(#[from] Error),
 }
@@ -27,6 +33,11 @@ pub(super) async fn join_for_client(
     if addresses.len() > ADDRESSES_MAX {
         return Err(JoinError::TooManyAddresses(addresses.len()));
     }
+    // The node would reject them too, but only after a log line with the whole command.
+    if addresses.iter().any(|address| SourceEntry::parse(clean(address)).is_some()) {
+        return Err(JoinError::Source);
+    }
+
     let joined = join(serf, addresses, replay).await?;
     Ok(joined.contacted.len())
 }

@@ -38,6 +38,7 @@ use crate::doctor::{self, Doctor};
 use crate::history::{CheckErrors, History, UnknownMember};
 use crate::model::handlers::EventHandlers;
 use crate::model::health::DRAINED_TAG;
+use crate::seeds::JoinList;
 use crate::support::logging::{Log, Watch};
 use crate::support::text::{logged_name, logged_payload};
 use crate::telemetry::Telemetry;
@@ -72,7 +73,7 @@ pub(crate) struct Parts {
     pub(crate) tags: Arc<TagStore>,
     pub(crate) services: Registry,
     /// The addresses of `retry_join`, as of the last reload.
-    pub(crate) retry_join: watch::Receiver<Vec<String>>,
+    pub(crate) retry_join: watch::Receiver<JoinList>,
 }
 
 /// A client cannot watch the log.

@@ -34,6 +34,12 @@ macro_rules! faults {
 faults! {
     InvalidAddress { error: String }: "invalid-address", "The address cannot be used: {error}.",
         "Write HOST or HOST:PORT, and check DNS.";
+    NoSrvRecords { error: String }: "seed-source", "It gives no address: {error}.",
+        "Check the name and its SRV records, and the servers and search domains in /etc/resolv.conf.";
+    CommandFailed { error: String, ago: u64 }: "seed-source", "Its last run, {ago}s ago, gave no address: {error}.",
+        "Run the command as the agent's user. It must print addresses, and exit with 0.";
+    CommandNotRun: "seed-source", "`serf doctor` runs no command, and has no result of the agent for this one.",
+        "Run the command yourself, and pass one of its addresses to `serf doctor`.";
     Refused: "unreachable", "Its machine refuses connections to this port.",
         "Start its agent and check the port. Remove a member that is gone with `serf force-leave`.";
     Unreachable: "unreachable", "It answers neither UDP nor TCP.",

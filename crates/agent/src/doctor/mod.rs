@@ -3,6 +3,7 @@
 
 mod fault;
 mod probe;
+mod sources;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -23,6 +24,7 @@ use self::probe::Prober;
 use self::probe::TcpFailure::{self, Closed, Connect, Silent, Unreadable};
 use crate::config::address::resolve;
 use crate::config::{Config, HostNames};
+use crate::seeds::JoinList;
 use crate::support::text::logged_name;
 use crate::telemetry::Telemetry;
 use crate::telemetry::incidents::Incident;
@@ -57,7 +59,7 @@ pub(crate) struct Doctor {
     is_running: bool,
     start_join: Vec<String>,
     /// A reload changes these.
-    retry_join: watch::Receiver<Vec<String>>,
+    retry_join: watch::Receiver<JoinList>,
     /// The other live members by name.
     members: BTreeMap<Vec<u8>, Node>,
     failed: Vec<Node>,
@@ -68,7 +70,7 @@ pub(crate) struct Doctor {
 /// Examines one address. If it is empty, examines the members of the node that runs with this configuration, or
 /// else its join addresses.
 pub async fn examine_without_agent(config: &Config, address: &str) -> DoctorResponse {
-    let mut doctor = Doctor::new(config, watch::channel(config.settings.retry_join.clone()).1);
+    let mut doctor = Doctor::new(config, watch::channel(JoinList::new(&config.settings.retry_join)).1);
     let mut own = config.node.bind;
     if own.ip().is_unspecified() {
         own.set_ip(Ipv4Addr::LOCALHOST.into());
@@ -132,7 +134,7 @@ fn sample<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> impl Iterator<Item =
 }
 
 impl Doctor {
-    pub(crate) fn new(config: &Config, retry_join: watch::Receiver<Vec<String>>) -> Self {
+    pub(crate) fn new(config: &Config, retry_join: watch::Receiver<JoinList>) -> Self {
         let serfdom::Config { bind, advertise, advertise_port, .. } = config.node;
         let (ip, port) = (bind.ip(), bind.port());
         let address = (advertise.unwrap_or(ip), advertise_port.unwrap_or(port)).into();
@@ -153,14 +155,22 @@ impl Doctor {
     }
 
     async fn examine(&self, address: &str) -> DoctorResponse {
-        let (mut peers, mut findings, mut skipped) = (Vec::new(), Vec::new(), 0);
-        let mut addresses = vec![address.to_owned()];
+        let (mut peers, mut skipped) = (Vec::new(), 0);
+        let list = if address.is_empty() {
+            self.retry_join.borrow().clone()
+        } else {
+            JoinList::new(&[address.into()])
+        };
+        let is_needed = !address.is_empty() || self.members.is_empty();
+        let (mut addresses, mut findings) = sources::addresses(&list, is_needed).await;
         if address.is_empty() {
-            let joins = [&self.start_join[..], &self.retry_join.borrow()].concat();
+            let joins = [&self.start_join[..], &addresses].concat();
             addresses = if self.members.is_empty() { joins } else { Vec::new() };
             peers.extend(sample(self.members.values()).chain(sample(&self.failed)).cloned());
             let counts = [self.members.len(), self.failed.len(), addresses.len()];
             skipped = counts.iter().map(|count| count.saturating_sub(PEERS_MAX) as u64).sum();
+        } else {
+            skipped += addresses.len().saturating_sub(PEERS_MAX) as u64;
         }
         // All nodes may have the same join addresses, their own among them.
         let is_own_join = |to| address.is_empty() && (self.is_advertised(to) || self.is_bound(to));

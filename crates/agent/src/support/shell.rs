@@ -1,4 +1,4 @@
-//! Runs commands of the operator with the shell: event handlers, checks, and the commands of templates.
+//! Runs commands of the operator with the shell: event handlers, checks, and the commands of templates and seeds.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -64,6 +64,56 @@ pub(crate) async fn run_program(args: &[String], limit: Duration) -> Result<(), 
     run_command(command, &printable(name), limit).await
 }
 
+/// Runs a script, and returns its standard output of at most `size_max` bytes. At a limit, or if the future is dropped,
+/// all its processes are killed. The error is one line for the operator, with the end of the standard error.
+pub(crate) async fn output(script: &str, limit: Duration, size_max: usize) -> Result<Vec<u8>, String> {
+    let setup = |command: &mut Command| {
+        ProcessTree::prepare(command.stdin(Stdio::null()).stdout(Stdio::piped()));
+    };
+    let (name, spawned) = match spawn(script, setup) {
+        // The container image has no shell.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let mut words = script.split_whitespace();
+            let mut command = direct(words.next().unwrap_or_default());
+            command.args(words);
+            (format!("{} without {SHELL}", program(script)), spawn_command(command, setup))
+        }
+        spawned => (SHELL.to_owned(), spawned),
+    };
+    let (mut leader, mut errors, _reservation) =
+        spawned.map_err(|error| format!("cannot start {name}: {}", os_error(&error)))?;
+    let stdout = leader.stdout.take();
+    let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
+
+    // The exit status is read last. Until then, the tree includes a background process that keeps the output open.
+    let finish = async {
+        let mut bytes = Vec::new();
+        if let Some(stdout) = stdout {
+            stdout
+                .take(size_max as u64 + 1)
+                .read_to_end(&mut bytes)
+                .await
+                .map_err(|error| os_error(&error))?;
+        }
+        if bytes.len() > size_max {
+            return Err(format!("killed after more than {size_max} bytes of output"));
+        }
+        let status = group.leader.wait().await.map_err(|error| os_error(&error))?;
+        if status.success() { Ok(bytes) } else { Err(exit_description(status)) }
+    };
+    let result = tokio::select! {
+        result = finish => result,
+        () = sleep(limit) => Err(format!("timed out after {limit:?}")),
+        never = errors.read(REPORTED_MAX).then(|()| pending()) => never,
+    };
+    drop(group);
+
+    match result {
+        Ok(bytes) => Ok(bytes),
+        Err(description) => Err(with_end_of_output(description, errors).await),
+    }
+}
+
 /// How a command has failed.
 pub(crate) struct Failure {
     /// The exit status, if it has one.
@@ -92,18 +142,18 @@ async fn run_command(command: Command, name: &str, limit: Duration) -> Result<()
         return Ok(());
     }
 
+    let text = with_end_of_output(exit_description(status), output).await;
+    Err(Failure { code: status.code(), text })
+}
+
+/// Appends the end of a script's output to the description of its failure, on one line.
+async fn with_end_of_output(description: String, mut output: Output) -> String {
     // A background process may keep the output open.
     let _ = timeout(Duration::from_millis(100), output.read(REPORTED_MAX)).await;
     let text = String::from_utf8_lossy(output.tail.make_contiguous());
     let words: Vec<&str> = text.split_whitespace().collect();
 
-    let description = exit_description(status);
-    let text = if words.is_empty() {
-        description
-    } else {
-        format!("{description}: {}", printable(&words.join(" ")))
-    };
-    Err(Failure { code: status.code(), text })
+    if words.is_empty() { description } else { format!("{description}: {}", printable(&words.join(" "))) }
 }
 
 /// The processes of a script. Dropping this kills them, unless the leader's exit status has been read.

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use crate::config::Config;
 use crate::config::duration::GoDuration;
 use crate::core::join::{log_attempt, log_contacted, log_error, on_one_line, with_hints};
+use crate::seeds::JoinList;
 use crate::support::text::{logged_name, printable};
 
 /// The background joins of an agent with this configuration.
@@ -24,11 +25,12 @@ pub(crate) fn retry_join(serf: &Serf, config: &Config) -> RetryJoin {
 
 /// Joins the members of `retry_join`. Returns when the first join is given up; the agent must end then. A new address
 /// list takes effect at once.
-pub(crate) async fn follow_addresses(mut retry: RetryJoin, mut lists: watch::Receiver<Vec<String>>) {
+pub(crate) async fn follow_addresses(mut retry: RetryJoin, mut lists: watch::Receiver<JoinList>) {
     loop {
-        let addresses = lists.borrow_and_update().clone();
+        let list = lists.borrow_and_update().clone();
+        retry.set_sources(list.sources().iter().map(|source| source.clone() as _).collect());
         tokio::select! {
-            () = retry.keep_joined(&addresses), if !addresses.is_empty() => return,
+            () = retry.keep_joined(list.addresses()), if !list.is_empty() => return,
             Ok(()) = lists.changed() => {}
             else => pending().await,
         }

@@ -65,7 +65,8 @@ pub(crate) const COMMAND: Command = Command {
             .help("Join this member at startup. The agent exits if no given address answers."),
         Flag::switch("replay").sets("replay_on_join").help("Also deliver user events that were sent before the join."),
         Flag::list("retry-join", "ADDRESS").sets("retry_join")
-            .help("Join this member in the background, and again after all other members have failed."),
+            .help("Join this member in the background, and again after all other members have failed. \
+                dnssrv+NAME joins the targets of SRV records, and exec=COMMAND the addresses that a command prints."),
         Flag::text("retry-interval", "DURATION").sets("retry_interval")
             .help("Wait this long between attempts of -retry-join, at least 1s."),
         Flag::integer("retry-max").sets("retry_max_attempts")

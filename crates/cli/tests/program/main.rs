@@ -29,6 +29,7 @@ mod output_formats;
 mod process;
 mod restarts;
 mod rpc_client;
+mod seed_commands;
 mod service_discovery;
 mod service_files;
 mod service_registry;

@@ -4,6 +4,7 @@
 
 mod files;
 mod ignored_variables;
+mod joins;
 mod listeners;
 mod logging;
 mod network;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serfdom::duration::GoDuration;
 
+use super::joins;
 use crate::config::address::{self, HostNames};
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, Location};
@@ -42,22 +43,13 @@ pub(super) fn warn_of_doubtful_values(collector: &mut Collector, settings: &Sett
         collector.warn("rpc_auth", text);
     }
 
-    warn_of_join_addresses(collector, "start_join", &settings.start_join);
-    warn_of_join_addresses(collector, "retry_join", &settings.retry_join);
+    joins::validate(collector, settings);
 
     warn_of_metrics_address(collector, "statsd_addr", &settings.statsd_addr);
     warn_of_metrics_address(collector, "statsite_addr", &settings.statsite_addr);
 
     if settings.keyring_create && (settings.keyring_file.is_empty() || settings.encrypt_key.is_empty()) {
         collector.warn("keyring_create", "has no effect without 'keyring_file' and 'encrypt_key'");
-    }
-}
-
-fn warn_of_join_addresses(collector: &mut Collector, key: &str, addresses: &[String]) {
-    for (index, written) in addresses.iter().enumerate() {
-        if let Some(text) = address::join_warning(written) {
-            collector.warn(&format!("{key}[{index}]"), text);
-        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use serfdom::address::variable_items;
 use serfdom::text::json::describe;
 use serfdom::text::{self, variable};
 
@@ -146,8 +147,7 @@ fn decode(key: &str, written: &str) -> Result<Value, String> {
         return Ok(json!(BTreeMap::from_iter(tags)));
     }
     if row.is_some_and(|row| row.has_addresses) {
-        // An address may have the name of a node, which may contain spaces.
-        return Ok(variable::items(text).collect());
+        return Ok(variable_items(text).into());
     }
     if keys::accepts(key, &json!([])) {
         return Ok(variable::list(key, text).into());
@@ -208,6 +208,7 @@ mod tests {
             ("leave_on_terminate", "true", json!(true)),
             ("retry_max_attempts", "3", json!(3)),
             ("retry_join", "[::1]:7946, b", json!(["[::1]:7946", "b"])),
+            ("retry_join", "a,exec=list x,y 'z'", json!(["a", "exec=list x,y 'z'"])),
             ("retry_join", r#"["a,b"]"#, json!(["a,b"])),
             ("tags", "role=web,dc=a=b", json!({"role": "web", "dc": "a=b"})),
             ("tags", r#"{"ports": "1,2"}"#, json!({"ports": "1,2"})),

@@ -1,0 +1,44 @@
+//! The entries of `start_join` and `retry_join`. No command runs here, and no name is looked up.
+
+use serfdom::address::SourceEntry;
+
+use crate::config::address::join_warning;
+use crate::config::collector::Collector;
+use crate::config::settings::Settings;
+use crate::seeds::is_host_name;
+
+pub(super) fn validate(collector: &mut Collector, settings: &Settings) {
+    for (index, entry) in settings.start_join.iter().enumerate() {
+        let key = format!("start_join[{index}]");
+        if SourceEntry::parse(entry).is_some() {
+            let remedy = "use 'retry_join' or -retry-join";
+            collector.reject(&key, "exec= and dnssrv+ work only in 'retry_join'", remedy);
+        } else {
+            warn_of_address(collector, &key, entry);
+        }
+    }
+
+    for (index, entry) in settings.retry_join.iter().enumerate() {
+        let key = format!("retry_join[{index}]");
+        match SourceEntry::parse(entry) {
+            None => warn_of_address(collector, &key, entry),
+            Some(SourceEntry::Command("")) => {
+                collector.reject(&key, "the command is missing", "write exec=COMMAND");
+            }
+            Some(SourceEntry::Srv(name)) if !is_host_name(name) => {
+                let remedy = "write a name such as dnssrv+_serf._tcp.example.com; the records have the ports";
+                collector.reject(&key, format!("{name:?} is not a domain name"), remedy);
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+fn warn_of_address(collector: &mut Collector, key: &str, address: &str) {
+    if address.starts_with("provider=") {
+        let remedy = "write exec=discover -q addrs provider=... in 'retry_join'";
+        collector.warn(key, format!("the agent has no cloud providers, so this join will fail; {remedy}"));
+    } else if let Some(text) = join_warning(address) {
+        collector.warn(key, text);
+    }
+}

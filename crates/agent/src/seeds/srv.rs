@@ -1,0 +1,159 @@
+//! `dnssrv+NAME`: the targets of SRV records. The C library looks up only addresses, so this module asks the servers.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use domain::base::iana::Rcode;
+use domain::base::{Message, MessageBuilder, Name, ParsedName, Rtype};
+use domain::rdata::Srv;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::is_host_name;
+use super::resolv_conf::ResolvConf;
+use crate::support::text::os_error;
+
+/// Size of the buffer for a datagram. Without EDNS, a server should send at most 512 bytes.
+const DATAGRAM_MAX: usize = 4096;
+
+type Packet = Message<Vec<u8>>;
+
+/// Why no server has given the records of a name, or said that it has none.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("no answer from {0}: {1}")]
+    NoAnswer(SocketAddr, String),
+    #[error("{0} answered {1} for {2}")]
+    Rejected(SocketAddr, Rcode, String),
+}
+
+/// Returns `HOST.:PORT` for each record, and at least one. A join contacts all, so priority and weight do not matter.
+pub(super) async fn look_up(name: &str, limit: Duration) -> Result<Vec<String>, String> {
+    if cfg!(windows) {
+        return Err("dnssrv+ does not work on Windows; use a host name or exec=".to_owned());
+    }
+
+    // The file can change while the agent runs.
+    let conf = spawn_blocking(ResolvConf::read).await.map_err(|error| error.to_string())?;
+    timeout(limit, search(conf, name)).await.map_err(|_| format!("timed out after {limit:?}"))?
+}
+
+/// Tries the names of the search list until one has records.
+async fn search(mut conf: ResolvConf, name: &str) -> Result<Vec<String>, String> {
+    let mut rejection = None;
+    let mut is_denied = false;
+
+    for candidate in conf.candidates(name) {
+        // A search domain can make a name too long.
+        let Some(query) = query(&candidate) else { continue };
+        match ask_servers(&mut conf, &query, &candidate).await {
+            Ok(targets) if targets.is_empty() => is_denied = true,
+            Ok(targets) => return Ok(targets),
+            // Each further name would take another timeout.
+            Err(failure @ Failure::NoAnswer(..)) => return Err(failure.to_string()),
+            Err(failure) => rejection = rejection.or(Some(failure)),
+        }
+    }
+
+    Err(match rejection {
+        Some(rejection) if is_denied => format!("no SRV records, and {rejection}"),
+        Some(rejection) => rejection.to_string(),
+        None => "no SRV records".to_owned(),
+    })
+}
+
+fn query(name: &str) -> Option<Packet> {
+    let mut builder = MessageBuilder::new_vec();
+    builder.header_mut().set_id(getrandom::u32().unwrap_or_default() as u16);
+    builder.header_mut().set_rd(true);
+
+    let mut question = builder.question();
+    question.push((Name::vec_from_str(name).ok()?, Rtype::SRV)).ok()?;
+    Some(question.into_message())
+}
+
+/// Asks the servers in turn. One that fails moves to the end, so that it delays no other name of the search list.
+async fn ask_servers(conf: &mut ResolvConf, query: &Packet, name: &str) -> Result<Vec<String>, Failure> {
+    let mut tries_left = conf.attempts * conf.servers.len();
+    let mut rejection = None;
+
+    loop {
+        let server = conf.servers[0];
+        let failure = match timeout(conf.timeout, exchange(server, query, conf.is_tcp_only)).await {
+            Ok(Ok(response)) => match response.header().rcode() {
+                Rcode::NOERROR | Rcode::NXDOMAIN => return Ok(targets(&response)),
+                code => Failure::Rejected(server, code, name.to_owned()),
+            },
+            Ok(Err(error)) => Failure::NoAnswer(server, os_error(&error)),
+            Err(_) => Failure::NoAnswer(server, "i/o timeout".to_owned()),
+        };
+
+        conf.servers.rotate_left(1);
+        tries_left -= 1;
+        if tries_left == 0 {
+            return Err(rejection.unwrap_or(failure));
+        }
+        if matches!(failure, Failure::Rejected(..)) {
+            rejection = Some(failure);
+        }
+    }
+}
+
+async fn exchange(server: SocketAddr, query: &Packet, is_tcp_only: bool) -> io::Result<Packet> {
+    if !is_tcp_only {
+        let response = over_udp(server, query).await?;
+        if !response.header().tc() {
+            return Ok(response);
+        }
+    }
+    over_tcp(server, query).await
+}
+
+async fn over_udp(server: SocketAddr, query: &Packet) -> io::Result<Packet> {
+    let any: IpAddr =
+        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect(server).await?;
+    socket.send(query.as_slice()).await?;
+
+    let mut buffer = vec![0; DATAGRAM_MAX];
+    loop {
+        let len = socket.recv(&mut buffer).await?;
+        if let Some(response) = response_to(query, buffer[..len].to_vec()) {
+            return Ok(response);
+        }
+    }
+}
+
+async fn over_tcp(server: SocketAddr, query: &Packet) -> io::Result<Packet> {
+    let mut stream = TcpStream::connect(server).await?;
+    let len = query.as_slice().len() as u16;
+    stream.write_all(&[&len.to_be_bytes()[..], query.as_slice()].concat()).await?;
+
+    let mut bytes = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut bytes).await?;
+    response_to(query, bytes).ok_or_else(|| io::Error::other("the response does not match the query"))
+}
+
+fn response_to(query: &Packet, bytes: Vec<u8>) -> Option<Packet> {
+    Message::from_octets(bytes).ok().filter(|response| response.is_answer(query))
+}
+
+/// The targets in a response. The owner of a record is not compared, because the name may be an alias.
+fn targets(response: &Packet) -> Vec<String> {
+    let Ok(answer) = response.answer() else { return Vec::new() };
+
+    let mut targets = Vec::new();
+    for record in answer.limit_to_in::<Srv<ParsedName<_>>>().map_while(Result::ok) {
+        let host = record.data().target().to_string();
+        // The target "." means that the service does not exist (RFC 2782).
+        if is_host_name(&host) {
+            // The final dot keeps the search list from being applied to the target.
+            targets.push(format!("{}.:{}", host.trim_end_matches('.'), record.data().port()));
+        }
+    }
+    targets
+}
