@@ -6,118 +6,20 @@ Usage, as root: debian_package.py PACKAGE.deb
 Needs the packages debootstrap, docker.io and serf. The first run builds a Debian 12 system in target/debian-base.
 """
 
-import itertools
-import json
-import os
-import shlex
-import shutil
-import signal
-import subprocess
-import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
-from harness import TIMEOUT, UNAVAILABLE
+from debian_machines import BASE, container, image_and_network, machine
 
-BASE = Path(__file__).resolve().parents[2] / "target/debian-base"
-# The name of the image and the network, and the prefix of the containers.
-NAME = f"serfdom-debian-{os.getpid()}"
 KEY = "pQGwGlFAbqpQrsPNnTbVz5FNR0cjxOIBH3V9VFOySEg="
 INSTALL = "apt install -y ./serfdom.deb"
 DROP_INS = "/etc/systemd/system/serf.service.d"
 AGENT_USER = "ps -o user= -p $(systemctl show -P MainPID serf)"
 
-# The container is not privileged: /proc/sys and /sys are read-only. SYS_ADMIN lets systemd apply the restrictions of the unit.
-SYSTEMD_OPTIONS = "--cap-add SYS_ADMIN --security-opt apparmor=unconfined --cgroupns private --tmpfs /run -e container=docker"
-BOOT = """set -e
-systemctl -q mask systemd-sysctl systemd-binfmt systemd-modules-load systemd-pstore systemd-random-seed getty.target \
-    timers.target proc-sys-fs-binfmt_misc.automount proc-sys-fs-binfmt_misc.mount
-echo 'Dpkg::Use-Pty false;' >/etc/apt/apt.conf.d/no-progress
-umount -R /sys/fs/cgroup
-mount -t cgroup2 none /sys/fs/cgroup
-mount --make-rshared /
-exec /lib/systemd/systemd
-"""
 # Records the permissions of an event handler.
 HANDLER = """#!/bin/sh
 { id; umask; readlink /proc/self/ns/mnt; grep -E '^(Cap|NoNewPrivs|Seccomp)' /proc/self/status; } >>/etc/$SERF_USER_EVENT
 """
-
-
-def run(command, stdin="", timeout=TIMEOUT):
-    result = subprocess.run(command, shell=True, text=True, timeout=timeout, input=stdin, stdout=subprocess.PIPE,
-                            stderr=subprocess.STDOUT)
-    assert result.returncode == 0, f"{command}: exit code {result.returncode}\n{result.stdout}"
-    return result.stdout.strip()
-
-
-class Container:
-    numbers = itertools.count()
-
-    def __init__(self, name):
-        self.name = f"{NAME}-{name}-{next(self.numbers)}"
-
-    def run(self, command, stdin=""):
-        return run(f"docker exec -i -w /mnt {self.name} sh -ec {shlex.quote(command)}", stdin)
-
-    def show(self, command):
-        print(f"# {command}\n{self.run(command)}", flush=True)
-
-    def write(self, path, content, mode="600"):
-        text = content if isinstance(content, str) else json.dumps(content)
-        self.run(f"mkdir -p {Path(path).parent}; cat >{path}; chmod {mode} {path}", text)
-
-    def expect(self, command, wanted=""):
-        """Polls until the command succeeds and prints the wanted words."""
-        deadline = time.monotonic() + TIMEOUT
-        while True:
-            try:
-                found = self.run(command).split()
-            except AssertionError as error:
-                found = error
-            if found == wanted.split():
-                return
-            assert time.monotonic() < deadline, f"{command}: wanted {wanted!r}, found {found}"
-            time.sleep(0.2)
-
-
-@contextmanager
-def container(name, options, command):
-    created = Container(name)
-    try:
-        run(f"docker run -d --name {created.name} --hostname {name} --network {NAME} {options} {NAME} {command}")
-        yield created
-    finally:
-        run(f"docker rm -f {created.name}")
-
-
-@contextmanager
-def machine(package):
-    mounts = " ".join(f"-v {shlex.quote(str(path))}:/mnt/{name}.deb:ro"
-                      for path, name in [(package, "serfdom"), (BASE / "serf.deb", "serf")])
-    with container("machine", f"{SYSTEMD_OPTIONS} {mounts}", f"sh -c {shlex.quote(BOOT)}") as node:
-        node.expect("systemctl is-active multi-user.target", "active")
-        try:
-            yield node
-        except AssertionError:
-            node.show("journalctl -n 40 -u 'serf*'")
-            raise
-
-
-def build_base():
-    BASE.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=BASE) as directory:
-        # The mounts of debootstrap end with its namespace.
-        run(f"""set -e; cd {shlex.quote(directory)}
-            unshare --mount debootstrap --variant=minbase --include=systemd-sysv,dbus,adduser,procps bookworm root
-            chroot root sh -c 'apt-get update && apt-get download serf'
-            mv root/serf_*.deb ../serf.deb
-            rm -r root/var/cache/apt/archives/*.deb root/var/lib/apt/lists/* root/usr/share/locale/* root/usr/share/doc/*
-            tar -C root -cf root.tar .
-            mv root.tar ..""", timeout=1800)
 
 
 def expect_cluster(node, peer, name):
@@ -237,32 +139,14 @@ def disabled_service_stays_disabled(node, _peer):
 
 def run_test(test, package):
     started = time.monotonic()
-    with container("peer", "-v /usr/bin/serf:/usr/bin/serf:ro", f"serf agent -encrypt={KEY}") as peer, machine(package) as node:
+    with (container("peer", "-v /usr/bin/serf:/usr/bin/serf:ro", f"serf agent -encrypt={KEY}") as peer,
+          machine("machine", {"serfdom.deb": package, "serf.deb": BASE / "serf.deb"}) as node):
         test(node, peer)
     return f"ok {test.__name__} ({time.monotonic() - started:.0f} s)"
 
 
 def main():
-    if len(sys.argv) != 2:
-        sys.exit(__doc__)
-    package = Path(sys.argv[1]).resolve(strict=True)
-    try:
-        assert os.geteuid() == 0, "the test needs root"
-        for program in "debootstrap", "docker", "/usr/bin/serf":
-            assert shutil.which(program), f"{program} is not installed"
-        run("docker info")
-    except AssertionError as error:
-        print(f"skipped: {error}")
-        sys.exit(UNAVAILABLE)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    if not (BASE / "root.tar").exists():
-        build_base()
-
-    with ExitStack() as cleanup:
-        run(f"docker import {shlex.quote(str(BASE / 'root.tar'))} {NAME}", timeout=300)
-        cleanup.callback(run, f"docker rmi {NAME}")
-        run(f"docker network create --internal {NAME}")
-        cleanup.callback(run, f"docker network rm {NAME}")
+    with image_and_network(__doc__) as package:
         tests = [upgrade_from_debian_keeps_cluster_and_permissions, fresh_installation_is_local_and_purge_keeps_only_edits,
                  upgrade_with_dpkg_keeps_user_and_flags_of_a_drop_in, disabled_service_stays_disabled,
                  restart_completes_a_running_handler_and_keeps_the_drain]
