@@ -12,7 +12,7 @@ use serfdom_proto::swim::{Address, Host, Name};
 /// The encoding must be canonical: `from_name(n)?.to_name() == n`. Names that do not round-trip are rejected,
 /// so two names never map to one identity. Names should have up to 128 letters, digits, dashes and dots, as
 /// `validate_node_names` requires. Empty names and names above 255 bytes cause problems in
-/// many places. `docs/embedding.md` and the example `custom_identity` show implementations.
+/// many places. The example `custom_identity` shows further implementations.
 ///
 /// ```
 /// use std::fmt;

@@ -60,8 +60,8 @@
 //! | `serde` | `Serialize` for members and events |
 //! | `lz4`, `snappy`, `zstd`, `brotli`, `xxhash`, `murmur3` | compression and checksums, used between nodes that support them |
 //!
-//! `docs/embedding.md` has more examples, and a table for users of the Go library. `docs/state.md` explains
-//! replicated state.
+//! `docs/embedding.md` has more examples, and `docs/coming-from-go.md` the names of the Go library. `docs/state.md`
+//! explains replicated state.
 //!
 //! The protocol is in the crate `serfdom-proto`, which does no I/O. The module [`proto`] has all of its types.
 //! Log lines go to the `log` crate, with the target `memberlist` for the gossip layer and `serf` for the Serf
@@ -164,12 +164,14 @@ pub use serfdom_proto as proto;
 mod pages {
     #[doc = include_str!("../../../README.md")]
     mod readme {}
-    #[cfg(all(feature = "config", feature = "smol"))]
+    #[cfg(feature = "config")]
     #[doc = include_str!("../../../docs/embedding.md")]
     mod embedding {}
+    #[doc = include_str!("../../../docs/extending.md")]
+    mod extending {}
     #[doc = include_str!("../../../docs/state.md")]
     mod state {}
     #[cfg(feature = "quic")]
-    #[doc = include_str!("../../../docs/internals/transports.md")]
+    #[doc = include_str!("../../../docs/transports.md")]
     mod transports {}
 }

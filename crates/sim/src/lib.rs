@@ -39,7 +39,7 @@ pub use testbed::host::Stall;
 pub use testbed::interface::Firewall;
 pub use testbed::recorder::RawMessage;
 
-/// Compiles and runs the examples in `docs/internals/simulation.md`.
+/// Compiles and runs the examples in `docs/simulation.md`.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/internals/simulation.md")]
+#[doc = include_str!("../../../docs/simulation.md")]
 mod page {}

@@ -9,7 +9,7 @@ use super::settings::{PrivateSettings, Settings};
 /// The tables of the agent.
 const TABLES: [&[Row]; 2] = [Settings::ROWS, PrivateSettings::ROWS];
 
-/// The rows of the agent, in the order of the manual.
+/// The rows of the agent.
 pub(super) fn rows() -> impl Iterator<Item = &'static Row> {
     TABLES.into_iter().flatten()
 }

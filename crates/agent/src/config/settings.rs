@@ -74,7 +74,7 @@ settings! {
         replay_on_join: bool;
         /// Members to join at the start; the agent exits if none answers.
         start_join: Vec<String>, addresses;
-        /// Members to [join in the background](running.md#join-a-cluster).
+        /// Members to [join in the background](joining.md): addresses, `dnssrv+NAME` or `exec=COMMAND`.
         retry_join: Vec<String>, addresses, reloads;
         /// Failed retries of the first `retry_join` before the agent exits; by default, no limit.
         retry_max_attempts: i64;
@@ -94,7 +94,7 @@ settings! {
         leave_on_terminate: bool, reloads;
         /// Stop without a leave on SIGINT.
         skip_leave_on_interrupt: bool, reloads;
-        /// Cluster name for [multicast DNS](running.md#multicast-dns).
+        /// Cluster name for [multicast DNS](joining.md#multicast-dns).
         discover: String, verbatim;
         /// Network interface for multicast DNS; by default, `interface`.
         mdns_interface as "mdns.interface": String;

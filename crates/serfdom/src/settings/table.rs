@@ -255,7 +255,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("reconnect_interval", Time(Duration::ZERO, Duration::MAX, |c| &mut c.reconnect_interval),
         "time between attempts to reach a failed member"),
     row("reconnect_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.reconnect_timeout),
-        "how long failed members stay listed; see [Partitions](running.md#partitions)"),
+        "how long failed members stay listed; see [Partitions](joining.md#partitions)"),
     row("tombstone_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.tombstone_timeout),
         "how long members that left stay listed"),
     row("broadcast_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.broadcast_timeout),

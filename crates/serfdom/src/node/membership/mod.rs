@@ -35,7 +35,7 @@ use crate::node::subscription::{self, Events, Overflow};
 /// This is a handle. It is cheap to clone, and all clones refer to the same member. Dropping the last one
 /// stops the member. Peers then consider the member failed, unless it [left](Membership::leave) before. Its port is
 /// free soon after the drop, or when [`Membership::shutdown`] returns.
-/// `docs/embedding.md` and the example `membership` show more.
+/// `docs/extending.md` and the example `membership` show more.
 ///
 /// ```no_run
 /// use serfdom::{Membership, MembershipConfig, MembershipEvent};

@@ -108,7 +108,7 @@ fn openssl_commands_in_documentation_create_valid_credentials() {
     if !std::process::Command::new("openssl").arg("version").output().is_ok_and(|o| o.status.success()) {
         return eprintln!("no openssl on this machine: not tried");
     }
-    let page = include_str!("../../../../../docs/internals/transports.md");
+    let page = include_str!("../../../../../docs/transports.md");
     let scripts = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let script = scripts.collect::<String>();
     let directory = std::env::temp_dir().join(format!("serf-openssl-{}", std::process::id()));
