@@ -96,10 +96,10 @@ pub mod platform {
 }
 
 pub mod remote {
-    //! Services and shared values of a running agent, through a [`Client`](serfdom_client::Client).
+    //! Checks, services and shared values of a running agent, through a [`Client`](serfdom_client::Client).
 
     pub use crate::api::rpc::calls::snapshot::StateReader;
-    pub use crate::api::rpc::calls::{CallError, services, values};
+    pub use crate::api::rpc::calls::{CallError, health, services, values};
 }
 
 pub mod services {

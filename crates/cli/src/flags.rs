@@ -114,6 +114,22 @@ impl Flag {
     }
 }
 
+/// Why a command line is invalid.
+#[derive(Debug)]
+pub(crate) struct FlagError {
+    /// The first line is as in Go's `flag` package; a hint may follow. It is empty for a help flag with a value, such
+    /// as `-help=1`: only the help is printed.
+    pub(crate) message: String,
+    /// The name of the flag, if the command does not have it.
+    pub(crate) unknown: Option<String>,
+}
+
+impl From<String> for FlagError {
+    fn from(message: String) -> Self {
+        Self { message, unknown: None }
+    }
+}
+
 /// The parsed flags of a command, and its other arguments.
 #[derive(Debug)]
 pub(crate) struct Flags {
@@ -131,9 +147,8 @@ impl Flags {
         Self { command, given: Vec::new(), arguments: Vec::new(), ended_at: None }
     }
 
-    /// Parses a command line. The first line of an error is as in Go's `flag` package; a hint may follow.
-    /// The error is empty for a help flag with a value, such as `-help=1`: only the help is printed.
-    pub(crate) fn parse(command: &'static Command, words: &[Text]) -> Result<Self, String> {
+    /// Parses a command line.
+    pub(crate) fn parse(command: &'static Command, words: &[Text]) -> Result<Self, FlagError> {
         let (mut flags, mut words) = (Self::new(command), words.iter());
         while let Some(word) = words.next() {
             let takes_flags =
@@ -151,17 +166,18 @@ impl Flags {
             }
             let hint = if follows_data { format!("\n{DASH_HINT}") } else { String::new() };
             if name.is_empty() || name.starts_with('-') {
-                return Err(format!("bad flag syntax: {word}{hint}"));
+                return Err(format!("bad flag syntax: {word}{hint}").into());
             }
             let Some(flag) = command.flag(&name) else {
                 let meant = nearest(&name, command.flags().map(|flag| flag.name));
-                return Err(match meant {
-                    _ if name == "h" || name == "help" => String::new(),
+                let message = match meant {
+                    _ if name == "h" || name == "help" => return Err(String::new().into()),
                     Some(meant) => {
                         format!("flag provided but not defined: -{name}\nDid you mean -{meant}?{hint}")
                     }
                     None => format!("flag provided but not defined: -{name}{hint}"),
-                });
+                };
+                return Err(FlagError { message, unknown: Some(name) });
             };
             let value = value.or_else(|| (flag.kind == Kind::Switch).then_some(b"true"));
             let value = value.or_else(|| words.next().map(Text::as_bytes));
@@ -301,7 +317,7 @@ mod tests {
 
     fn read(arguments: &[&str]) -> Result<Flags, String> {
         let arguments: Vec<Text> = arguments.iter().map(|&word| word.into()).collect();
-        Flags::parse(&COMMAND, &arguments)
+        Flags::parse(&COMMAND, &arguments).map_err(|error| error.message)
     }
 
     #[test]

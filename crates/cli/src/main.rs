@@ -4,27 +4,29 @@
 mod commands;
 mod flags;
 mod help;
+mod hints;
 mod output;
+mod overview;
+mod request;
 mod table;
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, IsTerminal};
 use std::process::ExitCode;
 
 use serfdom_agent::text::os_error;
 use serfdom_client::Text;
 
-use crate::commands::{Command, Failure, named, version};
-use crate::flags::{DASH_HINT, Flags};
-use crate::output::{Output, error_line};
-
-/// Exit code if the command is missing or unknown.
-const UNKNOWN: u8 = 127;
+use crate::commands::{Command, Failure};
+use crate::flags::{FlagError, Flags};
+use crate::output::{Output, error_line, note};
+use crate::request::{Request, Terminals, classify};
 
 fn main() -> ExitCode {
     serfdom_agent::templates::enable_workers();
     let arguments: Vec<Text> = std::env::args_os().skip(1).map(|it| it.into_encoded_bytes().into()).collect();
     let mut out = Output::stdout();
-    let code = match classify(&arguments) {
+    let terminals = Terminals { stdout: out.is_terminal, stderr: io::stderr().is_terminal() };
+    let code = match classify(&arguments, terminals) {
         Request::Print(text) => {
             out.line(text);
             0
@@ -45,8 +47,15 @@ fn main() -> ExitCode {
 fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u8 {
     let flags = match Flags::parse(command, arguments) {
         Ok(flags) => flags,
-        Err(_) if command.ignores_arguments => Flags::new(command),
+        Err(error) if command.ignores_arguments => {
+            if let Some(name) = error.unknown {
+                let hint = hints::for_flag(command, &name).map(|hint| format!(" {hint}"));
+                note(&format!("-{name} is ignored.{}", hint.unwrap_or_default()));
+            }
+            Flags::new(command)
+        }
         Err(error) => {
+            let error = flag_error_text(command, error);
             let help = if error.is_empty() { help::command(command) } else { help_after_error(command, out) };
             if !error.is_empty() {
                 error_line(&error);
@@ -63,21 +72,43 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
         let remedy = "so it is not parsed as a flag; put flags first";
         error_line(&format!("Note: {word} follows an argument, {remedy}."));
     }
+    if let Some(text) = hints::for_ignored_arguments(command, &flags) {
+        note(&text);
+    }
+
     let result = flags.wants_json().map(|json| out.is_json = json).and_then(|()| (command.run)(&flags, out));
     let message = match result {
         Ok(()) => return 0,
         Err(Failure::Exit(code)) => return code,
         Err(Failure::Message(message)) => message,
         Err(Failure::Usage(message)) => format!("{message}\n\n{}", help_after_error(command, out)),
+        Err(Failure::Help) if out.is_terminal && !flags.arguments.is_empty() => {
+            help_after_error(command, out)
+        }
         Err(Failure::Help) => help::command(command),
     };
+    let remedy = hints::for_error(&message);
     let message = command.prefix.to_owned() + &message;
     // By default, errors go to standard output, as in HashiCorp's Serf.
     match command.handles_data || (command.connects && flags.is_on("errors-stderr")) {
         true => error_line(&message),
         false => out.line(message),
     }
+    if let Some(remedy) = remedy {
+        note(remedy);
+    }
     1
+}
+
+/// On a terminal, a hint replaces the guess from the spelling: `-json` is no misspelt `-join`.
+fn flag_error_text(command: &Command, FlagError { message, unknown }: FlagError) -> String {
+    let hint =
+        unknown.filter(|_| io::stderr().is_terminal()).and_then(|name| hints::for_flag(command, &name));
+    let Some(hint) = hint else { return message };
+
+    let mut lines: Vec<_> = message.lines().filter(|line| !line.starts_with("Did you mean")).collect();
+    lines.insert(1, &hint);
+    lines.join("\n")
 }
 
 /// On a terminal, the whole help would push the error off the screen. Scripts expect it from other commands.
@@ -88,73 +119,10 @@ fn help_after_error(command: &Command, out: &Output) -> String {
     }
 }
 
-/// What to do for a command line.
-enum Request<'a> {
-    /// Print this text to standard output.
-    Print(String),
-    /// Print this text to standard error, and exit with this code.
-    Explain(String, u8),
-    Run(&'static Command, &'a [Text]),
-}
-
-fn classify(arguments: &[Text]) -> Request<'_> {
-    // Flags before the command belong to `serf` itself. No command is read after `--`.
-    let flags = || arguments.iter().take_while(|word| **word != "--");
-    let (own, rest) = arguments.split_at(flags().take_while(|it| it.as_bytes().starts_with(b"-")).count());
-    let wants_help = flags().any(is_help);
-    let is_version = |word: &Text| matches!(word.as_bytes(), b"-v" | b"-version" | b"--version");
-    // After a command, `-v` may be a payload, unless it is the only argument.
-    if own.iter().any(is_version) || matches!(rest, [name, only] if *name != "--" && is_version(only)) {
-        return Request::Print(version::text());
-    }
-    let Some((name, rest)) = rest.split_first().filter(|(name, _)| **name != "--") else {
-        return Request::Explain(help::usage(), if wants_help { 0 } else { UNKNOWN });
-    };
-    let topic = rest.first().filter(|_| *name == "help");
-    match named(&topic.unwrap_or(name).to_string()) {
-        Ok(command) if topic.is_some() => Request::Print(help::command(command)),
-        // `serf kv put KEY -h` must not look like a successful write.
-        Ok(command) if wants_help && command.handles_data && help_follows_key(rest) => {
-            Request::Explain(format!("{}\n\n{DASH_HINT}", help::command(command)), 1)
-        }
-        Ok(command) if wants_help => Request::Explain(help::command(command), 0),
-        Ok(command) if own.is_empty() => Request::Run(command, rest),
-        Ok(command) => {
-            let remedy = "If they are meant for it,\nput them after its name";
-            let help = help::command(command);
-            Request::Explain(format!("Invalid flags before the subcommand. {remedy}.\n\n{help}"), 1)
-        }
-        Err(_) if *name == "help" && topic.is_none() => Request::Print(help::usage().trim_end().into()),
-        Err(message) => Request::Explain(format!("{message}\n\n{}", help::usage()), UNKNOWN),
-    }
-}
-
-fn is_help(word: &Text) -> bool {
-    matches!(word.as_bytes(), b"-h" | b"-help" | b"--help")
-}
-
-/// Whether a verb and another argument come before the flag for help.
-fn help_follows_key(arguments: &[Text]) -> bool {
-    let before = arguments.iter().take_while(|word| !is_help(word));
-    before.filter(|word| !word.as_bytes().starts_with(b"-")).count() >= 2
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn request(line: &str) -> String {
-        let arguments: Vec<Text> = line.split_whitespace().map(Text::from).collect();
-        let heading = |text: &str| text.lines().next().unwrap_or_default().to_owned();
-        match classify(&arguments) {
-            Request::Print(text) => heading(&text),
-            Request::Explain(text, code) => format!("{code}: {}", heading(&text)),
-            Request::Run(command, rest) => {
-                let rest: Vec<_> = rest.iter().map(Text::to_string).collect();
-                format!("run {} [{}]", command.name, rest.join(" "))
-            }
-        }
-    }
+    use crate::commands::named;
 
     #[test]
     fn error_on_a_terminal_is_followed_by_one_line_of_help() {
@@ -162,40 +130,5 @@ mod tests {
         assert_eq!(help_after_error(command, &pipe), help::command(command));
         let help = help_after_error(command, &Output { is_terminal: true, ..pipe });
         assert_eq!(help, "Run `serf help agent` for all flags and examples.");
-    }
-
-    #[test]
-    fn command_line_is_classified() {
-        const USAGE: &str = "Usage: serf [--version] [--help] <command> [<args>]";
-        const MEMBERS: &str = "Usage: serf members [options]";
-        const UNKNOWN: &str = "127: There is no command 'nosuch'.";
-        let version = env!("CARGO_PKG_VERSION");
-        for (line, meaning) in [
-            ("", &*format!("127: {USAGE}")),
-            ("-bogus", &format!("127: {USAGE}")),
-            ("-- members", &format!("127: {USAGE}")),
-            ("-h", &format!("0: {USAGE}")),
-            ("--help -bogus", &format!("0: {USAGE}")),
-            ("nosuch", UNKNOWN),
-            ("nosuch -h", UNKNOWN),
-            ("-v", version),
-            ("-version", version),
-            ("--version members", version),
-            ("members -v", version),
-            ("event deploy -v", "run event [deploy -v]"),
-            ("members -v -detailed", "run members [-v -detailed]"),
-            ("help", USAGE),
-            ("help members", MEMBERS),
-            ("help nosuch", UNKNOWN),
-            ("members -h", &format!("0: {MEMBERS}")),
-            ("members -bogus --help x", &format!("0: {MEMBERS}")),
-            ("-help members", &format!("0: {MEMBERS}")),
-            ("members -- -h", "run members [-- -h]"),
-            ("-bogus members", "1: Invalid flags before the subcommand. If they are meant for it,"),
-            ("members", "run members []"),
-            ("members -detailed x", "run members [-detailed x]"),
-        ] {
-            assert_eq!(request(line), meaning, "serf {line}");
-        }
     }
 }

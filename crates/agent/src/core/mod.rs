@@ -4,6 +4,7 @@
 //! none of them. The `Display` of its errors is the text for clients, in the words of HashiCorp's agent.
 
 pub(crate) mod catalog;
+mod health;
 pub(crate) mod info;
 pub(crate) mod join;
 pub(crate) mod keys;

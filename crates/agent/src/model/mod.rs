@@ -4,6 +4,7 @@ pub(crate) mod catalog;
 pub(crate) mod events;
 pub(crate) mod handlers;
 pub(crate) mod health;
+pub(crate) mod health_item;
 pub(crate) mod members;
 pub(crate) mod names;
 pub(crate) mod node;

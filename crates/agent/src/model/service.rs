@@ -261,6 +261,16 @@ impl CheckResult {
         self.details.as_ref().map_or("", |details| &details.kind)
     }
 
+    pub(crate) fn status(&self) -> &'static str {
+        if self.is_failing {
+            "failing"
+        } else if self.is_warning {
+            "warning"
+        } else {
+            "passing"
+        }
+    }
+
     pub(crate) fn consul_status(&self) -> &'static str {
         if self.is_failing {
             "critical"

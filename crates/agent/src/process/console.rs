@@ -1,8 +1,10 @@
 //! Messages on standard output besides the log. As text, they begin with an arrow. As JSON, each is an object.
 
+use std::io::{self, IsTerminal};
+
 use log::Level;
 
-use crate::config::Loaded;
+use crate::config::{Config, Loaded};
 use crate::support::logging::{format, stdout};
 
 /// Prints `==> text`.
@@ -13,6 +15,13 @@ pub(super) fn print(level: Level, text: impl AsRef<str>) {
 /// Prints an indented line that belongs to the previous message.
 pub(super) fn print_detail(text: &str) {
     stdout::write(&format::console_line(Level::Info, "    ", text));
+}
+
+/// Prints the name and the version of the program on a terminal. Scripts expect the lines of HashiCorp's agent.
+pub(super) fn print_product(config: &Config) {
+    if io::stdout().is_terminal() && !config.is_log_json {
+        print(Level::Info, concat!("Serfdom ", env!("CARGO_PKG_VERSION")));
+    }
 }
 
 /// Prints the warnings and notes about a configuration.

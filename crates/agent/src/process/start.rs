@@ -54,6 +54,7 @@ pub(super) fn configure(sources: &Sources, log: &Log) -> Result<Config, ProcessE
     if config.settings.enable_syslog {
         log.set_syslog(Syslog::connect(&config.settings.syslog_facility, &syslog::SOCKETS)?);
     }
+    console::print_product(config);
     console::print(Info, "Starting Serf agent...");
     log::info!(target: "agent", "Serf agent starting");
 

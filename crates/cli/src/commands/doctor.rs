@@ -1,9 +1,12 @@
 //! `serf doctor`: finds faults of the network and the configuration, and prints their remedies.
 
+mod health;
+
 use serfdom_agent::config::{HostNames, Kind, load};
 use serfdom_agent::text::{logged_name, printable};
 use serfdom_client::message::{DoctorResponse, Finding};
 
+use self::health::Health;
 use super::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
 use super::*;
 
@@ -16,9 +19,14 @@ pub(crate) const COMMAND: Command = Command {
         It finds blocked UDP and TCP, wrong keys, labels and ports, duplicate names, unreachable advertised addresses, \
         lost large packets, overloaded nodes, and jumps of the local clock. It tests TCP and large packets only in the \
         direction of the peer, so run it on both nodes.\n\
+        On a terminal, and with -health, it also reports failing checks with their last error, drains, and services \
+        without an available instance.\n\
         The local agent sends the probes. If it does not run, or is one of HashiCorp's Serf, pass its configuration. \
         The command then sends the probes by itself.",
-    flags: &[CONFIG_FLAGS[0], CONFIG_FLAGS[1], CONFIG_ENV, FORMAT],
+    flags: &[CONFIG_FLAGS[0], CONFIG_FLAGS[1], CONFIG_ENV, FORMAT, Flag::switch("health").help(
+            "Report checks, drains and services in pipes and JSON too. Exit with 1 if a check fails, or a service has \
+             no available instance.",
+        )],
     has_trailing_flags: true,
     document: r#"{
   "healthy": false, "examined": 2, "skipped": 0,
@@ -29,9 +37,11 @@ pub(crate) const COMMAND: Command = Command {
 }"#,
     output: "One run examines at most 32 live and 32 failed members, chosen at random. `skipped` counts the others. \
         `node` is empty if the name is unknown.",
-    failure: "There is a finding, or the agent was not reached.",
+    failure: "There is a finding, or the agent was not reached. Checks and services count only with -health, and \
+        drains never.",
     examples: &[
         ("serf doctor", "Examine this node and its members."),
+        ("serf doctor -health", "Also fail if a check fails, as in a monitoring script."),
         ("serf doctor 10.0.0.7", "Find out why a join fails."),
         ("serf doctor -config-dir=/etc/serf", "Find out why the agent exits at its start."),
     ],
@@ -54,20 +64,59 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         [address] => address.to_string(),
         _ => return Err(Failure::Usage("Name at most one address.".into())),
     };
+    let is_health_required = flags.is_on("health");
+    if is_health_required && bypasses_agent(flags) {
+        return Err(Failure::Usage(
+            "-health needs the agent, so it does not work with a configuration.".into(),
+        ));
+    }
+
     tokio::spawn(async {
         sleep(NOTE_AFTER).await;
         note("waiting for probes that have no answer yet.");
     });
-    let report = examine(flags, &address).await?;
-    out.report(text(&report), &document(&report));
-    exit_code(report.findings.is_empty())
+    let mut report = examine(flags, &address).await?;
+
+    let shows_health = is_health_required || (out.is_terminal && !out.is_json && !bypasses_agent(flags));
+    let mut health = Health::default();
+    if shows_health {
+        match request_health(flags, &address).await {
+            Ok(found) => health = found,
+            // A finding about the agent explains it better.
+            Err(failure) if is_health_required && report.findings.is_empty() => return Err(failure),
+            Err(_) => {}
+        }
+    }
+
+    // Released scripts rely on the exit code, whether or not they run on a terminal.
+    let is_healthy = report.findings.is_empty() && !(is_health_required && health.has_fault());
+    let text = text(&report, &health.lines());
+    report.findings.extend(health.findings());
+    out.report(text, &document(&report, is_healthy));
+
+    if is_healthy && health.has_fault() {
+        note("checks and services change the exit code only with -health.");
+    } else if !shows_health && !bypasses_agent(flags) {
+        note("this output has no checks, drains and services. Set -health for them.");
+    }
+    exit_code(is_healthy)
+}
+
+async fn request_health(flags: &Flags, address: &str) -> Result<Health> {
+    let agent = timeout(CONNECT_TIMEOUT, reconnect(flags))
+        .await
+        .map_err(failed("Error connecting to Serf agent"))??;
+    services::request("Error retrieving the checks", Health::request(&agent, address)).await
+}
+
+/// The container image sets SERF_CONFIG_ENV for its agent, so only the flag itself bypasses the agent.
+fn bypasses_agent(flags: &Flags) -> bool {
+    !config_sources(flags).files.is_empty() || flags.given("config-env") == Some(true.into())
 }
 
 async fn examine(flags: &Flags, address: &str) -> Result<DoctorResponse> {
-    let sources = config_sources(flags);
-    // The container image sets SERF_CONFIG_ENV for its agent, so only the flag itself bypasses the agent.
-    if !sources.files.is_empty() || flags.given("config-env") == Some(true.into()) {
-        let loaded = load(&sources, HostNames::Resolve);
+    if bypasses_agent(flags) {
+        let loaded = load(&config_sources(flags), HostNames::Resolve);
         // Probes need no listener, snapshot or data directory, which this user may not be allowed to create.
         let matters = |kind, key: &str| kind < Kind::Listen && !matches!(key, "snapshot_path" | "data_dir");
         return match loaded.diagnostics.iter().find(|it| it.is_error() && matters(it.kind, &it.key)) {
@@ -107,7 +156,7 @@ async fn examine(flags: &Flags, address: &str) -> Result<DoctorResponse> {
 }
 
 /// One line for each fault, and a summary. Nodes with the same fault share a line.
-fn text(report: &DoctorResponse) -> String {
+fn text(report: &DoctorResponse, health_lines: &[String]) -> String {
     let mut groups: Vec<(&Finding, Vec<String>)> = Vec::new();
     for finding in &report.findings {
         let node = match finding.node.as_bytes() {
@@ -123,8 +172,12 @@ fn text(report: &DoctorResponse) -> String {
     for (Finding { code, problem, remedy, .. }, nodes) in &groups {
         text += &(printable(&format!("{code}: {}: {problem} {remedy}", first_of(nodes, NAMED_MAX))) + "\n");
     }
-    let found =
-        if groups.is_empty() { "Nothing to report" } else { &counted(groups.len() as u64, "finding") };
+    for line in health_lines {
+        text += &(printable(line) + "\n");
+    }
+
+    let count = groups.len() + health_lines.len();
+    let found = if count == 0 { "Nothing to report" } else { &counted(count as u64, "finding") };
     let peers = match (report.examined, report.skipped) {
         (0, _) if groups.is_empty() => "There are no members or join addresses; run `serf doctor ADDRESS`",
         (examined, 0) => &format!("Examined {}", counted(examined, "peer")),
@@ -133,13 +186,13 @@ fn text(report: &DoctorResponse) -> String {
     format!("{text}{found}. {peers}.")
 }
 
-fn document(DoctorResponse { examined, skipped, findings }: &DoctorResponse) -> Value {
+fn document(DoctorResponse { examined, skipped, findings }: &DoctorResponse, is_healthy: bool) -> Value {
     let finding = |it: &Finding| {
         let texts = [&it.code, &it.node, &it.address, &it.problem, &it.remedy].map(Text::to_string);
         ["code", "node", "address", "problem", "remedy"].into_iter().zip(texts).collect::<Value>()
     };
     let findings: Vec<_> = findings.iter().map(finding).collect();
-    json!({"healthy": findings.is_empty(), "examined": examined, "skipped": skipped, "findings": findings})
+    json!({"healthy": is_healthy, "examined": examined, "skipped": skipped, "findings": findings})
 }
 
 #[cfg(test)]
@@ -159,12 +212,12 @@ mod tests {
 
     #[test]
     fn document_matches_the_example() {
-        assert_eq!(document(&report(&["n2"])), testing::example(&COMMAND));
+        assert_eq!(document(&report(&["n2"]), false), testing::example(&COMMAND));
     }
 
     #[test]
     fn nodes_with_the_same_fault_share_one_printable_line() {
-        let text = text(&report(&["a\n\x1b", "b", "", "d", "e"]));
+        let text = text(&report(&["a\n\x1b", "b", "", "d", "e"]), &[]);
         let (line, summary) = text.split_once('\n').expect("two lines");
         assert!(line.contains(", b (10.0.0.2:7946), 10.0.0.2:7946 and 2 more: It answers"), "{line}");
         assert!(!line.contains(char::is_control));

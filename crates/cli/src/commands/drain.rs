@@ -36,7 +36,12 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let (drained, text) = match flags.arguments.as_slice() {
         [word] if *word == "on" => (true, "This node is drained"),
         [word] if *word == "off" => (false, "This node is no longer drained"),
-        _ => return Err(Failure::Usage("Write `serf drain on` or `serf drain off`.".into())),
+        words => {
+            if !words.is_empty() {
+                note("the command acts on the agent's own node. -service=ID selects one of its services.");
+            }
+            return Err(Failure::Usage("Write `serf drain on` or `serf drain off`.".into()));
+        }
     };
     if let Some(id) = flags.given_text("service") {
         return drain_service(&id, drained, flags, out).await;

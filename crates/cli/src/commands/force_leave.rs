@@ -31,12 +31,26 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     // First, because a pruned member is no longer listed. The next request reports errors.
     let members = agent.members().await;
     agent.force_leave(node.clone(), prune).await.map_err(failed("Error force leaving"))?;
-    if members.is_ok_and(|all| all.iter().all(|member| member.name != *node)) {
-        note(&format!("no member is named {}.", quote(node.as_bytes())));
+    if let Some(text) = members.ok().and_then(|members| futility(node, &members)) {
+        note(&text);
     }
     // Text output is empty on success, as in HashiCorp's Serf.
     if out.is_json {
         out.report("", &json!({"node": node.to_string(), "prune": prune}));
     }
     Ok(())
+}
+
+/// Why the command has no lasting effect, if that is so.
+fn futility(node: &Text, members: &[Member]) -> Option<String> {
+    let quoted = quote(node.as_bytes());
+    if let Some(member) = members.iter().find(|member| member.name == *node) {
+        let remedy = "so it returns by itself. Run `serf leave` on that node, or stop its agent first";
+        return (member.status == "alive").then(|| format!("{quoted} is alive, {remedy}."));
+    }
+
+    let names: Vec<_> = members.iter().map(|member| member.name.to_string()).collect();
+    let meant = nearest(&node.to_string(), names.iter().map(String::as_str));
+    let hint = meant.map(|meant| format!(" Did you mean {}?", quote(meant.as_bytes())));
+    Some(format!("no member is named {quoted}.{}", hint.unwrap_or_default()))
 }

@@ -5,7 +5,8 @@ use super::*;
 pub(crate) const COMMAND: Command = Command {
     name: "leave",
     synopsis: "Gracefully leaves the Serf cluster and shuts down",
-    about: "Make the agent leave the cluster and exit. Other members list the node as left, not as failed.",
+    about: "Make the agent leave the cluster and exit. Other members list the node as left, not as failed.\n\
+        The command takes no name. On a terminal, it rejects the name of another member.",
     flags: &[FORMAT],
     document: r#"{"left": true}"#,
     output: "The command returns when the leave has reached other members. The agent then exits.",
@@ -15,7 +16,28 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    connect(flags).await?.leave().await.map_err(failed("Error leaving"))?;
+    let agent = connect(flags).await?;
+    if let Some(name) = flags.arguments.first().filter(|_| out.is_terminal) {
+        reject_other_member(&agent, name).await?;
+    }
+
+    agent.leave().await.map_err(failed("Error leaving"))?;
     out.report("Graceful leave complete", &json!({"left": true}));
     Ok(())
+}
+
+/// `serf leave web-2` looks as if it removed that member, but would stop the agent of this node.
+async fn reject_other_member(agent: &Client, name: &Text) -> Result {
+    let members = agent.members().await.map_err(failed("Error leaving"))?;
+    if members.iter().all(|member| member.name != *name) || node_name(agent).await? == *name {
+        return Ok(());
+    }
+
+    let name = name.to_string();
+    let name = argument(&name, "NODE");
+    Err(format!(
+        "Error: this would stop the agent of this node, not that of {name}. Run `serf leave` on {name}, or \
+         `serf force-leave {name}` if it has failed."
+    )
+    .into())
 }

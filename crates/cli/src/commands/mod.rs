@@ -2,6 +2,7 @@
 
 mod agent;
 mod catalog;
+mod checks;
 mod completion;
 mod connect;
 mod doctor;
@@ -48,6 +49,7 @@ use crate::table::{Cell, Style, table};
 /// All commands, sorted by name.
 pub(crate) const COMMANDS: &[&Command] = &[
     &agent::COMMAND,
+    &checks::COMMAND,
     &completion::COMMAND,
     &doctor::COMMAND,
     &drain::COMMAND,
@@ -207,6 +209,13 @@ fn first_of(names: &[String], limit: usize) -> String {
         (named, []) => named.join(", "),
         (named, others) => format!("{} and {} more", named.join(", "), others.len()),
     }
+}
+
+/// A name for a suggested command line. Other members choose their names, so one that a shell would interpret is
+/// replaced by the placeholder.
+fn argument<'a>(name: &'a str, placeholder: &'a str) -> &'a str {
+    let is_safe = |character: char| character.is_ascii_alphanumeric() || "-_.:".contains(character);
+    if name.is_empty() || name.starts_with('-') || !name.chars().all(is_safe) { placeholder } else { name }
 }
 
 #[cfg(test)]

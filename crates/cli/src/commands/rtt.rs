@@ -38,7 +38,12 @@ Options:
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let ([one] | [one, _]) = &flags.arguments[..] else {
-        return Err(format!("One or two node names must be specified\n\n{USAGE}").into());
+        let message = "One or two node names must be specified";
+        return Err(if out.is_terminal {
+            Failure::Usage(message.into())
+        } else {
+            format!("{message}\n\n{USAGE}").into()
+        });
     };
     let agent = connect(flags).await?;
     let other = if let Some(name) = flags.arguments.get(1) { name } else { &node_name(&agent).await? };

@@ -37,6 +37,8 @@ mod services;
 mod startup;
 mod stored_formats;
 mod template_targets;
+#[cfg(target_os = "linux")] // Other systems have a `script` with other flags.
+mod terminal;
 mod text_input;
 mod unreachable;
 mod warnings;

@@ -113,14 +113,9 @@ impl InstanceDocument {
 }
 
 impl CheckDocument {
-    fn of(CheckResult { name, is_failing, is_warning, error, .. }: CheckResult, scope: &str) -> Self {
-        let status = if is_failing {
-            "failing"
-        } else if is_warning {
-            "warning"
-        } else {
-            "passing"
-        };
+    fn of(check: CheckResult, scope: &str) -> Self {
+        let status = check.status();
+        let CheckResult { name, is_failing, is_warning, error, .. } = check;
         let error = if error.is_empty() || !(is_failing || is_warning) { None } else { Some(error) };
         Self { name: name.into(), scope: scope.to_owned(), status: status.to_owned(), error }
     }

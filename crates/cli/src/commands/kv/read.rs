@@ -37,6 +37,8 @@ pub(super) async fn list(flags: &Flags, out: &mut Output) -> Result {
 
     if out.is_json {
         out.report("", &Document { values });
+    } else if values.is_empty() && prefix.is_empty() {
+        note("the cluster has no shared values. `serf kv put KEY VALUE` sets one.");
     } else if values.is_empty() {
         note(&format!("no key begins with {}.", quote(prefix.as_bytes())));
     } else if out.is_terminal {

@@ -18,6 +18,14 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
         let services = request(NOT_READ, services::list(&agent, selection)).await?;
         let rows: Vec<_> = services.iter().map(service_row).collect();
         print(&["NAME", "AVAILABLE", "TAGS"], &rows, &services, selection, out);
+
+        let incomplete = services.iter().filter(|service| service.available < service.instances);
+        if let Some(service) = incomplete.min_by_key(|service| service.available).filter(|_| !out.is_json) {
+            note(&format!(
+                "`serf services {}` shows why instances are missing.",
+                argument(&service.name, "NAME")
+            ));
+        }
         return Ok(());
     }
 

@@ -3,6 +3,7 @@
 //! A call has a name and a JSON body, and travels in the command `members-filtered`. Each file here has both sides of
 //! its calls: the public function for the client, and its execution in the agent.
 
+pub mod health;
 pub mod services;
 pub(crate) mod snapshot;
 pub mod values;
@@ -46,6 +47,7 @@ async fn call<T: DeserializeOwned>(
 /// Executes a call. Its name is `SUBJECT-VERB`.
 pub(super) async fn execute(core: &Core, name: &str, body: &[u8]) -> Outcome {
     match name.split_once('-') {
+        Some(("health", verb)) => health::execute(core, verb, body).await,
         Some(("services", verb)) => services::execute(core, verb, body).await,
         Some(("values", verb)) => values::execute(core, verb, body).await,
         Some(("snapshot", "services")) => snapshot::execute(core).await,

@@ -1,0 +1,92 @@
+//! Lists the checks and drains of members. It reads the member states directly: the catalog would keep its memory
+//! after the request, and does not exist before the join.
+
+use std::collections::BTreeMap;
+
+use serfdom::{Member, MemberState, Name, Status};
+
+use super::Core;
+use crate::history::History;
+use crate::model::health::{failing_checks, is_drained};
+use crate::model::health_item::HealthItem;
+use crate::model::node::Node;
+use crate::model::service::announcement::Announcement;
+use crate::support::text::quote;
+
+/// The agent has no checks of a member.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoHealth {
+    #[error("unknown member {}: `serf members` lists the names", quote(.0.as_bytes()))]
+    Unknown(Name),
+    #[error("the status of {} is {}; `serf history` lists its last checks", quote(.0.as_bytes()), .1.as_str())]
+    Gone(Name, Status),
+}
+
+impl Core {
+    /// All checks, drains and services of a member, or else of this node.
+    pub(crate) fn health_of(&self, name: Option<Name>) -> Result<Vec<HealthItem>, NoHealth> {
+        let name = name.unwrap_or_else(|| self.name().clone());
+        let Some(member) = self.serf.member(name.clone()) else { return Err(NoHealth::Unknown(name)) };
+        if matches!(member.status, Status::Failed | Status::Left) {
+            return Err(NoHealth::Gone(name, member.status));
+        }
+
+        if name == *self.name() {
+            return Ok(local_items(&member, self.services.announcement(), &self.history));
+        }
+        let state = self.serf.member_states().get(name).ok().flatten().unwrap_or_default();
+        Ok(items(&member, Announcement::decode(&state).0))
+    }
+
+    /// Returns a function that lists the failing checks and the drains of the live members, sorted by member. It
+    /// decodes all member states, so another thread should call it.
+    pub(crate) fn health_problems(&self) -> impl FnOnce() -> Vec<HealthItem> + use<> {
+        let local = self.name().clone();
+        let mut own = self.health_of(None).unwrap_or_default();
+        let members = self.members();
+        // Until the node has the states of its cluster, the tags count alone.
+        let states = self.serf.member_states().list().unwrap_or_default();
+
+        move || {
+            let states: BTreeMap<&Name, &MemberState> =
+                states.iter().map(|(member, state)| (&member.name, state)).collect();
+
+            let mut problems = Vec::new();
+            for member in members.iter().filter(|member| member.status == Status::Alive) {
+                let all = if member.name == local {
+                    std::mem::take(&mut own)
+                } else {
+                    items_if_affected(member, states.get(&member.name).copied())
+                };
+                problems.extend(all.into_iter().filter(|item| item.is_failing() || item.is_drain()));
+            }
+            problems
+        }
+    }
+}
+
+/// The items of a member, or none if all is well. That saves decoding the tags of most members.
+fn items_if_affected(member: &Member, state: Option<&MemberState>) -> Vec<HealthItem> {
+    let announcement = state.map(|state| Announcement::decode(state).0).unwrap_or_default();
+
+    let is_affected = is_drained(member)
+        || failing_checks(member).next().is_some()
+        || announcement.node_checks.iter().any(|check| check.is_failing)
+        || announcement.services.iter().any(|service| service.is_drained || service.is_failing());
+    if is_affected { items(member, announcement) } else { Vec::new() }
+}
+
+/// The errors of this node's own checks have the output of their commands.
+fn local_items(member: &Member, mut announcement: Announcement, history: &History) -> Vec<HealthItem> {
+    for check in announcement.node_checks.iter_mut().filter(|check| check.is_failing) {
+        if let Some(error) = history.check_error(&check.name) {
+            check.error = error;
+        }
+    }
+    items(member, announcement)
+}
+
+fn items(member: &Member, announcement: Announcement) -> Vec<HealthItem> {
+    let Some(node) = Node::of(member) else { return Vec::new() };
+    HealthItem::all_of(&node.with_announcement(announcement), member.addr.to_string())
+}

@@ -1,0 +1,183 @@
+//! The findings about checks, drains and services. They need no probes: the agent has them for all members.
+
+use serfdom_agent::remote::CallError;
+use serfdom_agent::remote::health::{self, HealthItem};
+use serfdom_agent::remote::services::{self, Selection};
+use serfdom_agent::services::ServiceDocument;
+
+use super::*;
+
+/// Maximum number of lines for checks and drains, so that the other findings stay on the screen.
+const LINES_MAX: usize = 20;
+
+/// What keeps members or their services out of service, although they are alive.
+#[derive(Default)]
+pub(super) struct Health {
+    /// The failing checks and the drains.
+    items: Vec<HealthItem>,
+    /// The services without an available instance.
+    unavailable: Vec<ServiceDocument>,
+    are_services_unknown: bool,
+}
+
+impl Health {
+    /// Examines the cluster, or only the member with this name or address.
+    pub(super) async fn request(agent: &Client, member: &str) -> Result<Self, CallError> {
+        let mut health = Self { items: health::problems(agent).await?, ..Self::default() };
+        if !member.is_empty() {
+            health.items.retain(|item| is_member(item, member));
+            return Ok(health);
+        }
+
+        match services::list(agent, &Selection::default()).await {
+            Ok(all) => {
+                health.unavailable = all.into_iter().filter(|service| service.available == 0).collect()
+            }
+            Err(CallError::Client(Error::Agent(_))) => health.are_services_unknown = true,
+            Err(error) => return Err(error),
+        }
+        Ok(health)
+    }
+
+    /// A drain is no fault: an operator has requested it.
+    pub(super) fn has_fault(&self) -> bool {
+        self.are_services_unknown
+            || !self.unavailable.is_empty()
+            || self.items.iter().any(HealthItem::is_failing)
+    }
+
+    /// One finding for each check, drain and service.
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        self.items.iter().map(|item| item_finding(item, "")).chain(self.service_findings()).collect()
+    }
+
+    /// The findings as text. Members share a line if the same check fails, whatever its errors.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let mut groups = BTreeMap::<_, Vec<&HealthItem>>::new();
+        for item in &self.items {
+            groups.entry((item.is_drain(), &item.service, &item.check)).or_default().push(item);
+        }
+
+        let mut lines: Vec<_> = groups.values().take(LINES_MAX).map(|group| group_line(group)).collect();
+        if groups.len() > LINES_MAX {
+            lines.push("More checks fail, or more is drained: `serf checks -cluster` lists all.".into());
+        }
+        for Finding { code, problem, remedy, .. } in self.service_findings() {
+            lines.push(format!("{code}: {problem} {remedy}"));
+        }
+        lines
+    }
+
+    fn service_findings(&self) -> Vec<Finding> {
+        let finding = |code: &str, problem: String, remedy: String| Finding {
+            code: code.into(),
+            problem: problem.into(),
+            remedy: remedy.into(),
+            ..Finding::default()
+        };
+
+        let mut findings = Vec::new();
+        for ServiceDocument { name, instances, .. } in &self.unavailable {
+            let problem = format!("The service '{name}' has no available instance (0 of {instances}).");
+            let remedy = format!("`serf services {}` has the reason for each.", argument(name, "NAME"));
+            findings.push(finding("service-unavailable", problem, remedy));
+        }
+        if self.are_services_unknown {
+            let problem = "The agent has not received the services of its cluster yet.".into();
+            let remedy = "Correct the other findings, or try again in a moment.".into();
+            findings.push(finding("services-unknown", problem, remedy));
+        }
+        findings
+    }
+}
+
+fn is_member(item: &HealthItem, name_or_address: &str) -> bool {
+    let host = item.addr.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
+    [item.node.as_str(), item.addr.as_str(), host].contains(&name_or_address)
+}
+
+/// The line for the same check or drain of several members. It has the reason of the first.
+fn group_line(group: &[&HealthItem]) -> String {
+    let nodes: Vec<_> =
+        group.iter().map(|item| format!("{} ({})", logged_name(item.node.as_bytes()), item.addr)).collect();
+    let place = if group.len() > 1 {
+        format!(" on {}", logged_name(group[0].node.as_bytes()))
+    } else {
+        String::new()
+    };
+
+    let Finding { code, problem, remedy, .. } = item_finding(group[0], &place);
+    format!("{code}: {}: {problem} {remedy}", first_of(&nodes, NAMED_MAX))
+}
+
+/// `place` says which member the reason is from, if that is not clear.
+fn item_finding(item: &HealthItem, place: &str) -> Finding {
+    let check = item.check.as_deref().unwrap_or_default();
+    let repair =
+        format!("Repair what it tests; `serf checks {}` shows its state.", argument(&item.node, "NODE"));
+
+    let (code, mut problem, remedy) = match (&item.service, item.is_drain()) {
+        (None, false) => {
+            ("check-failing", format!("Its check '{check}' fails, so it is out of service."), repair)
+        }
+        (Some(service), false) => {
+            ("service-failing", format!("The check '{check}' of its service '{service}' fails."), repair)
+        }
+        (None, true) => {
+            ("drained", "It is drained.".into(), "Run `serf drain off` on that node to put it back.".into())
+        }
+        (Some(service), true) => {
+            let id = argument(item.service_id.as_deref().unwrap_or_default(), "ID");
+            let remedy = format!("Run `serf drain -service={id} off` on that node to put it back.");
+            ("service-drained", format!("Its service '{service}' is drained."), remedy)
+        }
+    };
+    if !item.reason.is_empty() {
+        let kind = if item.is_drain() { "Reason" } else { "Last error" };
+        problem += &format!(" {kind}{place}: {}.", item.reason.trim_end_matches('.'));
+    }
+
+    Finding {
+        code: code.into(),
+        node: item.node.as_str().into(),
+        address: item.addr.as_str().into(),
+        problem: problem.into(),
+        remedy: remedy.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failing(node: usize, check: &str) -> HealthItem {
+        let mut item = HealthItem::default();
+        item.node = format!("n{node}");
+        item.addr = "[::1]:7946".into();
+        item.check = Some(check.into());
+        item.status = "failing".into();
+        item.reason = format!("error {node}");
+        item
+    }
+
+    #[test]
+    fn failures_of_a_large_cluster_fit_on_a_screen() {
+        let same = Health { items: (0..10_000).map(|n| failing(n, "disk")).collect(), ..Health::default() };
+        let [line] = &same.lines()[..] else { panic!("one line") };
+        assert!(line.contains(" and 9997 more: Its check 'disk' fails"), "{line}");
+        assert!(line.contains("Last error on n0: error 0."), "{line}");
+        assert_eq!(same.findings().len(), 10_000);
+
+        let items = (0..10_000).map(|n| failing(n, &n.to_string())).collect();
+        assert_eq!(Health { items, ..Health::default() }.lines().len(), LINES_MAX + 1);
+    }
+
+    #[test]
+    fn member_is_selected_by_name_address_or_host() {
+        let selects = |text| is_member(&failing(1, "disk"), text);
+        assert_eq!(
+            ["n1", "[::1]:7946", "::1", "n2", "[::1]:1"].map(selects),
+            [true, true, true, false, false]
+        );
+    }
+}

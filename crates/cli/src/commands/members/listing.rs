@@ -1,0 +1,112 @@
+//! Requests the members that a filter selects. For a terminal, also what is wrong with them.
+
+use std::collections::BTreeMap;
+
+use serfdom_agent::remote::CallError;
+use serfdom_agent::remote::health::{self, HealthItem};
+use serfdom_client::message::{Condition, Member, MembersFilteredRequest};
+use serfdom_client::{Client, Error, Text};
+
+use super::filter::problem_words;
+use super::state::State;
+use crate::output::Output;
+
+/// The members to print.
+#[derive(Default, PartialEq)]
+pub(super) struct Listing {
+    /// Sorted by name.
+    pub(super) members: Vec<Member>,
+    /// By name. Only a table on a terminal has them, and only for members that are unreachable or not alive.
+    pub(super) conditions: BTreeMap<Text, Condition>,
+    /// The failing checks and the drains of live members, by name. Only a table on a terminal has them.
+    pub(super) items: BTreeMap<Text, Vec<HealthItem>>,
+    /// Whether the agent is HashiCorp's or an older version, which has only the tags.
+    pub(super) is_from_tags: bool,
+}
+
+impl Listing {
+    pub(super) async fn request(
+        agent: &Client,
+        filter: &MembersFilteredRequest,
+        out: &Output,
+    ) -> Result<Self, Error> {
+        if !shows_problems(out) {
+            return Ok(Self { members: list(agent, filter.clone()).await?, ..Self::default() });
+        }
+
+        // The agent's filter has only the statuses.
+        let status = filter.status.to_string();
+        let words = problem_words(&status);
+        let mut filter = filter.clone();
+        if words.is_some() {
+            filter.status = Text::default();
+        }
+
+        let mut response = agent.conditions(filter).await?;
+        response.members.sort_by(|one, other| one.name.cmp(&other.name));
+        let conditions = response.conditions.iter().cloned().collect();
+        let mut listing = Self { members: response.members, conditions, ..Self::default() };
+
+        listing.add_items(agent).await?;
+        if let Some(words) = words {
+            listing.select(&words);
+        }
+        Ok(listing)
+    }
+
+    async fn add_items(&mut self, agent: &Client) -> Result<(), Error> {
+        let items = match health::problems(agent).await {
+            Ok(items) => items,
+            Err(CallError::Client(error)) if !matches!(error, Error::Agent(_)) => return Err(error),
+            Err(_) => {
+                self.is_from_tags = true;
+                self.members.iter().flat_map(HealthItem::of_tags).collect()
+            }
+        };
+
+        let mut by_node = BTreeMap::<String, Vec<_>>::new();
+        for item in items {
+            by_node.entry(item.node.clone()).or_default().push(item);
+        }
+        for member in self.members.iter().filter(|member| member.status == "alive") {
+            if let Some(items) = by_node.remove(&member.name.to_string()) {
+                self.items.insert(member.name.clone(), items);
+            }
+        }
+        Ok(())
+    }
+
+    fn select(&mut self, words: &[&str]) {
+        let mut members = std::mem::take(&mut self.members);
+        members.retain(|member| words.iter().any(|word| self.state(member).matches(word)));
+
+        let is_listed = |name: &Text| members.binary_search_by(|member| member.name.cmp(name)).is_ok();
+        self.conditions.retain(|name, _| is_listed(name));
+        self.items.retain(|name, _| is_listed(name));
+        self.members = members;
+    }
+
+    pub(super) fn states(&self) -> impl Iterator<Item = State<'_>> {
+        self.members.iter().map(|member| self.state(member))
+    }
+
+    fn state<'a>(&'a self, member: &'a Member) -> State<'a> {
+        let items = self.items.get(&member.name).map_or(&[][..], Vec::as_slice);
+        State { member, condition: self.conditions.get(&member.name), items }
+    }
+}
+
+pub(super) fn shows_problems(out: &Output) -> bool {
+    out.is_terminal && !out.is_json
+}
+
+/// Requests the members that match the filter, sorted by name.
+pub(in crate::commands) async fn list(
+    agent: &Client,
+    filter: MembersFilteredRequest,
+) -> Result<Vec<Member>, Error> {
+    let mut members = agent.members_filtered(filter).await?;
+    // HashiCorp's agents return members in any order.
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(members)
+}

@@ -1,0 +1,98 @@
+//! What `serf` prints on a terminal without a command: what it is, its commands by job, and first examples.
+
+use crate::commands::version::VERSION;
+
+/// The headings, each with its commands and what they do. A test checks that none is missing.
+const GROUPS: [(&str, &[(&str, &str)]); 6] = [
+    (
+        "Run a cluster",
+        &[
+            ("agent", "Run the agent, which makes this machine a member"),
+            ("join", "Join the cluster of other members"),
+            ("leave", "Leave the cluster, and stop the agent"),
+            ("force-leave", "Mark a failed member as gone for good"),
+            ("tags", "Set and remove the tags of this node"),
+            ("keygen", "Create an encryption key"),
+            ("keys", "List and change the keys of the cluster"),
+        ],
+    ),
+    (
+        "Publish services",
+        &[
+            ("services", "List, watch and register services"),
+            ("drain", "Take this node or a service out of service, or put it back"),
+            ("render", "Write a file from a template, and keep it current"),
+            ("inventory", "Print the members as an inventory for Ansible"),
+        ],
+    ),
+    (
+        "Reach all members",
+        &[
+            ("query", "Run a handler on members, and collect the responses"),
+            ("event", "Send an event, without responses"),
+            ("kv", "Read and write shared values"),
+        ],
+    ),
+    (
+        "Find out what is wrong",
+        &[
+            ("members", "List the members and their states"),
+            ("checks", "List checks and drains, with their last errors"),
+            ("history", "List the latest changes, with their reasons"),
+            ("doctor", "Find faults of the network, the configuration and the services"),
+            ("monitor", "Follow the log of the agent"),
+            ("info", "Show the statistics of the agent"),
+            ("reachability", "Test that gossip reaches all members"),
+            ("rtt", "Estimate the round trip time between two members"),
+        ],
+    ),
+    ("Plan", &[("simulate", "Simulate a cluster of any size")]),
+    (
+        "This program",
+        &[
+            ("completion", "Print a script for shell completion"),
+            ("manual", "Print the manual"),
+            ("version", "Print the version"),
+        ],
+    ),
+];
+
+const INTRODUCTION: &str = "cluster membership, failure detection and service discovery
+without servers. It is compatible with HashiCorp's Serf.
+
+Usage: serf COMMAND [options] [ARGUMENTS]";
+
+const EXAMPLES: &str = "Examples:
+  serf agent -retry-join=10.0.0.1             Make this machine a member
+  serf members                                See which members are well
+  serf services register -name=web -port=80   Publish a service
+
+`serf help COMMAND` has the flags and examples of a command.";
+
+/// The text, without a line break at the end.
+pub(crate) fn text() -> String {
+    let mut text = format!("Serfdom {VERSION}: {INTRODUCTION}\n");
+    for (heading, commands) in GROUPS {
+        text += &format!("\n{heading}:\n");
+        for (name, job) in commands {
+            text += &format!("  {name:14}{job}\n");
+        }
+    }
+    format!("{text}\n{EXAMPLES}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::COMMANDS;
+
+    #[test]
+    fn every_command_is_in_one_group_within_line_width() {
+        let mut names: Vec<_> =
+            GROUPS.iter().flat_map(|(_, commands)| *commands).map(|(name, _)| *name).collect();
+        names.sort_unstable();
+
+        assert_eq!(names, Vec::from_iter(COMMANDS.iter().map(|command| command.name)));
+        assert!(text().lines().all(|line| line.len() <= 80));
+    }
+}
