@@ -307,6 +307,7 @@ impl Agent {
 
         let tags = self.core.reload_tags(plan.tags, all_failing(&plan.checks));
         if tags.is_ok() {
+            self.core.availability().set_node_checks(plan.checks.clone());
             tasks.checks.replace(&self.core, plan.checks);
         }
 

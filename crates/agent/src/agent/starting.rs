@@ -224,8 +224,7 @@ impl Starting {
 
         tokio::spawn(peers::serve(core.clone(), requests));
 
-        let handlers =
-            Handlers::start(&serf, &telemetry, core.catalog(), events, config.event_handlers.clone());
+        let handlers = Handlers::start(&core, events, config.event_handlers.clone());
         checks.update_tag(&core, failing);
         let mut templates = TemplateRunner::new(&serf, &telemetry, core.catalog());
         templates.replace(config.templates.clone(), first_results(&checks, core.services()));

@@ -1,5 +1,7 @@
 //! The server for the [calls of other agents](crate::core::peers).
 
+pub(crate) mod queries;
+
 use std::sync::Arc;
 
 use serfdom::{Events, Request};
@@ -28,7 +30,10 @@ async fn answer(core: Arc<Core>, request: Request) {
     }
 }
 
-async fn execute(_core: &Core, request: &Request) -> Outcome {
-    let (name, _body) = split(&request.body).ok_or("an agent accepts only the calls of other agents")?;
-    Err(format!("this agent does not have the call '{}'; upgrade it", logged_name(name.as_bytes())))
+async fn execute(core: &Core, request: &Request) -> Outcome {
+    let (name, body) = split(&request.body).ok_or("an agent accepts only the calls of other agents")?;
+    match name.split_once('-') {
+        Some(("queries", verb)) => queries::execute(core, request, verb, body).await,
+        _ => Err(format!("this agent does not have the call '{}'; upgrade it", logged_name(name.as_bytes()))),
+    }
 }

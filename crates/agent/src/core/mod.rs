@@ -3,6 +3,7 @@
 //! The servers in [`crate::api`] decode a request, call one method of [`Core`], and encode its result. The core imports
 //! none of them. The `Display` of its errors is the text for clients, in the words of HashiCorp's agent.
 
+pub(crate) mod availability;
 pub(crate) mod catalog;
 mod health;
 pub(crate) mod info;
@@ -24,12 +25,14 @@ use serfdom::{Condition, Coordinate, Events, Member, Name, NodeState, QueryRespo
 use serfdom_client::message::{DoctorResponse, HistoryResponse};
 use tokio::sync::{Mutex, watch};
 
+use self::availability::LocalAvailability;
 use self::catalog::LiveCatalog;
 use self::info::{Scripts, Section};
 use self::join::JoinError;
 use self::keys::{KeyCommand, KeyError, KeyOutcome};
 use self::member_filter::{Filter, FilterMatcher, MatchError};
 use self::queries::ClientQuery;
+use self::queries::results::Results;
 use self::rendering::{NamedTemplates, RenderError};
 use self::services::Registry;
 use self::tags::{Changed, TagStore, TagsError};
@@ -54,6 +57,8 @@ pub(crate) struct Core {
     tags: Arc<TagStore>,
     services: Registry,
     values: ValueStore,
+    availability: LocalAvailability,
+    query_results: Results,
     catalog: Arc<LiveCatalog>,
     matcher: FilterMatcher,
     templates: NamedTemplates,
@@ -97,6 +102,8 @@ impl Core {
         let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
         Self {
             values: ValueStore::new(&serf, config),
+            availability: LocalAvailability::new(&serf, &services, &config.checks),
+            query_results: Results::new(log.is_none()),
             serf,
             telemetry,
             history,
@@ -260,6 +267,11 @@ impl Core {
         &self.services
     }
 
+    /// Whether this node and its services are in service.
+    pub(crate) fn availability(&self) -> &LocalAvailability {
+        &self.availability
+    }
+
     // Shared values
 
     pub(crate) fn values(&self) -> &ValueStore {
@@ -288,6 +300,11 @@ impl Core {
 
     pub(crate) async fn query(&self, query: ClientQuery) -> Result<QueryResponses, serfdom::Error> {
         query.send(&self.serf).await
+    }
+
+    /// The results of this node's handlers for the queries of members.
+    pub(crate) fn query_results(&self) -> &Results {
+        &self.query_results
     }
 
     /// Changes or lists the keys of all members.

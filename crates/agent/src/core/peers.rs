@@ -21,7 +21,6 @@ pub(crate) enum PeerError {
 }
 
 /// Sends a call to a member, and waits for its result. The name is `SUBJECT-VERB`.
-#[expect(dead_code, reason = "no call exists yet")]
 pub(crate) async fn call<T: DeserializeOwned>(
     serf: &Serf,
     member: &Name,

@@ -1,5 +1,7 @@
 //! The queries that clients send.
 
+pub(crate) mod results;
+
 use serfdom::proto::serf::INTERNAL_PREFIX;
 use serfdom::{Query, QueryResponses, Serf};
 

@@ -1,7 +1,9 @@
 //! Plain data about the cluster, without tasks, locks or I/O.
 
+pub(crate) mod availability;
 pub(crate) mod catalog;
 pub(crate) mod events;
+pub(crate) mod handler_result;
 pub(crate) mod handlers;
 pub(crate) mod health;
 pub(crate) mod health_item;

@@ -175,7 +175,7 @@ impl Session {
         client.respond(&response).await
     }
 
-    /// Executes a call. Those for lists and watches of shared values belong to the connection.
+    /// Executes a call. Those for queries, and for lists and watches of shared values, belong to the connection.
     async fn call(&mut self, seq: u64, call: MembersFilteredRequest) -> io::Result<()> {
         let status = call.status.to_string();
         let body = call.tags.iter().flatten().next().map(|(body, _)| body.as_bytes()).unwrap_or_default();
@@ -185,6 +185,11 @@ impl Session {
             Some(reader::NEXT) => match self.streams.request_page(seq, body) {
                 Ok(()) => return Ok(()),
                 Err(error) => call_response(seq, Err(error)),
+            },
+            Some(name) if name.starts_with("queries-") => match self.streams.open_call(seq, name, body).await
+            {
+                Ok(()) => return Ok(()),
+                Err(error) => call_response(seq, Err(error.to_string())),
             },
             // A call may have several steps. A task completes it even if the connection is closed.
             _ => {

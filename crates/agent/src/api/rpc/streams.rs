@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::calls;
 use super::calls::values::reader::Reader;
 use super::client::Client;
 use super::queries::{self, InvalidFilter, ReceivedQueries};
@@ -98,6 +99,7 @@ pub(super) struct Streams {
     /// numbers of the requests for its pages.
     readers: BTreeMap<u64, mpsc::Sender<u64>>,
     query_permits: Arc<Semaphore>,
+    call_permits: Arc<Semaphore>,
     received_queries: Arc<ReceivedQueries>,
 }
 
@@ -111,6 +113,7 @@ impl Streams {
             monitor: None,
             readers: BTreeMap::new(),
             query_permits: Arc::new(Semaphore::new(QUERIES_MAX)),
+            call_permits: Arc::new(Semaphore::new(calls::queries::CALLS_MAX)),
             received_queries: Arc::default(),
         }
     }
@@ -136,6 +139,8 @@ impl Streams {
 
         let (handle, stream) = Stream::new(&self.client, seq);
         self.event_streams.insert(seq, handle);
+        let filters: Arc<[EventFilter]> = filters.into();
+        self.client.core().query_results().add_responder(&filters);
         let events = self.client.core().subscribe();
         let received_queries = self.received_queries.clone();
         Ok(Opened(Box::pin(async move {
@@ -179,6 +184,22 @@ impl Streams {
                 log::error!(target: "agent.ipc", "Failed to stream response to ipc.client: {from}: {error}");
             }
         })))
+    }
+
+    /// Starts a call that waits for another member. Other requests go on in the meantime.
+    pub(super) async fn open_call(&mut self, seq: u64, name: &str, body: &[u8]) -> Result<(), StreamError> {
+        let permit = self.call_permits.clone().acquire_owned().await;
+        let held = self.slot.hold(Resource::Query).map_err(StreamError::ServerQueryLimit)?;
+
+        let client = self.client.clone();
+        let (name, body) = (name.to_owned(), body.to_vec());
+        self.start(Opened(Box::pin(async move {
+            let _held = (permit, held);
+            let response = call_response(seq, calls::execute(client.core(), &name, &body).await);
+            // The session notices a broken connection too.
+            let _ = client.write(&response).await;
+        })));
+        Ok(())
     }
 
     /// Opens a list or a watch of shared values. Returns the result of the call.

@@ -74,7 +74,7 @@ impl Entry {
         self.definition.origin == Origin::Client
     }
 
-    fn is_failing(&self) -> bool {
+    pub(super) fn is_failing(&self) -> bool {
         self.checks.iter().any(|running| running.state.is_failing)
     }
 

@@ -30,7 +30,7 @@ use self::shared::Shared;
 use self::table::Table;
 use super::tags::TagStore;
 use crate::checks::all_failing;
-use crate::checks::service::Origin;
+use crate::checks::service::{Origin, ServiceCheck};
 use crate::config::reload::Plan;
 use crate::config::service::{Definition, Written, all_passing, check_node, check_size};
 use crate::config::{Config, ServiceSettings};
@@ -260,6 +260,17 @@ impl Registry {
     pub(crate) fn has_attempts(&self) -> bool {
         let state = self.shared.state();
         state.table.entries.values().flat_map(|entry| &entry.checks).any(|running| running.ttl().is_none())
+    }
+
+    /// The checks of the services that are neither drained nor failing, each with the ID of its service.
+    pub(crate) fn checks_in_service(&self) -> Vec<(String, ServiceCheck)> {
+        let mut checks = Vec::new();
+        for (id, entry) in &self.shared.state().table.entries {
+            if !entry.is_drained && !entry.is_failing() {
+                checks.extend(entry.checks.iter().map(|running| (id.clone(), running.check.clone())));
+            }
+        }
+        checks
     }
 
     /// The checks that fail only for lack of a result, as `ID/NAME`.

@@ -21,11 +21,14 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use self::input::{HandlerEvent, LocalNode};
 use self::majority::confirm_majority;
-use self::process::ScriptRun;
+use self::process::{KEPT_MAX, ScriptRun};
 use self::scheduler::{Scheduler, Subject};
 use self::values::{ValueWatches, ValuesEvent};
+use crate::core::Core;
 use crate::core::catalog::LiveCatalog;
+use crate::core::queries::results::{PendingResult, Results};
 use crate::model::events::VALUES_KIND;
+use crate::model::handler_result::{HandlerResult, HandlerStatus, OUTPUT_MAX};
 use crate::model::handlers::{EventHandler, EventHandlers};
 use crate::support::logging::log_limiter::LogLimiter;
 use crate::support::text::logged_name;
@@ -46,18 +49,14 @@ pub(crate) struct Handlers {
 
 impl Handlers {
     /// Starts to log events, and to run scripts for them.
-    pub(crate) fn start(
-        serf: &Serf,
-        telemetry: &Telemetry,
-        catalog: &Arc<LiveCatalog>,
-        events: Events,
-        handlers: EventHandlers,
-    ) -> Self {
+    pub(crate) fn start(core: &Core, events: Events, handlers: EventHandlers) -> Self {
+        let (serf, catalog) = (core.node(), core.catalog());
         let active = watch::Sender::new(Arc::new(handlers));
         let runs = watch::Sender::new(());
         let runner = Runner {
             serf: serf.clone(),
-            telemetry: telemetry.clone(),
+            telemetry: core.telemetry().clone(),
+            results: core.query_results().clone(),
             catalog: catalog.clone(),
             active: active.subscribe(),
             runs: runs.clone(),
@@ -104,6 +103,8 @@ struct Job {
     handlers: Arc<EventHandlers>,
     /// The minimum size of the majority, if the run needs one.
     majority: Option<usize>,
+    /// Present if the origin of a query waits for the result.
+    result: Option<PendingResult>,
 }
 
 enum Cause {
@@ -115,6 +116,7 @@ enum Cause {
 struct Runner {
     serf: Serf,
     telemetry: Telemetry,
+    results: Results,
     catalog: Arc<LiveCatalog>,
     active: watch::Receiver<Arc<EventHandlers>>,
     runs: watch::Sender<()>,
@@ -198,8 +200,14 @@ impl Runner {
         let size = input.size();
         let subject = if input.members.is_empty() { Subject::Other } else { Subject::Members };
         let handlers = self.active.borrow().clone();
+        let collector = match &*event {
+            Event::Query(query) => self.results.collect(query),
+            _ => None,
+        };
+
         let admitted = handlers.list.iter().filter(|handler| handler.filter.admits(input.kind, &name));
-        for EventHandler { script, conditions, .. } in admitted {
+        for EventHandler { filter, script, conditions } in admitted {
+            let result = collector.as_ref().map(|collector| collector.add_handler(!filter.name.is_empty()));
             let selected = if conditions.are_selective() {
                 conditions.select(&event, &self.catalog.listed())
             } else {
@@ -207,6 +215,10 @@ impl Runner {
             };
             let Some(event) = selected else {
                 log::debug!(target: "agent", "skipped script '{script}': 'where' or 'one_of' does not match");
+                if let Some(result) = result {
+                    let reason = "'where' or 'one_of' of the handler does not select this node";
+                    result.report(HandlerResult::new(HandlerStatus::Skipped, reason));
+                }
                 continue;
             };
 
@@ -214,6 +226,7 @@ impl Runner {
                 cause: Cause::Event(event),
                 handlers: handlers.clone(),
                 majority: conditions.majority(),
+                result,
             };
             let dropped = self.scheduler.enqueue(script, subject, size, job);
             if dropped > 0 {
@@ -228,7 +241,8 @@ impl Runner {
         log::info!(target: "agent", "Received event: {VALUES_KIND}: prefix={prefix} keys={}", event.changes.len());
 
         // The values share their memory with the node.
-        let job = Job { cause: Cause::Values(event), handlers: self.active.borrow().clone(), majority: None };
+        let handlers = self.active.borrow().clone();
+        let job = Job { cause: Cause::Values(event), handlers, majority: None, result: None };
         self.scheduler.enqueue(script, Subject::Values, 0, job);
     }
 
@@ -239,18 +253,19 @@ impl Runner {
             self.local.tags = tags::decode(&local.meta).0;
         }
 
+        let kept = if job.result.is_some() { OUTPUT_MAX } else { KEPT_MAX };
         let run = match &job.cause {
             Cause::Event(event) => {
                 // All queued events have an input.
                 let input = HandlerEvent::of(event).unwrap_or_default();
                 let environment = self.local.environment(&input, json);
                 let stdin = if json { self.local.json(event) } else { input.text() };
-                ScriptRun { script, kind: input.kind, environment, stdin, timeout }
+                ScriptRun { script, kind: input.kind, environment, stdin, timeout, kept }
             }
             Cause::Values(event) => {
                 let environment = self.local.values_environment(event, json);
                 let stdin = self.local.values_input(event, json);
-                ScriptRun { script, kind: VALUES_KIND, environment, stdin, timeout }
+                ScriptRun { script, kind: VALUES_KIND, environment, stdin, timeout, kept }
             }
         };
 
@@ -265,20 +280,28 @@ impl Runner {
             if let Some(Err(reason)) = OptionFuture::from(majority).await {
                 telemetry.count(|agent| agent.handler_runs_without_majority += 1);
                 log::warn!(target: "agent", "skipped script '{}', which needs a majority: {reason}", run.script);
+                if let Some(result) = job.result {
+                    result.report(HandlerResult::failed(format!("the handler needs a majority: {reason}")));
+                }
                 return;
             }
 
             let start = Instant::now();
-            let response = run.execute(input_guard, serf.closed()).await;
+            let ended = run.execute(input_guard, serf.closed()).await;
             telemetry.record_script_run(&run.script, start.elapsed());
 
             if let Cause::Event(event) = &job.cause
                 && let Event::Query(query) = &**event
-                && let Some(response) = response
+                && let Some(response) = ended.response
                 && let Err(error) = query.respond(response).await
             {
                 let name = logged_name(query.name.as_bytes());
-                log::warn!(target: "agent", "Failed to respond to query 'query: {name}': {error}");
+                // The result has the output that is too long for a response.
+                let level = if job.result.is_some() { log::Level::Debug } else { log::Level::Warn };
+                log::log!(target: "agent", level, "Failed to respond to query 'query: {name}': {error}");
+            }
+            if let Some(result) = job.result {
+                result.report(ended.result);
             }
         }
     }

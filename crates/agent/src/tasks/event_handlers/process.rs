@@ -13,12 +13,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{ChildStdin, Command};
 use tokio::time::{sleep, timeout};
 
+use crate::model::handler_result::{HandlerResult, HandlerStatus};
 use crate::support::platform::process::ProcessTree;
 use crate::support::shell::{self, exit_description};
 use crate::support::text::{os_error, printable};
 
-/// Maximum number of bytes of output to keep, as in HashiCorp's agent.
-const KEPT_MAX: usize = 8192;
+/// Maximum number of bytes of output in a response and in the log, as in HashiCorp's agent.
+pub(super) const KEPT_MAX: usize = 8192;
 /// A run that takes longer is logged as a warning.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// Time between SIGTERM and SIGKILL.
@@ -34,16 +35,32 @@ pub(super) struct ScriptRun {
     pub(super) environment: Vec<(OsString, OsString)>,
     pub(super) stdin: Vec<u8>,
     pub(super) timeout: Option<Duration>,
+    /// Maximum number of bytes of output to keep: at least [`KEPT_MAX`].
+    pub(super) kept: usize,
+}
+
+/// What a run has for the origin of a query.
+pub(super) struct Ended {
+    /// The last [`KEPT_MAX`] bytes of the output, if the script succeeded in time and printed anything.
+    pub(super) response: Option<Vec<u8>>,
+    pub(super) result: HandlerResult,
 }
 
 /// How a run has ended.
 struct Outcome {
     status: ExitStatus,
-    /// The last [`KEPT_MAX`] bytes of the output.
+    /// The last [`ScriptRun::kept`] bytes of the output.
     output: Vec<u8>,
     /// The size of the whole output, in bytes.
     total: u64,
     timed_out: bool,
+}
+
+impl Outcome {
+    /// The last [`KEPT_MAX`] bytes of the output.
+    fn short_output(&self) -> &[u8] {
+        &self.output[self.output.len().saturating_sub(KEPT_MAX)..]
+    }
 }
 
 /// The timeout of a run, and the processes that it ends.
@@ -53,32 +70,53 @@ struct TimeLimit {
 }
 
 impl ScriptRun {
-    /// Runs the script, and drops `input_guard` as soon as it has received its input. Returns the response to
-    /// a query: the kept output, if the script succeeded in time and printed anything. The timeout does not
+    /// Runs the script, and drops `input_guard` as soon as it has received its input. The timeout does not
     /// apply after `shutdown`, because scripts outlive the agent.
-    pub(super) async fn execute(&self, input_guard: impl Send, shutdown: impl Future) -> Option<Vec<u8>> {
+    pub(super) async fn execute(&self, input_guard: impl Send, shutdown: impl Future) -> Ended {
         let outcome = match self.run_to_end(input_guard, shutdown).await {
             Ok(outcome) => outcome,
             Err(error) => {
                 self.log_failure(os_error(&error));
-                return None;
+                let result = HandlerResult::failed(format!("the handler cannot start: {}", os_error(&error)));
+                return Ended { response: None, result };
             }
         };
         self.log_outcome(&outcome);
 
-        let is_response = outcome.status.success() && !outcome.timed_out && outcome.total > 0;
-        if is_response { Some(outcome.output) } else { None }
+        let result = self.result(&outcome);
+        let is_response = result.status == HandlerStatus::Ok && outcome.total > 0;
+        Ended { response: is_response.then(|| outcome.short_output().to_vec()), result }
+    }
+
+    fn result(&self, outcome: &Outcome) -> HandlerResult {
+        let Outcome { status, output, total, timed_out } = outcome;
+
+        let result = match self.timeout {
+            Some(limit) if *timed_out => {
+                HandlerResult::failed(format!("ended by event_handler_timeout after {limit:?}"))
+            }
+            _ if status.success() => HandlerResult::new(HandlerStatus::Ok, ""),
+            _ => HandlerResult::failed(exit_description(*status)),
+        };
+        HandlerResult {
+            exit_code: if *timed_out { None } else { status.code() },
+            output: String::from_utf8_lossy(output).into_owned(),
+            omitted_bytes: total - output.len() as u64,
+            ..result
+        }
     }
 
     fn log_outcome(&self, outcome: &Outcome) {
         let script = &self.script;
-        let Outcome { status, output, total, .. } = outcome;
+        let Outcome { status, total, .. } = outcome;
+        let output = outcome.short_output();
 
         log::debug!(target: "agent", "Event '{}' script output: {}", self.kind, escape_for_log(output));
-        if *total > KEPT_MAX as u64 {
+        if *total > self.kept as u64 {
             log::warn!(
                 target: "agent",
-                "Script '{script}' generated {total} bytes of output, truncated to {KEPT_MAX}"
+                "Script '{script}' generated {total} bytes of output, truncated to {}",
+                self.kept
             );
         }
 
@@ -112,9 +150,9 @@ impl ScriptRun {
             if self.timeout.is_some() {
                 // The exit status is read last. Until then no other process can get the id of the process
                 // group, which may still have to be killed.
-                let _ = output.read(KEPT_MAX).await;
+                let _ = output.read(self.kept).await;
             } else {
-                let _ = tokio::join!(child.wait(), output.read(KEPT_MAX));
+                let _ = tokio::join!(child.wait(), output.read(self.kept));
             }
             child.wait().await
         };
@@ -206,6 +244,7 @@ mod tests {
             environment: Vec::new(),
             stdin: Vec::new(),
             timeout: None,
+            kept: KEPT_MAX,
         }
     }
 
@@ -219,7 +258,7 @@ mod tests {
     }
 
     fn response(run: ScriptRun) -> Option<String> {
-        let response = block_on(run.execute((), pending::<()>()));
+        let response = block_on(run.execute((), pending::<()>())).response;
         response.map(|response| String::from_utf8_lossy(&response).into_owned())
     }
 

@@ -1,0 +1,100 @@
+//! Whether this node is in service, from its own state. Other members receive that state with a delay.
+
+use futures_util::future::join_all;
+use serfdom::Serf;
+use tokio::sync::{Mutex, watch};
+
+use super::services::Registry;
+use crate::checks::Check;
+use crate::checks::service::{Kind, ServiceCheck};
+use crate::model::availability::Availability;
+use crate::model::node::Node;
+use crate::model::service::CheckResult;
+use crate::model::service::announcement::Announcement;
+
+pub(crate) struct LocalAvailability {
+    serf: Serf,
+    services: Registry,
+    /// The checks of the node, as of the last reload.
+    node_checks: watch::Sender<Vec<Check>>,
+    /// The lock allows one test at a time, which limits the processes and the connections.
+    testing: Mutex<()>,
+}
+
+/// A failed attempt of a check.
+struct Failure {
+    /// The ID of the service. `None` for a check of the node.
+    service: Option<String>,
+    check: String,
+    error: String,
+}
+
+impl LocalAvailability {
+    pub(super) fn new(serf: &Serf, services: &Registry, node_checks: &[Check]) -> Self {
+        Self {
+            serf: serf.clone(),
+            services: services.clone(),
+            node_checks: watch::Sender::new(node_checks.to_vec()),
+            testing: Mutex::new(()),
+        }
+    }
+
+    pub(crate) fn set_node_checks(&self, checks: Vec<Check>) {
+        self.node_checks.send_replace(checks);
+    }
+
+    /// The availability by the last results of the checks.
+    pub(crate) fn current(&self) -> Availability {
+        self.with(self.services.announcement())
+    }
+
+    /// Like [`Self::current`], but the checks must also pass one more attempt: the last regular one may precede a
+    /// restart of the application. These attempts do not change the state of a check.
+    pub(crate) async fn test(&self) -> Availability {
+        let _testing = self.testing.lock().await;
+
+        let node_checks = self.node_checks.borrow().clone();
+        let of_node = join_all(node_checks.into_iter().map(attempt_of_node));
+        let service_checks = self.services.checks_in_service().into_iter();
+        let of_services = join_all(service_checks.map(|(id, check)| attempt_of_service(id, check)));
+        let (of_node, of_services) = tokio::join!(of_node, of_services);
+
+        let mut announcement = self.services.announcement();
+        for failure in of_node.into_iter().chain(of_services).flatten() {
+            if let Some(result) = result_of(&mut announcement, &failure) {
+                result.is_failing = true;
+                result.error = failure.error;
+            }
+        }
+        self.with(announcement)
+    }
+
+    fn with(&self, announcement: Announcement) -> Availability {
+        match self.serf.local_member().as_ref().and_then(Node::of) {
+            Some(node) => Availability::of(&node.with_announcement(announcement)),
+            None => Availability::absent(),
+        }
+    }
+}
+
+async fn attempt_of_node(check: Check) -> Option<Failure> {
+    let error = check.attempt().await.into_result().err()?;
+    let error = check.without_output(&error).to_owned();
+    Some(Failure { service: None, check: check.name, error })
+}
+
+async fn attempt_of_service(id: String, check: ServiceCheck) -> Option<Failure> {
+    let Kind::Attempts(attempts) = &check.kind else { return None };
+    let error = attempts.attempt().await.into_result().err()?;
+    let error = check.public_error(&error);
+    Some(Failure { service: Some(id), check: check.name, error })
+}
+
+/// `None` if the check was removed during its attempt.
+fn result_of<'a>(announcement: &'a mut Announcement, failure: &Failure) -> Option<&'a mut CheckResult> {
+    let results = match &failure.service {
+        Some(id) => &mut announcement.services.iter_mut().find(|service| service.id == *id)?.checks[..],
+        None => &mut announcement.node_checks[..],
+    };
+    results.iter_mut().find(|result| result.name == failure.check)
+}
