@@ -142,7 +142,7 @@ def start_programs():
     for file in f"{WEB_SERVER} {LOAD_BALANCER}".split():
         paste(f"/etc/serf/{file}.json")
     run("umask 077; serf keygen > /etc/serf/key")
-    paste("/etc/serf/deploy.sh", "sleep 10", "sleep 0")
+    paste("/etc/serf/deploy.sh", "sleep 3", "sleep 0")
     # All programs share one address here, so they need different ports.
     paste("/etc/serf/nginx.conf.j2", "listen 80", "listen 81")
     write("haproxy-dns.cfg", block("/etc/haproxy/haproxy.cfg").replace(":80", ":82"))
@@ -305,7 +305,7 @@ def scenario():
     drain_under_load("nginx", 81, three)
     stop_apis_under_load(one, two, three)
 
-    output = run(as_printed("serf query -tag 'role=^web$' -at-a-time=2 -stop-on-failure deploy v17"))
+    output = run(as_printed("serf query -service=web -at-a-time=1 -stop-on-failure deploy v17"))
     assert output.count("running v17") == 3, output
     one.serf("tags -set db=primary -set 'db_name={{ 6 * 7 }}; $(false)'")
     until("app.env", lambda: run('eval "$(serf render /etc/serf/app.env.j2)"; echo "$DATABASE_NAME"'),

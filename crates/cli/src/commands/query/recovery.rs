@@ -1,0 +1,166 @@
+//! Waits until the members that were in service before a batch are in service again.
+
+use serfdom_agent::remote::CallError;
+use serfdom_agent::remote::queries::{self, Availability, MemberError};
+use tokio::sync::Mutex;
+
+use super::report::progress;
+use super::*;
+
+/// Time between two requests to the agent.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time between two tests of a member. Each attempts all of its checks.
+const TEST_INTERVAL: Duration = Duration::from_millis(500);
+/// A shorter wait prints no progress.
+const QUIET_TIME: Duration = Duration::from_millis(300);
+
+/// The availability of members, by name.
+pub(super) type Listing = BTreeMap<String, Availability>;
+
+pub(super) struct Recovery<'a> {
+    flags: &'a Flags,
+    /// `-health-timeout`. With zero, nothing waits.
+    limit: GoDuration,
+    /// It is replaced after an error: a handler may restart this agent too.
+    agent: Mutex<Client>,
+}
+
+/// What is not in service yet.
+struct Obstacle {
+    reason: String,
+    /// The time until the next look.
+    pause: Duration,
+}
+
+impl From<String> for Obstacle {
+    fn from(reason: String) -> Self {
+        Self { reason, pause: POLL_INTERVAL }
+    }
+}
+
+impl<'a> Recovery<'a> {
+    pub(super) fn new(flags: &'a Flags, agent: &Client) -> Result<Self> {
+        let limit = flags.duration("health-timeout");
+        if limit.as_nanos() < 0 {
+            return Err("Error: -health-timeout is negative; set the time in which a node must return".into());
+        }
+        Ok(Self { flags, limit, agent: Mutex::new(agent.clone()) })
+    }
+
+    /// Waits for a member that has handled the query. `is_testable` is whether it answers calls.
+    pub(super) async fn of_member(
+        &self,
+        name: &str,
+        before: &Availability,
+        is_testable: bool,
+    ) -> Result<(), String> {
+        if !before.is_in_service() {
+            return Ok(());
+        }
+        let names = BTreeSet::from([name.to_owned()]);
+        let require_no_loss = |now: &Availability| match now.losses_since(before).into_iter().next() {
+            Some(problem) => Err(problem.reason),
+            None => Ok(()),
+        };
+
+        let look = async |time_left: Duration| -> Result<(), Obstacle> {
+            require_no_loss(&self.listing(&names).await?[name])?;
+            if !is_testable {
+                return Ok(());
+            }
+
+            // The listing may be older than the handler's last step, so the member has the last word.
+            let agent = self.agent.lock().await.clone();
+            let tested = match queries::test(&agent, name, time_left).await {
+                Ok(Ok(now)) => require_no_loss(&now),
+                // The handler has installed another program.
+                Ok(Err(MemberError::Unsupported)) | Err(CallError::Unsupported) => Ok(()),
+                Ok(Err(error)) => Err(format!("its checks were not tested: {error}")),
+                Err(error) => Err(format!("its checks were not tested: {error}")),
+            };
+            tested.map_err(|reason| Obstacle { reason, pause: TEST_INTERVAL })
+        };
+
+        let waited = self.wait(name, look).await;
+        waited.map_err(|reason| format!("not in service after {}: {reason}", self.limit))
+    }
+
+    /// Waits for all members of a listing, and then updates it. A drain or a leave is the decision of an operator, and
+    /// does not count.
+    pub(super) async fn of_all(&self, before: &mut Listing) -> Result<(), String> {
+        let names = before.keys().cloned().collect();
+
+        let look = async |_: Duration| -> Result<(), Obstacle> {
+            let listing = self.listing(&names).await?;
+            for (name, now) in &listing {
+                if let Some(fault) = now.losses_since(&before[name]).iter().find(|it| !it.is_intended) {
+                    return Err(format!("{name}: {}", fault.reason).into());
+                }
+            }
+            *before = listing;
+            Ok(())
+        };
+
+        let waited = self.wait("all members", look).await;
+        waited.map_err(|reason| format!("a member is not in service after {}: {reason}", self.limit))
+    }
+
+    /// Repeats `look` until it succeeds. The error is the last obstacle at the time limit.
+    async fn wait(
+        &self,
+        subject: &str,
+        mut look: impl AsyncFnMut(Duration) -> Result<(), Obstacle>,
+    ) -> Result<(), String> {
+        let limit = self.limit.to_std();
+        if limit.is_zero() {
+            return Ok(());
+        }
+
+        let start = Instant::now();
+        let mut shown = String::new();
+        loop {
+            let time_left = limit.saturating_sub(start.elapsed());
+            let obstacle = match timeout(time_left + TIMEOUT, look(time_left)).await {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(obstacle)) => obstacle,
+                Err(_) => return Err("the agent does not respond".into()),
+            };
+            if start.elapsed() >= limit {
+                return Err(obstacle.reason);
+            }
+
+            if start.elapsed() >= QUIET_TIME && obstacle.reason != shown {
+                shown = obstacle.reason;
+                progress(&format!("waiting up to {} for {subject}: {shown}", self.limit));
+            }
+            sleep(obstacle.pause).await;
+        }
+    }
+
+    /// The availability of each of these members, as the agent lists it.
+    pub(super) async fn listing(&self, names: &BTreeSet<String>) -> Result<Listing, String> {
+        let mut agent = self.agent.lock().await;
+        let listed = match request_listing(&agent, names).await {
+            Ok(listed) => listed,
+            Err(error) => {
+                if let Ok(connection) = reconnect(self.flags).await {
+                    *agent = connection;
+                }
+                return Err(format!("the agent is not reached: {error}"));
+            }
+        };
+
+        let availability = |name: &String| listed.get(name).cloned().unwrap_or_else(Availability::absent);
+        Ok(names.iter().map(|name| (name.clone(), availability(name))).collect())
+    }
+}
+
+async fn request_listing(agent: &Client, names: &BTreeSet<String>) -> Result<Listing, Error> {
+    if let Ok(listing) = queries::availability(agent, names).await {
+        return Ok(listing);
+    }
+
+    // HashiCorp's agent and older versions of Serfdom have only tags.
+    let members = agent.members().await?;
+    Ok(members.iter().map(|member| (member.name.to_string(), Availability::of_member(member))).collect())
+}

@@ -1,0 +1,137 @@
+//! `serf query -at-a-time` waits for the return of members to service. `tests/integration/deploy.py` tests it under load.
+
+use std::fs::File;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::agents::{Agent, Program, converge, until};
+use crate::service_discovery::{KillOnDrop, run};
+
+/// An agent whose handler of the query `deploy` runs this script. `$SERF` is the program, for this agent.
+pub(crate) fn deploying(name: &str, script: &str, mut config: Value) -> Agent {
+    let mut agent = Agent::new(Program::Ours, name, &["-config-file=config.json"]);
+    config["event_handlers"] = json!([{"on": "query:deploy", "run": format!("touch ran; {script}")}]);
+    agent.write("config.json", &config.to_string());
+    agent.environment = vec![("SERF", Program::Ours.path().into()), ("SERF_RPC_ADDR", agent.rpc.clone())];
+    agent.start(&[]);
+    agent
+}
+
+pub(crate) fn has_run(agent: &Agent) -> bool {
+    agent.path("ran").exists()
+}
+
+/// The service `web`. Its check fails while the file `down` exists.
+fn web(every: &str) -> Value {
+    let check = json!({"name": "up", "run": "test ! -e down", "every": every, "falls": 1, "rises": 1});
+    json!({"services": [{"name": "web", "port": 80, "checks": [check]}]})
+}
+
+/// Joins the others to the first agent, and waits until that lists an instance of `web` on each.
+fn serve_web(agents: &[&Agent]) {
+    agents[1..].iter().for_each(|agent| agent.join(agents[0]));
+    converge(agents);
+    let count = format!("{0} of {0}", agents.len());
+    until(&count, || run(agents[0], "services", "list").1.contains(&count).then_some(()));
+}
+
+/// Starts `serf query`, with its output in the file `out` of the agent.
+pub(crate) fn start_query(agent: &Agent, arguments: &str) -> KillOnDrop {
+    let out = File::create(agent.path("out")).expect("a file");
+    let mut command = Command::new(Program::Ours.path());
+    command.args(["query", &format!("-rpc-addr={}", agent.rpc)]).args(arguments.split(' '));
+    KillOnDrop(command.stderr(out.try_clone().expect("a file")).stdout(out).spawn().expect("it starts"))
+}
+
+pub(crate) fn finish_query(agent: &Agent, mut query: KillOnDrop) -> (bool, String) {
+    let status = until("the query ends", || query.0.try_wait().expect("a child"));
+    (status.success(), agent.read("out"))
+}
+
+#[test]
+fn next_batch_starts_when_the_failing_check_of_the_last_one_passes_again() {
+    let config = json!({"checks": [{"name": "up", "run": "test ! -e down", "every": "100ms"}]});
+    // The application starts a while after the handler has ended.
+    let restart = "touch down; until $SERF members | grep -q failing=up; do sleep 0.1; done; \
+                   (sleep 1; rm down) >/dev/null 2>&1 & echo done";
+    let a = deploying("a", restart, config.clone());
+    let b = deploying("b", &format!("$SERF members -rpc-addr={} -name=a >seen; echo done", a.rpc), config);
+    b.join(&a);
+    converge(&[&a, &b]);
+
+    let (is_ok, text) = run(&a, "query", "-at-a-time=1 deploy");
+    assert!(is_ok && text.ends_with("2 ok, 0 failed, 0 skipped\n"), "{text}");
+    assert!(b.read("seen").contains("alive") && !b.read("seen").contains("failing"), "{}", b.read("seen"));
+}
+
+#[test]
+fn outage_that_no_check_has_noticed_yet_stops_the_rollout() {
+    let [a, b] = ["a", "b"].map(|name| deploying(name, "touch down; echo installed", web("1h")));
+    serve_web(&[&b, &a]);
+
+    let (is_ok, text) = run(&b, "query", "-service=web -at-a-time=1 -health-timeout=1s deploy");
+    let wanted = "[1/2] a failed: not in service after 1s: service 'web': check 'up' fails: exit status 1\n    \
+                  | installed\n\
+                  [2/2] b skipped: another node is not in service\n\
+                  0 ok, 1 failed, 1 skipped\n";
+    assert_eq!((is_ok, text.as_str(), has_run(&b)), (false, wanted, false));
+
+    // The last batch is no exception.
+    let (is_ok, text) = run(&b, "query", "-node=b -at-a-time=1 -health-timeout=1s deploy");
+    assert!(!is_ok && text.contains("b failed: not in service after 1s"), "{text}");
+    assert!(run(&b, "query", "-service=web -at-a-time=1 -health-timeout=0 deploy").0);
+}
+
+#[test]
+fn failed_handler_that_leaves_a_drain_stops_the_rollout_but_blocks_no_later_one() {
+    let script = "test -e fixed || { $SERF drain -service=web on >/dev/null 2>&1; seq 30; exit 3; }";
+    let [a, b] = ["a", "b"].map(|name| deploying(name, script, web("1h")));
+    serve_web(&[&b, &a]);
+
+    let (is_ok, text) = run(&b, "query", "-service=web -at-a-time=1 -health-timeout=1s deploy");
+    let start = "[1/2] a failed: exit status 3\n    [earlier output is left out]\n    | 11\n";
+    assert!(!is_ok && !has_run(&b) && text.starts_with(start), "{text}");
+    assert!(text.ends_with("Error: a is not in service after 1s: service 'web' is drained\n"), "{text}");
+
+    [&a, &b].iter().for_each(|agent| agent.write("fixed", ""));
+    let (is_ok, text) = run(&b, "query", "-service=web -at-a-time=1 -health-timeout=1h deploy");
+    assert!(is_ok && has_run(&b), "{text}");
+}
+
+#[test]
+fn member_of_an_earlier_batch_that_fails_later_stops_the_rollout() {
+    let a = deploying("a", "", web("100ms"));
+    let b = deploying("b", "until test -e go; do sleep 0.1; done", web("100ms"));
+    let c = deploying("c", "", web("100ms"));
+    serve_web(&[&c, &a, &b]);
+
+    let query = start_query(&c, "-service=web -at-a-time=1 -health-timeout=1s deploy");
+    until("b runs", || has_run(&b).then_some(()));
+    a.write("down", "");
+    until("a fails", || run(&c, "services", "list").1.contains("2 of 3").then_some(()));
+    b.write("go", "");
+
+    let (is_ok, text) = finish_query(&c, query);
+    assert!(!is_ok && !has_run(&c) && text.contains("2 ok, 0 failed, 1 skipped\n"), "{text}");
+    assert!(text.contains("not in service after 1s: a: service 'web': check 'up' fails"), "{text}");
+}
+
+#[test]
+fn rollout_goes_on_after_a_restart_of_its_own_agent() {
+    let mut a = deploying("a", "touch down; echo installed", web("1h"));
+    let b = deploying("b", "", web("1h"));
+    serve_web(&[&a, &b]);
+
+    let query = start_query(&a, "-service=web -at-a-time=1 deploy");
+    until("a runs", || has_run(&a).then_some(()));
+    a.wait_log("script output: installed");
+    // The handler has ended, and this request follows its response.
+    a.members();
+    a.kill();
+    std::fs::remove_file(a.path("down")).expect("a file");
+    a.start(&[&format!("-retry-join={}", b.gossip)]);
+
+    let (is_ok, text) = finish_query(&a, query);
+    assert!(is_ok && text.ends_with("2 ok, 0 failed, 0 skipped\n"), "{text}");
+}
