@@ -9,7 +9,7 @@ use crate::serf::request::{RequestError, RequestKey};
 use crate::serf::state::{StateError, Write};
 use crate::serf::tags::{Tags, TagsTooLong};
 use crate::serf::user_event::EventTooLong;
-use crate::swim::{self, Address, CommandId, ExchangeError, Name, Peer};
+use crate::swim::{self, Address, CommandId, ExchangeError, KeyChange, Name, Peer};
 
 /// A command for a node.
 ///
@@ -162,6 +162,33 @@ pub enum Command {
         key: RequestKey,
         /// The response of at most [`BODY_MAX`](super::BODY_MAX) bytes, or the reason for a rejection.
         response: Result<Vec<u8>, String>,
+    },
+    /// Lock or unlock the keys of this node. While they are locked, it rejects all key queries and forwards none.
+    /// Ends at once, with [`Outcome::Ok`].
+    #[doc(hidden)]
+    LockKeys {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// False unlocks the keys.
+        is_locked: bool,
+    },
+    /// Change the keyring of this node alone, also while it is locked. The caller stores the keys. Ends at once, with
+    /// [`Outcome::Ok`] or [`Failure::Gossip`].
+    #[doc(hidden)]
+    ChangeKeys {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The change.
+        change: KeyChange,
+    },
+    /// Remove another member from the list of this node, whatever its status. A member that still has a valid key
+    /// refutes this and returns. Ends at once, with [`Outcome::Ok`].
+    #[doc(hidden)]
+    Expel {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// The name of the member. The name of this node is ignored.
+        name: Name,
     },
 }
 

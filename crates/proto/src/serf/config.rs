@@ -118,6 +118,12 @@ pub struct Config {
     pub store_member_state: bool,
     /// Callbacks that accept or reject members, and make other decisions.
     pub policies: Policies,
+    /// Whether the node announces that it is an agent, whose requests are the calls of other agents.
+    #[doc(hidden)]
+    pub accepts_calls: bool,
+    /// Whether the node starts as after [`crate::serf::Command::LockKeys`].
+    #[doc(hidden)]
+    pub keys_locked: bool,
     #[doc(hidden)]
     pub _non_exhaustive: NonExhaustive,
 }
@@ -162,6 +168,8 @@ impl Config {
             stored_state: None,
             store_member_state: true,
             policies: Policies::default(),
+            accepts_calls: false,
+            keys_locked: false,
             _non_exhaustive: NonExhaustive,
         }
     }

@@ -99,7 +99,7 @@ impl Layer {
             early: EarlyMessages::default(),
             events: Events::new(config, hash_seed),
             queries: Queries::new(config, hash_seed),
-            key_queries: KeyQueries::default(),
+            key_queries: KeyQueries::new(config.keys_locked),
             coordinates: coordinate_seed.map(|seed| CoordinateTracker::new(Rng::from_seed(seed), hash_seed)),
             persistence: Persistence::default(),
             replica: Replica::new(&cx, stored_state),
@@ -513,7 +513,8 @@ impl Layer {
     fn receive_query(&mut self, from: &Address, query: &serf::Query<'_>, via: Delivery) -> bool {
         let receipt =
             self.queries.receive(&mut self.cx, self.members.table(), &self.cutoff, from, query, via);
-        let must_forward = receipt.must_forward;
+        let is_refused = receipt.internal.as_ref().is_some_and(|query| self.key_queries.refuses(&query.name));
+        let must_forward = receipt.must_forward && !is_refused;
         self.report_receipt(receipt);
         must_forward
     }
@@ -696,6 +697,16 @@ impl Layer {
         encode(MessageKind::Leave, &leave)
     }
 
+    /// Removes a member that is gone in the gossip layer, and ends all attempts to contact it.
+    pub(crate) fn prune(&mut self, name: Name) {
+        self.recovery.unknown_member_left(&mut self.cx, name.as_bytes());
+
+        // A buffered intent would show the next node of this name as leaving.
+        if self.members.table().get(name.as_bytes()).is_some() {
+            self.declare_leave(&LeaveRequest { name, prune: true });
+        }
+    }
+
     pub(crate) fn fire_event(&mut self, event: &NewEvent<'_>) -> Result<(), Failure> {
         let admission = self.events.fire(&mut self.cx, &self.cutoff, event)?;
         self.persistence.record_message(Clock::Event, admission);
@@ -748,6 +759,10 @@ impl Layer {
     pub(crate) fn advance_replica(&mut self) {
         let cluster = self.cluster();
         self.replica.advance(&mut self.cx, self.members.table(), cluster);
+    }
+
+    pub(crate) fn lock_keys(&mut self, is_locked: bool) {
+        self.key_queries.set_locked(is_locked);
     }
 
     /// Runs the received key queries on the keyring of the gossip layer.

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use crate::serf::config::Config;
 use crate::serf::context::Context;
+use crate::serf::member::Member;
 use crate::serf::tags::{self, META_MAX, Tags, TagsTooLong};
 use crate::swim::{Severity, Topic};
 
@@ -17,13 +18,18 @@ const MAGIC: [u8; 2] = [0xc1, b'S'];
 const REACHABILITY: u8 = 1;
 /// The node exchanges replicated state, and accepts requests.
 const STATE: u8 = 2;
+/// The node is an agent, whose requests are the calls of other agents.
+const CALLS: u8 = 4;
 /// In older versions of the Serf protocol, all bytes of the meta data are the role.
 const MARK_SINCE: u8 = 3;
 
 /// The meta data of a node with these tags. Tags that leave no room get no mark.
 pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong> {
     let mut meta = tags::encode(config.protocol_version, tags)?;
-    let capabilities = if config.gossip.observers > 0 { REACHABILITY | STATE } else { STATE };
+    let mut capabilities = if config.gossip.observers > 0 { REACHABILITY | STATE } else { STATE };
+    if config.accepts_calls {
+        capabilities |= CALLS;
+    }
     let mark = [MAGIC[0], MAGIC[1], capabilities];
 
     if is_wanted(config) && meta.len() + mark.len() <= META_MAX {
@@ -59,6 +65,14 @@ pub(super) fn has_state(meta: &[u8]) -> bool {
     has(meta, STATE)
 }
 
+impl<I, A> Member<I, A> {
+    /// Whether the member is an agent that accepts the calls of other agents.
+    #[doc(hidden)]
+    pub fn accepts_calls(&self) -> bool {
+        has(&self.meta, CALLS)
+    }
+}
+
 fn has(meta: &[u8], capability: u8) -> bool {
     let Some((capabilities, rest)) = meta.split_last() else { return false };
     rest.ends_with(&MAGIC) && capabilities & capability != 0
@@ -86,6 +100,14 @@ mod tests {
             let cx = &mut context_with(config());
             warn_if_missing(cx, &meta);
             assert_eq!(cx.outbox.pop().is_none(), is_marked, "{len}");
+        }
+    }
+
+    #[test]
+    fn only_an_agent_announces_calls() {
+        for accepts_calls in [false, true] {
+            let meta = meta(&Config { accepts_calls, ..config() }, &Tags::new()).unwrap();
+            assert_eq!((has(&meta, CALLS), has_state(&meta)), (accepts_calls, true));
         }
     }
 

@@ -374,6 +374,9 @@ impl Node {
             | Command::Write { id, .. }
             | Command::Request { id, .. }
             | Command::Reply { id, .. }
+            | Command::LockKeys { id, .. }
+            | Command::ChangeKeys { id, .. }
+            | Command::Expel { id, .. }
                 if self.state() == NodeState::Shutdown =>
             {
                 self.cx_mut().fail(id, Failure::Shutdown);
@@ -405,6 +408,18 @@ impl Node {
             Command::Reply { id, key, response } => {
                 let result = self.layer.reply(key, response.as_deref().map_err(String::as_str));
                 self.report_result(id, result);
+            }
+            Command::LockKeys { id, is_locked } => {
+                self.layer.lock_keys(is_locked);
+                self.cx_mut().complete(id, Outcome::Ok);
+            }
+            Command::ChangeKeys { id, change } => {
+                let result = self.gossip.change_keyring(change);
+                self.report_result(id, result.map_err(|error| Failure::Gossip(error.into())));
+            }
+            Command::Expel { id, name } => {
+                self.expel(name);
+                self.cx_mut().complete(id, Outcome::Ok);
             }
             Command::StateStored { result } => self.layer.state_stored(result),
             Command::KeysStored { key, result } => self.layer.keys_stored(key, result),
@@ -461,6 +476,17 @@ impl Node {
         } else {
             self.cx_mut().fail(id, Failure::NameTooLong(name.len()));
         }
+    }
+
+    fn expel(&mut self, name: Name) {
+        if self.cx().is_me(name.as_bytes()) {
+            return;
+        }
+
+        // A member is pruned only after it is gone in the gossip layer.
+        let now = self.cx().now();
+        self.gossip.declare_left(&mut Cx::new(now, &mut self.layer, None), name.as_bytes());
+        self.layer.prune(name);
     }
 
     fn set_tags(&mut self, id: CommandId, tags: Tags) {

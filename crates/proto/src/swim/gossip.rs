@@ -459,6 +459,15 @@ impl Gossip {
         self.state_gossip.push(&mut self.env, &self.link, subject, &message);
     }
 
+    /// Declares that another member has left, as if it had announced that itself.
+    pub(crate) fn declare_left(&mut self, cx: &mut Cx<'_>, name: &[u8]) {
+        self.env.set_time(cx.now());
+        let Some(slot) = self.view.members().find(name) else { return };
+
+        let incarnation = self.view.members()[slot].incarnation;
+        self.apply_dead(cx, &Accusation { incarnation, node: name, from: name }, Evidence::Unknown);
+    }
+
     pub(crate) fn change_keyring(&mut self, change: KeyChange) -> Result<(), KeyringError> {
         let is_install = matches!(change, KeyChange::Install(_));
         self.link.change_keyring(change)?;

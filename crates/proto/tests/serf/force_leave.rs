@@ -69,6 +69,29 @@ fn leaving_member_is_pruned_after_it_has_left() {
 }
 
 #[test]
+fn expelled_member_is_removed_at_once_and_stays_away() {
+    for (seed, has_failed) in [(20, false), (21, true)] {
+        let mut c = if has_failed { cluster_with_failed_member(seed) } else { Cluster::joined(seed, 3) };
+        if !has_failed {
+            c.kill(2);
+        }
+
+        for i in 0..2 {
+            for name in ["c".into(), "unknown".into(), c.name(i)] {
+                c.order(i, |id| Command::Expel { id, name });
+            }
+            assert_eq!((c.node(i).member_count(), c.alive(i)), (2, 2));
+        }
+
+        c.run(60 * SECOND);
+        for i in 0..2 {
+            assert_eq!(c.node(i).member_count(), 2);
+            assert!(c.history(i, "c").ends_with(&[Leave, Reap]));
+        }
+    }
+}
+
+#[test]
 fn force_leave_of_unknown_name_succeeds() {
     let mut c = Cluster::new(5);
     let a = c.add("a");

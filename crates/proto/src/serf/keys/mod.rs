@@ -22,7 +22,7 @@ use crate::serf::event::Event;
 use crate::serf::message::encode;
 use crate::serf::queries::{Queries, log_respond_error};
 use crate::serf::query::{QueryKey, RespondError};
-use crate::swim::{KeyChange, Keyring, KeyringError, Severity, Topic};
+use crate::swim::{KeyChange, Keyring, KeyringError, Name, Severity, Topic};
 use crate::wire::serf::{KeyRequest, KeyResponse};
 use crate::wire::{Key, List, MessageKind, Reader};
 
@@ -30,16 +30,34 @@ use crate::wire::{Key, List, MessageKind, Reader};
 const KEY_BYTES_MIN: usize = 25;
 /// Most bytes of an error message, so that the response does not become too long to send.
 const REASON_MAX: usize = 256;
+/// The response to each key query while the keys are locked.
+const LOCKED: &str = "the keys are locked until `serf keys -rotate -exclude` has completed";
 
 /// The key queries that have yet to run.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct KeyQueries {
     waiting: Vec<KeyQuery>,
+    /// A member that is being excluded can still send queries. It must neither read the new key nor add its own.
+    is_locked: bool,
 }
 
 impl KeyQueries {
+    pub(crate) fn new(is_locked: bool) -> Self {
+        Self { waiting: Vec::new(), is_locked }
+    }
+
+    pub(crate) fn set_locked(&mut self, is_locked: bool) {
+        self.is_locked = is_locked;
+    }
+
+    /// Whether the lock rejects the internal query of this name. Such a query must not be forwarded: it could
+    /// reach a member whose lock has ended.
+    pub(crate) fn refuses(&self, name: &Name) -> bool {
+        self.is_locked && KeyOperation::from_query_name(name.as_bytes()).is_some()
+    }
+
     pub(crate) fn push(&mut self, key: QueryKey, operation: KeyOperation, payload: Zeroizing<Vec<u8>>) {
-        self.waiting.push(KeyQuery { key, operation, payload });
+        self.waiting.push(KeyQuery { key, operation, payload, is_refused: self.is_locked });
     }
 
     pub(crate) fn take(&mut self) -> Vec<KeyQuery> {
@@ -104,6 +122,7 @@ pub(crate) struct KeyQuery {
     key: QueryKey,
     operation: KeyOperation,
     payload: Zeroizing<Vec<u8>>,
+    is_refused: bool,
 }
 
 /// What a key query needs next.
@@ -120,6 +139,9 @@ impl KeyQuery {
     pub(crate) fn begin(&self, cx: &mut Context, queries: &Queries, keyring: &Keyring) -> KeyStep {
         let name = self.operation.query_name();
         cx.notice(Severity::Info, Topic::Serf, format_args!("Received {name} query"));
+        if self.is_refused {
+            return self.end_change(cx, queries, keyring, Err(LOCKED.into()));
+        }
         if self.operation == KeyOperation::List {
             return self.list_keys(cx, queries, keyring).map_or(KeyStep::Nothing, KeyStep::Answer);
         }

@@ -11,6 +11,7 @@ use crate::wire::serf::{self, KeyRequest, KeyResponse, MessageKind};
 use super::queries::{SECOND, encode, read_answer, wire};
 use super::{Bench, config, message};
 use crate::serf::{Command, Config, Event, QueryKey};
+use crate::swim::{CommandId, KeyChange};
 
 const REFUSALS: [&str; 5] = [
     "No keyring to modify (encryption not enabled)",
@@ -125,6 +126,21 @@ fn keys_are_installed_used_and_removed() {
         assert_eq!(bench.key_query(name, &request(bytes)), Some(want), "{name} {bytes:?}");
         assert_eq!(bench.keyring(), ring, "{name} {bytes:?}");
     }
+}
+
+#[test]
+fn locked_node_neither_answers_nor_forwards_key_queries() {
+    let locked = refused("the keys are locked until `serf keys -rotate -exclude` has completed");
+    let mut bench = Bench::with_keys(vec![key(1), key(2)], |config| config.keys_locked = true);
+    for name in ["_serf_install-key", "_serf_use-key", "_serf_remove-key", "_serf_list-keys"] {
+        assert_eq!(bench.key_query(name, &request(&[2; 32])).as_ref(), Some(&locked), "{name}");
+    }
+    assert_eq!(bench.keyring(), [key(1), key(2)]);
+    assert_eq!(bench.node.gauges().query_queue, 0);
+
+    bench.command(Command::ChangeKeys { id: CommandId(1), change: KeyChange::Remove(key(2)) });
+    bench.command(Command::LockKeys { id: CommandId(2), is_locked: false });
+    assert_eq!(bench.key_query("_serf_list-keys", &request(b"")).unwrap().keys, 1);
 }
 
 // Many list requests exhaust their log limit. Failures must still be logged.

@@ -23,6 +23,7 @@ use crate::node::serf::state::watch::{Subject, Watch, Watchers};
 use crate::node::serf::subscribers::Subscribers;
 use crate::node::serf::types::TypeFilter;
 use crate::stats::{MetricsObserver, MetricsSnapshot, Stats};
+use crate::store::keyring::KeyringWriter;
 
 /// The callbacks of the program.
 pub(super) struct Observers {
@@ -112,6 +113,11 @@ impl SerfHandler {
 
         let requests = self.requests.clone();
         writer.write(addition, move |result| _ = requests.send(Command::StateStored { result }));
+    }
+
+    /// `None` if the node has no keyring file.
+    pub(super) fn keyring_writer(&self) -> Option<&KeyringWriter> {
+        self.files.keyring.as_ref()
     }
 
     /// Stores the keys that the query `key` has changed.

@@ -1,9 +1,12 @@
 //! Key management for the whole cluster. A node sends a key query; every node changes its own keyring and
 //! responds with the result.
 
-use serfdom_proto::serf::{KeyOperation, KeyReport, QueryReply};
-use serfdom_proto::swim::{Address, Name};
+use std::io;
+
+use serfdom_proto::serf::{Command, KeyOperation, KeyReport, QueryReply};
+use serfdom_proto::swim::{Address, KeyChange, Name};
 use serfdom_proto::wire::encrypt::Key;
+use tokio::sync::oneshot;
 
 use crate::identity::{Identity, NodeAddress};
 use crate::node::error::Error;
@@ -92,6 +95,50 @@ impl<I: Identity, A: NodeAddress> KeyManager<'_, I, A> {
     /// If a [callback](Serf#callbacks) of this node calls it.
     pub fn local(&self) -> Vec<Key> {
         self.serf.read(|node| node.gossip().keyring().keys().to_vec())
+    }
+
+    /// Makes this node reject all key queries, or accept them again. For the agent's exclusion of a member.
+    ///
+    /// # Errors
+    /// The node has shut down.
+    #[doc(hidden)]
+    pub async fn set_locked(&self, is_locked: bool) -> Result<(), Error> {
+        self.serf.execute(|id| Command::LockKeys { id, is_locked }).await?;
+        Ok(())
+    }
+
+    /// Replaces the keys of this node alone: first in its keyring file, then in memory. The keys must be
+    /// [locked](Self::set_locked).
+    ///
+    /// # Errors
+    /// The node has no keyring file or cannot write it, and its keys are unchanged. Or it has shut down.
+    #[doc(hidden)]
+    pub async fn replace_local(&self, primary: &Key, others: &[Key]) -> io::Result<()> {
+        let mut keys = vec![primary.clone()];
+        keys.extend(others.iter().filter(|key| *key != primary).cloned());
+        self.store(keys.clone()).await?;
+
+        let mut changes: Vec<_> = keys.iter().cloned().map(KeyChange::Install).collect();
+        changes.push(KeyChange::Use(primary.clone()));
+        changes.extend(self.local().into_iter().filter(|key| !keys.contains(key)).map(KeyChange::Remove));
+        for change in changes {
+            self.serf.execute(|id| Command::ChangeKeys { id, change }).await.map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the keyring file, after the changes of earlier key queries.
+    async fn store(&self, keys: Vec<Key>) -> io::Result<()> {
+        let (sender, written) = oneshot::channel();
+        let queued = self.serf.inner.driver.requests().run(move |handler, _| {
+            if let Some(writer) = handler.keyring_writer() {
+                writer.write(keys, move |result| drop(sender.send(result)));
+            }
+        });
+        queued.map_err(io::Error::other)?;
+
+        let result = written.await.map_err(|_| io::Error::other("the keyring file was not written"))?;
+        result.map_err(io::Error::other)
     }
 
     async fn change(&self, operation: KeyOperation, key: &[u8]) -> Result<KeyReport<I>, Error> {

@@ -553,6 +553,18 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         Ok(())
     }
 
+    /// Removes another member from this node's list at once, whatever its status. For the agent, after the member has
+    /// lost the key: with a valid key, it returns.
+    ///
+    /// # Errors
+    /// The node has shut down.
+    #[doc(hidden)]
+    pub async fn expel(&self, name: impl Into<I>) -> Result<(), Error> {
+        let name = name.into().to_name();
+        self.execute(|id| Command::Expel { id, name }).await?;
+        Ok(())
+    }
+
     /// Sends one ping from the gossip socket, and returns the round-trip time. The ping carries gossip, so a
     /// node of another cluster may join this one.
     ///
