@@ -96,10 +96,10 @@ pub mod platform {
 }
 
 pub mod remote {
-    //! Checks, query results, services and shared values of an agent, through a [`Client`](serfdom_client::Client).
+    //! Checks, keys, query results, services and shared values of an agent, through a [`Client`](serfdom_client::Client).
 
     pub use crate::api::rpc::calls::snapshot::StateReader;
-    pub use crate::api::rpc::calls::{CallError, health, queries, services, values};
+    pub use crate::api::rpc::calls::{CallError, health, keys, queries, services, values};
 }
 
 pub mod services {

@@ -67,6 +67,18 @@ pub enum StartError {
     /// No address of `start_join` has answered.
     #[error(transparent)]
     Join(serfdom::Error),
+    /// The file that stores an exclusion of members cannot be read. The agent has not changed it.
+    #[error(
+        "Failed to restore the exclusion of members: {reason}\n    (move {} away, and repeat `serf keys -rotate -exclude`)",
+        path.display()
+    )]
+    #[non_exhaustive]
+    Exclusion {
+        /// The file beside `keyring_file`.
+        path: PathBuf,
+        /// What is wrong with the file.
+        reason: String,
+    },
 }
 
 /// Why a reload has not applied all settings that can change.

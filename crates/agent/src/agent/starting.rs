@@ -31,6 +31,7 @@ use crate::api::peers;
 use crate::api::rpc::listener::BoundListener;
 use crate::api::rpc::{self, RpcServer};
 use crate::config::{Config, RpcAddress, keyring};
+use crate::core::keys::participant::Participant;
 use crate::core::services::Registry;
 use crate::core::tags::{RestoreError, TagStore};
 use crate::core::{Core, Parts};
@@ -58,6 +59,7 @@ pub(crate) struct Starting {
     log: Option<Log>,
     tags: Arc<TagStore>,
     services: Registry,
+    participant: Participant,
     telemetry: Telemetry,
     collectors: Collectors,
     history: History,
@@ -80,6 +82,8 @@ impl Starting {
         let tags = TagStore::restore(&config)
             .map(Arc::new)
             .map_err(|RestoreError { path, source }| StartError::Drain { path, source })?;
+        let participant = Participant::restore(&config)
+            .map_err(|error| StartError::Exclusion { path: error.path, reason: error.reason })?;
 
         // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
         let gossip = BoundTransport::of(&config.node)?;
@@ -121,6 +125,7 @@ impl Starting {
             log,
             tags,
             services,
+            participant,
             telemetry,
             collectors,
             history,
@@ -168,6 +173,7 @@ impl Starting {
             log,
             tags,
             services,
+            mut participant,
             telemetry,
             collectors,
             history,
@@ -184,6 +190,8 @@ impl Starting {
         node_config.serf.tags = tags.at_start(failing.clone());
         // Health must change on a full disk too, and must not return from the last run.
         node_config.serf.store_member_state = false;
+        node_config.serf.accepts_calls = true;
+        node_config.serf.keys_locked = participant.starts_locked();
         let (serf, events) = Serf::start(node_config).await?;
         let node = ShutdownOnDrop { serf: serf.clone(), runtime: Handle::current() };
         let requests = serf.incoming_requests();
@@ -200,6 +208,7 @@ impl Starting {
             log,
             tags,
             services,
+            participant,
             retry_join,
         };
         let core = Arc::new(Core::new(config, parts));

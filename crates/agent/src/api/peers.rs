@@ -32,6 +32,10 @@ async fn answer(core: Arc<Core>, request: Request) {
 
 async fn execute(core: &Core, request: &Request) -> Outcome {
     let (name, body) = split(&request.body).ok_or("an agent accepts only the calls of other agents")?;
+    if let Some(outcome) = core.rotations().answer(name, body).await {
+        return outcome;
+    }
+
     match name.split_once('-') {
         Some(("queries", verb)) => queries::execute(core, request, verb, body).await,
         _ => Err(format!("this agent does not have the call '{}'; upgrade it", logged_name(name.as_bytes()))),

@@ -1,13 +1,21 @@
-//! Commands that change or list the keys of all members.
+//! Commands that change or list the keys of all members, and the [rotation] that combines them.
+
+mod direct;
+pub(crate) mod document;
+mod envelope;
+mod exclusion_file;
+mod faults;
+mod gossip;
+pub(crate) mod participant;
+mod plan;
+pub(crate) mod rotation;
 
 use serfdom::{KeyReport, Member, Serf, Status};
 use zeroize::Zeroizing;
 
+use self::faults::first_of;
 use crate::config::keyring::decode_base64;
 use crate::support::text::logged_name;
-
-/// Maximum number of members that one warning names. It counts the others.
-const NAMED_MAX: usize = 100;
 
 /// A key in base64, as a client has sent it.
 pub(crate) type EncodedKey = Zeroizing<String>;
@@ -120,11 +128,4 @@ fn warnings(report: &KeyReport, members: &[Member]) -> Vec<String> {
         "without one, they lose the key change at a restart",
     );
     warnings
-}
-
-/// Joins the first [`NAMED_MAX`] names with commas, and counts the others.
-fn first_of(names: &[String]) -> String {
-    let (named, others) = names.split_at(names.len().min(NAMED_MAX));
-    let named = named.join(", ");
-    if others.is_empty() { named } else { format!("{named} and {} more", others.len()) }
 }

@@ -29,6 +29,8 @@ use self::availability::LocalAvailability;
 use self::catalog::LiveCatalog;
 use self::info::{Scripts, Section};
 use self::join::JoinError;
+use self::keys::participant::Participant;
+use self::keys::rotation::Rotations;
 use self::keys::{KeyCommand, KeyError, KeyOutcome};
 use self::member_filter::{Filter, FilterMatcher, MatchError};
 use self::queries::ClientQuery;
@@ -59,6 +61,7 @@ pub(crate) struct Core {
     values: ValueStore,
     availability: LocalAvailability,
     query_results: Results,
+    rotations: Rotations,
     catalog: Arc<LiveCatalog>,
     matcher: FilterMatcher,
     templates: NamedTemplates,
@@ -78,6 +81,7 @@ pub(crate) struct Parts {
     pub(crate) log: Option<Log>,
     pub(crate) tags: Arc<TagStore>,
     pub(crate) services: Registry,
+    pub(crate) participant: Participant,
     /// The addresses of `retry_join`, as of the last reload.
     pub(crate) retry_join: watch::Receiver<JoinList>,
 }
@@ -98,12 +102,13 @@ pub(crate) enum Removal {
 
 impl Core {
     pub(crate) fn new(config: &Config, parts: Parts) -> Self {
-        let Parts { serf, telemetry, history, log, tags, services, retry_join } = parts;
+        let Parts { serf, telemetry, history, log, tags, services, participant, retry_join } = parts;
         let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
         Self {
             values: ValueStore::new(&serf, config),
             availability: LocalAvailability::new(&serf, &services, &config.checks),
             query_results: Results::new(log.is_none()),
+            rotations: Rotations::new(&serf, participant),
             serf,
             telemetry,
             history,
@@ -310,6 +315,10 @@ impl Core {
     /// Changes or lists the keys of all members.
     pub(crate) async fn manage_keys(&self, command: KeyCommand) -> Result<KeyOutcome, KeyError> {
         command.execute(&self.serf).await
+    }
+
+    pub(crate) fn rotations(&self) -> &Rotations {
+        &self.rotations
     }
 
     // Templates

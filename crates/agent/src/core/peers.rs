@@ -20,7 +20,8 @@ pub(crate) enum PeerError {
     Malformed(String),
 }
 
-/// Sends a call to a member, and waits for its result. The name is `SUBJECT-VERB`.
+/// Sends a call to a member, and waits for its result. The name is `SUBJECT-VERB`. Check
+/// [`Member::accepts_calls`](serfdom::Member::accepts_calls) first: an embedded node has requests of its own.
 pub(crate) async fn call<T: DeserializeOwned>(
     serf: &Serf,
     member: &Name,

@@ -1,5 +1,7 @@
 //! `serf keys`: lists and changes the encryption keys of the cluster.
 
+mod rotate;
+
 use serfdom_client::message::KeyResponse;
 
 use super::*;
@@ -9,12 +11,23 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Manipulate the internal encryption keyring used by Serf",
     usage: "[options]...",
     about: "Show or change the encryption keys of all agents of a cluster. Agents decrypt with any of their keys and \
-        encrypt with the primary key. To replace the primary key, use -install, -use and -remove, in this order. Each \
-        step can be repeated safely.\n\
+        encrypt with the primary key.\n\
+        -rotate replaces the key: it generates one, installs it, makes it the primary key, and removes all others. It \
+        changes nothing if a member has failed, does not respond, or has no keyring file. The agent does the work, \
+        and continues if the command is interrupted. If it stops with an error, run the command again.\n\
+        With -exclude, each other member receives the key directly, and the excluded ones are removed from the \
+        cluster. All members that stay must be agents of this version of Serfdom.\n\
+        -install, -use and -remove are the single steps, in this order. Each can be repeated safely.\n\
         The exit code is 0 only if every node answered and none reported an error.\n\
         After a change, warnings on standard error name the members that have missed it because they have failed or \
         left, and those that lose it at a restart because they have no keyring file.",
     flags: &[
+        Flag::switch("rotate").help("Replace the key of all members with a new one."),
+        Flag::list("exclude", "NODE")
+            .help("With -rotate: keep the new key from this member, and remove it from the cluster."),
+        Flag::switch("assume-keyring-files").help(
+            "With -rotate: confirm that HashiCorp's agents have a keyring file. They do not report it.",
+        ),
         Flag::text("install", "KEY").help("Add this key to all keyrings, for decryption."),
         Flag::text("use", "KEY").help("Make this key the primary key. All nodes must already have it."),
         Flag::text("remove", "KEY")
@@ -28,11 +41,14 @@ pub(crate) const COMMAND: Command = Command {
 }"#,
     output: "`action` is install, use, remove or list. `keys` gives the number of nodes that have each key, and is \
         `null` except for list. `messages` has the messages of nodes, by node name. If nodes report an error, the \
-        document is still printed, `error` is set, and the exit code is 1.",
+        document is still printed, `error` is set, and the exit code is 1.\n\
+        The document of -rotate has `action`, `error`, `rotated` (true or false), `step` (the last one that has begun), \
+        `recipients` (each with `name` and `addr`) and `excluded`. It has no key.",
     failure: "A node did not answer or reported an error, or the agent was not reached.",
     examples: &[
         ("serf keys -list", "Show each key with the number of nodes that have it."),
-        ("serf keys -install=$(serf keygen)", "Install a new key, the first step of a key change."),
+        ("serf keys -rotate", "Replace the key."),
+        ("serf keys -rotate -exclude=web-3", "Replace the key, and lock the member web-3 out."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
@@ -56,6 +72,18 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     // Scripts pass an empty key if a variable is unset, so it counts as missing.
     let is_wanted = |name| flags.given(name).is_some_and(|value| value != false && value != "");
     let mut wanted = ACTIONS.into_iter().filter(|[name, ..]| is_wanted(name));
+    if flags.is_on("rotate") {
+        if wanted.next().is_some() {
+            return Err(Failure::Usage(
+                "-rotate cannot be combined with -install, -use, -remove or -list.".into(),
+            ));
+        }
+        return rotate::run(flags, out).await;
+    }
+    if flags.given("exclude").is_some() || flags.is_on("assume-keyring-files") {
+        return Err(Failure::Usage("-exclude and -assume-keyring-files need -rotate.".into()));
+    }
+
     let [action, start, success, failure] = wanted.next().ok_or(Failure::Help)?;
     if wanted.next().is_some() {
         return Err("Only one of -install, -use, -remove, or -list allowed".into());

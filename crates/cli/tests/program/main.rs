@@ -21,6 +21,7 @@ mod http;
 mod http_checks;
 mod http_clients;
 mod join;
+mod key_rotation;
 mod kv;
 mod life_cycle;
 mod mixed_clusters;

@@ -4,6 +4,7 @@
 //! its calls: the public function for the client, and its execution in the agent.
 
 pub mod health;
+pub mod keys;
 pub mod queries;
 pub mod services;
 pub(crate) mod snapshot;
@@ -49,6 +50,7 @@ async fn call<T: DeserializeOwned>(
 pub(super) async fn execute(core: &Core, name: &str, body: &[u8]) -> Outcome {
     match name.split_once('-') {
         Some(("health", verb)) => health::execute(core, verb, body).await,
+        Some(("keys", verb)) => keys::execute(core, verb, body).await,
         Some(("queries", verb)) => queries::execute(core, verb, body).await,
         Some(("services", verb)) => services::execute(core, verb, body).await,
         Some(("values", verb)) => values::execute(core, verb, body).await,

@@ -1,0 +1,103 @@
+//! The file beside the keyring that stores the latest exclusion of members.
+//!
+//! While an exclusion is incomplete, the agent starts with locked keys. A complete one lets the operator repeat a
+//! command whose members are no longer listed. The keyring keeps its format, which HashiCorp's agent reads too.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+
+use crate::support::files::{self, FileError};
+use crate::support::platform::files::check_directory_access;
+use crate::support::text::{logged_name, printable};
+
+const SUFFIX: &str = ".exclusion";
+/// The format that this program writes, and the newest that it reads.
+const FORMAT: u32 = 1;
+
+/// A rotation that excludes members.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+pub(super) struct Exclusion {
+    pub(super) excluded: BTreeSet<String>,
+    pub(super) is_complete: bool,
+}
+
+impl Exclusion {
+    /// The flags of `serf keys -rotate` that repeat it.
+    pub(super) fn flags(&self) -> String {
+        let flags = self.excluded.iter().map(|name| format!("-exclude={}", logged_name(name.as_bytes())));
+        Vec::from_iter(flags).join(" ")
+    }
+}
+
+#[derive(Deserialize, Serialize)]
+struct Stored {
+    format: u32,
+    /// `None` only in another format.
+    exclusion: Option<Exclusion>,
+}
+
+/// The file exists, but cannot be used.
+#[derive(Debug)]
+pub(crate) struct ReadError {
+    pub(crate) path: PathBuf,
+    pub(crate) reason: String,
+}
+
+pub(super) struct ExclusionFile {
+    path: PathBuf,
+    content: Option<Exclusion>,
+}
+
+impl ExclusionFile {
+    /// Reads the file of this keyring. A missing file has no exclusion.
+    pub(super) fn beside(keyring: &Path) -> Result<Self, ReadError> {
+        let mut path = keyring.to_owned();
+        path.as_mut_os_string().push(SUFFIX);
+        serfdom::files::remove_leftovers(&path);
+
+        let content = match files::read_text(&path) {
+            Ok(file) => decode(&file.text).map(Some),
+            Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error.to_string()),
+        };
+        match content {
+            Ok(content) => Ok(Self { path, content }),
+            Err(reason) => Err(ReadError { path, reason }),
+        }
+    }
+
+    pub(super) fn content(&self) -> Option<&Exclusion> {
+        self.content.as_ref()
+    }
+
+    /// Checks that the agent can replace this file and the keyring. Under systemd, `/etc` is read-only.
+    pub(super) fn check_access(&self) -> Result<(), FileError> {
+        let directory = files::directory_of(&self.path);
+        check_directory_access(directory).map_err(FileError::of("write to", directory))
+    }
+
+    pub(super) async fn store(&mut self, exclusion: Exclusion) -> Result<(), FileError> {
+        let stored = Stored { format: FORMAT, exclusion: Some(exclusion) };
+        let text = serde_json::to_string_pretty(&stored).expect("all keys are strings") + "\n";
+
+        // On a blocking thread, so that a slow disk does not stop the node.
+        let path = self.path.clone();
+        let written = spawn_blocking(move || serfdom::files::replace(&path, text.as_bytes())).await;
+        written.unwrap_or_else(|error| Err(error.into())).map_err(FileError::of("write", &self.path))?;
+
+        self.content = stored.exclusion;
+        Ok(())
+    }
+}
+
+fn decode(text: &str) -> Result<Exclusion, String> {
+    let stored: Stored = serde_json::from_str(text).map_err(|error| printable(&error.to_string()))?;
+    if stored.format != FORMAT {
+        return Err(format!("the file has format {}, and this version reads format {FORMAT}", stored.format));
+    }
+    stored.exclusion.ok_or_else(|| "the field `exclusion` is missing".into())
+}

@@ -1,0 +1,112 @@
+//! `serf keys -rotate`: starts a rotation in the agent, and shows its progress.
+
+use serde_json::{Value, json};
+use serfdom_agent::remote::CallError;
+use serfdom_agent::remote::keys::{self, Options, Progress, Recipient, Step};
+
+use crate::commands::connect::connect;
+use crate::commands::{Failure, Result, counted, exit_code, info};
+use crate::flags::Flags;
+use crate::output::{Output, error_line, escape_control};
+
+const RUN_AGAIN: &str = "The cluster still works. Run the command again to complete the rotation.";
+
+pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let options = options(flags)?;
+    let agent = connect(flags).await?;
+
+    let mut progress = keys::rotate(&agent, &options).await.map_err(not_started)?;
+    let mut shown = 0;
+    loop {
+        print_steps(&progress, shown, out);
+        shown = progress.steps.len();
+        if progress.has_ended {
+            break;
+        }
+        progress = keys::wait(&agent, &progress).await.map_err(interrupted)?;
+    }
+
+    if out.is_json {
+        out.report("", &document(&options, &progress));
+    } else {
+        print_result(&options, &progress, out);
+    }
+    progress.warnings.iter().for_each(|warning| info::warn(warning));
+    exit_code(progress.errors.is_empty())
+}
+
+fn options(flags: &Flags) -> Result<Options> {
+    // In `-exclude=a b`, the member b would receive the key.
+    if !flags.arguments.is_empty() {
+        return Err(Failure::Usage(
+            "-rotate takes no arguments. Write -exclude=NODE for each member.".into(),
+        ));
+    }
+
+    let mut options = Options::default();
+    options.excluded = flags.list(&["exclude"]).into_iter().collect();
+    options.assume_keyring_files = flags.is_on("assume-keyring-files");
+    if options.excluded.contains("") {
+        return Err(Failure::Usage("-exclude needs the name of a member.".into()));
+    }
+    Ok(options)
+}
+
+fn not_started(error: CallError) -> Failure {
+    let reason = match error {
+        CallError::Unsupported => {
+            "this agent cannot rotate keys; run the command on a member with this version of Serfdom, or use \
+            -install, -use and -remove"
+                .into()
+        }
+        error => escape_control(error.to_string()),
+    };
+    Failure::from(format!("Error rotating the key: {reason}")).on_stderr()
+}
+
+fn interrupted(error: CallError) -> Failure {
+    let reason = escape_control(error.to_string());
+    Failure::from(format!("Error following the rotation: {reason}\n{RUN_AGAIN}")).on_stderr()
+}
+
+/// Prints the steps after the first `shown`.
+fn print_steps(progress: &Progress, shown: usize, out: &mut Output) {
+    for step in progress.steps.iter().skip(shown) {
+        if *step == Step::Install {
+            out.line_unless_json("==> These members receive the new key:");
+            for Recipient { name, addr, .. } in &progress.recipients {
+                out.line_unless_json(format!("    {} ({})", escape_control(name), escape_control(addr)));
+            }
+        }
+        out.line_unless_json(format!("==> {}...", step.description()));
+    }
+}
+
+fn print_result(options: &Options, progress: &Progress, out: &mut Output) {
+    if progress.is_rotated {
+        let members = counted(progress.recipients.len() as u64, "member");
+        out.line(format!("==> Successfully replaced the key on {members}!"));
+        for name in &options.excluded {
+            out.line(out.with_name("==> Removed ", name, " from the cluster."));
+        }
+    }
+
+    for error in &progress.errors {
+        error_line(&format!("Error: {}.", escape_control(error)));
+    }
+    if !progress.is_rotated {
+        error_line(if progress.steps == [Step::Check] { "No key has changed." } else { RUN_AGAIN });
+    }
+}
+
+fn document(options: &Options, progress: &Progress) -> Value {
+    let error = if progress.errors.is_empty() { None } else { Some(progress.errors.join("\n")) };
+    json!({
+        "action": "rotate",
+        "error": error,
+        "rotated": progress.is_rotated,
+        "step": progress.steps.last(),
+        "recipients": progress.recipients,
+        "excluded": options.excluded,
+    })
+}
