@@ -171,7 +171,7 @@ impl LiveCatalog {
         Published { members, unreachable }
     }
 
-    fn completeness(&self) -> Completeness {
+    pub(super) fn completeness(&self) -> Completeness {
         if self.awaits_members() {
             return Completeness::AwaitsJoin;
         }

@@ -15,6 +15,7 @@ pub(crate) mod queries;
 pub(crate) mod rendering;
 pub(crate) mod services;
 mod settling;
+pub(crate) mod summary;
 pub(crate) mod tags;
 pub(crate) mod values;
 
@@ -64,6 +65,7 @@ pub(crate) struct Core {
     rotations: Rotations,
     catalog: Arc<LiveCatalog>,
     matcher: FilterMatcher,
+    enforces_encryption: bool,
     templates: NamedTemplates,
     /// The handlers of the last reload, for [`Self::info`].
     event_handlers: watch::Sender<EventHandlers>,
@@ -117,6 +119,7 @@ impl Core {
             services,
             catalog,
             matcher: FilterMatcher::default(),
+            enforces_encryption: summary::enforces_encryption(config),
             templates: NamedTemplates::new(&config.templates),
             event_handlers: watch::Sender::new(config.event_handlers.clone()),
             doctor: Mutex::new(Doctor::new(config, retry_join)),

@@ -45,3 +45,4 @@ mod terminal;
 mod text_input;
 mod unreachable;
 mod warnings;
+mod web_page;

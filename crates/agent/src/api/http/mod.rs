@@ -9,6 +9,7 @@ mod events;
 mod history;
 mod local;
 mod members;
+mod page;
 mod queries;
 pub(super) mod routes;
 mod service_discovery;

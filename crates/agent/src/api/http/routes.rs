@@ -20,7 +20,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 use super::auth::AuthError;
 use super::error::{ApiError, ApiResult, ErrorDocument, bad_request, error_document};
 use super::{
-    Context, deprecated, events, history, local, members, queries, service_discovery, services, status,
+    Context, deprecated, events, history, local, members, page, queries, service_discovery, services, status,
     values,
 };
 use crate::api::WRONG_TOKEN_DELAY;
@@ -63,6 +63,7 @@ pub(super) fn router() -> Router {
         .routes(routes!(members::rtt))
         .routes(routes!(history::history))
         .routes(routes!(status::info))
+        .routes(routes!(status::summary))
         .routes(routes!(services::list_services))
         .routes(routes!(services::list_instances))
         .routes(routes!(services::stream_service_changes))
@@ -96,7 +97,7 @@ pub(super) fn router() -> Router {
 
     let document = document.to_json().expect("the document has string keys");
     let document = ([(CONTENT_TYPE, "application/json")], document);
-    router.route("/", get(status::page)).route("/v1/openapi.json", get(document)).layer(from_fn(complete))
+    router.merge(page::routes()).route("/v1/openapi.json", get(document)).layer(from_fn(complete))
 }
 
 /// Runs the handler of a request. Converts errors to JSON, sets the common headers, and counts and logs the request.

@@ -1,17 +1,17 @@
-//! The state of the agent: statistics, metrics, health and the web page.
+//! The state of the agent: statistics, summary, metrics and health.
 
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
-use axum::response::{Html, IntoResponse, Response};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::Response;
 use axum_extra::extract::Query;
-use base64ct::{Base64, Encoding};
 use serfdom::NodeState;
 
 use super::error::{ApiResult, unavailable};
 use super::{Context, routes::NoParameters};
 use crate::core::info::Scripts;
+use crate::core::summary::Summary;
 use crate::support::text::lossy;
 
 /// The names and values of each section.
@@ -34,6 +34,14 @@ pub(super) fn info_document(cx: &Context) -> Info {
         info.insert(section.name.to_owned(), values.collect());
     }
     info
+}
+
+/// Get a summary of the agent's view
+///
+/// The response is small. Poll it, and read the members or the shared values only when their revision has changed.
+#[utoipa::path(get, path = "/v1/summary", responses((status = 200, description = "The summary.", body = Summary)))]
+pub(super) async fn summary(cx: Context, _: Query<NoParameters>) -> Response {
+    cx.expensive(|| Json(cx.core().summary())).await
 }
 
 /// Get the metrics for Prometheus
@@ -66,22 +74,6 @@ fn health_in(state: NodeState) -> ApiResult<Health> {
         NodeState::Left => Err(unavailable("the node has left")),
         NodeState::Shutdown => Err(unavailable("the node is shut down")),
     }
-}
-
-/// The web page. It contains no data of the cluster, so it needs no token. Its script uses the API.
-pub(super) async fn page(cx: Context) -> ApiResult<impl IntoResponse> {
-    let mut nonce = [0; 18];
-    getrandom::fill(&mut nonce).map_err(|_| unavailable("the system has no random numbers"))?;
-    let nonce = Base64::encode_string(&nonce);
-
-    // Names, tags and payloads come from peers. Even after a mistake in the page, the browser runs none of them.
-    let policy = format!(
-        "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; connect-src 'self'; img-src data:; \
-         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
-    );
-    let page = include_str!("page.html").replace("{{nonce}}", &nonce);
-    let page = page.replace("{{access}}", &cx.api.auth.to_string());
-    Ok(([(CONTENT_SECURITY_POLICY, policy)], Html(page)))
 }
 
 #[cfg(test)]

@@ -79,6 +79,11 @@ fn next_step(mut watch: ValueWatch) -> NextStep {
 }
 
 impl Version {
+    /// Rises with each step, from 0 at the first request.
+    pub(crate) fn number(&self) -> u64 {
+        self.number
+    }
+
     /// `None` if both versions are the same.
     pub(crate) fn changes_since(&self, older: &Self) -> Option<ChangedKeys> {
         if self.number == older.number {

@@ -1,0 +1,189 @@
+// Combines members, instances and history: the state of each member and service, why it is so, and since when.
+
+import { store } from "./store.js";
+import { compare, groupBy, pairs } from "./text.js";
+
+/**
+ * The states, the worst first. `unhealthy` is the API's `failing`, which looks too much like `failed`.
+ * @type {State[]}
+ */
+export const STATES = ["failed", "unreachable", "unhealthy", "drained", "leaving", "healthy", "left"];
+
+/** @param {{state: State}} a @param {{state: State}} b */
+const byState = (a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state);
+
+/** A member that has left is not a problem. @param {{state: State}} subject */
+export const hasProblem = ({ state }) => state !== "healthy" && state !== "left";
+
+/** @type {{sources: unknown[], cluster: Cluster} | undefined} */
+let cached;
+
+/** The cluster, as far as the store has it. */
+export function currentCluster() {
+  const sources = [store.members, store.instances, store.instancesRevision, store.history];
+  if (!cached || cached.sources.some((source, index) => source !== sources[index])) {
+    cached = { sources, cluster: combine() };
+  }
+  return cached.cluster;
+}
+
+/** @returns {Cluster} */
+function combine() {
+  const onsets = new Onsets(store.history ?? []);
+  const listed = new Map(store.members?.map((member) => [member.name, member]));
+
+  const instances = [...store.instances?.values() ?? []].map((instance) => {
+    return { ...instance, ...judge(instanceProblems(instance, listed.get(instance.node), onsets)) };
+  });
+  const byNode = groupBy(instances, (instance) => instance.node);
+
+  const members = (store.members ?? []).map((member) => {
+    const own = byNode.get(member.name) ?? [];
+    return { ...member, instances: own, ...judge(memberProblems(member, own, onsets)) };
+  });
+  members.sort((a, b) => byState(a, b) || compare(a.name, b.name));
+
+  const services = [...groupBy(instances, serviceName)].map(([name, own]) => summarize(name, own));
+  services.sort((a, b) => byState(a, b) || share(a) - share(b) || compare(a.name, b.name));
+  return { members, services };
+}
+
+/** Names of services match in any case. @param {ListedInstance} instance */
+export const serviceName = (instance) => instance.name.toLowerCase();
+
+/** @param {Service} service */
+const share = (service) => service.available / service.instances.length;
+
+/** @param {string} name @param {Instance[]} instances @returns {Service} */
+function summarize(name, instances) {
+  instances.sort((a, b) => byState(a, b) || compare(a.node, b.node) || compare(a.id, b.id));
+  const available = instances.filter((instance) => instance.available).length;
+
+  const worst = instances[0].state;
+  if (!available) return { name, instances, available, state: "failed" };
+  if (worst === "healthy") return { name, instances, available, state: worst };
+  return { name, instances, available, state: worst === "drained" || worst === "leaving" ? "drained" : "unhealthy" };
+}
+
+/** @param {Problem[]} problems @returns {Judged} */
+function judge(problems) {
+  problems.sort(byState);
+  return { problems, state: problems[0]?.state ?? "healthy" };
+}
+
+/** The entries with which the failing checks and the drains began. */
+class Onsets {
+  /** @type {Map<string, HistoryEntry>} */
+  #entries = new Map();
+
+  /** @param {HistoryEntry[]} history */
+  constructor(history) {
+    for (const entry of history) {
+      const { node, change, service_id = "", check = "" } = entry;
+      const key = `${node}\n${service_id}\n${check}`;
+      if (/(^|-)(failing|drained)$/.test(change)) this.#entries.set(key, entry);
+      if (/(^|-)(passing|undrained)$/.test(change)) this.#entries.delete(key);
+    }
+  }
+
+  /** Without an ID it is about the node, and without a check about the drain. @param {string} node */
+  of(node, serviceId = "", check = "") {
+    return this.#entries.get(`${node}\n${serviceId}\n${check}`);
+  }
+}
+
+/** @param {ListedMember} member @param {Instance[]} instances @param {Onsets} onsets @returns {Problem[]} */
+function memberProblems(member, instances, onsets) {
+  const { name, status, tags } = member;
+  if (status === "failed" || status === "leaving" || status === "left") return [absence(status, member)];
+
+  const problems = member.unreachable ? [absence("unreachable", member)] : [];
+  if (tags.drained === "true") {
+    problems.push({ state: "drained", text: "Member drained", since: onsets.of(name)?.time });
+  }
+
+  // The tag lags behind the instances by up to 5 s, and has no errors.
+  const tagged = (tags.failing ?? "").split(",").filter(Boolean);
+  const checks = instances[0]?.checks.filter((check) => check.scope === "node") ?? [];
+  const failing = new Map(checks.filter(isFailing).map((check) => [check.name, check.error]));
+  for (const check of new Set([...tagged, ...failing.keys()])) {
+    problems.push(memberCheck(check, failing.get(check), onsets.of(name, "", check)));
+  }
+
+  for (const instance of instances) {
+    for (const problem of instance.problems) {
+      if (problem.textOnMember) problems.push({ ...problem, text: problem.textOnMember });
+    }
+  }
+  return problems;
+}
+
+/** @param {string} name @param {string | undefined} error @param {HistoryEntry | undefined} onset @returns {Problem} */
+function memberCheck(name, error, onset) {
+  const text = `Member check ${name} not passing`;
+  return { state: "unhealthy", text, detail: error ?? onset?.reason, since: onset?.time };
+}
+
+/** @param {Check} check */
+const isFailing = (check) => check.status === "failing";
+
+/** @param {ListedInstance} instance @param {ListedMember | undefined} member @param {Onsets} onsets @returns {Problem[]} */
+function instanceProblems(instance, member, onsets) {
+  const { status, node, id } = instance;
+  if (status === "passing") return [];
+  if (status === "failed" || status === "leaving") return [absence(status, member)];
+  if (status === "unreachable") {
+    const problem = absence(status, member);
+    return [instance.available ? { ...problem, text: `${problem.text}, still in service` } : problem];
+  }
+
+  /** @type {Problem[]} */
+  const problems = instance.checks.filter(isFailing).map(({ name, scope, error }) => {
+    if (scope === "node") return memberCheck(name, error, onsets.of(node, "", name));
+    const texts = { text: `Check ${name} not passing`, textOnMember: `Check ${name} of ${id} not passing` };
+    return { state: "unhealthy", ...texts, detail: error, since: onsets.of(node, id, name)?.time };
+  });
+  if (status === "drained" && member?.tags.drained === "true") {
+    problems.push({ state: "drained", text: "Member drained", since: onsets.of(node)?.time });
+  } else if (status === "drained") {
+    const texts = { text: "Service drained", textOnMember: `Service ${id} drained` };
+    problems.push({ state: "drained", ...texts, since: onsets.of(node, id)?.time });
+  }
+  return problems.length ? problems : [{ state: "unhealthy", text: `Status ${status}` }];
+}
+
+/** @param {State} state @param {ListedMember | undefined} member @returns {Problem} */
+function absence(state, member) {
+  const text = `Member ${state}`;
+  // The member list can be a moment older than an instance. Its reason then belongs to the previous state.
+  const agrees = state === "unreachable" ? member?.unreachable : member?.status === state;
+  return member && agrees ? { state, text, detail: member.reason, since: member.since } : { state, text };
+}
+
+/** A member can be unreachable, unhealthy and drained at once. @param {Judged} subject @param {string} state */
+export function hasState(subject, state) {
+  return subject.state === state || subject.problems.some((problem) => problem.state === state);
+}
+
+/** What a search for members matches. It includes the words of the command line. @param {Member} member */
+export function memberTexts(member) {
+  const states = [member.state, ...member.problems.map((problem) => problem.state)];
+  const apiWords = [member.status, states.includes("unhealthy") ? "failing" : ""];
+  const services = member.instances.map((instance) => `service=${instance.name}`);
+  return [member.name, member.addr, ...states, ...apiWords, ...pairs(member.tags), ...services];
+}
+
+/** The formula of `Coordinate::distance_to`. `v1/rtt` would need one request for each member. @param {Member} member */
+export function roundTrip({ name, status }) {
+  const local = store.summary?.node ?? "";
+  if (name === local) return "this agent";
+
+  const from = store.coordinates.get(local);
+  const to = store.coordinates.get(name);
+  if (status !== "alive" || !from || !to) return "–";
+
+  const raw = Math.hypot(...from.vec.map((value, axis) => value - to.vec[axis])) + from.height + to.height;
+  const adjusted = raw + from.adjustment + to.adjustment;
+  const ms = 1000 * (adjusted > 0 ? adjusted : raw);
+  return `${ms.toFixed(ms < 10 ? 1 : 0)} ms`;
+}

@@ -1,0 +1,219 @@
+// Keeps the store current. It polls the small summary, and reads a list only when that list has changed.
+//
+// A browser opens at most six connections to a host, for all its tabs. A visible tab holds two streams. A hidden tab
+// keeps only the events, until another tab is shown.
+
+import { get, PageError, readStream, reasonOf, request, REQUEST_TIMEOUT_MS, setToken, statusOf } from "./api.js";
+import { currentRoute } from "./router.js";
+import { changed, store } from "./store.js";
+import { addGap, receiveEvent } from "./timeline.js";
+
+const POLL_MS = 500;
+const RECONNECT_MS = 2000;
+// Coordinates have no revision, and neither have the stalls in the history.
+const COORDINATES_MS = 5000;
+const HISTORY_MS = 30_000;
+// An entry of the history can follow its change by a moment.
+const HISTORY_LAG_MS = 2000;
+// The pause after a large list grows with its length, to limit the load on the agent.
+const CHARACTERS_PER_MS = 600;
+
+const otherTabs = new BroadcastChannel("serfdom");
+
+/** @param {number} ms */
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+/** One attempt to follow the agent. It ends at the first error. */
+class Session {
+  #ended = new AbortController();
+  /** @type {Map<string, AbortController>} By path. */
+  #streams = new Map();
+  /** @type {Map<string, {revision: string, restsUntil: number}>} By path. */
+  #lists = new Map();
+  #lastChange = { revision: "", time: 0 };
+  /** Ends the pause between two polls. */
+  wake = () => {};
+
+  /** Throws the error that ends the session. */
+  async run() {
+    for (;;) {
+      await this.#poll();
+      this.#ended.signal.throwIfAborted();
+      store.updatedAt = Date.now();
+      if (store.connection !== "live") changed();
+      store.connection = "live";
+
+      await new Promise((resolve) => {
+        this.wake = () => resolve(null);
+        setTimeout(resolve, Math.max(POLL_MS, (store.members?.length ?? 0) / 5));
+      });
+      await untilVisible();
+      this.#ended.signal.throwIfAborted();
+    }
+  }
+
+  /** @param {unknown} error */
+  end(error) {
+    this.#ended.abort(error);
+    for (const path of [...this.#streams.keys()]) this.close(path);
+    this.wake();
+  }
+
+  /** @param {string} path */
+  close(path) {
+    this.#streams.get(path)?.abort();
+    if (this.#streams.delete(path) && path === "v1/events" && store.connection === "live") addGap();
+  }
+
+  async #poll() {
+    /** @type {Summary} */
+    const summary = await get("v1/summary");
+    if (JSON.stringify(summary) !== JSON.stringify(store.summary)) changed();
+    store.summary = summary;
+    if (summary.awaits) {
+      this.close("v1/service-changes");
+      store.instances = null;
+    }
+
+    const { view } = currentRoute();
+    const period = `${Math.floor(Date.now() / COORDINATES_MS)}`;
+
+    // These lists can be long or late. Members and services do not wait for them.
+    const others = [this.#load("v1/history", this.#historyRevision(summary), (list) => store.history = list.entries)];
+    if (view === "members") others.push(this.#load("v1/coordinates", period, setCoordinates));
+    if (view === "values") others.push(this.#loadValues(summary));
+    Promise.all(others).catch((error) => this.end(error));
+
+    await Promise.all([
+      this.#load("v1/members", summary.members_revision, (list) => store.members = list.members),
+      this.#open("v1/events", receiveEvent),
+      !summary.awaits && this.#openServices(),
+    ]);
+  }
+
+  /** The history is read at each change of the cluster, and once more after it. @param {Summary} summary */
+  #historyRevision(summary) {
+    const revision = `${summary.members_revision} ${store.instancesRevision}`;
+    if (revision !== this.#lastChange.revision) this.#lastChange = { revision, time: performance.now() };
+
+    const elapsed = performance.now() - this.#lastChange.time;
+    return `${revision} ${Math.floor((elapsed - HISTORY_LAG_MS) / HISTORY_MS)}`;
+  }
+
+  /**
+   * Reads a list, unless the store has this revision or the last read was too recent.
+   * @param {string} path @param {string} revision @param {(list: Lists) => void} receive
+   */
+  async #load(path, revision, receive) {
+    const last = this.#lists.get(path);
+    if (last && (last.revision === revision || performance.now() < last.restsUntil)) return;
+    this.#lists.set(path, { revision, restsUntil: Infinity });
+
+    const text = await (await request(path)).text();
+    this.#ended.signal.throwIfAborted();
+    this.#lists.set(path, { revision, restsUntil: performance.now() + text.length / CHARACTERS_PER_MS });
+    receive(JSON.parse(text));
+    changed();
+  }
+
+  /** @param {Summary} summary */
+  async #loadValues(summary) {
+    try {
+      await this.#load(
+        "v1/kv",
+        summary.values_revision,
+        ({ values }) => Object.assign(store, { values, valuesError: "" }),
+      );
+    } catch (error) {
+      if (!statusOf(error) || statusOf(error) === 401) throw error;
+      this.#lists.set("v1/kv", { revision: "", restsUntil: performance.now() + RECONNECT_MS });
+      Object.assign(store, { values: null, valuesError: reasonOf(error) });
+      changed();
+    }
+  }
+
+  #openServices() {
+    /** @type {Map<string, ListedInstance>} */
+    const instances = new Map();
+    let isSynced = false;
+
+    /** @param {string} kind @param {{instance?: ListedInstance}} change */
+    const receive = (kind, { instance }) => {
+      if (instance) {
+        const key = `${instance.id} ${instance.node}`;
+        if (kind === "removed") instances.delete(key);
+        else instances.set(key, instance);
+      }
+
+      isSynced ||= kind === "synced";
+      if (!isSynced) return;
+      store.instances = instances;
+      store.instancesRevision++;
+      changed();
+    };
+
+    return this.#open("v1/service-changes", receive);
+  }
+
+  /**
+   * Opens a stream, unless it is open. Its end ends the session.
+   * @template T @param {string} path @param {(kind: string, data: T) => void} receive
+   */
+  async #open(path, receive) {
+    if (this.#streams.has(path) || document.hidden || this.#ended.signal.aborted) return;
+    const stream = new AbortController();
+    this.#streams.set(path, stream);
+
+    /** @param {unknown} error */
+    const fail = (error) => stream.signal.aborted || this.end(error);
+    const timer = setTimeout(fail, REQUEST_TIMEOUT_MS);
+    try {
+      const response = await request(path, { stream: true, signal: stream.signal });
+      readStream(response, receive).then(() => fail(new PageError("the agent has closed the connection")), fail);
+    } catch (error) {
+      fail(error);
+    }
+    clearTimeout(timer);
+  }
+}
+
+/** @param {Lists} list */
+function setCoordinates({ coordinates }) {
+  store.coordinates = new Map(coordinates.map((coordinate) => [coordinate.node, coordinate]));
+}
+
+async function untilVisible() {
+  while (document.hidden) {
+    await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+  }
+}
+
+/** @type {Session | undefined} */
+let session;
+
+/** Polls now, after a write or a change of the view. */
+export const refresh = () => session?.wake();
+
+/** Follows the agent and reconnects, until the agent rejects the token. */
+export async function follow() {
+  store.connection = "connecting";
+  for (;;) {
+    await untilVisible();
+    otherTabs.postMessage("shown");
+    session = new Session();
+    const error = await session.run().catch((error) => error);
+    session.end(error);
+
+    store.connection = statusOf(error) === 401 ? "login" : "lost";
+    store.error = reasonOf(error);
+    changed();
+    if (store.connection === "login") return setToken("");
+    await sleep(RECONNECT_MS);
+  }
+}
+
+document.addEventListener("visibilitychange", () => {
+  if (document.hidden) session?.close("v1/service-changes");
+  else otherTabs.postMessage("shown");
+});
+otherTabs.addEventListener("message", () => document.hidden && session?.close("v1/events"));

@@ -1,0 +1,92 @@
+// What surrounds each view: the navigation, the state of the connection, and the warnings.
+
+import { access } from "./api.js";
+import { h } from "./dom.js";
+import { badge, code, symbol, untrusted } from "./parts.js";
+import { href } from "./router.js";
+import { store } from "./store.js";
+import { clock } from "./text.js";
+
+/** The title of each view in the navigation, by its name in the URL. */
+export const TITLES = new Map([
+  ["", "Overview"],
+  ["members", "Members"],
+  ["map", "Map"],
+  ["values", "Values"],
+  ["activity", "Activity"],
+  ["send", "Send"],
+]);
+
+const CONNECTIONS = {
+  connecting: badge("left", "Connecting"),
+  live: badge("healthy", "Live"),
+  lost: badge("failed", "Disconnected"),
+  login: badge("left", "Not connected"),
+};
+
+/** @param {Route} route */
+export function header({ view }) {
+  const selected = TITLES.has(view) ? view : "";
+  const links = [...TITLES].map(([name, title]) =>
+    h("a", { href: href(name), "aria-current": name === selected && "page" }, title)
+  );
+
+  const { summary, connection } = store;
+  const agent = summary && connection !== "login" && [
+    h("span", { id: "agent", title: `Serfdom ${summary.version}` }, "Agent ", h("b", null, untrusted(summary.node))),
+    summary.encryption === "enforced" && h("span.tag", null, "encrypted"),
+    access === "read-only" && h("span.tag", null, "read-only"),
+  ];
+  return h(
+    "header",
+    null,
+    h("span.brand", null, h("i"), "Serfdom"),
+    connection !== "login" && h("nav", { "aria-label": "Views" }, links),
+    h("div.agent", null, agent, h("span", { id: "connection", role: "status" }, CONNECTIONS[connection])),
+  );
+}
+
+/** @param {string} id @param {State} state @param {string} title @param {Content[]} text */
+function banner(id, state, title, ...text) {
+  return h(
+    "div.banner",
+    { key: id, id, "data-state": state },
+    symbol(state),
+    h("p", null, h("b", null, title), " ", text),
+  );
+}
+
+export function alert() {
+  const age = store.updatedAt ? `The data is stale: the last update was at ${clock(store.updatedAt)}. ` : "";
+  const lost = store.connection === "lost" &&
+    banner("stale", "failed", `Disconnected: ${store.error}.`, age, "Reconnecting…");
+  return h("div.alert", { role: "alert" }, lost);
+}
+
+export function warnings() {
+  const { encryption, awaits, cut_off } = store.summary ?? {};
+  return h("div.warnings", { role: "status" }, [
+    awaits === "members" && banner("incomplete", "unreachable", "This agent does not know its cluster yet.", [
+      "Members and services may be missing. If this lasts, run ",
+      code("serf doctor"),
+      " on its machine.",
+    ]),
+    cut_off && banner("cut-off", "failed", "This agent is cut off.", [
+      "It reaches no peer, so the members that it lists as failed are probably running. Open the page of another agent.",
+    ]),
+    encryption === "off" && banner("encryption", "unhealthy", "This cluster is not encrypted.", [
+      "Any host that reaches a member can join it. Create a key with ",
+      code("serf keygen"),
+      ", and set ",
+      code("encrypt_key"),
+      " on all members.",
+    ]),
+    encryption === "partial" && banner("encryption", "unhealthy", "This agent still allows unencrypted messages.", [
+      "When all members have the key, set ",
+      code("gossip_verify_outgoing"),
+      " to true on all of them, and then ",
+      code("gossip_verify_incoming"),
+      ".",
+    ]),
+  ]);
+}

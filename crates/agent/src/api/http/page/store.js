@@ -1,0 +1,57 @@
+// What the page has received from the agent. `null` stands for "not yet", which is different from "none".
+
+export const store = {
+  /** @type {"connecting" | "live" | "lost" | "login"} */
+  connection: "connecting",
+  /** Why the connection is lost. */
+  error: "",
+  /** The time of the last complete update, or 0. */
+  updatedAt: 0,
+  /** @type {Summary | null} */
+  summary: null,
+  /** @type {ListedMember[] | null} */
+  members: null,
+  /** @type {Map<string, ListedInstance> | null} */
+  instances: null,
+  /** Rises with each change of `instances`. The other collections are replaced as a whole. */
+  instancesRevision: 0,
+  /** @type {HistoryEntry[] | null} The oldest is first. */
+  history: null,
+  /** @type {Change[]} The events since the page opened. The oldest is first. */
+  events: [],
+  /** @type {Map<string, Coordinate>} */
+  coordinates: new Map(),
+  /** @type {SharedValue[] | null} */
+  values: null,
+  /** Why the agent has no values. */
+  valuesError: "",
+};
+
+let draw = () => {};
+let isScheduled = false;
+let restsUntil = 0;
+
+/** @param {() => void} listener */
+export function onChange(listener) {
+  draw = listener;
+}
+
+/** Draws the page now, after an input of the user. */
+export function redraw() {
+  const start = performance.now();
+  draw();
+  // A flood of changes then takes at most a third of the browser's time.
+  restsUntil = performance.now() + 2 * (performance.now() - start);
+}
+
+/** Draws the page soon, once for many changes. A hidden tab waits until it is shown. */
+export function changed() {
+  if (isScheduled) return;
+  isScheduled = true;
+
+  const drawFrame = () => {
+    isScheduled = false;
+    redraw();
+  };
+  setTimeout(() => requestAnimationFrame(drawFrame), restsUntil - performance.now());
+}

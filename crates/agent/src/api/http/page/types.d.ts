@@ -1,0 +1,161 @@
+// The types that the modules share. Only the linter reads this file.
+
+// Documents of the HTTP API
+
+interface Summary {
+  node: string;
+  version: string;
+  encryption: "off" | "partial" | "enforced";
+  awaits: "members" | "services" | null;
+  cut_off: boolean;
+  members_revision: string;
+  values_revision: string;
+}
+
+interface ListedMember {
+  name: string;
+  addr: string;
+  tags: Record<string, string>;
+  status: string;
+  unreachable: boolean;
+  since: string;
+  reason: string;
+  protocol: { version: number };
+}
+
+interface Check {
+  name: string;
+  scope: "node" | "service";
+  status: "passing" | "warning" | "failing";
+  error?: string;
+}
+
+interface ListedInstance {
+  name: string;
+  id: string;
+  node: string;
+  addr: string;
+  port: number | null;
+  weight: number;
+  tags: string[];
+  meta: Record<string, string>;
+  status: string;
+  available: boolean;
+  checks: Check[];
+}
+
+interface HistoryEntry {
+  time: string;
+  node: string;
+  change: string;
+  reason: string;
+  service?: string;
+  service_id?: string;
+  check?: string;
+}
+
+interface Coordinate {
+  node: string;
+  vec: number[];
+  height: number;
+  adjustment: number;
+}
+
+interface SharedValue {
+  key: string;
+  value?: string;
+  value_base64?: string;
+}
+
+/** Each route that returns a list has one of these keys. */
+interface Lists {
+  members: ListedMember[];
+  entries: HistoryEntry[];
+  coordinates: Coordinate[];
+  values: SharedValue[];
+}
+
+interface Payload {
+  payload: string | null;
+  payload_base64: string;
+}
+
+interface ClusterEvent extends Payload {
+  name: string;
+  source?: string;
+  members?: ListedMember[];
+  lost?: number;
+}
+
+// What the page derives from them
+
+type State = "failed" | "unreachable" | "unhealthy" | "drained" | "leaving" | "healthy" | "left";
+
+/** One reason why a member or an instance is not healthy. */
+interface Problem {
+  state: State;
+  text: string;
+  detail?: string;
+  since?: string;
+  /** The text among the problems of the member. Only a problem of a single service has it. */
+  textOnMember?: string;
+}
+
+interface Judged {
+  /** The state of the first problem, or `healthy`. */
+  state: State;
+  /** The worst problem is first. */
+  problems: Problem[];
+}
+
+interface Instance extends ListedInstance, Judged {}
+
+interface Member extends ListedMember, Judged {
+  instances: Instance[];
+}
+
+interface Service {
+  name: string;
+  state: State;
+  available: number;
+  instances: Instance[];
+}
+
+/** All lists have problems first, and are then sorted by name. */
+interface Cluster {
+  members: Member[];
+  services: Service[];
+}
+
+/** A line of a timeline. */
+interface Change {
+  key: string;
+  time: number;
+  state: State | "event";
+  nodes: string[];
+  text: string;
+  detail: string;
+  /** Neighbours with the same value are folded into one line. */
+  fold?: string;
+  /** Only the view "Activity" shows it. */
+  isMinor?: boolean;
+}
+
+interface Route {
+  view: string;
+  /** The name of the service or the member, or the key. */
+  subject: string;
+  parameters: Record<string, string>;
+}
+
+// Rendering
+
+type Attributes = Record<string, unknown>;
+type Content = Markup | string | false | null | undefined | Content[];
+
+/** The description of an element. */
+interface Markup {
+  selector: string;
+  attributes: Attributes;
+  children: (Markup | string)[];
+}

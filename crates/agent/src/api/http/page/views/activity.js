@@ -1,0 +1,37 @@
+// The history and the live events, with a search.
+
+import { h } from "../dom.js";
+import { heading, panel, searchBox } from "../parts.js";
+import { redraw } from "../store.js";
+import { search } from "../text.js";
+import { allChanges, EVENTS_MAX, timeline } from "../timeline.js";
+
+/** @type {Change[] | null} The list at the start of a pause. */
+let paused = null;
+
+function togglePause() {
+  paused = paused ? null : allChanges();
+  redraw();
+}
+
+/** @param {Route} route */
+export function activityView({ parameters: { q } }) {
+  const changes = search(paused ?? allChanges(), q, ({ nodes, text, detail }) => [...nodes, text, detail]);
+  const pause = h(
+    "label.inline",
+    null,
+    h("input", { type: "checkbox", checked: Boolean(paused), onchange: togglePause }),
+    "Pause",
+  );
+
+  return [
+    heading("Activity", "Changes since the agent started. Events and queries since this page opened."),
+    panel(
+      "Newest first",
+      [searchBox("Search activity", "Member, service or event"), pause],
+      timeline(changes, { limit: EVENTS_MAX, none: q ? "Nothing matches" : "No changes yet" }),
+      changes.length > EVENTS_MAX &&
+        h("p.more", null, `The list has at most ${EVENTS_MAX} lines. Search to find older ones.`),
+    ),
+  ];
+}

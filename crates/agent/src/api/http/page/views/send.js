@@ -1,0 +1,122 @@
+// Sends a query and shows its responses, and fires an event.
+
+import { access, PageError, readStream, request, REQUEST_TIMEOUT_MS } from "../api.js";
+import { h } from "../dom.js";
+import { Form } from "../forms.js";
+import * as parts from "../parts.js";
+import { changed, store } from "../store.js";
+import { payloadText, plural, printable, words } from "../text.js";
+import { timeline } from "../timeline.js";
+
+const QUERY_SECONDS_MAX = 300;
+const EVENTS_SHOWN = 10;
+
+const query = new Form();
+const event = new Form();
+
+/** @type {Map<string, string | null>} The response of each node, or `null` after only an ack. */
+let replies = new Map();
+
+export function sendView() {
+  const title = parts.heading(
+    "Send",
+    "A query collects responses. An event reaches all members. Both run event handlers.",
+  );
+  if (access === "read-only") {
+    const advice = ["To fire events and send queries, set ", parts.code("rpc_auth"), " in the agent's configuration."];
+    return [title, h("div.panel", null, parts.empty("This address is read-only", advice))];
+  }
+
+  const sent = store.events.filter((it) => it.state === "event" && !it.isMinor).reverse();
+  const latest = timeline(sent, { limit: EVENTS_SHOWN, none: "None since this page opened" });
+  return [
+    title,
+    h(
+      "div.columns",
+      null,
+      h("div", null, parts.panel("Query", null, queryForm(), responses())),
+      h("div", null, parts.panel("Event", null, eventForm()), parts.panel("Latest events and queries", null, latest)),
+    ),
+  ];
+}
+
+function queryForm() {
+  return query.markup("Send a query", sendQuery, [
+    query.field("name", "Query name", { required: true }),
+    query.field("payload", "Query payload"),
+    query.field("timeout", "Timeout (s)", {
+      type: "number",
+      min: 0,
+      max: QUERY_SECONDS_MAX,
+      step: "any",
+      placeholder: "auto",
+    }),
+    query.field("tags", "Only with tags", { placeholder: "key=value …" }),
+    query.field("nodes", "Only nodes", { placeholder: "name …" }),
+    h("div.actions", null, h("button.primary", null, "Send query"), query.status()),
+  ]);
+}
+
+function eventForm() {
+  return event.markup("Fire an event", fireEvent, [
+    event.field("name", "Event name", { required: true }),
+    event.field("payload", "Event payload"),
+    h("div.actions", null, h("button.primary", null, "Fire event"), event.status()),
+  ]);
+}
+
+/** Responses come first, so that acks cannot displace them. */
+function responses() {
+  const { shown, more } = parts.firstRows([...replies].sort(([, a], [, b]) => Number(a === null) - Number(b === null)));
+  const rows = shown.map(([node, text]) => {
+    const response = text === null ? h("span.muted", null, "acknowledged, no response") : h("pre", null, text);
+    return parts.row(node, parts.memberLink(node), response);
+  });
+  return rows.length > 0 && [parts.table("Responses", ["Member", "Response"], rows), more];
+}
+
+async function fireEvent() {
+  const name = event.get("name");
+  await request("v1/events", { method: "POST", body: JSON.stringify({ name, payload: event.get("payload") }) });
+  return `Fired "${printable(name)}".`;
+}
+
+/**
+ * Converts `key=value` terms to expressions for whole values: `role=web` must not reach `role=webmail`.
+ * @param {string} text
+ */
+function tagFilters(text) {
+  const filters = new Map();
+  for (const term of words(text)) {
+    const [, key, value] = term.match(/^([^=]+)=(.+)$/) ?? [];
+    if (!key || filters.has(key)) throw new PageError(`invalid tag "${term}": expected key=value, once for each key`);
+    filters.set(key, `^${value.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")}$`);
+  }
+  return Object.fromEntries(filters);
+}
+
+async function sendQuery() {
+  replies = new Map();
+  const body = JSON.stringify({
+    name: query.get("name"),
+    payload: query.get("payload"),
+    filter_tags: tagFilters(query.get("tags")),
+    filter_nodes: words(query.get("nodes")),
+    timeout: Number(query.get("timeout")),
+    request_ack: true,
+  });
+  const signal = AbortSignal.timeout(QUERY_SECONDS_MAX * 1000 + REQUEST_TIMEOUT_MS);
+  const stream = await request("v1/queries", { method: "POST", body, stream: true, signal });
+
+  let end = "";
+  await readStream(stream, (kind, /** @type {Payload & {from: string, end: string}} */ reply) => {
+    if (kind === "done") end = reply.end;
+    if (kind === "response") replies.set(reply.from, payloadText(reply));
+    if (kind === "ack" && !replies.has(reply.from)) replies.set(reply.from, null);
+    changed();
+  });
+  if (!end || end === "shutdown") throw new PageError("the query was interrupted; responses may be missing");
+
+  const responded = [...replies.values()].filter((text) => text !== null).length;
+  return `Done: ${plural(replies.size, "node")} reached, ${plural(responded, "response")}.`;
+}

@@ -1,0 +1,77 @@
+// One service: its instances, and its history.
+
+import { h } from "../dom.js";
+import * as parts from "../parts.js";
+import { href, hrefWith } from "../router.js";
+import { store } from "../store.js";
+import { compare, number, pairs, plural, search } from "../text.js";
+import { historyOf, timeline } from "../timeline.js";
+
+const CHANGES_MAX = 20;
+// The ports and the tags in the heading.
+const LISTED_MAX = 20;
+
+/** @param {Cluster} cluster @param {Route} route */
+export function serviceView({ services }, { subject, parameters }) {
+  const service = services.find(({ name }) => name === subject.toLowerCase());
+  if (!service) {
+    const overview = h("a", { href: href("") }, "See all services");
+    const absent = store.instances ? parts.empty("No member has this service", overview) : parts.awaitedServices();
+    return [parts.heading(parts.untrusted(subject), "Service"), h("div.panel", null, absent)];
+  }
+
+  const { name, state, available, instances } = service;
+  const ports = distinct(instances.flatMap(({ port }) => port === null ? [] : [`${port}`]));
+  const tags = parts.tags(distinct(instances.flatMap((it) => it.tags)), (q) => hrefWith({ q }));
+  const subtitle = [
+    "Service",
+    ports.length > 0 && ` · ${ports.length > 1 ? "ports" : "port"} ${ports.join(", ")}`,
+    " ",
+    tags,
+  ];
+  const count = h("p", null, h("b", null, number(available)), ` of ${plural(instances.length, "instance")} available`);
+
+  return [
+    parts.heading(
+      [parts.symbol(state), parts.untrusted(name)],
+      subtitle,
+      h("div.share", null, count, parts.bar(instances)),
+    ),
+    instancesPanel(search(instances, parameters.q, textsOf)),
+    parts.panel("History", null, timeline(changesOf(service), { limit: CHANGES_MAX, none: "No changes yet" })),
+  ];
+}
+
+/** @param {string[]} texts */
+const distinct = (texts) => [...new Set(texts)].sort(compare).slice(0, LISTED_MAX);
+
+/** @param {Instance} it */
+const textsOf = (it) => [it.node, it.id, parts.endpoint(it), it.state, it.status, ...it.tags, ...pairs(it.meta)];
+
+/** @param {Instance[]} instances */
+function instancesPanel(instances) {
+  const { shown, more } = parts.firstRows(instances);
+  const rows = shown.map((it) =>
+    parts.row(
+      `${it.id} ${it.node}`,
+      [parts.memberLink(it.node), it.id !== it.name && h("p.muted", null, parts.untrusted(it.id))],
+      parts.stateWithReasons(it),
+      [parts.untrusted(parts.endpoint(it)), it.weight !== 1 && h("span.muted", null, ` weight ${it.weight}`)],
+      parts.checks(it.checks),
+      parts.tags([...it.tags, ...pairs(it.meta)]),
+    )
+  );
+
+  const columns = ["Member", "State", "Endpoint", "Checks", "Tags and metadata"];
+  const list = rows.length ? parts.table("Instances", columns, rows) : parts.empty("No instance matches");
+  return parts.panel("Instances", parts.searchBox("Search instances", "Member, state, tag or key=value"), list, more);
+}
+
+/** The changes of the service, and those of its members that affect all their services. @param {Service} service */
+function changesOf({ name, instances }) {
+  const nodes = new Set(instances.map((instance) => instance.node));
+  return historyOf(({ service, node, change, reason }) => {
+    if (service) return service.toLowerCase() === name;
+    return nodes.has(node) && !(change === "joined" && reason === "new member");
+  });
+}

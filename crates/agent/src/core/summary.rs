@@ -1,0 +1,73 @@
+//! What a client that follows the cluster polls: whether the agent's view is whole, and whether it has changed.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::mem::discriminant;
+
+use serde::Serialize;
+use serfdom::Serf;
+use utoipa::ToSchema;
+
+use super::Core;
+use crate::config::Config;
+use crate::model::catalog::Completeness;
+
+/// The state of the agent's view of its cluster.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Summary {
+    /// Name of the agent's node.
+    node: String,
+    /// Version of Serfdom.
+    version: &'static str,
+    /// `off` without a key. `partial` if the agent has a key, but accepts or sends plain messages. Otherwise `enforced`.
+    encryption: &'static str,
+    /// `members` or `services` until the agent has these of its cluster, then `null`.
+    awaits: Option<&'static str>,
+    /// Whether the agent reaches none of its peers. Service discovery then keeps the members that it lists as failed.
+    cut_off: bool,
+    /// Changes with the member list. Compare it only for equality.
+    members_revision: String,
+    /// Changes with the shared values. Compare it only for equality, and not across a restart of the agent.
+    values_revision: String,
+}
+
+/// Whether a node with this configuration and a key exchanges only encrypted messages.
+pub(super) fn enforces_encryption(config: &Config) -> bool {
+    let gossip = &config.node.serf.gossip;
+    gossip.verify_incoming && gossip.verify_outgoing
+}
+
+impl Core {
+    pub(crate) fn summary(&self) -> Summary {
+        let gauges = self.serf.stats().gauges;
+        let encryption = match (gauges.encrypted, self.enforces_encryption) {
+            (false, _) => "off",
+            (true, false) => "partial",
+            (true, true) => "enforced",
+        };
+        let awaits = match self.catalog.completeness() {
+            Completeness::AwaitsJoin => Some("members"),
+            Completeness::AwaitsServices => Some("services"),
+            Completeness::Complete => None,
+        };
+
+        Summary {
+            node: self.name().to_string(),
+            version: env!("CARGO_PKG_VERSION"),
+            encryption,
+            awaits,
+            cut_off: gauges.cut_off,
+            members_revision: format!("{:x}", hash_members(&self.serf)),
+            values_revision: self.values.version().number().to_string(),
+        }
+    }
+}
+
+/// The time of a condition is left out: its conversion to a date differs slightly from call to call.
+fn hash_members(serf: &Serf) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for (member, condition) in serf.conditions() {
+        (member.name.as_bytes(), &member.addr, &member.meta, discriminant(&member.status)).hash(&mut hasher);
+        (condition.is_unreachable, condition.cause.as_str()).hash(&mut hasher);
+    }
+    hasher.finish()
+}

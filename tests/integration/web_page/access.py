@@ -1,0 +1,147 @@
+"""The token, the connection to the agent, and the warnings."""
+
+import socket
+from types import SimpleNamespace
+
+from harness import until
+
+from .agents import KEY, Agent, Proxy
+
+SET_HIDDEN = """
+    Object.defineProperty(document, "hidden", { value: arguments[0], configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));"""
+RECORD_REQUESTS = """
+    window.requests = [];
+    const original = fetch;
+    window.fetch = (url, options) => (requests.push(url), original(url, options));"""
+
+
+def public_listener_is_read_only(page):
+    if [name for _, name in socket.if_nameindex()] != ["lo"]:
+        return "skipped, needs a network namespace"
+    agent = Agent("public-1", http_addr="0.0.0.0:7374")
+    agent.command("kv", "put", "flag", "on")
+
+    page.open(agent, "members")
+    page.lists("public-1")
+    page.go("send")
+    page.shows(".empty", "read-only", "rpc_auth")
+    assert not page.texts("form")
+    page.go("values/flag")
+    page.shows(".value", "on")
+    assert not page.texts("button")
+
+
+def token_is_required_and_not_stored(page):
+    token = "sécret-0123456789"
+    page.open(Agent("vault-1", rpc_auth=token), "members", "Not connected")
+    assert page.focused() == "Token" and not page.texts("nav, table")
+    page.submit("Token", "wrong")
+    page.shows(".status", "wrong token")
+    page.submit("Token", token)
+    page.lists("vault-1")
+
+    page.shows("#connection", "Live")
+    page.go("send")
+    page.submit("Event name", "unseal")
+    page.shows(".timeline li", "Event unseal")
+    assert "0123456789" not in page.script("return JSON.stringify([location, localStorage, sessionStorage, history.state,"
+                                           " document.cookie, performance.getEntries().map(entry => entry.name)])")
+    page.check_console("status of 401")
+
+
+def page_reconnects_after_restart(page):
+    agent = Agent("solo-1")
+    page.open(agent, "members")
+    agent.crash()
+    page.shows("[role=alert]", "The data is stale")
+    page.lists("solo-1")
+
+    agent.start()
+    page.shows("#connection", "Live")
+    assert not page.texts("#stale")
+    agent.fire("back")
+    page.go("activity")
+    page.shows(".timeline li", "Event back")
+    page.shows(".timeline li", "Events may be missing")
+    page.check_console("net::ERR_")
+
+
+def page_works_below_a_path_prefix(page):
+    agent = Agent("lb-1", services=[{"name": "web", "port": 80}])
+    agent.put("flag", b"on")
+    page.open(SimpleNamespace(url=Proxy.serve(agent=agent, prefix="/tools/serf/") + "/tools/serf/"))
+    page.shows(".service", "web 1 of 1")
+    page.activate("Values")
+    page.shows(".key-list", "flag on")
+
+
+def idle_page_reads_no_members_and_hidden_tab_does_not_poll(page):
+    agent = Agent("lb-1")
+    page.open(agent)
+    page.shows("h1", "All members are healthy")
+    page.script(RECORD_REQUESTS)
+    until("three polls", lambda: page.script("return requests").count("v1/summary") >= 3)
+    assert "v1/members" not in page.script("return requests")
+
+    # The length of four polls passes. The poll that was running can still read the history.
+    page.script(SET_HIDDEN, True)
+    page.script("requests.length = 0")
+    agent.fire("unseen")
+    page.driver.execute_async_script("setTimeout(arguments[0], 2000)")
+    assert set(page.script("return requests")) <= {"v1/history"}
+
+    page.script(SET_HIDDEN, False)
+    agent.request("PUT v1/local/services/web", {"name": "web", "port": 80})
+    page.shows(".timeline li", "Event unseen")
+    page.shows(".service", "web 1 of 1")
+
+
+def many_tabs_leave_connections_free(page):
+    agent = Agent("lb-1", services=[{"name": "web", "port": 80}])
+    first = page.driver.current_window_handle
+    for _ in range(7):
+        page.driver.switch_to.new_window("tab")
+        page.open(agent)
+        page.shows(".service", "web 1 of 1")
+        # The driver keeps all its tabs visible.
+        page.script(SET_HIDDEN, True)
+
+    for tab in set(page.driver.window_handles) - {first}:
+        page.driver.switch_to.window(tab)
+        page.driver.close()
+    page.driver.switch_to.window(first)
+
+
+def warning_shows_that_plain_messages_are_possible(page):
+    page.open(Agent("plain"))
+    page.shows("#encryption", "not encrypted", "serf keygen")
+    page.open(Agent("partial", encrypt_key=KEY, gossip={"gossip_verify_incoming": False}))
+    page.shows("#encryption", "still allows unencrypted messages", "gossip_verify_incoming")
+    page.open(Agent("encrypted", encrypt_key=KEY))
+    page.shows("header", "encrypted")
+    assert not page.texts("#encryption")
+
+
+def agent_without_its_cluster_does_not_look_like_an_empty_one(page):
+    seed = Agent("web-1", services=[{"name": "web", "port": 80}])
+    seed.crash()
+    page.open(Agent("lb-1", retry_join=[seed.ip], retry_interval="1s"))
+    page.shows("#incomplete", "does not know its cluster yet")
+    page.shows("h1", "Waiting for the cluster")
+    page.shows(".empty", "Services are not known yet")
+    page.go("values")
+    page.shows(".empty", "Values are not available", "not caught up")
+
+    seed.start()
+    page.shows(".empty", "No shared values yet")
+    page.go("")
+    page.shows(".service", "web 1 of 1")
+    assert not page.texts("#incomplete")
+    page.check_console("v1/kv .* 503")
+
+
+TESTS = [public_listener_is_read_only, token_is_required_and_not_stored, page_reconnects_after_restart,
+         page_works_below_a_path_prefix, idle_page_reads_no_members_and_hidden_tab_does_not_poll,
+         many_tabs_leave_connections_free, warning_shows_that_plain_messages_are_possible,
+         agent_without_its_cluster_does_not_look_like_an_empty_one]

@@ -1,0 +1,145 @@
+"""Services, members and the map, in small clusters."""
+
+import signal
+
+from harness import until
+from selenium.webdriver import Keys
+
+from .agents import Agent, Health, behind_relay
+
+
+def services_show_the_reason_for_each_missing_instance(page):
+    broken = set()
+    health = Health.serve(broken=broken)
+
+    def web(number):
+        check = {"http": f"{health}/{number}", "every": "500ms", "falls": 1}
+        service = {"name": "web", "port": 80, "tags": [f"v{number}"], "meta": {"team": "shop"}, "checks": [check]}
+        return Agent(f"web-{number}", local, services=[service, {"name": "api", "port": 9000}])
+
+    local = Agent("lb-1")
+    page.open(local)
+    page.shows(".empty", "No services yet")
+    members = [web(number) for number in range(1, 5)]
+    page.shows("h1", "All services are healthy")
+    page.lists("api 4 of 4", "web 4 of 4", selector=".service h3")
+
+    broken.add("/1")
+    members[1].request("PUT v1/local/services/web/drain")
+    members[2].crash()
+    page.lists("web 1 of 4", "api 3 of 4", selector=".service h3")
+    page.shows("h1", "2 services are degraded")
+    page.shows(".problems li", "web-1 Check http not passing HTTP status 503", "since ")
+    page.shows(".problems li", "web-2 Service drained", "since ")
+    page.shows(".problems li", "web-3 Member failed", "since ")
+
+    page.activate("web")
+    page.shows(".heading", "web Service · port 80 v1 v2 v3 v4 1 of 4 instances available")
+    page.lists("web-3", "web-1", "web-2", "web-4")
+    page.shows("tbody tr", f"web-4 healthy {members[3].ip}:80 http v4 team=shop")
+    page.activate("v1")
+    page.lists("web-1")
+
+    page.activate("web-1")
+    page.shows("[aria-label=Reasons]", "Check http of web not passing HTTP status 503")
+    page.shows("tbody tr", f"api healthy {members[0].ip}:9000")
+    page.shows(".facts", "Round trip", " ms")
+    page.shows(".timeline li", "web unhealthy: check http HTTP status 503")
+
+    # The past is there when the page opens.
+    members[3].request("PUT v1/local/drain")
+    page.open(local)
+    page.shows("h1", "1 service is down, 1 degraded")
+    page.shows(".problems li", "web-4 Member drained", "since ")
+    page.go("activity")
+    page.shows(".timeline li", "web-3 failed")
+    page.go("services/nothing")
+    page.shows(".empty", "No member has this service")
+
+
+def list_follows_the_members_and_search_is_in_the_url(page):
+    broken = set()
+    local = Agent("lb-1")
+    page.open(local, "members")
+    page.lists("lb-1")
+    web = Agent("web-1", local, tags={"role": "web"})
+    check = {"name": "http", "http": f"{Health.serve(broken=broken)}/", "every": "500ms", "falls": 1}
+    mail = Agent("web-2", local, tags={"role": "webmail"}, checks=[check])
+    worker = Agent("worker-1", local)
+    page.shows(".counts", "4 healthy")
+    page.shows("tbody tr", f"web-1 healthy {web.ip}:7946 role=web")
+    page.shows("td:last-child", " ms")
+
+    page.tab_to("worker-1")
+    page.script("getSelection().selectAllChildren(document.activeElement)")
+    broken.add("/")
+    web.request("PUT v1/local/drain")
+    worker.crash()
+    page.shows("tbody tr", "web-1 drained")
+    page.shows("tbody tr", "web-2 unhealthy", "Member check http not passing", mail.ip)
+    page.shows(".counts", "1 healthy 1 failed 0 unreachable 1 unhealthy 1 drained")
+    page.lists("worker-1", "web-2", "web-1", "lb-1")
+    assert page.script("return getSelection().toString()") == "worker-1"
+    assert page.focused() == "worker-1"
+
+    page.activate("1 drained")
+    page.lists("web-1")
+    assert page.fragment() == "#/members?state=drained"
+    page.press(Keys.ENTER)
+    for search, names in [("", "worker-1 web-2 web-1 lb-1"), ("role=", "web-2 web-1"), ("WEB failing", "web-2"), ("(", ""),
+                          ("role=web", "web-1")]:
+        page.fill("Search members", search)
+        page.lists(*names.split())
+
+    page.driver.refresh()
+    page.lists("web-1")
+    assert page.fragment() == "#/members?q=role=web"
+    page.activate("web-1")
+    page.shows("h1", "web-1 drained")
+    page.driver.back()
+    page.shows("h1 + p", "1 of 4 members")
+    assert page.script("return document.querySelector('[type=search]').value") == "role=web"
+    page.driver.forward()
+    page.shows(".timeline li", "drained")
+
+    page.go("")
+    page.shows("h1 [role=status]", "2 members are not healthy")
+    page.shows("[aria-label='Members with problems'] li", "worker-1 Member failed")
+    for change in "worker-1 failed", "web-1 drained", "web-2 unhealthy: check http":
+        page.shows(".timeline li", change)
+    page.go("activity?q=joined")
+    page.shows(".timeline li", "web-1", "joined")
+
+
+def list_follows_reachability_without_an_event(page):
+    # The suspicion outlasts the test.
+    gossip = {"suspicion_mult": 1000}
+    local = Agent("edge-1", gossip=gossip)
+    Agent("edge-2", local, gossip=gossip)
+    silent = behind_relay("edge-3", local, gossip=gossip)
+    page.open(local, "members")
+    page.shows(".counts", "3 healthy")
+
+    silent.process.send_signal(signal.SIGSTOP)
+    page.shows("tbody tr:first-child", "edge-3 unreachable", ", reported by edge-", "since ")
+    page.shows(".counts", "1 unreachable")
+
+    silent.process.send_signal(signal.SIGCONT)
+    until("no reason", lambda: page.texts(".reason"), [])
+    page.shows(".counts", "3 healthy")
+
+
+def unknown_kind_of_change_appears_with_its_word(page):
+    agent = Agent("lb-1")
+    page.open(agent, "activity")
+    # No agent has such an entry yet.
+    page.script("""
+        const entries = [{ time: new Date().toISOString(), node: "lb-1", change: "constructor", reason: "by a later version" }];
+        const original = fetch;
+        window.fetch = (url, options) => url === "v1/history" ? Response.json({ entries }) : original(url, options);""")
+    agent.request("PUT v1/local/drain")
+    page.shows(".timeline li", "lb-1 constructor by a later version")
+
+
+TESTS = [services_show_the_reason_for_each_missing_instance, list_follows_the_members_and_search_is_in_the_url,
+         list_follows_reachability_without_an_event, unknown_kind_of_change_appears_with_its_word]

@@ -1,0 +1,111 @@
+"""Queries, events and shared values."""
+
+from harness import until
+from selenium.webdriver import Keys
+
+from .agents import Agent
+
+
+def query_shows_responses_of_matching_members(page):
+    local = Agent("lb-1")
+    for name, role in ("web-1", "web"), ("web-2", "webmail"):
+        Agent(name, local, tags={"role": role}, event_handlers=["query:echo=cat"])
+    page.open(local, "send")
+
+    page.fill("Query name", "echo")
+    page.fill("Query payload", "hello")
+    page.submit("Only with tags", "role")
+    page.shows(".status", 'Error: invalid tag "role"')
+    page.fill("Only with tags", "role=web")
+    page.submit("Timeout (s)", "2.5")
+    page.shows(".status", "1 node reached, 1 response.")
+    assert page.texts("tbody tr") == ["web-1 hello"]
+
+
+def event_is_fired_or_error_is_shown(page):
+    page.open(Agent("lb-1"), "send")
+    page.fill("Event name", "deploy")
+    page.submit("Event payload", "v1.2.3")
+    page.shows(".timeline li", "Event deploy v1.2.3")
+    page.submit("Event payload", "x" * 600)
+    page.shows(".status[data-state=failed]", "512")
+    page.check_console("status of 4")
+
+
+def events_are_bounded_and_can_be_paused(page):
+    agent = Agent("lb-1")
+    page.open(agent, "activity")
+    for number in range(210):
+        agent.fire(f"flood-{number}")
+    page.shows(".timeline li", "flood-209")
+    assert page.count(".timeline li") == 200
+
+    page.tab_to("Pause")
+    page.press(Keys.SPACE)
+    agent.fire("late")
+    page.go("")
+    page.shows(".timeline li", "Event late")
+    page.go("activity")
+    assert "late" not in page.texts(".timeline")[0]
+    page.tab_to("Pause")
+    page.press(Keys.SPACE)
+    page.shows(".timeline li", "Event late")
+
+
+def values_are_browsed_and_followed(page):
+    local = Agent("lb-1")
+    other = Agent("lb-2", local)
+    page.open(local, "values")
+    page.shows(".empty", "No shared values yet")
+
+    for key, value in {"flags/dark": b"on", "flags/shop/cart": b"v2", "logo": b"\xff\x00"}.items():
+        other.put(key, value)
+    page.lists("flags/ 2 keys", "logo binary", selector=".key-list a")
+    page.activate("flags/ 2 keys")
+    page.lists("dark on", "shop/ 1 key", selector=".key-list a")
+    page.activate("dark on")
+    page.lists("on", selector=".value")
+    other.put("flags/dark", b"off")
+    page.lists("off", selector=".value")
+
+    page.fill("Search values", "V2")
+    page.lists("flags/shop/cart v2", selector=".key-list a")
+    page.open(local, "values/logo")
+    page.shows(".value", "binary, base64: /wA=")
+    assert page.texts(".actions button") == ["Delete"]
+
+
+def values_are_created_edited_and_deleted(page):
+    agent = Agent("lb-1")
+    flags = 2**64 - 1
+    agent.put("limit", b"10", flags)
+    page.open(agent, "values/limit")
+    page.shows(".value", "10")
+
+    page.activate("Edit")
+    page.fill("Value", "20\né")
+    agent.put("limit", b"15", flags)
+    page.shows("form [role=alert]", "has changed meanwhile")
+    assert page.focused() == "Value"
+    page.activate("Save")
+    page.shows(".value", "20 é")
+    assert agent.values() == {"limit": {"value": "20\né", "flags": flags}}
+
+    key = "a/../b?c#d%"
+    page.activate("New value")
+    page.submit("Key", "limit")
+    page.shows(".status", "this key exists")
+    page.submit("Key", key)
+    page.shows(".key", key)
+    page.shows(".empty", "The value is empty")
+    assert set(agent.values()) == {key, "limit"}
+
+    page.activate("Delete")
+    assert page.focused() == "Cancel"
+    page.activate("Delete on all members")
+    page.shows(".empty", "This key does not exist")
+    until("the deletion", lambda: set(agent.values()), {"limit"})
+
+
+TESTS = [query_shows_responses_of_matching_members, event_is_fired_or_error_is_shown, events_are_bounded_and_can_be_paused,
+         values_are_browsed_and_followed, values_are_created_edited_and_deleted]
