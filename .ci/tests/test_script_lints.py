@@ -32,8 +32,10 @@ class ScriptLints(unittest.TestCase):
             "tools/python-script": "#!/usr/bin/env python3\n" + UNTYPED,
             "tools/unquoted.sh": "#!/bin/sh\n" + UNQUOTED,
             "tools/shell-script": "#!/usr/bin/env bash\n" + UNQUOTED,
+            "tools/unused.js": "const unused = 1;\n",
+            "page/views/untyped.js": "export const same = (value) => value;\n",
         }
-        code, output = self.lint(files)
+        code, output = self.lint({**files, "page/deno.json": '{"compilerOptions": {"checkJs": true}}'})
         self.assertEqual(code, 1)
         for name in files:
             self.assertIn(name, output)
