@@ -143,6 +143,19 @@ fn changes_of_a_service_are_listed_by_all_members_and_its_failure_by_none() {
 }
 
 #[test]
+fn listener_that_every_host_can_read_has_no_errors_of_checks() {
+    let (a, public) = served("a", "-http-addr=0.0.0.0:0", &[], &[]);
+    until("the service is registered", || {
+        a.cli("services", &["register", "-name=web", "-port=80", "-ttl=1h"]).status.success().then_some(())
+    });
+    assert!(a.cli("services", &["fail", "web", "-note=secret"]).status.success());
+    assert_eq!(wait_change(&a, "a", "service-failing")["reason"], "secret");
+
+    let reply = get(&public, "/v1/history");
+    assert!(reply.body.contains("service-failing") && !reply.body.contains("secret"), "{reply:?}");
+}
+
+#[test]
 fn history_needs_the_token() {
     let config = [("config.json", r#"{"rpc_auth": "token"}"#)];
     let (a, http) = served("a", "-http-addr=:0", &["-config-file=config.json"], &config);
