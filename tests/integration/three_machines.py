@@ -115,12 +115,15 @@ def main():
             nodes[name] = running.enter_context(machine(name, {"serfdom-amd64.deb": package}, f"{OPTIONS} --ip {address}"))
             nodes[name].run("ufw --force enable")
 
-        Reader(nodes).follow(PAGE.read_text())
+        reader = Reader(nodes)
+        reader.follow(PAGE.read_text())
+        [first_key] = reader.keys.values()
 
         # What the page promises without showing it.
         for node in nodes.values():
             node.expect("ufw status | head -n 1", "Status: active")
-            assert re.search(r"encrypted = true", enter(node, "serf info"))
+            assert "encrypted = true" in enter(node, "serf info")
+            assert first_key not in enter(node, "serf keys -list; cat /var/lib/serf/keyring.json")
             assert "permission denied" in enter(node, "! runuser -u daemon -- serf keys -list")
         print(f"ok {PAGE.name} ({time.monotonic() - started:.0f} s)")
 
