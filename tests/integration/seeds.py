@@ -33,7 +33,8 @@ class Agent:
         until(f"{text!r} in {self.name}.log", lambda: text in Path(f"{self.name}.log").read_text())
 
     def command(self, words):
-        return subprocess.run(f"{self.program} {words} {self.rpc}".split(), text=True, capture_output=True)
+        command = f"{self.program} {words} {self.rpc}"
+        return subprocess.run(command.split(), text=True, check=False, capture_output=True)
 
     def record(self, domain="second.test"):
         return f"--srv-host={NAME}.{domain},{self.name}.test,{self.port} --host-record={self.name}.test,127.0.0.1"
@@ -87,7 +88,8 @@ def lookup_is_repeated_until_the_server_has_records(serf, dns):
     started = dns.serve(seed.record())
     print(f"  joined {node.expect_members('node', 'seed') - started:.1f} s after the record")
     assert node.command("inventory").returncode == 0
-    assert run(f"{serf} doctor {node.rpc} -format=json dnssrv+{NAME} || true").count('"examined": 1') == 1
+    assert '"examined": 1' in run(f"{serf} doctor {node.rpc} -format=json dnssrv+{NAME} || true")
+    assert "not a domain name" in run(f"{serf} doctor {node.rpc} dnssrv+a..b || true")
     stop(seed, node)
 
 

@@ -35,6 +35,9 @@ pub(super) async fn look_up(name: &str, limit: Duration) -> Result<Vec<String>, 
     if cfg!(windows) {
         return Err("dnssrv+ does not work on Windows; use a host name or exec=".to_owned());
     }
+    if !is_host_name(name) {
+        return Err("not a domain name".to_owned());
+    }
 
     // The file can change while the agent runs.
     let conf = spawn_blocking(ResolvConf::read).await.map_err(|error| error.to_string())?;
