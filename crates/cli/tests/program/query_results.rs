@@ -113,6 +113,28 @@ async fn response_of_an_rpc_client_counts_on_a_node_without_a_handler() {
     assert!(is_ok && text.contains("s: 0.42\n"), "{text}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn program_with_the_library_responds_and_receives_no_call() {
+    let a = configured("a", &json!({}));
+    let bind = "127.0.0.1:0".parse().expect("an address");
+    let config = serfdom::Config { bind, ..serfdom::Config::local("program") };
+    let (serf, mut events) = serfdom::Serf::start(config).await.expect("it starts");
+    let mut requests = serf.incoming_requests();
+    serf.join([&a.gossip]).await.expect("it joins");
+    a.wait_status("program", "alive");
+
+    let query = start_query(&a, "-results -timeout=1h -node=program load");
+    loop {
+        if let serfdom::Event::Query(received) = events.recv().await.expect("the node runs") {
+            break received.respond("0.42").await.expect("it is sent");
+        }
+    }
+
+    let (is_ok, text) = finish_query(&a, query);
+    assert!(is_ok && text.contains("s: 0.42\n"), "{text}");
+    assert!(requests.try_recv().is_none());
+}
+
 #[test]
 fn member_that_fails_or_restarts_during_its_handler_is_reported_before_the_timeout() {
     let script = "while kill -0 $PPID; do sleep 0.1; done";

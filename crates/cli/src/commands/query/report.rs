@@ -138,10 +138,16 @@ impl Report {
             (_, Detail::Brief) => (outcome.reason.trim_end(), lines.len().min(FAILURE_LINES)),
         };
 
-        let time = if outcome.status == Status::Ok { format!(" in {seconds:.1}s") } else { String::new() };
-        let colon = if outcome.output.is_empty() && summary.is_empty() { "" } else { ":" };
-        let space = if colon.is_empty() || (summary.is_empty() && shown > 0) { "" } else { " " };
-        let mut text = escape_control(format!("{start}{time}{colon}{space}{summary}"));
+        let mut text = start.to_owned();
+        if outcome.status == Status::Ok {
+            text += &format!(" in {seconds:.1}s");
+        }
+        if summary.is_empty() && shown > 0 {
+            text += ":";
+        } else if !summary.is_empty() || !outcome.output.is_empty() {
+            text += &format!(": {summary}");
+        }
+        text = escape_control(text);
 
         if shown > 0 && (shown < lines.len() || outcome.omitted_bytes > 0) {
             text += "\n    [earlier output is left out]";

@@ -25,6 +25,8 @@ use crate::support::text::lossy;
 /// Maximum number of these calls that one connection has in progress. The agent reads no further request meanwhile.
 /// It limits the results that the agent holds for a slow client.
 pub const CALLS_MAX: usize = 256;
+/// Number of names in one request for availabilities. Long names must fit into the 128 KiB of a request.
+const NAMES_MAX: usize = 256;
 /// Time for a call to reach a member, and for the response to return.
 const TRANSIT: Duration = Duration::from_secs(5);
 
@@ -94,7 +96,11 @@ pub async fn availability(
     client: &Client,
     members: &BTreeSet<String>,
 ) -> Result<BTreeMap<String, Availability>, CallError> {
-    call(client, "queries-availability", members).await
+    let mut all = BTreeMap::new();
+    for part in Vec::from_iter(members).chunks(NAMES_MAX) {
+        all.append(&mut call(client, "queries-availability", &part).await?);
+    }
+    Ok(all)
 }
 
 pub(super) async fn execute(core: &Core, verb: &str, body: &[u8]) -> Outcome {
@@ -119,6 +125,12 @@ async fn relay<B: Serialize, R: Serialize + DeserializeOwned>(
     request: MemberCall<B>,
 ) -> Outcome {
     let member = Name::from(request.member.as_str());
+    // A program with the library would take the call for a request of its own.
+    let is_other = member != *core.name();
+    if is_other && core.node().member(member.clone()).is_some_and(|listed| !listed.accepts_calls()) {
+        return encode(&Err::<R, _>(MemberError::Unsupported));
+    }
+
     let result = peers::call::<R>(core.node(), &member, name, &request.body, request.timeout).await;
     encode(&result.map_err(member_error))
 }
