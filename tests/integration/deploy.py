@@ -133,7 +133,7 @@ def isolated(serf):
     os.environ.update(PATH=f"{directory}/bin:{path}", HOME=directory, LC_ALL="C.UTF-8")
 
     # `paste` removes Caddy's retries, which would hide a stopped server.
-    for file in "serf/web.json serf/deploy.json serf/deploy.sh caddy/Caddyfile".split():
+    for file in ["serf/web.json", "serf/deploy.json", "serf/deploy.sh", "caddy/Caddyfile"]:
         paste(f"/etc/{file}")
     run("umask 077; serf keygen > /etc/serf/key")
     start("lb", "serf agent -node=lb -bind=10.0.0.100 -encrypt-file=/etc/serf/key -dns-addr=:8600")
@@ -155,4 +155,4 @@ def isolated(serf):
 
 
 if __name__ == "__main__":
-    sys.exit(isolate(isolated, "PATH/TO/serf", "caddy curl hey ip nginx".split()))
+    sys.exit(isolate(isolated, "PATH/TO/serf", ["caddy", "curl", "hey", "ip", "nginx"]))
