@@ -14,6 +14,10 @@ const GROUPS_MAX = 100;
 // Up to this many tiles have their address and state as text, or at least their name.
 const CARDS_MAX = 9;
 const NAMED_MAX = 80;
+// A tile is as wide as the longest name, up to this length.
+const LETTERS_MAX = 28;
+// Wider or more tiles would not fit on a screen.
+const ALL_LETTERS_MAX = 1000;
 // The problems that a group of small tiles names.
 const NAMES_MAX = 4;
 // The default is the most common tag that makes at most this many groups.
@@ -117,7 +121,10 @@ const keyOf = (group, tile) => `${group.name}\n${tile.member.name}`;
 /** @param {Group[]} groups */
 function picture(groups) {
   const total = groups.reduce((sum, group) => sum + group.tiles.length, 0);
-  const size = total <= CARDS_MAX ? "card" : total <= NAMED_MAX ? "named" : "dot";
+  const longest = groups.flatMap((group) => group.tiles).reduce((most, it) => Math.max(most, it.member.name.length), 0);
+  const letters = Math.min(longest, LETTERS_MAX);
+  const namesFit = total <= NAMED_MAX && total * letters <= ALL_LETTERS_MAX;
+  const size = total <= CARDS_MAX ? "card" : namesFit ? "named" : "dot";
 
   // A few groups get a row each, with the name beside it. Many groups flow in columns.
   const hasRows = size === "named" || (size === "dot" && groups.length <= DEFAULT_GROUPS_MAX);
@@ -128,6 +135,7 @@ function picture(groups) {
   const stop = keys.includes(current) ? current : keys[0];
 
   const onfocus = (/** @type {{target: HTMLElement}} */ { target }) => {
+    placeLabel({ target });
     if (target.dataset.key === stop) return;
     current = target.dataset.key ?? "";
     // The focus can move while the page is drawn.
@@ -155,14 +163,21 @@ function picture(groups) {
     );
   });
   return [
-    h("div.map", { "data-size": size, "data-rows": hasRows, onkeydown: moveFocus }, sections),
+    h("div.map", {
+      "data-size": size,
+      "data-rows": hasRows,
+      "--letters": letters,
+      onkeydown: moveFocus,
+      onpointerover: placeLabel,
+    }, sections),
     h("p.keys", null, "Arrow keys move, P goes to the next problem, Enter opens a member."),
   ];
 }
 
 /** @param {Tile} tile @param {string} size @param {Attributes} attributes */
 function tile({ member, state, problems }, size, attributes) {
-  const label = printable([`${member.name}: ${state}`, ...problems.map((problem) => problem.text)].join(". "));
+  const causes = problems.map((problem) => problem.text).filter((text) => text !== `Member ${state}`);
+  const label = printable([`${member.name}: ${state}`, ...causes].join(". "));
   return h(
     "a.tile",
     { ...attributes, href: href("members", member.name), "data-state": state, "aria-label": label },
@@ -177,6 +192,12 @@ function namedProblems(tiles) {
     h("a", { href: href("members", member.name), tabindex: -1 }, symbol(state), untrusted(member.name));
   const more = tiles.length > NAMES_MAX && h("span.muted", null, `and ${number(tiles.length - NAMES_MAX)} more`);
   return tiles.length > 0 && h("p.named", { "aria-hidden": "true" }, tiles.slice(0, NAMES_MAX).map(link), more);
+}
+
+/** The label of a tile at the edge of the window extends towards the middle. @param {{target: HTMLElement}} event */
+function placeLabel({ target }) {
+  const tile = /** @type {HTMLElement | null} */ (target.closest(".tile"));
+  tile?.style.setProperty("--side", `${tile.getBoundingClientRect().x / innerWidth}`);
 }
 
 /** @param {KeyboardEvent & {target: HTMLElement, currentTarget: HTMLElement}} event */

@@ -41,7 +41,7 @@ export function clock(time) {
 /** How long ago a time was. It has no seconds, so that the page stays calm. @param {string} time */
 export function age(time) {
   const minutes = Math.floor((Date.now() - Date.parse(time)) / 60_000);
-  if (minutes < 1) return "< 1 min";
+  if (minutes < 1) return "just now";
   if (minutes < 120) return `${minutes} min`;
   return minutes < 48 * 60 ? `${Math.floor(minutes / 60)} h` : `${Math.floor(minutes / (24 * 60))} days`;
 }

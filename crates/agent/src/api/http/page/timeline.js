@@ -31,10 +31,10 @@ const KINDS = new Map([
   ["check-passing", ["healthy", "passes check CHECK"]],
   ["service-registered", ["healthy", "registered SERVICE"]],
   ["service-deregistered", ["left", "deregistered SERVICE"]],
-  ["service-failing", ["unhealthy", "SERVICE unhealthy: check CHECK"]],
-  ["service-passing", ["healthy", "SERVICE passes check CHECK"]],
-  ["service-drained", ["drained", "SERVICE drained"]],
-  ["service-undrained", ["healthy", "drain of SERVICE ended"]],
+  ["service-failing", ["unhealthy", "service SERVICE unhealthy: check CHECK"]],
+  ["service-passing", ["healthy", "service SERVICE passes check CHECK"]],
+  ["service-drained", ["drained", "service SERVICE drained"]],
+  ["service-undrained", ["healthy", "drain of service SERVICE ended"]],
 ]);
 
 /** @type {WeakMap<HistoryEntry, Change>} */

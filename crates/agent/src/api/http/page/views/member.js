@@ -70,7 +70,7 @@ function details(member) {
 
   /** @type {[string, Content][]} */
   const rows = [
-    ["Gossip", [`${member.status}: `, parts.untrusted(member.reason), " ", parts.since(member.since)]],
+    ["Status", [member.status, " ", parts.since(member.since), h("p.muted", null, parts.untrusted(member.reason))]],
     ["Round trip", roundTrip(member)],
     ["Protocol", `${member.protocol.version}`],
     ["Tags", tags.length ? tags : h("span.muted", null, "none")],

@@ -33,7 +33,7 @@ export function overview(cluster, { parameters }) {
     parts.panel("Recent changes", h("a", { href: href("activity") }, "All activity"), recent),
   ];
   const right = parts.panel("Cluster", map.control, map.picture);
-  return [headline(cluster), h("div.columns", null, h("div", null, left), h("div", null, right))];
+  return [headline(cluster), h("div.columns.overview", null, h("div", null, left), h("div", null, right))];
 }
 
 /** @param {Cluster} cluster */
@@ -137,7 +137,13 @@ function problemList(subjects, limit, all) {
   const groups = foldEqual(subjects);
   const rest = groups.slice(limit).flat().length;
   const more = rest > 0 && h("li", null, h("a.rest", { href: all }, `${number(rest)} more`));
-  return h("ul.problems", null, groups.slice(0, limit).map((group) => problemLine(group, all)), more);
+  const letters = Math.max(...groups.slice(0, limit).map(([{ name }]) => name.length));
+  return h(
+    "ul.problems",
+    { "--letters": letters },
+    groups.slice(0, limit).map((group) => problemLine(group, all)),
+    more,
+  );
 }
 
 /** @param {Subject[]} group @param {string} all */
@@ -149,7 +155,8 @@ function problemLine(group, all) {
 
   const causes = problems.map((problem, index) => {
     const equals = group.map((it) => it.problems[index]);
-    const detail = equals.every((it) => it?.detail === problem.detail) ? problem.detail : "for several reasons";
+    const isShared = equals.every((it) => it?.detail === problem.detail);
+    const detail = isShared ? problem.detail : problem.detail && `such as: ${problem.detail}`;
     const [earliest] = equals.flatMap((it) => it?.since ?? []).sort((a, b) => Date.parse(a) - Date.parse(b));
     return [h("p", null, parts.cause({ ...problem, detail })), h("span", null, parts.since(earliest))];
   });
