@@ -594,3 +594,11 @@ fn join_and_tag_change_are_reported_as_one_join() {
     });
     monitor.wait_for("\tEvent: \"member-join\"\n\tMembers: \"b\"");
 }
+
+#[test]
+fn empty_switch_or_number_is_rejected() {
+    let (_agent, http) = local("a", &[]);
+    for request in ["GET /v1/services/web?available=", "PUT /v1/kv/a?copies=", "PUT /v1/kv/a?flags="] {
+        assert_eq!(send(&http, request, &[], "").status, 400, "{request}");
+    }
+}

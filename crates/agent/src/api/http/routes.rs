@@ -53,6 +53,15 @@ struct Description;
 #[serde(deny_unknown_fields)]
 pub(super) struct NoParameters {}
 
+/// Reads an optional parameter, but rejects an empty one. That is nearly always an unset variable in a script.
+pub(super) fn not_empty<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+where
+    D: serde::Deserializer<'de>,
+    T: serde::Deserialize<'de>,
+{
+    T::deserialize(deserializer).map(Some)
+}
+
 /// Creates the routes with their OpenAPI document.
 pub(super) fn router() -> Router {
     let (router, mut document) = OpenApiRouter::with_openapi(Description::openapi())

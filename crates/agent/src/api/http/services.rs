@@ -14,6 +14,7 @@ use utoipa::IntoParams;
 use super::auth::Auth;
 use super::error::{ApiResult, bad_request, try_later};
 use super::events::{event_stream, probed, server_sent};
+use super::routes::not_empty;
 use super::{Client, Context};
 use crate::api::connection_limit::Resource;
 use crate::core::catalog::LiveCatalog;
@@ -48,6 +49,7 @@ pub(super) struct InstanceFilter {
     /// A tag that an instance must have. May be repeated.
     tag: Vec<String>,
     /// `true` for the instances that service discovery publishes, `false` for the others. Default: both.
+    #[serde(deserialize_with = "not_empty")]
     available: Option<bool>,
 }
 

@@ -20,7 +20,7 @@ use utoipa_axum::routes;
 
 use super::Context;
 use super::error::{ApiError, ApiResult, bad_request, node_error, try_later, unavailable};
-use super::routes::NoParameters;
+use super::routes::{NoParameters, not_empty};
 use crate::core::values::document::{Change, Value, ValueDocument};
 use crate::support::text::quote;
 
@@ -69,9 +69,11 @@ struct ValueBytes(Vec<u8>);
 struct WriteParameters {
     /// Respond when this many members have the write, the agent included. Default: 1.
     #[param(minimum = 1)]
+    #[serde(default, deserialize_with = "not_empty")]
     copies: Option<usize>,
     /// A number to store with the value. Default: 0.
     #[param(format = "uint64")]
+    #[serde(default, deserialize_with = "not_empty")]
     flags: Option<u64>,
     // Consul's clients send these. They get a better error than unknown parameters.
     #[param(ignore)]
