@@ -97,6 +97,15 @@ fn failure_counts_only_for_a_handler_that_names_the_query_or_is_alone() {
     assert!(text.starts_with("[1/1] a skipped: 'where' or 'one_of'"), "{text}");
 }
 
+#[test]
+fn silent_handler_of_all_events_is_no_success_for_a_misspelt_query() {
+    let a = configured("a", &json!({"event_handlers": ["query:deploy=true", "cat >/dev/null"]}));
+    assert!(results(&a, "deploy").0);
+
+    let (is_ok, records) = results(&a, "deplyo");
+    assert_eq!((is_ok, &records["a"]["status"]), (false, &json!("failed")));
+}
+
 #[tokio::test]
 async fn response_of_an_rpc_client_counts_on_a_node_without_a_handler() {
     let a = configured("a", &json!({}));

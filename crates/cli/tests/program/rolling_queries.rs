@@ -100,6 +100,23 @@ fn failed_handler_that_leaves_a_drain_stops_the_rollout_but_blocks_no_later_one(
 }
 
 #[test]
+fn no_batch_starts_while_a_handler_runs_beyond_its_timeout() {
+    let a = deploying("a", "until test -e go; do sleep 0.1; done", web("1h"));
+    let b = deploying("b", "", web("1h"));
+    serve_web(&[&b, &a]);
+
+    let (is_ok, text) = run(&b, "query", "-service=web -at-a-time=1 -timeout=2s -health-timeout=1s deploy");
+    assert!(!is_ok && !has_run(&b), "{text}");
+    assert!(text.ends_with("Error: the handler of a has not ended after another 1s\n"), "{text}");
+
+    let query = start_query(&b, "-service=web -at-a-time=1 -timeout=2s -health-timeout=1h deploy");
+    until("the timeout", || b.read("out").contains("a failed: the handler still runs").then_some(()));
+    a.write("go", "");
+    let (_, text) = finish_query(&b, query);
+    assert!(has_run(&b), "{text}");
+}
+
+#[test]
 fn member_of_an_earlier_batch_that_fails_later_stops_the_rollout() {
     let a = deploying("a", "", web("100ms"));
     let b = deploying("b", "until test -e go; do sleep 0.1; done", web("100ms"));

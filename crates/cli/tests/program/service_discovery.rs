@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::agents::{Agent, Program, WAIT_MAX, converge, hashicorp_serf_is_installed, until};
 use crate::http::get;
+use crate::rolling_queries::{finish_query, start_query};
 
 const NAMES: &str = "{% for m in members() %}{{ m.name }};{% endfor %}";
 
@@ -330,12 +331,17 @@ fn majority_handler_is_skipped_before_unreachable_members_are_declared_failed() 
 
 #[test]
 fn rolling_query_stops_after_the_batch_with_a_failure() {
-    let flags = ["-event-handler=query:deploy=cat >>deployed && test $SERF_SELF_NAME != c && echo done"];
+    let flags = ["-event-handler=query:deploy=cat >>deployed && echo done"];
     let a = Agent::started(other_program("rolling query in a mixed cluster"), "a", &flags);
-    let [b, c, d] = ["b", "c", "d"].map(|name| Agent::started(Program::Ours, name, &flags));
+    let [b, d] = ["b", "d"].map(|name| Agent::started(Program::Ours, name, &flags));
+    // A failure is printed at once, so it waits for the line of the other node in its batch.
+    let wait = format!("until grep -q '] a ' '{}'; do sleep 0.1; done", b.path("out").display());
+    let failing = format!("-event-handler=query:deploy=cat >>deployed; {wait}; exit 1");
+    let c = Agent::started(Program::Ours, "c", &[&failing]);
     form_cluster(&[&a, &b, &c, &d]);
     assert!(run(&b, "drain", "on").0);
-    let (is_ok, text) = run(&b, "query", "-at-a-time=2 -stop-on-failure -timeout=5s deploy 1");
+    let query = start_query(&b, "-at-a-time=2 -stop-on-failure -timeout=5s deploy 1");
+    let (is_ok, text) = finish_query(&b, query);
     let wanted = [
         "[1/4] b skipped",
         "[2/4] a ok in",

@@ -49,7 +49,6 @@ pub(super) async fn execute(
         }
         "test" => {
             let tested = timeout_at(request.deadline.into(), core.availability().test()).await;
-            // The caller has stopped waiting, so it does not receive this error.
             serde_json::to_vec(&tested.map_err(|_| "the checks have not ended in time")?)
         }
         _ => {

@@ -182,6 +182,11 @@ impl Collector {
 impl Drop for Collector {
     fn drop(&mut self) {
         let (rank, result) = self.chosen.get_mut().unwrap_or_else(PoisonError::into_inner);
+        // Such a handler may only log events, so a misspelt name would succeed.
+        if *rank == Rank::GeneralSilence {
+            *result =
+                HandlerResult::failed("no handler names this query, and a general one has printed nothing");
+        }
         result.may_respond = self.has_responder && *rank <= Rank::Skip;
 
         for watch in &self.watches {

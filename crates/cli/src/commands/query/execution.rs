@@ -130,6 +130,15 @@ impl<'a> Execution<'a> {
         }
     }
 
+    /// Whether the handlers of a node still run, or wait for their turn. The call takes up to a second.
+    pub(super) async fn is_running(&self, node: &Text) -> bool {
+        let Some(watch) = self.watches.get(node) else { return false };
+
+        let _permit = self.calls.acquire().await;
+        let progress = queries::progress(self.agent, &node.to_string(), watch).await;
+        matches!(progress, Ok(Ok(Progress::Running) | Err(MemberError::Unanswered(_))))
+    }
+
     async fn with_result(&self, node: &Text, mut result: HandlerResult) -> Outcome {
         if result.may_respond {
             if let Some(outcome) = self.response(node).await {

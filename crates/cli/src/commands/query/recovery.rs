@@ -4,6 +4,7 @@ use serfdom_agent::remote::CallError;
 use serfdom_agent::remote::queries::{self, Availability, MemberError};
 use tokio::sync::Mutex;
 
+use super::execution::Execution;
 use super::report::progress;
 use super::*;
 
@@ -83,6 +84,20 @@ impl<'a> Recovery<'a> {
 
         let waited = self.wait(name, look).await;
         waited.map_err(|reason| format!("not in service after {}: {reason}", self.limit))
+    }
+
+    /// Waits for a handler that runs beyond `-timeout`. It can still take its member out of service.
+    pub(super) async fn of_handler(&self, execution: &Execution<'_>, node: &Text) -> Result<(), String> {
+        let look = async |_: Duration| -> Result<(), Obstacle> {
+            if execution.is_running(node).await {
+                Err("its handler still runs".to_owned().into())
+            } else {
+                Ok(())
+            }
+        };
+
+        let waited = self.wait(&node.to_string(), look).await;
+        waited.map_err(|_| format!("the handler of {node} has not ended after another {}", self.limit))
     }
 
     /// Waits for all members of a listing, and then updates it. A drain or a leave is the decision of an operator, and

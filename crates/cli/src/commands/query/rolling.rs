@@ -192,6 +192,7 @@ impl Rollout<'_> {
 
         // A handler that has failed may have left its service drained or stopped.
         let recoveries = failed_handlers.into_iter().map(async |node| {
+            recovery.of_handler(&execution, node).await.map_err(Stop::OutOfService)?;
             recover(node).await.map_err(|reason| Stop::OutOfService(format!("{node} is {reason}")))
         });
         try_join_all(recoveries).await?;

@@ -41,7 +41,7 @@ pub enum MemberError {
     /// It is not alive.
     #[error("the member has failed or left")]
     Gone,
-    /// The call was lost or has timed out. It may be repeated.
+    /// The call was lost or rejected, or has timed out. It may be repeated.
     #[error("{0}")]
     Unanswered(String),
 }
@@ -138,11 +138,26 @@ async fn relay<B: Serialize, R: Serialize + DeserializeOwned>(
 fn member_error(error: PeerError) -> MemberError {
     match &error {
         PeerError::Node(serfdom::Error::Failed(Failure::Request(cause))) => match cause {
-            RequestError::Unsupported(_) | RequestError::Rejected(_) => MemberError::Unsupported,
+            RequestError::Unsupported(_) => MemberError::Unsupported,
             RequestError::NoMember(_) => MemberError::Gone,
             _ => MemberError::Unanswered(cause.to_string()),
         },
-        PeerError::Node(_) => MemberError::Unanswered(error.to_string()),
-        PeerError::Malformed(_) => MemberError::Unsupported,
+        _ => MemberError::Unanswered(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A rolling query skips the test of a member that is `Unsupported`.
+    #[test]
+    fn rejected_or_malformed_call_is_unanswered() {
+        let rejected = RequestError::Rejected("the checks have not ended in time".into());
+        let rejected = PeerError::Node(serfdom::Error::Failed(Failure::Request(rejected)));
+
+        for error in [rejected, PeerError::Malformed("no JSON".into())] {
+            assert!(matches!(member_error(error), MemberError::Unanswered(_)));
+        }
     }
 }
