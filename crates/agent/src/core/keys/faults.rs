@@ -23,6 +23,10 @@ impl Faults {
         Self { general: vec![reason.to_string()], ..Self::default() }
     }
 
+    pub(super) fn add_general(&mut self, reason: impl Display) {
+        self.general.push(reason.to_string());
+    }
+
     pub(super) fn add(&mut self, member: &Name, reason: impl Display) {
         self.by_reason.entry(reason.to_string()).or_default().push(logged_name(member.as_bytes()));
     }

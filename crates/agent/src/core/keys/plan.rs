@@ -20,6 +20,8 @@ const NO_KEYRING_FILE: &str =
     "no keyring_file, so a restart would lose the key; set keyring_file and keyring_create, and restart it";
 const UNKNOWN_KEYRING_FILE: &str = "does not report whether it has a keyring_file, like HashiCorp's Serf; \
     if its configuration has one, add -assume-keyring-files";
+const REPLACE_BEFORE_START: &str = "replace their keyring_file before they start: with the old key, they would join \
+    the excluded machine, and `serf keys -install` would send it the new key";
 const NO_CALLS: &str = "can receive a key only through gossip, where an excluded member reads it (HashiCorp's Serf, an \
     older Serfdom, an embedded node, or tags of more than 509 bytes); upgrade it, or block the excluded machines in \
     the firewall of every member, remove them with `serf force-leave -prune`, and run `serf keys -rotate`";
@@ -62,10 +64,14 @@ impl<'a> Plan<'a> {
         if self.left.is_empty() {
             return Vec::new();
         }
-        vec![format!(
-            "these members have left, and need the new key before they return: {}",
-            first_of(&self.left)
-        )]
+
+        let left = first_of(&self.left);
+        let mut warnings =
+            vec![format!("these members have left, and need the new key before they return: {left}")];
+        if !self.options.excluded.is_empty() {
+            warnings.push(REPLACE_BEFORE_START.to_owned());
+        }
+        warnings
     }
 
     /// Fails with this reason for each member that has joined since the check.
@@ -112,10 +118,12 @@ impl<'a> Plan<'a> {
         let requests = agents.map(|member| (member.name.clone(), excluded)).collect();
 
         let mut unknown = excluded.clone();
+        let mut most_alive = 0;
         for (member, result) in call_all::<Readiness>(self.serf, CHECK, requests, CHECK_TIMEOUT).await {
             match result {
                 Ok(readiness) => {
                     self.check_agent(&member, &readiness, faults);
+                    most_alive = most_alive.max(readiness.alive);
 
                     // An earlier run of the same command may have pruned the member.
                     let pruned = readiness.exclusion.map(|exclusion| exclusion.excluded).unwrap_or_default();
@@ -125,6 +133,13 @@ impl<'a> Plan<'a> {
             }
         }
 
+        let alive = self.names.len();
+        if most_alive > alive {
+            faults.add_general(format_args!(
+                "members are still joining: this agent lists {alive}, and others up to {most_alive}; run the command \
+                 again in a moment"
+            ));
+        }
         for name in unknown {
             faults.add(&name.into(), "no member has this name; see `serf members`");
         }
@@ -156,10 +171,6 @@ impl<'a> Plan<'a> {
             faults.add(member, format_args!("an exclusion is incomplete; add {}", exclusion.flags()));
         }
 
-        if readiness.alive > self.names.len() {
-            faults
-                .add(member, "lists live members that this agent does not; wait until `serf members` agrees");
-        }
         for failed in &readiness.failed {
             let failed = Name::from(failed);
             if self.serf.member(&failed).is_none() {
