@@ -90,6 +90,10 @@ def lookup_is_repeated_until_the_server_has_records(serf, dns):
     assert node.command("inventory").returncode == 0
     assert '"examined": 1' in run(f"{serf} doctor {node.rpc} -format=json dnssrv+{NAME} || true")
     assert "not a domain name" in run(f"{serf} doctor {node.rpc} dnssrv+a..b || true")
+
+    # Some servers have an address in place of the target's name.
+    dns.serve(f"--srv-host={NAME}.second.test,127.0.0.1,{seed.port}")
+    assert '"examined": 1' in run(f"{serf} doctor {node.rpc} -format=json dnssrv+{NAME} || true")
     stop(seed, node)
 
 

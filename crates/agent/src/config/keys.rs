@@ -5,6 +5,7 @@ use serfdom::InvalidValue;
 
 use super::row::{Owner, Row};
 use super::settings::{PrivateSettings, Settings};
+use crate::seeds::{entries_of, shown};
 
 /// The tables of the agent.
 const TABLES: [&[Row]; 2] = [Settings::ROWS, PrivateSettings::ROWS];
@@ -58,7 +59,15 @@ pub(super) fn is_verbatim(key: &str) -> bool {
 /// The error is the text for the operator.
 pub(super) fn validate(key: &str, value: &Value) -> Result<bool, String> {
     if let Some(row) = row(key) {
-        return row.validate(value).map_err(|error| error.to_string());
+        // A text in place of a join list is an error that repeats the text.
+        let result = match value {
+            Value::String(text) if row.has_addresses => {
+                let entries: Vec<_> = entries_of(text).into_iter().map(shown).collect();
+                row.validate(&entries.join(",").into())
+            }
+            _ => row.validate(value),
+        };
+        return result.map_err(|error| error.to_string());
     }
 
     let mut settings = serfdom::Settings::new();

@@ -205,10 +205,20 @@ fn mistakes_in_seed_sources_are_reported() {
         (r#"{"retry_join": ["dnssrv+a..b"]}"#, "is not a domain name"),
         (r#"{"retry_join": ["dnssrv+a:7946"]}"#, "the records have the ports"),
         (r#"{"retry_join": ["provider=aws tag_key=a"]}"#, "exec=discover -q addrs provider="),
+        (r#"{"retry_join": "exec=list s3cret"}"#, r#"invalid type: string "exec=list ...""#),
     ] {
         let line = first_line(text);
         assert!(line.contains(message) && !line.contains("s3cret"), "{text}: {line}");
     }
+}
+
+#[test]
+fn arguments_of_a_cloud_provider_are_neither_shown_nor_joined() {
+    let text = r#"{"retry_join": ["provider=aws secret_access_key=s3cret, 10.0.0.1"]}"#;
+    let (_, loaded) = checked(&[("a.json", text)], Vec::new());
+
+    assert_eq!(loaded.config.settings.retry_join, ["provider=aws", "10.0.0.1"]);
+    assert!(!format!("{loaded} {loaded:?}").contains("s3cret"));
 }
 
 #[test]

@@ -5,13 +5,12 @@ use std::fmt;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use serfdom::address::split_list;
 
 use super::diagnostic::{Diagnostic, Kind, Location};
 use super::keys;
 use super::row::Secrecy;
 use crate::checks::without_password;
-use crate::seeds::shown;
+use crate::seeds::{entries_of, shown};
 
 /// The value of a setting.
 #[derive(Clone, Default)]
@@ -133,7 +132,7 @@ fn split_addresses(key: &str, value: &Value, locations: &[Location]) -> (Value, 
     for (item, location) in items.iter().zip(locations.iter().cycle()) {
         match item {
             Value::String(text) if has_addresses => {
-                split.extend(split_list(text).into_iter().map(|address| (address.into(), location.clone())));
+                split.extend(entries_of(text).into_iter().map(|address| (address.into(), location.clone())));
             }
             _ => split.push((item.clone(), location.clone())),
         }

@@ -42,7 +42,8 @@ impl Listing {
     fn parse(output: &[u8]) -> Self {
         let mut listing = Self::default();
         for (index, line) in decode(output).text.lines().enumerate() {
-            let words = line.split(is_blank).filter(|word| !word.is_empty());
+            let content = line.split_once('#').map_or(line, |(content, _comment)| content);
+            let words = content.split(is_separator).filter(|word| !word.is_empty());
 
             if let Some(invalid) = words.clone().find(|word| !is_address(word)) {
                 let describe = || {
@@ -57,6 +58,10 @@ impl Listing {
         }
         listing
     }
+}
+
+fn is_separator(character: char) -> bool {
+    is_blank(character) || character == ',' || character == ';'
 }
 
 fn is_address(word: &str) -> bool {
@@ -82,8 +87,15 @@ mod tests {
     }
 
     #[test]
+    fn comments_commas_and_semicolons_are_allowed() {
+        let listing = Listing::parse(b"# The seeds: two racks\na # rack 1\n#b\nc,d; e,\n");
+        assert_eq!(listing.addresses, ["a", "c", "d", "e"]);
+        assert_eq!(listing.first_error, None);
+    }
+
+    #[test]
     fn invalid_line_is_named_and_the_others_count() {
-        for word in ["Error:", "10.0.5", "10.0.0.0/24", "a,b", "[\"a\"]", "exec=/id", "exec=id", "dnssrv+a"] {
+        for word in ["Error:", "10.0.5", "10.0.0.0/24", "a|b", "[\"a\"]", "exec=/id", "exec=id", "dnssrv+a"] {
             let listing = Listing::parse(format!("a\n\nb {word}\nc\n{{\n").as_bytes());
 
             assert_eq!(listing.addresses, ["a", "c"], "{word}");

@@ -8,10 +8,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use serfdom::address::{COMMAND_PREFIX, SourceEntry};
+use serfdom::address::{COMMAND_PREFIX, SourceEntry, split_list};
 use serfdom::net::Boxed;
 use serfdom::{ResolveError, SeedSource};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::support::shell::program;
 use crate::support::text::printable;
@@ -20,10 +20,13 @@ use crate::support::text::printable;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Most addresses of one answer that are used, as for a host name. A few are enough to join a cluster.
 const ADDRESSES_MAX: usize = 64;
-/// How long the first result of a command is reused. The time doubles with each run, up to [`REUSE_MAX`].
+/// The shortest time between the first two runs of a command. It doubles with each run, up to [`REUSE_MAX`].
 const REUSE_MIN: Duration = Duration::from_secs(2);
 /// It protects a provider's API from a short `retry_interval`. With the default one, each attempt runs the command.
 const REUSE_MAX: Duration = Duration::from_secs(15);
+
+/// The start of an entry for a cloud provider, as Consul and Nomad have it. The agent supports none.
+pub(crate) const PROVIDER_PREFIX: &str = "provider=";
 
 /// A join list. Clones share the last answers of the sources.
 #[derive(Clone)]
@@ -75,6 +78,16 @@ pub(crate) fn shown(entry: &str) -> String {
         }
         _ => entry.to_owned(),
     }
+}
+
+/// The entries in an item of a join list. The arguments of a cloud provider are dropped: they may be secret, and would
+/// be logged and looked up as hosts.
+pub(crate) fn entries_of(item: &str) -> Vec<&str> {
+    let mut entries = split_list(item);
+    if entries[0].starts_with(PROVIDER_PREFIX) {
+        entries.retain(|entry| entry.starts_with(PROVIDER_PREFIX) || !entry.contains('='));
+    }
+    entries
 }
 
 /// Whether a text has the form of a name in DNS, with or without a final dot.
@@ -143,7 +156,11 @@ impl Source {
             && self.is_command()
             && last.time.elapsed() < last.reuse
         {
-            return last.result.clone();
+            if last.result.is_ok() {
+                return last.result.clone();
+            }
+            // The old failure would count as another attempt for `retry_max_attempts`.
+            sleep_until(last.time + last.reuse).await;
         }
 
         let result = self.ask().await;

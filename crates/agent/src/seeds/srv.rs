@@ -152,10 +152,14 @@ fn targets(response: &Packet) -> Vec<String> {
     let mut targets = Vec::new();
     for record in answer.limit_to_in::<Srv<ParsedName<_>>>().map_while(Result::ok) {
         let host = record.data().target().to_string();
-        // The target "." means that the service does not exist (RFC 2782).
-        if is_host_name(&host) {
+        let (host, port) = (host.trim_end_matches('.'), record.data().port());
+
+        // RFC 2782 forbids an address as the target, but some servers send one. The target "." means "no service".
+        if host.parse::<Ipv4Addr>().is_ok() {
+            targets.push(format!("{host}:{port}"));
+        } else if is_host_name(host) {
             // The final dot keeps the search list from being applied to the target.
-            targets.push(format!("{}.:{}", host.trim_end_matches('.'), record.data().port()));
+            targets.push(format!("{host}.:{port}"));
         }
     }
     targets

@@ -102,12 +102,13 @@ fn failed_command_is_logged_although_another_one_succeeds() {
 
 #[test]
 fn agent_gives_up_a_failing_command_after_the_last_retry() {
-    let mut a =
-        Agent::new(Program::Ours, "a", &["-retry-join=exec=false", "-retry-interval=1s", "-retry-max=1"]);
+    let command = "-retry-join=exec=echo run >>runs; false";
+    let mut a = Agent::new(Program::Ours, "a", &[command, "-retry-interval=1s", "-retry-max=1"]);
     a.spawn(&[]);
 
     assert_eq!(a.exit_code(), Some(1));
-    assert!(a.log().contains("failed to resolve exec=false: exit status 1"), "{}", a.log());
+    assert!(a.log().contains("failed to resolve exec=echo ...: exit status 1"), "{}", a.log());
+    assert!(a.read("runs").starts_with("run\nrun\n"), "the retry has not run the command");
 }
 
 #[test]

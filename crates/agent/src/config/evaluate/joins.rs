@@ -5,7 +5,7 @@ use serfdom::address::SourceEntry;
 use crate::config::address::join_warning;
 use crate::config::collector::Collector;
 use crate::config::settings::Settings;
-use crate::seeds::is_host_name;
+use crate::seeds::{PROVIDER_PREFIX, is_host_name};
 
 pub(super) fn validate(collector: &mut Collector, settings: &Settings) {
     for (index, entry) in settings.start_join.iter().enumerate() {
@@ -35,7 +35,7 @@ pub(super) fn validate(collector: &mut Collector, settings: &Settings) {
 }
 
 fn warn_of_address(collector: &mut Collector, key: &str, address: &str) {
-    if address.starts_with("provider=") {
+    if address.starts_with(PROVIDER_PREFIX) {
         let remedy = "write exec=discover -q addrs provider=... in 'retry_join'";
         collector.warn(key, format!("the agent has no cloud providers, so this join will fail; {remedy}"));
     } else if let Some(text) = join_warning(address) {
