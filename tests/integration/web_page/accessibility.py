@@ -50,8 +50,8 @@ def all_views_have_names_and_contrast_and_fit_a_narrow_screen(page):
             assert page.script("return document.documentElement.scrollWidth <= innerWidth")
 
     wanted = {("table", "Members"), ("columnheader", "Round trip"), ("rowheader", "web-1"), ("cell", "healthy"),
-              ("list", "Changes"), ("link", "1 failed"), ("link", "web-1: failed"), ("form", "Send a query"),
-              ("checkbox", "Pause"), ("combobox", "Group by")}
+              ("list", "Changes"), ("log", "Activity"), ("link", "1 failed"), ("link", "web-1: failed"),
+              ("form", "Send a query"), ("checkbox", "Pause"), ("combobox", "Group by")}
     assert wanted <= found, wanted - found
     assert not [role for role in NAMED_ROLES if (role, "") in found]
 

@@ -1,11 +1,12 @@
 """Services, members and the map, in small clusters."""
 
 import signal
+from urllib.request import Request
 
-from harness import until
+from harness import HTTP, until
 from selenium.webdriver import Keys
 
-from .agents import Agent, Health, behind_relay
+from .agents import ADDRESSES, Agent, Health, behind_relay
 
 
 def services_show_the_reason_for_each_missing_instance(page):
@@ -141,5 +142,30 @@ def unknown_kind_of_change_appears_with_its_word(page):
     page.shows(".timeline li", "lb-1 constructor by a later version")
 
 
+def changes_that_follow_others_closely_are_not_misreported(page):
+    local = Agent("lb-1", checks=[{"name": "disk", "run": "exit 2"}])
+    for command in ["register -name=web -port=80 -ttl=1h", "deregister web", "register -name=web -port=81 -ttl=1h",
+                    "fail web", "register -name=web -port=81"]:
+        local.command("services", *command.split())
+
+    page.open(local, "activity")
+    page.shows(".timeline li", "registered web port 81")
+    page.shows(".timeline li", "service web no longer has check ttl")
+
+    local.command("services", "deregister", "web")
+    page.go("members/lb-1")
+    page.shows("[aria-label=Reasons]", "Member check disk not passing", "first error: exit status 2")
+
+
+def reason_of_a_drain_is_shown(page):
+    consul = f"{next(ADDRESSES)}:8500"
+    page.open(Agent("lb-1", services=[{"name": "web", "port": 80}], consul_addr=consul))
+
+    for path, reason in ("service/maintenance/web", "upgrade"), ("maintenance", "new-disk"):
+        HTTP.open(Request(f"http://{consul}/v1/agent/{path}?enable=true&reason={reason}", method="PUT")).close()
+        page.shows(".problems li", f"drained {reason}")
+
+
 TESTS = [services_show_the_reason_for_each_missing_instance, list_follows_the_members_and_search_is_in_the_url,
-         list_follows_reachability_without_an_event, unknown_kind_of_change_appears_with_its_word]
+         list_follows_reachability_without_an_event, unknown_kind_of_change_appears_with_its_word,
+         changes_that_follow_others_closely_are_not_misreported, reason_of_a_drain_is_shown]

@@ -82,7 +82,7 @@ fn registration(node: &Name, service: &Service, topic: Topic) -> Entry {
     Entry { reason: reason.into(), ..Entry::of_service(node, service, Change::ServiceRegistered, topic) }
 }
 
-/// Adds the failing checks of a service to `failing`. A failing check that is removed counts as passing.
+/// Adds the failing checks of a service to `failing`. A failing check that is removed ends as passing, with a reason.
 fn check_entries(
     node: &Name,
     service: &Service,
@@ -109,7 +109,9 @@ fn check_entries(
 
     let of_service = failed_before.range(key("")..).take_while(|key| key.service_id == service.id);
     for key in of_service.filter(|key| !failing.contains(key)) {
-        entries.push(entry(&key.name, Change::ServicePassing));
+        let is_removed = service.checks.iter().all(|check| check.name != key.name);
+        let reason = if is_removed { "the check was removed" } else { "" };
+        entries.push(Entry { reason: reason.into(), ..entry(&key.name, Change::ServicePassing) });
     }
     entries
 }

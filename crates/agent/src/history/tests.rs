@@ -235,7 +235,7 @@ fn each_change_of_a_service_has_one_entry() {
     let expected = [
         "service-registered: web: port 80",
         "service-failing: web: http: HTTP status 500",
-        "service-passing: web: http",
+        "service-passing: web: http: the check was removed",
         "service-drained: web: upgrade",
         "service-undrained: web",
         "service-registered: web: port 81 of 10.0.0.9",

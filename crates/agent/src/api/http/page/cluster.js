@@ -99,7 +99,7 @@ function memberProblems(member, instances, onsets) {
 
   const problems = member.unreachable ? [absence("unreachable", member)] : [];
   if (tags.drained === "true") {
-    problems.push({ state: "drained", text: "Member drained", since: onsets.of(name)?.time });
+    problems.push(drain({ text: "Member drained" }, onsets.of(name)));
   }
 
   // The tag lags behind the instances by up to 5 s, and has no errors.
@@ -121,7 +121,14 @@ function memberProblems(member, instances, onsets) {
 /** @param {string} name @param {string | undefined} error @param {HistoryEntry | undefined} onset @returns {Problem} */
 function memberCheck(name, error, onset) {
   const text = `Member check ${name} not passing`;
-  return { state: "unhealthy", text, detail: error ?? onset?.reason, since: onset?.time };
+  // The history has only the error with which the check began to fail.
+  const firstError = onset?.reason && `first error: ${onset.reason}`;
+  return { state: "unhealthy", text, detail: error ?? firstError, since: onset?.time };
+}
+
+/** @param {Pick<Problem, "text" | "textOnMember">} texts @param {HistoryEntry | undefined} onset @returns {Problem} */
+function drain(texts, onset) {
+  return { state: "drained", ...texts, detail: onset?.reason, since: onset?.time };
 }
 
 /** @param {Check} check */
@@ -144,10 +151,10 @@ function instanceProblems(instance, member, onsets) {
     return { state: "unhealthy", ...texts, detail: error, since: onsets.of(node, id, name)?.time };
   });
   if (status === "drained" && member?.tags.drained === "true") {
-    problems.push({ state: "drained", text: "Member drained", since: onsets.of(node)?.time });
+    problems.push(drain({ text: "Member drained" }, onsets.of(node)));
   } else if (status === "drained") {
     const texts = { text: "Service drained", textOnMember: `Service ${id} drained` };
-    problems.push({ state: "drained", ...texts, since: onsets.of(node, id)?.time });
+    problems.push(drain(texts, onsets.of(node, id)));
   }
   return problems.length ? problems : [{ state: "unhealthy", text: `Status ${status}` }];
 }

@@ -37,16 +37,20 @@ const KINDS = new Map([
   ["service-undrained", ["healthy", "drain of service SERVICE ended"]],
 ]);
 
+/** @type {[Change["state"], string]} A `service-passing` with a reason. */
+const REMOVED_CHECK = ["left", "service SERVICE no longer has check CHECK"];
+
 /** @type {WeakMap<HistoryEntry, Change>} */
 const described = new WeakMap();
 
 /** @param {HistoryEntry} entry @returns {Change} */
 function describe(entry) {
   const { time, node, change, reason, service_id = "", check = "" } = entry;
-  const [state, phrase] = KINDS.get(change) ?? ["event", [change, service_id, check].filter(Boolean).join(" ")];
+  const kind = change === "service-passing" && reason ? REMOVED_CHECK : KINDS.get(change);
+  const [state, phrase] = kind ?? ["event", [change, service_id, check].filter(Boolean).join(" ")];
   const text = printable(phrase.replace(/SERVICE|CHECK/g, (word) => word === "CHECK" ? check : service_id));
 
-  const detail = reason === "new member" ? "" : printable(reason);
+  const detail = reason === "new member" || kind === REMOVED_CHECK ? "" : printable(reason);
   const result = {
     key: `${time} ${node} ${text}`,
     time: Date.parse(time),
@@ -68,11 +72,15 @@ export function historyOf(wanted) {
 /** The history and the events, the newest first. */
 export function allChanges() {
   // A join also registers each service of the member. Those lines would hide all others.
-  /** @type {Map<string, string>} */
+  /** @type {Map<string, {time: number, services: Set<string>}>} */
   const joins = new Map();
-  const history = historyOf(({ change, node, time }) => {
-    if (change === "joined") joins.set(node, time);
-    return change !== "service-registered" || Date.parse(time) - Date.parse(joins.get(node) ?? time) > FOLD_MS;
+  const history = historyOf(({ change, node, time, service_id = "" }) => {
+    if (change === "joined") joins.set(node, { time: Date.parse(time), services: new Set() });
+
+    const join = joins.get(node);
+    if (change !== "service-registered" || !join || join.services.has(service_id)) return true;
+    join.services.add(service_id);
+    return Date.parse(time) - join.time > FOLD_MS;
   });
   return [...store.events.toReversed(), ...history].sort((a, b) => b.time - a.time);
 }

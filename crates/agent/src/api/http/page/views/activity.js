@@ -24,12 +24,15 @@ export function activityView({ parameters: { q } }) {
     "Pause",
   );
 
+  const list = timeline(changes, { limit: EVENTS_MAX, none: q ? "Nothing matches" : "No changes yet" });
+
   return [
     heading("Activity", "Changes since the agent started. Events and queries since this page opened."),
     panel(
       "Newest first",
       [searchBox("Search activity", "Member, service or event"), pause],
-      timeline(changes, { limit: EVENTS_MAX, none: q ? "Nothing matches" : "No changes yet" }),
+      // A screen reader would otherwise read every change of a large cluster aloud.
+      h("div", { role: "log", "aria-live": "off", "aria-label": "Activity" }, list),
       changes.length > EVENTS_MAX &&
         h("p.more", null, `The list has at most ${EVENTS_MAX} lines. Search to find older ones.`),
     ),
