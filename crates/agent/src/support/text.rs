@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use serfdom::proto::serf::USER_EVENT_MAX;
-use serfdom::proto::swim::LoggedName;
+use serfdom::proto::swim::{LoggedName, is_interpreted};
 use serfdom_client::Text;
 pub use serfdom_client::os_error;
 
@@ -67,11 +67,6 @@ fn escaped(character: char) -> String {
         code @ 0x10000.. => format!("\\U{code:08x}"),
         code => format!("\\u{code:04x}"),
     }
-}
-
-/// Control characters, line separators, and characters that make a terminal show text in another order.
-fn is_interpreted(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Also other blanks than the space, soft hyphens, byte order marks, and characters for private use.

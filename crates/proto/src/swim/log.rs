@@ -135,11 +135,17 @@ pub struct Escaped<T>(pub T);
 impl<T: fmt::Display> fmt::Display for Escaped<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = self.0.to_string();
-        if !text.contains(char::is_control) {
+        if !text.contains(is_interpreted) {
             return f.write_str(&text);
         }
-        text.chars().try_for_each(|c| if c.is_control() { c.escape_default().fmt(f) } else { c.fmt(f) })
+        text.chars().try_for_each(|c| if is_interpreted(c) { c.escape_default().fmt(f) } else { c.fmt(f) })
     }
+}
+
+/// Control characters, line separators, and characters that make a terminal show text in another order.
+#[doc(hidden)]
+pub fn is_interpreted(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]
@@ -147,6 +153,11 @@ mod tests {
     use alloc::vec::Vec;
 
     use super::*;
+
+    #[test]
+    fn characters_that_break_or_reorder_a_line_are_escaped() {
+        assert_eq!(Escaped("é\n\u{2028}\u{202e}\u{2066}").to_string(), r"é\n\u{2028}\u{202e}\u{2066}");
+    }
 
     #[test]
     fn excess_lines_of_a_topic_are_suppressed_and_counted() {

@@ -73,7 +73,7 @@ pub use gossip::Gossip;
 pub use identity::{Address, Host, Identity, Interner, LoggedName, Name, Peer};
 pub use ipnet::IpNet;
 pub use link::keyring::Keyring;
-pub use log::{Escaped, LogLimiter, Notice, Severity, Suppressed, Topic};
+pub use log::{Escaped, LogLimiter, Notice, Severity, Suppressed, Topic, is_interpreted};
 pub use machine::{Input, Machine, Output, Reason, StreamAction, StreamEvent, StreamId, Transmit};
 pub use member::{Member, Slot, State};
 pub use members::table::Members;
