@@ -1,8 +1,6 @@
 //! Hints for mistakes that the spelling does not explain: the words of other programs, and misplaced arguments. Only a
 //! terminal shows them, because scripts may compare the output.
 
-use serfdom_client::Text;
-
 use crate::commands::{COMMANDS, Command};
 use crate::flags::{Flag, Flags, Kind};
 use crate::help::form;
@@ -77,7 +75,11 @@ pub(crate) fn for_flag(command: &Command, name: &str) -> Option<String> {
 /// A note about arguments of a command that takes none. It ignores them, as in HashiCorp's Serf.
 pub(crate) fn for_ignored_arguments(command: &Command, flags: &Flags) -> Option<String> {
     let takes_none = command.connects && command.usage.trim_end_matches(['.', ' ']) == "[options]";
-    let word = flags.arguments.first().filter(|_| takes_none).map(Text::to_string)?;
+    // `serf leave` rejects a name instead.
+    if !takes_none || command.name == "leave" {
+        return None;
+    }
+    let word = flags.arguments.first()?.to_string();
 
     let as_flag =
         |flag: Flag| if flag.kind == Kind::Switch { form(flag) } else { format!("-{} ...", flag.name) };
@@ -87,7 +89,6 @@ pub(crate) fn for_ignored_arguments(command: &Command, flags: &Flags) -> Option<
             format!(" Did you mean -name={word}?")
         }
         (None, "tags") if word.contains('=') => format!(" Did you mean -set {word}?"),
-        (None, "leave") => " It acts on the agent's own node.".to_owned(),
         _ => String::new(),
     };
     Some(escape_control(format!("`serf {}` takes no argument, and ignores '{word}'.{meant}", command.name)))

@@ -50,6 +50,16 @@ pub(crate) enum Incomplete {
     Services,
 }
 
+impl Incomplete {
+    fn check(completeness: Completeness) -> Result<(), Self> {
+        match completeness {
+            Completeness::AwaitsJoin => Err(Self::Members),
+            Completeness::AwaitsServices => Err(Self::Services),
+            Completeness::Complete => Ok(()),
+        }
+    }
+}
+
 impl LiveCatalog {
     pub(super) fn new(serf: &Serf, telemetry: &Telemetry, config: &Config) -> Self {
         Self {
@@ -91,11 +101,14 @@ impl LiveCatalog {
     /// Like [`Self::complete`], but the catalog also has the services of all members.
     pub(crate) async fn complete_with_services(&self) -> Result<Arc<Catalog>, Incomplete> {
         let catalog = self.settled().await;
-        match catalog.completeness() {
-            Completeness::AwaitsJoin => Err(Incomplete::Members),
-            Completeness::AwaitsServices => Err(Incomplete::Services),
-            Completeness::Complete => Ok(catalog),
-        }
+        Incomplete::check(catalog.completeness())?;
+        Ok(catalog)
+    }
+
+    /// Fails like [`Self::complete_with_services`], but builds no catalog.
+    pub(crate) async fn require_complete(&self) -> Result<(), Incomplete> {
+        self.wait_until_settled().await;
+        Incomplete::check(self.completeness())
     }
 
     /// The members of [`Self::complete`].

@@ -26,7 +26,8 @@ pub(crate) const COMMAND: Command = Command {
     output: "`status` is `passing`, `warning`, `failing` or `drained`. `service` and `service_id` are null for the \
         node itself. `check` is null for a drain, and for a service without checks. The text has `-` for null.\n\
         A failing check does not change the exit code. For that, run `serf doctor -health`.",
-    failure: "NODE is unknown or has failed or left, or the agent was not reached.",
+    failure: "NODE is unknown or has failed or left, the agent does not have the state of its cluster yet, or it was \
+        not reached.",
     examples: &[
         ("serf checks", "Find out why this node or one of its services is out of service."),
         ("serf checks web-2", "List the checks of another member."),
@@ -67,7 +68,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
 async fn of_cluster(agent: &Client) -> Result<Vec<HealthItem>> {
     let call = async {
-        match health::problems(agent).await {
+        match health::complete_problems(agent).await {
             Err(CallError::Unsupported) => {
                 let alive =
                     MembersFilteredRequest { status: "alive".into(), ..MembersFilteredRequest::default() };
@@ -93,6 +94,9 @@ async fn of_member(agent: &Client, node: Option<&str>) -> Result<Vec<HealthItem>
     let name = if let Some(node) = node { node.into() } else { node_name(agent).await? };
     let members = agent.members().await.map_err(failed(NOT_READ))?;
     match members.iter().find(|member| member.name == name) {
+        Some(member) if member.status == "failed" || member.status == "left" => {
+            Err(format!("{NOT_READ}: the status of {} is {}", quote(name.as_bytes()), member.status).into())
+        }
         Some(member) => Ok(HealthItem::of_tags(member)),
         None => Err(format!("{NOT_READ}: unknown member {}", quote(name.as_bytes())).into()),
     }

@@ -84,7 +84,10 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
             Ok(found) => health = found,
             // A finding about the agent explains it better.
             Err(failure) if is_health_required && report.findings.is_empty() => return Err(failure),
-            Err(_) => {}
+            Err(Failure::Message(error)) => {
+                info::warn(&format!("checks and services were not examined. {error}"))
+            }
+            Err(failure) => return Err(failure),
         }
     }
 

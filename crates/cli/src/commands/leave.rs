@@ -6,7 +6,7 @@ pub(crate) const COMMAND: Command = Command {
     name: "leave",
     synopsis: "Gracefully leaves the Serf cluster and shuts down",
     about: "Make the agent leave the cluster and exit. Other members list the node as left, not as failed.\n\
-        The command takes no name. On a terminal, it rejects the name of another member.",
+        The command takes no name. On a terminal, it rejects all but that of the agent's node.",
     flags: &[FORMAT],
     document: r#"{"left": true}"#,
     output: "The command returns when the leave has reached other members. The agent then exits.",
@@ -18,7 +18,7 @@ pub(crate) const COMMAND: Command = Command {
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect(flags).await?;
     if let Some(name) = flags.arguments.first().filter(|_| out.is_terminal) {
-        reject_other_member(&agent, name).await?;
+        require_own_name(&agent, name).await?;
     }
 
     agent.leave().await.map_err(failed("Error leaving"))?;
@@ -27,9 +27,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 }
 
 /// `serf leave web-2` looks as if it removed that member, but would stop the agent of this node.
-async fn reject_other_member(agent: &Client, name: &Text) -> Result {
-    let members = agent.members().await.map_err(failed("Error leaving"))?;
-    if members.iter().all(|member| member.name != *name) || node_name(agent).await? == *name {
+async fn require_own_name(agent: &Client, name: &Text) -> Result {
+    if node_name(agent).await? == *name {
         return Ok(());
     }
 

@@ -130,7 +130,7 @@ fn members_of_hashicorp_agent_say_what_their_tags_have() {
         return;
     }
     let theirs = Agent::started(Program::Go, "theirs", &[]);
-    let a = failing_node("a");
+    let mut a = failing_node("a");
     a.join(&theirs);
 
     let shown = wait_screen(&theirs, "members", "\n2 members: 1 alive, 1 failing.\n`serf checks` on a shows");
@@ -140,6 +140,20 @@ fn members_of_hashicorp_agent_say_what_their_tags_have() {
         assert_eq!(piped(&theirs.rpc, line), "a  -  disk  failing\n(0)");
     }
     assert!(!theirs.log().contains("[ERR]"), "{}", theirs.log());
+
+    run(&a, "leave");
+    assert_eq!(a.exit_code(), Some(0));
+    wait_screen(&theirs, "checks a", "the status of \"a\" is left\n(1)");
+}
+
+#[test]
+fn checks_of_the_cluster_are_an_error_before_the_join() {
+    let seed = Agent::new(Program::Ours, "seed", &[]);
+    let a = Agent::started(Program::Ours, "a", &[&format!("-retry-join={}", seed.gossip)]);
+
+    let output = piped(&a.rpc, "checks -cluster -format=json");
+    assert!(output.starts_with("Error retrieving the checks: ") && output.ends_with("(1)"), "{output}");
+    assert_eq!(piped(&a.rpc, "checks -format=json"), "[]\n(0)");
 }
 
 #[test]
@@ -246,6 +260,10 @@ fn leave_with_the_name_of_another_member_is_rejected_on_a_terminal_only() {
 
     let shown = screen(&a.rpc, "leave b");
     assert!(shown.ends_with("or `serf force-leave b` if it has failed.\n(1)"), "{shown}");
+    for mistake in ["B", "127.0.0.2"] {
+        let shown = screen(&a.rpc, &format!("leave {mistake}"));
+        assert!(shown.starts_with("Error: this would stop the agent of this node"), "{shown}");
+    }
     assert_eq!(a.status_of("a").as_deref(), Some("alive"));
 
     assert_eq!(piped(&a.rpc, "leave b"), "Graceful leave complete\n(0)");
