@@ -16,8 +16,9 @@ from pathlib import Path
 from harness import HASHICORP, TIMEOUT, UNAVAILABLE
 
 BASE = Path(__file__).resolve().parents[2] / "target/debian-base"
-# The containers reach no mirror, so the system already has the packages that docs/three-machines.md installs.
-PACKAGES = ["systemd-sysv", "dbus", "adduser", "procps", "ufw", "nginx", "bind9-dnsutils"]
+# The containers reach no mirror, so the system already has the packages that three_machines.py needs.
+# debootstrap does not find the provider of logind for polkitd by itself.
+PACKAGES = ["systemd-sysv", "dbus", "adduser", "procps", "ufw", "nginx", "bind9-dnsutils", "curl", "polkitd", "libpam-systemd"]
 ROOT = BASE / f"{'+'.join(PACKAGES)}.tar"
 # The name of the image and the network, and the prefix of the containers.
 NAME = f"serfdom-debian-{os.getpid()}"

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from debian_machines import image_and_network, machine, run
 from harness import until
+from run import as_printed, block
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/three-machines.md"
 ADDRESSES = {"web-1": "10.0.0.1", "web-2": "10.0.0.2", "web-3": "10.0.0.3"}
@@ -107,6 +108,24 @@ class Reader:
         until(command, output, comparable(printed))
 
 
+def deploy_as_the_guide_says(nodes):
+    """Follows docs/guides/deploys.md on this cluster. The application is nginx, on port 80."""
+    export = as_printed("export SERF_RPC_ADDR=unix:/run/serf/rpc.sock")
+    for node in nodes:
+        for path in "/etc/serf/deploy.json", "/etc/serf/deploy.sh", "/etc/polkit-1/rules.d/serf.rules":
+            text = block(path).replace("my-app", "nginx").replace(":8080", ":80")
+            node.write(path, f"{export}\n{text}" if path.endswith(".sh") else text, "644")
+        node.run("systemctl reload serf")
+        until("the handler", lambda node=node: "deploy.sh" in enter(node, "serf info"))
+
+    started = "systemctl show -P ExecMainStartTimestampMonotonic nginx"
+    before = [node.run(started) for node in nodes]
+    output = enter(nodes[0], as_printed("serf query -service=web -at-a-time=1 -stop-on-failure deploy v17"))
+    assert output.endswith("3 ok, 0 failed, 0 skipped"), output
+    assert all(node.run(started) != old for node, old in zip(nodes, before)), "nginx has not restarted"
+    nodes[0].run("if runuser -u serf -- systemctl --no-ask-password stop nginx; then exit 1; fi")
+
+
 def main():
     with image_and_network(__doc__, NETWORK) as package, ExitStack() as running:
         started = time.monotonic()
@@ -126,6 +145,9 @@ def main():
             assert first_key not in enter(node, "serf keys -list; cat /var/lib/serf/keyring.json")
             assert "permission denied" in enter(node, "! runuser -u daemon -- serf keys -list")
         print(f"ok {PAGE.name} ({time.monotonic() - started:.0f} s)")
+
+        deploy_as_the_guide_says(list(nodes.values()))
+        print("ok deploys.md")
 
 
 if __name__ == "__main__":
