@@ -133,6 +133,10 @@ fn log_error(text: &str) {
     error_line(&with_time(text));
 }
 
+const STATE_ERROR: &str = "Error retrieving services and values";
+/// Time between two requests that test whether the agent still responds.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
 struct Connection {
     client: Client,
     state: StateReader,
@@ -147,13 +151,28 @@ impl Connection {
     async fn request_data(&self, template: &Template) -> Result<Data> {
         let request = async {
             let local = node_name(&self.client).await?.to_string();
-            let (catalog, outages) = request_catalog(&self.client, local).await?;
-            let state =
-                self.state.read(template).await.map_err(failed("Error retrieving services and values"))?;
-            Ok(Data { catalog: Arc::new(catalog), outages, state: Arc::new(state) })
+            request_catalog(&self.client, local).await
         };
-        let result = timeout(TIMEOUT, request).await;
-        result.map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))?
+        let members = timeout(TIMEOUT, request).await;
+        let (catalog, outages) =
+            members.map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))??;
+
+        // The values take many responses, so the time limit is for each of them.
+        let state = tokio::select! {
+            state = self.state.read(template) => state.map_err(failed(STATE_ERROR))?,
+            () = self.silence() => return Err(format!("{STATE_ERROR}: no response in {TIMEOUT:?}").into()),
+        };
+        Ok(Data { catalog: Arc::new(catalog), outages, state: Arc::new(state) })
+    }
+
+    /// Returns when the agent has not answered a request within [`TIMEOUT`].
+    async fn silence(&self) {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            if timeout(TIMEOUT, self.client.stats()).await.is_err() {
+                return;
+            }
+        }
     }
 }
 

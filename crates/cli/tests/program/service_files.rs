@@ -1,7 +1,10 @@
 //! Files and DNS answers that follow the services and the shared values of running agents.
 
-use std::net::TcpListener;
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -172,6 +175,41 @@ fn render_command_works_beside_values_that_exceed_one_response() {
     assert!(run(&agent, "kv", "put flag on").0);
 
     assert_eq!(run(&agent, "render", &agent.path("in").display().to_string()), (true, "on".into()));
+}
+
+/// Forwards one connection to an agent, and its responses at 320 KiB a second at most. Returns its own address.
+fn slow_link(rpc: &str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let mut agent = TcpStream::connect(rpc).unwrap();
+
+    thread::spawn(move || {
+        let (mut client, _) = listener.accept().unwrap();
+        let (mut from, mut to) = (client.try_clone().unwrap(), agent.try_clone().unwrap());
+        thread::spawn(move || io::copy(&mut from, &mut to));
+
+        let mut buffer = vec![0; 32 << 10];
+        while let Ok(len @ 1..) = agent.read(&mut buffer)
+            && client.write_all(&buffer[..len]).is_ok()
+        {
+            thread::sleep(Duration::from_millis(100));
+        }
+    });
+    address
+}
+
+#[test]
+fn render_command_waits_for_values_that_take_longer_than_one_request_may() {
+    let agent = configured("a", &json!({}), "{{ kv('text/49') | length }}", &[]);
+    let text = "a".repeat(65_536);
+    let values: Vec<_> = (0..64).map(|n| json!({"key": format!("text/{n}"), "value": text})).collect();
+    agent.write("values.json", &json!({"values": values}).to_string());
+    assert!(run(&agent, "kv", &format!("import {}", agent.path("values.json").display())).0);
+
+    let mut render = Command::new(Program::Ours.path());
+    let output = render.args(["render", "-rpc-addr", &slow_link(&agent.rpc)]).arg(agent.path("in")).output();
+    let output = output.unwrap();
+    assert_eq!(output.stdout, b"65536", "{output:?}");
 }
 
 #[test]
