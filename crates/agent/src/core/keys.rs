@@ -14,6 +14,7 @@ use serfdom::{KeyReport, Member, Serf, Status};
 use zeroize::Zeroizing;
 
 use self::faults::first_of;
+use crate::config::Config;
 use crate::config::keyring::decode_base64;
 use crate::support::text::logged_name;
 
@@ -73,6 +74,12 @@ impl KeyCommand {
             Self::List => "key listing",
         }
     }
+}
+
+/// Whether a node with this configuration and a key exchanges only encrypted messages.
+pub(super) fn enforces_encryption(config: &Config) -> bool {
+    let gossip = &config.node.serf.gossip;
+    gossip.verify_incoming && gossip.verify_outgoing
 }
 
 fn decode(key: &EncodedKey) -> Result<Zeroizing<Vec<u8>>, KeyError> {

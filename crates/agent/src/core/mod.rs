@@ -119,7 +119,7 @@ impl Core {
             services,
             catalog,
             matcher: FilterMatcher::default(),
-            enforces_encryption: summary::enforces_encryption(config),
+            enforces_encryption: keys::enforces_encryption(config),
             templates: NamedTemplates::new(&config.templates),
             event_handlers: watch::Sender::new(config.event_handlers.clone()),
             doctor: Mutex::new(Doctor::new(config, retry_join)),

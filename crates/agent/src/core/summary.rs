@@ -8,7 +8,6 @@ use serfdom::Serf;
 use utoipa::ToSchema;
 
 use super::Core;
-use crate::config::Config;
 use crate::model::catalog::Completeness;
 
 /// The state of the agent's view of its cluster.
@@ -28,12 +27,6 @@ pub(crate) struct Summary {
     members_revision: String,
     /// Changes with the shared values. Compare it only for equality, and not across a restart of the agent.
     values_revision: String,
-}
-
-/// Whether a node with this configuration and a key exchanges only encrypted messages.
-pub(super) fn enforces_encryption(config: &Config) -> bool {
-    let gossip = &config.node.serf.gossip;
-    gossip.verify_incoming && gossip.verify_outgoing
 }
 
 impl Core {

@@ -157,7 +157,7 @@ impl Connection {
         let (catalog, outages) =
             members.map_err(|_| format!("Error retrieving members: no response in {TIMEOUT:?}"))??;
 
-        // The values take many responses, so the time limit is for each of them.
+        // The values can take many responses, so only a silent agent ends the wait.
         let state = tokio::select! {
             state = self.state.read(template) => state.map_err(failed(STATE_ERROR))?,
             () = self.silence() => return Err(format!("{STATE_ERROR}: no response in {TIMEOUT:?}").into()),

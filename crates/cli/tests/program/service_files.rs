@@ -192,7 +192,7 @@ fn slow_link(rpc: &str) -> String {
         while let Ok(len @ 1..) = agent.read(&mut buffer)
             && client.write_all(&buffer[..len]).is_ok()
         {
-            thread::sleep(Duration::from_millis(100));
+            thread::sleep(Duration::from_millis(100)); // the speed of the link, not a wait for a condition
         }
     });
     address

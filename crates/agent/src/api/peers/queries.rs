@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serfdom::Request;
 use tokio::time::timeout_at;
 
 use crate::core::Core;
+use crate::core::peers::decode;
 use crate::model::availability::Availability;
-use crate::support::text::{logged_name, printable};
+use crate::support::text::logged_name;
 
 /// How long `queries-progress` waits for the handlers. Short calls notice a restart of the agent.
 pub(crate) const PROGRESS_WAIT: Duration = Duration::from_secs(1);
@@ -59,9 +59,4 @@ pub(super) async fn execute(
         }
     };
     encoded.map_err(|error| error.to_string())
-}
-
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(body)
-        .map_err(|error| format!("invalid request: {}", printable(&error.to_string())))
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serfdom::{Key, Serf, Status};
 use tokio::sync::Mutex;
 
+use super::enforces_encryption;
 use super::envelope::{Envelope, KeyPair, PublicKey};
 use super::exclusion_file::{Exclusion, ExclusionFile, ReadError};
 use super::faults::NAMED_MAX;
@@ -119,9 +120,7 @@ impl Participant {
             log::warn!(target: "agent", "the keys are locked: complete `serf keys -rotate {flags}`");
         }
 
-        let gossip = &config.node.serf.gossip;
-        let requires_encryption = gossip.verify_incoming && gossip.verify_outgoing;
-        Ok(Self { requires_encryption, state: Mutex::new(state) })
+        Ok(Self { requires_encryption: enforces_encryption(config), state: Mutex::new(state) })
     }
 
     /// Whether the node must start with locked keys.

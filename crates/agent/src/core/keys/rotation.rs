@@ -17,7 +17,8 @@ use super::document::{Options, Progress, Recipient, Step};
 use super::faults::Faults;
 use super::participant::{APPLY, Action, BEGIN, CHECK, Participant, Rejection};
 use super::plan::Plan;
-use crate::support::text::{logged_name, printable};
+use crate::core::peers::decode;
+use crate::support::text::logged_name;
 
 /// The length of a new key in bytes. It selects AES-256.
 const KEY_LEN: usize = 32;
@@ -110,9 +111,7 @@ async fn respond<R: DeserializeOwned, T: Serialize, F: Future<Output = Result<T,
     body: &[u8],
     execute: impl FnOnce(R) -> F,
 ) -> Result<Vec<u8>, String> {
-    let request =
-        serde_json::from_slice(body).map_err(|error| printable(&format!("invalid request: {error}")))?;
-    let result = execute(request).await.map_err(|rejection| rejection.to_string())?;
+    let result = execute(decode(body)?).await.map_err(|rejection| rejection.to_string())?;
     serde_json::to_vec(&result).map_err(|error| error.to_string())
 }
 

@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serfdom_client::Client;
 
 use crate::core::Core;
+use crate::core::peers::decode;
 use crate::support::text::{logged_name, printable};
 
 /// Why a call has failed.
@@ -61,11 +62,6 @@ pub(super) async fn execute(core: &Core, name: &str, body: &[u8]) -> Outcome {
 
 fn unknown(name: &str) -> String {
     format!("this agent does not have the call '{}'; upgrade it", logged_name(name.as_bytes()))
-}
-
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(body)
-        .map_err(|error| format!("invalid request: {}", printable(&error.to_string())))
 }
 
 fn encode(result: &impl Serialize) -> Outcome {
