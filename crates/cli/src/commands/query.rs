@@ -97,14 +97,14 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect(flags).await?;
 
     if batch_size.is_none() && !flags.is_on("results") {
-        selectors.require_known_service(&agent).await?;
+        selectors.validate(&agent).await?;
         let work = plain::run(&agent, &query, &selectors, flags.is_on("early"), out);
         // After an interrupt nothing more is printed, not even totals.
         return interruptible(work, Failure::Exit(1)).await;
     }
 
     // Standard output has only the records of nodes.
-    selectors.require_known_service(&agent).await.map_err(Failure::on_stderr)?;
+    selectors.validate(&agent).await.map_err(Failure::on_stderr)?;
     let result = if let Some(size) = batch_size {
         let interrupted = "Interrupted. The nodes of the current batch continue; no others are queried.";
         interruptible(rolling::run(&agent, query, &selectors, size, flags, out), interrupted.into()).await

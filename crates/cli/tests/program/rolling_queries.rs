@@ -152,3 +152,14 @@ fn rollout_goes_on_after_a_restart_of_its_own_agent() {
     let (is_ok, text) = finish_query(&a, query);
     assert!(is_ok && text.ends_with("2 ok, 0 failed, 0 skipped\n"), "{text}");
 }
+
+#[test]
+fn where_selects_no_member_before_the_agent_has_joined() {
+    let seed = Agent::new(Program::Ours, "seed", &[]);
+    let a = deploying("a", "", json!({"tags": {"role": "web"}, "retry_join": [seed.gossip]}));
+
+    for mode in ["-at-a-time=1", "-results", "-early"] {
+        let (is_ok, text) = run(&a, "query", &format!("-where role=web {mode} deploy"));
+        assert!(!is_ok && !has_run(&a) && text.contains("has found no other member yet"), "{mode}: {text}");
+    }
+}

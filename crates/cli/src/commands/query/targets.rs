@@ -5,6 +5,7 @@ use serfdom_agent::members::MemberDocument;
 use serfdom_agent::remote::services::{Selection, find, instances};
 
 use super::*;
+use crate::commands::catalog::{request_catalog, require_complete};
 
 const SERVICES_ERROR: &str = "Error selecting the service";
 
@@ -25,10 +26,13 @@ impl Selectors {
         self.tags.is_empty() && self.service.is_none()
     }
 
-    /// Fails if no member has the service. The error suggests a similar name.
-    pub(super) async fn require_known_service(&self, agent: &Client) -> Result {
+    /// Fails if no member has the service, or if the agent lacks members: a deploy would then miss them, and succeed.
+    pub(super) async fn validate(&self, agent: &Client) -> Result {
         if let Some(service) = &self.service {
             services::request(SERVICES_ERROR, find(agent, service)).await?;
+        } else if !self.tags.is_empty() {
+            let (catalog, _) = request_catalog(agent, node_name(agent).await?.to_string()).await?;
+            require_complete(&catalog)?;
         }
         Ok(())
     }
