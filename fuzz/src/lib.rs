@@ -11,9 +11,9 @@ mod node;
 pub mod seeds;
 mod state_file;
 
-#[path = "../../crates/proto/tests/serf/any_file.rs"]
+#[path = "../../crates/proto/tests/proto/serf/any_file.rs"]
 mod any_file;
-#[path = "../../crates/proto/tests/serf/arbitrary.rs"]
+#[path = "../../crates/proto/tests/proto/serf/arbitrary.rs"]
 mod conversation;
 #[allow(dead_code, reason = "the tests of the simulator use more of it")]
 #[path = "../../crates/sim/tests/state/forged.rs"]
@@ -21,7 +21,7 @@ mod forged;
 #[allow(dead_code, reason = "the property tests use more of it")]
 #[path = "../../crates/client/tests/client/arbitrary.rs"]
 mod rpc_client;
-#[path = "../../crates/proto/tests/wire/arbitrary.rs"]
+#[path = "../../crates/proto/tests/proto/wire/arbitrary.rs"]
 mod wire;
 
 pub use mdns::mdns;

@@ -1,5 +1,5 @@
 //! Unit tests of a single node. They deliver messages as peers would send them, and inspect internal state.
-//! Tests of whole clusters are in `tests/serf`. The tests of the parts use the helper functions here too.
+//! Tests of whole clusters are in `tests/proto/serf`. The tests of the parts use the helper functions here too.
 
 use alloc::string::String;
 use alloc::sync::Arc;

@@ -1,8 +1,0 @@
-//! The mathematics of network coordinates: compared bit by bit with recorded results of HashiCorp's Serf, and
-//! tested in simulated networks.
-
-mod simulation;
-#[path = "../support/mod.rs"]
-mod support;
-mod unit;
-mod vectors;

@@ -1,0 +1,70 @@
+//! Dead messages: failures, leaves and refutations.
+
+use serfdom_proto::swim::State;
+
+use crate::swim::rig::{Decoded, NodeClaim, Notified, Rig, dead, rig_config};
+
+#[test]
+fn dead_message_of_unknown_node_is_ignored() {
+    let mut rig = Rig::new();
+    rig.quiet();
+    rig.receive(&dead("n2", 1, "x"));
+    assert!(!rig.has_member("n2"));
+    assert_eq!(rig.gossip.queued(), 0);
+}
+
+#[test]
+fn dead_message_means_left_if_member_sent_it_itself() {
+    for (from, state) in [("n2", State::Left), ("n3", State::Dead)] {
+        let mut rig = Rig::among(3, rig_config());
+        rig.millis(5);
+        rig.receive(&dead("n2", 1, from));
+        assert_eq!((rig.state("n2"), rig.member("n2").since), (state, Some(rig.now)));
+        assert_eq!(rig.above.notifications(), [Notified::Left("n2".into(), state)]);
+        assert_eq!(rig.queued(), [Decoded::Dead { inc: 1, node: "n2".into(), from: from.into() }]);
+        assert_eq!(rig.gossip.members().present(), 2);
+    }
+}
+
+#[test]
+fn second_dead_message_is_ignored() {
+    let mut rig = Rig::among(3, rig_config());
+    rig.receive(&dead("n2", 1, "n3"));
+    rig.quiet();
+    rig.receive(&dead("n2", 9, "n3"));
+    rig.receive(&dead("n2", 9, "n2"));
+    assert_eq!((rig.state("n2"), rig.member("n2").incarnation), (State::Dead, 1), "nor does it leave then");
+    assert_eq!((rig.above.notifications(), rig.gossip.queued()), (vec![], 0));
+}
+
+#[test]
+fn dead_message_of_older_incarnation_is_ignored() {
+    let mut rig = Rig::among(2, rig_config());
+    rig.receive(&NodeClaim::of(2, 10).message());
+    rig.quiet();
+    rig.receive(&dead("n2", 9, "n3"));
+    assert_eq!((rig.state("n2"), rig.gossip.queued()), (State::Alive, 0));
+}
+
+#[test]
+fn dead_member_is_revived_only_by_higher_incarnation() {
+    let mut rig = Rig::among(2, rig_config());
+    rig.receive(&dead("n2", 1, "x"));
+    rig.above.notifications();
+    rig.receive(&NodeClaim::of(2, 1).message());
+    assert_eq!(rig.state("n2"), State::Dead);
+    rig.receive(&NodeClaim::of(2, 2).message());
+    assert_eq!(rig.state("n2"), State::Alive);
+    assert_eq!(rig.above.notifications(), [Notified::Joined("n2".into())]);
+}
+
+#[test]
+fn dead_message_about_local_node_is_refuted() {
+    for from in ["x", "me"] {
+        let mut rig = Rig::among(2, rig_config());
+        rig.receive(&dead("me", 1, from));
+        assert_eq!((rig.gossip.local().state, rig.gossip.local().incarnation), (State::Alive, 2));
+        assert_eq!((rig.gossip.health(), rig.above.notifications()), (1, vec![]));
+        assert!(matches!(&rig.queued()[..], [Decoded::Alive { inc: 2, node, .. }] if node == "me"));
+    }
+}
