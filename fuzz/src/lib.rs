@@ -16,7 +16,7 @@ mod any_file;
 #[path = "../../crates/proto/tests/proto/serf/arbitrary.rs"]
 mod conversation;
 #[allow(dead_code, reason = "the tests of the simulator use more of it")]
-#[path = "../../crates/sim/tests/state/forged.rs"]
+#[path = "../../crates/sim/tests/sim/state/forged.rs"]
 mod forged;
 #[allow(dead_code, reason = "the property tests use more of it")]
 #[path = "../../crates/client/tests/client/arbitrary.rs"]

@@ -1,4 +1,4 @@
-//! What a cluster and a restarted agent know of each other. `crates/sim/tests/outages.rs` checks how soon they do.
+//! What a cluster and a restarted agent know of each other. `crates/sim/tests/sim/outages.rs` checks how soon they do.
 
 use serde_json::{Value, json};
 

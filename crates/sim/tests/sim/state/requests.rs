@@ -7,7 +7,7 @@ use serfdom_proto::swim::CommandId;
 use serfdom_proto::wire::encrypt::Key;
 use serfdom_sim::{NodeIndex, Sim};
 
-use crate::{MS, SECOND, cluster, formed, node, outcome, restart, unmarked};
+use crate::state::{MS, SECOND, cluster, formed, node, outcome, restart, unmarked};
 
 fn send(sim: &mut Sim, from: NodeIndex, to: NodeIndex, body: Vec<u8>, timeout: Duration) -> CommandId {
     let to = sim.name(to);

@@ -8,7 +8,7 @@ use serfdom_proto::wire::serf::{self, Join, Leave, MessageKind};
 use serfdom_proto::wire::swim::{self, Accusation, Alive, Kind};
 use serfdom_sim::{Link, RawMessage, Sim, Stall};
 
-use crate::{
+use crate::state::{
     MS, SECOND, YEAR, await_agreement, begin_write, cluster, forged, formed, heal, node, put, register,
     registered, repairs, restart, value, write,
 };

@@ -7,7 +7,7 @@ use serfdom_proto::serf::state::{
 };
 use serfdom_sim::Sim;
 
-use crate::{
+use crate::state::{
     SECOND, await_agreement, begin_write, cluster, cluster_with_disks, heal, newcomer, node, own_key, put,
     write,
 };

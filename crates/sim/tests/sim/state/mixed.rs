@@ -6,7 +6,7 @@ use serfdom_proto::serf::state::{StateError, Write};
 use serfdom_proto::serf::{Command, Config, Status};
 use serfdom_sim::Sim;
 
-use crate::{
+use crate::state::{
     SECOND, await_agreement, cluster, formed, newcomer, node, put, register, registered, unmarked, value,
     write,
 };

@@ -4,7 +4,7 @@ use serfdom_proto::serf::Command;
 use serfdom_proto::serf::state::{StateError, Write};
 use serfdom_sim::Sim;
 
-use crate::{
+use crate::state::{
     MS, SECOND, await_agreement, cluster, cluster_with_disks, outcome, put, register, value, with_disk, write,
 };
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use serfdom_proto::serf::state::{SHARED_BYTES_MAX, VALUE_MAX, Write};
 use serfdom_sim::{NodeIndex, RawMessage, Sim, random};
 
-use crate::forged::{self, MEMBER_STATES, VALUES, entry, member_state};
-use crate::{
+use crate::state::forged::{self, MEMBER_STATES, VALUES, entry, member_state};
+use crate::state::{
     MS, SECOND, agrees, await_agreement, cluster, log, node, put, register, registered, value, write,
 };
 

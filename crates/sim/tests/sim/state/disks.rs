@@ -4,7 +4,7 @@ use serfdom_proto::serf::state::{StateError, Write};
 use serfdom_proto::serf::{Event, Outcome, Status};
 use serfdom_sim::{Sim, random};
 
-use crate::{
+use crate::state::{
     MS, SECOND, await_agreement, begin_write, cluster_with_disks, node, put, register, registered, restart,
     value, with_disk, write,
 };

@@ -4,7 +4,7 @@ use serfdom_proto::serf::Status;
 use serfdom_proto::serf::state::{StateError, Write};
 use serfdom_sim::{Link, NodeIndex, Sim};
 
-use crate::{
+use crate::state::{
     MS, SECOND, agrees, await_agreement, cluster, newcomer, node, put, register, unmarked, value, write,
 };
 
