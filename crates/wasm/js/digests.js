@@ -1,4 +1,4 @@
-// Prints the digest of each cluster and scenario in the input. tests/node.rs compares them with the native simulator.
+// Prints the digest of each cluster and scenario in the input. tests/wasm/node.rs compares them with the native simulator.
 //
 //     node digests.js serf.wasm < input.json
 
