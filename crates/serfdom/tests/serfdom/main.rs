@@ -9,6 +9,7 @@ mod combinations;
 mod conditions;
 mod data_dir;
 mod events;
+mod examples;
 mod faulty;
 mod identity;
 mod keys;

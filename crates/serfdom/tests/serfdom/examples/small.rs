@@ -1,6 +1,6 @@
 //! Tests of the small examples.
 
-use crate::{Running, example};
+use crate::examples::{Running, example};
 
 /// Reads the address of a node from its first line.
 pub(crate) fn address(node: &Running) -> String {

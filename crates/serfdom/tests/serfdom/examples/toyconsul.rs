@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::{Running, example, until};
+use crate::examples::{Running, example, until};
 
 /// A node process with its own loopback address and directory.
 struct Node {

@@ -1,6 +1,6 @@
 //! Tests the logic of the sharded cache on virtual time, and its program with real sockets.
 
-#[path = "../../examples/sharded_cache/cache.rs"]
+#[path = "../../../examples/sharded_cache/cache.rs"]
 mod cache;
 
 use std::io::Write;
@@ -12,8 +12,8 @@ use serfdom::{Config, Serf};
 use tokio::time::sleep;
 
 use self::cache::Cache;
-use crate::small::address;
-use crate::{Running, example};
+use crate::examples::small::address;
+use crate::examples::{Running, example};
 
 /// Starts the node `n<host>`, which joins `n1`.
 async fn start(network: &Memory, host: u8) -> (Serf, Cache) {

@@ -1,7 +1,6 @@
 //! Runs the examples as programs. The tests poll for the expected output instead of sleeping. The time limit
 //! is long enough that only a failure reaches it.
 
-#[cfg(feature = "tokio")]
 mod sharded_cache;
 mod small;
 mod toyconsul;
@@ -16,7 +15,7 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Returns the command of an example. `cargo test -p serfdom` builds the examples, but `cargo test --test
-/// examples` does not.
+/// serfdom` does not.
 fn example(name: &str) -> Command {
     let this = std::env::current_exe().expect("the path of this test");
     let target =
