@@ -1,0 +1,4 @@
+//! Tests of the agent as a library.
+
+mod in_process;
+mod recordings;
