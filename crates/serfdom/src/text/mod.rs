@@ -1,14 +1,16 @@
 //! The reader of text from files and environment variables, which the library, the agent and the commands share.
 //!
 //! It removes what editors, shells and web pages add to a text: byte order marks, other encodings than UTF-8, spaces
-//! and quotes.
+//! and quotes. It also escapes text for output.
 
 mod encoding;
+mod escape;
 #[cfg(feature = "config")]
 pub mod json;
 pub mod variable;
 
 pub use self::encoding::{Decoded, Encoding, decode};
+pub use self::escape::{logged_name, printable, quote};
 
 /// Opening quotes with their closing ones.
 const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’'), ('„', '“')];
