@@ -24,6 +24,7 @@ pub mod templates;
 pub mod config;
 
 pub mod doctor;
+pub mod remote;
 
 mod core;
 
@@ -48,13 +49,23 @@ pub use self::core::tags::TagsError;
 pub mod catalog {
     //! The members as DNS, templates and service discovery publish them.
 
+    pub use serfdom_client::remote::members::{DRAINED_TAG, FAILING_TAG};
+
     pub use crate::api::rpc::CATALOG_STATUS;
     pub use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
-    pub use crate::model::health::{DRAINED_TAG, FAILING_TAG};
     pub use crate::model::names::identifier;
     pub use crate::model::outages::Outages;
     pub use crate::model::selector::{InvalidSelector, Selector};
     pub use crate::model::view::{Catalog, Entry};
+}
+
+#[doc(hidden)]
+pub mod command_line {
+    //! What the program `serf` shares with the agent. Other programs have no use for it.
+
+    pub use crate::support::json::{to_string_line, to_string_pretty};
+    pub use crate::support::platform::{Signal, SignalKind};
+    pub use crate::support::text::nearest;
 }
 
 pub mod events {
@@ -85,8 +96,10 @@ pub mod logging {
 pub mod members {
     //! Members and their history as JSON, for the command line and the HTTP API.
 
+    pub use serfdom_client::remote::members::address;
+
     pub use crate::history::document::HistoryDocument;
-    pub use crate::model::members::{MemberDocument, Protocol, RoundTrip, address};
+    pub use crate::model::members::{MemberDocument, Protocol, RoundTrip};
 }
 
 pub mod platform {
@@ -95,17 +108,10 @@ pub mod platform {
     pub use crate::support::platform::{Signal, SignalKind};
 }
 
-pub mod remote {
-    //! Checks, keys, query results, services and shared values of an agent, through a [`Client`](serfdom_client::Client).
-
-    pub use crate::api::rpc::calls::snapshot::StateReader;
-    pub use crate::api::rpc::calls::{CallError, health, keys, queries, services, values};
-}
-
 pub mod services {
     //! Services and their instances as JSON, for the command line and the HTTP API.
 
-    pub use crate::model::service::document::{CheckDocument, InstanceDocument, ServiceDocument};
+    pub use serfdom_client::remote::services::{CheckDocument, InstanceDocument, ServiceDocument};
 }
 
 pub mod text {

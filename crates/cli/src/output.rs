@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 
 use serde::Serialize;
-use serfdom_agent::json;
-use serfdom_agent::text::printable;
+use serfdom::text::printable;
+use serfdom_agent::command_line::{to_string_line, to_string_pretty};
 
 /// Standard output of a command.
 #[derive(Default)]
@@ -54,12 +54,12 @@ impl Output {
 
     /// Prints a result in the selected format.
     pub(crate) fn report(&mut self, text: impl AsRef<[u8]>, document: &impl Serialize) {
-        if self.is_json { self.json(json::to_string_pretty(document)) } else { self.line(text) }
+        if self.is_json { self.json(to_string_pretty(document)) } else { self.line(text) }
     }
 
     /// Like [`report`](Self::report), for commands that print several results. Each document has one line.
     pub(crate) fn record(&mut self, text: impl AsRef<[u8]>, document: &impl Serialize) {
-        if self.is_json { self.json(json::to_string_line(document)) } else { self.line(text) }
+        if self.is_json { self.json(to_string_line(document)) } else { self.line(text) }
     }
 
     /// Prints a JSON document, whatever the selected format.
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn json_for_terminals_has_no_control_characters_and_the_same_meaning() {
         let name = "\u{1b}\u{7f}\u{9b}\u{202e}\n\u{e9}";
-        let text = printable_json(&json::to_string_pretty(&[name]));
+        let text = printable_json(&to_string_pretty(&[name]));
         assert_eq!(text, "[\n  \"\\u001b\\u007f\\u009b\\u202e\\n\u{e9}\"\n]");
         assert_eq!(serde_json::from_str::<Vec<String>>(&text).expect("JSON"), [name]);
     }

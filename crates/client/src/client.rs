@@ -467,7 +467,7 @@ impl Client {
     }
 
     /// Sends a call with a JSON body, and returns its result in JSON. `None` if the agent has no calls, like HashiCorp's.
-    /// The module `remote` of the crate `serfdom-agent` has a typed function for each call.
+    /// The module `remote`, with the feature of that name, has a typed function for each call.
     ///
     /// # Errors
     /// The [shared errors](Client#errors) of all requests.

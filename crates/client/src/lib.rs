@@ -4,6 +4,7 @@
 //! - [`Client`] is the client side, on tokio.
 //! - [`Connection`] is the server side, as a state machine without I/O. It does not execute requests.
 //! - [`message`] has every message as a plain struct.
+//! - `remote`, with the feature of that name, reads and writes shared values, registers services, and more.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), serfdom_client::Error> {
@@ -27,6 +28,8 @@ mod connection;
 mod dial;
 mod frame;
 pub mod message;
+#[cfg(feature = "remote")]
+pub mod remote;
 mod request;
 mod value;
 

@@ -74,7 +74,6 @@
 // 1. Plain support: text, addresses, and the traits for the program's types.
 #[doc(hidden)]
 pub mod address;
-#[cfg(feature = "config")]
 #[doc(hidden)]
 pub mod duration;
 mod error_text;

@@ -1,6 +1,6 @@
 //! The server for the [calls of other agents](crate::core::peers).
 
-pub(crate) mod queries;
+mod queries;
 
 use std::sync::Arc;
 

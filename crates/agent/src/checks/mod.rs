@@ -14,91 +14,24 @@ mod url;
 mod verifier;
 
 use std::io;
-use std::ops::Not;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use serfdom::duration::GoDuration;
+pub use serfdom_client::remote::services::CheckSettings;
 use serfdom_client::split_host_port;
 use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use utoipa::ToSchema;
 
 use self::http::HttpCheck;
 use self::outcome::{Outcome, Status};
 use self::tls::Trust;
 pub(crate) use self::url::without_password;
 use crate::model::names::validate_name;
-use crate::support::duration_text;
+use crate::support::duration_text::is_unset;
 use crate::support::shell;
 use crate::support::text::os_error;
 
 /// Minimum of `every`. Shorter intervals would keep the agent busy.
 const EVERY_MIN: Duration = Duration::from_millis(100);
-
-/// A check of a node or of a service, as written. An empty text means that a key is not set.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
-#[serde(default, deny_unknown_fields, expecting = "an object with a name and one of http, tcp and run")]
-pub struct CheckSettings {
-    /// A check of a service needs none: the default is its kind, such as `http`, then `http-2`.
-    name: String,
-    /// A URL that must answer with a status from 200 to 399.
-    http: String,
-    /// The name in the `Host` header and in the certificate, if it is not the host of `http`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    server_name: String,
-    /// A PEM file with the authorities to trust in place of the system's. Only a configuration file can set it.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    tls_ca_file: String,
-    /// Whether to accept every certificate.
-    #[serde(skip_serializing_if = "Not::not")]
-    tls_skip_verify: bool,
-    /// `HOST:PORT`, which must accept a connection.
-    tcp: String,
-    /// A command that must exit with 0. Only a configuration file can set it.
-    run: String,
-    /// Only for a service: the check fails if the application sends no report for this long, such as `30s`.
-    #[serde(with = "duration_text", skip_serializing_if = "is_unset")]
-    #[schema(value_type = String, default = "")]
-    ttl: GoDuration,
-    /// Only for a registered service: the agent removes the service when the check has failed for this long.
-    #[serde(with = "duration_text", skip_serializing_if = "is_unset")]
-    #[schema(value_type = String, default = "")]
-    remove_after: GoDuration,
-    /// Time between the starts of two attempts.
-    #[serde(with = "duration_text")]
-    #[schema(value_type = String, default = "5s")]
-    every: GoDuration,
-    /// Time after which an attempt has failed.
-    #[serde(with = "duration_text")]
-    #[schema(value_type = String, default = "5s")]
-    timeout: GoDuration,
-    /// Failed attempts in a row after which a passing check fails.
-    falls: u32,
-    /// Successful attempts in a row after which a failing check passes.
-    rises: u32,
-}
-
-impl Default for CheckSettings {
-    fn default() -> Self {
-        let five_seconds = Duration::from_secs(5).into();
-        Self {
-            name: String::new(),
-            http: String::new(),
-            server_name: String::new(),
-            tls_ca_file: String::new(),
-            tls_skip_verify: false,
-            tcp: String::new(),
-            run: String::new(),
-            ttl: GoDuration::default(),
-            remove_after: GoDuration::default(),
-            every: five_seconds,
-            timeout: five_seconds,
-            falls: 3,
-            rises: 2,
-        }
-    }
-}
 
 /// A check with valid settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,68 +56,66 @@ enum Test {
     Program(Vec<String>),
 }
 
-impl CheckSettings {
-    /// Validates a check of the node. The error says what is wrong and what to do.
-    pub(crate) fn validate(&self) -> Result<Check, String> {
-        if !is_unset(&self.ttl) || !is_unset(&self.remove_after) {
-            return Err(
-                "only a check of a service can have 'ttl' or 'remove_after'; move it into 'services'".into(),
-            );
-        }
-        self.attempts(&self.name)
+/// Validates a check of the node. The error says what is wrong and what to do.
+pub(crate) fn validate_node_check(settings: &CheckSettings) -> Result<Check, String> {
+    if !is_unset(&settings.ttl) || !is_unset(&settings.remove_after) {
+        return Err(
+            "only a check of a service can have 'ttl' or 'remove_after'; move it into 'services'".into()
+        );
+    }
+    attempts(settings, &settings.name)
+}
+
+/// Validates the keys of a check that makes attempts.
+fn attempts(settings: &CheckSettings, name: &str) -> Result<Check, String> {
+    let CheckSettings { http, tcp, run, every, timeout, falls, rises, .. } = settings;
+    validate_name(name).map_err(|error| error.to_string())?;
+
+    let kinds = [http, tcp, run].iter().filter(|text| !text.is_empty()).count();
+    if kinds != 1 {
+        return Err("set exactly one of 'http', 'tcp' and 'run'".into());
+    }
+    if !tcp.is_empty() {
+        validate_address(tcp).map_err(|reason| format!("'tcp' is {tcp:?}: {reason}; write HOST:PORT"))?;
     }
 
-    /// Validates the keys of a check that makes attempts.
-    fn attempts(&self, name: &str) -> Result<Check, String> {
-        let Self { http, tcp, run, every, timeout, falls, rises, .. } = self;
-        validate_name(name).map_err(|error| error.to_string())?;
-
-        let kinds = [http, tcp, run].iter().filter(|text| !text.is_empty()).count();
-        if kinds != 1 {
-            return Err("set exactly one of 'http', 'tcp' and 'run'".into());
-        }
-        if !tcp.is_empty() {
-            validate_address(tcp).map_err(|reason| format!("'tcp' is {tcp:?}: {reason}; write HOST:PORT"))?;
-        }
-
-        if every.to_std() < EVERY_MIN {
-            return Err(format!("'every' is {every}; set at least {EVERY_MIN:?}"));
-        }
-        if timeout.to_std().is_zero() || *falls == 0 || *rises == 0 {
-            return Err("'timeout', 'falls' and 'rises' must be greater than 0".into());
-        }
-
-        let test = match self.request()? {
-            Some(request) => Test::Http(request),
-            None if run.is_empty() => Test::Tcp(tcp.clone()),
-            None => Test::Run(run.clone()),
-        };
-        Ok(Check {
-            name: name.to_owned(),
-            every: every.to_std(),
-            falls: *falls,
-            rises: *rises,
-            timeout: timeout.to_std(),
-            test,
-        })
+    if every.to_std() < EVERY_MIN {
+        return Err(format!("'every' is {every}; set at least {EVERY_MIN:?}"));
+    }
+    if timeout.to_std().is_zero() || *falls == 0 || *rises == 0 {
+        return Err("'timeout', 'falls' and 'rises' must be greater than 0".into());
     }
 
-    /// The request of an HTTP check, or `None` for the other kinds.
-    fn request(&self) -> Result<Option<HttpCheck>, String> {
-        let trust = match (self.tls_ca_file.as_str(), self.tls_skip_verify) {
-            ("", false) => Trust::System,
-            ("", true) => Trust::Any,
-            (path, false) => Trust::File(path.into()),
-            (_, true) => return Err("set only one of 'tls_ca_file' and 'tls_skip_verify'".into()),
-        };
+    let test = match request(settings)? {
+        Some(request) => Test::Http(request),
+        None if run.is_empty() => Test::Tcp(tcp.clone()),
+        None => Test::Run(run.clone()),
+    };
+    Ok(Check {
+        name: name.to_owned(),
+        every: every.to_std(),
+        falls: *falls,
+        rises: *rises,
+        timeout: timeout.to_std(),
+        test,
+    })
+}
 
-        if !self.http.is_empty() {
-            HttpCheck::new(&self.http, &self.server_name, trust).map(Some)
-        } else if trust == Trust::System && self.server_name.is_empty() {
-            Ok(None)
-        } else {
-            Err("'server_name', 'tls_ca_file' and 'tls_skip_verify' need a URL; set 'http'".into())
-        }
+/// The request of an HTTP check, or `None` for the other kinds.
+fn request(settings: &CheckSettings) -> Result<Option<HttpCheck>, String> {
+    let trust = match (settings.tls_ca_file.as_str(), settings.tls_skip_verify) {
+        ("", false) => Trust::System,
+        ("", true) => Trust::Any,
+        (path, false) => Trust::File(path.into()),
+        (_, true) => return Err("set only one of 'tls_ca_file' and 'tls_skip_verify'".into()),
+    };
+
+    if !settings.http.is_empty() {
+        HttpCheck::new(&settings.http, &settings.server_name, trust).map(Some)
+    } else if trust == Trust::System && settings.server_name.is_empty() {
+        Ok(None)
+    } else {
+        Err("'server_name', 'tls_ca_file' and 'tls_skip_verify' need a URL; set 'http'".into())
     }
 }
 
@@ -229,10 +160,6 @@ pub(crate) fn all_failing(checks: &[Check]) -> String {
     let mut names: Vec<_> = checks.iter().map(|check| check.name.as_str()).collect();
     names.sort_unstable();
     names.join(",")
-}
-
-fn is_unset(time: &GoDuration) -> bool {
-    time.as_nanos() == 0
 }
 
 fn validate_address(text: &str) -> Result<(), String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serfdom::duration::GoDuration;
 
 use super::outcome::Status;
-use super::{Check, CheckSettings, EVERY_MIN, Test, is_unset, without_password};
+use super::{Check, CheckSettings, EVERY_MIN, Test, attempts, is_unset, without_password};
 use crate::model::names::validate_name;
 use crate::model::service::announcement::ERROR_MAX;
 use crate::model::service::details::CheckDetails;
@@ -57,7 +57,7 @@ pub(crate) fn validate(written: &[CheckSettings], origin: Origin) -> Result<Vec<
         let is_taken = |name: &str| is_earlier(name) || written.iter().any(|other| other.name == name);
 
         let name = if settings.name.is_empty() {
-            free_name(settings.kind(), is_taken)
+            free_name(kind_name(settings), is_taken)
         } else {
             settings.name.clone()
         };
@@ -66,7 +66,7 @@ pub(crate) fn validate(written: &[CheckSettings], origin: Origin) -> Result<Vec<
         }
 
         let check =
-            settings.for_service(name, origin).map_err(|problem| format!("checks[{index}]: {problem}"))?;
+            for_service(settings, name, origin).map_err(|problem| format!("checks[{index}]: {problem}"))?;
         checks.push(check);
     }
     Ok(checks)
@@ -83,69 +83,68 @@ fn free_name(kind: &str, is_taken: impl Fn(&str) -> bool) -> String {
     name
 }
 
-impl CheckSettings {
-    /// The keys that select the kind of a check, each with whether it is set.
-    fn kinds(&self) -> [(&'static str, bool); 4] {
-        [
-            ("http", !self.http.is_empty()),
-            ("tcp", !self.tcp.is_empty()),
-            ("run", !self.run.is_empty()),
-            ("ttl", !is_unset(&self.ttl)),
-        ]
+/// The keys that select the kind of a check, each with whether it is set.
+fn kinds(settings: &CheckSettings) -> [(&'static str, bool); 4] {
+    [
+        ("http", !settings.http.is_empty()),
+        ("tcp", !settings.tcp.is_empty()),
+        ("run", !settings.run.is_empty()),
+        ("ttl", !is_unset(&settings.ttl)),
+    ]
+}
+
+fn kind_name(settings: &CheckSettings) -> &'static str {
+    kinds(settings).into_iter().find(|(_, is_set)| *is_set).map_or("check", |(key, _)| key)
+}
+
+fn for_service(settings: &CheckSettings, name: String, origin: Origin) -> Result<ServiceCheck, String> {
+    validate_origin(settings, origin)?;
+    validate_name(&name).map_err(|error| error.to_string())?;
+    if kinds(settings).iter().filter(|(_, is_set)| *is_set).count() != 1 {
+        return Err("set exactly one of 'http', 'tcp', 'run' and 'ttl'".into());
     }
 
-    fn kind(&self) -> &'static str {
-        self.kinds().into_iter().find(|(_, is_set)| *is_set).map_or("check", |(key, _)| key)
-    }
-
-    fn for_service(&self, name: String, origin: Origin) -> Result<ServiceCheck, String> {
-        self.validate_origin(origin)?;
-        validate_name(&name).map_err(|error| error.to_string())?;
-        if self.kinds().iter().filter(|(_, is_set)| *is_set).count() != 1 {
-            return Err("set exactly one of 'http', 'tcp', 'run' and 'ttl'".into());
+    let kind = match optional_time("ttl", settings.ttl)? {
+        Some(ttl) => {
+            let mut bare = CheckSettings::default();
+            bare.name = settings.name.clone();
+            bare.ttl = settings.ttl;
+            bare.remove_after = settings.remove_after;
+            if *settings != bare {
+                return Err("a check with 'ttl' makes no attempts; remove all keys but 'name', 'ttl' and \
+                            'remove_after'"
+                    .into());
+            }
+            Kind::Ttl(ttl)
         }
+        None => Kind::Attempts(Box::new(attempts(settings, &name)?)),
+    };
+    let remove_after = optional_time("remove_after", settings.remove_after)?;
+    Ok(ServiceCheck { name, kind, remove_after, initial: None, details: None })
+}
 
-        let kind = match optional_time("ttl", self.ttl)? {
-            Some(ttl) => {
-                let Self { name, ttl: written, remove_after, .. } = self.clone();
-                if *self != (Self { name, ttl: written, remove_after, ..Self::default() }) {
-                    return Err(
-                        "a check with 'ttl' makes no attempts; remove all keys but 'name', 'ttl' and \
-                                'remove_after'"
-                            .into(),
-                    );
-                }
-                Kind::Ttl(ttl)
-            }
-            None => Kind::Attempts(Box::new(self.attempts(&name)?)),
-        };
-        let remove_after = optional_time("remove_after", self.remove_after)?;
-        Ok(ServiceCheck { name, kind, remove_after, initial: None, details: None })
-    }
-
-    fn validate_origin(&self, origin: Origin) -> Result<(), String> {
-        let length = self.http.len().max(self.tcp.len());
-        let problem = match origin {
-            Origin::Configuration if !is_unset(&self.remove_after) => {
-                "only a registered service can have 'remove_after'; remove the key".to_owned()
-            }
-            Origin::Client if !self.run.is_empty() => {
-                "a client cannot register a check that runs a command; use 'http', 'tcp' or 'ttl', or put the \
-                 service into a configuration file"
-                    .to_owned()
-            }
-            Origin::Client if !self.tls_ca_file.is_empty() => {
-                "a client cannot make the agent read a file; remove 'tls_ca_file', or put the service into a \
-                 configuration file"
-                    .to_owned()
-            }
-            Origin::Client if length > TARGET_MAX => {
-                format!("'{}' has {length} bytes, and the limit is {TARGET_MAX}; shorten it", self.kind())
-            }
-            Origin::Configuration | Origin::Client => return Ok(()),
-        };
-        Err(problem)
-    }
+fn validate_origin(settings: &CheckSettings, origin: Origin) -> Result<(), String> {
+    let length = settings.http.len().max(settings.tcp.len());
+    let problem = match origin {
+        Origin::Configuration if !is_unset(&settings.remove_after) => {
+            "only a registered service can have 'remove_after'; remove the key".to_owned()
+        }
+        Origin::Client if !settings.run.is_empty() => {
+            "a client cannot register a check that runs a command; use 'http', 'tcp' or 'ttl', or put the \
+             service into a configuration file"
+                .to_owned()
+        }
+        Origin::Client if !settings.tls_ca_file.is_empty() => {
+            "a client cannot make the agent read a file; remove 'tls_ca_file', or put the service into a \
+             configuration file"
+                .to_owned()
+        }
+        Origin::Client if length > TARGET_MAX => {
+            format!("'{}' has {length} bytes, and the limit is {TARGET_MAX}; shorten it", kind_name(settings))
+        }
+        Origin::Configuration | Origin::Client => return Ok(()),
+    };
+    Err(problem)
 }
 
 fn optional_time(key: &str, time: GoDuration) -> Result<Option<Duration>, String> {

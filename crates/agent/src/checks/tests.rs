@@ -8,7 +8,7 @@ use super::*;
 
 fn check(mut settings: Value) -> Check {
     settings["name"] = "web".into();
-    serde_json::from_value::<CheckSettings>(settings).expect("known keys").validate().expect("valid")
+    validate_node_check(&serde_json::from_value(settings).expect("known keys")).expect("valid")
 }
 
 #[tokio::test]

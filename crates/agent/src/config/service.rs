@@ -1,60 +1,21 @@
 //! A service as a file or a client describes it, and what a node needs to have services.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
-
-use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::Value;
 use serfdom::Tags;
 use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
+pub use serfdom_client::remote::services::ServiceSettings;
 use serfdom_proto::wire::tags::encode_pairs;
-use utoipa::ToSchema;
 
 use super::consul::definition::ConsulService;
 use crate::checks::service::{self, Origin, ServiceCheck};
 use crate::checks::state::State;
-use crate::checks::{Check, CheckSettings, consul};
+use crate::checks::{Check, consul};
 use crate::model::health::with_failing;
 use crate::model::service::announcement::Announcement;
-use crate::model::service::{CheckResult, Service, WEIGHT_DEFAULT, default_check_id};
+use crate::model::service::{CheckResult, Service, default_check_id};
 use crate::support::text::logged_name;
 
 /// Maximum size of the tags of a node with services, in bytes. Three bytes after them announce that it has a state.
 pub(crate) const TAGS_MAX: usize = META_MAX - 3;
-
-/// A service of this node: an item of `services` in the configuration, or a registration.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
-#[serde(deny_unknown_fields, expecting = "an object with a name and a port")]
-#[non_exhaustive]
-pub struct ServiceSettings {
-    /// The name in DNS, which all instances share: up to 63 letters, digits, `-` and `_`.
-    pub name: String,
-    /// The port of the service, from 1 to 65535.
-    #[serde(deserialize_with = "port")]
-    #[schema(minimum = 1, maximum = 65535)]
-    pub port: u16,
-    /// The ID, which is unique on this node. If it is empty, the name is the ID.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub id: String,
-    /// The IP address of the service, if it is not that of the node.
-    #[serde(default, deserialize_with = "address", skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub address: Option<IpAddr>,
-    /// The share of the traffic, relative to other instances: from 1, the default, to 65535.
-    #[serde(default = "default_weight", deserialize_with = "weight")]
-    #[schema(minimum = 1, maximum = 65535)]
-    pub weight: u16,
-    /// Words by which clients select instances, such as `v2`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub tags: Vec<String>,
-    /// Further data for templates and other readers.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub meta: BTreeMap<String, String>,
-    /// The service is available while all its checks pass.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub checks: Vec<CheckSettings>,
-}
 
 /// A service with valid settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +45,7 @@ impl Written {
     /// The error says what is wrong and what to do.
     pub(crate) fn validate(&self, origin: Origin) -> Result<Definition, String> {
         let written = match self {
-            Self::Native(settings) => return settings.validate(origin),
+            Self::Native(settings) => return validate_settings(settings, origin),
             Self::Consul(written) => written,
         };
 
@@ -96,41 +57,20 @@ impl Written {
     }
 }
 
-impl ServiceSettings {
-    /// A service whose ID is its name, without tags and checks.
-    pub fn new(name: impl Into<String>, port: u16) -> Self {
-        Self {
-            name: name.into(),
-            port,
-            id: String::new(),
-            address: None,
-            weight: WEIGHT_DEFAULT,
-            tags: Vec::new(),
-            meta: BTreeMap::new(),
-            checks: Vec::new(),
-        }
-    }
+/// The error says what is wrong and what to do.
+pub(crate) fn validate_settings(settings: &ServiceSettings, origin: Origin) -> Result<Definition, String> {
+    let service = Service {
+        id: settings.effective_id().into(),
+        address: settings.address,
+        weight: settings.weight,
+        tags: settings.tags.iter().map(Into::into).collect(),
+        meta: settings.meta.clone().into(),
+        ..Service::new(&settings.name, settings.port)
+    };
+    service.validate().map_err(|error| error.to_string())?;
 
-    /// `id`, or else the name.
-    pub(crate) fn effective_id(&self) -> &str {
-        if self.id.is_empty() { &self.name } else { &self.id }
-    }
-
-    /// The error says what is wrong and what to do.
-    pub(crate) fn validate(&self, origin: Origin) -> Result<Definition, String> {
-        let service = Service {
-            id: self.effective_id().into(),
-            address: self.address,
-            weight: self.weight,
-            tags: self.tags.iter().map(Into::into).collect(),
-            meta: self.meta.clone().into(),
-            ..Service::new(&self.name, self.port)
-        };
-        service.validate().map_err(|error| error.to_string())?;
-
-        let checks = service::validate(&self.checks, origin)?;
-        Ok(Definition { service, checks, origin, written: Written::Native(self.clone()) })
-    }
+    let checks = service::validate(&settings.checks, origin)?;
+    Ok(Definition { service, checks, origin, written: Written::Native(settings.clone()) })
 }
 
 impl Definition {
@@ -209,46 +149,4 @@ pub(crate) fn check_node(protocol: u8, has_room: bool) -> Result<(), String> {
         ));
     }
     Ok(())
-}
-
-fn default_weight() -> u16 {
-    WEIGHT_DEFAULT
-}
-
-fn port<'de, D: Deserializer<'de>>(input: D) -> Result<u16, D::Error> {
-    number("port", input)
-}
-
-fn weight<'de, D: Deserializer<'de>>(input: D) -> Result<u16, D::Error> {
-    number("weight", input)
-}
-
-/// Unlike that of serde, the error names the key. [`Service::validate`] rejects 0.
-fn number<'de, D: Deserializer<'de>>(key: &str, input: D) -> Result<u16, D::Error> {
-    let value = Value::deserialize(input)?;
-    let number = value.as_u64().and_then(|number| u16::try_from(number).ok());
-
-    let note = if value.is_string() { ", without quotes" } else { "" };
-    number.ok_or_else(|| {
-        D::Error::custom(format!("'{key}' is {}; set a number from 1 to 65535{note}", shown(&value)))
-    })
-}
-
-fn address<'de, D: Deserializer<'de>>(input: D) -> Result<Option<IpAddr>, D::Error> {
-    let value = Value::deserialize(input)?;
-    if value.is_null() || value == "" {
-        return Ok(None);
-    }
-
-    match value.as_str().map(str::parse) {
-        Some(Ok(address)) => Ok(Some(address)),
-        _ => Err(D::Error::custom(format!(
-            "'address' is {}; set an IP address, without a port",
-            shown(&value)
-        ))),
-    }
-}
-
-fn shown(value: &Value) -> String {
-    logged_name(value.to_string().as_bytes())
 }

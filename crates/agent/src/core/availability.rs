@@ -2,12 +2,13 @@
 
 use futures_util::future::join_all;
 use serfdom::Serf;
+use serfdom_client::remote::queries::Availability;
 use tokio::sync::{Mutex, watch};
 
 use super::services::Registry;
 use crate::checks::Check;
 use crate::checks::service::{Kind, ServiceCheck};
-use crate::model::availability::Availability;
+use crate::model::availability::availability_of;
 use crate::model::node::Node;
 use crate::model::service::CheckResult;
 use crate::model::service::announcement::Announcement;
@@ -71,7 +72,7 @@ impl LocalAvailability {
 
     fn with(&self, announcement: Announcement) -> Availability {
         match self.serf.local_member().as_ref().and_then(Node::of) {
-            Some(node) => Availability::of(&node.with_announcement(announcement)),
+            Some(node) => availability_of(&node.with_announcement(announcement)),
             None => Availability::absent(),
         }
     }

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use serfdom::{Member, MemberState, Name, Status};
+use serfdom_client::remote::health::HealthItem;
 
 use super::Core;
 use crate::history::History;
 use crate::model::health::{failing_checks, is_drained};
-use crate::model::health_item::HealthItem;
+use crate::model::health_item::health_items;
 use crate::model::node::Node;
 use crate::model::service::announcement::Announcement;
 use crate::support::text::quote;
@@ -88,5 +89,5 @@ fn local_items(member: &Member, mut announcement: Announcement, history: &Histor
 
 fn items(member: &Member, announcement: Announcement) -> Vec<HealthItem> {
     let Some(node) = Node::of(member) else { return Vec::new() };
-    HealthItem::all_of(&node.with_announcement(announcement), member.addr.to_string())
+    health_items(&node.with_announcement(announcement), member.addr.to_string())
 }

@@ -1,7 +1,6 @@
 //! Commands that change or list the keys of all members, and the [rotation] that combines them.
 
 mod direct;
-pub(crate) mod document;
 mod envelope;
 mod exclusion_file;
 mod faults;

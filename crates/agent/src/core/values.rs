@@ -1,6 +1,5 @@
 //! The shared values, as clients read and write them.
 
-pub(crate) mod document;
 pub(crate) mod versions;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -8,9 +7,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use serfdom::{Error, Serf, SharedValues};
+use serfdom_client::remote::values::{Change, Value, check_key};
 use tokio::time::{Instant, timeout_at};
 
-use self::document::{Change, Value, check_key};
 use self::versions::{Version, Versions};
 use super::Core;
 use crate::config::Config;
@@ -44,9 +43,9 @@ impl ValueStore {
     /// Puts or deletes a key, and waits until `copies` members have that. Returns a warning for the client.
     pub(crate) async fn write(&self, change: &Change, copies: usize) -> Result<Option<&'static str>, Error> {
         let values = self.serf.values().with_copies(copies);
-        match change {
-            Change::Put(value) => values.with_flags(value.flags).put(&value.key, &*value.bytes).await?,
-            Change::Delete(key) => values.delete(key).await?,
+        match change.value() {
+            Some(value) => values.with_flags(value.flags).put(&value.key, &*value.bytes).await?,
+            None => values.delete(change.key()).await?,
         }
 
         log::debug!(target: "agent", "wrote a shared value: key={}", logged_name(change.key().as_bytes()));
@@ -92,12 +91,12 @@ impl Core {
     /// `None` if the key does not exist.
     pub(crate) async fn value(&self, key: &str) -> Result<Option<Value>, Error> {
         check_key(key)?;
-        Ok(self.settled_values().await.get(key)?.map(Value::of))
+        Ok(self.settled_values().await.get(key)?.map(Value::from))
     }
 
     /// The values whose keys begin with `prefix`, sorted by key.
     pub(crate) async fn list_values(&self, prefix: &str) -> Result<Vec<Value>, Error> {
-        Ok(self.settled_values().await.list(prefix)?.into_iter().map(Value::of).collect())
+        Ok(self.settled_values().await.list(prefix)?.into_iter().map(Value::from).collect())
     }
 
     /// Deletes the keys that begin with `prefix`. Returns their number.

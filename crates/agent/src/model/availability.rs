@@ -1,146 +1,28 @@
 //! Whether a member and its services are in service, with the reason if they are not.
 
-use serde::{Deserialize, Serialize};
-use serfdom::{Status, Tags};
-use serfdom_client::message::Member;
+use serfdom::Status;
+use serfdom_client::remote::queries::{Availability, Problem};
 
-use super::health::{FAILING_TAG, Health};
+use super::health::FAILING_TAG;
 use super::node::Node;
 use super::service::{CheckResult, Service};
 
-/// Whether a member and each of its services are in service at one time.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub struct Availability {
-    /// `None` if the member is in service.
-    problem: Option<Problem>,
-    instances: Vec<InstanceState>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-struct InstanceState {
-    /// The name of the service, in lower case.
-    service: String,
-    problem: Option<Problem>,
-}
-
-/// Why a member or an instance is out of service.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[non_exhaustive]
-pub struct Problem {
-    /// A phrase for operators. It contains text of other members, which is not escaped.
-    pub reason: String,
-    /// Whether the cause is a command: a drain, a leave, or the removal of a service.
-    pub is_intended: bool,
-}
-
-impl Problem {
-    fn fault(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_intended: false }
-    }
-
-    fn intended(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_intended: true }
-    }
-}
-
-impl Availability {
-    pub(crate) fn of(node: &Node) -> Self {
-        let problem = if !node.is_alive() {
-            Some(absence(node.status == Status::Failed))
-        } else if node.health.is_drained {
-            Some(Problem::intended(DRAINED))
-        } else if let Some(outage) = &node.outage {
-            Some(Problem::fault(format!("the member is unreachable: {}", outage.reason)))
-        } else if let Some(check) = node.checks().find(|check| check.is_failing) {
-            Some(Problem::fault(failure(&check)))
-        } else {
-            // The tag follows the checks with a delay, and takes the member out until then.
-            node.tags.get(FAILING_TAG).and_then(tag_problem)
-        };
-
-        let state = |service: &Service| InstanceState {
-            service: service.lower_name(),
-            problem: service_problem(service),
-        };
-        Self { problem, instances: node.services.iter().map(state).collect() }
-    }
-
-    /// Uses only the status and the tags, which are all that HashiCorp's agent has.
-    #[must_use]
-    pub fn of_member(member: &Member) -> Self {
-        let tags: Tags =
-            member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-
-        let problem = if member.status != "alive" {
-            Some(absence(member.status == "failed"))
-        } else if Health::of(&tags).is_drained {
-            Some(Problem::intended(DRAINED))
-        } else {
-            tags.get(FAILING_TAG).and_then(|names| tag_problem(names))
-        };
-        Self { problem, instances: Vec::new() }
-    }
-
-    /// The availability of a member that is not listed.
-    #[must_use]
-    pub fn absent() -> Self {
-        Self { problem: Some(Problem::fault("the member is not listed")), instances: Vec::new() }
-    }
-
-    /// Whether the member is alive, reachable and not drained, and passes its own checks.
-    #[must_use]
-    pub fn is_in_service(&self) -> bool {
-        self.problem.is_none()
-    }
-
-    /// What was in service `before`, and is not now. Instances count by their service, because a deploy may change
-    /// their IDs.
-    #[must_use]
-    pub fn losses_since(&self, before: &Self) -> Vec<Problem> {
-        if !before.is_in_service() {
-            return Vec::new();
-        }
-        if let Some(problem) = &self.problem {
-            return vec![problem.clone()];
-        }
-
-        let mut losses = Vec::new();
-        for InstanceState { service, .. } in &before.instances {
-            if self.available(service) >= before.available(service) {
-                continue;
-            }
-            let problem = self.instances_of(service).find_map(|instance| instance.problem.clone());
-            let removed = || Problem::intended(format!("an instance of '{service}' is no longer registered"));
-            losses.push(problem.unwrap_or_else(removed));
-        }
-        losses
-    }
-
-    fn instances_of(&self, service: &str) -> impl Iterator<Item = &InstanceState> {
-        self.instances.iter().filter(move |instance| instance.service == service)
-    }
-
-    fn available(&self, service: &str) -> usize {
-        self.instances_of(service).filter(|instance| instance.problem.is_none()).count()
-    }
-}
-
-const DRAINED: &str = "the member is drained";
-
-fn absence(has_failed: bool) -> Problem {
-    if has_failed {
-        Problem::fault("the member has failed")
+pub(crate) fn availability_of(node: &Node) -> Availability {
+    let problem = if !node.is_alive() {
+        Some(Problem::absence(node.status == Status::Failed))
+    } else if node.health.is_drained {
+        Some(Problem::drained())
+    } else if let Some(outage) = &node.outage {
+        Some(Problem::fault(format!("the member is unreachable: {}", outage.reason)))
+    } else if let Some(check) = node.checks().find(|check| check.is_failing) {
+        Some(Problem::fault(failure(&check)))
     } else {
-        Problem::intended("the member has left")
-    }
-}
+        // The tag follows the checks with a delay, and takes the member out until then.
+        node.tags.get(FAILING_TAG).and_then(Problem::of_failing_tag)
+    };
 
-fn tag_problem(names: &str) -> Option<Problem> {
-    if names.is_empty() {
-        None
-    } else {
-        Some(Problem::fault(format!("the member has {FAILING_TAG}={names}")))
-    }
+    let instances = node.services.iter().map(|service| (service.lower_name(), service_problem(service)));
+    Availability::new(problem, instances)
 }
 
 fn service_problem(service: &Service) -> Option<Problem> {
@@ -167,7 +49,7 @@ mod tests {
         let node = Node::new("a".into(), [10, 0, 0, 1].into(), Status::Alive, tags);
         let announcement =
             Announcement { services: services.into(), node_checks: Vec::new(), drain_reason: String::new() };
-        Availability::of(&node.with_announcement(announcement))
+        availability_of(&node.with_announcement(announcement))
     }
 
     fn web(id: &str) -> Service {

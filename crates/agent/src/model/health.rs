@@ -1,14 +1,8 @@
 //! Whether a member is in service. Members announce it in two tags, which HashiCorp's agents pass on.
 
 use serfdom::{Member, Tags};
+pub(crate) use serfdom_client::remote::members::{DRAINED, DRAINED_TAG, FAILING_TAG};
 use serfdom_proto::wire::tags::find;
-
-/// The tag with the names of a member's failing checks, separated by commas. It is absent while all checks pass.
-pub const FAILING_TAG: &str = "failing";
-/// The tag that is `true` while a member is drained.
-pub const DRAINED_TAG: &str = "drained";
-/// The value of [`DRAINED_TAG`] that takes a member out of service.
-pub(crate) const DRAINED: &str = "true";
 
 /// What a member announces about its services. Its status in the cluster is a separate matter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,11 +1,10 @@
 //! Members as JSON, for the command line and the HTTP API.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use serde::Serialize;
-use serfdom::proto::swim::Host;
 use serfdom_client::message::Member;
+use serfdom_client::remote::members::{address, host_and_port};
 use utoipa::ToSchema;
 
 use super::tags;
@@ -85,41 +84,4 @@ pub struct RoundTrip {
     pub other: String,
     /// The time in milliseconds.
     pub rtt_ms: f64,
-}
-
-/// Formats address and port as `IP:PORT`. Bytes that are not an IP address are shown as `?HEX:PORT`.
-#[must_use]
-pub fn address(member: &Member) -> String {
-    let host = Host::from_bytes(member.addr.as_deref().unwrap_or_default());
-    host_and_port(&host, member.port)
-}
-
-fn host_and_port(host: &Host, port: u16) -> String {
-    if let Some(ip) = host.ip() {
-        return SocketAddr::new(ip, port).to_string();
-    }
-    if host.as_bytes().is_empty() {
-        return format!(":{port}");
-    }
-
-    let hex: String = host.as_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("?{hex}:{port}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn address_is_formatted_for_every_length() {
-        for (bytes, shown) in [
-            (Some(vec![10, 0, 0, 1]), "10.0.0.1:80"),
-            (Some([&[0; 15][..], &[1]].concat()), "[::1]:80"),
-            (Some([&[0; 10][..], &[255, 255, 10, 0, 0, 1]].concat()), "10.0.0.1:80"),
-            (Some(vec![1, 2]), "?0102:80"),
-            (None, ":80"),
-        ] {
-            assert_eq!(address(&Member { addr: bytes, port: 80, ..Member::default() }), shown);
-        }
-    }
 }

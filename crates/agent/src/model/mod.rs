@@ -3,7 +3,6 @@
 pub(crate) mod availability;
 pub(crate) mod catalog;
 pub(crate) mod events;
-pub(crate) mod handler_result;
 pub(crate) mod handlers;
 pub(crate) mod health;
 pub(crate) mod health_item;

@@ -14,6 +14,7 @@ use std::ops::Not;
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
+pub(crate) use serfdom_client::remote::services::WEIGHT_DEFAULT;
 
 use self::details::{CheckDetails, Details};
 use super::names::LABEL_MAX;
@@ -25,7 +26,6 @@ use crate::support::text::logged_name;
 pub(crate) const SERVICE_TAG: &str = "service";
 /// Maximum length of an ID in bytes. It has room for a host name, a container ID and a port.
 pub(crate) const ID_MAX: usize = 256;
-pub(crate) const WEIGHT_DEFAULT: u16 = 1;
 /// The error of a check that fails because its first attempt has not ended.
 pub(crate) const NO_RESULT: &str = "no result yet";
 

@@ -1,6 +1,5 @@
 //! Helpers that do not depend on an agent: text, files, the shell, the log, and the operating system.
 
-pub(crate) mod duration_text;
 pub(crate) mod exposure;
 pub(crate) mod files;
 pub(crate) mod hints;
@@ -10,3 +9,5 @@ pub(crate) mod platform;
 pub(crate) mod shell;
 pub(crate) mod text;
 pub(crate) mod time_text;
+
+pub(crate) use serfdom_client::remote::duration_text;

@@ -1,7 +1,7 @@
 //! `serf checks`: lists the checks and drains of a node and of its services.
 
-use serfdom_agent::remote::CallError;
-use serfdom_agent::remote::health::{self, HealthItem};
+use serfdom_client::remote::CallError;
+use serfdom_client::remote::health::{self, HealthItem};
 
 use super::*;
 use crate::table::for_people;

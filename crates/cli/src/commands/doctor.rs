@@ -2,8 +2,8 @@
 
 mod health;
 
+use serfdom::text::{logged_name, printable};
 use serfdom_agent::config::{HostNames, Kind, load};
-use serfdom_agent::text::{logged_name, printable};
 use serfdom_client::message::{DoctorResponse, Finding};
 
 use self::health::Health;

@@ -1,7 +1,7 @@
 //! `serf drain`: takes the agent's node out of service without a leave.
 
-use serfdom_agent::catalog::DRAINED_TAG;
-use serfdom_agent::remote::services::set_drained;
+use serfdom_client::remote::members::DRAINED_TAG;
+use serfdom_client::remote::services::set_drained;
 
 use super::*;
 

@@ -1,10 +1,9 @@
 //! `serf inventory`: prints the members as a dynamic inventory for Ansible.
 
 use serfdom_agent::catalog::{Entry, Outages, identifier};
-use serfdom_agent::json::to_string_pretty;
-use serfdom_agent::remote::CallError;
-use serfdom_agent::remote::services::announced_instances;
-use serfdom_agent::services::InstanceDocument;
+use serfdom_agent::command_line::to_string_pretty;
+use serfdom_client::remote::CallError;
+use serfdom_client::remote::services::{InstanceDocument, announced_instances};
 
 use super::catalog::{request_catalog, require_complete};
 use super::*;

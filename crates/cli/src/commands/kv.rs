@@ -4,9 +4,9 @@ mod read;
 mod transfer;
 mod write;
 
-use serfdom_agent::remote::CallError;
-use serfdom_agent::remote::values::check_key;
 use serfdom_client::Error;
+use serfdom_client::remote::CallError;
+use serfdom_client::remote::values::check_key;
 
 use super::{Command, FORMAT, Failure, Result, block_on, nearest, quote};
 use crate::flags::{Flag, Flags};

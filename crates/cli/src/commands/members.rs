@@ -149,7 +149,7 @@ fn document(members: &[Member]) -> Value {
 #[cfg(test)]
 mod tests {
     use chrono::TimeZone;
-    use serfdom_agent::remote::health::HealthItem;
+    use serfdom_client::remote::health::HealthItem;
 
     use super::*;
 

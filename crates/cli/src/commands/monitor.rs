@@ -127,7 +127,7 @@ fn payload(bytes: &Option<Vec<u8>>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serfdom_agent::json::to_string_line;
+    use serfdom_agent::command_line::to_string_line;
     use serfdom_client::message::{MemberEventRecord, QueryEventRecord, UserEventRecord};
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serfdom_agent::catalog::{Catalog, Outages, RoundTrips};
-use serfdom_agent::platform::{Signal, SignalKind};
+use serfdom_agent::command_line::{Signal, SignalKind};
 use serfdom_agent::remote::StateReader;
 use serfdom_agent::templates::{Cluster, SharedState, Snapshot, Template, TemplateSettings, follow, update};
 use tokio::sync::watch;

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use serde::Serialize;
 use serfdom::proto::serf::state::KEY_MAX;
 use serfdom::{Error, Failure, Serf, SharedValue, StateError};
+use serfdom_client::remote::values::{Change, Value, check_key};
 
 use super::blocking::{Answer, Source};
 use super::error::{ApiError, ApiResult, bad_request, server_error};
 use super::refusals::check_unconditional;
 use super::request::Context;
 use crate::core::Core;
-use crate::core::values::document::{Change, Value, check_key};
 use crate::core::values::versions::{ChangedKeys, Version};
 use crate::support::text::quote;
 

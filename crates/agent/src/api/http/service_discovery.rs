@@ -7,11 +7,11 @@ pub(super) mod traefik;
 use axum::{extract::Path, http::StatusCode};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Deserializer};
+use serfdom_client::remote::services::Selection;
 
 use super::error::{ApiResult, bad_request, try_later, unavailable};
 use super::{Context, routes::NoParameters, services};
 use crate::core::rendering::RenderError;
-use crate::model::service::selection::Selection;
 use crate::templates::TemplateError;
 
 /// Reads an optional parameter. By default an empty one counts as missing, which would hide an unset variable.

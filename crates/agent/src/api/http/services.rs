@@ -8,6 +8,7 @@ use axum_extra::extract::Query;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use serde::Deserialize;
+use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection, ServiceDocument};
 use tokio::task::{coop::consume_budget, spawn_blocking};
 use utoipa::IntoParams;
 
@@ -19,9 +20,8 @@ use super::{Client, Context};
 use crate::api::connection_limit::Resource;
 use crate::core::catalog::LiveCatalog;
 use crate::model::catalog::{Catalog, Completeness};
-use crate::model::service::changes::{ChangeDocument, ChangeTracker};
-use crate::model::service::document::{InstanceDocument, ServiceDocument};
-use crate::model::service::selection::{Errors, Selection};
+use crate::model::service::changes::ChangeTracker;
+use crate::model::service::selection::{Errors, require_known, selected_instances, selected_services};
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -39,7 +39,7 @@ pub(super) struct ServiceFilter {
 pub(super) async fn list_services(cx: Context, Query(filter): Query<ServiceFilter>) -> ApiResult {
     let selection = selection(None, filter.tag)?;
     let catalog = catalog_with_services(&cx).await?;
-    cx.expensive_on_thread(move || Json(selection.services(&catalog))).await
+    cx.expensive_on_thread(move || Json(selected_services(&selection, &catalog))).await
 }
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -69,9 +69,9 @@ pub(super) async fn list_instances(
     let errors = errors_for(&cx);
 
     let document = move || -> ApiResult<_> {
-        selection.require_known(&catalog).map_err(|error| (StatusCode::NOT_FOUND, error.to_string()))?;
+        require_known(&selection, &catalog).map_err(|error| (StatusCode::NOT_FOUND, error.to_string()))?;
 
-        let mut instances = selection.instances(&catalog, errors);
+        let mut instances = selected_instances(&selection, &catalog, errors);
         instances.retain(|instance| available.is_none_or(|wanted| instance.available == wanted));
         Ok(Json(instances))
     };

@@ -13,6 +13,7 @@ use axum_extra::extract::Query;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serfdom::{Error, Failure, StateError};
+use serfdom_client::remote::values::{Change, Value, ValueDocument};
 use tokio::task::yield_now;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -21,7 +22,6 @@ use utoipa_axum::routes;
 use super::Context;
 use super::error::{ApiError, ApiResult, bad_request, node_error, try_later, unavailable};
 use super::routes::{NoParameters, not_empty};
-use crate::core::values::document::{Change, Value, ValueDocument};
 use crate::support::text::quote;
 
 /// A list is sent in pieces of about this many bytes. The node waits while the agent encodes a piece.

@@ -1,35 +1,13 @@
 //! The calls with which the origin of a query follows its handlers on this node, and the return to service.
 
-use std::time::Duration;
-
-use serde::{Deserialize, Serialize};
 use serfdom::Request;
+use serfdom_client::remote::queries::Watch;
+use serfdom_client::remote::wire::{PROGRESS_WAIT, WatchRequest};
 use tokio::time::timeout_at;
 
 use crate::core::Core;
 use crate::core::peers::decode;
-use crate::model::availability::Availability;
 use crate::support::text::logged_name;
-
-/// How long `queries-progress` waits for the handlers. Short calls notice a restart of the agent.
-pub(crate) const PROGRESS_WAIT: Duration = Duration::from_secs(1);
-
-/// The body of `queries-watch`: the query that will follow. Invalid UTF-8 is replaced by U+FFFD.
-#[derive(Deserialize, Serialize)]
-pub(crate) struct WatchRequest {
-    pub(crate) name: String,
-    pub(crate) payload: String,
-}
-
-/// A member's promise to keep the result of a query.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-#[non_exhaustive]
-pub struct Watch {
-    /// Identifies the watch on its member.
-    pub id: u64,
-    /// The availability of the member before the query.
-    pub availability: Availability,
-}
 
 pub(super) async fn execute(
     core: &Core,
@@ -41,7 +19,7 @@ pub(super) async fn execute(
         "watch" => {
             let WatchRequest { name, payload } = decode(body)?;
             let id = core.query_results().watch(&request.from, &name, &payload);
-            serde_json::to_vec(&Watch { id, availability: core.availability().current() })
+            serde_json::to_vec(&Watch::new(id, core.availability().current()))
         }
         "progress" => {
             let progress = core.query_results().progress(&request.from, decode(body)?, PROGRESS_WAIT).await;

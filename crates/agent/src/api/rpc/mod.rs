@@ -1,6 +1,6 @@
 //! The RPC server. The `serfdom-client` crate implements the protocol.
 
-pub(crate) mod calls;
+mod calls;
 mod client;
 mod commands;
 mod encoded_members;

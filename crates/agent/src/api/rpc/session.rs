@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom_client::message::{CALL_STATUS, HISTORY_STATUS, MembersFilteredRequest, MembersResponse};
+use serfdom_client::remote::wire::name;
 use serfdom_client::{BadMessage, CloseReason, Connection, Request, Step, reply, reply_with};
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::swim::Kind;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::calls::values::reader;
 use super::client::{Client, Shared};
 use super::commands::{self, CATALOG_STATUS, ResponseWithWarnings, encoded_key, outcome};
 use super::listener::{ReadHalf, RpcListener};
@@ -181,8 +181,8 @@ impl Session {
         let body = call.tags.iter().flatten().next().map(|(body, _)| body.as_bytes()).unwrap_or_default();
 
         let response = match status.strip_prefix(CALL_STATUS) {
-            Some(reader::OPEN) => call_response(seq, self.streams.open_reader(seq, body).await),
-            Some(reader::NEXT) => match self.streams.request_page(seq, body) {
+            Some(name::VALUES_OPEN) => call_response(seq, self.streams.open_reader(seq, body).await),
+            Some(name::VALUES_NEXT) => match self.streams.request_page(seq, body) {
                 Ok(()) => return Ok(()),
                 Err(error) => call_response(seq, Err(error)),
             },

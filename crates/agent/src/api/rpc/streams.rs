@@ -10,6 +10,7 @@ use std::{io, iter};
 use futures_util::future::BoxFuture;
 use serfdom::{Event, Events};
 use serfdom_client::message::{CallEnvelope, EventRecord, LogRecord, QueryRequest};
+use serfdom_client::remote::queries::CALLS_MAX;
 use serfdom_client::{Text, record, reply_with};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -113,7 +114,7 @@ impl Streams {
             monitor: None,
             readers: BTreeMap::new(),
             query_permits: Arc::new(Semaphore::new(QUERIES_MAX)),
-            call_permits: Arc::new(Semaphore::new(calls::queries::CALLS_MAX)),
+            call_permits: Arc::new(Semaphore::new(CALLS_MAX)),
             received_queries: Arc::default(),
         }
     }

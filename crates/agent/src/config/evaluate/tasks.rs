@@ -2,7 +2,7 @@
 
 use serfdom::proto::serf::{self, PROTOCOL_VERSION_MIN};
 
-use crate::checks::{Check, CheckSettings, all_failing};
+use crate::checks::{Check, CheckSettings, all_failing, validate_node_check};
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Fault, Kind};
 use crate::config::settings::Settings;
@@ -52,7 +52,7 @@ pub(super) fn checks(collector: &mut Collector, settings: &Settings, node: &serf
 }
 
 fn validate_check(written: &CheckSettings, earlier: &[Check], node: &serf::Config) -> Result<Check, String> {
-    let check = written.validate()?;
+    let check = validate_node_check(written)?;
 
     if earlier.iter().any(|other| other.name == check.name) {
         return Err(format!("another check has the name '{}'; rename one of them", check.name));

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serfdom::{Member, Name, Serf, Status};
+use serfdom_client::remote::keys::Options;
 
 use super::direct::call_all;
-use super::document::Options;
 use super::faults::{Faults, first_of};
 use super::gossip::KeyQueries;
 use super::participant::{CHECK, Readiness};

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom::{Key, Serf};
+use serfdom_client::remote::keys::{Options, Progress, Recipient, Step};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use super::direct::Sessions;
-use super::document::{Options, Progress, Recipient, Step};
 use super::faults::Faults;
 use super::participant::{APPLY, Action, BEGIN, CHECK, Participant, Rejection};
 use super::plan::Plan;
@@ -51,7 +51,9 @@ struct Latest {
 
 impl Rotations {
     pub(crate) fn new(serf: &Serf, participant: Participant) -> Self {
-        let progress = Progress { has_ended: true, ..Progress::default() };
+        let mut progress = Progress::default();
+        progress.has_ended = true;
+
         let latest = watch::Sender::new(Latest { options: Options::default(), progress });
         Self { serf: serf.clone(), participant, latest: Arc::new(latest) }
     }
@@ -62,7 +64,8 @@ impl Rotations {
         let is_new = self.latest.send_if_modified(|latest| {
             let is_new = latest.progress.has_ended;
             if is_new {
-                let progress = Progress { id: latest.progress.id + 1, ..Progress::default() };
+                let mut progress = Progress::default();
+                progress.id = latest.progress.id + 1;
                 *latest = Latest { options: options.clone(), progress };
             }
             if latest.options == options {
@@ -191,8 +194,10 @@ impl Rotation {
     fn announce(&self, plan: &Plan<'_>) {
         let mut recipients = Vec::new();
         for member in &plan.recipients {
-            let name = logged_name(member.name.as_bytes());
-            recipients.push(Recipient { name, addr: member.addr.to_string() });
+            let mut recipient = Recipient::default();
+            recipient.name = logged_name(member.name.as_bytes());
+            recipient.addr = member.addr.to_string();
+            recipients.push(recipient);
         }
 
         let warnings = plan.warnings();

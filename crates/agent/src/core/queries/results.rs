@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use serfdom::{Name, QueryEvent};
+use serfdom_client::remote::queries::{HandlerResult, HandlerStatus, Progress};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::model::events::EventFilter;
-use crate::model::handler_result::{HandlerResult, HandlerStatus, Progress};
 use crate::support::text::lossy;
 
 /// Maximum number of watches. At the limit, the one that was requested longest ago is dropped.
@@ -159,10 +159,10 @@ impl Rank {
             (HandlerStatus::Ok, _) if !result.output.is_empty() => Self::Response,
             (HandlerStatus::Ok, true) => Self::Silence,
             (HandlerStatus::Ok, false) => Self::GeneralSilence,
-            (HandlerStatus::Failed, true) => Self::Failure,
-            (HandlerStatus::Failed, false) => Self::GeneralFailure,
             (HandlerStatus::Skipped, true) => Self::Skip,
             (HandlerStatus::Skipped, false) => Self::GeneralSkip,
+            (_, true) => Self::Failure,
+            (_, false) => Self::GeneralFailure,
         }
     }
 }

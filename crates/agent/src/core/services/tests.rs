@@ -12,6 +12,7 @@ use super::*;
 use crate::checks::outcome::{Outcome, Status};
 use crate::checks::service::Kind;
 use crate::config::consul::json;
+use crate::config::service::validate_settings;
 use crate::config::{HostNames, Sources, load};
 use crate::model::service::announcement::Announcement;
 use crate::support::files::testing::Directory;
@@ -28,7 +29,7 @@ fn settings(port: u16, checks: Value) -> ServiceSettings {
 }
 
 fn registration(port: u16, checks: Value) -> Definition {
-    settings(port, checks).validate(Origin::Client).expect("valid")
+    validate_settings(&settings(port, checks), Origin::Client).expect("valid")
 }
 
 /// The error of each check of `web`. It is empty for a check that passes.
@@ -132,7 +133,7 @@ fn client_cannot_run_a_command_or_read_a_file() {
         (json!({"http": "https://a", "tls_ca_file": "ca.pem"}), "read a file"),
         (json!({"http": "a".repeat(2049)}), "the limit is 2048"),
     ] {
-        let error = settings(80, json!([check])).validate(Origin::Client).expect_err(wanted);
+        let error = validate_settings(&settings(80, json!([check])), Origin::Client).expect_err(wanted);
         assert!(error.contains(wanted), "{error}");
     }
 }

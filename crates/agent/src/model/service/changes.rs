@@ -5,57 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use serfdom::Name;
-use utoipa::ToSchema;
+use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection};
 
-use super::document::InstanceDocument;
 use super::instance::Instance;
-use super::selection::{Errors, Selection, document};
+use super::selection::{Errors, document, selects};
 use crate::model::catalog::{Catalog, Slot};
 use crate::model::node::Node;
 use crate::model::outages::{Rank, withdrawn};
-
-/// An item in a stream of changes. `node` and `id` together identify its instance.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
-#[schema(as = ServiceChange)]
-#[non_exhaustive]
-pub struct ChangeDocument {
-    /// `added`, `changed` or `removed`. `synced` follows the instances that existed at the start of the stream.
-    pub event: String,
-    /// The instance after the change, or before its removal. `synced` has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub instance: Option<InstanceDocument>,
-}
-
-impl ChangeDocument {
-    /// The item that ends the first list of instances.
-    #[must_use]
-    pub fn synced() -> Self {
-        Self { event: "synced".to_owned(), instance: None }
-    }
-
-    /// The changes from one list of instances to another: first additions and changes, then removals.
-    #[must_use]
-    pub fn between(before: &[InstanceDocument], after: &[InstanceDocument]) -> Vec<Self> {
-        let change = |event: &str, instance: &InstanceDocument| Self {
-            event: event.to_owned(),
-            instance: Some(instance.clone()),
-        };
-        let mut remaining: BTreeMap<_, _> = before.iter().map(|old| ((&old.node, &old.id), old)).collect();
-
-        let mut changes = Vec::new();
-        for new in after {
-            match remaining.remove(&(&new.node, &new.id)) {
-                None => changes.push(change("added", new)),
-                Some(old) if old != new => changes.push(change("changed", new)),
-                Some(_) => {}
-            }
-        }
-        changes.extend(remaining.into_values().map(|old| change("removed", old)));
-        changes
-    }
-}
 
 /// Follows the selected instances through the versions of a catalog.
 pub(crate) struct ChangeTracker {
@@ -172,7 +129,7 @@ fn places(slots: &[Slot], before: &Catalog, after: &Catalog) -> Vec<Places> {
 
 impl View {
     fn selected<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = Instance<'a>> {
-        Instance::all_of(node).filter(|instance| self.selection.matches(instance.service))
+        Instance::all_of(node).filter(|instance| selects(&self.selection, instance.service))
     }
 
     fn in_service<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = Instance<'a>> {
@@ -218,6 +175,7 @@ impl Key {
 mod tests {
     use super::*;
     use crate::model::catalog::Editor;
+    use crate::model::service::selection::selected_instances;
     use crate::model::testing::{node, outages};
 
     /// A node whose member is unreachable since this second, if one is given.
@@ -231,7 +189,7 @@ mod tests {
     }
 
     fn summary(tracker: &mut ChangeTracker, editor: &mut Editor) -> Vec<String> {
-        let line = |ChangeDocument { event, instance }| {
+        let line = |ChangeDocument { event, instance, .. }| {
             let InstanceDocument { node, id, status, available, .. } = instance.expect("an instance");
             format!("{event} {node}/{id} {status} {available}")
         };
@@ -297,13 +255,13 @@ mod tests {
                     continue;
                 }
 
-                for ChangeDocument { event, instance } in tracker.advance(editor.catalog()) {
+                for ChangeDocument { event, instance, .. } in tracker.advance(editor.catalog()) {
                     let instance = instance.expect("an instance");
                     let key = (instance.node.clone(), instance.id.clone());
                     let old = if event == "removed" { copy.remove(&key) } else { copy.insert(key, instance) };
                     assert_eq!(old.is_none(), event == "added", "step {step}");
                 }
-                let listed = selection.instances(&editor.catalog(), Errors::Omitted);
+                let listed = selected_instances(&selection, &editor.catalog(), Errors::Omitted);
                 assert_eq!(Vec::from_iter(copy.values().cloned()), listed, "step {step}");
             }
         }

@@ -1,122 +1,60 @@
-//! Services as JSON, for the command line and the HTTP API.
+//! Builds the documents of services, for the command line and the HTTP API.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use serfdom_client::remote::services::{CheckDocument, InstanceDocument, ServiceDocument};
 
 use super::CheckResult;
 use super::instance::Instance;
 
-/// A service, with the number of its instances.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
-#[schema(as = Service)]
-#[non_exhaustive]
-pub struct ServiceDocument {
-    /// The name, in lower case.
-    pub name: String,
-    /// The number of instances, including those of failed members.
-    pub instances: usize,
-    /// The number of instances that service discovery publishes.
-    pub available: usize,
-    /// The tags of all instances, sorted.
-    pub tags: BTreeSet<String>,
-}
-
-/// One service of one member.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
-#[schema(as = Instance)]
-#[non_exhaustive]
-pub struct InstanceDocument {
-    /// The name of the service.
-    pub name: String,
-    /// Identifies the instance on its member.
-    pub id: String,
-    /// The name of the member.
-    pub node: String,
-    /// The IP address or host name of the service, or else the IP address of the member.
-    pub addr: String,
-    /// The port. A service with Consul's definition may have none.
-    pub port: Option<u16>,
-    /// Its share of the traffic, relative to the other instances.
-    pub weight: u16,
-    /// The tags of the service.
-    pub tags: Vec<String>,
-    /// The metadata of the service.
-    pub meta: BTreeMap<String, String>,
-    /// The first of these that applies: `failed`, `leaving`, `drained`, `failing`, `unreachable` or `passing`.
-    pub status: String,
-    /// Whether service discovery publishes it. That is so if it is passing, or if too many instances are unreachable.
-    pub available: bool,
-    /// The checks of the member, and then those of the service.
-    pub checks: Vec<CheckDocument>,
-}
-
-/// A check that affects an instance.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
-#[schema(as = Check)]
-#[non_exhaustive]
-pub struct CheckDocument {
-    /// The name of the check.
-    pub name: String,
-    /// `node` or `service`.
-    pub scope: String,
-    /// `passing`, `warning` or `failing`.
-    pub status: String,
-    /// The last error of a check that fails or warns, if its member has announced one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
-}
-
-impl ServiceDocument {
-    /// Summarizes instances by their service, sorted by name.
-    pub(crate) fn all_of(instances: &[Instance<'_>]) -> Vec<Self> {
-        let mut by_name = BTreeMap::new();
-        for instance in instances {
-            let name = instance.service.lower_name();
-            let empty = |name: &String| Self {
-                name: name.clone(),
-                instances: 0,
-                available: 0,
-                tags: BTreeSet::new(),
-            };
-            let service = by_name.entry(name).or_insert_with_key(empty);
-
-            service.instances += 1;
-            service.available += usize::from(instance.is_available());
-            service.tags.extend(instance.service.tags.iter().map(ToString::to_string));
-        }
-        by_name.into_values().collect()
+/// Summarizes instances by their service, sorted by name.
+pub(crate) fn service_documents(instances: &[Instance<'_>]) -> Vec<ServiceDocument> {
+    let mut by_name = BTreeMap::<String, ServiceDocument>::new();
+    for instance in instances {
+        let service = by_name.entry(instance.service.lower_name()).or_default();
+        service.instances += 1;
+        service.available += usize::from(instance.is_available());
+        service.tags.extend(instance.service.tags.iter().map(ToString::to_string));
     }
+
+    let mut services = Vec::new();
+    for (name, mut service) in by_name {
+        service.name = name;
+        services.push(service);
+    }
+    services
 }
 
-impl InstanceDocument {
-    pub(crate) fn of(instance: &Instance<'_>) -> Self {
-        let Instance { node, service, .. } = instance;
-        let node_checks = node.checks().map(|check| CheckDocument::of(check, "node"));
-        let own_checks = service.checks.iter().map(|check| CheckDocument::of(check.clone(), "service"));
+pub(crate) fn instance_document(instance: &Instance<'_>) -> InstanceDocument {
+    let Instance { node, service, .. } = instance;
+    let node_checks = node.checks().map(|check| check_document(check, "node"));
+    let own_checks = service.checks.iter().map(|check| check_document(check.clone(), "service"));
 
-        Self {
-            name: service.name.to_string(),
-            id: service.id.to_string(),
-            node: node.name.clone(),
-            addr: instance.address(),
-            port: service.port(),
-            weight: service.weight,
-            tags: service.tags.iter().map(ToString::to_string).collect(),
-            meta: service.meta.to_map(),
-            status: instance.status().as_str().to_owned(),
-            available: instance.is_available(),
-            checks: node_checks.chain(own_checks).collect(),
-        }
-    }
+    let mut document = InstanceDocument::default();
+    document.name = service.name.to_string();
+    document.id = service.id.to_string();
+    document.node = node.name.clone();
+    document.addr = instance.address();
+    document.port = service.port();
+    document.weight = service.weight;
+    document.tags = service.tags.iter().map(ToString::to_string).collect();
+    document.meta = service.meta.to_map();
+    document.status = instance.status().as_str().to_owned();
+    document.available = instance.is_available();
+    document.checks = node_checks.chain(own_checks).collect();
+    document
 }
 
-impl CheckDocument {
-    fn of(check: CheckResult, scope: &str) -> Self {
-        let status = check.status();
-        let CheckResult { name, is_failing, is_warning, error, .. } = check;
-        let error = if error.is_empty() || !(is_failing || is_warning) { None } else { Some(error) };
-        Self { name: name.into(), scope: scope.to_owned(), status: status.to_owned(), error }
+fn check_document(check: CheckResult, scope: &str) -> CheckDocument {
+    let status = check.status();
+    let CheckResult { name, is_failing, is_warning, error, .. } = check;
+
+    let mut document = CheckDocument::default();
+    document.name = name.into();
+    document.scope = scope.to_owned();
+    document.status = status.to_owned();
+    if !error.is_empty() && (is_failing || is_warning) {
+        document.error = Some(error);
     }
+    document
 }

@@ -5,7 +5,7 @@ use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 
 use super::announcement::{Announcement, ERROR_MAX, Records};
-use super::document::{InstanceDocument, ServiceDocument};
+use super::document::{instance_document, service_documents};
 use super::instance::Instance;
 use super::{CheckResult, Service};
 use crate::model::node::Node;
@@ -169,11 +169,11 @@ fn guard_applies_to_each_service_by_itself() {
     let catalog = catalog_with_outages(&members, &["b 1 silent"]);
     let instances = catalog.instances(|_, _| true);
 
-    let documents = instances.iter().map(InstanceDocument::of);
+    let documents = instances.iter().map(instance_document);
     let states: Vec<_> = documents.map(|it| format!("{} {} {}", it.id, it.status, it.available)).collect();
     assert_eq!(states, ["web passing true", "db unreachable true", "Web unreachable false"]);
 
-    let summaries = ServiceDocument::all_of(&instances).into_iter();
+    let summaries = service_documents(&instances).into_iter();
     let counts: Vec<_> =
         summaries.map(|it| format!("{} {}/{} {:?}", it.name, it.available, it.instances, it.tags)).collect();
     assert_eq!(counts, ["db 1/1 {}", r#"web 1/2 {"v1", "v2"}"#]);

@@ -6,13 +6,13 @@ use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
 use super::*;
-use crate::checks::CheckSettings;
+use crate::checks::{CheckSettings, validate_node_check};
 
 #[test]
 fn first_result_decides_and_later_ones_need_a_streak() {
     let settings: CheckSettings =
         serde_json::from_value(json!({"name": "web", "run": "true"})).expect("valid");
-    let check = settings.validate().expect("valid");
+    let check = validate_node_check(&settings).expect("valid");
     let mut state = State::without_result(true);
     let record = |result| {
         state.record(&check, (result == '-').then_some("refused"));

@@ -5,10 +5,10 @@ use std::ffi::OsString;
 use serde::Serialize;
 use serde_json::{Value, json};
 use serfdom::{Event, Member};
+use serfdom_client::remote::values::Change;
 use serfdom_proto::wire::tags::{self, Tags};
 
 use super::values::ValuesEvent;
-use crate::core::values::document::Change;
 use crate::model::events::{EventDocument, VALUES_KIND};
 use crate::model::names::identifier;
 use crate::support::platform::process::{environment_text, shell_safe};

@@ -9,11 +9,11 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use serfdom_client::remote::queries::{HandlerResult, HandlerStatus};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{ChildStdin, Command};
 use tokio::time::{sleep, timeout};
 
-use crate::model::handler_result::{HandlerResult, HandlerStatus};
 use crate::support::platform::process::ProcessTree;
 use crate::support::shell::{self, exit_description};
 use crate::support::text::{os_error, printable};
@@ -91,19 +91,18 @@ impl ScriptRun {
     fn result(&self, outcome: &Outcome) -> HandlerResult {
         let Outcome { status, output, total, timed_out } = outcome;
 
-        let result = match self.timeout {
+        let mut result = match self.timeout {
             Some(limit) if *timed_out => {
                 HandlerResult::failed(format!("ended by event_handler_timeout after {limit:?}"))
             }
             _ if status.success() => HandlerResult::new(HandlerStatus::Ok, ""),
             _ => HandlerResult::failed(exit_description(*status)),
         };
-        HandlerResult {
-            exit_code: if *timed_out { None } else { status.code() },
-            output: String::from_utf8_lossy(output).into_owned(),
-            omitted_bytes: total - output.len() as u64,
-            ..result
-        }
+
+        result.exit_code = if *timed_out { None } else { status.code() };
+        result.output = String::from_utf8_lossy(output).into_owned();
+        result.omitted_bytes = total - output.len() as u64;
+        result
     }
 
     fn log_outcome(&self, outcome: &Outcome) {

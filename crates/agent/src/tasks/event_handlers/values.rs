@@ -6,11 +6,11 @@ use std::mem;
 use std::sync::Arc;
 
 use serfdom::{Error, Failure, Serf};
+use serfdom_client::remote::values::Change;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::core::catalog::LiveCatalog;
-use crate::core::values::document::Change;
 use crate::model::handlers::EventHandler;
 
 /// The input of one run.
@@ -129,7 +129,7 @@ impl Follower {
                 if !self.matches_local_node() {
                     break;
                 }
-                self.run_script(is_initial, changes.into_iter().map(Change::of).collect()).await;
+                self.run_script(is_initial, changes.into_iter().map(Change::from).collect()).await;
                 is_initial = false;
             }
 

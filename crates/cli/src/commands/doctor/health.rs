@@ -1,9 +1,8 @@
 //! The findings about checks, drains and services. They need no probes: the agent has them for all members.
 
-use serfdom_agent::remote::CallError;
-use serfdom_agent::remote::health::{self, HealthItem};
-use serfdom_agent::remote::services::{self, Selection};
-use serfdom_agent::services::ServiceDocument;
+use serfdom_client::remote::CallError;
+use serfdom_client::remote::health::{self, HealthItem};
+use serfdom_client::remote::services::{self, Selection, ServiceDocument};
 
 use super::*;
 

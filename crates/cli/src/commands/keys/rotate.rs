@@ -1,8 +1,8 @@
 //! `serf keys -rotate`: starts a rotation in the agent, and shows its progress.
 
 use serde_json::{Value, json};
-use serfdom_agent::remote::CallError;
-use serfdom_agent::remote::keys::{self, Options, Progress, Recipient, Step};
+use serfdom_client::remote::CallError;
+use serfdom_client::remote::keys::{self, Options, Progress, Recipient, Step};
 
 use crate::commands::connect::connect;
 use crate::commands::{Failure, Result, counted, exit_code, info};

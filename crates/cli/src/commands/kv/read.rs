@@ -1,7 +1,7 @@
 //! `serf kv get`, `list` and `watch`.
 
-use serfdom_agent::remote::values::{self, Value};
-use serfdom_agent::text::quote;
+use serfdom::text::quote;
+use serfdom_client::remote::values::{self, Value};
 
 use super::transfer::Document;
 use super::{argument, call_failed, optional_argument, reason, valid_key};

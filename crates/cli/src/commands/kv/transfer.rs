@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serfdom::proto::serf::state::{SHARED_BYTES_MAX, SHARED_KEYS_MAX};
-use serfdom::text::{decode, json::describe};
-use serfdom_agent::remote::CallError;
-use serfdom_agent::remote::values::{self, Value};
-use serfdom_agent::text::quote;
+use serfdom::text::{decode, json::describe, quote};
 use serfdom_client::Client;
+use serfdom_client::remote::CallError;
+use serfdom_client::remote::values::{self, Value};
 
 use super::{argument, call_failed, optional_argument, reason};
 use crate::commands::input::read_file_or_stdin;

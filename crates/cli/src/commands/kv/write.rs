@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal};
 
 use serde_json::json;
 use serfdom::proto::serf::state::VALUE_MAX;
-use serfdom_agent::remote::values::{self, Change, Value};
-use serfdom_agent::text::quote;
+use serfdom::text::quote;
+use serfdom_client::remote::values::{self, Change, Value};
 
 use super::{argument, call_failed, optional_argument, utf8, valid_key, wrong_arguments};
 use crate::commands::input::read_file_or_stdin;

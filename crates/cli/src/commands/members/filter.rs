@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serfdom_agent::text::nearest;
+use serfdom_agent::command_line::nearest;
 use serfdom_client::message::{Member, MembersFilteredRequest};
 
 use super::state::{PROBLEMS, STATUSES};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serfdom_agent::remote::CallError;
-use serfdom_agent::remote::health::{self, HealthItem};
 use serfdom_client::message::{Condition, Member, MembersFilteredRequest};
+use serfdom_client::remote::CallError;
+use serfdom_client::remote::health::{self, HealthItem};
 use serfdom_client::{Client, Error, Text};
 
 use super::filter::problem_words;

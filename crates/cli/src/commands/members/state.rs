@@ -1,7 +1,7 @@
 //! The state of a member on a terminal: its status, or the first thing that is wrong with a live member.
 
-use serfdom_agent::remote::health::HealthItem;
 use serfdom_client::message::{Condition, Member};
+use serfdom_client::remote::health::HealthItem;
 
 use crate::table::Style;
 

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use futures_util::future::join_all;
-use serfdom_agent::remote::queries::{self, Availability, HandlerResult, MemberError, Progress, Watch};
+use serfdom_client::remote::queries::{self, Availability, HandlerResult, MemberError, Progress, Watch};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 

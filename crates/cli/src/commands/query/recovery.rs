@@ -1,7 +1,7 @@
 //! Waits until the members that were in service before a batch are in service again.
 
-use serfdom_agent::remote::CallError;
-use serfdom_agent::remote::queries::{self, Availability, MemberError};
+use serfdom_client::remote::CallError;
+use serfdom_client::remote::queries::{self, Availability, MemberError};
 use tokio::sync::Mutex;
 
 use super::execution::Execution;

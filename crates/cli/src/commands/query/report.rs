@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use serfdom_agent::remote::queries::{HandlerResult, HandlerStatus};
+use serfdom_client::remote::queries::{HandlerResult, HandlerStatus};
 
 use super::*;
 

@@ -5,7 +5,7 @@
 
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_agent::catalog::DRAINED_TAG;
+use serfdom_client::remote::members::DRAINED_TAG;
 
 use super::execution::{Addressing, Execution};
 use super::recovery::{Listing, Recovery};

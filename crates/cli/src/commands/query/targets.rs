@@ -2,7 +2,7 @@
 
 use serfdom_agent::catalog::Selector;
 use serfdom_agent::members::MemberDocument;
-use serfdom_agent::remote::services::{Selection, find, instances};
+use serfdom_client::remote::services::{Selection, find, instances};
 
 use super::*;
 use crate::commands::catalog::{request_catalog, require_complete};

@@ -1,8 +1,7 @@
 //! The tables of services and of their instances.
 
-use serfdom_agent::catalog::DRAINED_TAG;
-use serfdom_agent::remote::services;
-use serfdom_agent::services::{InstanceDocument, ServiceDocument};
+use serfdom_client::remote::members::DRAINED_TAG;
+use serfdom_client::remote::services::{self, InstanceDocument, ServiceDocument};
 
 use super::*;
 use crate::table::for_people;

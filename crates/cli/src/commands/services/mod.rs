@@ -4,8 +4,8 @@ mod list;
 mod register;
 mod watch;
 
-use serfdom_agent::remote::CallError;
-use serfdom_agent::remote::services::{self, Selection};
+use serfdom_client::remote::CallError;
+use serfdom_client::remote::services::{self, Selection};
 
 use super::*;
 

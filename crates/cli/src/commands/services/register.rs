@@ -1,7 +1,7 @@
 //! Registers services from a file, or one from flags.
 
-use serfdom_agent::config::ServiceSettings;
-use serfdom_agent::remote::services::{self, Definition, parse, validate};
+use serfdom_agent::remote::services::{Definition, parse, validate};
+use serfdom_client::remote::services::{self, ServiceSettings};
 
 use super::*;
 use crate::commands::input::read_file_or_stdin;

@@ -1,7 +1,6 @@
 //! Prints the changes of instances.
 
-use serfdom_agent::remote::services::{self, ChangeDocument};
-use serfdom_agent::services::InstanceDocument;
+use serfdom_client::remote::services::{self, ChangeDocument, InstanceDocument};
 
 use super::list::{NOT_READ, endpoint, reasons, status_style};
 use super::*;

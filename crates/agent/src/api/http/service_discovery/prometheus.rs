@@ -7,6 +7,7 @@ use axum::{Json, http::header::CONTENT_TYPE};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize, Serializer};
 use serfdom::Status;
+use serfdom_client::remote::services::Selection;
 use utoipa::{IntoParams, ToSchema};
 
 use super::targets::{Endpoints, Target, withdrawn};
@@ -19,7 +20,7 @@ use crate::model::names::identifier;
 use crate::model::node::Node;
 use crate::model::selector::Selector;
 use crate::model::service::instance::Instance;
-use crate::model::service::selection::Selection;
+use crate::model::service::selection::selects;
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -91,7 +92,7 @@ fn members(catalog: &Catalog, endpoints: &Endpoints, all: bool) -> Vec<TargetGro
 
 /// Encodes one group at a time. The labels of all instances would take several times the memory of the document.
 fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: bool) -> Response {
-    let selected = catalog.instances(|node, service| selection.matches(service) && members.selects(node));
+    let selected = catalog.instances(|node, service| selects(selection, service) && members.selects(node));
     let listed = selected.iter().filter(|instance| all || instance.is_available());
 
     // A service without a port is no target.

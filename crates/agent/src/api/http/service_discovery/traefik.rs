@@ -16,7 +16,7 @@ use crate::model::catalog::Catalog;
 use crate::model::names::is_hostname;
 use crate::model::selector::Selector;
 use crate::model::service::instance::Instance;
-use crate::model::service::selection::AnnouncedNames;
+use crate::model::service::selection::{AnnouncedNames, selects};
 use crate::model::service::{Service, WEIGHT_DEFAULT};
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -93,7 +93,8 @@ pub(in crate::api::http) async fn traefik_services(
     let build = move || {
         Json(match selection {
             Some(selection) => {
-                let services = services(&catalog, &endpoints.selector, |service| selection.matches(service));
+                let services =
+                    services(&catalog, &endpoints.selector, |service| selects(&selection, service));
                 document(&services, &Roles::new())
             }
             None => with_roles(&catalog, &endpoints, by.as_deref().unwrap_or("role")),

@@ -1,41 +1,11 @@
 //! The calls for the checks and drains of members and of their services.
 
 use serfdom::Name;
-use serfdom_client::Client;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{CallError, Outcome, call, decode, encode, unknown};
+use super::{Outcome, decode, encode, unknown};
 use crate::core::Core;
-pub use crate::model::health_item::HealthItem;
-
-/// Lists all checks, drains and services of a member, or else of the agent's own node.
-///
-/// # Errors
-///
-/// The member is unknown, or has failed or left, or its state has not arrived yet. Or the agent does not have the call,
-/// or the connection has failed.
-pub async fn of_member(client: &Client, name: Option<&str>) -> Result<Vec<HealthItem>, CallError> {
-    call(client, "health-member", &name).await
-}
-
-/// Lists the failing checks and the drains of the live members that the agent has so far, sorted by member.
-///
-/// # Errors
-///
-/// The agent does not have the call, or the connection has failed.
-pub async fn problems(client: &Client) -> Result<Vec<HealthItem>, CallError> {
-    call(client, "health-problems", &()).await
-}
-
-/// Like [`problems`], but an empty list means that the cluster has none.
-///
-/// # Errors
-///
-/// Those of [`problems`]. Or the agent does not have the members and services of its cluster yet.
-pub async fn complete_problems(client: &Client) -> Result<Vec<HealthItem>, CallError> {
-    call(client, "health-complete-problems", &()).await
-}
 
 pub(super) async fn execute(core: &Core, verb: &str, body: &[u8]) -> Outcome {
     match verb {

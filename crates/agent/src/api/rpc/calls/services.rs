@@ -1,68 +1,30 @@
 //! The calls for services.
 
-mod file;
 mod local;
 
-use serfdom_client::Client;
+use serfdom_client::remote::services::Selection;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-pub use self::file::{Definition, InvalidFile, parse, validate};
-pub use self::local::{Applied, deregister, register, report, set_drained};
-use super::{CallError, Outcome, call, decode, encode};
+use super::{Outcome, decode, encode};
 use crate::core::Core;
 use crate::model::catalog::Catalog;
-pub use crate::model::service::changes::ChangeDocument;
-use crate::model::service::document::{InstanceDocument, ServiceDocument};
-pub use crate::model::service::selection::Selection;
-use crate::model::service::selection::{AnnouncedNames, Errors};
-
-/// Lists the selected services, sorted by name.
-///
-/// # Errors
-///
-/// The agent has no services, or has not received those of its cluster yet. Or the connection has failed.
-pub async fn list(client: &Client, selection: &Selection) -> Result<Vec<ServiceDocument>, CallError> {
-    call(client, "services-list", selection).await
-}
-
-/// Lists the selected instances with any status, sorted by member.
-///
-/// # Errors
-///
-/// Those of [`list`].
-pub async fn instances(client: &Client, selection: &Selection) -> Result<Vec<InstanceDocument>, CallError> {
-    call(client, "services-instances", selection).await
-}
-
-/// Like [`instances`], but the name of the selection must exist.
-///
-/// # Errors
-///
-/// Those of [`list`]. Or no member has a service with this name; the error then suggests a similar one.
-pub async fn find(client: &Client, selection: &Selection) -> Result<Vec<InstanceDocument>, CallError> {
-    call(client, "services-find", selection).await
-}
-
-/// Like [`instances`], for the services that at least one member announces. It leaves out a service that exists only
-/// through the tags `service` and `port`.
-///
-/// # Errors
-///
-/// Those of [`list`].
-pub async fn announced_instances(client: &Client) -> Result<Vec<InstanceDocument>, CallError> {
-    call(client, "services-announced", &()).await
-}
+use crate::model::service::document::instance_document;
+use crate::model::service::selection::{
+    AnnouncedNames, Errors, require_known, selected_instances, selected_services,
+};
+use crate::templates::list_announcements;
 
 pub(super) async fn execute(core: &Core, verb: &str, body: &[u8]) -> Outcome {
     match verb {
         "list" => {
             let selection: Selection = decode(body)?;
-            read(core, move |catalog| encode(&selection.services(catalog))).await
+            read(core, move |catalog| encode(&selected_services(&selection, catalog))).await
         }
         "instances" => {
             let selection: Selection = decode(body)?;
-            read(core, move |catalog| encode(&selection.instances(catalog, Errors::Included))).await
+            read(core, move |catalog| encode(&selected_instances(&selection, catalog, Errors::Included)))
+                .await
         }
         "find" => {
             let selection: Selection = decode(body)?;
@@ -73,15 +35,24 @@ pub(super) async fn execute(core: &Core, verb: &str, body: &[u8]) -> Outcome {
     }
 }
 
+/// Executes `snapshot-services`.
+pub(super) async fn snapshot(core: &Core) -> Outcome {
+    let catalog = core.catalog().settled().await;
+
+    // Copying the services of a large cluster would pause the node.
+    let encoded = spawn_blocking(move || encode(&list_announcements(&catalog))).await;
+    encoded.map_err(|error| error.to_string())?
+}
+
 fn encode_known(catalog: &Catalog, selection: &Selection) -> Outcome {
-    selection.require_known(catalog).map_err(|error| error.to_string())?;
-    encode(&selection.instances(catalog, Errors::Included))
+    require_known(selection, catalog).map_err(|error| error.to_string())?;
+    encode(&selected_instances(selection, catalog, Errors::Included))
 }
 
 fn encode_announced(catalog: &Catalog) -> Outcome {
     let names = AnnouncedNames::of(catalog);
     let instances = catalog.instances(|_, service| names.includes(service));
-    encode(&Vec::from_iter(instances.iter().map(InstanceDocument::of)))
+    encode(&Vec::from_iter(instances.iter().map(instance_document)))
 }
 
 /// Builds a document from the complete catalog. That takes long in a large cluster, so another thread does it.

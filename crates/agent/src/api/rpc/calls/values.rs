@@ -1,133 +1,13 @@
-//! Reads and writes the shared values of a running agent.
-//!
-//! The last write wins. There are no locks, and every member can read and write.
-//!
-//! ```no_run
-//! # async fn example(client: serfdom_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! use serfdom_agent::remote::values::{self, Change, Value};
-//!
-//! values::write(&client, &Change::Put(Value::new("flags/dark-mode", "on")?), 1).await?;
-//!
-//! let mut watch = values::watch(&client, "flags/").await?;
-//! loop {
-//!     for change in watch.changed().await? {
-//!         println!("{}: {:?}", change.key(), change.value());
-//!     }
-//! }
-//! # }
-//! ```
+//! The calls for shared values.
 
 pub(in crate::api::rpc) mod reader;
 
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
-use serfdom_client::{Client, REQUEST_BYTES_MAX};
+use serfdom_client::remote::values::{Change, Rejected, Written};
+use serfdom_client::remote::wire::{KeyRequest, PrefixRequest, WriteRequest};
 
-pub use self::reader::{Watch, list, watch};
-use super::{CallError, Outcome, call, decode, encode, unknown};
+use super::{Outcome, decode, encode, unknown};
 use crate::core::Core;
-use crate::core::values::document::ValueDocument;
-pub use crate::core::values::document::{Change, Value, check_key};
-
-/// Maximum size of the values of one request, in bytes of JSON. The rest of the request has the remainder.
-const BATCH_BYTES_MAX: usize = REQUEST_BYTES_MAX - 1024;
-
-#[derive(Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-struct WriteRequest<T> {
-    changes: Vec<T>,
-    copies: usize,
-}
-
-#[derive(Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-struct KeyRequest {
-    key: String,
-}
-
-#[derive(Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-struct PrefixRequest {
-    prefix: String,
-}
-
-/// The result of [`put_batch`].
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[non_exhaustive]
-pub struct Written {
-    /// The number of values that the agent has written.
-    pub count: usize,
-    /// The first value that the agent has rejected. It has written all before this one, and maybe some after it.
-    pub rejected: Option<Rejected>,
-    /// A warning for the operator, such as that the agent has no data directory.
-    pub warning: Option<String>,
-}
-
-/// A value that the agent has rejected.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[non_exhaustive]
-pub struct Rejected {
-    /// The key of the value.
-    pub key: String,
-    /// Why the agent has rejected it.
-    pub reason: String,
-}
-
-/// The value of a key. `None` if the key does not exist.
-///
-/// # Errors
-///
-/// The key is invalid, the agent has not caught up with its cluster, or the connection has failed.
-pub async fn get(client: &Client, key: &str) -> Result<Option<Value>, CallError> {
-    call(client, "values-get", &KeyRequest { key: key.to_owned() }).await
-}
-
-/// Puts or deletes a key, and waits until `copies` members have that, the agent included. Returns a warning for the
-/// operator, such as that the agent has no data directory.
-///
-/// # Errors
-///
-/// The write exceeds a limit, or the disk has refused it. After too few copies or a failed connection, the write may
-/// be in effect.
-pub async fn write(client: &Client, change: &Change, copies: usize) -> Result<Option<String>, CallError> {
-    let document = change.value().map_or_else(|| change.clone().into(), ValueDocument::in_base64);
-    let request = WriteRequest { changes: vec![document], copies };
-
-    let written: Written = call(client, "values-write", &request).await?;
-    match written.rejected {
-        Some(rejected) => Err(serfdom_client::Error::Agent(rejected.reason.into()).into()),
-        None => Ok(written.warning),
-    }
-}
-
-/// Puts the first values, as many as fit into one request. The agent syncs its disk once for many of them. Unless it
-/// rejects one, call this again with the values after [`Written::count`].
-///
-/// # Errors
-///
-/// The connection has failed. The agent may have written any of the values in the request.
-pub async fn put_batch(client: &Client, values: &[Value]) -> Result<Written, CallError> {
-    let mut changes = Vec::new();
-    let mut size = 0;
-    for document in values.iter().map(ValueDocument::in_base64) {
-        size += serde_json::to_vec(&document).map_or(0, |json| json.len()) + ",".len();
-        if size > BATCH_BYTES_MAX && !changes.is_empty() {
-            break;
-        }
-        changes.push(document);
-    }
-
-    call(client, "values-write", &WriteRequest { changes, copies: 1 }).await
-}
-
-/// Deletes the keys that begin with `prefix`, and returns their number. The empty prefix deletes all keys.
-///
-/// # Errors
-///
-/// The agent has not caught up with its cluster, the disk has refused the write, or the connection has failed.
-pub async fn delete_prefix(client: &Client, prefix: &str) -> Result<usize, CallError> {
-    call(client, "values-delete-prefix", &PrefixRequest { prefix: prefix.to_owned() }).await
-}
 
 pub(super) async fn execute(core: &Core, verb: &str, body: &[u8]) -> Outcome {
     match verb {
@@ -157,7 +37,10 @@ async fn write_all(core: &Core, request: WriteRequest<Change>) -> Written {
                 written.warning = written.warning.or_else(|| warning.map(str::to_owned));
             }
             Err(error) if written.rejected.is_none() => {
-                written.rejected = Some(Rejected { key: change.key().to_owned(), reason: error.to_string() });
+                let mut rejected = Rejected::default();
+                rejected.key = change.key().to_owned();
+                rejected.reason = error.to_string();
+                written.rejected = Some(rejected);
             }
             Err(_) => {}
         }

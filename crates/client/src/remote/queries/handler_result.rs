@@ -51,9 +51,11 @@ pub enum HandlerStatus {
     Skipped,
 }
 
+/// For the agent.
+#[doc(hidden)]
 impl HandlerResult {
     /// A result without an exit code and without output.
-    pub(crate) fn new(status: HandlerStatus, reason: impl Into<String>) -> Self {
+    pub fn new(status: HandlerStatus, reason: impl Into<String>) -> Self {
         Self {
             status,
             reason: reason.into(),
@@ -64,7 +66,8 @@ impl HandlerResult {
         }
     }
 
-    pub(crate) fn failed(reason: impl Into<String>) -> Self {
+    /// A failure without an exit code and without output.
+    pub fn failed(reason: impl Into<String>) -> Self {
         Self::new(HandlerStatus::Failed, reason)
     }
 }

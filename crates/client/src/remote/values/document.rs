@@ -7,9 +7,8 @@ use std::sync::Arc;
 use base64ct::{Base64, Encoding};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::state::{KEY_MAX, VALUE_MAX};
+use serfdom::text::{printable, quote};
 use serfdom::{SharedValue, StateError, ValueChange};
-
-use crate::support::text::{printable, quote};
 
 /// A shared value with its key.
 ///
@@ -41,10 +40,11 @@ pub enum Change {
 }
 
 /// A shared value.
-#[derive(Default, Deserialize, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, expecting = r#"an object such as {"key": "a", "value": "b"}"#)]
-#[schema(as = SharedValue)]
-pub(crate) struct ValueDocument {
+#[cfg_attr(feature = "utoipa", schema(as = SharedValue))]
+pub struct ValueDocument {
     /// The key.
     key: String,
     /// The value, if it is text: UTF-8 without control characters other than tabs and line breaks.
@@ -55,10 +55,10 @@ pub(crate) struct ValueDocument {
     value_base64: Option<String>,
     /// The number that the writer has stored with the value. Absent if it is 0.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(format = "uint64")]
+    #[cfg_attr(feature = "utoipa", schema(format = "uint64"))]
     flags: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(ignore)]
+    #[cfg_attr(feature = "utoipa", schema(ignore))]
     deleted: Option<bool>,
 }
 
@@ -86,10 +86,6 @@ impl Value {
         Ok(Self { key, bytes: bytes.into(), flags: 0 })
     }
 
-    pub(crate) fn of(value: SharedValue) -> Self {
-        Self { key: value.key, bytes: value.bytes, flags: value.flags }
-    }
-
     /// JSON would take six bytes for each of the other control characters.
     fn text(&self) -> Option<&str> {
         let text = str::from_utf8(&self.bytes).ok()?;
@@ -99,13 +95,6 @@ impl Value {
 }
 
 impl Change {
-    pub(crate) fn of(change: ValueChange) -> Self {
-        match change.value {
-            Some(value) => Self::Put(Value::of(value)),
-            None => Self::Delete(change.key),
-        }
-    }
-
     /// The key that has changed.
     pub fn key(&self) -> &str {
         match self {
@@ -119,6 +108,21 @@ impl Change {
         match self {
             Self::Put(value) => Some(value),
             Self::Delete(_) => None,
+        }
+    }
+}
+
+impl From<SharedValue> for Value {
+    fn from(value: SharedValue) -> Self {
+        Self { key: value.key, bytes: value.bytes, flags: value.flags }
+    }
+}
+
+impl From<ValueChange> for Change {
+    fn from(change: ValueChange) -> Self {
+        match change.value {
+            Some(value) => Self::Put(value.into()),
+            None => Self::Delete(change.key),
         }
     }
 }
@@ -155,7 +159,7 @@ impl Display for Escaped<'_> {
 
 impl ValueDocument {
     /// With the value in base64, whose size does not depend on the bytes.
-    pub(crate) fn in_base64(value: &Value) -> Self {
+    pub(super) fn in_base64(value: &Value) -> Self {
         Self { value_base64: Some(Base64::encode_string(&value.bytes)), ..Self::without_bytes(value) }
     }
 

@@ -50,7 +50,7 @@ impl Step {
 }
 
 /// A member that receives the new key.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct Recipient {
     /// The name of the member.

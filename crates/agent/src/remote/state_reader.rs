@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use serfdom::StateError;
 use serfdom_client::Client;
+use serfdom_client::remote::values::{self, Change};
+use serfdom_client::remote::wire::name;
+use serfdom_client::remote::{CallError, call};
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 
-use super::values::{self, Change};
-use super::{CallError, Outcome, call, encode};
-use crate::core::Core;
-use crate::templates::{SharedState, Template, Texts, list_announcements};
+use crate::templates::{SharedState, Template, Texts};
 
 /// The reason that no template can see, because it lacks the name of the function.
 const UNREQUESTED: &str = "they were not requested";
@@ -48,7 +48,7 @@ impl StateReader {
             SharedState { announcements: Err(UNREQUESTED.into()), values: Err(UNREQUESTED.into()) };
 
         if template.may_use_services() {
-            state.announcements = or_unsupported(call(&self.client, "snapshot-services", &()).await)?;
+            state.announcements = or_unsupported(call(&self.client, name::SNAPSHOT_SERVICES, &()).await)?;
         }
         if template.may_use_values() {
             let copy = self.values.get_or_try_init(|| ValueCopy::start(&self.client)).await;
@@ -84,9 +84,9 @@ impl ValueCopy {
 fn apply(copy: &mut Result<Arc<Texts>, String>, changes: Vec<Change>) {
     let mut texts = copy.as_deref().map_or_else(|_| BTreeMap::new(), Texts::clone);
     for change in changes {
-        match change {
-            Change::Put(value) => texts.insert(value.key, str::from_utf8(&value.bytes).ok().map(Arc::from)),
-            Change::Delete(key) => texts.remove(&key),
+        match change.value() {
+            Some(value) => texts.insert(value.key.clone(), str::from_utf8(&value.bytes).ok().map(Arc::from)),
+            None => texts.remove(change.key()),
         };
     }
     *copy = Ok(Arc::new(texts));
@@ -98,13 +98,4 @@ fn or_unsupported<T>(result: Result<Result<T, String>, CallError>) -> Result<Res
         Err(error @ CallError::Unsupported) => Ok(Err(error.to_string())),
         result => result,
     }
-}
-
-/// Executes `snapshot-services`.
-pub(super) async fn execute(core: &Core) -> Outcome {
-    let catalog = core.catalog().settled().await;
-
-    // Copying the services of a large cluster would pause the node.
-    let encoded = tokio::task::spawn_blocking(move || encode(&list_announcements(&catalog))).await;
-    encoded.map_err(|error| error.to_string())?
 }

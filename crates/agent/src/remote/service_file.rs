@@ -7,7 +7,7 @@ use serfdom::text::json::cause;
 
 use crate::checks::service::Origin;
 use crate::config::ServiceSettings;
-use crate::config::service::check_size;
+use crate::config::service::{check_size, validate_settings};
 use crate::support::text::printable;
 
 /// A valid service, with its place in a file.
@@ -77,7 +77,7 @@ pub fn parse(text: &str) -> Result<Vec<Definition>, InvalidFile> {
 ///
 /// A client cannot register the service. The text has the mistake and its remedy.
 pub fn validate(settings: &ServiceSettings) -> Result<(), String> {
-    check_size([&settings.validate(Origin::Client)?], Vec::new())
+    check_size([&validate_settings(settings, Origin::Client)?], Vec::new())
 }
 
 /// The services as written.

@@ -4,11 +4,18 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serializer};
 use serfdom::duration::GoDuration;
 
-pub(crate) fn serialize<S: Serializer>(time: &GoDuration, output: S) -> Result<S::Ok, S::Error> {
+/// Whether a duration is zero, which stands for a key that is not set.
+pub fn is_unset(time: &GoDuration) -> bool {
+    time.as_nanos() == 0
+}
+
+/// Writes the text.
+pub fn serialize<S: Serializer>(time: &GoDuration, output: S) -> Result<S::Ok, S::Error> {
     output.collect_str(time)
 }
 
-pub(crate) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<GoDuration, D::Error> {
+/// Reads the text.
+pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<GoDuration, D::Error> {
     let text = String::deserialize(input)?;
     if text.is_empty() {
         return Ok(GoDuration::default());

@@ -1,0 +1,92 @@
+//! The checks and drains of members and of their services.
+
+use serde::{Deserialize, Serialize};
+
+use super::call::{CallError, call};
+use super::members::{address, failing_checks, is_drained};
+use super::wire::name;
+use crate::Client;
+use crate::message::Member;
+
+/// A check, a drain, or a service that has neither.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct HealthItem {
+    /// The name of the member.
+    pub node: String,
+    /// The gossip address of the member, as `IP:PORT`.
+    pub addr: String,
+    /// The name of the service. `None` for a check or a drain of the whole node.
+    pub service: Option<String>,
+    /// The ID of that service on its member.
+    pub service_id: Option<String>,
+    /// The name of the check. `None` for a drain, and for a service without checks.
+    pub check: Option<String>,
+    /// `passing`, `warning`, `failing` or `drained`.
+    pub status: String,
+    /// The last error of a check that fails or warns, or the reason of a drain. It may be empty.
+    pub reason: String,
+}
+
+impl HealthItem {
+    /// Whether this is a check that fails.
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
+        self.status == "failing"
+    }
+
+    /// Whether this is a drain.
+    #[must_use]
+    pub fn is_drain(&self) -> bool {
+        self.status == "drained"
+    }
+
+    /// The drain and the failing checks that the tags of a member name. HashiCorp's agents have only these.
+    #[must_use]
+    pub fn of_tags(member: &Member) -> Vec<Self> {
+        let item = |status: &str, check: Option<&str>| Self {
+            node: member.name.to_string(),
+            addr: address(member),
+            check: check.map(str::to_owned),
+            status: status.to_owned(),
+            ..Self::default()
+        };
+
+        let mut items = Vec::new();
+        if is_drained(member) {
+            items.push(item("drained", None));
+        }
+        for check in failing_checks(member).split(',').filter(|check| !check.is_empty()) {
+            items.push(item("failing", Some(check)));
+        }
+        items
+    }
+}
+
+/// Lists all checks, drains and services of a member, or else of the agent's own node.
+///
+/// # Errors
+///
+/// The member is unknown, or has failed or left, or its state has not arrived yet. Or the agent does not have the call,
+/// or the connection has failed.
+pub async fn of_member(client: &Client, name: Option<&str>) -> Result<Vec<HealthItem>, CallError> {
+    call(client, name::HEALTH_MEMBER, &name).await
+}
+
+/// Lists the failing checks and the drains of the live members that the agent has so far, sorted by member.
+///
+/// # Errors
+///
+/// The agent does not have the call, or the connection has failed.
+pub async fn problems(client: &Client) -> Result<Vec<HealthItem>, CallError> {
+    call(client, name::HEALTH_PROBLEMS, &()).await
+}
+
+/// Like [`problems`], but an empty list means that the cluster has none.
+///
+/// # Errors
+///
+/// Those of [`problems`]. Or the agent does not have the members and services of its cluster yet.
+pub async fn complete_problems(client: &Client) -> Result<Vec<HealthItem>, CallError> {
+    call(client, name::HEALTH_COMPLETE_PROBLEMS, &()).await
+}

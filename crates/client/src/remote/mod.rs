@@ -1,0 +1,46 @@
+//! What Serfdom's agent has beyond HashiCorp's: shared values, services, checks, key rotation and the results of queries.
+//!
+//! Each function sends a call through a [`Client`](crate::Client). HashiCorp's agent has no calls: the error is then
+//! [`CallError::Unsupported`], and the connection stays open.
+//!
+//! This program reads its port from a shared value, and registers a service with a check:
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use serfdom_client::Client;
+//! use serfdom_client::remote::services::{self, CheckSettings, ServiceSettings};
+//! use serfdom_client::remote::values;
+//!
+//! let client = Client::connect("127.0.0.1:7373", "").await?;
+//!
+//! let port = match values::get(&client, "web/port").await? {
+//!     Some(value) => str::from_utf8(&value.bytes)?.parse()?,
+//!     None => 8080,
+//! };
+//!
+//! let mut check = CheckSettings::default();
+//! check.http = format!("http://127.0.0.1:{port}/health");
+//!
+//! let mut service = ServiceSettings::new("web", port);
+//! service.checks.push(check);
+//! services::register(&client, &service).await?;
+//! # Ok(()) }
+//! ```
+
+mod call;
+pub mod health;
+pub mod keys;
+pub mod members;
+pub mod queries;
+pub mod services;
+pub mod values;
+
+// The agent shares the hidden items. Other programs have no use for them.
+#[doc(hidden)]
+pub mod duration_text;
+#[doc(hidden)]
+pub mod wire;
+
+pub use self::call::CallError;
+#[doc(hidden)]
+pub use self::call::call;

@@ -1,0 +1,111 @@
+//! The results of a query's handlers, and the availability of members.
+//!
+//! Call [`watch`] for each recipient, send the query with [`Client::query`] to the same agent, and repeat [`progress`]
+//! until the handlers have ended. The agent passes these calls to the member, up to [`CALLS_MAX`] at a time.
+
+mod availability;
+mod handler_result;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::availability::{Availability, Problem};
+pub use self::handler_result::{HandlerResult, HandlerStatus, OUTPUT_MAX, Progress};
+use super::call::{CallError, call};
+use super::wire::{MemberCall, PROGRESS_WAIT, WatchRequest, name};
+use crate::message::QueryRequest;
+use crate::{Client, Text};
+
+/// Maximum number of these calls that one connection has in progress. The agent reads no further request meanwhile.
+/// It limits the results that the agent holds for a slow client.
+pub const CALLS_MAX: usize = 256;
+/// Number of names in one request for availabilities. Long names must fit into the 128 KiB of a request.
+const NAMES_MAX: usize = 256;
+/// Time for a call to reach a member, and for the response to return.
+const TRANSIT: Duration = Duration::from_secs(5);
+
+/// Why a member has not answered a call.
+#[derive(Debug, Deserialize, Serialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum MemberError {
+    /// It runs HashiCorp's Serf, an older Serfdom, or a program with the library.
+    #[error("the member does not report results")]
+    Unsupported,
+    /// It is not alive.
+    #[error("the member has failed or left")]
+    Gone,
+    /// The call was lost or rejected, or has timed out. It may be repeated.
+    #[error("{0}")]
+    Unanswered(String),
+}
+
+/// The outer error is about the client's agent, the inner one about the member.
+pub type MemberResult<T> = Result<Result<T, MemberError>, CallError>;
+
+/// A member's promise to keep the result of a query.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Watch {
+    /// Identifies the watch on its member.
+    pub id: u64,
+    /// The availability of the member before the query.
+    pub availability: Availability,
+}
+
+impl Watch {
+    /// For the agent.
+    #[doc(hidden)]
+    pub fn new(id: u64, availability: Availability) -> Self {
+        Self { id, availability }
+    }
+}
+
+/// Makes a member keep the result of the next query of the client's agent with this name and payload.
+///
+/// # Errors
+///
+/// The agent does not have the call, or the connection has failed.
+pub async fn watch(client: &Client, member: &str, query: &QueryRequest) -> MemberResult<Watch> {
+    let payload = Text::from(query.payload.as_deref().unwrap_or_default()).to_string();
+    let body = WatchRequest { name: query.name.to_string(), payload };
+    call(client, name::QUERIES_WATCH, &MemberCall { member: member.into(), timeout: TRANSIT, body }).await
+}
+
+/// Returns the progress of a watch when the handlers have ended, or after a second.
+///
+/// # Errors
+///
+/// Those of [`watch`].
+pub async fn progress(client: &Client, member: &str, watch: &Watch) -> MemberResult<Progress> {
+    let request = MemberCall { member: member.into(), timeout: PROGRESS_WAIT + TRANSIT, body: watch.id };
+    call(client, name::QUERIES_PROGRESS, &request).await
+}
+
+/// Makes a member attempt its checks once more, and returns its availability with their results.
+///
+/// # Errors
+///
+/// Those of [`watch`].
+pub async fn test(client: &Client, member: &str, timeout: Duration) -> MemberResult<Availability> {
+    let request = MemberCall { member: member.into(), timeout: timeout.max(TRANSIT), body: () };
+    call(client, name::QUERIES_TEST, &request).await
+}
+
+/// The availability of these members as the client's agent lists it, by name. Unknown members are left out.
+///
+/// # Errors
+///
+/// Those of [`watch`].
+pub async fn availability(
+    client: &Client,
+    members: &BTreeSet<String>,
+) -> Result<BTreeMap<String, Availability>, CallError> {
+    let mut all = BTreeMap::new();
+    for part in Vec::from_iter(members).chunks(NAMES_MAX) {
+        all.append(&mut call(client, name::QUERIES_AVAILABILITY, &part).await?);
+    }
+    Ok(all)
+}

@@ -1,0 +1,129 @@
+//! Whether a member and its services are in service, with the reason if they are not.
+
+use serde::{Deserialize, Serialize};
+
+use crate::message::Member;
+use crate::remote::members::{FAILING_TAG, failing_checks, is_drained};
+
+/// Whether a member and each of its services are in service at one time.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Availability {
+    /// `None` if the member is in service.
+    problem: Option<Problem>,
+    instances: Vec<InstanceState>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+struct InstanceState {
+    /// The name of the service, in lower case.
+    service: String,
+    problem: Option<Problem>,
+}
+
+/// Why a member or an instance is out of service.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// A phrase for operators. It contains text of other members, which is not escaped.
+    pub reason: String,
+    /// Whether the cause is a command: a drain, a leave, or the removal of a service.
+    pub is_intended: bool,
+}
+
+/// The agent shares these.
+#[doc(hidden)]
+impl Problem {
+    /// A problem that no command has caused.
+    pub fn fault(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_intended: false }
+    }
+
+    /// A problem that a command has caused.
+    pub fn intended(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_intended: true }
+    }
+
+    /// The member is not alive.
+    pub fn absence(has_failed: bool) -> Self {
+        if has_failed { Self::fault("the member has failed") } else { Self::intended("the member has left") }
+    }
+
+    /// The member is drained.
+    pub fn drained() -> Self {
+        Self::intended("the member is drained")
+    }
+
+    /// The member has these names in its tag for failing checks. `None` if there are none.
+    pub fn of_failing_tag(names: &str) -> Option<Self> {
+        if names.is_empty() {
+            None
+        } else {
+            Some(Self::fault(format!("the member has {FAILING_TAG}={names}")))
+        }
+    }
+}
+
+impl Availability {
+    /// For the agent. Each instance is the name of its service in lower case, and its problem.
+    #[doc(hidden)]
+    pub fn new(problem: Option<Problem>, instances: impl Iterator<Item = (String, Option<Problem>)>) -> Self {
+        let instances = instances.map(|(service, problem)| InstanceState { service, problem }).collect();
+        Self { problem, instances }
+    }
+
+    /// Uses only the status and the tags, which are all that HashiCorp's agent has.
+    #[must_use]
+    pub fn of_member(member: &Member) -> Self {
+        let problem = if member.status != "alive" {
+            Some(Problem::absence(member.status == "failed"))
+        } else if is_drained(member) {
+            Some(Problem::drained())
+        } else {
+            Problem::of_failing_tag(&failing_checks(member))
+        };
+        Self { problem, instances: Vec::new() }
+    }
+
+    /// The availability of a member that is not listed.
+    #[must_use]
+    pub fn absent() -> Self {
+        Self { problem: Some(Problem::fault("the member is not listed")), instances: Vec::new() }
+    }
+
+    /// Whether the member is alive, reachable and not drained, and passes its own checks.
+    #[must_use]
+    pub fn is_in_service(&self) -> bool {
+        self.problem.is_none()
+    }
+
+    /// What was in service `before`, and is not now. Instances count by their service, because a deploy may change
+    /// their IDs.
+    #[must_use]
+    pub fn losses_since(&self, before: &Self) -> Vec<Problem> {
+        if !before.is_in_service() {
+            return Vec::new();
+        }
+        if let Some(problem) = &self.problem {
+            return vec![problem.clone()];
+        }
+
+        let mut losses = Vec::new();
+        for InstanceState { service, .. } in &before.instances {
+            if self.available(service) >= before.available(service) {
+                continue;
+            }
+            let problem = self.instances_of(service).find_map(|instance| instance.problem.clone());
+            let removed = || Problem::intended(format!("an instance of '{service}' is no longer registered"));
+            losses.push(problem.unwrap_or_else(removed));
+        }
+        losses
+    }
+
+    fn instances_of(&self, service: &str) -> impl Iterator<Item = &InstanceState> {
+        self.instances.iter().filter(move |instance| instance.service == service)
+    }
+
+    fn available(&self, service: &str) -> usize {
+        self.instances_of(service).filter(|instance| instance.problem.is_none()).count()
+    }
+}

@@ -1,0 +1,75 @@
+//! Lists the services of a cluster, and registers those of the agent's own node.
+//!
+//! [The parent module](super) has an example.
+
+mod check_settings;
+mod document;
+mod local;
+mod settings;
+
+use serde::{Deserialize, Serialize};
+#[doc(inline)]
+pub use serfdom::duration::GoDuration;
+
+pub use self::check_settings::CheckSettings;
+pub use self::document::{ChangeDocument, CheckDocument, InstanceDocument, ServiceDocument};
+pub use self::local::{Applied, deregister, register, report, set_drained};
+pub use self::settings::{ServiceSettings, WEIGHT_DEFAULT};
+use super::call::{CallError, call};
+use super::wire::name;
+use crate::Client;
+
+/// Selects services. Names and tags match in any case. The default selects all services.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Selection {
+    /// The name of the service, or `None` for all names.
+    pub name: Option<String>,
+    /// The tags that an instance must all have.
+    pub tags: Vec<String>,
+}
+
+impl Selection {
+    /// Selects the instances that have this name, if it is given, and all these tags.
+    #[must_use]
+    pub fn new(name: Option<String>, tags: Vec<String>) -> Self {
+        Self { name, tags }
+    }
+}
+
+/// Lists the selected services, sorted by name.
+///
+/// # Errors
+///
+/// The agent has no services, or has not received those of its cluster yet. Or the connection has failed.
+pub async fn list(client: &Client, selection: &Selection) -> Result<Vec<ServiceDocument>, CallError> {
+    call(client, name::SERVICES_LIST, selection).await
+}
+
+/// Lists the selected instances with any status, sorted by member.
+///
+/// # Errors
+///
+/// Those of [`list`].
+pub async fn instances(client: &Client, selection: &Selection) -> Result<Vec<InstanceDocument>, CallError> {
+    call(client, name::SERVICES_INSTANCES, selection).await
+}
+
+/// Like [`instances`], but the name of the selection must exist.
+///
+/// # Errors
+///
+/// Those of [`list`]. Or no member has a service with this name; the error then suggests a similar one.
+pub async fn find(client: &Client, selection: &Selection) -> Result<Vec<InstanceDocument>, CallError> {
+    call(client, name::SERVICES_FIND, selection).await
+}
+
+/// Like [`instances`], for the services that at least one member announces. It leaves out a service that exists only
+/// through the tags `service` and `port`.
+///
+/// # Errors
+///
+/// Those of [`list`].
+pub async fn announced_instances(client: &Client) -> Result<Vec<InstanceDocument>, CallError> {
+    call(client, name::SERVICES_ANNOUNCED, &()).await
+}

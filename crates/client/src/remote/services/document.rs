@@ -1,0 +1,106 @@
+//! Services as JSON, for the command line and the HTTP API.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// A service, with the number of its instances.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema), schema(as = Service))]
+#[non_exhaustive]
+pub struct ServiceDocument {
+    /// The name, in lower case.
+    pub name: String,
+    /// The number of instances, including those of failed members.
+    pub instances: usize,
+    /// The number of instances that service discovery publishes.
+    pub available: usize,
+    /// The tags of all instances, sorted.
+    pub tags: BTreeSet<String>,
+}
+
+/// One service of one member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema), schema(as = Instance))]
+#[non_exhaustive]
+pub struct InstanceDocument {
+    /// The name of the service.
+    pub name: String,
+    /// Identifies the instance on its member.
+    pub id: String,
+    /// The name of the member.
+    pub node: String,
+    /// The IP address or host name of the service, or else the IP address of the member.
+    pub addr: String,
+    /// The port. A service with Consul's definition may have none.
+    pub port: Option<u16>,
+    /// Its share of the traffic, relative to the other instances.
+    pub weight: u16,
+    /// The tags of the service.
+    pub tags: Vec<String>,
+    /// The metadata of the service.
+    pub meta: BTreeMap<String, String>,
+    /// The first of these that applies: `failed`, `leaving`, `drained`, `failing`, `unreachable` or `passing`.
+    pub status: String,
+    /// Whether service discovery publishes it. That is so if it is passing, or if too many instances are unreachable.
+    pub available: bool,
+    /// The checks of the member, and then those of the service.
+    pub checks: Vec<CheckDocument>,
+}
+
+/// A check that affects an instance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema), schema(as = Check))]
+#[non_exhaustive]
+pub struct CheckDocument {
+    /// The name of the check.
+    pub name: String,
+    /// `node` or `service`.
+    pub scope: String,
+    /// `passing`, `warning` or `failing`.
+    pub status: String,
+    /// The last error of a check that fails or warns, if its member has announced one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// An item in a stream of changes. `node` and `id` together identify its instance.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema), schema(as = ServiceChange))]
+#[non_exhaustive]
+pub struct ChangeDocument {
+    /// `added`, `changed` or `removed`. `synced` follows the instances that existed at the start of the stream.
+    pub event: String,
+    /// The instance after the change, or before its removal. `synced` has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance: Option<InstanceDocument>,
+}
+
+impl ChangeDocument {
+    /// The item that ends the first list of instances.
+    #[must_use]
+    pub fn synced() -> Self {
+        Self { event: "synced".to_owned(), instance: None }
+    }
+
+    /// The changes from one list of instances to another: first additions and changes, then removals.
+    #[must_use]
+    pub fn between(before: &[InstanceDocument], after: &[InstanceDocument]) -> Vec<Self> {
+        let change = |event: &str, instance: &InstanceDocument| Self {
+            event: event.to_owned(),
+            instance: Some(instance.clone()),
+        };
+        let mut remaining: BTreeMap<_, _> = before.iter().map(|old| ((&old.node, &old.id), old)).collect();
+
+        let mut changes = Vec::new();
+        for new in after {
+            match remaining.remove(&(&new.node, &new.id)) {
+                None => changes.push(change("added", new)),
+                Some(old) if old != new => changes.push(change("changed", new)),
+                Some(_) => {}
+            }
+        }
+        changes.extend(remaining.into_values().map(|old| change("removed", old)));
+        changes
+    }
+}

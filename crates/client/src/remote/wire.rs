@@ -1,0 +1,133 @@
+//! The names and the JSON bodies of calls, which the client and the agent share.
+//!
+//! [`CALL_STATUS`](crate::message::CALL_STATUS) describes how a call travels. A released name or body never changes.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The names of the calls, in the form `SUBJECT-VERB`.
+pub mod name {
+    pub const HEALTH_MEMBER: &str = "health-member";
+    pub const HEALTH_PROBLEMS: &str = "health-problems";
+    pub const HEALTH_COMPLETE_PROBLEMS: &str = "health-complete-problems";
+
+    pub const KEYS_ROTATE: &str = "keys-rotate";
+    pub const KEYS_WAIT: &str = "keys-wait";
+
+    pub const QUERIES_WATCH: &str = "queries-watch";
+    pub const QUERIES_PROGRESS: &str = "queries-progress";
+    pub const QUERIES_TEST: &str = "queries-test";
+    pub const QUERIES_AVAILABILITY: &str = "queries-availability";
+
+    pub const SERVICES_LIST: &str = "services-list";
+    pub const SERVICES_INSTANCES: &str = "services-instances";
+    pub const SERVICES_FIND: &str = "services-find";
+    pub const SERVICES_ANNOUNCED: &str = "services-announced";
+    pub const SERVICES_REGISTER: &str = "services-register";
+    pub const SERVICES_DEREGISTER: &str = "services-deregister";
+    pub const SERVICES_REPORT: &str = "services-report";
+    pub const SERVICES_DRAIN: &str = "services-drain";
+
+    pub const SNAPSHOT_SERVICES: &str = "snapshot-services";
+
+    pub const VALUES_GET: &str = "values-get";
+    pub const VALUES_WRITE: &str = "values-write";
+    pub const VALUES_DELETE_PREFIX: &str = "values-delete-prefix";
+    pub const VALUES_OPEN: &str = "values-open";
+    pub const VALUES_NEXT: &str = "values-next";
+}
+
+/// How long a member waits for its handlers in [`name::QUERIES_PROGRESS`]. Short calls notice a restart of its agent.
+pub const PROGRESS_WAIT: Duration = Duration::from_secs(1);
+
+/// The body of [`name::KEYS_WAIT`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct WaitRequest {
+    pub id: u64,
+    pub steps: usize,
+}
+
+/// The body of a call that the agent passes to a member. The member receives the same name, and `body`.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct MemberCall<T> {
+    pub member: String,
+    pub timeout: Duration,
+    pub body: T,
+}
+
+/// The query that follows [`name::QUERIES_WATCH`]. Invalid UTF-8 is replaced by U+FFFD.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct WatchRequest {
+    pub name: String,
+    pub payload: String,
+}
+
+/// The body of [`name::SERVICES_REPORT`].
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Report {
+    pub id: String,
+    pub check: Option<String>,
+    pub result: Result<(), String>,
+}
+
+/// The body of [`name::SERVICES_DRAIN`].
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Drain {
+    pub id: String,
+    pub drained: bool,
+}
+
+/// The body of [`name::VALUES_GET`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyRequest {
+    pub key: String,
+}
+
+/// The body of [`name::VALUES_WRITE`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct WriteRequest<T> {
+    pub changes: Vec<T>,
+    pub copies: usize,
+}
+
+/// The body of [`name::VALUES_DELETE_PREFIX`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct PrefixRequest {
+    pub prefix: String,
+}
+
+/// The body of [`name::VALUES_OPEN`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct OpenRequest {
+    pub prefix: String,
+    /// Whether changes follow the current values.
+    pub is_watch: bool,
+}
+
+/// The result of [`name::VALUES_OPEN`].
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Opened {
+    pub reader: u64,
+    pub is_caught_up: bool,
+}
+
+/// The body of [`name::VALUES_NEXT`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NextRequest {
+    pub reader: u64,
+}
+
+/// The result of [`name::VALUES_NEXT`].
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Page<T> {
+    pub changes: Vec<T>,
+    /// Whether the next page is ready.
+    pub has_more: bool,
+}
