@@ -49,9 +49,9 @@ pub use self::core::tags::TagsError;
 pub mod catalog {
     //! The members as DNS, templates and service discovery publish them.
 
+    pub use serfdom_client::message::CATALOG_STATUS;
     pub use serfdom_client::remote::members::{DRAINED_TAG, FAILING_TAG};
 
-    pub use crate::api::rpc::CATALOG_STATUS;
     pub use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
     pub use crate::model::names::identifier;
     pub use crate::model::outages::Outages;

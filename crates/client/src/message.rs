@@ -284,6 +284,10 @@ records! {
 /// regular expression.
 pub const HISTORY_STATUS: &str = "serfdom:history";
 
+/// As the status in `members-filtered`, it selects the members that service discovery publishes. The agent responds with
+/// an error until it has the members of its cluster. Other agents take it for an expression that matches no member.
+pub const CATALOG_STATUS: &str = "serfdom:catalog";
+
 /// As the start of the status in `members-filtered`, it makes the request a call. The rest is the name of the call.
 /// Other agents take it for an expression that matches no member, and keep the connection open.
 ///

@@ -1,17 +1,63 @@
 //! The server for the [calls of other agents](crate::core::peers).
 
-mod queries;
-
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serfdom::{Events, Request};
+use serfdom_client::remote::queries::Watch;
+use serfdom_client::remote::wire::{PROGRESS_WAIT, WatchRequest, name};
+use tokio::time::timeout_at;
 
+use super::call::{InvalidCall, decode, encode};
 use crate::core::Core;
+use crate::core::keys::participant::{self, Order, Rejection};
 use crate::core::peers::split;
 use crate::support::text::logged_name;
 
-/// The result of a call in JSON, or the reason for its rejection.
-type Outcome = Result<Vec<u8>, String>;
+/// A call of another agent.
+enum PeerCall {
+    /// Whether this agent can take part in a rotation that excludes these members.
+    CheckKeys(BTreeSet<String>),
+    /// Locks the keys for such a rotation.
+    BeginRotation(BTreeSet<String>),
+    ApplyOrder(Order),
+
+    /// Keeps the result of the caller's next query.
+    WatchQuery(WatchRequest),
+    /// Of the watch with this ID.
+    QueryProgress(u64),
+    /// Attempts all checks once more.
+    TestAvailability,
+}
+
+/// Why a call is rejected. The text is the message for the caller.
+#[derive(Debug, thiserror::Error)]
+enum PeerCallFailure {
+    #[error("an agent accepts only the calls of other agents")]
+    NoCall,
+    #[error(transparent)]
+    Invalid(#[from] InvalidCall),
+    #[error(transparent)]
+    Keys(#[from] Rejection),
+    #[error("the checks have not ended in time")]
+    SlowChecks,
+}
+
+impl PeerCall {
+    fn decode(name: &str, body: &[u8]) -> Result<Self, InvalidCall> {
+        Ok(match name {
+            participant::CHECK => Self::CheckKeys(decode(body)?),
+            participant::BEGIN => Self::BeginRotation(decode(body)?),
+            participant::APPLY => Self::ApplyOrder(decode(body)?),
+
+            name::QUERIES_WATCH => Self::WatchQuery(decode(body)?),
+            name::QUERIES_PROGRESS => Self::QueryProgress(decode(body)?),
+            name::QUERIES_TEST => Self::TestAvailability,
+
+            _ => return Err(InvalidCall::Unknown(name.to_owned())),
+        })
+    }
+}
 
 /// Answers calls until the node has shut down. The node limits the number and the size of open requests.
 pub(crate) async fn serve(core: Arc<Core>, mut requests: Events<Request>) {
@@ -23,21 +69,36 @@ pub(crate) async fn serve(core: Arc<Core>, mut requests: Events<Request>) {
 async fn answer(core: Arc<Core>, request: Request) {
     let sent = match execute(&core, &request).await {
         Ok(result) => request.respond(result).await,
-        Err(reason) => request.reject(reason).await,
+        Err(failure) => request.reject(failure.to_string()).await,
     };
     if let Err(error) = sent {
         log::debug!(target: "agent", "cannot answer '{}': {error}", logged_name(request.from.as_bytes()));
     }
 }
 
-async fn execute(core: &Core, request: &Request) -> Outcome {
-    let (name, body) = split(&request.body).ok_or("an agent accepts only the calls of other agents")?;
-    if let Some(outcome) = core.rotations().answer(name, body).await {
-        return outcome;
-    }
+/// Returns the result in JSON.
+async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFailure> {
+    let (name, body) = split(&request.body).ok_or(PeerCallFailure::NoCall)?;
+    let call = PeerCall::decode(name, body)?;
 
-    match name.split_once('-') {
-        Some(("queries", verb)) => queries::execute(core, request, verb, body).await,
-        _ => Err(format!("this agent does not have the call '{}'; upgrade it", logged_name(name.as_bytes()))),
-    }
+    Ok(match call {
+        PeerCall::CheckKeys(excluded) => encode(&core.rotations().check(&excluded).await),
+        PeerCall::BeginRotation(excluded) => encode(&core.rotations().begin(excluded).await?),
+        PeerCall::ApplyOrder(order) => {
+            core.rotations().apply(order).await?;
+            encode(&())
+        }
+
+        PeerCall::WatchQuery(query) => {
+            let id = core.query_results().watch(&request.from, &query.name, &query.payload);
+            encode(&Watch::new(id, core.availability().current()))
+        }
+        PeerCall::QueryProgress(id) => {
+            encode(&core.query_results().progress(&request.from, id, PROGRESS_WAIT).await)
+        }
+        PeerCall::TestAvailability => {
+            let tested = timeout_at(request.deadline.into(), core.availability().test()).await;
+            encode(&tested.map_err(|_| PeerCallFailure::SlowChecks)?)
+        }
+    })
 }

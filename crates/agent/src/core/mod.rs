@@ -5,7 +5,7 @@
 
 pub(crate) mod availability;
 pub(crate) mod catalog;
-mod health;
+pub(crate) mod health;
 pub(crate) mod info;
 pub(crate) mod join;
 pub(crate) mod keys;

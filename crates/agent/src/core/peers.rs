@@ -42,9 +42,3 @@ pub(crate) fn split(body: &[u8]) -> Option<(&str, &[u8])> {
     let name = str::from_utf8(&body[..end]).ok()?;
     Some((name, &body[end + 1..]))
 }
-
-/// Decodes the JSON of a call, from an agent or over RPC. The error is the text for the caller.
-pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(body)
-        .map_err(|error| format!("invalid request: {}", printable(&error.to_string())))
-}

@@ -4,15 +4,13 @@ use std::fmt::Display;
 
 use serfdom::{KeyReport, Name};
 use serfdom_client::message::{
-    CALL_STATUS, CONDITIONS_TAG, Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest,
-    GetCoordinateRequest, GetCoordinateResponse, HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest,
-    KeyResponse, MembersFilteredRequest, MembersResponse, StatsResponse, TagsRequest,
+    CallEnvelope, Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest,
+    GetCoordinateResponse, HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest, KeyResponse,
+    MembersResponse, StatsResponse, TagsRequest,
 };
 use serfdom_client::{Pairs, Text, reply, reply_with};
 
-use super::calls;
 use super::records::{conditions_response, member_record, utf8_pairs};
-use super::streams::call_response;
 use crate::core::catalog::Published;
 use crate::core::info::Scripts;
 use crate::core::keys::{EncodedKey, KeyCommand, KeyOutcome};
@@ -27,11 +25,6 @@ use crate::history::CheckErrors;
 /// requests have no field for warnings, and `serf info` must keep its sections.
 pub const WARNINGS_SECTION: &str = "warnings";
 
-/// As the status in the RPC command `members-filtered`, it selects the members of the catalog. The error is
-/// [`AWAITS_JOIN`](crate::catalog::AWAITS_JOIN) while they are incomplete. Other agents take it for an expression,
-/// which matches no member.
-pub const CATALOG_STATUS: &str = "serfdom:catalog";
-
 /// The response to a command that can have warnings.
 pub(super) struct ResponseWithWarnings {
     pub(super) response: Vec<u8>,
@@ -44,6 +37,18 @@ pub(super) fn outcome(seq: u64, result: Result<(), impl Display>) -> Vec<u8> {
     match result {
         Ok(()) => reply(seq, ""),
         Err(error) => reply(seq, error.to_string()),
+    }
+}
+
+/// Encodes the response to a call.
+pub(super) fn call_response(seq: u64, outcome: Result<Vec<u8>, impl Display>) -> Vec<u8> {
+    let mut envelope = CallEnvelope::default();
+    match outcome {
+        Ok(result) => {
+            envelope.result = Some(result);
+            reply_with(seq, "", &envelope)
+        }
+        Err(error) => reply_with(seq, error.to_string(), &envelope),
     }
 }
 
@@ -78,10 +83,8 @@ pub(super) async fn doctor(core: &Core, seq: u64, request: DoctorRequest) -> Vec
     reply_with(seq, "", &core.diagnose(&request.address.to_string()).await)
 }
 
-/// Responds to the request that [`HISTORY_STATUS`](serfdom_client::message::HISTORY_STATUS) describes.
-pub(super) fn history(core: &Core, seq: u64, request: &MembersFilteredRequest) -> Vec<u8> {
-    let member = request.tags.iter().flatten().next().map(|(name, _)| Name::from(name.as_bytes()));
-
+/// Responds with the history of one member, or else of all members.
+pub(super) fn history(core: &Core, seq: u64, member: Option<Name>) -> Vec<u8> {
     let mut body = HistoryEnvelope::default();
     match core.history(member, CheckErrors::Included) {
         Ok(history) => {
@@ -90,15 +93,6 @@ pub(super) fn history(core: &Core, seq: u64, request: &MembersFilteredRequest) -
         }
         Err(error) => reply_with(seq, error.to_string(), &body),
     }
-}
-
-/// Responds to the request that [`CALL_STATUS`] describes.
-pub(super) async fn call(core: &Core, seq: u64, request: MembersFilteredRequest) -> Vec<u8> {
-    let status = request.status.to_string();
-    let name = status.strip_prefix(CALL_STATUS).unwrap_or_default();
-    let body = request.tags.iter().flatten().next().map(|(body, _)| body.as_bytes());
-
-    call_response(seq, calls::execute(core, name, body.unwrap_or_default()).await)
 }
 
 pub(super) fn coordinate(core: &Core, seq: u64, request: &GetCoordinateRequest) -> Vec<u8> {
@@ -113,9 +107,9 @@ pub(super) fn coordinate(core: &Core, seq: u64, request: &GetCoordinateRequest) 
 }
 
 /// Responds with the members that service discovery publishes, if they are complete.
-pub(super) async fn catalog(core: &Core, seq: u64, request: &MembersFilteredRequest) -> Vec<u8> {
+pub(super) async fn catalog(core: &Core, seq: u64, with_conditions: bool) -> Vec<u8> {
     match core.catalog().complete_members().await {
-        Ok(Published { members, unreachable }) if requests_conditions(request) => {
+        Ok(Published { members, unreachable }) if with_conditions => {
             reply_with(seq, "", &conditions_response(&members, &unreachable))
         }
         Ok(Published { members, .. }) => {
@@ -126,27 +120,15 @@ pub(super) async fn catalog(core: &Core, seq: u64, request: &MembersFilteredRequ
     }
 }
 
-pub(super) fn requests_conditions(request: &MembersFilteredRequest) -> bool {
-    request.tags.as_ref().is_some_and(|tags| tags.get(CONDITIONS_TAG).is_some())
-}
-
 /// Responds with the members that match the filter, and their conditions.
-pub(super) async fn conditions(core: &Core, seq: u64, request: &MembersFilteredRequest) -> Vec<u8> {
-    match core.conditions(&member_filter(request)).await {
+pub(super) async fn conditions(core: &Core, seq: u64, filter: &Filter) -> Vec<u8> {
+    match core.conditions(filter).await {
         Ok(listed) => {
             let members = listed.iter().map(|(member, _)| member);
             reply_with(seq, "", &conditions_response(members, &listed))
         }
         Err(error) => reply_with(seq, error.to_string(), &MembersResponse::default()),
     }
-}
-
-pub(super) fn member_filter(request: &MembersFilteredRequest) -> Filter {
-    let mut filter = Filter::new(request.name.as_bytes(), request.status.as_bytes());
-    for (key, expression) in request.tags.iter().flatten().filter(|(key, _)| *key != CONDITIONS_TAG) {
-        filter.require_tag(key.as_bytes(), expression.as_bytes());
-    }
-    filter
 }
 
 /// Responds with the statistics of the agent, and with [`WARNINGS_SECTION`] if there is a list of warnings.

@@ -5,6 +5,7 @@ mod client;
 mod commands;
 mod encoded_members;
 pub(crate) mod listener;
+mod members_request;
 pub(crate) mod queries;
 mod records;
 mod session;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use log::Level;
 
 use self::client::Shared;
-pub use self::commands::{CATALOG_STATUS, WARNINGS_SECTION};
+pub use self::commands::WARNINGS_SECTION;
 use self::encoded_members::MemberListCache;
 use self::listener::{BoundListener, RpcListener};
 use super::ClientErrorLogs;

@@ -4,22 +4,24 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_client::message::{CALL_STATUS, HISTORY_STATUS, MembersFilteredRequest, MembersResponse};
-use serfdom_client::remote::wire::name;
+use serfdom_client::message::MembersResponse;
 use serfdom_client::{BadMessage, CloseReason, Connection, Request, Step, reply, reply_with};
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::swim::Kind;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::calls::{self, call::Call};
 use super::client::{Client, Shared};
-use super::commands::{self, CATALOG_STATUS, ResponseWithWarnings, encoded_key, outcome};
+use super::commands::{self, ResponseWithWarnings, call_response, encoded_key, outcome};
 use super::listener::{ReadHalf, RpcListener};
-use super::streams::{Opened, StreamError, Streams, call_response};
+use super::members_request::MembersRequest;
+use super::streams::{Opened, StreamError, Streams};
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::api::connection_limit::Slot;
 use crate::api::server::Accepted;
 use crate::core::keys::KeyCommand;
+use crate::core::member_filter::Filter;
 
 /// How long a client may take for the handshake and authentication. Then its connection is closed.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -132,21 +134,17 @@ impl Session {
                 outcome(seq, self.streams.received_queries().respond(request.id, payload).await)
             }
 
-            Request::MembersFiltered(call) if call.status.as_bytes().starts_with(CALL_STATUS.as_bytes()) => {
-                return self.call(seq, call).await;
-            }
-
             Request::Members => return self.list_members(seq, None).await,
-            Request::MembersFiltered(filter) if filter.status == CATALOG_STATUS => {
-                commands::catalog(core, seq, &filter).await
-            }
-            Request::MembersFiltered(filter) if commands::requests_conditions(&filter) => {
-                commands::conditions(core, seq, &filter).await
-            }
-            Request::MembersFiltered(filter) if filter.status == HISTORY_STATUS => {
-                commands::history(core, seq, &filter)
-            }
-            Request::MembersFiltered(filter) => return self.list_members(seq, Some(&filter)).await,
+            Request::MembersFiltered(request) => match MembersRequest::decode(&request) {
+                Ok(MembersRequest::Members(filter)) => return self.list_members(seq, Some(filter)).await,
+                Ok(MembersRequest::Conditions(filter)) => commands::conditions(core, seq, &filter).await,
+                Ok(MembersRequest::Catalog { with_conditions }) => {
+                    commands::catalog(core, seq, with_conditions).await
+                }
+                Ok(MembersRequest::History(member)) => commands::history(core, seq, member),
+                Ok(MembersRequest::Call(call)) => return self.call(seq, call).await,
+                Err(error) => call_response(seq, Err(error)),
+            },
 
             Request::Join(request) => commands::join(core, seq, request).await,
             Request::ForceLeave(request) => commands::force_leave(core, seq, request).await,
@@ -175,27 +173,23 @@ impl Session {
         client.respond(&response).await
     }
 
-    /// Executes a call. Those for queries, and for lists and watches of shared values, belong to the connection.
-    async fn call(&mut self, seq: u64, call: MembersFilteredRequest) -> io::Result<()> {
-        let status = call.status.to_string();
-        let body = call.tags.iter().flatten().next().map(|(body, _)| body.as_bytes()).unwrap_or_default();
-
-        let response = match status.strip_prefix(CALL_STATUS) {
-            Some(name::VALUES_OPEN) => call_response(seq, self.streams.open_reader(seq, body).await),
-            Some(name::VALUES_NEXT) => match self.streams.request_page(seq, body) {
+    /// Executes a call and responds, or starts a task that responds later.
+    async fn call(&mut self, seq: u64, call: Call) -> io::Result<()> {
+        let response = match call {
+            // A call may have several steps. A task completes it even if the connection is closed.
+            Call::Agent(call) => {
+                let core = self.client.shared.core.clone();
+                tokio::spawn(async move { call_response(seq, calls::execute(&core, call).await) }).await?
+            }
+            Call::Query(call) => match self.streams.open_call(seq, call).await {
                 Ok(()) => return Ok(()),
                 Err(error) => call_response(seq, Err(error)),
             },
-            Some(name) if name.starts_with("queries-") => match self.streams.open_call(seq, name, body).await
-            {
+            Call::OpenReader(request) => call_response(seq, self.streams.open_reader(seq, request).await),
+            Call::NextPage(request) => match self.streams.request_page(seq, request.reader) {
                 Ok(()) => return Ok(()),
-                Err(error) => call_response(seq, Err(error.to_string())),
+                Err(error) => call_response(seq, Err(error)),
             },
-            // A call may have several steps. A task completes it even if the connection is closed.
-            _ => {
-                let core = self.client.shared.core.clone();
-                tokio::spawn(async move { commands::call(&core, seq, call).await }).await?
-            }
         };
         self.client.respond(&response).await
     }
@@ -213,10 +207,10 @@ impl Session {
     }
 
     /// Responds with the members that match the filter, or with all members.
-    async fn list_members(&self, seq: u64, filter: Option<&MembersFilteredRequest>) -> io::Result<()> {
+    async fn list_members(&self, seq: u64, filter: Option<Filter>) -> io::Result<()> {
         let client = &self.client;
         let list = client.shared.member_list.get(client.core().members());
-        let Some(filter) = filter.map(commands::member_filter) else {
+        let Some(filter) = filter else {
             return client.respond_with_members(seq, &list, None).await;
         };
 

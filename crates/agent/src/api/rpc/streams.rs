@@ -2,6 +2,7 @@
 //! task of its own.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +10,19 @@ use std::{io, iter};
 
 use futures_util::future::BoxFuture;
 use serfdom::{Event, Events};
-use serfdom_client::message::{CallEnvelope, EventRecord, LogRecord, QueryRequest};
+use serfdom_client::message::{EventRecord, LogRecord, QueryRequest};
 use serfdom_client::remote::queries::CALLS_MAX;
-use serfdom_client::{Text, record, reply_with};
+use serfdom_client::remote::wire::OpenRequest;
+use serfdom_client::{Text, record};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::calls;
-use super::calls::values::reader::Reader;
+use super::calls::call::QueryCall;
+use super::calls::reader::Reader;
 use super::client::Client;
+use super::commands::call_response;
 use super::queries::{self, InvalidFilter, ReceivedQueries};
 use super::records::event_record;
 use crate::api::connection_limit::{LimitReached, Resource, Slot};
@@ -188,15 +192,15 @@ impl Streams {
     }
 
     /// Starts a call that waits for another member. Other requests go on in the meantime.
-    pub(super) async fn open_call(&mut self, seq: u64, name: &str, body: &[u8]) -> Result<(), StreamError> {
+    pub(super) async fn open_call(&mut self, seq: u64, call: QueryCall) -> Result<(), StreamError> {
         let permit = self.call_permits.clone().acquire_owned().await;
         let held = self.slot.hold(Resource::Query).map_err(StreamError::ServerQueryLimit)?;
 
         let client = self.client.clone();
-        let (name, body) = (name.to_owned(), body.to_vec());
         self.start(Opened(Box::pin(async move {
             let _held = (permit, held);
-            let response = call_response(seq, calls::execute(client.core(), &name, &body).await);
+            let result = calls::queries::execute(client.core(), call).await;
+            let response = call_response(seq, Ok::<_, Infallible>(result));
             // The session notices a broken connection too.
             let _ = client.write(&response).await;
         })));
@@ -204,18 +208,21 @@ impl Streams {
     }
 
     /// Opens a list or a watch of shared values. Returns the result of the call.
-    pub(super) async fn open_reader(&mut self, seq: u64, body: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) async fn open_reader(
+        &mut self,
+        seq: u64,
+        request: OpenRequest,
+    ) -> Result<Vec<u8>, StreamError> {
         self.readers.retain(|_, requests| !requests.is_closed());
         if self.readers.contains_key(&seq) {
-            return Err(StreamError::SequenceInUse.to_string());
+            return Err(StreamError::SequenceInUse);
         }
         if self.readers.len() >= READERS_MAX {
-            return Err(StreamError::ReaderLimit.to_string());
+            return Err(StreamError::ReaderLimit);
         }
-        let held = self.slot.hold(Resource::EventStream);
-        let held = held.map_err(|limit| StreamError::ServerStreamLimit(limit).to_string())?;
+        let held = self.slot.hold(Resource::EventStream).map_err(StreamError::ServerStreamLimit)?;
 
-        let (reader, result) = Reader::open(self.client.core(), seq, body).await?;
+        let (reader, result) = Reader::open(self.client.core(), seq, request).await?;
         let (sender, requests) = mpsc::channel(1);
         self.readers.insert(seq, sender);
 
@@ -228,11 +235,10 @@ impl Streams {
     }
 
     /// Lets a reader respond to this request when it has a page. Other requests go on in the meantime.
-    pub(super) fn request_page(&self, seq: u64, body: &[u8]) -> Result<(), String> {
-        let reader = self.readers.get(&Reader::number(body)?);
-        match reader.map(|requests| requests.try_send(seq)) {
+    pub(super) fn request_page(&self, seq: u64, reader: u64) -> Result<(), StreamError> {
+        match self.readers.get(&reader).map(|requests| requests.try_send(seq)) {
             Some(Ok(())) => Ok(()),
-            _ => Err(StreamError::ReaderUnavailable.to_string()),
+            _ => Err(StreamError::ReaderUnavailable),
         }
     }
 
@@ -340,18 +346,6 @@ async fn send_pages(mut reader: Reader, mut requests: mpsc::Receiver<u64>, clien
         if client.write(&call_response(seq, page)).await.is_err() {
             return;
         }
-    }
-}
-
-/// Encodes the response to a call.
-pub(super) fn call_response(seq: u64, outcome: Result<Vec<u8>, String>) -> Vec<u8> {
-    let mut envelope = CallEnvelope::default();
-    match outcome {
-        Ok(result) => {
-            envelope.result = Some(result);
-            reply_with(seq, "", &envelope)
-        }
-        Err(error) => reply_with(seq, error, &envelope),
     }
 }
 

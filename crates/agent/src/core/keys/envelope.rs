@@ -20,7 +20,7 @@ const NONCE: [u8; NONCE_LEN] = [0; NONCE_LEN];
 
 /// A public key of X25519.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
-pub(super) struct PublicKey([u8; 32]);
+pub(crate) struct PublicKey([u8; 32]);
 
 /// A pair of keys for one envelope.
 pub(super) struct KeyPair {

@@ -20,15 +20,15 @@ use crate::support::files::FileError;
 use crate::support::text::{list, logged_name};
 
 /// Takes the excluded names, and returns a [`Readiness`].
-pub(super) const CHECK: &str = "keys-check";
+pub(crate) const CHECK: &str = "keys-check";
 /// Takes the excluded names, and returns the [`PublicKey`] of a new session. That ends any earlier session.
-pub(super) const BEGIN: &str = "keys-begin";
+pub(crate) const BEGIN: &str = "keys-begin";
 /// Takes an [`Order`], and returns nothing.
-pub(super) const APPLY: &str = "keys-apply";
+pub(crate) const APPLY: &str = "keys-apply";
 
 /// What an agent reports before a rotation.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Readiness {
+pub(crate) struct Readiness {
     pub(super) has_keyring_file: bool,
     /// Why the agent cannot write to the directory of that file.
     pub(super) write_error: Option<String>,
@@ -46,7 +46,7 @@ pub(super) struct Readiness {
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Order {
+pub(crate) struct Order {
     /// The result of [`BEGIN`].
     pub(super) session: PublicKey,
     pub(super) action: Action,
@@ -69,7 +69,7 @@ pub(super) enum Action {
 
 /// Why an agent rejects a call.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Rejection {
+pub(crate) enum Rejection {
     #[error("it has no keyring_file")]
     NoKeyringFile,
     #[error("it has restarted, or another rotation has begun")]

@@ -4,20 +4,19 @@
 //! After each step, every member can decrypt what any other one sends. A rotation can therefore stop anywhere. The
 //! next one starts again with a new key, and removes all others: it trusts no key that it finds.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serfdom::{Key, Serf};
 use serfdom_client::remote::keys::{Options, Progress, Recipient, Step};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use super::direct::Sessions;
+use super::envelope::PublicKey;
 use super::faults::Faults;
-use super::participant::{APPLY, Action, BEGIN, CHECK, Participant, Rejection};
+use super::participant::{Action, Order, Participant, Readiness, Rejection};
 use super::plan::Plan;
-use crate::core::peers::decode;
 use crate::support::text::logged_name;
 
 /// The length of a new key in bytes. It selects AES-256.
@@ -92,30 +91,21 @@ impl Rotations {
         }
     }
 
-    /// Executes the call of an agent. Returns its result in JSON, or the reason for its rejection. `None` if the call
-    /// does not exist.
-    pub(crate) async fn answer(&self, name: &str, body: &[u8]) -> Option<Result<Vec<u8>, String>> {
-        let Self { serf, participant, latest } = self;
-        let is_rotating = !latest.borrow().progress.has_ended;
-
-        Some(match name {
-            CHECK => {
-                respond(body, |names| async move { Ok(participant.check(serf, &names, is_rotating).await) })
-                    .await
-            }
-            BEGIN => respond(body, |names| participant.begin(serf, names)).await,
-            APPLY => respond(body, |order| participant.apply(serf, order)).await,
-            _ => return None,
-        })
+    /// Reports whether this agent can take part in the rotation of any agent.
+    pub(crate) async fn check(&self, excluded: &BTreeSet<String>) -> Readiness {
+        let is_rotating = !self.latest.borrow().progress.has_ended;
+        self.participant.check(&self.serf, excluded, is_rotating).await
     }
-}
 
-async fn respond<R: DeserializeOwned, T: Serialize, F: Future<Output = Result<T, Rejection>>>(
-    body: &[u8],
-    execute: impl FnOnce(R) -> F,
-) -> Result<Vec<u8>, String> {
-    let result = execute(decode(body)?).await.map_err(|rejection| rejection.to_string())?;
-    serde_json::to_vec(&result).map_err(|error| error.to_string())
+    /// Locks the keys for the rotation of any agent. Returns the ID of its session.
+    pub(crate) async fn begin(&self, excluded: BTreeSet<String>) -> Result<PublicKey, Rejection> {
+        self.participant.begin(&self.serf, excluded).await
+    }
+
+    /// Takes one step of that session.
+    pub(crate) async fn apply(&self, order: Order) -> Result<(), Rejection> {
+        self.participant.apply(&self.serf, order).await
+    }
 }
 
 /// One run.

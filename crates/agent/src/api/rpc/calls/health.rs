@@ -4,33 +4,28 @@ use serfdom::Name;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{Outcome, decode, encode, unknown};
+use super::error::Outcome;
+use crate::api::call::encode;
 use crate::core::Core;
 
-pub(super) async fn execute(core: &Core, verb: &str, body: &[u8]) -> Outcome {
-    match verb {
-        "member" => {
-            let name: Option<String> = decode(body)?;
-            let name = name.map(Name::from);
-            if name.as_ref().is_some_and(|name| name != core.name()) {
-                core.catalog().require_complete().await.map_err(|error| error.to_string())?;
-            }
-            encode(&core.health_of(name).map_err(|error| error.to_string())?)
-        }
-        "problems" => list_problems(core).await,
-        "complete-problems" => {
-            core.catalog().require_complete().await.map_err(|error| error.to_string())?;
-            list_problems(core).await
-        }
-        _ => Err(unknown(&format!("health-{verb}"))),
+pub(super) async fn of_member(core: &Core, name: Option<String>) -> Outcome {
+    let name = name.map(Name::from);
+    if name.as_ref().is_some_and(|name| name != core.name()) {
+        core.catalog().require_complete().await?;
     }
+    Ok(encode(&core.health_of(name)?))
 }
 
-async fn list_problems(core: &Core) -> Outcome {
+pub(super) async fn complete_problems(core: &Core) -> Outcome {
+    core.catalog().require_complete().await?;
+    problems(core).await
+}
+
+pub(super) async fn problems(core: &Core) -> Outcome {
     /// One list at a time limits the threads and the memory.
     static LISTING: Mutex<()> = Mutex::const_new(());
 
     let _listing = LISTING.lock().await;
     let list = core.health_problems();
-    spawn_blocking(move || encode(&list())).await.map_err(|error| error.to_string())?
+    Ok(spawn_blocking(move || encode(&list())).await?)
 }

@@ -1,40 +1,43 @@
 //! Calls: requests that HashiCorp's protocol does not have, such as those for services and shared values.
 //!
-//! A call has a name and a JSON body, and travels in the command `members-filtered`.
-//! [`serfdom_client::remote`] sends them, and the files here execute them.
+//! A call has a name and a JSON body, and travels in the command `members-filtered`. [`serfdom_client::remote`] sends
+//! it, [`call`] decodes it, and the other files execute it.
 
-pub(super) mod health;
-pub(super) mod keys;
+pub(super) mod call;
+mod error;
+mod health;
 pub(super) mod queries;
-pub(super) mod services;
-pub(super) mod values;
+pub(super) mod reader;
+mod services;
+mod values;
 
-use serde::Serialize;
-
+use self::call::AgentCall;
+use self::error::Outcome;
+use crate::api::call::encode;
 use crate::core::Core;
-use crate::core::peers::decode;
-use crate::support::text::logged_name;
 
-/// The result of a call in JSON, or the error for the client.
-type Outcome = Result<Vec<u8>, String>;
+pub(super) async fn execute(core: &Core, call: AgentCall) -> Outcome {
+    match call {
+        AgentCall::MemberHealth(name) => health::of_member(core, name).await,
+        AgentCall::Problems => health::problems(core).await,
+        AgentCall::CompleteProblems => health::complete_problems(core).await,
 
-/// Executes a call. Its name is `SUBJECT-VERB`.
-pub(super) async fn execute(core: &Core, name: &str, body: &[u8]) -> Outcome {
-    match name.split_once('-') {
-        Some(("health", verb)) => health::execute(core, verb, body).await,
-        Some(("keys", verb)) => keys::execute(core, verb, body).await,
-        Some(("queries", verb)) => queries::execute(core, verb, body).await,
-        Some(("services", verb)) => services::execute(core, verb, body).await,
-        Some(("values", verb)) => values::execute(core, verb, body).await,
-        Some(("snapshot", "services")) => services::snapshot(core).await,
-        _ => Err(unknown(name)),
+        AgentCall::RotateKey(options) => Ok(encode(&core.rotations().start(options)?)),
+        AgentCall::WaitForRotation(last) => Ok(encode(&core.rotations().wait(last.id, last.steps).await?)),
+
+        AgentCall::ListServices(selection) => services::list(core, selection).await,
+        AgentCall::ListInstances(selection) => services::instances(core, selection).await,
+        AgentCall::FindInstances(selection) => services::find(core, selection).await,
+        AgentCall::AnnouncedInstances => services::announced_instances(core).await,
+        AgentCall::Announcements => services::announcements(core).await,
+
+        AgentCall::Register(settings) => services::register(core, settings).await,
+        AgentCall::Deregister(id) => services::deregister(core, id).await,
+        AgentCall::Report(report) => services::report(core, report).await,
+        AgentCall::Drain(drain) => services::drain(core, drain).await,
+
+        AgentCall::GetValue(request) => Ok(encode(&core.value(&request.key).await?)),
+        AgentCall::WriteValues(request) => Ok(encode(&values::write_all(core, request).await)),
+        AgentCall::DeleteValues(request) => Ok(encode(&core.delete_values(&request.prefix).await?)),
     }
-}
-
-fn unknown(name: &str) -> String {
-    format!("this agent does not have the call '{}'; upgrade it", logged_name(name.as_bytes()))
-}
-
-fn encode(result: &impl Serialize) -> Outcome {
-    serde_json::to_vec(result).map_err(|error| error.to_string())
 }

@@ -1,49 +1,50 @@
 //! The calls for the results of a query's handlers, and for the availability of members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom::proto::serf::Failure;
 use serfdom::{Name, RequestError};
 use serfdom_client::remote::queries::{Availability, MemberError, Progress, Watch};
-use serfdom_client::remote::wire::{MemberCall, WatchRequest};
+use serfdom_client::remote::wire::{MemberCall, name};
 
-use super::{Outcome, decode, encode, unknown};
+use super::call::QueryCall;
+use crate::api::call::encode;
 use crate::core::Core;
 use crate::core::peers::{self, PeerError};
 use crate::model::availability::availability_of;
 
-pub(super) async fn execute(core: &Core, verb: &str, body: &[u8]) -> Outcome {
-    let name = format!("queries-{verb}");
-    match verb {
-        "watch" => relay::<WatchRequest, Watch>(core, &name, decode(body)?).await,
-        "progress" => relay::<u64, Progress>(core, &name, decode(body)?).await,
-        "test" => relay::<(), Availability>(core, &name, decode(body)?).await,
-        "availability" => {
-            let members: BTreeSet<String> = decode(body)?;
+/// Returns the result in JSON. The error of a member is part of it.
+pub(in crate::api::rpc) async fn execute(core: &Core, call: QueryCall) -> Vec<u8> {
+    match call {
+        QueryCall::Watch(request) => encode(&relay::<Watch>(core, name::QUERIES_WATCH, request).await),
+        QueryCall::Progress(request) => {
+            encode(&relay::<Progress>(core, name::QUERIES_PROGRESS, request).await)
+        }
+        QueryCall::Test(request) => encode(&relay::<Availability>(core, name::QUERIES_TEST, request).await),
+        QueryCall::Availability(members) => {
             let catalog = core.catalog().settled().await;
             let nodes = catalog.nodes().filter(|node| members.contains(&node.name));
             encode(&BTreeMap::from_iter(nodes.map(|node| (&node.name, availability_of(node)))))
         }
-        _ => Err(unknown(&name)),
     }
 }
 
-async fn relay<B: Serialize, R: Serialize + DeserializeOwned>(
+/// Passes a call to its member.
+async fn relay<R: DeserializeOwned>(
     core: &Core,
     name: &str,
-    request: MemberCall<B>,
-) -> Outcome {
+    request: MemberCall<impl Serialize>,
+) -> Result<R, MemberError> {
     let member = Name::from(request.member.as_str());
     // A program with the library would take the call for a request of its own.
     let is_other = member != *core.name();
     if is_other && core.node().member(member.clone()).is_some_and(|listed| !listed.accepts_calls()) {
-        return encode(&Err::<R, _>(MemberError::Unsupported));
+        return Err(MemberError::Unsupported);
     }
 
-    let result = peers::call::<R>(core.node(), &member, name, &request.body, request.timeout).await;
-    encode(&result.map_err(member_error))
+    peers::call(core.node(), &member, name, &request.body, request.timeout).await.map_err(member_error)
 }
 
 fn member_error(error: PeerError) -> MemberError {

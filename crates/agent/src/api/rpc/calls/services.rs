@@ -1,12 +1,12 @@
-//! The calls for services.
+//! The calls that list the services of the cluster, and those that change the services of this node.
 
-mod local;
-
-use serfdom_client::remote::services::Selection;
+use serfdom_client::remote::services::{Applied, Selection, ServiceSettings};
+use serfdom_client::remote::wire::{Drain, Report};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{Outcome, decode, encode};
+use super::error::{CallFailure, Outcome};
+use crate::api::call::encode;
 use crate::core::Core;
 use crate::model::catalog::Catalog;
 use crate::model::service::document::instance_document;
@@ -15,44 +15,29 @@ use crate::model::service::selection::{
 };
 use crate::templates::list_announcements;
 
-pub(super) async fn execute(core: &Core, verb: &str, body: &[u8]) -> Outcome {
-    match verb {
-        "list" => {
-            let selection: Selection = decode(body)?;
-            read(core, move |catalog| encode(&selected_services(&selection, catalog))).await
-        }
-        "instances" => {
-            let selection: Selection = decode(body)?;
-            read(core, move |catalog| encode(&selected_instances(&selection, catalog, Errors::Included)))
-                .await
-        }
-        "find" => {
-            let selection: Selection = decode(body)?;
-            read(core, move |catalog| encode_known(catalog, &selection)).await
-        }
-        "announced" => read(core, encode_announced).await,
-        _ => local::execute(core, verb, body).await,
-    }
+pub(super) async fn list(core: &Core, selection: Selection) -> Outcome {
+    read(core, move |catalog| Ok(encode(&selected_services(&selection, catalog)))).await
 }
 
-/// Executes `snapshot-services`.
-pub(super) async fn snapshot(core: &Core) -> Outcome {
-    let catalog = core.catalog().settled().await;
-
-    // Copying the services of a large cluster would pause the node.
-    let encoded = spawn_blocking(move || encode(&list_announcements(&catalog))).await;
-    encoded.map_err(|error| error.to_string())?
+pub(super) async fn instances(core: &Core, selection: Selection) -> Outcome {
+    read(core, move |catalog| Ok(encode(&selected_instances(&selection, catalog, Errors::Included)))).await
 }
 
-fn encode_known(catalog: &Catalog, selection: &Selection) -> Outcome {
-    require_known(selection, catalog).map_err(|error| error.to_string())?;
-    encode(&selected_instances(selection, catalog, Errors::Included))
+pub(super) async fn find(core: &Core, selection: Selection) -> Outcome {
+    read(core, move |catalog| {
+        require_known(&selection, catalog)?;
+        Ok(encode(&selected_instances(&selection, catalog, Errors::Included)))
+    })
+    .await
 }
 
-fn encode_announced(catalog: &Catalog) -> Outcome {
-    let names = AnnouncedNames::of(catalog);
-    let instances = catalog.instances(|_, service| names.includes(service));
-    encode(&Vec::from_iter(instances.iter().map(instance_document)))
+pub(super) async fn announced_instances(core: &Core) -> Outcome {
+    read(core, |catalog| {
+        let names = AnnouncedNames::of(catalog);
+        let instances = catalog.instances(|_, service| names.includes(service));
+        Ok(encode(&Vec::from_iter(instances.iter().map(instance_document))))
+    })
+    .await
 }
 
 /// Builds a document from the complete catalog. That takes long in a large cluster, so another thread does it.
@@ -60,9 +45,42 @@ async fn read(core: &Core, build: impl FnOnce(&Catalog) -> Outcome + Send + 'sta
     /// One document at a time limits the threads and the memory.
     static BUILDING: Mutex<()> = Mutex::const_new(());
 
-    let catalog = core.catalog().complete_with_services().await;
-    let catalog = catalog.map_err(|error| format!("{error}; try again later, or run `serf doctor`"))?;
+    let catalog = core.catalog().complete_with_services().await.map_err(CallFailure::IncompleteServices)?;
 
     let _building = BUILDING.lock().await;
-    spawn_blocking(move || build(&catalog)).await.map_err(|error| error.to_string())?
+    spawn_blocking(move || build(&catalog)).await?
+}
+
+pub(super) async fn announcements(core: &Core) -> Outcome {
+    let catalog = core.catalog().settled().await;
+
+    // Copying the services of a large cluster would pause the node.
+    Ok(spawn_blocking(move || encode(&list_announcements(&catalog))).await?)
+}
+
+pub(super) async fn register(core: &Core, settings: ServiceSettings) -> Outcome {
+    let registered = core.services().register(settings).await?;
+    Ok(applied(registered.id, registered.warning))
+}
+
+pub(super) async fn deregister(core: &Core, id: String) -> Outcome {
+    let warning = core.services().deregister(&id).await?;
+    Ok(applied(id, warning))
+}
+
+pub(super) async fn report(core: &Core, Report { id, check, result }: Report) -> Outcome {
+    core.services().report(&id, check.as_deref(), result).await?;
+    Ok(encode(&()))
+}
+
+pub(super) async fn drain(core: &Core, Drain { id, drained }: Drain) -> Outcome {
+    let warning = core.services().set_drained(&id, drained).await?;
+    Ok(applied(id, warning))
+}
+
+fn applied(id: String, warning: Option<String>) -> Vec<u8> {
+    let mut applied = Applied::default();
+    applied.id = id;
+    applied.warning = warning;
+    encode(&applied)
 }

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use serfdom::{StateError, ValueWatch};
+use serfdom::{Error, StateError, ValueWatch};
 use serfdom_client::remote::values::Change;
-use serfdom_client::remote::wire::{NextRequest, OpenRequest, Opened, Page};
+use serfdom_client::remote::wire::{OpenRequest, Opened, Page};
 
-use crate::api::rpc::calls::{Outcome, decode, encode};
+use crate::api::call::encode;
 use crate::core::Core;
 
 /// A page ends when it has this many bytes. The node waits while the agent encodes a page.
@@ -22,13 +22,13 @@ pub(in crate::api::rpc) struct Reader {
 }
 
 impl Reader {
-    /// Executes `values-open`. Returns the reader, and the result that gives the client its `number`.
+    /// Returns the reader, and the result that gives the client its `number`.
     pub(in crate::api::rpc) async fn open(
         core: &Core,
         number: u64,
-        body: &[u8],
-    ) -> Result<(Self, Vec<u8>), String> {
-        let OpenRequest { prefix, is_watch } = decode(body)?;
+        request: OpenRequest,
+    ) -> Result<(Self, Vec<u8>), Error> {
+        let OpenRequest { prefix, is_watch } = request;
         let mut reader = Self { unsent: VecDeque::new(), watch: None };
         let mut opened = Opened { reader: number, is_caught_up: true };
 
@@ -37,21 +37,15 @@ impl Reader {
             opened.is_caught_up = values.get(&prefix) != Err(StateError::NotCaughtUp);
             reader.watch = Some(values.watch(prefix));
         } else {
-            let values = core.list_values(&prefix).await.map_err(|error| error.to_string())?;
+            let values = core.list_values(&prefix).await?;
             reader.unsent = values.into_iter().map(Change::Put).collect();
         }
-        Ok((reader, encode(&opened)?))
+        Ok((reader, encode(&opened)))
     }
 
-    /// The number of the reader that the body of `values-next` names.
-    pub(in crate::api::rpc) fn number(body: &[u8]) -> Result<u64, String> {
-        decode(body).map(|request: NextRequest| request.reader)
-    }
-
-    /// Executes `values-next`.
-    pub(in crate::api::rpc) async fn next_page(&mut self) -> Outcome {
+    pub(in crate::api::rpc) async fn next_page(&mut self) -> Result<Vec<u8>, Error> {
         if let (true, Some(watch)) = (self.unsent.is_empty(), &mut self.watch) {
-            let changes = watch.changed().await.map_err(|error| error.to_string())?;
+            let changes = watch.changed().await?;
             self.unsent = changes.into_iter().map(Change::from).collect();
         }
 
@@ -64,7 +58,7 @@ impl Reader {
                 CHANGE_OVERHEAD + change.key().len() + change.value().map_or(0, |value| value.bytes.len());
             changes.push(change);
         }
-        encode(&Page { changes, has_more: !self.unsent.is_empty() })
+        Ok(encode(&Page { changes, has_more: !self.unsent.is_empty() }))
     }
 
     pub(in crate::api::rpc) fn has_ended(&self) -> bool {

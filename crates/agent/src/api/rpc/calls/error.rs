@@ -1,0 +1,34 @@
+//! Why a valid call has failed.
+
+use tokio::task::JoinError;
+
+use crate::core::catalog::Incomplete;
+use crate::core::health::NoHealth;
+use crate::core::keys::rotation::RotationError;
+use crate::core::services::RegistryError;
+use crate::model::service::selection::UnknownService;
+
+/// The result of a call in JSON.
+pub(in crate::api::rpc) type Outcome = Result<Vec<u8>, CallFailure>;
+
+/// The text is the message for the client.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::api::rpc) enum CallFailure {
+    #[error(transparent)]
+    Incomplete(#[from] Incomplete),
+    #[error("{0}; try again later, or run `serf doctor`")]
+    IncompleteServices(Incomplete),
+    #[error(transparent)]
+    NoHealth(#[from] NoHealth),
+    #[error(transparent)]
+    Rotation(#[from] RotationError),
+    #[error(transparent)]
+    UnknownService(#[from] UnknownService),
+    #[error(transparent)]
+    Registry(#[from] RegistryError),
+    #[error(transparent)]
+    Node(#[from] serfdom::Error),
+    /// The thread that builds a large result has not completed.
+    #[error(transparent)]
+    Thread(#[from] JoinError),
+}
