@@ -7,7 +7,7 @@ use serfdom_proto::swim::Host;
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::{Reader, Writer};
 
-use crate::value::{Pairs, Text, Value, records};
+use crate::value::{Pairs, Text, Value, decode_array, encode_array, records, values};
 
 records! {
     /// The header of every request.
@@ -275,6 +275,12 @@ records! {
     StopRequest {
         stop: u64 = "Stop", "The `seq` of the request that opened the subscription.";
     }
+}
+
+values! { |reader, writer, value|
+    Vec<Member>: decode_array(reader), encode_array(value, writer);
+    Vec<Finding>: decode_array(reader), encode_array(value, writer);
+    Vec<HistoryEntry>: decode_array(reader), encode_array(value, writer);
 }
 
 /// As the status in `members-filtered`, it requests the history. Other agents take it for an expression that matches no

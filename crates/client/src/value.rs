@@ -115,6 +115,8 @@ macro_rules! values {
     )*};
 }
 
+pub(crate) use values;
+
 values! { |reader, writer, value|
     // The body of a message that has none.
     (): Ok(()), ();
@@ -130,9 +132,6 @@ values! { |reader, writer, value|
     Vec<u8>: Ok(reader.bytes()?.unwrap_or_default().into_owned()), writer.bytes(value);
     Vec<f64>: decode_array(reader), encode_array(value, writer);
     Vec<Text>: decode_array(reader), encode_array(value, writer);
-    Vec<crate::message::Member>: decode_array(reader), encode_array(value, writer);
-    Vec<crate::message::Finding>: decode_array(reader), encode_array(value, writer);
-    Vec<crate::message::HistoryEntry>: decode_array(reader), encode_array(value, writer);
 }
 
 fn narrow(wide: i64) -> Result<i32, Malformed> {
@@ -140,11 +139,11 @@ fn narrow(wide: i64) -> Result<i32, Malformed> {
 }
 
 /// Collecting results allocates as the values arrive, and not by the announced length, which is not trustworthy.
-fn decode_array<V: Value>(reader: &mut Reader<'_>) -> Result<Vec<V>, Malformed> {
+pub(crate) fn decode_array<V: Value>(reader: &mut Reader<'_>) -> Result<Vec<V>, Malformed> {
     (0..reader.array()?.unwrap_or(0)).map(|_| V::decode(reader)).collect()
 }
 
-fn encode_array(values: &[impl Value], writer: &mut Writer<'_>) {
+pub(crate) fn encode_array(values: &[impl Value], writer: &mut Writer<'_>) {
     writer.array(values.len());
     values.iter().for_each(|value| value.encode(writer));
 }
