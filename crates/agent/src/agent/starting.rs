@@ -83,7 +83,7 @@ impl Starting {
             .map(Arc::new)
             .map_err(|RestoreError { path, source }| StartError::Drain { path, source })?;
         let participant = Participant::restore(&config)
-            .map_err(|error| StartError::Exclusion { path: error.path, reason: error.reason })?;
+            .map_err(|error| StartError::Exclusion { path: error.path, reason: error.reason.to_string() })?;
 
         // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
         let gossip = BoundTransport::of(&config.node)?;

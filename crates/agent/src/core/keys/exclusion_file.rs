@@ -44,7 +44,19 @@ struct Stored {
 #[derive(Debug)]
 pub(crate) struct ReadError {
     pub(crate) path: PathBuf,
-    pub(crate) reason: String,
+    pub(crate) reason: Unusable,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unusable {
+    #[error(transparent)]
+    File(FileError),
+    #[error("{}", printable(&.0.to_string()))]
+    Json(serde_json::Error),
+    #[error("the file has format {0}, and this version reads format {FORMAT}")]
+    Format(u32),
+    #[error("the field `exclusion` is missing")]
+    NoExclusion,
 }
 
 pub(super) struct ExclusionFile {
@@ -62,7 +74,7 @@ impl ExclusionFile {
         let content = match files::read_text(&path) {
             Ok(file) => decode(&file.text).map(Some),
             Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(Unusable::File(error)),
         };
         match content {
             Ok(content) => Ok(Self { path, content }),
@@ -94,10 +106,10 @@ impl ExclusionFile {
     }
 }
 
-fn decode(text: &str) -> Result<Exclusion, String> {
-    let stored: Stored = serde_json::from_str(text).map_err(|error| printable(&error.to_string()))?;
+fn decode(text: &str) -> Result<Exclusion, Unusable> {
+    let stored: Stored = serde_json::from_str(text).map_err(Unusable::Json)?;
     if stored.format != FORMAT {
-        return Err(format!("the file has format {}, and this version reads format {FORMAT}", stored.format));
+        return Err(Unusable::Format(stored.format));
     }
-    stored.exclusion.ok_or_else(|| "the field `exclusion` is missing".into())
+    stored.exclusion.ok_or(Unusable::NoExclusion)
 }

@@ -19,6 +19,17 @@ const PARTS_MAX: usize = 256;
 
 type Reply = Result<QueryReply, Error>;
 
+/// Why a query has not been sent to all of its nodes.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DispatchError {
+    #[error("{0} names need more than {PARTS_MAX} queries; shorten the payload, or use -tag")]
+    TooManyNames(usize),
+    #[error(transparent)]
+    NotSent(#[from] Error),
+    #[error("{error}; it was sent to the first {reached} of {total} nodes")]
+    PartlySent { error: Error, reached: usize, total: usize },
+}
+
 /// The replies to all parts of a query, in the order of arrival.
 #[derive(Default)]
 pub(super) struct Replies {
@@ -50,19 +61,16 @@ pub(super) async fn dispatch(
     agent: &Client,
     query: &QueryRequest,
     nodes: Option<&[Text]>,
-) -> Result<Replies, String> {
+) -> Result<Replies, DispatchError> {
     let mut replies = Replies::default();
     let Some(nodes) = nodes else {
-        replies.add(agent.query(query.clone()).await.map_err(|error| error.to_string())?);
+        replies.add(agent.query(query.clone()).await?);
         return Ok(replies);
     };
 
     let mut unsent = VecDeque::from(split(query, nodes));
     if unsent.len() > PARTS_MAX {
-        let count = nodes.len();
-        return Err(format!(
-            "{count} names need more than {PARTS_MAX} queries; shorten the payload, or use -tag"
-        ));
+        return Err(DispatchError::TooManyNames(nodes.len()));
     }
 
     let mut reached = 0;
@@ -80,9 +88,9 @@ pub(super) async fn dispatch(
                 unsent.push_front(second);
                 unsent.push_front(first);
             }
-            Err(error) if reached == 0 => return Err(error.to_string()),
+            Err(error) if reached == 0 => return Err(DispatchError::NotSent(error)),
             Err(error) => {
-                return Err(format!("{error}; it was sent to the first {reached} of {} nodes", nodes.len()));
+                return Err(DispatchError::PartlySent { error, reached, total: nodes.len() });
             }
         }
     }

@@ -7,7 +7,7 @@ use serfdom_client::remote::queries::{self, Availability, HandlerResult, MemberE
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use super::dispatch::{Replies, dispatch};
+use super::dispatch::{DispatchError, Replies, dispatch};
 use super::report::Outcome;
 use super::*;
 
@@ -18,6 +18,17 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 const AGENT_IS_SILENT: &str = "the result is unknown: the agent does not respond";
 const MEMBER_IS_GONE: &str = "the result is unknown: the member has failed or left";
+
+/// Why the replies to a query end before its timeout. It is the reason for all nodes without a result.
+#[derive(Debug, thiserror::Error)]
+enum Interruption {
+    #[error("{AGENT_IS_SILENT}")]
+    SilentAgent,
+    #[error("cannot send the query: {0}")]
+    NotSent(DispatchError),
+    #[error("the result is unknown: {0}")]
+    Connection(Error),
+}
 
 /// How a query selects its nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,8 +57,8 @@ struct Received {
     responses: BTreeMap<Text, String>,
     /// The members that have failed or left.
     gone: BTreeSet<Text>,
-    /// Set at the timeout of the query. The error is the reason for all nodes without a result.
-    end: Option<Result<(), String>>,
+    /// Set at the timeout of the query.
+    end: Option<Result<(), Interruption>>,
 }
 
 impl<'a> Execution<'a> {
@@ -70,8 +81,8 @@ impl<'a> Execution<'a> {
         let query = QueryRequest { request_ack: true, ..query.clone() };
         let names = if addressing == Addressing::Names { Some(nodes) } else { None };
         let sent = timeout(TIMEOUT, dispatch(agent, &query, names)).await;
-        let sent = sent.map_err(|_| AGENT_IS_SILENT.to_owned());
-        let sent = sent.and_then(|sent| sent.map_err(|error| format!("cannot send the query: {error}")));
+        let sent = sent.map_err(|_| Interruption::SilentAgent);
+        let sent = sent.and_then(|sent| sent.map_err(Interruption::NotSent));
 
         let limit = GoDuration::from_nanos(query.timeout);
         let (sender, received) = watch::channel(Received::default());
@@ -166,7 +177,7 @@ impl<'a> Execution<'a> {
 
         match (received.responses.get(node), &received.end) {
             (Some(response), _) => Some(Outcome::response(response)),
-            (None, Some(Err(reason))) => Some(Outcome::failed(reason)),
+            (None, Some(Err(reason))) => Some(Outcome::failed(reason.to_string())),
             (None, _) if received.gone.contains(node) => Some(Outcome::failed(MEMBER_IS_GONE)),
             (None, _) => None,
         }
@@ -187,15 +198,18 @@ impl<'a> Execution<'a> {
 async fn receive(agent: Client, replies: Replies, limit: Duration, received: watch::Sender<Received>) {
     let end = tokio::select! {
         end = receive_replies(replies, &received) => end,
-        () = sleep(limit + TIMEOUT), if !limit.is_zero() => Err(AGENT_IS_SILENT.to_owned()),
+        () = sleep(limit + TIMEOUT), if !limit.is_zero() => Err(Interruption::SilentAgent),
         never = follow_failures(&agent, &received) => match never {},
     };
     received.send_modify(|received| received.end = Some(end));
 }
 
-async fn receive_replies(mut replies: Replies, received: &watch::Sender<Received>) -> Result<(), String> {
+async fn receive_replies(
+    mut replies: Replies,
+    received: &watch::Sender<Received>,
+) -> Result<(), Interruption> {
     while let Some(reply) = replies.next().await {
-        match reply.map_err(|error| format!("the result is unknown: {error}"))? {
+        match reply.map_err(Interruption::Connection)? {
             QueryReply::Ack { from } => received.send_modify(|received| _ = received.acks.insert(from)),
             QueryReply::Response { from, payload } => {
                 let response = Text::from(payload).to_string();

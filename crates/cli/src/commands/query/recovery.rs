@@ -1,7 +1,7 @@
 //! Waits until the members that were in service before a batch are in service again.
 
 use serfdom_client::remote::CallError;
-use serfdom_client::remote::queries::{self, Availability, MemberError};
+use serfdom_client::remote::queries::{self, Availability, MemberError, Problem};
 use tokio::sync::Mutex;
 
 use super::execution::Execution;
@@ -26,17 +26,57 @@ pub(super) struct Recovery<'a> {
     agent: Mutex<Client>,
 }
 
-/// What is not in service yet.
-struct Obstacle {
-    reason: String,
-    /// The time until the next look.
-    pause: Duration,
+/// Why a wait goes on.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Obstacle {
+    /// The agent lists this problem of the member.
+    #[error("{}", .0.reason)]
+    Listed(Problem),
+    /// The agent lists this problem of one among several members.
+    #[error("{member}: {}", .problem.reason)]
+    ListedFor { member: String, problem: Problem },
+    /// The member has found this problem in a test.
+    #[error("{}", .0.reason)]
+    Tested(Problem),
+    #[error("its checks were not tested: {0}")]
+    TestUnanswered(MemberError),
+    #[error("its checks were not tested: {0}")]
+    TestNotSent(CallError),
+    #[error("its handler still runs")]
+    HandlerRuns,
+    #[error("the agent is not reached: {0}")]
+    AgentNotReached(Error),
+    #[error("the agent does not respond")]
+    SilentAgent,
 }
 
-impl From<String> for Obstacle {
-    fn from(reason: String) -> Self {
-        Self { reason, pause: POLL_INTERVAL }
+impl Obstacle {
+    /// The time until the next look.
+    fn pause(&self) -> Duration {
+        match self {
+            Self::Tested(_) | Self::TestUnanswered(_) | Self::TestNotSent(_) => TEST_INTERVAL,
+            _ => POLL_INTERVAL,
+        }
     }
+}
+
+/// A member that has handled the query is not in service again within `-health-timeout`.
+#[derive(Debug, thiserror::Error)]
+#[error("not in service after {limit}: {obstacle}")]
+pub(super) struct NotReturned {
+    limit: GoDuration,
+    obstacle: Obstacle,
+}
+
+/// Why the next batch must not start, although each node of this one has its record.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OutOfService {
+    #[error("the handler of {node} has not ended after another {limit}")]
+    HandlerRuns { node: Text, limit: GoDuration },
+    #[error("{node} is {cause}")]
+    AfterFailure { node: Text, cause: NotReturned },
+    #[error("a member is not in service after {limit}: {obstacle}")]
+    AnyMember { limit: GoDuration, obstacle: Obstacle },
 }
 
 impl<'a> Recovery<'a> {
@@ -54,62 +94,62 @@ impl<'a> Recovery<'a> {
         name: &str,
         before: &Availability,
         is_testable: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), NotReturned> {
         if !before.is_in_service() {
             return Ok(());
         }
         let names = BTreeSet::from([name.to_owned()]);
         let require_no_loss = |now: &Availability| match now.losses_since(before).into_iter().next() {
-            Some(problem) => Err(problem.reason),
+            Some(problem) => Err(problem),
             None => Ok(()),
         };
 
         let look = async |time_left: Duration| -> Result<(), Obstacle> {
-            require_no_loss(&self.listing(&names).await?[name])?;
+            require_no_loss(&self.listing(&names).await?[name]).map_err(Obstacle::Listed)?;
             if !is_testable {
                 return Ok(());
             }
 
             // The listing may be older than the handler's last step, so the member has the last word.
             let agent = self.agent.lock().await.clone();
-            let tested = match queries::test(&agent, name, time_left).await {
-                Ok(Ok(now)) => require_no_loss(&now),
+            match queries::test(&agent, name, time_left).await {
+                Ok(Ok(now)) => require_no_loss(&now).map_err(Obstacle::Tested),
                 // The handler has installed another program.
                 Ok(Err(MemberError::Unsupported)) | Err(CallError::Unsupported) => Ok(()),
-                Ok(Err(error)) => Err(format!("its checks were not tested: {error}")),
-                Err(error) => Err(format!("its checks were not tested: {error}")),
-            };
-            tested.map_err(|reason| Obstacle { reason, pause: TEST_INTERVAL })
-        };
-
-        let waited = self.wait(name, look).await;
-        waited.map_err(|reason| format!("not in service after {}: {reason}", self.limit))
-    }
-
-    /// Waits for a handler that runs beyond `-timeout`. It can still take its member out of service.
-    pub(super) async fn of_handler(&self, execution: &Execution<'_>, node: &Text) -> Result<(), String> {
-        let look = async |_: Duration| -> Result<(), Obstacle> {
-            if execution.is_running(node).await {
-                Err("its handler still runs".to_owned().into())
-            } else {
-                Ok(())
+                Ok(Err(error)) => Err(Obstacle::TestUnanswered(error)),
+                Err(error) => Err(Obstacle::TestNotSent(error)),
             }
         };
 
+        let waited = self.wait(name, look).await;
+        waited.map_err(|obstacle| NotReturned { limit: self.limit, obstacle })
+    }
+
+    /// Waits for a handler that runs beyond `-timeout`. It can still take its member out of service.
+    pub(super) async fn of_handler(
+        &self,
+        execution: &Execution<'_>,
+        node: &Text,
+    ) -> Result<(), OutOfService> {
+        let look = async |_: Duration| -> Result<(), Obstacle> {
+            if execution.is_running(node).await { Err(Obstacle::HandlerRuns) } else { Ok(()) }
+        };
+
         let waited = self.wait(&node.to_string(), look).await;
-        waited.map_err(|_| format!("the handler of {node} has not ended after another {}", self.limit))
+        waited.map_err(|_| OutOfService::HandlerRuns { node: node.clone(), limit: self.limit })
     }
 
     /// Waits for all members of a listing, and then updates it. A drain or a leave is the decision of an operator, and
     /// does not count.
-    pub(super) async fn of_all(&self, before: &mut Listing) -> Result<(), String> {
+    pub(super) async fn of_all(&self, before: &mut Listing) -> Result<(), OutOfService> {
         let names = before.keys().cloned().collect();
 
         let look = async |_: Duration| -> Result<(), Obstacle> {
             let listing = self.listing(&names).await?;
             for (name, now) in &listing {
-                if let Some(fault) = now.losses_since(&before[name]).iter().find(|it| !it.is_intended) {
-                    return Err(format!("{name}: {}", fault.reason).into());
+                if let Some(problem) = now.losses_since(&before[name]).into_iter().find(|it| !it.is_intended)
+                {
+                    return Err(Obstacle::ListedFor { member: name.clone(), problem });
                 }
             }
             *before = listing;
@@ -117,7 +157,7 @@ impl<'a> Recovery<'a> {
         };
 
         let waited = self.wait("all members", look).await;
-        waited.map_err(|reason| format!("a member is not in service after {}: {reason}", self.limit))
+        waited.map_err(|obstacle| OutOfService::AnyMember { limit: self.limit, obstacle })
     }
 
     /// Repeats `look` until it succeeds. The error is the last obstacle at the time limit.
@@ -125,7 +165,7 @@ impl<'a> Recovery<'a> {
         &self,
         subject: &str,
         mut look: impl AsyncFnMut(Duration) -> Result<(), Obstacle>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Obstacle> {
         let limit = self.limit.to_std();
         if limit.is_zero() {
             return Ok(());
@@ -138,22 +178,23 @@ impl<'a> Recovery<'a> {
             let obstacle = match timeout(time_left + TIMEOUT, look(time_left)).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(obstacle)) => obstacle,
-                Err(_) => return Err("the agent does not respond".into()),
+                Err(_) => return Err(Obstacle::SilentAgent),
             };
             if start.elapsed() >= limit {
-                return Err(obstacle.reason);
+                return Err(obstacle);
             }
 
-            if start.elapsed() >= QUIET_TIME && obstacle.reason != shown {
-                shown = obstacle.reason;
+            let reason = obstacle.to_string();
+            if start.elapsed() >= QUIET_TIME && reason != shown {
+                shown = reason;
                 progress(&format!("waiting up to {} for {subject}: {shown}", self.limit));
             }
-            sleep(obstacle.pause).await;
+            sleep(obstacle.pause()).await;
         }
     }
 
     /// The availability of each of these members, as the agent lists it.
-    pub(super) async fn listing(&self, names: &BTreeSet<String>) -> Result<Listing, String> {
+    pub(super) async fn listing(&self, names: &BTreeSet<String>) -> Result<Listing, Obstacle> {
         let mut agent = self.agent.lock().await;
         let listed = match request_listing(&agent, names).await {
             Ok(listed) => listed,
@@ -161,7 +202,7 @@ impl<'a> Recovery<'a> {
                 if let Ok(connection) = reconnect(self.flags).await {
                     *agent = connection;
                 }
-                return Err(format!("the agent is not reached: {error}"));
+                return Err(Obstacle::AgentNotReached(error));
             }
         };
 

@@ -8,7 +8,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serfdom_client::remote::members::DRAINED_TAG;
 
 use super::execution::{Addressing, Execution};
-use super::recovery::{Listing, Recovery};
+use super::recovery::{Listing, OutOfService, Recovery};
 use super::report::{Detail, Outcome, Report, Status, progress};
 use super::targets::require_named_nodes;
 use super::*;
@@ -80,7 +80,7 @@ enum Stop {
     /// The record of a node has the reason.
     NotReturned,
     /// No record has this reason.
-    OutOfService(String),
+    OutOfService(OutOfService),
 }
 
 impl Rollout<'_> {
@@ -114,7 +114,9 @@ impl Rollout<'_> {
 
         let result = self.report.finish(self.out);
         match stop {
-            Some(Stop::OutOfService(reason)) => Err(format!("Error: {}", escape_control(reason)).into()),
+            Some(Stop::OutOfService(reason)) => {
+                Err(format!("Error: {}", escape_control(reason.to_string())).into())
+            }
             _ => result,
         }
     }
@@ -174,7 +176,7 @@ impl Rollout<'_> {
         let mut have_all_returned = true;
         while let Some((node, mut outcome, returned)) = running.next().await {
             if let Err(reason) = returned {
-                outcome.fail(reason);
+                outcome.fail(reason.to_string());
                 have_all_returned = false;
             } else if outcome.status == Status::Failed {
                 failed_handlers.push(node);
@@ -192,10 +194,10 @@ impl Rollout<'_> {
 
         // A handler that has failed may have left its service drained or stopped.
         let recoveries = failed_handlers.into_iter().map(async |node| {
-            recovery.of_handler(&execution, node).await.map_err(Stop::OutOfService)?;
-            recover(node).await.map_err(|reason| Stop::OutOfService(format!("{node} is {reason}")))
+            recovery.of_handler(&execution, node).await?;
+            recover(node).await.map_err(|cause| OutOfService::AfterFailure { node: node.clone(), cause })
         });
-        try_join_all(recoveries).await?;
+        try_join_all(recoveries).await.map_err(Stop::OutOfService)?;
 
         self.recovery.of_all(&mut self.before).await.map_err(Stop::OutOfService)
     }

@@ -62,6 +62,29 @@ pub struct ValueDocument {
     deleted: Option<bool>,
 }
 
+/// Why a document is no value. Serde passes on only the text.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidValue {
+    #[error(transparent)]
+    Key(StateError),
+    #[error("key {}: {fault}", quote(.key.as_bytes()))]
+    Content { key: String, fault: ContentFault },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ContentFault {
+    #[error("'deleted' does not belong to a value")]
+    Deleted,
+    #[error("'value_base64' is not padded standard base64")]
+    Base64,
+    #[error("give 'value' or 'value_base64', not both")]
+    Both,
+    #[error("'value' is missing")]
+    Missing,
+    #[error(transparent)]
+    Limit(StateError),
+}
+
 /// Checks the length of a key.
 ///
 /// # Errors
@@ -187,31 +210,30 @@ impl From<Change> for ValueDocument {
 }
 
 impl TryFrom<ValueDocument> for Value {
-    type Error = String;
+    type Error = InvalidValue;
 
-    fn try_from(document: ValueDocument) -> Result<Self, String> {
+    fn try_from(document: ValueDocument) -> Result<Self, InvalidValue> {
         let ValueDocument { key, value, value_base64, flags, deleted } = document;
-        check_key(&key).map_err(|error| error.to_string())?;
-        let invalid = |reason: &str| format!("key {}: {reason}", quote(key.as_bytes()));
+        check_key(&key).map_err(InvalidValue::Key)?;
+        let invalid = |fault| InvalidValue::Content { key: key.clone(), fault };
 
         let bytes = match (value, value_base64) {
-            _ if deleted.is_some() => return Err(invalid("'deleted' does not belong to a value")),
+            _ if deleted.is_some() => return Err(invalid(ContentFault::Deleted)),
             (Some(text), None) => text.into_bytes(),
-            (None, Some(base64)) => Base64::decode_vec(&base64)
-                .map_err(|_| invalid("'value_base64' is not padded standard base64"))?,
-            (Some(_), Some(_)) => return Err(invalid("give 'value' or 'value_base64', not both")),
-            (None, None) => return Err(invalid("'value' is missing")),
+            (None, Some(base64)) => Base64::decode_vec(&base64).map_err(|_| invalid(ContentFault::Base64))?,
+            (Some(_), Some(_)) => return Err(invalid(ContentFault::Both)),
+            (None, None) => return Err(invalid(ContentFault::Missing)),
         };
 
-        let value = Self::new(key.as_str(), bytes).map_err(|error| invalid(&error.to_string()))?;
+        let value = Self::new(key.as_str(), bytes).map_err(|error| invalid(ContentFault::Limit(error)))?;
         Ok(Self { flags: flags.unwrap_or_default(), ..value })
     }
 }
 
 impl TryFrom<ValueDocument> for Change {
-    type Error = String;
+    type Error = InvalidValue;
 
-    fn try_from(document: ValueDocument) -> Result<Self, String> {
+    fn try_from(document: ValueDocument) -> Result<Self, InvalidValue> {
         match document.deleted {
             Some(true) => Ok(Self::Delete(document.key)),
             _ => Value::try_from(document).map(Self::Put),
