@@ -68,7 +68,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         out.line("Deprecation warning: 'Role' has been replaced with 'Tags'");
         tags.push(format!("role={role}"));
     }
-    let [status, name] = ["status", "name"].map(|flag| flags.text(flag).into());
+    let status = filter::status_expression(flags.text("status")).into();
+    let name = flags.text("name").into();
     let filter = MembersFilteredRequest { tags: Some(parse_tags(tags)?.into_iter().collect()), status, name };
     let status_note = filter::status_note(&filter.status.to_string(), shows_problems(out));
     status_note.iter().for_each(|text| note(text));

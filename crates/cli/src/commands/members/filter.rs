@@ -20,6 +20,12 @@ fn is_plain(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|character| character.is_alphanumeric() || "-_".contains(character))
 }
 
+/// An expression that matches what `status` matches. An agent would take a text such as `serfdom:history` for another
+/// request, so it gets an empty group in front.
+pub(super) fn status_expression(status: String) -> String {
+    if status.starts_with("serfdom:") { format!("(?:){status}") } else { status }
+}
+
 /// The words of a status filter such as `failed|failing`, if the agent cannot match one of them.
 pub(super) fn problem_words(status: &str) -> Option<Vec<&str>> {
     let words: Vec<_> = status.split('|').collect();
