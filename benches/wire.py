@@ -1,4 +1,4 @@
-"""The gossip format of the conformance suite, and the additions of docs/internals/replication.md."""
+"""The gossip format of the conformance suite, and the additions of crates/proto/src/serf/replication/README.md."""
 
 import struct
 import sys

@@ -24,7 +24,7 @@ cp "$out/$target/wasm/serfdom_wasm.wasm" "$out/site/serf.wasm"
 cp js/cluster.js js/package.json js/demo/index.html js/demo/scene.js "$out/site/"
 SERF_WASM=$out/site/serf.wasm node --test js/cluster.test.js
 # The example of the documentation.
-example=$(sed -n '/^```js$/,/^```$/{/^```/!p}' "$root/docs/internals/wasm.md")
+example=$(sed -n '/^```js$/,/^```$/{/^```/!p}' "$root/crates/wasm/README.md")
 output=$(cd "$out/site" && node --input-type=module -e "$example")
-[ "${output%%$'\n'*}" = failed ] || { echo "docs/internals/wasm.md: the example prints: $output" >&2; exit 1; }
+[ "${output%%$'\n'*}" = failed ] || { echo "crates/wasm/README.md: the example prints: $output" >&2; exit 1; }
 echo "$out/site: serf.wasm ($(wc -c < "$out/site/serf.wasm") bytes), cluster.js, and the demo page"

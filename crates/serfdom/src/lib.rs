@@ -60,8 +60,8 @@
 //! | `serde` | `Serialize` for members and events |
 //! | `lz4`, `snappy`, `zstd`, `brotli`, `xxhash`, `murmur3` | compression and checksums, used between nodes that support them |
 //!
-//! `docs/embedding.md` has more examples, and `docs/coming-from-go.md` the names of the Go library. `docs/state.md`
-//! explains replicated state.
+//! The [`manual`] continues with [the basics](manual::basics), and has chapters on [tests](manual::testing),
+//! [replicated state](manual::state) and [the names of the Go library](manual::coming_from_go).
 //!
 //! The protocol is in the crate `serfdom-proto`, which does no I/O. The module [`proto`] has all of its types.
 //! Log lines go to the `log` crate, with the target `memberlist` for the gossip layer and `serf` for the Serf
@@ -158,19 +158,42 @@ pub use serfdom_proto::wire::encrypt::Key;
 /// The protocol without I/O: settings of the gossip layer, limits, network coordinates, message formats.
 pub use serfdom_proto as proto;
 
-/// Compiles and runs the examples in the documentation pages.
+/// The chapters of the library's manual.
+///
+/// They explain what spans several items. Paths that begin with `docs/` or `benches/` are pages of the repository.
+/// `docs/concepts.md` has the ideas that the library shares with the agent.
+#[cfg(doc)]
+// The chapters also link to items of optional features.
+#[cfg_attr(
+    not(all(feature = "config", feature = "quic", feature = "tls")),
+    allow(rustdoc::broken_intra_doc_links)
+)]
+pub mod manual {
+    // The names that the chapters link to.
+    use crate::transport::*;
+    use crate::*;
+
+    #[doc = include_str!("manual/basics.md")]
+    pub mod basics {}
+    #[doc = include_str!("manual/codecs.md")]
+    pub mod codecs {}
+    #[doc = include_str!("manual/coming_from_go.md")]
+    pub mod coming_from_go {}
+    #[doc = include_str!("manual/extending.md")]
+    pub mod extending {}
+    #[doc = include_str!("manual/state.md")]
+    pub mod state {}
+    #[doc = include_str!("manual/testing.md")]
+    pub mod testing {}
+    #[doc = include_str!("manual/transports.md")]
+    pub mod transports {}
+}
+
+/// Compiles and runs the examples of the repository's pages.
 #[cfg(doctest)]
 mod pages {
     #[doc = include_str!("../../../README.md")]
     mod readme {}
-    #[cfg(feature = "config")]
     #[doc = include_str!("../../../docs/embedding.md")]
     mod embedding {}
-    #[doc = include_str!("../../../docs/extending.md")]
-    mod extending {}
-    #[doc = include_str!("../../../docs/state.md")]
-    mod state {}
-    #[cfg(feature = "quic")]
-    #[doc = include_str!("../../../docs/transports.md")]
-    mod transports {}
 }

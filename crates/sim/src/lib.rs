@@ -8,6 +8,8 @@
 //! - [`Sim`] is a testbed of Serf nodes, with their configurations and disks.
 //! - A [`Scenario`] is a list of random faults and commands. [`run_scenario`] performs it and checks rules.
 //! - [`measure`] reports how fast changes spread, and what a cluster sends at rest.
+//!
+//! The [`manual`] starts with an example, and lists the faults.
 #![forbid(unsafe_code)]
 
 mod agreement;
@@ -39,7 +41,6 @@ pub use testbed::host::Stall;
 pub use testbed::interface::Firewall;
 pub use testbed::recorder::RawMessage;
 
-/// Compiles and runs the examples in `docs/simulation.md`.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/simulation.md")]
-mod page {}
+#[cfg(doc)]
+#[doc = include_str!("manual.md")]
+pub mod manual {}

@@ -1,5 +1,5 @@
 // A simulated Serf cluster for browsers and Node.js. A WebAssembly module runs full nodes on a virtual network, in virtual
-// time. See docs/internals/wasm.md.
+// time. See crates/wasm/README.md.
 //
 //     const bytes = await (await fetch("serf.wasm")).arrayBuffer();      // in Node.js: await readFile("serf.wasm")
 //     const cluster = await Cluster.create(bytes, { nodes: 30, seed: 7, loss: 0.05 });

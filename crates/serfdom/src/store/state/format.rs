@@ -1,4 +1,4 @@
-//! The bytes of a state file: a header, then records. `docs/internals/state-file.md` describes them.
+//! The bytes of a state file: a header, then records. `README.md` in this folder describes them.
 //!
 //! The fuzz target includes this file, so it imports nothing from this crate.
 

@@ -3,6 +3,8 @@
 //!
 //! The writer is a task that passes each write to [`Runtime::unblock`]. So an idle node has no thread for it, and
 //! tokio's paused clock stands still while the disk works.
+//!
+#![cfg_attr(doc, doc = include_str!("README.md"))]
 
 mod contents;
 mod directory;
