@@ -10,8 +10,6 @@ use serfdom_agent::config::flag_default;
 use serfdom_agent::text::{nearest, quote};
 use serfdom_client::Text;
 
-use crate::commands::{Command, Failure};
-
 /// The remedy for an argument that was taken for a flag.
 pub(crate) const DASH_HINT: &str = "Write -- before a key or a value that begins with '-'.";
 
@@ -86,6 +84,18 @@ impl Flag {
         Self { key: Some(key), default, ..self }
     }
 
+    /// The flag with a placeholder for its value, such as `-name=VALUE`.
+    pub(crate) fn form(self) -> String {
+        match self.kind {
+            // The switch is on by default, so only `=false` has an effect.
+            Kind::Switch if self.default == "true" => format!("-{}=false", self.name),
+            Kind::Switch => format!("-{}", self.name),
+            // The value itself contains `=`, so a space is easier to read.
+            _ if self.value.contains('=') => format!("-{} {}", self.name, self.value),
+            _ => format!("-{}={}", self.name, self.value),
+        }
+    }
+
     /// Converts a value to JSON.
     fn parse(self, text: &str) -> Result<Value, String> {
         let value = match self.kind {
@@ -108,7 +118,7 @@ impl Flag {
             Kind::Duration => format!("a number with a unit, as in {flag}=500ms, {flag}=10s or {flag}=1m30s"),
             Kind::Integer => format!("a whole number, as in {flag}=3"),
             Kind::Switch => format!("{flag}, {flag}=true or {flag}=false"),
-            Kind::Text | Kind::List => crate::help::form(self),
+            Kind::Text | Kind::List => self.form(),
         };
         format!("{message}\nWrite {example}.")
     }
@@ -130,10 +140,26 @@ impl From<String> for FlagError {
     }
 }
 
+/// What the command line of one command may contain.
+#[derive(Debug)]
+pub(crate) struct Syntax {
+    pub(crate) flags: Vec<Flag>,
+    /// Whether flags may follow arguments.
+    pub(crate) has_trailing_flags: bool,
+    /// Whether the arguments are arbitrary data, such as a negative number.
+    pub(crate) handles_data: bool,
+}
+
+impl Syntax {
+    fn flag(&self, name: &str) -> Option<Flag> {
+        self.flags.iter().copied().find(|flag| flag.name == name)
+    }
+}
+
 /// The parsed flags of a command, and its other arguments.
 #[derive(Debug)]
 pub(crate) struct Flags {
-    command: &'static Command,
+    syntax: Syntax,
     /// In the order of the command line.
     given: Vec<(&'static str, Value)>,
     pub(crate) arguments: Vec<Text>,
@@ -143,17 +169,17 @@ pub(crate) struct Flags {
 
 impl Flags {
     /// An empty command line.
-    pub(crate) fn new(command: &'static Command) -> Self {
-        Self { command, given: Vec::new(), arguments: Vec::new(), ended_at: None }
+    pub(crate) fn new(syntax: Syntax) -> Self {
+        Self { syntax, given: Vec::new(), arguments: Vec::new(), ended_at: None }
     }
 
     /// Parses a command line.
-    pub(crate) fn parse(command: &'static Command, words: &[Text]) -> Result<Self, FlagError> {
-        let (mut flags, mut words) = (Self::new(command), words.iter());
+    pub(crate) fn parse(syntax: Syntax, words: &[Text]) -> Result<Self, FlagError> {
+        let (mut flags, mut words) = (Self::new(syntax), words.iter());
         while let Some(word) = words.next() {
             let takes_flags =
-                flags.ended_at.is_none() && (flags.arguments.is_empty() || command.has_trailing_flags);
-            let follows_data = command.handles_data && !flags.arguments.is_empty();
+                flags.ended_at.is_none() && (flags.arguments.is_empty() || flags.syntax.has_trailing_flags);
+            let follows_data = flags.syntax.handles_data && !flags.arguments.is_empty();
             let is_negative_number = follows_data && matches!(word.as_bytes(), [b'-', b'0'..=b'9', ..]);
             let may_be_flag = takes_flags && *word != "-" && !is_negative_number;
             let Some((name, value)) = split(word).filter(|_| may_be_flag) else {
@@ -168,8 +194,8 @@ impl Flags {
             if name.is_empty() || name.starts_with('-') {
                 return Err(format!("bad flag syntax: {word}{hint}").into());
             }
-            let Some(flag) = command.flag(&name) else {
-                let meant = nearest(&name, command.flags().map(|flag| flag.name));
+            let Some(flag) = flags.syntax.flag(&name) else {
+                let meant = nearest(&name, flags.syntax.flags.iter().map(|flag| flag.name));
                 let message = match meant {
                     _ if name == "h" || name == "help" => return Err(String::new().into()),
                     Some(meant) => {
@@ -188,17 +214,6 @@ impl Flags {
             flags.given.push((flag.name, flag.parse(str::from_utf8(value).map_err(not_utf8)?)?));
         }
         Ok(flags)
-    }
-
-    /// Whether `-format` selects JSON instead of text.
-    pub(crate) fn wants_json(&self) -> Result<bool, Failure> {
-        match self.command.flag("format").map(|_| self.text("format")).as_deref() {
-            None | Some("text") => Ok(false),
-            Some("json") => Ok(true),
-            // HashiCorp's Serf has two messages.
-            Some(other) if self.command.name == "query" => Err(format!("Invalid format: {other}").into()),
-            Some(other) => Err(format!("Encoding error: Invalid output format \"{other}\"").into()),
-        }
     }
 
     /// The value in JSON. `None` if the flag was not on the command line.
@@ -239,7 +254,7 @@ impl Flags {
 
     /// The first argument that names a flag but was not parsed, because it follows another argument.
     pub(crate) fn flag_after_arguments(&self) -> Option<&Text> {
-        let is_flag = |word| split(word).is_some_and(|(name, _)| self.command.flag(&name).is_some());
+        let is_flag = |word| split(word).is_some_and(|(name, _)| self.syntax.flag(&name).is_some());
         self.arguments.iter().find(|word| self.ended_at.is_none() && is_flag(word))
     }
 
@@ -249,7 +264,7 @@ impl Flags {
     }
 
     fn row(&self, name: &str) -> Flag {
-        self.command.flag(name).expect("the flag is in the command's table")
+        self.syntax.flag(name).expect("the flag is in the command's table")
     }
 
     /// The value from the command line, from the environment, or the default.
@@ -313,11 +328,14 @@ mod tests {
         Flag::list("tag", "KEY=VALUE"),
         Flag::text("format", "FORMAT").or("text"),
     ];
-    const COMMAND: Command = Command { flags: &TABLE, connects: false, ..Command::PLAIN };
+
+    fn syntax() -> Syntax {
+        Syntax { flags: TABLE.into(), has_trailing_flags: false, handles_data: false }
+    }
 
     fn read(arguments: &[&str]) -> Result<Flags, String> {
         let arguments: Vec<Text> = arguments.iter().map(|&word| word.into()).collect();
-        Flags::parse(&COMMAND, &arguments).map_err(|error| error.message)
+        Flags::parse(syntax(), &arguments).map_err(|error| error.message)
     }
 
     #[test]
@@ -379,17 +397,11 @@ mod tests {
 
     #[test]
     fn trailing_flags_are_parsed_until_two_dashes() {
-        const TRAILING: Command = Command { has_trailing_flags: true, ..COMMAND };
+        let trailing = Syntax { has_trailing_flags: true, ..syntax() };
         let words = ["a", "-addr", "x", "-", "--", "-factor=2"].map(Text::from);
-        let flags = Flags::parse(&TRAILING, &words).expect("valid flags");
+        let flags = Flags::parse(trailing, &words).expect("valid flags");
         assert_eq!(flags.arguments, ["a", "-", "-factor=2"]);
         assert_eq!((flags.text("addr"), flags.integer("factor")), ("x".into(), 0));
-    }
-
-    #[test]
-    fn unknown_format_is_rejected() {
-        let message = "Encoding error: Invalid output format \"boo\"";
-        assert_eq!(read(&["-format=boo"]).expect("valid flags").wants_json(), Err(message.into()));
     }
 
     #[test]

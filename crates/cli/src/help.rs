@@ -1,6 +1,6 @@
 //! Help and usage texts, generated from the command tables.
 
-use crate::commands::{COMMANDS, Command};
+use crate::command::Command;
 use crate::flags::{Flag, Kind};
 
 /// Maximum line width, in characters.
@@ -9,10 +9,10 @@ const WIDTH: usize = 80;
 const EXPLANATION_COLUMN: usize = 28;
 
 /// The usage text of `serf` itself, with a list of all commands.
-pub(crate) fn usage() -> String {
-    let width = COMMANDS.iter().map(|command| command.name.len()).max().unwrap_or(0);
+pub(crate) fn usage(commands: &[&Command]) -> String {
+    let width = commands.iter().map(|command| command.name.len()).max().unwrap_or(0);
     let list: String =
-        COMMANDS.iter().map(|it| format!("    {:width$}    {}\n", it.name, it.synopsis)).collect();
+        commands.iter().map(|it| format!("    {:width$}    {}\n", it.name, it.synopsis)).collect();
     let usage = "Usage: serf [--version] [--help] <command> [<args>]";
     format!("{usage}\n\nAvailable commands are:\n{list}\nFor help on a command: serf COMMAND -h\n")
 }
@@ -43,22 +43,10 @@ pub(crate) fn sections<const N: usize>(sections: [(&str, String); N]) -> String 
 
 /// An entry of the list of options: the flag's form and its description.
 fn option(flag: Flag) -> String {
-    let (form, text) = (format!("  {}", form(flag)), wrapped(&explanation(flag), EXPLANATION_COLUMN));
+    let (form, text) = (format!("  {}", flag.form()), wrapped(&explanation(flag), EXPLANATION_COLUMN));
     match form.len() + 1 < EXPLANATION_COLUMN {
         true => format!("{form:EXPLANATION_COLUMN$}{}", text.trim_start()),
         false => format!("{form}\n{text}"),
-    }
-}
-
-/// A flag with a placeholder for its value, such as `-name=VALUE`.
-pub(crate) fn form(flag: Flag) -> String {
-    match flag.kind {
-        // The switch is on by default, so only `=false` has an effect.
-        Kind::Switch if flag.default == "true" => format!("-{}=false", flag.name),
-        Kind::Switch => format!("-{}", flag.name),
-        // The value itself contains `=`, so a space is easier to read.
-        _ if flag.value.contains('=') => format!("-{} {}", flag.name, flag.value),
-        _ => format!("-{}={}", flag.name, flag.value),
     }
 }
 
@@ -87,6 +75,7 @@ fn wrapped(text: &str, indent: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::COMMANDS;
 
     #[test]
     fn help_describes_every_flag_within_line_width() {
@@ -122,7 +111,7 @@ mod tests {
                 .filter(|flag| flag.kind != Kind::List)
                 .map(|flag| format!("-{}={}", flag.name, flag.default).into())
                 .collect::<Vec<_>>();
-            assert!(crate::flags::Flags::parse(command, &defaults).is_ok(), "defaults of {}", command.name);
+            assert!(command.parse(&defaults).is_ok(), "defaults of {}", command.name);
         }
     }
 

@@ -1,9 +1,9 @@
 //! Hints for mistakes that the spelling does not explain: the words of other programs, and misplaced arguments. Only a
 //! terminal shows them, because scripts may compare the output.
 
-use crate::commands::{COMMANDS, Command};
+use crate::command::Command;
+use crate::commands::COMMANDS;
 use crate::flags::{Flag, Flags, Kind};
-use crate::help::form;
 use crate::output::escape_control;
 
 /// The commands of other programs, with the command line that does their job.
@@ -60,7 +60,7 @@ pub(crate) fn for_flag(command: &Command, name: &str) -> Option<String> {
     for meant in synonyms.flat_map(|(_, flags)| *flags) {
         match command.flag(meant.split('=').next().unwrap_or_default()) {
             Some(_) if meant.contains('=') => return Some(format!("For JSON, write -{meant}.")),
-            Some(flag) => return Some(format!("Did you mean {}?", form(flag))),
+            Some(flag) => return Some(format!("Did you mean {}?", flag.form())),
             None => {}
         }
     }
@@ -69,7 +69,7 @@ pub(crate) fn for_flag(command: &Command, name: &str) -> Option<String> {
         return Some(format!("`serf {}` has only one output format.", command.name));
     }
     let meant = only_completion(name, command.flags().map(|flag| flag.name))?;
-    Some(format!("Did you mean {}?", form(command.flag(meant)?)))
+    Some(format!("Did you mean {}?", command.flag(meant)?.form()))
 }
 
 /// A note about arguments of a command that takes none. It ignores them, as in HashiCorp's Serf.
@@ -82,7 +82,7 @@ pub(crate) fn for_ignored_arguments(command: &Command, flags: &Flags) -> Option<
     let word = flags.arguments.first()?.to_string();
 
     let as_flag =
-        |flag: Flag| if flag.kind == Kind::Switch { form(flag) } else { format!("-{} ...", flag.name) };
+        |flag: Flag| if flag.kind == Kind::Switch { flag.form() } else { format!("-{} ...", flag.name) };
     let meant = match (command.flag(&word), command.name) {
         (Some(flag), _) => format!(" Did you mean {}?", as_flag(flag)),
         (None, "members") if !["list", "ls"].contains(&word.as_str()) => {

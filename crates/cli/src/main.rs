@@ -1,6 +1,7 @@
 //! The `serf` program: the agent, and the commands that control one.
 #![forbid(unsafe_code)]
 
+mod command;
 mod commands;
 mod flags;
 mod help;
@@ -16,8 +17,8 @@ use std::process::ExitCode;
 use serfdom_agent::text::os_error;
 use serfdom_client::Text;
 
-use crate::commands::{Command, Failure};
-use crate::flags::{FlagError, Flags};
+use crate::command::{Command, Failure};
+use crate::flags::FlagError;
 use crate::output::{Output, error_line, note};
 use crate::request::{Request, Terminals, classify};
 
@@ -45,14 +46,14 @@ fn main() -> ExitCode {
 
 /// Runs a command and prints its error, if any. Returns the exit code.
 fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u8 {
-    let flags = match Flags::parse(command, arguments) {
+    let flags = match command.parse(arguments) {
         Ok(flags) => flags,
         Err(error) if command.ignores_arguments => {
             if let Some(name) = error.unknown {
                 let hint = hints::for_flag(command, &name).map(|hint| format!(" {hint}"));
                 note(&format!("-{name} is ignored.{}", hint.unwrap_or_default()));
             }
-            Flags::new(command)
+            command.no_flags()
         }
         Err(error) => {
             let error = flag_error_text(command, error);
@@ -76,7 +77,8 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
         note(&text);
     }
 
-    let result = flags.wants_json().map(|json| out.is_json = json).and_then(|()| (command.run)(&flags, out));
+    let result =
+        command.wants_json(&flags).map(|json| out.is_json = json).and_then(|()| (command.run)(&flags, out));
     let message = match result {
         Ok(()) => return 0,
         Err(Failure::Exit(code)) => return code,

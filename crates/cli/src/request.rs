@@ -2,7 +2,8 @@
 
 use serfdom_client::Text;
 
-use crate::commands::{Command, named, version};
+use crate::command::Command;
+use crate::commands::{COMMANDS, named, version};
 use crate::flags::DASH_HINT;
 use crate::output::escape_control;
 use crate::{help, hints, overview};
@@ -37,7 +38,7 @@ pub(crate) fn classify(arguments: &[Text], terminals: Terminals) -> Request<'_> 
         return Request::Print(version::text());
     }
     let Some((name, rest)) = rest.split_first().filter(|(name, _)| **name != "--") else {
-        let text = if terminals.stderr { overview::text() } else { help::usage() };
+        let text = if terminals.stderr { overview::text() } else { help::usage(COMMANDS) };
         return Request::Explain(text, if wants_help { 0 } else { UNKNOWN });
     };
     let topic = rest.first().filter(|_| *name == "help");
@@ -62,11 +63,13 @@ pub(crate) fn classify(arguments: &[Text], terminals: Terminals) -> Request<'_> 
             let help = help::command(command);
             Request::Explain(format!("Invalid flags before the subcommand. {remedy}.\n\n{help}"), 1)
         }
-        Err(_) if *name == "help" && topic.is_none() => {
-            Request::Print(if terminals.stdout { overview::text() } else { help::usage().trim_end().into() })
-        }
+        Err(_) if *name == "help" && topic.is_none() => Request::Print(if terminals.stdout {
+            overview::text()
+        } else {
+            help::usage(COMMANDS).trim_end().into()
+        }),
         Err(message) if terminals.stderr => Request::Explain(unknown_command(&word, message, own), UNKNOWN),
-        Err(message) => Request::Explain(format!("{message}\n\n{}", help::usage()), UNKNOWN),
+        Err(message) => Request::Explain(format!("{message}\n\n{}", help::usage(COMMANDS)), UNKNOWN),
     }
 }
 

@@ -9,21 +9,7 @@ use tokio::sync::OnceCell;
 
 use super::input::Secret;
 use super::*;
-
-const TOKEN_VARIABLE: &str = "SERF_RPC_AUTH";
-
-/// The flags of all commands that connect to an agent.
-pub(super) const FLAGS: [Flag; 4] = [
-    Flag::text("rpc-addr", "ADDRESS")
-        .or("127.0.0.1:7373")
-        .env("SERF_RPC_ADDR")
-        .help("Connect to the agent at this address: HOST:PORT or unix:PATH."),
-    Flag::switch("errors-stderr").env("SERF_ERRORS_STDERR").help("Print errors to standard error."),
-    Flag::text("rpc-auth", "TOKEN").env(TOKEN_VARIABLE).help("Authenticate to the agent with this token."),
-    Flag::text("rpc-auth-file", "PATH")
-        .env("SERF_RPC_AUTH_FILE")
-        .help("Read the token from this file, which keeps it out of the process list."),
-];
+use crate::command::TOKEN_VARIABLE;
 
 /// How long a command waits for its blocked threads before it exits. On Windows, a thread reads the output of a
 /// script, which a background process can keep open.
@@ -125,7 +111,7 @@ mod tests {
 
     fn given(arguments: &[&str]) -> Result<String, Failure> {
         let arguments: Vec<_> = arguments.iter().map(|&word| word.into()).collect();
-        token(&Flags::parse(&Command::PLAIN, &arguments).expect("well-formed flags")).map(|token| token.text)
+        token(&Command::PLAIN.parse(&arguments).expect("well-formed flags")).map(|token| token.text)
     }
 
     #[test]

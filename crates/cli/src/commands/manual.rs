@@ -5,7 +5,8 @@ use std::mem::take;
 use roff::{Inline, Roff, bold, italic, roman};
 
 use super::*;
-use crate::help::{explanation, form, sections};
+use crate::command::CONNECTION_FLAGS;
+use crate::help::{explanation, sections};
 
 pub(crate) const COMMAND: Command = Command {
     name: "manual",
@@ -61,7 +62,7 @@ fn install(dir: &str) -> Result<String> {
 /// The manual page of a command, `serf-NAME(1)`.
 fn page(command: &Command) -> String {
     let option = |flag: Flag| {
-        let form = form(flag);
+        let form = flag.form();
         entry([bold(&form[..form.len() - flag.value.len()]), italic(flag.value)], &explanation(flag))
     };
     let variable = |it: Flag| Some(entry([bold(it.env?)], &format!("Used if `-{}` is not given.", it.name)));
@@ -161,7 +162,7 @@ fn reference() -> String {
     let connection = "\n## Connection flags\n\nAll commands that connect to an agent have these flags:\n";
     sections([
         (HEAD, "\n| command | |\n|---|---|\n".to_owned() + &COMMANDS.iter().map(row).collect::<String>()),
-        (connection, flag_table(&connect::FLAGS)),
+        (connection, flag_table(&CONNECTION_FLAGS)),
         ("", COMMANDS.iter().copied().map(chapter).collect()),
     ])
 }
@@ -185,7 +186,7 @@ fn chapter(command: &Command) -> String {
 }
 
 fn flag_table(flags: &[Flag]) -> String {
-    let row = |&flag: &Flag| format!("| `{}` | {} |\n", form(flag), cell(&explanation(flag)));
+    let row = |&flag: &Flag| format!("| `{}` | {} |\n", flag.form(), cell(&explanation(flag)));
     sections([("\n| flag | |\n|---|---|\n", flags.iter().map(row).collect())])
 }
 

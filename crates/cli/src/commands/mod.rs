@@ -42,6 +42,7 @@ use tokio::time::{sleep, timeout};
 
 use self::connect::{block_on, connect, interruptible, node_name, reconnect};
 use self::input::{PAYLOAD_FILE, name_and_payload, parse_tags, read_secret};
+use crate::command::{Command, Failure, Result};
 use crate::flags::{Flag, Flags};
 use crate::output::{Output, error_line, escape_control, note, trimmed};
 use crate::table::{Cell, Style, table};
@@ -76,70 +77,6 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &version::COMMAND,
 ];
 
-/// A command, with its flags and help texts.
-#[derive(Debug)]
-pub(crate) struct Command {
-    pub(crate) name: &'static str,
-    /// Summary in a few words.
-    pub(crate) synopsis: &'static str,
-    /// Text after the command's name in the usage line.
-    pub(crate) usage: &'static str,
-    /// Description, one line per paragraph.
-    pub(crate) about: &'static str,
-    /// Flags of this command only.
-    pub(crate) flags: &'static [Flag],
-    /// Whether the command connects to an agent, and so has the flags for the connection.
-    pub(crate) connects: bool,
-    /// Whether invalid arguments are ignored instead of rejected, as in HashiCorp's Serf.
-    pub(crate) ignores_arguments: bool,
-    /// Whether flags may follow arguments. The commands of HashiCorp's Serf do not allow that.
-    pub(crate) has_trailing_flags: bool,
-    /// Whether the arguments and the output are arbitrary data. Standard output then never has an error or a help text.
-    pub(crate) handles_data: bool,
-    /// Text before error messages.
-    pub(crate) prefix: &'static str,
-    /// Example of what `-format=json` prints. Empty if the command has no JSON output.
-    pub(crate) document: &'static str,
-    /// Notes on the output, one line per paragraph.
-    pub(crate) output: &'static str,
-    /// When the exit code is 1.
-    pub(crate) failure: &'static str,
-    /// Example command lines, each with its description.
-    pub(crate) examples: &'static [(&'static str, &'static str)],
-    /// An asynchronous command wraps its function in [`block_on`].
-    pub(crate) run: fn(&Flags, &mut Output) -> Result,
-}
-
-impl Command {
-    /// Defaults for the fields of a command.
-    pub(crate) const PLAIN: Self = Self {
-        name: "",
-        synopsis: "",
-        usage: "[options]",
-        about: "",
-        flags: &[],
-        connects: true,
-        ignores_arguments: false,
-        has_trailing_flags: false,
-        handles_data: false,
-        prefix: "",
-        document: "",
-        output: "",
-        failure: "The agent was not reached, or rejected the request.",
-        examples: &[],
-        run: |_, _| Err(Failure::Help),
-    };
-
-    /// All flags, with those for the connection to an agent.
-    pub(crate) fn flags(&self) -> impl Iterator<Item = Flag> {
-        self.flags.iter().chain(connect::FLAGS.iter().filter(|_| self.connects)).copied()
-    }
-
-    pub(crate) fn flag(&self, name: &str) -> Option<Flag> {
-        self.flags().find(|flag| flag.name == name)
-    }
-}
-
 /// Selects [`Output::is_json`].
 const FORMAT: Flag = Flag::text("format", "FORMAT").or("text").help("Print the result as text or json.");
 
@@ -150,36 +87,6 @@ pub(crate) fn named(name: &str) -> Result<&'static Command, String> {
         let hint = meant.map(|meant| format!(" Did you mean '{meant}'?")).unwrap_or_default();
         format!("There is no command '{name}'.{hint}")
     })
-}
-
-type Result<T = (), E = Failure> = std::result::Result<T, E>;
-
-/// Why a command ended early.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
-    /// The message is printed.
-    Message(String),
-    /// Invalid arguments. The message and the command's help are printed.
-    Usage(String),
-    /// No action was requested. The command's help is printed.
-    Help,
-    /// Only the exit code remains; nothing more is printed.
-    Exit(u8),
-}
-
-impl Failure {
-    /// Prints the message to standard error, for commands whose standard output is read by a program.
-    fn on_stderr(self) -> Self {
-        let Self::Message(message) = self else { return self };
-        error_line(&message);
-        Self::Exit(1)
-    }
-}
-
-impl<T: Into<String>> From<T> for Failure {
-    fn from(message: T) -> Self {
-        Self::Message(message.into())
-    }
 }
 
 /// Prefixes an error with the failed operation.
@@ -229,6 +136,6 @@ mod testing {
 
     pub(super) fn flags(command: &'static Command, line: &str) -> Flags {
         let words: Vec<_> = line.split_whitespace().map(Text::from).collect();
-        Flags::parse(command, &words).expect("well-formed flags")
+        command.parse(&words).expect("well-formed flags")
     }
 }
