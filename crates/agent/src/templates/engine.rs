@@ -6,9 +6,9 @@ use minijinja::{AutoEscape, Environment, Error, Output, State, UndefinedBehavior
 use serde::{Deserialize, Serialize};
 
 use super::errors::describe;
+use super::filters;
 use super::functions::{Ask, Input, context};
 use super::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
-use super::{filters, worker};
 use crate::model::tags::has_control_character;
 use crate::support::files;
 use crate::support::text::logged_name;
@@ -18,7 +18,7 @@ pub(super) type Job = (Source, Option<Input>);
 /// The output of the engine: the text, and whether it depends on round-trip times.
 pub(super) type Rendered = (String, bool);
 
-/// The text of a template with valid syntax.
+/// The text of a template.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Source {
     pub(super) path: String,
@@ -37,8 +37,7 @@ impl Source {
         if text.trim().is_empty() {
             return Err(format!("{path} is empty"));
         }
-        let source = Self { path: path.to_owned(), text, uses_round_trips: false };
-        Ok(Self { uses_round_trips: worker::run((source.clone(), None), None)?.1, ..source })
+        Ok(Self { path: path.to_owned(), text, uses_round_trips: false })
     }
 
     /// A template cannot call a function without its name in the text.

@@ -10,7 +10,7 @@ use minijinja::{Error, State, Value};
 use serde::{Deserialize, Serialize};
 
 use super::objects::{Instance, Member, is_on_a_member, round_trip_to};
-use super::snapshot::{MemberRow, Query, Row, Text};
+use super::query::{MemberRow, Query, Row, Text};
 use crate::model::catalog::{RoundTrips, round_trip};
 use crate::model::outages::withdrawn;
 use crate::model::selector::Selector;

@@ -7,7 +7,9 @@ mod follow;
 mod functions;
 mod limits;
 mod objects;
+mod paths;
 mod pending;
+mod query;
 mod snapshot;
 mod target;
 #[cfg(test)]
@@ -146,7 +148,7 @@ impl TemplateSettings {
         }
         let parse = |selector: &str| selector.parse().map_err(|error| format!("'needs': {error}"));
         let needs = self.needs.iter().map(|(selector, &count)| Ok((parse(selector)?, count)));
-        let source = Source::read(&self.from).map_err(TemplateError::Render);
+        let source = worker::load(&self.from).map_err(TemplateError::Render);
         let needs = needs.collect::<Result<_, String>>()?;
         Ok(Template { source, needs, settings: self, leftovers_removed: Arc::new(Once::new()) })
     }

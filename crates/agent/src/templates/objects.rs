@@ -7,7 +7,7 @@ use std::time::Duration;
 use minijinja::Value;
 use minijinja::value::{Enumerator, Object};
 
-use super::snapshot::{InstanceRow, MemberRow};
+use super::query::{InstanceRow, MemberRow};
 use crate::model::outages::Outage;
 use crate::model::service::Service;
 use crate::model::tags::parse_port;

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serfdom::files::create_private;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::target::{is_special, resolve, spare_directories};
+use super::paths::{is_special, resolve, spare_directories};
 use crate::support::files::{FileError, directory_of};
 use crate::support::platform::files::is_own;
 

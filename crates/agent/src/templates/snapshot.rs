@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use serfdom::{Serf, SharedValue};
 
+use super::query::{InstanceRow, MemberRow, Query, Row, Text};
 use super::usage::{Rendering, Usage};
 use crate::model::catalog::{AWAITS_SERVICES, Catalog, Completeness};
 use crate::model::node::Node;
-use crate::model::outages::{Outage, Outages, withdrawn};
+use crate::model::outages::{Outages, withdrawn};
 use crate::model::selector::Selector;
+use crate::model::service::SERVICE_TAG;
 use crate::model::service::announcement::Announcement;
-use crate::model::service::instance::Instance;
-use crate::model::service::{SERVICE_TAG, Service};
 use crate::model::view::{self, Entry};
 
 /// Members, services and shared values at one time. [`Cluster::snapshot`](super::Cluster::snapshot) returns it.
@@ -43,41 +42,8 @@ pub struct SharedState {
     pub(crate) values: Result<Arc<Texts>, String>,
 }
 
-/// A shared value. `None` if it is not UTF-8.
-pub(crate) type Text = Option<Arc<str>>;
 /// Shared values by their keys.
 pub(crate) type Texts = BTreeMap<String, Text>;
-
-/// What a function of a template needs.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
-pub(super) enum Query {
-    Members,
-    Instances { name: Option<String>, tag: Option<String>, only_available: bool },
-    Value { key: String },
-    Values { prefix: String },
-}
-
-/// One item of the answer to a query.
-#[derive(Deserialize, Serialize)]
-pub(super) enum Row {
-    Member(MemberRow),
-    Instance(Box<InstanceRow>),
-    Value(String, Text),
-}
-
-#[derive(PartialEq, Deserialize, Serialize)]
-pub(super) struct MemberRow {
-    pub(super) entry: Entry,
-    pub(super) outage: Option<Outage>,
-}
-
-#[derive(PartialEq, Deserialize, Serialize)]
-pub(super) struct InstanceRow {
-    pub(super) member: MemberRow,
-    pub(super) service: Service,
-    pub(super) status: String,
-    pub(super) is_available: bool,
-}
 
 impl Snapshot {
     /// A cluster without shared values, whose only services are those of the tags `service` and `port`.
@@ -221,22 +187,4 @@ pub(crate) fn list_announcements(catalog: &Catalog) -> Result<BTreeMap<String, A
 
 fn text_of(value: &SharedValue) -> Text {
     value.text().map(Arc::from)
-}
-
-impl MemberRow {
-    pub(super) fn of(node: &Node) -> Self {
-        Self { entry: Entry::of_node(node), outage: node.outage.as_deref().cloned() }
-    }
-}
-
-impl InstanceRow {
-    pub(super) fn of(instance: &Instance<'_>) -> Self {
-        Self {
-            member: MemberRow::of(instance.node),
-            // Templates do not show the checks.
-            service: Service { checks: Box::default(), ..instance.service.clone() },
-            status: instance.status().as_str().to_owned(),
-            is_available: instance.is_available(),
-        }
-    }
 }

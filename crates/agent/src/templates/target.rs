@@ -5,9 +5,10 @@ use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use serfdom::files::{TemporaryFile, allows_overwrite, follow_links, overwrite};
+use serfdom::files::{TemporaryFile, allows_overwrite, overwrite};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::paths::{is_special, resolve, spare_directories, state_directory};
 use super::pending::{clear_pending, is_pending, set_pending};
 use crate::support::files::{self, FileError, directory_of};
 use crate::support::platform::files::{is_stream, is_writable_hard_link, make_public};
@@ -16,8 +17,6 @@ use crate::support::platform::files::{is_stream, is_writable_hard_link, make_pub
 const NAME_MAX: usize = 255;
 /// The part of a candidate's name that precedes its random number.
 const CANDIDATE_MARK: &str = ".serf-new-";
-/// Paths that stand for an open file of a process. Replacing that file would cut the process off.
-const DESCRIPTORS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
 
 /// The new content of a target. Dropping it removes its file.
 pub(super) struct Candidate {
@@ -154,18 +153,6 @@ pub(super) fn remove_leftovers(target: &Path) {
     }
 }
 
-/// The absolute path of the file that a write reaches. A symbolic link thus stays a link.
-pub(super) fn resolve(target: &Path) -> io::Result<PathBuf> {
-    let target = std::path::absolute(target)?;
-    if is_special(&target) { Ok(target) } else { follow_links(&target) }
-}
-
-/// Whether the target is a pipe, a device or an open file of a process. No file belongs beside it.
-pub(super) fn is_special(target: &Path) -> bool {
-    let is_descriptor = DESCRIPTORS.iter().any(|prefix| target.starts_with(prefix));
-    is_descriptor || fs::metadata(target).is_ok_and(|found| is_stream(&found))
-}
-
 /// Returns `None` for a missing target.
 fn metadata(target: &Path) -> io::Result<Option<Metadata>> {
     match fs::metadata(target) {
@@ -174,16 +161,6 @@ fn metadata(target: &Path) -> io::Result<Option<Metadata>> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-/// The directories for files that cannot be created beside their target, in the order of preference.
-pub(super) fn spare_directories() -> impl Iterator<Item = PathBuf> {
-    state_directory().into_iter().chain([env::temp_dir()])
-}
-
-/// The directory that systemd provides for a service. Unlike its private `/tmp`, it survives a restart.
-fn state_directory() -> Option<PathBuf> {
-    env::split_paths(&env::var_os("STATE_DIRECTORY")?).find(|path| path.is_absolute())
 }
 
 /// A new name for a candidate. The leading dot hides it from most patterns such as `include conf.d/*.conf`. Go's patterns

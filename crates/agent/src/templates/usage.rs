@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::snapshot::{InstanceRow, MemberRow, Query};
+use super::query::{InstanceRow, MemberRow, Query};
 use crate::model::catalog::Catalog;
 use crate::model::node::Node;
 use crate::model::service::instance::Instance;

@@ -10,9 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::engine::{Job, Rendered, render};
+use super::engine::{Job, Rendered, Source, render};
 use super::limits::{CPU_MAX, MEMORY_MAX, STEPS_MAX};
-use super::snapshot::{Query, Row, Snapshot};
+use super::query::{Query, Row};
+use super::snapshot::Snapshot;
 use crate::support::platform::process::{limit_this_process, this_program};
 use crate::support::text::os_error;
 
@@ -70,6 +71,14 @@ fn tell_parent(message: &FromWorker) -> io::Result<()> {
     let mut output = BufWriter::with_capacity(BUFFER_SIZE, io::stdout().lock());
     send(&mut output, message)?;
     output.flush()
+}
+
+/// Reads a template, and checks its syntax.
+pub(super) fn load(path: &str) -> Result<Source, String> {
+    let mut source = Source::read(path)?;
+    let (_, uses_round_trips) = run((source.clone(), None), None)?;
+    source.uses_round_trips = uses_round_trips;
+    Ok(source)
 }
 
 /// Runs a job, and blocks until it has ended. A job without an input needs no snapshot.
