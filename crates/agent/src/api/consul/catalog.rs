@@ -1,34 +1,13 @@
-//! The routes under `/v1/catalog`. They list instances in any state of health.
+//! The results under `/v1/catalog`. They list instances in any state of health.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::Router;
-use axum::extract::Path;
-use axum::routing::get;
 use serde::Serialize;
 
 use super::blocking::Answer;
 use super::objects::{FlatEntry, NodeObject, ServiceObject};
-use super::request::Context;
-use super::selection::{View, missing_argument};
-use super::source::Route;
+use super::selection::View;
 use crate::model::service::instance::Instance;
-
-pub(super) fn routes() -> Router {
-    let service = async |cx: Context, Path(name): Path<String>| {
-        Route::CatalogService(name.to_ascii_lowercase()).read(&cx).await
-    };
-    let node = async |cx: Context, Path(name): Path<String>| Route::CatalogNode(name).read(&cx).await;
-
-    Router::new()
-        .route("/v1/catalog/datacenters", get(async |cx: Context| cx.json(&[cx.datacenter()])))
-        .route("/v1/catalog/services", get(async |cx: Context| Route::CatalogServices.read(&cx).await))
-        .route("/v1/catalog/nodes", get(async |cx: Context| Route::CatalogNodes.read(&cx).await))
-        .route("/v1/catalog/service/{*name}", get(service))
-        .route("/v1/catalog/node/{*name}", get(node))
-        .route("/v1/catalog/service/", get(missing_argument))
-        .route("/v1/catalog/node/", get(missing_argument))
-}
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

@@ -1,4 +1,4 @@
-//! The routes under `/v1/health`, and the check `serfHealth`, which says whether a member answers.
+//! The results under `/v1/health`, and the check `serfHealth`, which says whether a member answers.
 //!
 //! That check is critical as soon as a member is unreachable, long before it is declared failed. The guard limits this
 //! to half of the instances of a selection, as it does in DNS.
@@ -6,9 +6,6 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use axum::Router;
-use axum::extract::Path;
-use axum::routing::get;
 use serde::Serialize;
 use serfdom::{Name, Status};
 
@@ -17,36 +14,11 @@ use super::catalog::definitions;
 use super::objects::{
     CRITICAL, CheckObject, NodeObject, PASSING, ServiceObject, node_checks, service_checks,
 };
-use super::request::Context;
-use super::selection::{View, missing_argument};
-use super::source::Route;
+use super::selection::View;
 use crate::model::catalog::Catalog;
 use crate::model::node::Node;
 use crate::model::outages::withdrawn;
 use crate::model::service::instance::Instance;
-
-pub(super) fn routes() -> Router {
-    let service = async |cx: Context, Path(name): Path<String>| {
-        Route::HealthService(name.to_ascii_lowercase()).read(&cx).await
-    };
-    let checks = async |cx: Context, Path(name): Path<String>| {
-        Route::HealthChecks(name.to_ascii_lowercase()).read(&cx).await
-    };
-    let state = async |cx: Context, Path(status): Path<String>| {
-        Route::HealthState(status.to_ascii_lowercase()).read(&cx).await
-    };
-    let node = async |cx: Context, Path(name): Path<String>| Route::HealthNode(name).read(&cx).await;
-
-    Router::new()
-        .route("/v1/health/service/{*name}", get(service))
-        .route("/v1/health/checks/{*name}", get(checks))
-        .route("/v1/health/state/{*status}", get(state))
-        .route("/v1/health/node/{*name}", get(node))
-        .route("/v1/health/service/", get(missing_argument))
-        .route("/v1/health/checks/", get(missing_argument))
-        .route("/v1/health/state/", get(missing_argument))
-        .route("/v1/health/node/", get(missing_argument))
-}
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

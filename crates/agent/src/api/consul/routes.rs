@@ -12,7 +12,7 @@ use axum::{Extension, Router};
 
 use super::error::{ApiError, ApiResult, not_found};
 use super::request::Context;
-use super::{Api, agent, catalog, health, kv, refusals, register, status};
+use super::{Api, agent, kv, refusals, register, source, status};
 use crate::api::http::Client;
 use crate::api::http::routes::{URL_MAX, authorize, forbid_caching_and_sniffing, logged, url_too_long};
 
@@ -21,8 +21,8 @@ const BODY_MAX: usize = 128 << 10;
 
 pub(super) fn router(api: Arc<Api>) -> Router {
     Router::new()
-        .merge(catalog::routes())
-        .merge(health::routes())
+        .merge(source::catalog_routes())
+        .merge(source::health_routes())
         .merge(agent::routes())
         .merge(register::routes())
         .merge(status::routes())

@@ -1,17 +1,59 @@
-//! The catalog as the source of blocking queries: which results a change of a member can concern.
+//! The catalog as the source of blocking queries: its routes, and which of them a change of a member can concern.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
 use serfdom::Serf;
 
 use super::blocking::{Answer, Source};
 use super::error::{ApiResult, server_error};
 use super::request::Context;
-use super::selection::{Options, View};
+use super::selection::{Options, View, missing_argument};
 use super::{catalog, health};
 use crate::core::Core;
 use crate::model::catalog::Catalog;
+
+pub(super) fn catalog_routes() -> Router {
+    let service = async |cx: Context, Path(name): Path<String>| {
+        Route::CatalogService(name.to_ascii_lowercase()).read(&cx).await
+    };
+    let node = async |cx: Context, Path(name): Path<String>| Route::CatalogNode(name).read(&cx).await;
+
+    Router::new()
+        .route("/v1/catalog/datacenters", get(async |cx: Context| cx.json(&[cx.datacenter()])))
+        .route("/v1/catalog/services", get(async |cx: Context| Route::CatalogServices.read(&cx).await))
+        .route("/v1/catalog/nodes", get(async |cx: Context| Route::CatalogNodes.read(&cx).await))
+        .route("/v1/catalog/service/{*name}", get(service))
+        .route("/v1/catalog/node/{*name}", get(node))
+        .route("/v1/catalog/service/", get(missing_argument))
+        .route("/v1/catalog/node/", get(missing_argument))
+}
+
+pub(super) fn health_routes() -> Router {
+    let service = async |cx: Context, Path(name): Path<String>| {
+        Route::HealthService(name.to_ascii_lowercase()).read(&cx).await
+    };
+    let checks = async |cx: Context, Path(name): Path<String>| {
+        Route::HealthChecks(name.to_ascii_lowercase()).read(&cx).await
+    };
+    let state = async |cx: Context, Path(status): Path<String>| {
+        Route::HealthState(status.to_ascii_lowercase()).read(&cx).await
+    };
+    let node = async |cx: Context, Path(name): Path<String>| Route::HealthNode(name).read(&cx).await;
+
+    Router::new()
+        .route("/v1/health/service/{*name}", get(service))
+        .route("/v1/health/checks/{*name}", get(checks))
+        .route("/v1/health/state/{*status}", get(state))
+        .route("/v1/health/node/{*name}", get(node))
+        .route("/v1/health/service/", get(missing_argument))
+        .route("/v1/health/checks/", get(missing_argument))
+        .route("/v1/health/state/", get(missing_argument))
+        .route("/v1/health/node/", get(missing_argument))
+}
 
 /// A route with the argument from its path. The names of services are in lower case.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -28,7 +70,7 @@ pub(super) enum Route {
 
 impl Route {
     /// Responds to a request, which may block.
-    pub(super) async fn read(self, cx: &Context) -> ApiResult {
+    async fn read(self, cx: &Context) -> ApiResult {
         let options = Options::of(cx)?;
         cx.results().catalog.read(cx, Arc::new((self, options))).await
     }
