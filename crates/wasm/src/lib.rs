@@ -6,14 +6,15 @@
 //!
 //! One instance of the module holds one cluster. A request is a JSON object. The host writes it to the buffer returned
 //! by [`serf_reserve`], calls [`serf_call`], and reads the result with [`serf_answer`] and [`serf_answer_len`].
-//! `request.rs` defines the requests, `cluster.rs` carries them out.
+//! `request.rs` defines the requests, `module.rs` decodes them, and `cluster.rs` carries them out.
 
 mod cluster;
+mod module;
 mod request;
 
 use std::cell::RefCell;
 
-pub use request::{Module, NODES_MAX};
+pub use module::{Module, NODES_MAX};
 
 /// Maximum length of a request in bytes. Events and queries are limited to much less.
 pub const REQUEST_MAX: usize = 64 << 10;

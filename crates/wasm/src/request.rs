@@ -5,13 +5,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
-use serfdom_sim::{Latency, Link, NodeIndex, Scenario, profile, run_scenario};
+use serde_json::Value;
+use serfdom_sim::{Latency, Link, NodeIndex};
 
-use crate::cluster::Cluster;
-
-/// Maximum number of nodes. Each node lists all others: 1000 nodes take about 150 MB.
-pub const NODES_MAX: usize = 1000;
 /// Maximum simulated time of one step in milliseconds: one hour. A step cannot be interrupted.
 pub(crate) const STEP_MAX: f64 = 3_600_000.0;
 /// Maximum latency and jitter in milliseconds.
@@ -45,7 +41,7 @@ pub(crate) enum Request {
 /// A seed. It may be a string, because JavaScript numbers cannot represent every 64-bit integer.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Value")]
-pub(crate) struct Seed(u64);
+pub(crate) struct Seed(pub(crate) u64);
 
 impl TryFrom<Value> for Seed {
     type Error = String;
@@ -82,47 +78,6 @@ pub(crate) enum Parts {
 }
 
 pub(crate) type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
-
-/// One instance of the module. It has no cluster until the first `create` request.
-#[derive(Debug, Default)]
-pub struct Module {
-    cluster: Option<Cluster>,
-}
-
-impl Module {
-    /// Carries out a request. Returns null if it has no result.
-    ///
-    /// # Errors
-    ///
-    /// The request or one of its values is invalid, or a node rejects it. The cluster is then unchanged.
-    pub fn call(&mut self, request: &[u8]) -> Result<Value> {
-        let invalid = |reason| format!("invalid request: {reason}");
-        let fields: Map<String, Value> = serde_json::from_slice(request).map_err(invalid)?;
-        match Request::deserialize(&fields).map_err(invalid)? {
-            Request::Create { nodes, seed, profile: name, formed, link } => {
-                let nodes = within("nodes", nodes, 1..=NODES_MAX)?;
-                let profile = profile(&name).ok_or("profile must be lan, wan, local or fast")?;
-                self.cluster = Some(Cluster::new(nodes, seed.0, profile, formed, link.apply(Link::lan())?)?);
-                Ok(Value::Null)
-            }
-            Request::Scenario { seed, nodes } => {
-                let scenario = Scenario::draw(seed.0, within("nodes", nodes, 3..=32)?);
-                let run = run_scenario(&scenario, None).map_err(|violation| violation.to_string())?;
-                let (digest, time) = (format!("{:016x}", run.digest), run.time.as_secs_f64() * 1e3);
-                Ok(json!({ "digest": digest, "time": time, "steps": run.steps }))
-            }
-            request => {
-                let cluster = self.cluster.as_mut().ok_or("there is no cluster: create one first")?;
-                // These fields are indices of nodes in all requests.
-                for name in ["node", "from", "to", "of"] {
-                    let index = fields.get(name).and_then(Value::as_u64);
-                    within(name, index.unwrap_or_default(), 0..=cluster.len() as u64 - 1)?;
-                }
-                cluster.perform(request)
-            }
-        }
-    }
-}
 
 /// Returns the value if it is in the range.
 pub(crate) fn within<T: PartialOrd + Display>(name: &str, value: T, range: RangeInclusive<T>) -> Result<T> {
