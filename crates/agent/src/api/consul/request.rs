@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::error::{ApiError, ApiResult, bad_request, server_error};
 use super::index::Answer;
 use super::{AllResults, Api};
-use crate::api::http::Client;
+use crate::api::http::connection::Client;
 use crate::core::Core;
 use crate::model::service::selection::Errors;
 use crate::support::text::logged_name;

@@ -13,7 +13,7 @@ use axum::{Extension, Router};
 use super::error::{ApiError, ApiResult, not_found};
 use super::request::Context;
 use super::{Api, agent, kv, refusals, register, source, status};
-use crate::api::http::Client;
+use crate::api::http::connection::Client;
 use crate::api::http::routes::{URL_MAX, authorize, forbid_caching_and_sniffing, logged, url_too_long};
 
 /// Maximum size of a body, in bytes: twice the largest shared value, and the largest registration.

@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::Context;
 use super::auth::Auth;
+use super::connection::Context;
 use super::error::{ApiResult, bad_request};
 use super::events::{UserEvent, event_stream, fire_event, numbered, probed, server_sent};
 use super::queries::{QueryRequest, QueryResult, RunningQuery, Step, accepts_event_stream, steps};

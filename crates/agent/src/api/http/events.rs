@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serfdom::{Event, Name};
 
+use super::connection::Context;
 use super::error::{ApiResult, bad_request, node_error, try_later};
+use super::routes::NoParameters;
 use super::socket::Socket;
-use super::{Context, routes::NoParameters};
 use crate::api::connection_limit::{ActiveRequest, Resource};
 use crate::model::events::{EventDocument, EventFilter, KINDS};
 use crate::support::text::quote;

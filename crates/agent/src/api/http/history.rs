@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serfdom::Name;
 use utoipa::IntoParams;
 
-use super::Context;
+use super::connection::Context;
 use super::error::ApiResult;
 use super::services::errors_for;
 use crate::history::CheckErrors;

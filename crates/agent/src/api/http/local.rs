@@ -15,8 +15,9 @@ use serfdom::text::{self, json::describe};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::{router::OpenApiRouter, routes};
 
+use super::connection::Context;
 use super::error::{ApiError, ApiResult, bad_request, unavailable};
-use super::{Context, routes::NoParameters};
+use super::routes::NoParameters;
 use crate::config::ServiceSettings;
 use crate::core::Core;
 use crate::core::services::RegistryError;

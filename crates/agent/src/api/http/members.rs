@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serfdom::{Condition, Coordinate, Member, Name};
 use utoipa::{IntoParams, ToSchema};
 
-use super::Context;
+use super::connection::Context;
 use super::deprecated::json_line;
 use super::error::{ApiResult, bad_request, unavailable};
 use crate::core::member_filter::{self, MatchError};

@@ -7,7 +7,7 @@ use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::response::{Html, IntoResponse};
 use axum::routing::get;
 
-use super::Context;
+use super::connection::Context;
 use super::error::ApiResult;
 use crate::support::text::quote;
 

@@ -18,10 +18,10 @@ use utoipa::openapi::{Content, Deprecated, Ref, ResponseBuilder};
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::auth::AuthError;
+use super::connection::Context;
 use super::error::{ApiError, ApiResult, ErrorDocument, bad_request, error_document};
 use super::{
-    Context, deprecated, events, history, local, members, page, queries, service_discovery, services, status,
-    values,
+    deprecated, events, history, local, members, page, queries, service_discovery, services, status, values,
 };
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::support::text::{printable, quote};

@@ -8,8 +8,9 @@ use axum::response::Response;
 use axum_extra::extract::Query;
 use serfdom::NodeState;
 
+use super::connection::Context;
 use super::error::{ApiResult, unavailable};
-use super::{Context, routes::NoParameters};
+use super::routes::NoParameters;
 use crate::core::info::Scripts;
 use crate::core::summary::Summary;
 use crate::support::text::lossy;

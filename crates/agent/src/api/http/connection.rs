@@ -1,0 +1,220 @@
+//! The connection of a client, and what all connections of a server share.
+
+use std::error::Error;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Router};
+use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use tokio::net::TcpListener;
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use tokio_io_timeout::TimeoutWriter;
+use tower_service::Service as _;
+
+use super::auth::Auth;
+use super::error::{ApiResult, unavailable};
+use super::socket::Socket;
+use crate::api::ClientErrorLogs;
+use crate::api::connection_limit::{ActiveRequest, ConnectionLimit, Limits, Slot};
+use crate::api::server::{Accepted, Protocol};
+use crate::core::Core;
+use crate::support::logging::log_limiter::LogLimiter;
+
+/// Maximum number of connections: enough for scrapers and tools, and well below the usual limit of open files.
+pub(crate) const CONNECTIONS_MAX: usize = 256;
+/// Maximum size of a request header, in bytes. Also the size of a connection's read buffer.
+const HEADER_MAX: usize = 16 << 10;
+/// Maximum time from the start of a connection, or from its last response, to the end of the next request header.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// A connection is closed if its client reads nothing of a response for this long.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What all connections share.
+pub(super) struct Api {
+    pub(super) core: Arc<Core>,
+    pub(super) auth: Auth,
+    router: Router,
+    limit: ConnectionLimit,
+    /// The connections whose client has stopped sending while its query runs. Most of these clients have disconnected,
+    /// so they do not count against the queries of the others.
+    pub(super) half_closed_queries: ConnectionLimit,
+    /// Held by [`Client::expensive`] and [`Client::expensive_on_thread`].
+    expensive_response: Arc<Mutex<()>>,
+    /// Closes each connection after its current response. `None` once that has begun.
+    shutdown: std::sync::Mutex<Option<GracefulShutdown>>,
+    pub(super) logs: ClientErrorLogs,
+}
+
+impl Api {
+    pub(super) fn new(core: Arc<Core>, auth: Auth, router: Router, limit: ConnectionLimit) -> Self {
+        let log = || LogLimiter::new(Self::LOG_TARGET, log::Level::Warn);
+        Self {
+            core,
+            auth,
+            router,
+            limit,
+            half_closed_queries: ConnectionLimit::new(Limits {
+                connections: Self::LIMITS.queries,
+                ..Self::LIMITS
+            }),
+            expensive_response: Arc::default(),
+            shutdown: std::sync::Mutex::new(Some(GracefulShutdown::new())),
+            logs: ClientErrorLogs { auth: log(), protocol: log(), slow: log() },
+        }
+    }
+
+    pub(super) fn shutdown(&self) -> std::sync::MutexGuard<'_, Option<GracefulShutdown>> {
+        self.shutdown.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Protocol for Api {
+    type Listener = TcpListener;
+    /// A stream may buffer [`serfdom::Config::event_queue`] events for a slow client, and a query its responses.
+    const LIMITS: Limits = Limits { connections: CONNECTIONS_MAX, streams: 64, queries: 32 };
+    const LOG_TARGET: &'static str = "agent.http";
+
+    fn connection_limit(&self) -> ConnectionLimit {
+        self.limit.clone()
+    }
+
+    fn requires_token(&self) -> bool {
+        matches!(self.auth, Auth::Token(_))
+    }
+
+    fn serve(
+        self: Arc<Self>,
+        accepted: Accepted<TcpListener>,
+        slot: Arc<Slot>,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        self.core.telemetry().count(|agent| agent.http_connections += 1);
+        let watcher = self.shutdown().as_ref().map(GracefulShutdown::watcher);
+        let client = Arc::new(Client {
+            api: self,
+            address: accepted.from,
+            socket: Socket::new(accepted.stream),
+            slot,
+            wrong_tokens: AtomicU32::new(0),
+        });
+
+        async move {
+            let Some(watcher) = watcher else { return };
+            tokio::select! {
+                () = client.serve(watcher) => {}
+                () = client.socket.reset() => {}
+            }
+        }
+    }
+
+    fn count_dropped(&self) {
+        self.core.telemetry().count(|agent| agent.dropped_http_connections += 1);
+    }
+}
+
+/// A connected client.
+pub(in crate::api) struct Client {
+    pub(super) api: Arc<Api>,
+    pub(super) address: SocketAddr,
+    pub(super) socket: Socket,
+    pub(super) slot: Arc<Slot>,
+    pub(super) wrong_tokens: AtomicU32,
+}
+
+/// The extractor for the client of a request.
+pub(super) type Context = Extension<Arc<Client>>;
+
+impl Client {
+    pub(in crate::api) fn core(&self) -> &Core {
+        &self.api.core
+    }
+
+    pub(in crate::api) fn shared_core(&self) -> &Arc<Core> {
+        &self.api.core
+    }
+
+    pub(in crate::api) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    pub(in crate::api) fn is_read_only(&self) -> bool {
+        matches!(self.api.auth, Auth::ReadOnly)
+    }
+
+    /// See [`Slot::begin_wait`].
+    pub(in crate::api) fn begin_wait(&self) -> ActiveRequest {
+        self.slot.begin_wait()
+    }
+
+    /// See [`Socket::input_ended`].
+    pub(in crate::api) async fn input_ended(&self) {
+        self.socket.input_ended().await;
+    }
+
+    /// Builds a response that takes long in a large cluster. The node runs between two such responses.
+    pub(super) async fn expensive<T: IntoResponse>(&self, build: impl FnOnce() -> T) -> Response {
+        let _guard = self.api.expensive_response.lock().await;
+        let response = build().into_response();
+        tokio::task::yield_now().await;
+        response
+    }
+
+    /// Like [`Self::expensive`], but the node also runs meanwhile. `build` can read a catalog, which never changes.
+    pub(super) async fn expensive_on_thread<T: IntoResponse>(
+        &self,
+        build: impl FnOnce() -> T + Send + 'static,
+    ) -> ApiResult {
+        let guard = self.api.expensive_response.clone().lock_owned().await;
+        let response = spawn_blocking(move || {
+            // The thread runs on if the client disconnects.
+            let _guard = guard;
+            build().into_response()
+        });
+        response.await.map_err(unavailable)
+    }
+
+    /// Responds to requests until the connection ends.
+    async fn serve(self: &Arc<Self>, watcher: Watcher) {
+        let mut stream = TimeoutWriter::new(self.socket.clone());
+        stream.set_timeout(Some(WRITE_TIMEOUT));
+
+        let has_sent_request = AtomicBool::new(false);
+        let respond = service_fn(|mut request: Request<Incoming>| {
+            has_sent_request.store(true, Relaxed);
+            request.extensions_mut().insert(self.clone());
+            self.api.router.clone().call(request)
+        });
+
+        let mut http = http1::Builder::new();
+        http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_MAX);
+        http.half_close(true);
+        let connection = http.serve_connection(TokioIo::new(Box::pin(stream)), respond);
+
+        match watcher.watch(connection).await {
+            Ok(()) => {}
+            // A timeout after a response is the normal end of an idle connection.
+            Err(error) if error.is_timeout() && has_sent_request.load(Relaxed) => {}
+            Err(error) => self.report(&error),
+        }
+    }
+
+    /// Logs the error that has ended the connection. Counts it if the client is at fault.
+    fn report(&self, error: &hyper::Error) {
+        let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+        let is_stalled = cause.is_some_and(|cause| cause.kind() == io::ErrorKind::TimedOut);
+        if !error.is_parse() && !error.is_timeout() && !is_stalled {
+            log::debug!(target: "agent.http", "connection of {} ended: {error}", self.address);
+            return;
+        }
+
+        self.core().telemetry().count(|agent| agent.invalid_http_connections += 1);
+        let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        self.api.logs.protocol.log(format_args!("{error}{cause} from={}", self.address));
+    }
+}
