@@ -6,8 +6,10 @@ use log::Level;
 use serfdom::Tags;
 
 use super::diagnostic::{Diagnostic, Fault, Kind};
+use super::evaluated::Config;
+use super::keys;
+use super::loading::Loaded;
 use super::service::Definition;
-use super::{Config, Loaded, keys};
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
 use crate::templates::Template;

@@ -1,14 +1,27 @@
 //! Settings from environment variables, such as `SERF_NODE_NAME` for `node_name`.
 
+use std::env;
 use std::ffi::OsString;
 
+use super::error::{InvalidValue, SettingsError};
+use super::file::read;
 use super::table::SETTINGS;
-use super::{InvalidValue, Settings, SettingsError, agent_only, join, read, removed, unknown_key};
+use super::values::{NO_DISCOVERY, Settings, agent_only, unknown_key};
+use super::{join, removed};
 use crate::text::{self, variable};
 
 const KEY_FILE: &str = "SERF_ENCRYPT_KEY_FILE";
 
 impl Settings {
+    /// Adds settings from the environment. Unknown variables that begin with `SERF_` are ignored.
+    ///
+    /// # Errors
+    /// A value is invalid or not UTF-8, or the key file cannot be read. Or a variable needs the agent, or
+    /// is unknown and begins with `SERF_GOSSIP_`.
+    pub fn env(self) -> Result<Self, SettingsError> {
+        self.variables(env::vars_os())
+    }
+
     pub(super) fn variables(
         mut self,
         all: impl Iterator<Item = (OsString, OsString)>,
@@ -59,7 +72,7 @@ impl Settings {
         } else if let Some(key) = name.strip_prefix("SERF_GOSSIP_") {
             self.warn(name, removed::warning(&format!("gossip.{key}")).ok_or_else(unknown_key)?);
         } else if is_key("discover") {
-            self.warn(name, super::NO_DISCOVERY);
+            self.warn(name, NO_DISCOVERY);
         } else if let Some(error) = agent_only(is_key) {
             return Err(error);
         }

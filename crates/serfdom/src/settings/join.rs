@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::InvalidValue;
+use super::error::InvalidValue;
 use crate::address::{COMMAND_PREFIX, split_list, variable_items};
 use crate::config::Config;
 use crate::duration::GoDuration;

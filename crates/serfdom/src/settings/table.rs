@@ -11,9 +11,10 @@ use serfdom_proto::swim::{IpNet, LABEL_MAX};
 use serfdom_proto::wire::encrypt::Key;
 
 use self::Kind::*;
+use super::error::InvalidValue;
 use crate::address::{self, HostPort};
 use crate::config::{Config, DEFAULT_PORT};
-use crate::duration::{DurationError, GoDuration};
+use crate::duration::GoDuration;
 use crate::text::{clean, json, variable};
 
 /// A setting of a node: a key of the agent's configuration files that sets a field of [`Config`].
@@ -39,7 +40,7 @@ enum Kind {
     Switch(Field<bool>),
     /// Sets the field to the opposite.
     Off(Field<bool>),
-    /// A boolean without a field. [`super::Settings::config`] reads it.
+    /// A boolean without a field. [`crate::Settings::config`] reads it.
     Flag,
     Text(&'static str, fn(&mut Config, &str) -> Result<(), String>),
     List(&'static str, fn(&mut Config, &[&str]) -> Result<(), String>),
@@ -47,17 +48,6 @@ enum Kind {
 }
 
 type Field<T> = fn(&mut Config) -> &mut T;
-
-/// Why a value is invalid. The message does not include the key.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::From, thiserror::Error)]
-pub enum InvalidValue {
-    /// The text is not a duration.
-    #[error("must be a duration such as \"200ms\" or \"1m30s\": {0}")]
-    Duration(#[source] DurationError),
-    /// The value has the wrong type, is out of range, or is invalid in another way.
-    #[error("{0}")]
-    Other(String),
-}
 
 impl Setting {
     /// The allowed values, such as `10ms to 1h`.

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use serfdom::text::trim;
 
 use crate::config::collector::Collector;
+use crate::config::keys;
 use crate::config::row::Protection;
 use crate::config::settings::Settings;
-use crate::config::{Sources, keys};
+use crate::config::sources::Sources;
 use crate::support::text::{list, logged_name};
 
 /// Warns of these variables, first of the ones whose loss leaves the agent unprotected.

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use serfdom_client::Address;
 
 use super::files::validate_directory;
-use crate::config::RpcAddress;
 use crate::config::address::{self, HostNames, UNSPECIFIED};
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, listener_name};
+use crate::config::evaluated::RpcAddress;
 use crate::config::settings::{PrivateSettings, Settings};
 use crate::model::names::{LABEL_MAX, is_hostname};
 use crate::support::platform::socket;

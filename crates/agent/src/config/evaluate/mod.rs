@@ -15,9 +15,10 @@ mod warnings;
 
 use super::address::HostNames;
 use super::collector::Collector;
+use super::evaluated::Config;
 use super::profile::Profile;
 use super::settings::{PrivateSettings, Settings};
-use super::{Config, Sources};
+use super::sources::Sources;
 
 /// Evaluates all settings in the order of HashiCorp's agent, because scripts read the first error.
 pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNames) -> Config {

@@ -7,10 +7,10 @@ pub(super) mod file;
 use serde_json::Value;
 
 use self::directory::SkippedFiles;
-use super::Sources;
 use super::collector::Collector;
 use super::diagnostic::Location;
 use super::normalize::normalize;
+use super::sources::Sources;
 
 /// Reads all sources. Each value that the result has is valid for the type of its key.
 pub(super) fn all(sources: &Sources) -> Collector {

@@ -1,0 +1,71 @@
+//! The configuration of an agent: the result of the evaluation.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use super::profile::Profile;
+use super::service::Definition;
+use super::settings::{PrivateSettings, Settings};
+use super::values::Values;
+use crate::checks::Check;
+use crate::model::handlers::EventHandlers;
+use crate::templates::Template;
+
+/// The configuration of an agent. [`load`](super::load) creates it.
+///
+/// [`Config::settings`] has the values as written. The other fields have the results of their evaluation, so
+/// a change of a setting does not change them.
+///
+/// ```
+/// use serfdom_agent::config::{HostNames, Profile, Sources, load};
+///
+/// let flags = vec![("profile", "profile", "wan".into()), ("http-addr", "http_addr", ":8080".into())];
+/// let sources = Sources { flags, ..Sources::default() };
+/// let config = load(&sources, HostNames::Skip).into_config()?;
+///
+/// assert_eq!(config.profile, Profile::Wan);
+/// assert_eq!(config.settings.http_addr, ":8080");
+/// assert_eq!(config.http_addr, Some("127.0.0.1:8080".parse()?));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, derive_more::Debug)]
+pub struct Config {
+    /// The settings as written, with defaults.
+    pub settings: Settings,
+    /// The configuration of the node, with its addresses, tags and keys.
+    pub node: serfdom::Config,
+    /// The profile, which sets the timings of gossip.
+    pub profile: Profile,
+    /// The minimum level of log messages.
+    pub log_level: log::Level,
+    /// Whether the log and all other output is one JSON object per line.
+    pub is_log_json: bool,
+    /// The event handlers, with their time limits.
+    pub event_handlers: EventHandlers,
+    /// The address of the RPC listener.
+    pub rpc_addr: RpcAddress,
+    /// The address of the HTTP listener. `None`: the API is disabled.
+    pub http_addr: Option<SocketAddr>,
+    /// The address of the DNS server. `None`: the server is disabled.
+    pub dns_addr: Option<SocketAddr>,
+    /// The address of Consul's API. `None`: the API is disabled.
+    pub(crate) consul_addr: Option<SocketAddr>,
+    pub(crate) checks: Vec<Check>,
+    pub(crate) services: Vec<Definition>,
+    pub(crate) templates: Vec<Template>,
+    /// The settings that are not fields of `settings`, with defaults.
+    #[debug(skip)]
+    pub(crate) private: PrivateSettings,
+    /// The values of all keys with their sources, for `-check-config` and for the comparison of a reload.
+    #[debug(skip)]
+    pub(super) values: Values,
+}
+
+/// The address of the RPC listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RpcAddress {
+    /// A TCP address.
+    Tcp(SocketAddr),
+    /// The path of a Unix socket.
+    Unix(PathBuf),
+}
