@@ -6,7 +6,6 @@
 use serde_json::Value;
 use serfdom::text::{clean, variable};
 use serfdom_agent::config::duration::GoDuration;
-use serfdom_agent::config::flag_default;
 use serfdom_agent::text::{nearest, quote};
 use serfdom_client::Text;
 
@@ -73,15 +72,6 @@ impl Flag {
 
     pub(crate) const fn env(self, variable: &'static str) -> Self {
         Self { env: Some(variable), ..self }
-    }
-
-    /// Makes the flag set a key of the agent's configuration, and take the default of that key.
-    pub(crate) const fn sets(self, key: &'static str) -> Self {
-        let default = match flag_default(key) {
-            Some(default) => default,
-            None => self.default,
-        };
-        Self { key: Some(key), default, ..self }
     }
 
     /// The flag with a placeholder for its value, such as `-name=VALUE`.

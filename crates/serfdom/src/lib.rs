@@ -130,6 +130,9 @@ pub use node::serf::state::values::{SharedValue, SharedValues, ValueChange, Valu
 pub use node::subscription::Events;
 pub use resolve::{AddressError, JoinAddress, ResolveError, Resolver, SocketResolver, SystemResolver};
 #[cfg(feature = "config")]
+#[doc(hidden)]
+pub use settings::table as settings_table;
+#[cfg(feature = "config")]
 pub use settings::{InvalidValue, Setting, Settings, SettingsError};
 pub use stats::{MetricsObserver, MetricsSnapshot, Stats};
 #[doc(hidden)]

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::diagnostic::{Diagnostic, Fault, Kind, Location};
 use super::normalize;
+use super::validate::ValueError;
 use super::values::Values;
 
 /// The values and diagnostics so far. An error does not end the work, so that one run finds all errors.
@@ -31,7 +32,12 @@ impl Collector {
     }
 
     /// Adds a normalized value; see [`Values::insert`]. Warns of characters in it that do not show.
-    pub(super) fn insert(&mut self, key: &str, value: &Value, locations: &[Location]) -> Result<(), String> {
+    pub(super) fn insert(
+        &mut self,
+        key: &str,
+        value: &Value,
+        locations: &[Location],
+    ) -> Result<(), ValueError> {
         self.values.insert(key, value, locations)?;
 
         if let Some(text) = normalize::warning(key, value)

@@ -50,12 +50,11 @@ pub struct Config {
     pub dns_addr: Option<SocketAddr>,
     /// The address of Consul's API. `None`: the API is disabled.
     pub(crate) consul_addr: Option<SocketAddr>,
+    #[debug(skip)]
+    pub(crate) private: PrivateSettings,
     pub(crate) checks: Vec<Check>,
     pub(crate) services: Vec<Definition>,
     pub(crate) templates: Vec<Template>,
-    /// The settings that are not fields of `settings`, with defaults.
-    #[debug(skip)]
-    pub(crate) private: PrivateSettings,
     /// The values of all keys with their sources, for `-check-config` and for the comparison of a reload.
     #[debug(skip)]
     pub(super) values: Values,

@@ -21,13 +21,13 @@ mod read;
 #[cfg(test)]
 mod reference_tests;
 pub(crate) mod reload;
-mod row;
 pub(crate) mod service;
 mod settings;
 mod sources;
 pub mod tags;
 #[cfg(test)]
 mod tests;
+mod validate;
 mod value_type;
 mod values;
 
@@ -37,6 +37,7 @@ pub use self::address::HostNames;
 pub use self::diagnostic::{Diagnostic, Kind, Location};
 pub use self::evaluated::{Config, RpcAddress};
 #[doc(hidden)]
+#[expect(deprecated)]
 pub use self::keys::flag_default;
 pub use self::loading::{Loaded, cluster_config, load};
 pub use self::profile::Profile;

@@ -1,19 +1,23 @@
 //! Brings the values of all sources into one form, and finds those that probably differ from what was meant.
 
 use serde_json::{Map, Value, json};
+use serfdom::settings_table as table;
 use serfdom::text::{self, is_invisible};
 
 use super::keys;
+use super::validate::{ValueError, accepts};
 
 /// Removes the spaces around a text, and evaluates `null` and the case of keys inside lists and objects. The
 /// items of a list keep their positions.
-pub(super) fn normalize(key: &str, mut value: Value) -> Result<Value, String> {
+pub(super) fn normalize(key: &str, mut value: Value) -> Result<Value, ValueError> {
     match &mut value {
-        Value::String(written) if !keys::is_verbatim(key) => {
-            *written = text::setting(key, written).to_owned()
+        Value::String(written) => {
+            if let Some(row) = table::find(key) {
+                *written = row.text(written).to_owned();
+            }
         }
         Value::Array(items) => {
-            let takes_text = keys::accepts(key, &json!([""]));
+            let takes_text = accepts(key, &json!([""]));
             for item in items {
                 match item {
                     Value::Object(members) => *members = object(std::mem::take(members))?,
@@ -30,12 +34,12 @@ pub(super) fn normalize(key: &str, mut value: Value) -> Result<Value, String> {
 }
 
 /// Normalizes an item of a list, such as a check. The keys of its objects are data, so they keep their case.
-fn object(members: Map<String, Value>) -> Result<Map<String, Value>, String> {
+fn object(members: Map<String, Value>) -> Result<Map<String, Value>, ValueError> {
     let mut normalized = Map::new();
     for (written, value) in members {
         let key = written.to_ascii_lowercase();
         if normalized.insert(key.clone(), value).is_some() {
-            return Err(format!("{key:?} in another case is the same key; remove one of them"));
+            return Err(ValueError::SameKey(key));
         }
     }
     remove_nulls(&mut normalized);
@@ -58,7 +62,7 @@ pub(super) fn warning(key: &str, value: &Value) -> Option<String> {
     if texts(value).into_iter().any(has_escape_after_drive) {
         return Some(format!("a path contains a control character: {}", text::json::BACKSLASH));
     }
-    if !keys::is_verbatim(key) {
+    if !keys::row(key)?.is_verbatim {
         return None;
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use log::Level;
-use serfdom::Tags;
+use serfdom::{Tags, settings_table as table};
 
 use super::diagnostic::{Diagnostic, Fault, Kind};
 use super::evaluated::Config;
@@ -95,9 +95,9 @@ fn changes_that_need_a_restart(started: &Config, later: &Config) -> Vec<String> 
     let new = later.values.with_defaults();
 
     let mut changed = BTreeSet::new();
-    for key in keys::all() {
-        if !keys::reloads(key) && old.get(key) != new.get(key) {
-            changed.insert(key.to_owned());
+    for row in table::rows() {
+        if !row.reloads && old.get(row.key) != new.get(row.key) {
+            changed.insert(row.key.to_owned());
         }
     }
     changed.into_iter().collect()
@@ -109,8 +109,8 @@ fn concerns_only_the_next_start(error: &Diagnostic, changed: &[String]) -> bool 
         return false;
     }
 
-    let Some(key) = keys::all().find(|key| *key == error.setting()) else { return false };
-    !keys::reloads(key) && !changed.iter().any(|other| other == key)
+    let Some(row) = keys::row(error.setting()) else { return false };
+    !row.reloads && !changed.iter().any(|other| other == row.key)
 }
 
 #[cfg(test)]
@@ -189,10 +189,12 @@ mod tests {
     }
 
     #[test]
-    fn private_settings_follow_their_rows() {
-        let plan = reload(&json!({}), &json!({"example": {"limit": 1, "token": "x"}})).expect("accepted");
+    fn settings_without_a_public_field_follow_their_rows() {
+        let directory = Directory::new();
+        let after = json!({"consul_config_dir": directory.path(), "consul_datacenter": "east"});
+        let plan = reload(&json!({}), &after).expect("accepted");
 
-        assert_eq!(plan.restart_for, ["example.token"]);
+        assert_eq!(plan.restart_for, ["consul_datacenter"]);
     }
 
     #[test]

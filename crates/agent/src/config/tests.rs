@@ -5,8 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use serfdom::duration::GoDuration;
+use serfdom::settings_table as table;
 
-use super::settings::EXAMPLE;
 use super::{HostNames, Loaded, Settings, Sources, cluster_config, keys, load};
 use crate::support::files::testing::Directory;
 
@@ -128,9 +129,8 @@ fn keys_match_in_any_case_but_only_once() {
 
 #[test]
 fn every_key_is_known_to_agent_and_library_and_can_be_null() {
-    let plain = keys::rows().map(|row| row.key).filter(|key| !key.contains('.'));
-    let objects = keys::objects().into_iter().filter(|key| *key != EXAMPLE);
-    for key in plain.chain(objects) {
+    let plain = keys::all().filter(|key| !key.contains('.'));
+    for key in plain.chain(table::objects()) {
         let text = format!("{{\"{key}\": null}}");
         assert_eq!(first_line(&text), "Configuration is valid!", "{key}");
         serfdom::Settings::new().json(&text).expect(key);
@@ -516,41 +516,46 @@ fn invalid_checks_templates_and_handlers_are_reported_with_their_place() {
 }
 
 #[test]
-fn private_setting_has_its_default_and_is_read_from_all_sources() {
+fn setting_has_the_default_of_its_row_and_is_read_from_all_sources() {
     let directory = Directory::private();
-    let file = directory.write("a.json", r#"{"Example": {"limit": 0, "token": " s3cret"}}"#);
+    let file = directory.write("a.json", r#"{"Event_Handler_Patience": "0s", "rpc_auth": " s3cret"}"#);
     let secret = directory.write("secret", "from a file\n");
-    let private = |sources: &Sources| load(sources, HostNames::Skip).into_config().expect("valid").private;
+    let values = |sources: &Sources| load(sources, HostNames::Skip).into_config().expect("valid").values;
+    let patience =
+        |sources: &Sources| values(sources).get::<GoDuration>("event_handler_patience").to_string();
+    let token = |sources: &Sources| values(sources).get::<String>("rpc_auth");
 
     let mut sources = Sources::default();
-    assert_eq!(private(&sources).example_limit, 7);
+    assert_eq!(patience(&sources), "30s");
+    assert_eq!(token(&sources), "");
 
     sources.files.push(file);
-    assert_eq!(private(&sources).example_limit, 0);
-    assert_eq!(private(&sources).example_token, " s3cret");
+    assert_eq!(patience(&sources), "0s");
+    assert_eq!(token(&sources), " s3cret");
 
-    sources.environment.push(("SERF_EXAMPLE_LIMIT".into(), "8".into()));
-    sources.environment.push(("SERF_EXAMPLE_TOKEN_FILE".into(), secret.into()));
-    assert_eq!(private(&sources).example_limit, 8);
-    assert_eq!(private(&sources).example_token, "from a file");
+    sources.environment.push(("SERF_EVENT_HANDLER_PATIENCE".into(), "8s".into()));
+    sources.environment.push(("SERF_RPC_AUTH_FILE".into(), secret.into()));
+    assert_eq!(patience(&sources), "8s");
+    assert_eq!(token(&sources), "from a file");
 
-    sources.flags.push(flag("limit", "example.limit", 9));
-    assert_eq!(private(&sources).example_limit, 9);
+    sources.flags.push(flag("patience", "event_handler_patience", "9s"));
+    assert_eq!(patience(&sources), "9s");
 }
 
 #[test]
-fn private_setting_is_validated_and_shown_without_its_secret() {
-    let (lines, loaded) =
-        checked(&[("a.json", r#"{"example": {"limit": 3, "token": "s3cret"}}"#)], Vec::new());
-    let shown = ["    example.limit = 3  (a.json:1:23)", "    example.token = (not shown)  (a.json:1:35)"];
-    assert_eq!(lines[3..], shown);
-    assert!(!format!("{loaded:?} {:?}", loaded.config.private).contains("s3cret"));
+fn setting_in_an_object_is_validated_and_shown_with_its_parent() {
+    let (lines, _) =
+        checked(&[("a.json", r#"{"MDNS": {"disable_ipv4": true}, "discover": "c"}"#)], Vec::new());
+    assert_eq!(
+        lines[3..],
+        ["    discover = \"c\"  (a.json:1:46)", "    mdns.disable_ipv4 = true  (a.json:1:27)"]
+    );
 
     assert_eq!(
-        first_line(r#"{"example": {"limit": true}}"#),
-        "a.json:1:23: 'example.limit': invalid type: boolean `true`, expected a JSON number"
+        first_line(r#"{"mdns": {"interface": true}}"#),
+        "a.json:1:24: 'mdns.interface': invalid type: boolean `true`, expected a string"
     );
-    assert!(first_line(r#"{"example": {"limt": 1}}"#).ends_with("did you mean 'limit'?"));
+    assert!(first_line(r#"{"mdns": {"interfce": ""}}"#).ends_with("did you mean 'interface'?"));
 }
 
 #[test]

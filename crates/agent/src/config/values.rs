@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+use serfdom::settings_table::{self as table, ValueType};
 
 use super::diagnostic::{Diagnostic, Kind, Location};
 use super::keys;
-use super::row::Secrecy;
+use super::settings::Settings;
+use super::validate::{ValueError, validate};
+use super::value_type::Decode;
 use crate::checks::without_password;
 use crate::seeds::{entries_of, shown};
 
@@ -35,8 +37,13 @@ pub(super) struct Values {
 impl Values {
     /// Checks and adds a value from a later source. It replaces the earlier value if it is set. Lists and objects are
     /// merged. `locations` has one item, or one for each item of a list.
-    pub(super) fn insert(&mut self, key: &str, value: &Value, locations: &[Location]) -> Result<(), String> {
-        let is_set = keys::validate(key, value)?;
+    pub(super) fn insert(
+        &mut self,
+        key: &str,
+        value: &Value,
+        locations: &[Location],
+    ) -> Result<(), ValueError> {
+        let is_set = validate(key, value)?;
         let (value, locations) = split_addresses(key, value, locations);
         if is_set && let Some(location) = locations.first() {
             self.note_overrides(key, &value, location);
@@ -95,8 +102,8 @@ impl Values {
     /// The values that are set, and the defaults of the others.
     pub(super) fn with_defaults(&self) -> Map<String, Value> {
         let mut values = Map::new();
-        for row in keys::rows() {
-            if let Some(default) = row.default_value() {
+        for row in table::rows() {
+            if let Some(default) = keys::default_value(row) {
                 values.insert(row.key.to_owned(), default);
             }
         }
@@ -107,9 +114,18 @@ impl Values {
         values
     }
 
-    /// Fills one of the structs of `settings.rs` with the values and defaults of its rows.
-    pub(super) fn decode<T: DeserializeOwned + Default>(&self) -> T {
+    /// The value of a key, or its default. `T` is the type of the key's row.
+    pub(super) fn get<T: Decode>(&self, key: &str) -> T {
+        let row = keys::row(key).expect("the key is in the table");
+        let entry = self.entries.get(key).filter(|entry| entry.is_set);
+        let value = entry.map(|entry| entry.value.clone()).or_else(|| keys::default_value(row));
+
         // Each value was validated when it was inserted.
+        value.and_then(|value| T::decode(value).ok()).unwrap_or_default()
+    }
+
+    /// The public view of the values and defaults.
+    pub(super) fn settings(&self) -> Settings {
         serde_json::from_value(self.with_defaults().into()).unwrap_or_default()
     }
 
@@ -127,7 +143,7 @@ fn split_addresses(key: &str, value: &Value, locations: &[Location]) -> (Value, 
     let Value::Array(items) = value else {
         return (value.clone(), locations.iter().take(1).cloned().collect());
     };
-    let has_addresses = keys::row(key).is_some_and(|row| row.has_addresses);
+    let has_addresses = keys::has_addresses(key);
     let mut split: Vec<(Value, Location)> = Vec::new();
     for (item, location) in items.iter().zip(locations.iter().cycle()) {
         match item {
@@ -147,6 +163,17 @@ fn tag_note(key: &str, location: &Location, name: &str, earlier: &Location) -> D
 
 fn note(key: &str, location: &Location, text: String) -> Diagnostic {
     Diagnostic::new(Kind::Note, Some(location.clone()), key, text, "")
+}
+
+/// A value as `-check-config` shows it.
+fn without_secrets(key: &str, value: &Value) -> String {
+    let Some(row) = keys::row(key) else { return value.to_string() };
+    match row.value_type {
+        _ if row.is_secret => "(not shown)".into(),
+        ValueType::Checks | ValueType::Services => without_passwords(value.clone()).to_string(),
+        ValueType::Addresses => without_arguments(value).to_string(),
+        _ => value.to_string(),
+    }
 }
 
 /// Hides `USER:PASSWORD` in the URLs of a list of checks, or of services with their checks.
@@ -170,14 +197,7 @@ fn without_arguments(list: &Value) -> Value {
 impl fmt::Display for Values {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (key, Entry { value, is_set, locations, .. }) in &self.entries {
-            let value = match keys::row(key).map_or(Secrecy::Public, |row| row.secrecy) {
-                Secrecy::Key | Secrecy::Token => "(not shown)".into(),
-                Secrecy::UrlPasswords => without_passwords(value.clone()).to_string(),
-                Secrecy::Public if keys::row(key).is_some_and(|row| row.has_addresses) => {
-                    without_arguments(value).to_string()
-                }
-                Secrecy::Public => value.to_string(),
-            };
+            let value = without_secrets(key, value);
             let mut locations: Vec<_> = locations.iter().map(ToString::to_string).collect();
             locations.dedup();
             let note = if *is_set { "" } else { "; the default applies" };

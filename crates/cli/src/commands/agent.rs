@@ -1,7 +1,10 @@
 //! `serf agent`: runs an agent.
 
+mod setting_flags;
+
 use serfdom_agent::config::{HostNames, Sources, load};
 
+use self::setting_flags::{FlagTable, sets};
 use super::*;
 
 /// The configuration of an agent.
@@ -18,6 +21,54 @@ pub(super) const CONFIG_ENV: Flag = Flag::switch("config-env")
     .env("SERF_CONFIG_ENV")
     .help("Read settings from environment variables, such as SERF_NODE_NAME for 'node_name'.");
 
+/// The order of the help. The flag of a new setting needs no entry: it follows these.
+#[rustfmt::skip]
+const FLAGS: FlagTable = FlagTable::starting_with(&[
+    sets("bind"),
+    sets("interface"),
+    sets("advertise"),
+    CONFIG_FLAGS[0],
+    CONFIG_FLAGS[1],
+    CONFIG_ENV,
+    Flag::switch("check-config")
+        .help("Validate the configuration and exit. Prints every error with its file and line, or all settings if \
+            there is none. Exits with 1 if the configuration is invalid. Needs no network and changes nothing."),
+    sets("discover"),
+    sets("mdns.interface"),
+    sets("mdns.disable_ipv4"),
+    sets("mdns.disable_ipv6"),
+    sets("encrypt_key"),
+    Flag::text("encrypt-file", "PATH")
+        .help("Read the key for -encrypt from this file, which must contain nothing else."),
+    sets("keyring_file"),
+    sets("event_handlers"),
+    sets("start_join"),
+    sets("replay_on_join"),
+    sets("retry_join"),
+    sets("retry_interval"),
+    sets("retry_max_attempts"),
+    sets("rejoin_after_leave"),
+    sets("log_level"),
+    sets("log_format"),
+    sets("node_name"),
+    sets("profile"),
+    sets("protocol"),
+    sets("rpc_addr"),
+    sets("http_addr"),
+    sets("dns_addr"),
+    sets("consul_addr"),
+    sets("consul_config_dir"),
+    sets("consul_datacenter"),
+    sets("data_dir"),
+    sets("snapshot_path"),
+    Flag::list("tag", "KEY=VALUE").help("Set a tag of this node."),
+    sets("tags_file"),
+    sets("role"),
+    sets("enable_syslog"),
+    Flag::switch("disable-compression").help("Do not compress messages to other members."),
+    sets("broadcast_timeout"),
+]);
+
 pub(crate) const COMMAND: Command = Command {
     name: "agent",
     synopsis: "Runs a Serf agent",
@@ -31,90 +82,7 @@ pub(crate) const COMMAND: Command = Command {
         TYPE,TYPE=COMMAND for several. Types are member-join, member-leave, member-failed, member-update, member-reap, \
         user, user:NAME, query, query:NAME and *. The type kv:PREFIX stands for changes of shared values, which * does \
         not include.",
-    #[rustfmt::skip]
-    flags: &[
-        Flag::text("bind", "ADDRESS").sets("bind")
-            .help("Listen for other members on this address: HOST, HOST:PORT, IPV6 or [IPV6]:PORT."),
-        Flag::text("iface", "NAME").sets("interface")
-            .help("Bind to the address of this network interface. With -bind, the interface must have that address. \
-                Also used for -discover."),
-        Flag::text("advertise", "ADDRESS").sets("advertise")
-            .help("Announce this address to other members. Default: the bound address."),
-        CONFIG_FLAGS[0],
-        CONFIG_FLAGS[1],
-        CONFIG_ENV,
-        Flag::switch("check-config")
-            .help("Validate the configuration and exit. Prints every error with its file and line, or all settings if \
-                there is none. Exits with 1 if the configuration is invalid. Needs no network and changes nothing."),
-        Flag::text("discover", "CLUSTER").sets("discover")
-            .help("Find members of the cluster with this name by multicast DNS, and join them."),
-        Flag::text("mdns-iface", "NAME").sets("mdns.interface")
-            .help("Use this network interface for -discover. Default: the interface of -iface."),
-        Flag::switch("mdns-disable-ipv4").sets("mdns.disable_ipv4").help("Do not use IPv4 for -discover."),
-        Flag::switch("mdns-disable-ipv6").sets("mdns.disable_ipv6").help("Do not use IPv6 for -discover."),
-        Flag::text("encrypt", "KEY").sets("encrypt_key")
-            .help("Encrypt traffic between members with this key, which `serf keygen` prints. Other users of this \
-                machine can read it in the process list; use -encrypt-file to prevent that."),
-        Flag::text("encrypt-file", "PATH")
-            .help("Read the key for -encrypt from this file, which must contain nothing else."),
-        Flag::text("keyring-file", "PATH").sets("keyring_file")
-            .help("Read encryption keys from this file, and write changes to it. -encrypt is then allowed only with \
-                'keyring_create'."),
-        Flag::list("event-handler", "HANDLER").sets("event_handlers").help("Run this event handler; see above."),
-        Flag::list("join", "ADDRESS").sets("start_join")
-            .help("Join this member at startup. The agent exits if no given address answers."),
-        Flag::switch("replay").sets("replay_on_join").help("Also deliver user events that were sent before the join."),
-        Flag::list("retry-join", "ADDRESS").sets("retry_join")
-            .help("Join this member in the background, and again after all other members have failed. \
-                dnssrv+NAME joins the targets of SRV records, and exec=COMMAND the addresses that a command prints."),
-        Flag::text("retry-interval", "DURATION").sets("retry_interval")
-            .help("Wait this long between attempts of -retry-join, at least 1s."),
-        Flag::integer("retry-max").sets("retry_max_attempts")
-            .help("Exit if no address of -retry-join has answered after this many retries. Default: no limit."),
-        Flag::switch("rejoin").sets("rejoin_after_leave")
-            .help("Rejoin the cluster at startup, even after `serf leave`. Needs -data-dir or -snapshot."),
-        Flag::text("log-level", "LEVEL").sets("log_level")
-            .help("Print log lines of this level and above: trace, debug, info, warn or err."),
-        Flag::text("log-format", "FORMAT").sets("log_format")
-            .help("Print all output as text, or as json with one object per line."),
-        Flag::text("node", "NAME").sets("node_name")
-            .help("Use this name for the node. It must be unique in the cluster. Default: the host name."),
-        Flag::text("profile", "PROFILE").sets("profile")
-            .help("Use the timings for this network: lan, wan, local (one machine), or fast (one rack; detects \
-                failures within a second; must be set on all nodes)."),
-        Flag::integer("protocol").or("-1").sets("protocol")
-            .help("Use this version of the Serf protocol, 2 to 5. Default: 5."),
-        Flag::text("rpc-addr", "ADDRESS").sets("rpc_addr")
-            .help("Listen for commands on this address: HOST:PORT, or unix:PATH for a socket that only the agent's own \
-                user can use."),
-        Flag::text("http-addr", "HOST:PORT").sets("http_addr")
-            .help("Serve the HTTP API and Prometheus metrics on this address. HOST defaults to 127.0.0.1, PORT to \
-                7374. Default: off."),
-        Flag::text("dns-addr", "HOST:PORT").sets("dns_addr")
-            .help("Answer DNS queries for names such as web.service.serf on this address. HOST defaults to 127.0.0.1, \
-                PORT to 8600. Default: off."),
-        Flag::text("consul-addr", "HOST:PORT").sets("consul_addr")
-            .help("Serve Consul's API on this address, and Consul's names on the DNS server. HOST defaults to \
-                127.0.0.1, PORT to 8500, so ':' is Consul's usual address. Default: off."),
-        Flag::text("consul-config-dir", "PATH").sets("consul_config_dir")
-            .help("Read services from Consul's JSON files in this directory."),
-        Flag::text("consul-datacenter", "NAME").sets("consul_datacenter")
-            .help("Use this name for the datacenter in Consul's API and DNS names."),
-        Flag::text("data-dir", "PATH").sets("data_dir")
-            .help("Keep the snapshot, drains, registered services and shared values in this directory, so that they \
-                survive a restart. The agent creates it if it is missing."),
-        Flag::text("snapshot", "PATH").sets("snapshot_path")
-            .help("Save members and event times to this file. After a restart, the agent rejoins its cluster and \
-                delivers no event twice. Default: a file in -data-dir."),
-        Flag::list("tag", "KEY=VALUE").help("Set a tag of this node."),
-        Flag::text("tags-file", "PATH").sets("tags_file")
-            .help("Read tags from this file, and write changes to it. Cannot be combined with other tags."),
-        Flag::text("role", "ROLE").sets("role").help("Set the role tag. Deprecated: use -tag role=ROLE."),
-        Flag::switch("syslog").sets("enable_syslog").help("Also send the log to syslog."),
-        Flag::switch("disable-compression").help("Do not compress messages to other members."),
-        Flag::text("broadcast-timeout", "DURATION").sets("broadcast_timeout")
-            .help("Wait at most this long until a leave or a change of tags has reached other members, at least 1s."),
-    ],
+    flags: FLAGS.as_slice(),
     connects: false,
     prefix: "==> ",
     failure: "The agent could not start, or exited without leaving the cluster.",

@@ -64,7 +64,7 @@ fn token(flags: &Flags) -> Result<Secret> {
     match (flags.given("rpc-auth"), flags.given("rpc-auth-file")) {
         (Some(_), _) => Ok(Secret { text: token.clone(), verbatim: token }),
         (None, None) if !verbatim.is_empty() => {
-            Ok(Secret { text: variable::value("rpc_auth", &verbatim).to_owned(), verbatim })
+            Ok(Secret { text: variable::secret(&verbatim).to_owned(), verbatim })
         }
         _ if path.is_empty() => Ok(Secret::default()),
         _ => read_secret("token", &path),

@@ -3,11 +3,16 @@
 use std::env;
 use std::ffi::OsString;
 
-use super::error::{InvalidValue, SettingsError};
+use serde_json::Value;
+
+use super::error::{SettingsError, ValueError, VariableError};
+use super::field::Field;
 use super::file::read;
-use super::table::SETTINGS;
-use super::values::{NO_DISCOVERY, Settings, agent_only, unknown_key};
-use super::{join, removed};
+use super::removed;
+use super::row::{Effect, Row};
+use super::table::{self, Variable};
+use super::value_type::ValueType;
+use super::values::Settings;
 use crate::text::{self, variable};
 
 const KEY_FILE: &str = "SERF_ENCRYPT_KEY_FILE";
@@ -30,7 +35,7 @@ impl Settings {
         if all.iter().any(|(name, _)| name == "SERF_ENCRYPT_KEY")
             && all.iter().any(|(name, _)| name == KEY_FILE)
         {
-            self.warn(KEY_FILE, "is ignored, because SERF_ENCRYPT_KEY is set");
+            self.ignore(KEY_FILE, "SERF_ENCRYPT_KEY is set");
             all.retain(|(name, _)| name != KEY_FILE);
         }
 
@@ -44,48 +49,62 @@ impl Settings {
     }
 
     /// Adds one variable. `value` is `None` if it is not UTF-8, which is an error only for a known variable.
-    fn variable(&mut self, name: &str, value: Option<&str>) -> Result<(), InvalidValue> {
-        let is_key = |key: &str| variable_of(key) == name;
-        let text_for =
-            |key| value.map(|text| variable::value(key, text)).ok_or_else(|| "is not UTF-8".to_owned());
+    fn variable(&mut self, name: &str, value: Option<&str>) -> Result<(), ValueError> {
+        let Some(Variable { row, names_file }) = table::variable(name) else {
+            return self.unknown_variable(name);
+        };
 
-        if let Some(setting) = SETTINGS.iter().find(|setting| is_key(setting.key)) {
-            let text = text_for(setting.key)?;
-            if setting.key == "tags"
-                && let Some(warning) = variable::tags_warning(text)
-            {
-                self.warn(name, warning);
-            }
-            if !text.is_empty() {
-                self.add(setting, name, setting.parse(text)?)?;
-            }
-        } else if let Some(key) = join::KEYS.into_iter().find(|key| is_key(key)) {
-            match text_for(key) {
-                Ok("") => {}
-                Ok(text) => self.add_join_or_warn(key, name, join::parse(key, text)),
-                Err(reason) => self.warn(name, reason),
-            }
-        } else if name == KEY_FILE {
-            self.key_file(text_for("encrypt_key")?)?;
-        } else if name.starts_with("SERF_ENCRYPT") {
-            self.warn(name, "is ignored; use SERF_ENCRYPT_KEY or SERF_ENCRYPT_KEY_FILE");
-        } else if let Some(key) = name.strip_prefix("SERF_GOSSIP_") {
-            self.warn(name, removed::warning(&format!("gossip.{key}")).ok_or_else(unknown_key)?);
-        } else if is_key("discover") {
-            self.warn(name, NO_DISCOVERY);
-        } else if let Some(error) = agent_only(is_key) {
-            return Err(error);
+        let text = value.map(|written| row.variable_text(written)).ok_or(ValueError::NotUtf8);
+        match (row.effect, text) {
+            (Effect::Field(_), path) if names_file => self.add(row, row.key, read_secret(path?)?)?,
+            (Effect::Field(_) | Effect::Join(_), Ok("")) | (Effect::Ignored, _) => {}
+            (Effect::Field(field), text) => self.field_variable(row, field, name, text?)?,
+            (Effect::Join(_), Ok(text)) => self.add_or_warn(row, name, join_value(row, text)),
+            (Effect::Join(_), Err(error)) => self.warn(name, error),
+            (Effect::Warning(reason), _) => self.ignore(name, reason),
+            (Effect::Error(remedy), _) => return Err(ValueError::AgentOnly { remedy }),
         }
         Ok(())
     }
 
-    fn key_file(&mut self, path: &str) -> Result<(), InvalidValue> {
-        let content = read(path.as_ref()).map_err(|error| format!("{path}: {error}"))?;
-        let key = text::secret(&content).map_err(|error| format!("{path} {error}"))?;
-        self.set("encrypt_key", key)
+    fn field_variable(&mut self, row: &Row, field: Field, name: &str, text: &str) -> Result<(), ValueError> {
+        if row.value_type == ValueType::Tags
+            && let Some(warning) = variable::tags_warning(text)
+        {
+            self.warn(name, warning);
+        }
+
+        let value = row.parse_variable(text).map_err(|error| match error {
+            VariableError::Type => ValueError::unexpected_text(field.values(), text),
+            VariableError::Tag(_) => ValueError::unexpected_text("tags such as role=web,rack=7", text),
+            VariableError::Json(_) => ValueError::Variable(error),
+        })?;
+        self.add(row, name, value)
+    }
+
+    fn unknown_variable(&mut self, name: &str) -> Result<(), ValueError> {
+        if name.starts_with("SERF_ENCRYPT") {
+            self.warn(name, "is ignored; use SERF_ENCRYPT_KEY or SERF_ENCRYPT_KEY_FILE");
+        } else if let Some(key) = name.strip_prefix("SERF_GOSSIP_") {
+            self.warn(name, removed::warning(&format!("gossip.{key}")).ok_or(ValueError::UnknownKey)?);
+        }
+        Ok(())
     }
 }
 
-pub(super) fn variable_of(key: &str) -> String {
-    format!("SERF_{}", key.replace('.', "_").to_ascii_uppercase())
+/// Converts the text of a variable for joins. An invalid one stays a text, so that the warning shows it.
+fn join_value(row: &Row, text: &str) -> Value {
+    let value = match row.value_type {
+        ValueType::Number | ValueType::Duration => serde_json::from_str(text).ok(),
+        _ => row.parse_variable(text).ok(),
+    };
+    value.unwrap_or_else(|| text.into())
+}
+
+fn read_secret(path: &str) -> Result<Value, ValueError> {
+    let content = read(path.as_ref());
+    let content = content.map_err(|source| ValueError::UnreadableFile { path: path.to_owned(), source })?;
+    let secret =
+        text::secret(&content).map_err(|source| ValueError::NoSecret { path: path.to_owned(), source })?;
+    Ok(secret.into())
 }

@@ -6,9 +6,10 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::error::SettingsError;
-use super::removed;
-use super::values::{IGNORED_KEYS, NO_DISCOVERY, Settings, agent_only, find, find_join, unknown_key};
+use super::error::{SettingsError, ValueError};
+use super::row::Effect;
+use super::values::Settings;
+use super::{removed, table};
 use crate::text::{self, json};
 
 /// Limit for the size of a settings file, in bytes. Real files are far smaller.
@@ -65,26 +66,30 @@ impl Settings {
 
     fn entry(&mut self, prefix: &str, key: &str, value: Value) -> Result<(), SettingsError> {
         let place = format!("{prefix}{key}");
-        if let Some(key) = find_join(key) {
-            self.add_join_or_warn(key, &place, value);
-            return Ok(());
-        }
+        self.member(key, &place, value).map_err(|error| SettingsError::new(place, error))
+    }
+
+    fn member(&mut self, key: &str, place: &str, value: Value) -> Result<(), ValueError> {
         if let Some(warning) = removed::warning(key) {
-            self.warn(&place, warning);
+            self.warn(place, warning);
             return Ok(());
         }
-        let is_key = |known: &str| known.eq_ignore_ascii_case(key);
-        if is_key("discover") && value.as_str().is_some_and(|name| !name.is_empty()) {
-            self.warn(&place, NO_DISCOVERY);
+        // All objects but `gossip` concern only the agent.
+        if table::objects().iter().any(|object| object.eq_ignore_ascii_case(key)) {
+            return Ok(());
         }
-        let result = match (find(key), agent_only(is_key)) {
-            (Some(setting), _) => self.add(setting, &place, value),
-            (_, Some(_)) if value.is_null() || value == "" => Ok(()),
-            (_, Some(error)) => Err(error),
-            _ if IGNORED_KEYS.iter().copied().any(is_key) => Ok(()),
-            _ => Err(unknown_key()),
-        };
-        result.map_err(|error| SettingsError::new(place, error))
+
+        let row = table::find(key).filter(|row| row.is_gossip() || !key.contains('.'));
+        let row = row.ok_or(ValueError::UnknownKey)?;
+        let is_set = !value.is_null() && value != "";
+        match row.effect {
+            Effect::Field(_) => self.add(row, place, value)?,
+            Effect::Join(_) => self.add_or_warn(row, place, value),
+            Effect::Warning(reason) if is_set && value.is_string() => self.ignore(place, reason),
+            Effect::Error(remedy) if is_set => return Err(ValueError::AgentOnly { remedy }),
+            Effect::Ignored | Effect::Warning(_) | Effect::Error(_) => {}
+        }
+        Ok(())
     }
 }
 

@@ -2,15 +2,20 @@
 
 mod environment;
 mod error;
+mod field;
 mod file;
 mod join;
 mod node;
+mod parse;
 mod removed;
-mod table;
+mod row;
+mod setting;
+pub mod table;
 #[cfg(test)]
 mod tests;
+mod value_type;
 mod values;
 
 pub use self::error::{InvalidValue, SettingsError};
-pub use self::table::Setting;
+pub use self::setting::Setting;
 pub use self::values::Settings;

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::error::SettingsError;
+use super::error::{SettingsError, after_colon};
 use super::file::read;
-use super::join;
-use super::table::{self, SETTINGS};
 use super::values::Settings;
+use super::{parse, table};
 use crate::config::Config;
 use crate::duration::GoDuration;
 use crate::store::keyring::write_keyring;
@@ -29,7 +28,7 @@ impl Settings {
         let text = |key: &str| self.get(key).and_then(Value::as_str);
         let host = || gethostname::gethostname().to_string_lossy().into_owned();
         let name = text("node_name").map_or_else(host, str::to_owned);
-        let profile = table::profile(text("profile").unwrap_or("lan"), &name);
+        let profile = parse::profile(text("profile").unwrap_or("lan"), &name);
         let mut config = profile.map_err(|reason| SettingsError::new("profile", reason))?;
         self.apply(&mut config)?;
         self.keyring(&mut config)?;
@@ -41,16 +40,12 @@ impl Settings {
     /// # Errors
     /// Two durations conflict, or a value does not fit. The configuration may be changed in part.
     pub fn apply(&self, config: &mut Config) -> Result<(), SettingsError> {
-        for setting in SETTINGS {
-            if let Some((place, value)) = self.values.get(setting.key) {
-                setting.set(config, value).map_err(|reason| SettingsError::new(place, reason))?;
+        for row in table::rows() {
+            if let Some((place, value)) = self.values.get(row.key) {
+                row.apply(config, value).map_err(|reason| SettingsError::new(place, reason))?;
             }
         }
-        for key in join::KEYS {
-            if let Some((place, value)) = self.values.get(key) {
-                join::set(key, config, value).map_err(|reason| SettingsError::new(place, reason))?;
-            }
-        }
+
         // Indirect probes use the time between the probe timeout and the end of the probe interval.
         let probe = [config.gossip.probe_timeout, config.gossip.probe_interval];
         self.compare(["probe_timeout", "probe_interval"], probe, false)?;
@@ -98,11 +93,11 @@ impl Settings {
         let texts = serde_json::from_str::<Vec<String>>(&text);
         // The message of the parser could contain a key.
         let texts = texts.map_err(|error| {
-            let cause = json::cause(&text, &error).map(|cause| format!(": {cause}")).unwrap_or_default();
+            let cause = after_colon(json::cause(&text, &error));
             failed(&format!("must be a JSON list of keys in base64{cause}"))
         })?;
         *keys =
-            texts.iter().map(|text| table::key(text)).collect::<Result<_, _>>().map_err(|e| failed(&e))?;
+            texts.iter().map(|text| parse::key(text)).collect::<Result<_, _>>().map_err(|e| failed(&e))?;
         if keys.is_empty() { Err(failed(&"has no keys: add one, or remove 'keyring_file'")) } else { Ok(()) }
     }
 }

@@ -1,15 +1,18 @@
 //! Reads whole files and environments, and checks the errors and the resulting configuration.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use serfdom_proto::wire::checksum::Checksum;
 use serfdom_proto::wire::compress::Compression;
 use serfdom_proto::wire::encrypt::Key;
 
-use super::environment::variable_of;
+use super::field::Field::{self, *};
+use super::field::brief;
 use super::file::FILE_MAX;
-use super::table::{self, SETTINGS};
-use super::{Settings, SettingsError};
+use super::row::{Effect, Row};
+use super::{Settings, SettingsError, parse, table};
 use crate::config::Config;
 use crate::testing::Directory;
 
@@ -59,21 +62,107 @@ fn agent_file_configures_a_node() {
     assert_eq!(config.gossip.probe_timeout, Duration::from_millis(250));
 }
 
+/// The rows that set a field, each with that field.
+fn fields() -> impl Iterator<Item = (&'static Row, Field)> {
+    table::rows().filter_map(|row| match row.effect {
+        Effect::Field(field) => Some((row, field)),
+        _ => None,
+    })
+}
+
+/// A valid value that differs from the default, and the same as the text of a variable.
+fn sample(key: &str, field: Field) -> (Value, String) {
+    let default = field.get(&mut Config::lan("n"));
+    let other = |min: Value, max: Value| if default.as_ref() == Some(&max) { min } else { max };
+    let value = match field {
+        Time(_, max, _) if max == Duration::MAX => "7s".into(),
+        Time(min, max, _) | ZeroOrTime(min, max, _) => other(brief(min).into(), brief(max).into()),
+        Version => 5.into(),
+        Size(_, u64::MAX, _) => 7.into(),
+        Size(min, max, _) | Factor(min, max, _) => other(min.into(), max.into()),
+        Switch(_) | Off(_) | Fieldless => (default != Some(true.into())).into(),
+        Tags => return (json!({"a": "b", "c": ""}), "a=b, c=".to_owned()),
+        Text(..) | List(..) => {
+            let text = match key {
+                "profile" => "fast",
+                "bind" | "advertise" => "[::1]:80",
+                "encrypt_key" => "MDEyMzQ1Njc4OWFiY2RlZg==",
+                "gossip.compression" => "lzw",
+                "gossip.checksums" => "crc32",
+                _ => "10.0.0.0/8",
+            };
+            let is_list = matches!(field, List(..));
+            let value = if is_list { Value::from_iter([text]) } else { text.into() };
+            return (value, text.to_owned());
+        }
+    };
+    let text = match &value {
+        Value::String(text) => text.clone(),
+        value => value.to_string(),
+    };
+    (value, text)
+}
+
+#[test]
+fn each_row_has_its_own_variable() {
+    let names: BTreeSet<_> = table::rows().map(Row::variable_name).collect();
+    assert_eq!(names.len(), table::rows().count());
+}
+
+#[test]
+fn only_secrets_can_come_from_a_file() {
+    let variable = |name| table::variable(name).map(|variable| (variable.row.key, variable.names_file));
+    assert_eq!(variable("SERF_RPC_AUTH_FILE"), Some(("rpc_auth", true)));
+    assert_eq!(variable("SERF_TAGS_FILE"), Some(("tags_file", false)));
+    assert_eq!(variable("SERF_CHECKS_FILE"), None);
+}
+
+#[test]
+fn keys_of_the_agent_are_ignored_but_their_typos_are_not() {
+    let plain = table::rows().filter(|row| matches!(row.effect, Effect::Ignored) && !row.key.contains('.'));
+    for key in plain.map(|row| row.key).chain(["mdns"]) {
+        assert_eq!(Settings::new().json(&json!({key: "x"}).to_string()), Ok(Settings::new()), "{key}");
+        assert!(Settings::new().set(key, "x").is_err(), "{key}");
+        assert!(Settings::keys().iter().all(|setting| setting.key != key), "{key}");
+
+        let typo = format!("{key}x");
+        assert_eq!(
+            error(&json!({&typo: "x"}).to_string()),
+            format!("{typo}: unknown key; see Settings::keys")
+        );
+    }
+    assert_eq!(error(r#"{"mdns.interface": "lo"}"#), "mdns.interface: unknown key; see Settings::keys");
+}
+
+#[test]
+fn role_overrides_the_tag_in_any_order() {
+    for text in [r#"{"role": "a", "tags": {"role": "b"}}"#, r#"{"tags": {"role": "b"}, "role": "a"}"#] {
+        assert_eq!(config_of(text).tags["role"], "a", "{text}");
+    }
+}
+
+#[test]
+fn spaces_separate_the_items_of_a_variable_unless_its_row_is_verbatim() {
+    let parsed = |key| table::find(key).expect(key).parse_variable("a b,c");
+    assert_eq!(parsed("gossip.cidrs_allowed"), Ok(json!(["a", "b", "c"])));
+    assert_eq!(parsed("gossip.disable_tcp_pings_for_node"), Ok(json!(["a b", "c"])));
+}
+
 #[test]
 fn every_key_sets_its_own_field_from_file_and_variable() {
     let mut seen = vec![format!("{:?}", Config::lan("n"))];
-    for setting in SETTINGS {
-        let (json, text) = setting.sample();
+    for (row, field) in fields() {
+        let (json, text) = sample(row.key, field);
         let mut file = Settings::new();
-        file.set(setting.key, json).expect(setting.key);
-        let variable = [(variable_of(setting.key).into(), text.into())];
-        let variable = Settings::new().variables(variable.into_iter()).expect(setting.key);
-        assert_eq!(file.get(setting.key), variable.get(setting.key), "{}", setting.key);
+        file.set(row.key, json).expect(row.key);
+        let variable = [(format!("SERF_{}", row.variable_name()).into(), text.into())];
+        let variable = Settings::new().variables(variable.into_iter()).expect(row.key);
+        assert_eq!(file.get(row.key), variable.get(row.key), "{}", row.key);
         let mut config = Config::lan("n");
-        setting.set(&mut config, file.get(setting.key).expect(setting.key)).expect(setting.key);
+        row.apply(&mut config, file.get(row.key).expect(row.key)).expect(row.key);
         let shown = format!("{config:?}");
-        let has_field = !matches!(setting.key, "profile" | "keyring_create");
-        assert_eq!(!seen.contains(&shown), has_field, "{}", setting.key);
+        let has_field = !matches!(row.key, "profile" | "keyring_create");
+        assert_eq!(!seen.contains(&shown), has_field, "{}", row.key);
         seen.push(shown);
     }
 }
@@ -82,11 +171,11 @@ fn every_key_sets_its_own_field_from_file_and_variable() {
 #[test]
 fn profile_values_are_in_range_and_consistent() {
     for profile in ["lan", "wan", "local", "fast"] {
-        let mut config = table::profile(profile, "n").unwrap();
+        let mut config = parse::profile(profile, "n").unwrap();
         assert_eq!(Settings::new().apply(&mut config), Ok(()));
-        for setting in SETTINGS {
-            if let Some(value) = setting.get(&mut config) {
-                assert_eq!(setting.set(&mut config.clone(), &value), Ok(()), "{}", setting.key);
+        for (row, field) in fields() {
+            if let Some(value) = field.get(&mut config) {
+                row.apply(&mut config.clone(), &value).expect(row.key);
             }
         }
     }

@@ -5,15 +5,11 @@ use std::fmt;
 
 use serde_json::Value;
 
-use super::error::InvalidValue;
-use super::table::{SETTINGS, Setting};
-use super::{join, removed};
+use super::error::{InvalidValue, ValueError};
+use super::row::{Effect, Row};
+use super::setting::{SETTINGS, Setting};
+use super::{removed, table};
 use crate::config::Config;
-use crate::text;
-
-/// The warning for the key `discover`.
-pub(super) const NO_DISCOVERY: &str =
-    "is ignored, because only the agent has multicast DNS; set 'retry_join'";
 
 /// Values for a [`Config`] from files and the environment. A later value replaces an earlier one for the same key, but
 /// tags are merged. `null`, an empty duration and, outside of `gossip`, zero and empty strings leave the default.
@@ -61,7 +57,7 @@ impl Settings {
 
     /// All keys but those for joins, with their values and help texts.
     pub fn keys() -> &'static [Setting] {
-        SETTINGS
+        &SETTINGS
     }
 
     /// Adds one value.
@@ -69,15 +65,16 @@ impl Settings {
     /// # Errors
     /// The key does not exist, or the value is invalid. The settings are unchanged.
     pub fn set(&mut self, key: &str, value: impl Into<Value>) -> Result<(), InvalidValue> {
-        if let Some(key) = find_join(key) {
-            return self.add_join(key, key, value.into());
-        }
         if let Some(warning) = removed::warning(key) {
             self.warn("settings", warning);
             return Ok(());
         }
-        let setting = find(key).ok_or_else(unknown_key)?;
-        self.add(setting, setting.key, value.into())
+
+        let result = match table::find(key) {
+            Some(row) => self.add(row, row.key, value.into()),
+            None => Err(ValueError::UnknownKey),
+        };
+        result.map_err(ValueError::into_public)
     }
 
     /// The value of a key, if it is set.
@@ -100,37 +97,38 @@ impl Settings {
         self.warnings.push(format!("{place}: {text}"));
     }
 
-    /// Validates and stores a value for one of [`join::KEYS`].
-    fn add_join(&mut self, key: &'static str, place: &str, value: Value) -> Result<(), InvalidValue> {
-        if !value.is_null() && value != "" {
-            join::set(key, &mut Config::lan(""), &value)?;
-            self.insert(key, place.to_owned(), value);
-        }
-        Ok(())
+    /// Warns of a value that has no effect.
+    pub(super) fn ignore(&mut self, place: &str, reason: &str) {
+        self.warn(place, format!("is ignored, because {reason}"));
     }
 
-    /// An invalid value is only a warning, because the program may make its joins itself.
-    pub(super) fn add_join_or_warn(&mut self, key: &'static str, place: &str, value: Value) {
-        if let Err(reason) = self.add_join(key, place, value) {
+    /// Adds a value for an [`Effect::Join`], or warns that it is invalid.
+    pub(super) fn add_or_warn(&mut self, row: &Row, place: &str, value: Value) {
+        if let Err(reason) = self.add(row, place, value) {
             self.warn(place, format!("is ignored: it {reason}"));
         }
     }
 
     /// Validates a value, and stores it as it is written in a file, unless it leaves the default.
-    pub(super) fn add(
-        &mut self,
-        setting: &Setting,
-        place: &str,
-        mut value: Value,
-    ) -> Result<(), InvalidValue> {
-        if let Value::String(written) = &mut value {
-            *written = text::setting(setting.key, written).to_owned();
+    pub(super) fn add(&mut self, row: &Row, place: &str, mut value: Value) -> Result<(), ValueError> {
+        let mut config = Config::lan("");
+        match row.effect {
+            Effect::Field(field) => {
+                if let Value::String(written) = &mut value {
+                    *written = row.text(written).to_owned();
+                }
+                if field.is_unset(&value, row.rules()) {
+                    return Ok(());
+                }
+                row.apply(&mut config, &value)?;
+                value = field.get(&mut config).unwrap_or(value);
+            }
+            Effect::Join(_) if value.is_null() || value == "" => return Ok(()),
+            Effect::Join(_) => row.apply(&mut config, &value)?,
+            Effect::Ignored | Effect::Warning(_) | Effect::Error(_) => return Err(ValueError::UnknownKey),
         }
-        if !setting.is_unset(&value) {
-            let mut config = Config::lan("");
-            setting.set(&mut config, &value)?;
-            self.insert(setting.key, place.to_owned(), setting.get(&mut config).unwrap_or(value));
-        }
+
+        self.insert(row.key, place.to_owned(), value);
         Ok(())
     }
 
@@ -142,33 +140,4 @@ impl Settings {
         }
         self.values.insert(key, (place, value));
     }
-}
-
-/// The error for a key that only the agent supports, but that would change the node. None for all other keys.
-pub(super) fn agent_only(is_key: impl Fn(&str) -> bool) -> Option<InvalidValue> {
-    let remedies = [("interface", "set 'bind' to the address"), ("tags_file", "copy its content to 'tags'")];
-    let (_, remedy) = remedies.into_iter().find(|(key, _)| is_key(key))?;
-    Some(format!("only the agent supports this key; {remedy}").into())
-}
-
-/// Keys that only concern the agent. They are ignored.
-#[rustfmt::skip]
-pub(super) const IGNORED_KEYS: &[&str] = &[
-    "log_level", "log_format", "enable_syslog", "syslog_facility", "statsite_addr", "statsd_addr",
-    "rpc_addr", "rpc_auth", "MsgpackUseNewTimeFormat", "http_addr", "dns_addr", "dns_domain", "checks", "templates",
-    "discover", "mdns", "event_handlers", "event_handler_patience", "event_handler_timeout", "event_handler_json",
-    "leave_on_terminate", "skip_leave_on_interrupt", "services", "consul_addr", "consul_config_dir",
-    "consul_datacenter",
-];
-
-pub(super) fn unknown_key() -> InvalidValue {
-    InvalidValue::Other("unknown key; see Settings::keys".to_owned())
-}
-
-pub(super) fn find(key: &str) -> Option<&'static Setting> {
-    SETTINGS.iter().find(|setting| setting.key.eq_ignore_ascii_case(key))
-}
-
-pub(super) fn find_join(key: &str) -> Option<&'static str> {
-    join::KEYS.into_iter().find(|known| known.eq_ignore_ascii_case(key))
 }

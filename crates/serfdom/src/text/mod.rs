@@ -46,7 +46,8 @@ pub fn clean(text: &str) -> &str {
     text
 }
 
-/// Whether the text of a key in the configuration is used exactly as written, because a space can be part of it.
+/// Whether the text of a key of version 0.1 is used exactly as written, because a space can be part of it.
+#[deprecated(since = "0.2.0", note = "`Settings` cleans the texts that it is given")]
 pub fn is_verbatim(key: &str) -> bool {
     let is_name = matches!(key, "node_name" | "role" | "tags" | "discover" | "gossip.label");
     is_name || matches!(key, "rpc_auth" | "tags_file" | "keyring_file" | "snapshot_path" | "data_dir")
@@ -55,6 +56,8 @@ pub fn is_verbatim(key: &str) -> bool {
 /// The text of a key in a file or flag, cleaned unless it [`is_verbatim`].
 ///
 /// A blank text stays invalid. As an empty one, it would leave the default, such as no encryption.
+#[deprecated(since = "0.2.0", note = "`Settings` cleans the texts that it is given")]
+#[expect(deprecated)]
 pub fn setting<'a>(key: &str, text: &'a str) -> &'a str {
     let cleaned = clean(text);
     if is_verbatim(key) || cleaned.is_empty() { text } else { cleaned }

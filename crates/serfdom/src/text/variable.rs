@@ -1,13 +1,19 @@
-//! Booleans, lists and tags in environment variables. The functions take the result of [`value`].
+//! Booleans, lists and tags in environment variables. The functions take the result of [`clean`].
 
 use super::{clean, is_blank};
 
-/// The text of the variable for a key, without spaces and quotes around it. An empty result means "not set".
+/// The text of the variable for a secret, without spaces and quotes around it.
 ///
 /// A secret of only spaces and quotes stays as it is, so that a mistake does not remove the protection.
-pub fn value<'a>(key: &str, text: &'a str) -> &'a str {
+pub fn secret(text: &str) -> &str {
     let cleaned = clean(text);
-    if cleaned.is_empty() && matches!(key, "encrypt_key" | "rpc_auth") { text } else { cleaned }
+    if cleaned.is_empty() { text } else { cleaned }
+}
+
+/// The text of the variable for a key of version 0.1. An empty result means "not set".
+#[deprecated(since = "0.2.0", note = "use `secret` or `text::clean`")]
+pub fn value<'a>(key: &str, text: &'a str) -> &'a str {
+    if matches!(key, "encrypt_key" | "rpc_auth") { secret(text) } else { clean(text) }
 }
 
 /// Parses a boolean in any case.
@@ -41,7 +47,8 @@ pub fn words(text: &str) -> impl Iterator<Item = &str> {
     words.map(clean).filter(|word| !word.is_empty())
 }
 
-/// The items of the list for a key of the configuration.
+/// The items of the list for a key of version 0.1.
+#[deprecated(since = "0.2.0", note = "use `items` or `words`")]
 pub fn list<'a>(key: &str, text: &'a str) -> Vec<&'a str> {
     // These items have names of nodes, which may contain spaces.
     match key {

@@ -8,7 +8,7 @@ use serfdom::{Key, Tags};
 
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, Location};
-use crate::config::settings::{PrivateSettings, Settings};
+use crate::config::settings::Settings;
 use crate::config::{keyring, tags};
 use crate::support::files::{self, FileError};
 use crate::support::platform::files::check_directory_access;
@@ -105,12 +105,13 @@ pub(super) fn set_default_snapshot(node: &mut serfdom::Config) {
 }
 
 /// Checks that the agent can write to the data directory, or create it with its parents.
-pub(super) fn validate_data_dir(collector: &mut Collector, settings: &PrivateSettings) {
-    if settings.data_dir.is_empty() {
+pub(super) fn validate_data_dir(collector: &mut Collector) {
+    let data_dir: String = collector.values().get("data_dir");
+    if data_dir.is_empty() {
         return;
     }
 
-    let path = Path::new(&settings.data_dir);
+    let path = Path::new(&data_dir);
     let existing = path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or_else(|| Path::new("."));
     let access = if existing.is_dir() {
         check_directory_access(existing)
@@ -144,7 +145,7 @@ pub(super) fn validate_snapshot(collector: &mut Collector, node: &serfdom::Confi
 
 /// Whether a file is in the data directory, which the agent creates and [`validate_data_dir`] examines.
 fn is_in_data_dir(collector: &Collector, file: &Path) -> bool {
-    let PrivateSettings { data_dir, .. } = collector.values().decode();
+    let data_dir: String = collector.values().get("data_dir");
     !data_dir.is_empty() && files::directory_of(file) == Path::new(&data_dir)
 }
 

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use serfdom::settings_table::{self as table, Row};
 use serfdom::text::trim;
 
 use crate::config::collector::Collector;
-use crate::config::keys;
-use crate::config::row::Protection;
 use crate::config::settings::Settings;
 use crate::config::sources::Sources;
 use crate::support::text::{list, logged_name};
@@ -25,13 +24,12 @@ pub(super) fn warn(collector: &mut Collector, sources: &Sources, settings: &Sett
     let mut others = BTreeSet::new();
     for (name, _) in sources.environment.iter().filter(|(_, value)| !value.is_empty()) {
         let Some(name) = name.to_str().map(trim) else { continue };
-        let Some(key) = key_of(name) else { continue };
-        let row = keys::row(key);
+        let Some(row) = row_of(name) else { continue };
 
-        let names = match row.and_then(|row| row.protects) {
-            Some(Protection::Gossip) if !is_encrypted => &mut for_gossip,
-            Some(Protection::Clients) if !has_token => &mut for_clients,
-            _ if row.is_some_and(|row| row.is_for_commands) => continue,
+        let names = match row.key {
+            "encrypt_key" | "keyring_file" if !is_encrypted => &mut for_gossip,
+            "rpc_auth" if !has_token => &mut for_clients,
+            _ if row.is_for_commands => continue,
             _ => &mut others,
         };
         names.insert(logged_name(name.as_bytes()));
@@ -43,11 +41,11 @@ pub(super) fn warn(collector: &mut Collector, sources: &Sources, settings: &Sett
 }
 
 /// The key that a variable is meant for. A misspelt variable for the encryption key counts, too.
-fn key_of(name: &str) -> Option<&'static str> {
+fn row_of(name: &str) -> Option<&'static Row> {
     if name.starts_with("SERF_ENCRYPT") {
-        return Some("encrypt_key");
+        return table::find("encrypt_key");
     }
-    keys::variable(name).map(|variable| variable.key)
+    table::variable(name).map(|variable| variable.row)
 }
 
 fn warn_of(collector: &mut Collector, effect: &str, names: BTreeSet<String>) {

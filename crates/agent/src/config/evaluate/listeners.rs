@@ -1,15 +1,17 @@
 //! The addresses of the listeners for RPC, HTTP, DNS and Consul's API.
 
+use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
-use serfdom_client::Address;
+use serfdom_client::{Address, AddressError, PathError};
 
 use super::files::validate_directory;
 use crate::config::address::{self, HostNames, UNSPECIFIED};
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, listener_name};
 use crate::config::evaluated::RpcAddress;
-use crate::config::settings::{PrivateSettings, Settings};
+use crate::config::settings::Settings;
 use crate::model::names::{LABEL_MAX, is_hostname};
 use crate::support::platform::socket;
 use crate::support::text::os_error;
@@ -29,29 +31,26 @@ pub(super) struct Addresses {
     pub(super) consul: Option<SocketAddr>,
 }
 
-pub(super) fn addresses(
-    collector: &mut Collector,
-    settings: &Settings,
-    private: &PrivateSettings,
-    names: HostNames,
-) -> Addresses {
+pub(super) fn addresses(collector: &mut Collector, settings: &Settings, names: HostNames) -> Addresses {
+    let consul_addr: String = collector.values().get("consul_addr");
     let mut resolver = Resolver { collector, names, listeners: Vec::new() };
 
     let rpc = resolver.add_rpc(&settings.rpc_addr);
     let http = resolver.add_optional("http_addr", &settings.http_addr, HTTP_PORT);
     let dns = resolver.add_optional("dns_addr", &settings.dns_addr, DNS_PORT);
-    let consul = resolver.add_optional("consul_addr", &private.consul_addr, CONSUL_PORT);
+    let consul = resolver.add_optional("consul_addr", &consul_addr, CONSUL_PORT);
     Addresses { rpc, http, dns, consul }
 }
 
 /// The datacenter is one label of Consul's DNS names.
-pub(super) fn validate_datacenter(collector: &mut Collector, private: &PrivateSettings) {
-    let name = &private.consul_datacenter;
+pub(super) fn datacenter(collector: &mut Collector) -> String {
+    let name: String = collector.values().get("consul_datacenter");
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     if name.len() > LABEL_MAX || !name.bytes().all(is_allowed) {
         let remedy = format!("use up to {LABEL_MAX} letters in lower case, digits, '-' and '_', such as dc1");
         collector.reject("consul_datacenter", format!("Invalid datacenter {name:?}"), &remedy);
     }
+    name
 }
 
 pub(super) fn validate_dns_domain(collector: &mut Collector, settings: &Settings) {
@@ -107,15 +106,23 @@ impl Resolver<'_> {
     }
 }
 
-fn rpc_address(text: &str, names: HostNames) -> Result<RpcAddress, String> {
-    match Address::parse(text).map_err(|error| format!("listen unix: {error}"))? {
-        Address::Tcp(address) => match address::resolve(address, None, names) {
-            Ok(address) => Ok(RpcAddress::Tcp(address)),
-            Err(error) => Err(format!("listen tcp: {error}")),
-        },
+/// Why `rpc_addr` cannot be used, in the words of HashiCorp's agent.
+#[derive(Debug, thiserror::Error)]
+enum RpcAddressError {
+    #[error("listen tcp: {0}")]
+    Tcp(#[from] AddressError),
+    #[error("listen unix: {0}")]
+    Path(#[from] PathError),
+    #[error("listen unix {}: bind: {}", .path.display(), os_error(.source))]
+    Bind { path: PathBuf, source: io::Error },
+}
+
+fn rpc_address(text: &str, names: HostNames) -> Result<RpcAddress, RpcAddressError> {
+    match Address::parse(text)? {
+        Address::Tcp(address) => Ok(RpcAddress::Tcp(address::resolve(address, None, names)?)),
         Address::Unix(path) => match socket::check_path(path).and_then(|()| validate_directory(path)) {
             Ok(()) => Ok(RpcAddress::Unix(path.to_owned())),
-            Err(error) => Err(format!("listen unix {}: bind: {}", path.display(), os_error(&error))),
+            Err(source) => Err(RpcAddressError::Bind { path: path.to_owned(), source }),
         },
     }
 }

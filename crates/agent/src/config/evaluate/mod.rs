@@ -17,13 +17,12 @@ use super::address::HostNames;
 use super::collector::Collector;
 use super::evaluated::Config;
 use super::profile::Profile;
-use super::settings::{PrivateSettings, Settings};
+use super::settings::PrivateSettings;
 use super::sources::Sources;
 
 /// Evaluates all settings in the order of HashiCorp's agent, because scripts read the first error.
 pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNames) -> Config {
-    let mut settings: Settings = collector.values().decode();
-    let private: PrivateSettings = collector.values().decode();
+    let mut settings = collector.values().settings();
     if settings.node_name.is_empty() {
         settings.node_name = node::host_name(collector);
     }
@@ -57,12 +56,16 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     files::load_tags(collector, &settings, &mut node.serf.tags);
     node.serf.gossip.keys = files::keys(collector, &settings, key);
     node::validate_limits(collector, node.serf.clone());
-    files::validate_data_dir(collector, &private);
+    files::validate_data_dir(collector);
     files::validate_snapshot(collector, &node);
 
-    let listeners = listeners::addresses(collector, &settings, &private, names);
+    let listeners = listeners::addresses(collector, &settings, names);
     listeners::validate_dns_domain(collector, &settings);
-    listeners::validate_datacenter(collector, &private);
+    let private = PrivateSettings {
+        consul_datacenter: listeners::datacenter(collector),
+        services: collector.values().get("services"),
+        consul_config_dir: collector.values().get("consul_config_dir"),
+    };
 
     let checks = tasks::checks(collector, &settings, &node.serf);
     let services = services::evaluate(collector, &private, &checks, &node.serf);
@@ -79,17 +82,17 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         http_addr: listeners.http,
         dns_addr: listeners.dns,
         consul_addr: listeners.consul,
+        private,
         checks,
         services,
         templates,
-        private,
         values: collector.values().clone(),
     }
 }
 
 /// Evaluates only the settings of the node, without a look at this machine.
 pub(super) fn simulated_node(collector: &mut Collector) -> (Profile, serfdom::Config) {
-    let settings: Settings = collector.values().decode();
+    let settings = collector.values().settings();
     let profile = node::profile(collector, &settings);
 
     let mut library_settings = node::library_settings(collector);

@@ -2,6 +2,7 @@
 
 use serfdom::ConfigError;
 use serfdom::proto::serf::{self, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, USER_EVENT_MAX};
+use serfdom::settings_table::Owner;
 
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Fault, Kind};
@@ -36,7 +37,7 @@ pub(super) fn profile(collector: &mut Collector, settings: &Settings) -> Profile
 pub(super) fn library_settings(collector: &mut Collector) -> serfdom::Settings {
     let mut library_settings = serfdom::Settings::new();
     for (key, value) in collector.values().with_defaults() {
-        if keys::is_for_library(&key)
+        if keys::row(&key).is_none_or(|row| row.owner != Owner::Agent)
             && let Err(error) = library_settings.set(&key, value)
         {
             collector.reject(&key, format!("Invalid gossip settings: {error}"), "");

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use serfdom::duration::GoDuration;
+use serfdom::settings_table as table;
 
 use super::joins;
 use crate::config::address::{self, HostNames};
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, Location};
-use crate::config::keys;
 use crate::config::settings::Settings;
 use crate::support::exposure::exposure_warning;
 
@@ -66,7 +66,7 @@ fn warn_of_metrics_address(collector: &mut Collector, key: &str, written: &str) 
 
 /// Warns of files with a secret that all users can read.
 pub(super) fn warn_of_exposed_secrets(collector: &mut Collector, settings: &Settings) {
-    for row in keys::rows().filter(|row| row.is_secret()) {
+    for row in table::rows().filter(|row| row.is_secret) {
         if let Some(Location::Position(path, ..)) = collector.values().location(row.key)
             && let Some(text) = exposure_warning(path)
         {

@@ -1,22 +1,34 @@
 //! Settings from environment variables, such as `SERF_NODE_NAME` for `node_name`.
 
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use serfdom::address::variable_items;
+use serfdom::settings_table::{self as table, Row, ValueType, Variable, VariableError};
 use serfdom::text::json::describe;
-use serfdom::text::{self, variable};
+use serfdom::text::{self, SecretError, variable};
 
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, Location};
-use crate::config::keys::{self, Variable, variable_name};
 use crate::config::normalize::normalize;
-use crate::config::row::{Row, Secrecy};
-use crate::config::value_type::ValueType;
-use crate::support::files;
+use crate::config::validate::{ValueError, accepts};
+use crate::support::files::{self, FileError};
 use crate::support::text::{logged_name, nearest};
+
+/// Why a variable is invalid.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("the value is not UTF-8")]
+    NotUtf8,
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("{} {source}", .path.display())]
+    NoSecret { path: PathBuf, source: SecretError },
+    #[error(transparent)]
+    Text(#[from] VariableError),
+    #[error(transparent)]
+    Value(#[from] ValueError),
+}
 
 /// Reads one variable. An empty one is not set. Most unknown ones are ignored, because commands, event
 /// handlers and Kubernetes use the same prefix.
@@ -27,19 +39,19 @@ pub(super) fn read(collector: &mut Collector, name: &OsStr, value: &OsStr) {
     }
 
     let location = Location::Variable(logged_name(name.as_bytes()));
-    let Some(variable) = keys::variable(name) else {
+    let Some(variable) = table::variable(name) else {
         return report_unknown(collector, name, &location);
     };
 
     // The order of variables is arbitrary, so neither form of a secret may override the other.
-    if matches!(collector.values().location(variable.key), Some(Location::Variable(_))) {
+    if matches!(collector.values().location(variable.row.key), Some(Location::Variable(_))) {
         let text = "Two environment variables set this key; remove one";
-        return collector.report_at(Kind::Value, &location, variable.key, text);
+        return collector.report_at(Kind::Value, &location, variable.row.key, text);
     }
 
     if let Err(error) = insert(collector, variable, value, &location) {
         let text = format!("Invalid environment variable: {error}");
-        collector.report_at(Kind::Value, &location, variable.key, text);
+        collector.report_at(Kind::Value, &location, variable.row.key, text);
     }
 }
 
@@ -48,23 +60,23 @@ fn insert(
     variable: Variable,
     value: &OsStr,
     location: &Location,
-) -> Result<(), String> {
-    let key = variable.key;
+) -> Result<(), Error> {
+    let row = variable.row;
     let value = match value.to_str() {
-        Some(path) if variable.names_file => read_secret(unquoted(key, path).as_ref())?,
+        Some(path) if variable.names_file => read_secret(row.variable_text(path).as_ref())?,
         None if variable.names_file => read_secret(value.as_ref())?,
-        None => return Err("the value is not UTF-8".into()),
-        Some(written) if unquoted(key, written).is_empty() => return Ok(()),
+        None => return Err(Error::NotUtf8),
+        Some(written) if row.variable_text(written).is_empty() => return Ok(()),
         Some(written) => {
-            if let Some(text) = ambiguity_warning(key, written) {
-                collector.report_at(Kind::Warning, location, key, text);
+            if let Some(text) = ambiguity_warning(row, written) {
+                collector.report_at(Kind::Warning, location, row.key, text);
             }
-            decode(key, written)?
+            decode(row, written)?
         }
     };
 
-    let value = normalize(key, value)?;
-    collector.insert(key, &value, std::slice::from_ref(location))
+    let value = normalize(row.key, value)?;
+    Ok(collector.insert(row.key, &value, std::slice::from_ref(location))?)
 }
 
 /// Reports a variable that is no setting, if it seems to be meant as one.
@@ -93,71 +105,52 @@ fn report_unknown(collector: &mut Collector, written: &str, location: &Location)
 /// Finds the name that an operator may have meant: the full form of a flag such as `NODE`, or a similar name.
 fn suggestion(name: &str) -> Option<String> {
     let name = match name.strip_suffix("_FILE") {
-        Some(stem) if keys::variable(&format!("SERF_{stem}")).is_some() => stem,
+        Some(stem) if table::variable(&format!("SERF_{stem}")).is_some() => stem,
         _ => name,
     };
-    let names: Vec<_> = keys::all().map(variable_name).collect();
 
-    let full_forms = names.iter().filter(|full| full.split('_').any(|word| word == name));
-    if let Some(shortest) = full_forms.min_by_key(|full| full.len()) {
-        return Some(shortest.clone());
+    let full_forms = table::rows().filter(|row| row.variable_name().split('_').any(|word| word == name));
+    let is_its_flag = |row: &Row| row.flag.is_some_and(|flag| flag.name.eq_ignore_ascii_case(name));
+    if let Some(shortest) = full_forms.min_by_key(|row| (row.key.len(), !is_its_flag(row))) {
+        return Some(shortest.variable_name());
     }
+
+    let names: Vec<_> = table::rows().map(Row::variable_name).collect();
     nearest(name, names.iter().map(String::as_str)).map(str::to_owned)
 }
 
 /// Reads a secret from a file, as Docker and Kubernetes provide it.
-fn read_secret(path: &Path) -> Result<Value, String> {
-    let content = files::read(path).map_err(|error| error.to_string())?;
-    let secret = text::secret(&content).map_err(|error| format!("{} {error}", path.display()))?;
+fn read_secret(path: &Path) -> Result<Value, Error> {
+    let content = files::read(path)?;
+    let secret =
+        text::secret(&content).map_err(|source| Error::NoSecret { path: path.to_owned(), source })?;
     Ok(secret.into())
 }
 
-/// The text of a variable without spaces and quotes around it. An empty result means "not set".
-///
-/// A secret of only spaces and quotes stays as it is, so that a mistake does not remove the protection.
-fn unquoted<'a>(key: &str, written: &'a str) -> &'a str {
-    let cleaned = text::clean(written);
-    let is_secret = keys::row(key).is_some_and(Row::is_secret);
-    if cleaned.is_empty() && is_secret { written } else { cleaned }
+/// Converts a text to the type of its row. Text of another type is read as in a file, and so gets the same error.
+fn decode(row: &Row, written: &str) -> Result<Value, VariableError> {
+    let text = row.variable_text(written);
+    match row.value_type {
+        // A command may contain commas, and begin with a bracket.
+        ValueType::Handlers if !text.starts_with("[\"") && !text.starts_with("[{") => {
+            Ok(serde_json::from_str(text).map_or_else(|_| json!([handler(written)]), Value::Array))
+        }
+        ValueType::Number => as_in_a_file(text),
+        ValueType::Duration if !accepts(row.key, &json!(text)) => as_in_a_file(text),
+        _ => match row.parse_variable(text) {
+            Err(VariableError::Type) => as_in_a_file(text),
+            result => result,
+        },
+    }
 }
 
-/// Converts a text to the type of its key. The library does not publish the types of its keys, so the values
-/// that a key accepts decide.
-fn decode(key: &str, written: &str) -> Result<Value, String> {
-    let text = unquoted(key, written);
-    if keys::accepts(key, &json!(text)) {
-        return Ok(json!(text));
+/// Parses JSON. A text that does not begin as a list or an object may also be a string without quotes.
+fn as_in_a_file(text: &str) -> Result<Value, VariableError> {
+    match serde_json::from_str(text) {
+        Ok(value) => Ok(value),
+        Err(error) if variable::is_json(text) => Err(VariableError::Json(describe(text, &error))),
+        Err(_) => Ok(text.into()),
     }
-
-    let row = keys::row(key);
-    let value_type = row.map(|row| row.value_type);
-    if value_type == Some(ValueType::Handlers) && !text.starts_with("[\"") && !text.starts_with("[{") {
-        // A command may contain commas, and begin with a bracket.
-        return match serde_json::from_str(text) {
-            Ok(items) => Ok(Value::Array(items)),
-            Err(_) => Ok(json!([handler(written)])),
-        };
-    }
-    if variable::is_json(text) {
-        return serde_json::from_str(text).map_err(|error| describe(text, &error));
-    }
-
-    if value_type == Some(ValueType::Tags) {
-        let tags = variable::tags(text).map_err(|item| format!("Invalid tag: '{item}'"))?;
-        return Ok(json!(BTreeMap::from_iter(tags)));
-    }
-    if row.is_some_and(|row| row.has_addresses) {
-        return Ok(variable_items(text).into());
-    }
-    if keys::accepts(key, &json!([])) {
-        return Ok(variable::list(key, text).into());
-    }
-    if let Some(boolean) = variable::boolean(text)
-        && keys::accepts(key, &json!(true))
-    {
-        return Ok(boolean.into());
-    }
-    Ok(serde_json::from_str(text).unwrap_or_else(|_| json!(text)))
 }
 
 /// An event handler. Quotes around a command without a filter stay, because they may be meant for the shell.
@@ -168,12 +161,11 @@ fn handler(written: &str) -> &str {
 }
 
 /// The warning for a text with two plausible meanings.
-fn ambiguity_warning(key: &str, written: &str) -> Option<String> {
-    let row = keys::row(key)?;
-    let text = unquoted(key, written);
+fn ambiguity_warning(row: &Row, written: &str) -> Option<String> {
+    let text = row.variable_text(written);
 
     let has_quotes = text.len() < text::trim(written).len();
-    if row.secrecy == Secrecy::Token && has_quotes {
+    if row.is_secret && row.is_verbatim && has_quotes {
         return Some("the quotes around the token are not part of it".into());
     }
 
@@ -191,7 +183,8 @@ fn ambiguity_warning(key: &str, written: &str) -> Option<String> {
 mod tests {
     use serde_json::json;
 
-    use super::decode;
+    use super::{decode, suggestion};
+    use crate::config::validate::validate;
     use crate::config::{HostNames, Sources, keys, load};
     use crate::support::files::testing::Directory;
 
@@ -219,8 +212,8 @@ mod tests {
             ("gossip.gossip_nodes", "4", json!(4)),
             ("gossip.cidrs_allowed", "10.0.0.0/8", json!(["10.0.0.0/8"])),
         ] {
-            assert_eq!(keys::validate(key, &value), Ok(true), "{key}");
-            assert_eq!(decode(key, text), Ok(value), "{key}");
+            assert_eq!(validate(key, &value).ok(), Some(true), "{key}");
+            assert_eq!(decode(keys::row(key).expect(key), text), Ok(value), "{key}");
         }
     }
 
@@ -258,6 +251,11 @@ mod tests {
         assert!(is_error(&[direct, file]) && is_error(&[file, direct]) && !is_error(&[file]));
         std::fs::write(&path, b"\xfe\xfd").expect("it is ours");
         assert!(is_error(&[file]));
+    }
+
+    #[test]
+    fn name_of_a_flag_suggests_its_key() {
+        assert_eq!(suggestion("JOIN").as_deref(), Some("START_JOIN"));
     }
 
     #[test]

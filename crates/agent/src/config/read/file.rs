@@ -1,11 +1,13 @@
 //! Configuration files: decodes them into values with their places.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value, json};
+use serfdom::settings_table as table;
 use serfdom::text::json::cause;
 use serfdom::text::{self, Encoding};
 
@@ -14,6 +16,7 @@ use crate::config::diagnostic::{Kind, Location};
 use crate::config::keys;
 use crate::config::members::{self, Member};
 use crate::config::normalize::normalize;
+use crate::config::validate::accepts;
 use crate::support::files;
 use crate::support::text::{logged_name, nearest};
 
@@ -129,7 +132,7 @@ impl Decoder<'_> {
     /// used. `parent` is the canonical prefix of the keys, `written` the prefix as written.
     fn decode_object(&mut self, parent: &str, written: &str, members: &[Member<'_>]) {
         let known = keys_in(parent);
-        let objects = keys::objects();
+        let objects = table::objects();
 
         let mut member_keys = Vec::new();
         let mut last_indices = BTreeMap::new();
@@ -191,20 +194,20 @@ impl Decoder<'_> {
         };
         let value = match normalize(key, value) {
             Ok(value) => value,
-            Err(text) => return self.reject(raw, key, text),
+            Err(error) => return self.reject(raw, key, error),
         };
 
         // The items of a list, or the whole value.
         let parts: Vec<&RawValue> = serde_json::from_str(raw.get()).unwrap_or_else(|_| vec![raw]);
         let locations: Vec<_> = parts.iter().map(|part| self.locate(part)).collect();
 
-        if let Err(text) = self.collector.insert(key, &value, &locations) {
+        if let Err(error) = self.collector.insert(key, &value, &locations) {
             return match invalid_item(key, &value) {
                 Some(item) => {
                     let part = parts.get(item.part).unwrap_or(&raw);
-                    self.reject(part, &format!("{key}[{}]", item.name), text);
+                    self.reject(part, &format!("{key}[{}]", item.name), error);
                 }
-                None => self.reject(raw, key, text),
+                None => self.reject(raw, key, error),
             };
         }
 
@@ -220,7 +223,7 @@ impl Decoder<'_> {
         self.collector.report_source(Kind::Warning, &location, text, "");
     }
 
-    fn reject(&mut self, part: &RawValue, key: &str, text: String) {
+    fn reject(&mut self, part: &RawValue, key: &str, text: impl Display) {
         self.errors += 1;
         let location = self.locate(part);
         self.collector.report_at(Kind::Decode, &location, key, text);
@@ -242,13 +245,12 @@ struct Item {
 /// The item that makes a list or an object invalid.
 fn invalid_item(key: &str, value: &Value) -> Option<Item> {
     match value {
-        Value::Array(items) if keys::accepts(key, &json!([])) => {
-            let index = items.iter().position(|item| !keys::accepts(key, &json!([item])))?;
+        Value::Array(items) if accepts(key, &json!([])) => {
+            let index = items.iter().position(|item| !accepts(key, &json!([item])))?;
             Some(Item { part: index, name: index.to_string() })
         }
-        Value::Object(members) if keys::accepts(key, &json!({})) => {
-            let (name, _) =
-                members.iter().find(|(name, item)| !keys::accepts(key, &json!({ *name: item })))?;
+        Value::Object(members) if accepts(key, &json!({})) => {
+            let (name, _) = members.iter().find(|(name, item)| !accepts(key, &json!({ *name: item })))?;
             Some(Item { part: 0, name: name.clone() })
         }
         _ => None,
@@ -257,7 +259,7 @@ fn invalid_item(key: &str, value: &Value) -> Option<Item> {
 
 /// The keys in an object, without their parent, such as `gossip.`.
 fn keys_in(parent: &str) -> Vec<&'static str> {
-    let below = keys::all().chain(keys::objects()).filter_map(|key| key.strip_prefix(parent));
+    let below = keys::all().chain(table::objects()).filter_map(|key| key.strip_prefix(parent));
     below.filter(|key| !key.contains('.')).collect()
 }
 

@@ -11,6 +11,7 @@ use super::collector::Collector;
 use super::diagnostic::Location;
 use super::normalize::normalize;
 use super::sources::Sources;
+use super::validate::ValueError;
 
 /// Reads all sources. Each value that the result has is valid for the type of its key.
 pub(super) fn all(sources: &Sources) -> Collector {
@@ -49,7 +50,7 @@ fn insert_flag(
     flag: &'static str,
     key: &str,
     value: &Value,
-) -> Result<(), String> {
+) -> Result<(), ValueError> {
     let value = normalize(key, value.clone())?;
     collector.insert(key, &value, &[Location::Flag(flag)])
 }

@@ -1,0 +1,102 @@
+//! Checks that a value has the type of its key.
+
+use serde_json::Value;
+use serfdom::InvalidValue;
+use serfdom::duration::DurationError;
+use serfdom::settings_table::{Owner, Row, ValueType};
+
+use super::keys;
+use super::value_type::is_empty;
+use crate::seeds::{entries_of, shown};
+
+/// Why a value is invalid for its key. The message does not include the key.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ValueError {
+    #[error(transparent)]
+    Type(#[from] serde_json::Error),
+    #[error(transparent)]
+    Duration(DurationError),
+    /// The library has rejected the value, or the key.
+    #[error(transparent)]
+    Library(InvalidValue),
+    /// An object in the value has this key twice.
+    #[error("{0:?} in another case is the same key; remove one of them")]
+    SameKey(String),
+}
+
+/// Validates a value. Returns whether it sets the key: an empty text, and most zeros, leave the default.
+pub(super) fn validate(key: &str, value: &Value) -> Result<bool, ValueError> {
+    match keys::row(key) {
+        Some(row) if row.owner != Owner::Library => validate_type(row, value),
+        _ => validate_in_library(key, value),
+    }
+}
+
+/// Whether a value is valid for a key.
+pub(super) fn accepts(key: &str, value: &Value) -> bool {
+    validate(key, value).is_ok()
+}
+
+fn validate_type(row: &Row, value: &Value) -> Result<bool, ValueError> {
+    let without_secrets = match value {
+        // A text in place of a join list is an error that repeats the text.
+        Value::String(text) if row.value_type == ValueType::Addresses => {
+            let entries: Vec<_> = entries_of(text).into_iter().map(shown).collect();
+            entries.join(",").into()
+        }
+        _ => value.clone(),
+    };
+
+    let is_meant_as_zero = row.zero_is_value && value != "";
+    Ok(!is_empty(row.value_type, without_secrets)? || is_meant_as_zero)
+}
+
+fn validate_in_library(key: &str, value: &Value) -> Result<bool, ValueError> {
+    let mut settings = serfdom::Settings::new();
+    match settings.set(key, value.clone()) {
+        Ok(()) => Ok(settings.get(key).is_some()),
+        Err(InvalidValue::Duration(error)) => Err(ValueError::Duration(error)),
+        Err(error) => Err(ValueError::Library(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use serfdom::settings_table::rows;
+
+    use super::{accepts, validate};
+    use crate::config::keys::default_value;
+
+    #[test]
+    fn defaults_are_valid_values() {
+        for row in rows().filter(|row| row.default.is_some()) {
+            let default = default_value(row).expect(row.key);
+            assert_eq!(validate(row.key, &default).ok(), Some(true), "{}", row.key);
+        }
+    }
+
+    #[test]
+    fn empty_value_sets_a_key_only_if_its_row_allows_zero() {
+        for (key, value, is_set) in [
+            ("node_name", json!(""), false),
+            ("tags", json!({}), false),
+            ("checks", json!([]), false),
+            ("retry_max_attempts", json!(0.5), false),
+            ("retry_interval", json!("0s"), false),
+            ("retry_interval", json!("-1s"), true),
+            ("leave_on_terminate", json!(false), true),
+            ("event_handler_patience", json!("0s"), true),
+            ("event_handler_patience", json!(""), false),
+        ] {
+            assert_eq!(validate(key, &value).ok(), Some(is_set), "{key}: {value}");
+        }
+    }
+
+    #[test]
+    fn key_of_the_library_is_validated_by_it() {
+        assert!(accepts("gossip.gossip_nodes", &json!(4)));
+        assert!(!accepts("gossip.gossip_nodes", &json!(0)));
+        assert!(!accepts("no_such_key", &json!(4)));
+    }
+}
