@@ -27,8 +27,8 @@ pub(crate) const COMMAND: Command = Command {
         Each run simulates a cluster in which all nodes know each other: first at rest, then with an event of 32 \
         bytes, then with the power loss of one node. The same seed and flags give the same results and the same \
         digest.\n\
-        Memory use grows with the square of the number of nodes: 0.15 GB for 1000, 3 GB for 5000, 11 GB for 10000, for \
-        each concurrent run. Ctrl-C ends the command immediately.",
+        Memory use grows with the square of the number of nodes. For each concurrent run, the command estimates \
+        0.15 GB for 1000, 3 GB for 5000, and 11 GB for 10000. Ctrl-C ends the command immediately.",
     #[rustfmt::skip]
     flags: &[
         Flag::integer("nodes").or("100").help("Simulate this many nodes, 2 to 20000."),
@@ -54,16 +54,27 @@ pub(crate) const COMMAND: Command = Command {
         FORMAT,
     ],
     connects: false,
+    // From `serf simulate -loss=0.1 -runs=2 -format=json`, without the deprecated keys.
     document: r#"{
   "nodes": 100, "profile": "lan", "loss": 0.1, "latency_seconds": 0.0003, "jitter_seconds": 0.0002,
   "runs": 2, "seed": 1,
-  "crash": {"first": {"mean": 9.5, "min": 9.0, "max": 10.0}, "half": null, "p99": null, "all": null},
-  "event": {"first": null, "half": null, "p99": null, "all": null},
+  "crash": {
+    "first": {"mean": 9.668639, "min": 9.291743, "max": 10.045535},
+    "half": {"mean": 9.669766, "min": 9.292889, "max": 10.046644},
+    "p99": {"mean": 9.67205, "min": 9.296153, "max": 10.047948},
+    "all": {"mean": 9.67205, "min": 9.296153, "max": 10.047948}
+  },
+  "event": {
+    "first": {"mean": 0.000345, "min": 0.000338, "max": 0.000352},
+    "half": {"mean": 0.001819, "min": 0.001799, "max": 0.001839},
+    "p99": {"mean": 0.006582, "min": 0.005377, "max": 0.007788},
+    "all": {"mean": 0.006582, "min": 0.005377, "max": 0.007788}
+  },
   "rest": {
-    "seconds": 60.0, "datagrams_per_second": 2.4, "bytes_per_second": 0.0, "push_pull_bytes": 0.0,
+    "seconds": 60.0, "datagrams_per_second": 2.451417, "bytes_per_second": 417.948583, "push_pull_bytes": 4193.0,
     "push_pull_interval_seconds": 90.0, "failed_probes": 0, "false_failure_reports": 0, "members_reported_failed": 0
   },
-  "digest": "00000000000000ff"
+  "digest": "cf23b03e31e30508"
 }"#,
     output: "crash and event: seconds until the first, half, 99 % (p99) and all other members detected the failure or \
         received the event, as mean, minimum and maximum of all runs. A value is null if a run timed out: after 10 \
@@ -415,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn json_matches_documented_example() {
+    fn json_combines_runs_and_has_null_after_timeout() {
         let simulation = parse_line("-loss=0.1 -runs=2").expect("valid flags");
         let spread = |seconds| Spread { times: vec![Duration::from_secs(seconds)], wanted: 99 };
         let rest = serfdom_sim::measure::Rest {
@@ -432,7 +443,32 @@ mod tests {
             crash: spread(seconds),
             digest,
         };
-        assert_eq!(simulation.document(&[run(9, 0), run(10, 255)]), testing::example(&COMMAND));
+
+        let expected = json!({
+            "nodes": 100, "profile": "lan", "loss": 0.1, "latency_seconds": 0.0003, "jitter_seconds": 0.0002,
+            "runs": 2, "seed": 1,
+            "crash": {"first": {"mean": 9.5, "min": 9.0, "max": 10.0}, "half": null, "p99": null, "all": null},
+            "event": {"first": null, "half": null, "p99": null, "all": null},
+            "rest": {
+                "seconds": 60.0, "datagrams_per_second": 2.4, "bytes_per_second": 0.0, "push_pull_bytes": 0.0,
+                "push_pull_interval_seconds": 90.0, "failed_probes": 0, "false_failure_reports": 0,
+                "members_reported_failed": 0
+            },
+            "digest": "00000000000000ff"
+        });
+        assert_eq!(simulation.document(&[run(9, 0), run(10, 255)]), expected);
+    }
+
+    #[test]
+    fn documented_example_has_the_keys_of_a_result() {
+        fn without_values(value: &Value) -> Value {
+            let Value::Object(fields) = value else { return Value::Null };
+            fields.iter().map(|(key, value)| (key.clone(), without_values(value))).collect()
+        }
+
+        let simulation = parse_line("-nodes=8 -runs=1 -rest=5s -seed=2").expect("valid flags");
+        let document = simulation.document(&simulation.run().expect("valid settings"));
+        assert_eq!(without_values(&document), without_values(&testing::example(&COMMAND)));
     }
 
     #[test]
