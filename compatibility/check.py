@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tempfile
 import tomllib
+from collections.abc import Callable
 from pathlib import Path
 
 import facts
@@ -15,10 +16,11 @@ from facts import Sections
 
 HERE = Path(__file__).resolve().parent
 WORKSPACE = HERE.parent
-RELEASE = "48e933f"
-BASELINE = HERE / RELEASE
-# A released baseline never changes. An edit would hide a break, so it must be as visible as a change of this line.
-BASELINE_DIGEST = "c3c305ad1b9b45479346b9c11a3caf72bfe716bff90245a6704e959fba177faa"
+# The folder of each release, with its checksum. An edit there would hide a break, so it must be as visible as one here.
+RELEASES = {
+    "48e933f": "c3c305ad1b9b45479346b9c11a3caf72bfe716bff90245a6704e959fba177faa",
+    "f899fae4": "b77b5c079cc4726ae66f447cd11e76000c47ac942a5f160aa489a351b8b7574a",
+}
 
 
 def digest(directory: Path) -> str:
@@ -30,20 +32,29 @@ def digest(directory: Path) -> str:
 def observe_program(path: Path, baseline: Sections | None) -> Sections:
     # The check of the crates works without the package msgpack.
     import cluster
+    import discovery
     import flags
     import settings
+    import stored
     from program import Program
 
-    with tempfile.TemporaryDirectory() as first, tempfile.TemporaryDirectory() as second:
-        program = Program(path.resolve(), Path(first))
-        sections = {"flags": set(flags.observe(program))}
-        sections["settings"] = set(settings.observe(program, BASELINE / "files"))
-        try:
-            return sections | cluster.observe(Program(program.path, Path(second)), baseline)
-        except Exception:
-            for log in sorted(Path(second).glob("*.log")):
-                print(f"---- {log.name}", *log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
-            raise
+    scenarios: list[Callable[[Program], Sections]] = [
+        lambda program: {"flags": set(flags.observe(program))},
+        lambda program: {"settings": set(settings.observe(program, [HERE / name / "files" for name in RELEASES]))},
+        lambda program: cluster.observe(program, baseline),
+        discovery.observe,
+        lambda program: {"stored files": set(stored.observe(program, HERE / "f899fae4/stored"))},
+    ]
+    sections: Sections = {}
+    for scenario in scenarios:
+        with tempfile.TemporaryDirectory() as directory:
+            try:
+                sections = facts.union(sections, scenario(Program(path.resolve(), Path(directory))))
+            except Exception:
+                for log in sorted(Path(directory).glob("*.log")):
+                    print(f"---- {log.name}", *log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
+                raise
+    return sections
 
 
 def equivalents() -> dict[str, str]:
@@ -55,33 +66,33 @@ def equivalents() -> dict[str, str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--print", action="store_true", help="print the current facts, and compare nothing")
+    parser.add_argument("--print", action="store_true", help="print the facts that no release has, and compare nothing")
     parts = parser.add_subparsers(dest="part", required=True)
     parts.add_parser("crates", help="the public API of the published crates")
-    program = parts.add_parser("program", help="flags, variables, keys, routes, responses and metrics")
+    program = parts.add_parser("program", help="flags, variables, keys, routes, calls, responses, metrics and files")
     program.add_argument("path", type=Path, help="the program serf")
     arguments = parser.parse_args()
 
-    baseline = None
-    if not arguments.print:
-        if digest(BASELINE) != BASELINE_DIGEST:
-            sys.exit(f"{BASELINE} has changed: restore it from git; additions to the product need no entry there")
-        baseline = facts.read(BASELINE / f"{arguments.part}.txt")
+    for name, checksum in RELEASES.items():
+        if digest(HERE / name) != checksum:
+            sys.exit(f"{HERE / name} has changed: restore it from git; additions to the product need no entry there")
+    baseline = facts.union(*(facts.read(HERE / name / f"{arguments.part}.txt") for name in RELEASES))
 
     try:
         if arguments.part == "crates":
-            current = rust_api.observe(WORKSPACE, baseline)
+            current = rust_api.observe(WORKSPACE, baseline, is_new_release=arguments.print)
         else:
-            current = observe_program(arguments.path, baseline)
+            current = observe_program(arguments.path, None if arguments.print else baseline)
     except subprocess.CalledProcessError as error:
         sys.exit(str(error))
-    if baseline is None:
-        print(facts.text(current), end="")
+    if arguments.print:
+        print(facts.text({name: found - baseline.get(name, set()) for name, found in current.items()}), end="")
         return 0
 
     breaks = facts.breaks(baseline, current, equivalents())
     total = sum(map(len, baseline.values()))
-    print(*breaks, f"{arguments.part}: {total - len(breaks)} of {total} facts of release {RELEASE} hold", sep="\n")
+    summary = f"{arguments.part}: {total - len(breaks)} of {total} facts of the releases {' and '.join(RELEASES)} hold"
+    print(*breaks, summary, sep="\n")
     if breaks:
         print("Restore the lines with '-', and deprecate what is replaced. See docs/compatibility.md.")
     return 1 if breaks else 0

@@ -16,11 +16,11 @@ EVENT_STREAM = "text/event-stream"
 
 @contextmanager
 def http(agent: Agent, route: str, body: Any = None, accept: str = "*/*") -> Iterator[HTTPResponse]:
-    """Sends a request for a route such as `GET /healthz`."""
+    """Sends a request for a route such as `GET /healthz`. A body that is not bytes goes as JSON."""
     method, path = route.split()
     headers = {"Authorization": f"Bearer {agent.token}", "Content-Type": "application/json", "Accept": accept}
     with closing(HTTPConnection(agent.http, timeout=TIMEOUT)) as connection:
-        connection.request(method, path, None if body is None else json.dumps(body), headers)
+        connection.request(method, path, body if isinstance(body, bytes | None) else json.dumps(body), headers)
         yield connection.getresponse()
 
 
@@ -63,13 +63,17 @@ class Rpc:
 
     def send(self, command: str, body: Any = None) -> Any:
         """Returns the header of the response."""
-        self.seq += 1
-        request = msgpack.packb({"Command": command, "Seq": self.seq})
-        self.socket.sendall(request + (b"" if body is None else msgpack.packb(body)))
-        header = self.read()
+        header = self.attempt(command, body)
         if header["Error"]:
             raise ScenarioError(f"RPC command {command}: {header['Error']}")
         return header
+
+    def attempt(self, command: str, body: Any) -> Any:
+        """Returns the header of the response, also if it has an error."""
+        self.seq += 1
+        request = msgpack.packb({"Command": command, "Seq": self.seq})
+        self.socket.sendall(request + (b"" if body is None else msgpack.packb(body)))
+        return self.read()
 
     def read(self) -> Any:
         while (message := next(self.messages, None)) is None:

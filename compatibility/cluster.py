@@ -24,8 +24,14 @@ TOKEN = "a-token-for-the-test"
 COMMON = {
     "encrypt_key": KEYS[0],
     "rpc_auth": TOKEN,
-    # A loaded machine must not make a member fail, or a query time out.
-    "gossip": {"suspicion_mult": 10, "query_timeout_mult": 30, "coalesce_period": "0s", "user_coalesce_period": "0s"},
+    # A loaded machine must not make a member unreachable or failed, or a query time out.
+    "gossip": {
+        "observers": 0,
+        "suspicion_mult": 10,
+        "query_timeout_mult": 30,
+        "coalesce_period": "0s",
+        "user_coalesce_period": "0s",
+    },
 }
 # The variables of a script, and its input. The rename makes the file appear complete.
 RECORD = """#!/bin/sh

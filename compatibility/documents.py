@@ -10,7 +10,17 @@ from program import HOST
 
 TYPES = {str: "text", bytes: "bytes", bool: "boolean", int: "integer", float: "number", type(None): "null"}
 # Only the types of these fields are facts. Their values depend on the run, the machine or the version, or are prose.
-VARYING = re.compile(r"(?i).*(\.(port|id|seq|ltime|log|error|reason|runtime\..*)|_(l?time|queue|score|resets))$")
+VARYING = re.compile(
+    r"""(?ix) \.version
+    | .* \.(port|id|seq|ltime|log|error|reason|since|runtime\..*)
+    | .* _(l?time|queue|score|resets|revision)
+    | .* (\.(CreateIndex|ModifyIndex|ContentHash|Revision|build\.version)|\[Serf\ Health\ Status\]\.Output)
+    """
+)
+# The system assigns no lower port.
+CHOSEN_PORT_MAX = 9999
+# The first of these fields that an item of a list has becomes part of its path.
+ITEM_NAMES = ["name", "Name", "key", "service_id"]
 CONSTRAINTS = ["default", "format", "minimum", "maximum", "minLength", "maxLength", "pattern"]
 
 
@@ -23,12 +33,20 @@ def fields(subject: str, value: Any, with_values: bool = True, path: str = "") -
     elif isinstance(value, list):
         yield f"{subject} {path or '.'}: is list" + (f" of {len(value)}" if with_values else "")
         for item in value:
-            name = item.get("name", item.get("Name", "")) if isinstance(item, dict) else ""
+            name = next((item[key] for key in ITEM_NAMES if key in item), "") if isinstance(item, dict) else ""
             yield from fields(subject, item, with_values, f"{path}[{name}]")
     else:
-        is_fixed = with_values and not VARYING.match(path) and not isinstance(value, float | None)
+        is_fixed = with_values and is_same_in_each_run(path, value)
         shown = re.sub(rf"{re.escape(HOST)}:\d{{5}}", "ADDRESS", f" {value!r}") if is_fixed else ""
         yield f"{subject} {path or '.'}: is {TYPES[type(value)]}{shown}"
+
+
+def is_same_in_each_run(path: str, value: Any) -> bool:
+    # The scenarios choose the IDs and the ports of services.
+    field = path.rpartition(".")[2].lower()
+    if (field == "id" and isinstance(value, str)) or (field == "port" and value in range(1, CHOSEN_PORT_MAX + 1)):
+        return True
+    return not VARYING.fullmatch(path) and not isinstance(value, float | None)
 
 
 def openapi(document: Any) -> Iterator[str]:

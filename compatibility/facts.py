@@ -31,6 +31,14 @@ def text(sections: Sections) -> str:
     return "\n".join("\n".join([f"# {name}", *sorted(facts), ""]) for name, facts in sections.items() if facts)
 
 
+def union(*parts: Sections) -> Sections:
+    sections: Sections = {}
+    for part in parts:
+        for name, facts in part.items():
+            sections.setdefault(name, set()).update(facts)
+    return sections
+
+
 def holds(fact: str, current: set[str]) -> bool:
     subject, separator, allowed = fact.partition(REQUIRES_ONLY)
     if not separator:

@@ -88,7 +88,7 @@ class Program:
                 return found if len(found) == len(addresses) else None
 
             found = until(f"{name} prints its addresses", banner)
-            agent = Agent(self, process, found["Bind"], found["RPC"], found["HTTP"], settings["rpc_auth"])
+            agent = Agent(self, name, process, found["Bind"], found["RPC"], found["HTTP"], settings["rpc_auth"])
             until(f"{name} accepts commands", lambda: agent.run("info").returncode == 0)
             yield agent
 
@@ -105,11 +105,17 @@ class Program:
 @dataclass(frozen=True)
 class Agent:
     program: Program
+    name: str
     process: subprocess.Popen[bytes]
     gossip: str
     rpc: str
     http: str
     token: str
+
+    def address(self, listener: str) -> str:
+        """The address that the agent has printed for a listener such as `Consul`."""
+        log = f"{self.name}.log"
+        return until(listener, lambda: re.search(rf"{listener} addr: '(.+)'", self.program.read(log)))[1]
 
     def flags(self) -> list[str]:
         return [f"-rpc-addr={self.rpc}", f"-rpc-auth={self.token}"]

@@ -22,23 +22,23 @@ IGNORED_TRAITS = re.compile(r"std::\w+::(Freeze|UnsafeUnpin|StructuralPartialEq|
 EXTENSION_FIELD = "_non_exhaustive"
 
 
-def observe(workspace: Path, baseline: Sections | None) -> Sections:
-    """Returns the facts for the sections of a baseline. Without one, each fact is in the first section where it holds."""
+def observe(workspace: Path, baseline: Sections, is_new_release: bool = False) -> Sections:
+    """Returns the facts for the sections of the baseline. For a new release, each is in the first section where it holds."""
     command = ["cargo", "metadata", "--format-version=1", "--no-deps"]
     metadata = json.loads(subprocess.run(command, cwd=workspace, check=True, stdout=subprocess.PIPE).stdout)
     packages = [package for package in metadata["packages"] if package["publish"] != []]
 
-    plan = feature_sets(packages, baseline)
+    plan = feature_sets(packages, None if is_new_release else baseline)
     descriptions = rustdoc_json.describe(workspace, plan)
     complete = {crate: descriptions[crate, ALL_FEATURES] for crate in plan}
-    names = {fact.partition(": ")[0] for facts in (baseline or {}).values() for fact in facts if SAME_AS not in fact}
+    names = {fact.partition(": ")[0] for facts in baseline.values() for fact in facts if SAME_AS not in fact}
 
     sections = {}
     for crate, sets in plan.items():
         earlier: set[str] = set()
         for name in sets:
             facts = Crate(crate, Paths(complete | {crate: descriptions[crate, name]}, names)).facts()
-            sections[f"{crate} with {name}"] = facts if baseline else facts - earlier
+            sections[f"{crate} with {name}"] = facts - earlier if is_new_release else facts
             earlier |= facts
     mentioned = {name for facts in sections.values() for fact in facts for name in re.findall(r"(?<![:\w])(\w+)::", fact)}
     sections[MANIFESTS] = {fact for package in packages for fact in manifest_facts(package, mentioned)}
@@ -56,7 +56,12 @@ def feature_sets(packages: list[Any], baseline: Sections | None) -> rustdoc_json
             if "lib" in target["kind"]:
                 crate = target["name"]
                 needed = {name: sets[name] for name in sets if not baseline or f"{crate} with {name}" in baseline}
-                plan[crate] = needed | {ALL_FEATURES: list(table)}
+                needed[ALL_FEATURES] = list(table)
+
+                # Sets that differ only in features which the code does not name share a run of rustdoc.
+                code = "".join(path.read_text() for path in Path(target["src_path"]).parent.rglob("*.rs"))
+                named = set(re.findall(r'feature\s*=\s*"([^"]+)"', code))
+                plan[crate] = {name: sorted(named.intersection(features)) for name, features in needed.items()}
     return plan
 
 

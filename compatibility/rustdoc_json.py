@@ -20,6 +20,10 @@ CARGO = os.environ.get("CARGO", "cargo")
 Plan = dict[str, dict[str, list[str]]]
 
 
+def folder(features: list[str]) -> str:
+    return "+".join(["features", *features])
+
+
 def describe(workspace: Path, plan: Plan) -> dict[tuple[str, str], Any]:
     """Returns the description for each crate and set of features."""
     with tempfile.TemporaryDirectory() as directory:
@@ -34,8 +38,8 @@ def describe(workspace: Path, plan: Plan) -> dict[tuple[str, str], Any]:
 
         descriptions = {}
         for crate, sets in plan.items():
-            for name in sets:
-                description = json.loads(Path(directory, name, f"{crate}.json").read_text())
+            for name, features in sets.items():
+                description = json.loads(Path(directory, folder(features), f"{crate}.json").read_text())
                 if description["format_version"] != FORMAT_VERSION:
                     sys.exit(
                         f"rustdoc writes format {description['format_version']}, not {FORMAT_VERSION}: "
@@ -62,7 +66,7 @@ def run_rustdoc(arguments: list[str]) -> None:
         else:
             kept.append(argument)
 
-    for name, features in plan.get(crate, {}).items():
+    for name, features in {folder(features): features for features in plan.get(crate, {}).values()}.items():
         command = ["rustdoc", *kept, *(f'--cfg=feature="{feature}"' for feature in features)]
         command += ["-Zunstable-options", "--output-format=json", "--document-hidden-items", "--cap-lints=allow"]
         command.append(f"--out-dir={directory}/{name}")

@@ -19,6 +19,7 @@ FLAGS = [
     "-log-level=warn -log-format=json -node=web-1 -profile=wan -protocol=4 -rpc-addr=127.0.0.1:1003",
     "-http-addr=127.0.0.1:1004 -dns-addr=127.0.0.1:1005 -tag a=b -tag c=d -role=web -syslog=false",
     "-disable-compression -broadcast-timeout=9s",
+    "-data-dir=data -consul-addr=127.0.0.1:1008 -consul-config-dir=consul.d -consul-datacenter=east",
     "-config-file=directory/a.json",
     "-config-dir=directory",
 ]
@@ -28,25 +29,30 @@ VARIABLES = [
 ]
 
 
-def observe(program: Program, fixtures: Path) -> Iterator[str]:
-    shutil.copytree(fixtures, program.directory, dirs_exist_ok=True)
+def observe(program: Program, fixtures: list[Path]) -> Iterator[str]:
+    for folder in fixtures:
+        shutil.copytree(folder, program.directory, dirs_exist_ok=True)
     program.write("key", KEY)
     (program.directory / "directory").mkdir()
     program.write("directory/a.json", '{"node_name": "a", "profile": "wan"}')
     program.write("directory/b.json", '{"node_name": "b"}')
 
-    for name in ["every-key.json", "lowest-values.json", "highest-values.json", "stored-files.json"]:
+    for name in ["every-key.json", "lowest-values.json", "highest-values.json", "stored-files.json", "added-keys.json"]:
         for key, value, _ in listed(program, f"-config-file={name}"):
             yield f"key {key}: accepts {value}"
 
-    every_key = json.loads((fixtures / "every-key.json").read_text())
-    program.write("upper-case.json", json.dumps({key.upper(): value for key, value in every_key.items()}))
-    yield from (f"key {key}: has any case" for key, _, _ in listed(program, "-config-file=upper-case.json"))
-    program.write("null.json", json.dumps(dict.fromkeys(every_key) | {"gossip": dict.fromkeys(every_key["gossip"])}))
+    every_key, added_keys = (
+        json.loads((program.directory / name).read_text()) for name in ["every-key.json", "added-keys.json"]
+    )
+    for keys in [every_key, added_keys]:
+        program.write("upper-case.json", json.dumps({key.upper(): value for key, value in keys.items()}))
+        yield from (f"key {key}: has any case" for key, _, _ in listed(program, "-config-file=upper-case.json"))
+    nulls = dict.fromkeys(every_key | added_keys) | {"gossip": dict.fromkeys(every_key["gossip"])}
+    program.write("null.json", json.dumps(nulls))
     if program.run("agent", "-check-config", "-config-file=null.json").returncode == 0:
         yield "every key: accepts null"
 
-    for variables in [as_variables(every_key, "SERF"), *VARIABLES]:
+    for variables in [as_variables(every_key, "SERF"), as_variables(added_keys, "SERF"), *VARIABLES]:
         for key, value, source in listed(program, variables=variables | {"SERF_CONFIG_ENV": "true"}):
             if source in variables:
                 yield f"variable {source}: sets {key} to {value}"

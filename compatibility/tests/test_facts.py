@@ -35,11 +35,21 @@ def breaks(released, current, equivalents=None):
 class Facts(unittest.TestCase):
     def test_changed_document_is_a_break_and_a_new_field_is_not(self):
         def after(document):
-            return breaks(documents.fields("a", {"n": 1, "port": 1}), documents.fields("a", document))
+            return breaks(documents.fields("a", {"n": 1, "port": 40000}), documents.fields("a", document))
 
-        for document in [{"port": 1}, {"n": "1", "port": 1}, {"n": 2, "port": 1}, {"n": 1, "port": "1"}]:
+        for document in [{"port": 40000}, {"n": "1", "port": 40000}, {"n": 2, "port": 40000}, {"n": 1, "port": "40000"}]:
             self.assertTrue(after(document), document)
-        self.assertEqual(after({"n": 1, "port": 2, "new": True}), [])
+        self.assertEqual(after({"n": 1, "port": 40001, "new": True}), [])
+
+    def test_port_and_id_of_a_service_are_facts_and_the_version_is_not(self):
+        released = {"port": 80, "id": "web", "version": "0.1.0"}
+
+        def after(change):
+            return breaks(documents.fields("a", released), documents.fields("a", released | change))
+
+        self.assertTrue(after({"port": 81}))
+        self.assertTrue(after({"id": "other"}))
+        self.assertEqual(after({"version": "0.2.0"}), [])
 
     def test_changed_route_is_a_break(self):
         changes = {"path": "/b", "parameter": "q", "required": True, "field_type": "integer", "is_present": False}
@@ -66,8 +76,9 @@ class Facts(unittest.TestCase):
         self.assertTrue(breaks(["a: old"], ["a: other"], {"a: old": "a: new"}))
 
     def test_edit_of_the_baseline_is_noticed(self):
-        copy = Path(self.enterContext(tempfile.TemporaryDirectory()), "copy")
-        shutil.copytree(check.BASELINE, copy)
-        self.assertEqual(check.digest(copy), check.BASELINE_DIGEST)
-        (copy / "crates.txt").write_text("")
-        self.assertNotEqual(check.digest(copy), check.BASELINE_DIGEST)
+        for release, checksum in check.RELEASES.items():
+            copy = Path(self.enterContext(tempfile.TemporaryDirectory()), "copy")
+            shutil.copytree(check.HERE / release, copy)
+            self.assertEqual(check.digest(copy), checksum)
+            (copy / "crates.txt").write_text("")
+            self.assertNotEqual(check.digest(copy), checksum)

@@ -101,37 +101,78 @@ MOVED_TO_BASE = "pub mod new { pub struct Renamed; impl Renamed { pub fn new() -
 FEATURES = 'default = ["one"]\none = []\ntwo = []\nthree = []'
 
 
+# A module with private parts, which moves into the other crate, behind a feature.
+REMOTE = """
+pub mod values {
+    pub use super::documents::{LIMIT, Value};
+    pub async fn get(_: &str) -> Result<Value, super::Error> { loop {} }
+}
+mod documents {
+    pub const LIMIT: u8 = 1;
+    #[derive(Clone)] pub struct Value { pub size: u8, pub stamp: Stamp }
+    #[derive(Clone)] pub struct Stamp(pub u8);
+    impl Value { pub fn key(&self) -> u8 { 0 } }
+    impl From<Value> for u8 { fn from(_: Value) -> u8 { 0 } }
+}
+#[non_exhaustive] pub enum Error { Unsupported }
+"""
+RE_EXPORT = "pub mod remote { #[deprecated] pub use base::moved::{Error, values}; }"
+# Each row has a text of the moved module, its replacement, and a part of the reported fact.
+BREAKS_AFTER_THE_MOVE = [
+    ("get(_: &str)", "get(_: String)", "top::remote::values::get: async fn(&str)"),
+    ("LIMIT: u8 = 1", "LIMIT: u8 = 2", "top::remote::values::LIMIT: is 1"),
+    ("size: u8", "size: i8", "top::remote::values::Value.size: field u8"),
+    ("#[derive(Clone)] pub struct Value", "pub struct Value", "top::remote::values::Value: impl Clone"),
+    ("Stamp(pub u8)", "Stamp(pub i8)", "{Stamp}.0: field u8"),
+    ("pub fn key", "fn key", "top::remote::values::Value::key: fn"),
+    ("impl From<Value> for u8", "#[cfg(any())] impl From<Value> for u8", "u8: impl From<top::remote::values::Value>"),
+    ("Unsupported", "Other", "top::remote::Error::Unsupported: variant"),
+]
+
+
 def observe(top, base, features, baseline):
-    package = '[package]\nname = "{}"\nversion = "0.1.0"\nedition = "2024"\n'
+    version = "0.2.0" if baseline else "0.1.0"
+    package = f'[package]\nname = "{{}}"\nversion = "{version}"\nedition = "2024"\n'
+    dependency = 'base = { path = "../base", features = ["moved"] }'
     files = {
         "Cargo.toml": '[workspace]\nresolver = "3"\nmembers = ["base", "top"]',
-        "base/Cargo.toml": package.format("base"),
-        "base/src/lib.rs": base,
-        "top/Cargo.toml": package.format("top") + f'[dependencies]\nbase.path = "../base"\n[features]\n{features}',
+        "base/Cargo.toml": package.format("base") + "[features]\nmoved = []",
+        "base/src/lib.rs": "#![allow(warnings)]" + base,
+        "top/Cargo.toml": package.format("top") + f"[dependencies]\n{dependency}\n[features]\n{features}",
         "top/src/lib.rs": "\n".join(["#![allow(warnings)]", *top]),
     }
     with tempfile.TemporaryDirectory() as directory:
         for name, text in files.items():
             Path(directory, name).parent.mkdir(parents=True, exist_ok=True)
             Path(directory, name).write_text(text)
-        return rust_api.observe(Path(directory), baseline)
+        return rust_api.observe(Path(directory), baseline, is_new_release=not baseline)
+
+
+def moved(module):
+    return f'#[cfg(feature = "moved")] pub mod moved {{ {module} }}'
 
 
 class RustApi(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        sections = observe([released for released, *_ in ITEMS], BASE, FEATURES, None)
+        sections = observe([*(released for released, *_ in ITEMS), f"pub mod remote {{ {REMOTE} }}"], BASE, FEATURES, {})
         cls.baseline = {name: found for name, found in sections.items() if found}
 
     def breaks(self, top, base, features):
         return "\n".join(facts.breaks(self.baseline, observe(top, base, features, self.baseline), {}))
 
     def test_each_break_is_reported(self):
-        report = self.breaks([broken for _, broken, *_ in ITEMS], BASE, "default = []\none = []\ntwo = []")
-        for fact in [*(fact for *_, fact in ITEMS), "has feature three", "feature default enables one"]:
+        remote = REMOTE
+        for text, replacement, _ in BREAKS_AFTER_THE_MOVE:
+            remote = remote.replace(text, replacement)
+        top = [*(broken for _, broken, *_ in ITEMS), RE_EXPORT]
+
+        report = self.breaks(top, BASE + moved(remote), "default = []\none = []\ntwo = []")
+        for fact in [*(fact for *_, fact in ITEMS + BREAKS_AFTER_THE_MOVE), "has feature three", "feature default enables one"]:
             with self.subTest(fact):
                 self.assertIn(fact, report)
 
     def test_additions_and_moves_with_re_exports_pass(self):
         top = [compatible or released for released, _, compatible, _ in ITEMS]
-        self.assertEqual(self.breaks([*top, "pub fn added() {}"], BASE + MOVED_TO_BASE, FEATURES + "\nfour = []"), "")
+        base = BASE + MOVED_TO_BASE + moved(REMOTE.replace("pub async fn", "#[deprecated] pub async fn"))
+        self.assertEqual(self.breaks([*top, RE_EXPORT, "pub fn added() {}"], base, FEATURES + "\nfour = []"), "")
