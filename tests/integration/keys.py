@@ -12,7 +12,8 @@ import threading
 import time
 from pathlib import Path
 
-from harness import HASHICORP, TIMEOUT, isolate, run, start, statuses, until, write
+import agents
+from harness import HASHICORP, TIMEOUT, isolate, run, start, until, write
 from packets import (
     FRAME_HEADER,
     GOSSIP_PORT,
@@ -38,58 +39,37 @@ CALLS = [
 PLANTED = "MDEyMzQ1Njc4OWFiY2RlZg=="
 
 
-class Machine:
-    """A network namespace with an agent that is set up as docs/security.md recommends."""
+class Machine(agents.Machine):
+    """A machine with an agent that is set up as docs/security.md recommends."""
 
     def __init__(self, serf, number, key, **settings):
-        self.name = name = f"n{number}"
-        self.ip = f"10.0.0.{number}"
-        self.serf = serf
-        self.agent = None
-        run(f"ip netns add {name} && ip link add {name} type veth peer name eth0 netns {name}")
-        run(f"ip link set {name} master switch up && ip -n {name} address add {self.ip}/24 dev eth0")
-        run(f"ip -n {name} link set eth0 up && ip -n {name} link set lo up")
-
-        addresses = {"node_name": name, "bind": self.ip, "rpc_addr": "0.0.0.0:7373", "dns_addr": "0.0.0.0:8600"}
         files = {"data_dir": "data", "encrypt_key": key, "keyring_file": "data/keyring", "keyring_create": True}
-        write(f"{name}/agent.json", json.dumps({**addresses, **files, "services": [{"name": "web", "port": 80}], **settings}))
-
-    def start(self):
-        agent = f"{self.serf} agent -config-file=agent.json"
-        self.agent = start(self.name, f"ip netns exec {self.name} env -C {self.name} {agent}")
-        until(f"{self.name} runs", lambda: self.command("info").returncode, 0)
-
-    def kill(self):
-        if self.agent:
-            self.agent.kill()
-            self.agent.wait()
+        super().__init__(serf, number, {**files, "services": [{"name": "web", "port": 80}], **settings})
 
     def reinstall(self, key, seeds):
         """Starts a new agent with this key, and joins."""
-        self.kill()
+        self.stop()
         run(f"rm -rf {self.name}/data")
         write(f"{self.name}/data/keyring", json.dumps([key]))
         self.start()
         addresses = " ".join(seed.ip for seed in seeds)
-        until(f"{self.name} joins", lambda: self.command(f"join {addresses}").returncode, 0)
+        until(f"{self.name} joins", lambda: self.attempt(f"join {addresses}").returncode, 0)
 
     def spawn(self, arguments):
-        command = f"exec env SERF_RPC_ADDR={self.ip}:7373 {self.serf} {arguments}"
+        command = f"exec env SERF_RPC_ADDR={self.ip}:7373 {self.program} {arguments}"
         return subprocess.Popen(command, shell=True, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
-    def command(self, arguments):
+    def attempt(self, arguments):
+        """Runs a command that may fail."""
         process = self.spawn(arguments)
         output, _ = process.communicate(timeout=TIMEOUT)
         return subprocess.CompletedProcess(arguments, process.returncode, output)
 
-    def statuses(self):
-        return statuses(self.serf, f"-rpc-addr={self.ip}:7373")
-
     def keyring(self):
-        return json.loads(Path(f"{self.name}/data/keyring").read_text())
+        return json.loads(self.read("data/keyring"))
 
     def query_time(self):
-        return int(json.loads(self.command("info -format=json").stdout)["serf"]["query_time"])
+        return int(json.loads(self.attempt("info -format=json").stdout)["serf"]["query_time"])
 
     def dig(self, question):
         return run(f"dig +short +tcp +time=10 -p 8600 @{self.ip} {question}")
@@ -153,7 +133,7 @@ class Cluster:
         self.gate = Gate(self.first, self.members[2])
         for member in self.members:
             member.start()
-            until(f"{member.name} joins", lambda: member.command(f"join {self.first.ip}").returncode, 0)  # noqa: B023
+            until(f"{member.name} joins", lambda: member.attempt(f"join {self.first.ip}").returncode, 0)  # noqa: B023
 
     def key(self):
         """The only key of all members."""
@@ -172,7 +152,7 @@ class Cluster:
         for machine in machines:
             until(f"the list of {machine.name}", lambda: set(map(machine.statuses().get, names)), {"alive"})  # noqa: B023
         query = "query -format=json -timeout=300ms " + " ".join(f"-node={name}" for name in names) + " ping"
-        until("the acks", lambda: sorted(json.loads(self.first.command(query).stdout)["Acks"] or []), names)
+        until("the acks", lambda: sorted(json.loads(self.first.attempt(query).stdout)["Acks"] or []), names)
 
     def rotate(self, hold=None, flags="-exclude=n4"):
         """Starts the command. Returns when the gate holds this call."""
@@ -185,7 +165,7 @@ class Cluster:
     def misbehave(self, key):
         """The excluded agent lists the keys and installs its own. Each member also gets a query for relayed responses."""
         for flag in ["-list", f"-install={PLANTED}"]:
-            self.outcast.command(f"keys {flag}")
+            self.outcast.attempt(f"keys {flag}")
 
         ltime = max(member.query_time() for member in self.members) + 10
         source = (self.outcast.ip, GOSSIP_PORT, self.outcast.name)
@@ -241,7 +221,7 @@ def check_control(cluster):
     capture = Capture()
     finish(cluster.rotate(flags=""))
     new = cluster.key()
-    until("the list", lambda: cluster.outcast.command("keys -list").returncode, 0)
+    until("the list", lambda: cluster.outcast.attempt("keys -list").returncode, 0)
     capture.stop()
 
     assert any(contains(message, new) for message in capture.messages([old], to=cluster.outcast.ip) if message)
@@ -252,7 +232,7 @@ def check_exclusion(cluster):
     outcast, old = cluster.outcast, cluster.key()
     for member in cluster.members:
         until("the service in DNS", lambda: outcast.ip in member.dig("web.service.serf A"))  # noqa: B023
-        assert outcast.ip in member.dig("n4.node.serf A") and "n4" in member.command("services web").stdout
+        assert outcast.ip in member.dig("n4.node.serf A") and "n4" in member.attempt("services web").stdout
 
     capture = Capture()
     command = cluster.rotate(hold=CALLS[0][0])
@@ -266,8 +246,8 @@ def check_exclusion(cluster):
     cluster.assert_outcast_is_gone()
     for member in cluster.members:
         assert outcast.ip not in member.dig("web.service.serf A") + member.dig("n4.node.serf A")
-        assert "n4" not in member.command("services web").stdout
-        assert outcast.command(f"join {member.ip}").returncode == 1
+        assert "n4" not in member.attempt("services web").stdout
+        assert outcast.attempt(f"join {member.ip}").returncode == 1
     cluster.misbehave(old)
 
     new = cluster.key()
@@ -284,13 +264,13 @@ def check_restart_of_all(cluster):
     key = cluster.key()
 
     for machine in [*cluster.members, cluster.outcast]:
-        machine.kill()
+        machine.stop()
     for machine in [*cluster.members, cluster.outcast]:
         machine.start()
     cluster.await_service(cluster.members)
-    assert cluster.outcast.command(f"join {cluster.first.ip}").returncode == 1
+    assert cluster.outcast.attempt(f"join {cluster.first.ip}").returncode == 1
     cluster.assert_outcast_is_gone()
-    until("the list of keys", lambda: json.loads(cluster.first.command("keys -list -format=json").stdout)["keys"], {key: 3})
+    until("the list of keys", lambda: json.loads(cluster.first.attempt("keys -list -format=json").stdout)["keys"], {key: 3})
 
 
 def check_killed_command(cluster, call, line):
@@ -316,10 +296,10 @@ def check_killed_agents(cluster, call):
     capture = Capture()
     kill(cluster.rotate(hold=call))
     for member in cluster.members[:2]:
-        member.kill()
+        member.stop()
         cluster.gate.drop()
         member.start()
-        until("the join", lambda: member.command(f"join {cluster.members[2].ip}").returncode, 0)  # noqa: B023
+        until("the join", lambda: member.attempt(f"join {cluster.members[2].ip}").returncode, 0)  # noqa: B023
     cluster.await_service(cluster.members)
 
     abandoned = {key for member in cluster.members for key in member.keyring()} - {old}
@@ -334,7 +314,7 @@ def check_killed_agents(cluster, call):
 def check_restarted_member(cluster):
     cluster.admit_outcast()
     command = cluster.rotate(hold=b'"use"')
-    cluster.members[2].kill()
+    cluster.members[2].stop()
     cluster.members[2].start()
     cluster.await_service(cluster.members)
     cluster.gate.release()
@@ -349,11 +329,11 @@ def check_killed_plain_rotation(cluster, line):
     old = cluster.key()
     command = cluster.rotate(flags="")
     read_until(command, line)
-    cluster.first.kill()
+    cluster.first.stop()
     kill(command)
 
     cluster.first.start()
-    until("the join", lambda: cluster.first.command(f"join {cluster.members[1].ip}").returncode, 0)
+    until("the join", lambda: cluster.first.attempt(f"join {cluster.members[1].ip}").returncode, 0)
     cluster.await_service(cluster.members)
     finish(cluster.rotate(flags=""))
     assert cluster.key() != old
@@ -371,7 +351,7 @@ def check_newcomer(cluster, call, error):
     assert cluster.newcomer.keyring() == [old]
     finish(cluster.rotate(flags="-exclude=n4 -exclude=n5"))
     cluster.assert_outcast_is_gone()
-    cluster.newcomer.kill()
+    cluster.newcomer.stop()
 
 
 def check_firewall(cluster):
@@ -401,7 +381,7 @@ def check_firewall(cluster):
     for member in cluster.members:
         run(f"ip netns exec {member.name} nft delete table inet serf")
     assert cluster.key() not in outcast.keyring()
-    assert outcast.command(f"join {theirs.ip} {cluster.first.ip}").returncode == 1
+    assert outcast.attempt(f"join {theirs.ip} {cluster.first.ip}").returncode == 1
 
 
 def test(serf):

@@ -15,7 +15,8 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from harness import HTTP, get, isolate, run, start, statuses, until, write
+import agents
+from harness import HTTP, get, isolate, run, start, until, write
 
 TOKEN = "token-of-the-test"
 PORTS = {"web": 8080, "api": 9000}
@@ -48,29 +49,13 @@ WRITES_MIN = 5
 SLOTS = 10
 
 
-class Machine:
-    """A network namespace with an agent. The directory of its name is the agent's working directory."""
+class Machine(agents.Machine):
+    """A machine with web servers."""
 
     def __init__(self, serf: str, number: int, settings: dict[str, object]) -> None:
-        self.serf = serf
-        self.name = name = f"n{number}"
-        self.ip = f"10.0.0.{number}"
-        self.servers: dict[str, subprocess.Popen[bytes]] = {}
-        run(f"ip netns add {name} && ip link add {name} type veth peer name eth0 netns {name}")
-        run(f"ip link set {name} master switch up && ip -n {name} address add {self.ip}/24 dev eth0")
-        run(f"ip -n {name} link set eth0 up && ip -n {name} link set lo up")
-
-        addresses = {"bind": self.ip, "rpc_addr": "0.0.0.0:7373", "http_addr": "0.0.0.0:7374", "dns_addr": "0.0.0.0:8600"}
         join = {"retry_join": ["10.0.0.1"], "retry_interval": "1s"} if number > 1 else {}
-        common = {"node_name": name, "rpc_auth": TOKEN, "data_dir": "data"}
-        write(f"{name}/agent.json", json.dumps({**common, **addresses, **join, **settings}))
-
-    def start_agent(self) -> None:
-        self.agent = start(self.name, f"ip netns exec {self.name} env -C {self.name} {self.serf} agent -config-file=agent.json")
-
-    def kill_agent(self) -> None:
-        self.agent.kill()
-        self.agent.wait()
+        super().__init__(serf, number, {"rpc_auth": TOKEN, "data_dir": "data", "http_addr": "0.0.0.0:7374", **join, **settings})
+        self.servers: dict[str, subprocess.Popen[bytes]] = {}
 
     def start_server(self, service: str) -> None:
         """The server responds with its service and its machine."""
@@ -79,12 +64,6 @@ class Machine:
         write(f"{path}.conf", f"daemon off; master_process off; pid {path}.pid; events {{}} http {{ access_log off; {server} }}")
         self.servers[service] = start(f"{self.name}-{service}", f"ip netns exec {self.name} nginx -e stderr -c {path}.conf")
         until(f"{service} on {self.name}", lambda: get(f"http://{self.ip}:{PORTS[service]}"), f"{service} {self.name}")
-
-    def command(self, arguments: str) -> str:
-        return run(f"SERF_RPC_ADDR={self.ip}:7373 {self.serf} {arguments}")
-
-    def statuses(self) -> dict[str, str]:
-        return statuses(self.serf, f"-rpc-addr={self.ip}:7373")
 
     def request(self, method: str, path: str, body: str | None = None) -> str:
         headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
@@ -99,9 +78,6 @@ class Machine:
             return response
         records = [line.split() for line in response.splitlines() if line and not line.startswith(";")]
         return {(target.partition(".")[0], int(port)) for *_, port, target in records}
-
-    def read(self, file: str) -> str:
-        return Path(self.name, file).read_text()
 
 
 class Load(threading.Thread):
@@ -229,12 +205,12 @@ def confirmed_writes_survive_a_kill_of_all(proxy: Machine, machines: list[Machin
     until("the writes", lambda: all(writer.has_enough() for writer in writers))
 
     for machine in everyone:
-        machine.agent.kill()
+        machine.process.kill()
     for writer in writers:
         writer.join()
     for machine in everyone:
-        machine.agent.wait()
-        machine.start_agent()
+        machine.process.wait()
+        machine.launch()
     await_members(everyone)
 
     values = {f"{number}=value-{number}" for writer in putters for number in writer.confirmed}
@@ -258,16 +234,16 @@ def value_reaches_a_returning_and_a_new_agent(writer: Machine, returning: Machin
     writer.command("kv put flag off")
     until("the first value", lambda: returning.read("renderings"), "off\n")
 
-    returning.kill_agent()
+    returning.stop()
     until("the failure", lambda: writer.statuses()[returning.name], "failed")
     writer.command("kv put flag on")
 
     # The agent would not write a rendering that equals the file.
     write(f"{returning.name}/flag", "from before the start\n")
     write(f"{returning.name}/renderings", "")
-    new = Machine(writer.serf, 5, {"templates": [FLAG_TEMPLATE]})
+    new = Machine(writer.program, 5, {"templates": [FLAG_TEMPLATE]})
     for machine in [returning, new]:
-        machine.start_agent()
+        machine.launch()
     for machine in [returning, new]:
         until(f"the value at {machine.name}", lambda it=machine: "on\n" in it.read("renderings"))
         assert machine.read("renderings") == machine.read("flag") == "on\n", machine.read("renderings")
@@ -287,11 +263,11 @@ def test(serf: str) -> None:
 
     proxy = Machine(serf, 1, {"templates": [{"from": "../haproxy.cfg.j2", "to": "haproxy.cfg", "then": RELOAD}]})
     machines = [Machine(serf, number, {"services": SERVICES, "templates": [FLAG_TEMPLATE]}) for number in [2, 3, 4]]
-    proxy.start_agent()
+    proxy.launch()
     for machine in machines:
         for service in PORTS:
             machine.start_server(service)
-        machine.start_agent()
+        machine.launch()
     await_members([proxy, *machines])
 
     stopped_api_fails_no_web_request(proxy, machines)

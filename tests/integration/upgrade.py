@@ -8,7 +8,8 @@ import signal
 import sys
 from pathlib import Path
 
-from harness import HASHICORP, isolate, run, start, statuses, until, write
+from agents import Agent, await_members
+from harness import HASHICORP, isolate, run, until
 
 # Passes the second argument into the namespaces.
 OLD_VARIABLE = "UPGRADE_FROM"
@@ -24,44 +25,21 @@ VALUES = {"small": "on", "large": "x" * 5000}
 DEPARTURE = re.compile(r"EventMember(?:Failed|Leave|Reap)[^:]*: (\S+)")
 
 
-class Agent:
+class Member(Agent):
     def __init__(self, number: int, program: str, tags: dict[str, str]) -> None:
-        self.name = f"n{number}"
-        self.ip = f"127.0.0.{number}"
-        self.program = program
+        join = {"retry_join": ["127.0.0.1"] if number > 1 else [], "retry_interval": "1s"}
+        super().__init__(program, number, {"encrypt_key": KEY, "tags": tags, "snapshot_path": "snapshot", **join})
         self.is_upgraded = False
         self.lines_read = 0
-        self.settings = {
-            "node_name": self.name,
-            "bind": self.ip,
-            "rpc_addr": f"{self.ip}:7373",
-            "encrypt_key": KEY,
-            "tags": tags,
-            "snapshot_path": f"{self.name}.snapshot",
-            "retry_join": ["127.0.0.1"] if number > 1 else [],
-            "retry_interval": "1s",
-        }
         self.start()
 
-    def start(self) -> None:
-        write(f"{self.name}.json", json.dumps(self.settings))
-        self.process = start(self.name, f"{self.program} agent -config-file={self.name}.json")
-        until(f"the start of {self.name}", lambda: self.statuses().get(self.name), "alive")
-
     def upgrade(self, program: str, stop: signal.Signals) -> None:
-        self.process.send_signal(stop)
-        self.process.wait()
+        self.stop(stop)
 
         self.program = program
         self.is_upgraded = True
-        self.settings |= {"services": SERVICES, "data_dir": f"{self.name}.data", "dns_addr": f"{self.ip}:8600"}
+        self.settings |= {"services": SERVICES, "data_dir": "data", "dns_addr": f"{self.ip}:8600"}
         self.start()
-
-    def command(self, arguments: str) -> str:
-        return run(f"SERF_RPC_ADDR={self.ip}:7373 {self.program} {arguments}")
-
-    def statuses(self) -> dict[str, str]:
-        return statuses(self.program, f"-rpc-addr={self.ip}:7373")
 
     def tags(self) -> dict[str, dict[str, str]]:
         return {member["name"]: member["tags"] for member in json.loads(self.command("members -format=json"))["members"]}
@@ -77,17 +55,12 @@ class Agent:
         return lines
 
 
-def await_members(agents: list[Agent]) -> None:
-    for agent in agents:
-        until(f"the members of {agent.name}", agent.statuses, {other.name: "alive" for other in agents})
-
-
-def await_instances(upgraded: list[Agent], service: str, wanted: set[str]) -> None:
+def await_instances(upgraded: list[Member], service: str, wanted: set[str]) -> None:
     for agent in upgraded:
         until(f"{service} in the DNS of {agent.name}", lambda agent=agent: agent.instances(service), wanted)
 
 
-def use_services(newest: Agent, upgraded: list[Agent]) -> None:
+def use_services(newest: Member, upgraded: list[Member]) -> None:
     """A passing check, a drain and a failing check. HashiCorp's n1 is an instance by its tags."""
     await_instances(upgraded, "web", {"n1:8080"} | {f"{agent.name}:80" for agent in upgraded})
 
@@ -101,7 +74,7 @@ def use_services(newest: Agent, upgraded: list[Agent]) -> None:
         await_instances(upgraded, "api", wanted)
 
 
-def use_values(newest: Agent, upgraded: list[Agent]) -> None:
+def use_values(newest: Member, upgraded: list[Member]) -> None:
     for key, value in VALUES.items():
         newest.command(f"kv put {newest.name}/{key} {value}")
 
@@ -111,20 +84,20 @@ def use_values(newest: Agent, upgraded: list[Agent]) -> None:
             until(f"{key} at {agent.name}", lambda agent=agent, key=key: agent.command(f"kv get {key}").strip(), value)
 
 
-def contact(newest: Agent, other: Agent) -> None:
+def contact(newest: Member, other: Member) -> None:
     """Causes a push/pull in each direction, and waits for a probe. Probes between upgraded agents carry digests."""
     newest.command(f"join {other.ip}")
     other.command(f"join {newest.ip}")
     until(f"a probe of {other.name}", lambda: "rtt" in newest.command(f"rtt {other.name}"))
 
 
-def is_about_restart(line: str, restarted: Agent) -> bool:
+def is_about_restart(line: str, restarted: Member) -> bool:
     """Whether the line reports a connection to the stopped agent. A restart of the same program causes those, too."""
     is_named = re.search(rf"\b({restarted.name}|{re.escape(restarted.ip)})\b", line)
     return bool(is_named) and ("connection refused" in line or "connection reset" in line)
 
 
-def check_log(agent: Agent, restarted: Agent | None) -> None:
+def check_log(agent: Member, restarted: Member | None) -> None:
     """Only the restarted agent may have failed or left. Agents of the former programs must have logged no warning."""
     lines = agent.unread_log()
     departed = {found[1] for found in map(DEPARTURE.search, lines) if found}
@@ -137,8 +110,8 @@ def check_log(agent: Agent, restarted: Agent | None) -> None:
 
 def test(new: str) -> None:
     old = os.environ.get(OLD_VARIABLE, HASHICORP)
-    agents = [Agent(1, HASHICORP, {"service": "web", "port": "8080"}), Agent(2, HASHICORP, {"role": "cache"})]
-    agents += [Agent(number, old, {"role": "app"}) for number in range(3, 3 + len(STOPS))]
+    agents = [Member(1, HASHICORP, {"service": "web", "port": "8080"}), Member(2, HASHICORP, {"role": "cache"})]
+    agents += [Member(number, old, {"role": "app"}) for number in range(3, 3 + len(STOPS))]
     tags = {agent.name: agent.settings["tags"] for agent in agents}
     await_members(agents)
     for agent in agents:
