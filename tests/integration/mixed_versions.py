@@ -1,0 +1,208 @@
+#!/usr/bin/env python3
+"""A cluster of the program and of a released one, with the commands of both; then a rolling upgrade. See README.md."""
+
+import itertools
+import json
+import os
+import signal
+import subprocess
+import sys
+from functools import partial
+
+from agents import Agent, await_members
+from harness import isolate, until, write
+
+# Passes the second argument into the namespaces.
+OLD_VARIABLE = "RELEASED_PROGRAM"
+KEY = "cg8StVXbQJ0gPvMd9o7yrg=="
+SETTINGS = {
+    "data_dir": "data",
+    "encrypt_key": KEY,
+    "keyring_file": "data/keyring",
+    "keyring_create": True,
+    "checks": [{"name": "disk", "run": "true"}],
+    "event_handlers": ["user:deploy=cat >>deployed", "query:works=echo done", "query:fails=echo broken; exit 3"],
+}
+# It does not fit into a datagram, so peers fetch it over a stream.
+LARGE = "x" * 5000
+TEMPLATE = '{% for s in all_services() %}{{ s.id }} {{ s.status }}\n{% endfor %}{{ kv_list("") | tojson }}'
+READS = ["members", "services", "services jobs", "checks", "checks -cluster", "kv list", "keys -list"]
+
+
+class Client:
+    """The commands of one program, sent to an agent of the same or of the other one."""
+
+    def __init__(self, name, program, agent):
+        self.name = name
+        self.agent = agent
+        self.command = partial(agent.command, program=program)
+
+    def json(self, line):
+        command, _, arguments = line.partition(" ")
+        return json.loads(self.command(f"{command} -format=json {arguments}"))
+
+    def results(self, query):
+        """The status, exit code and output of each member."""
+        try:
+            output = self.command(f"query -format=json {query}")
+        except subprocess.CalledProcessError as error:
+            output = error.stdout
+        lines = map(json.loads, output.splitlines())
+        return {it["node"]: (it["status"], it.get("exit_code"), it.get("response", it.get("output"))) for it in lines}
+
+
+def instances(agent, service):
+    return {instance["id"]: instance for instance in json.loads(agent.command(f"services -format=json {service}"))}
+
+
+def values(agent):
+    return {value["key"]: value for value in json.loads(agent.command("kv export"))["values"]}
+
+
+def keyring(agent):
+    return json.loads(agent.read("data/keyring"))
+
+
+def includes(document, released):
+    """Whether a document has all of the released one. It may have further fields."""
+    if isinstance(released, dict):
+        return isinstance(document, dict) and all(key in document and includes(document[key], released[key]) for key in released)
+    if isinstance(released, list):
+        return isinstance(document, list) and len(document) == len(released) and all(map(includes, document, released))
+    return document == released
+
+
+def use_members(client, agents):
+    client.command(f"tags -set client={client.name}")
+    for agent in agents:
+        until(f"the tag at {agent.name}", lambda it=agent: client.agent.name in it.command(f"members -tag client={client.name}"))
+    assert "joined" in {entry["change"] for entry in client.json("history")["entries"]}
+
+
+def use_services(client, agents):
+    """Leaves a service that is drained, and whose check fails."""
+    job = client.name
+
+    def state(agent):
+        instance = instances(agent, "jobs").get(job, {"checks": []})
+        return instance.get("status"), [check["error"] for check in instance["checks"] if check["status"] == "failing"]
+
+    for command, wanted in [
+        (f"services register -name=jobs -id={job} -port=9000 -tag=v2 -meta team=shop -ttl=1h", ("passing", [])),
+        (f"services deregister {job}", (None, [])),
+        (f"services register -name=jobs -id={job} -port=9000 -ttl=1h", ("passing", [])),
+        (f"services fail {job} -note=broken", ("failing", ["broken"])),
+        (f"drain -service={job} on", ("drained", ["broken"])),
+    ]:
+        client.command(command)
+        for agent in agents:
+            until(f"{job} at {agent.name} after `{command}`", partial(state, agent), wanted)
+
+
+def use_values(client, agents):
+    prefix = f"{client.name}/"
+    for arguments in [f"put -flags=7 {prefix}small on", f"put {prefix}large {LARGE}", f"put {prefix}gone x", f"delete {prefix}gone"]:
+        client.command(f"kv -copies={len(agents)} {arguments}")
+
+    wanted = [{"key": f"{prefix}large", "value": LARGE}, {"key": f"{prefix}small", "value": "on", "flags": 7}]
+    assert client.json(f"kv list {prefix}")["values"] == wanted
+    for agent in agents:
+        until(f"the values at {agent.name}", lambda it=agent: json.loads(it.command(f"kv export {prefix}"))["values"], wanted)
+
+
+def use_events_and_queries(client, agents):
+    client.command(f"event -coalesce=false deploy {client.name}")
+    for agent in agents:
+        until(f"the event at {agent.name}", lambda it=agent: it.read("deployed").split().count(client.name), 1)
+
+    for query, wanted in [
+        ("-results works", ("ok", 0, "done\n")),
+        ("-results fails", ("failed", 3, "broken\n")),
+        ("-at-a-time=2 works", ("ok", 0, "done\n")),
+    ]:
+        results = client.results(f"-timeout=30s {query}")
+        assert results == {agent.name: wanted for agent in agents}, f"{query}: {results}"
+
+
+def rotate(client, agents, flags=""):
+    before = keyring(client.agent)
+    client.command(f"keys -rotate {flags}")
+
+    keyrings = [keyring(agent) for agent in agents]
+    assert len(keyrings[0]) == 1 and keyrings[0] != before and keyrings == [keyrings[0]] * len(agents), keyrings
+
+
+def exclude(client, agents, outcast):
+    """The members pass the key to each other in calls."""
+    outcast.settings["encrypt_key"] = keyring(client.agent)[0]
+    outcast.start()
+    outcast.command(f"join {client.agent.ip}")
+    await_members([*agents, outcast])
+
+    rotate(client, agents, f"-exclude={outcast.name}")
+    await_members(agents)
+    assert keyring(outcast) != keyring(client.agent)
+    outcast.stop()
+
+
+def compare_reads(clients):
+    """The first client is wholly of the release."""
+    write("state.j2", TEMPLATE)
+    released = clients[0]
+    for client in clients[1:]:
+        for line in READS:
+            if line != "checks" or client.agent is released.agent:
+                found, wanted = client.json(line), released.json(line)
+                assert includes(found, wanted), f"{client.name}: `{line}` prints {found}, not {wanted}"
+        assert client.command("render state.j2") == released.command("render state.j2")
+
+
+def upgrade(agent, program, stop, agents):
+    """Only the agent's own files have its registrations, its key and the addresses of its peers."""
+    jobs, stored = instances(agent, "jobs"), values(agent)
+    agent.stop(stop)
+    agent.program = program
+    agent.start()
+
+    await_members(agents)
+    for member in agents:
+        until(f"the services at {member.name}", lambda it=member: includes(instances(it, "jobs"), jobs))
+        until(f"the values at {member.name}", partial(values, member), stored)
+
+
+def use_everything(client, agents):
+    for step in [use_members, use_services, use_values, use_events_and_queries, rotate]:
+        step(client, agents)
+    print(f"ok: {client.name}")
+
+
+def test(new):
+    programs = {"old": os.environ[OLD_VARIABLE], "new": new}
+    agents = [Agent(programs[age], number, SETTINGS) for number, age in enumerate(["old", "old", "new", "new"], 1)]
+    for agent in agents:
+        agent.start()
+        agent.command(f"join {agents[0].ip}")
+    await_members(agents)
+    # The service stays while a client deregisters its instance.
+    agents[0].command("services register -name=jobs -port=9001")
+
+    targets = {"old": agents[0], "new": agents[-1]}
+    pairs = list(itertools.product(programs, targets))
+    clients = [Client(f"{cli}-command-{target}-agent", programs[cli], targets[target]) for cli, target in pairs]
+    for client in clients:
+        use_everything(client, agents)
+    compare_reads(clients)
+
+    exclude(clients[0], agents, Agent(new, 5, SETTINGS))
+    exclude(clients[-1], agents, Agent(programs["old"], 6, SETTINGS))
+    print("ok: an agent of each program excludes one of the other")
+
+    for agent, stop in zip(agents, [signal.SIGKILL, signal.SIGTERM], strict=False):
+        upgrade(agent, new, stop, agents)
+        use_everything(Client(f"upgraded-after-{stop.name}", new, agent), agents)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) == 3 and os.path.exists(sys.argv[2]):
+        os.environ[OLD_VARIABLE] = os.path.abspath(sys.argv.pop())
+    sys.exit(isolate(test, "NEW OLD", ["ip"]) if OLD_VARIABLE in os.environ else f"usage: {sys.argv[0]} NEW OLD")
