@@ -18,7 +18,8 @@ RECORD_REQUESTS = """
 
 def public_listener_is_read_only(page):
     if [name for _, name in socket.if_nameindex()] != ["lo"]:
-        return "skipped, needs a network namespace"
+        print("skipped: public_listener_is_read_only: it needs a network namespace")
+        return "not run"
     agent = Agent("public-1", http_addr="0.0.0.0:7374")
     agent.command("kv", "put", "flag", "on")
 
