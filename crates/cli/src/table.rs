@@ -1,5 +1,6 @@
 //! Tables with aligned columns.
 
+use serfdom_client::remote::health::HealthStatus;
 use unicode_width::UnicodeWidthStr;
 
 use crate::output::{Output, escape_control, one_line, trimmed};
@@ -16,6 +17,16 @@ pub(crate) enum Style {
 }
 
 impl Style {
+    /// The colour of a status in all tables. `None` is a status of a later version.
+    pub(crate) fn of(status: Option<HealthStatus>) -> Self {
+        match status {
+            Some(HealthStatus::Passing) => Self::Green,
+            Some(HealthStatus::Failed | HealthStatus::Failing) => Self::Red,
+            Some(HealthStatus::Left) => Self::Dim,
+            _ => Self::Yellow,
+        }
+    }
+
     /// Adds the escape sequences for this style if `colours` is true.
     pub(crate) fn apply(self, text: &str, colours: bool) -> String {
         let is_plain = !colours || text.is_empty() || self == Self::Plain;

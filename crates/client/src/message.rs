@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+pub use serfdom_proto::serf::Status;
 use serfdom_proto::swim::Host;
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::{Reader, Writer};
@@ -312,6 +313,18 @@ impl Member {
     pub fn ip(&self) -> Option<IpAddr> {
         Host::from_bytes(self.addr.as_deref()?).ip()
     }
+
+    /// Returns the field `status` as a type. A text that names no status is [`Status::None`].
+    pub fn status(&self) -> Status {
+        parse_status(self.status.as_bytes())
+    }
+}
+
+/// Like [`Member::status`], for the agent.
+#[doc(hidden)]
+pub fn parse_status(word: &[u8]) -> Status {
+    let statuses = [Status::Alive, Status::Leaving, Status::Left, Status::Failed];
+    statuses.into_iter().find(|status| status.as_str().as_bytes() == word).unwrap_or_default()
 }
 
 impl Coordinate {

@@ -1,6 +1,6 @@
 //! Whether a member and its services are in service, with the reason if they are not.
 
-use serfdom::Status;
+use serfdom_client::remote::health::HealthStatus::{Drained, Failing, Unreachable};
 use serfdom_client::remote::queries::{Availability, Problem};
 
 use super::health::FAILING_TAG;
@@ -8,31 +8,32 @@ use super::node::Node;
 use super::service::{CheckResult, Service};
 
 pub(crate) fn availability_of(node: &Node) -> Availability {
-    let problem = if !node.is_alive() {
-        Some(Problem::absence(node.status == Status::Failed))
-    } else if node.health.is_drained {
-        Some(Problem::drained())
-    } else if let Some(outage) = &node.outage {
-        Some(Problem::fault(format!("the member is unreachable: {}", outage.reason)))
-    } else if let Some(check) = node.checks().find(|check| check.is_failing) {
-        Some(Problem::fault(failure(&check)))
-    } else {
-        // The tag follows the checks with a delay, and takes the member out until then.
-        node.tags.get(FAILING_TAG).and_then(Problem::of_failing_tag)
-    };
-
     let instances = node.services.iter().map(|service| (service.lower_name(), service_problem(service)));
-    Availability::new(problem, instances)
+    Availability::new(member_problem(node), instances)
+}
+
+fn member_problem(node: &Node) -> Option<Problem> {
+    // The tag follows the checks with a delay. The member is out of service while either fails.
+    let check = node.checks().find(|check| check.is_failing);
+    let status = Problem::first(node.verdict().with(Failing, check.is_some()))?;
+
+    let reason = match (status, &node.outage, check) {
+        (Unreachable, Some(outage), _) => format!("the member is unreachable: {}", outage.reason),
+        (Failing, _, Some(check)) => failure(&check),
+        _ => return Some(Problem::of_member(status, node.tags.get(FAILING_TAG).unwrap_or_default())),
+    };
+    Some(Problem::new(status, reason))
 }
 
 fn service_problem(service: &Service) -> Option<Problem> {
-    let id = &service.id;
-    if service.is_drained {
-        return Some(Problem::intended(format!("service '{id}' is drained")));
-    }
+    let status = service.verdict().first(&[Drained, Failing])?;
 
-    let check = service.checks.iter().find(|check| check.is_failing)?;
-    Some(Problem::fault(format!("service '{id}': {}", failure(check))))
+    let id = &service.id;
+    let reason = match service.checks.iter().find(|check| check.is_failing) {
+        Some(check) if status == Failing => format!("service '{id}': {}", failure(check)),
+        _ => format!("service '{id}' is {status}"),
+    };
+    Some(Problem::new(status, reason))
 }
 
 fn failure(CheckResult { name, error, .. }: &CheckResult) -> String {
@@ -41,6 +42,8 @@ fn failure(CheckResult { name, error, .. }: &CheckResult) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serfdom::Status;
+
     use super::*;
     use crate::model::service::announcement::Announcement;
 

@@ -1,29 +1,25 @@
 //! Whether a member is in service. Members announce it in two tags, which HashiCorp's agents pass on.
 
 use serfdom::{Member, Tags};
+use serfdom_client::remote::health::Verdict;
 pub(crate) use serfdom_client::remote::members::{DRAINED, DRAINED_TAG, FAILING_TAG};
 use serfdom_proto::wire::tags::find;
 
 /// What a member announces about its services. Its status in the cluster is a separate matter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Health {
-    /// At least one check fails.
-    pub(crate) is_failing: bool,
     /// An operator has taken the member out of service.
     pub(crate) is_drained: bool,
 }
 
 impl Health {
     pub(crate) fn of(tags: &Tags) -> Self {
-        Self {
-            is_failing: tags.get(FAILING_TAG).is_some_and(|names| !names.is_empty()),
-            is_drained: tags.get(DRAINED_TAG).is_some_and(|value| value == DRAINED),
-        }
+        Self { is_drained: tags.get(DRAINED_TAG).is_some_and(|value| value == DRAINED) }
     }
+}
 
-    pub(crate) fn is_in_service(self) -> bool {
-        !self.is_failing && !self.is_drained
-    }
+pub(crate) fn verdict_of_tags(tags: &Tags) -> Verdict {
+    Verdict::of_tags(|key| tags.get(key).map(String::as_bytes))
 }
 
 /// The names of the failing checks of a member. Unlike [`Health::of`], it needs no decoded tags.

@@ -16,4 +16,5 @@ pub(crate) mod tags;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod text_map;
+mod verdict;
 pub(crate) mod view;

@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 
 use serfdom::{Member, Name, Status, Tags};
+use serfdom_client::remote::health::{HealthStatus, Verdict};
 
-use super::health::{FAILING_TAG, Health};
+use super::health::{FAILING_TAG, Health, verdict_of_tags};
 use super::names::hostname_of;
 use super::outages::{Outage, Rank};
 use super::service::announcement::Announcement;
@@ -25,6 +26,8 @@ pub(crate) struct Node {
     pub(crate) ip: IpAddr,
     pub(crate) status: Status,
     pub(crate) health: Health,
+    /// The problems that its tags announce.
+    pub(crate) tagged: Verdict,
     pub(crate) tags: TextMap,
     /// Present if the member is unreachable. Service discovery applies it to each selection. Event handlers ignore it.
     pub(crate) outage: Option<Box<Outage>>,
@@ -45,6 +48,7 @@ impl Node {
 
     pub(super) fn new(id: Name, ip: IpAddr, status: Status, tags: Tags) -> Self {
         let health = Health::of(&tags);
+        let tagged = verdict_of_tags(&tags);
         let tags = TextMap::from(tags);
         Self {
             name: lossy(id.as_bytes()),
@@ -53,6 +57,7 @@ impl Node {
             ip,
             status,
             health,
+            tagged,
             outage: None,
             services: Service::of_tags(&tags).into_iter().collect(),
             announced_checks: Box::default(),
@@ -94,11 +99,6 @@ impl Node {
         self.status == Status::Alive
     }
 
-    /// Whether the member is alive, passes its checks and is not drained.
-    pub(crate) fn is_available(&self) -> bool {
-        self.is_alive() && self.health.is_in_service()
-    }
-
     /// `None` for a reachable member.
     pub(crate) fn rank(&self) -> Option<Rank> {
         self.outage.as_ref().map(|outage| outage.rank)
@@ -119,7 +119,7 @@ impl Node {
     /// Whether one of [`Self::checks`] fails.
     pub(crate) fn has_failing_check(&self) -> bool {
         self.announced_checks.iter().any(|check| check.is_failing)
-            || (self.health.is_failing && self.only_in_tag().next().is_some())
+            || (self.tagged.has(HealthStatus::Failing) && self.only_in_tag().next().is_some())
     }
 
     /// The names in the tag `failing` that have no announced result.

@@ -7,9 +7,10 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use serfdom::Status;
-use serfdom_client::message::Member;
+use serfdom_client::message::{Member, parse_status};
+use serfdom_client::remote::health::Verdict;
 
-use super::health::Health;
+use super::health::verdict_of_tags;
 use super::names::{Candidate, hostname_of, make_unique};
 use super::node::Node;
 use super::selector::Selector;
@@ -67,9 +68,10 @@ impl Catalog {
             members.into_iter().filter_map(|member| Entry::of_record(&member)).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
 
-        let candidates = entries
-            .iter_mut()
-            .map(|entry| Candidate { is_alive: entry.is_alive(), hostname: &mut entry.hostname });
+        let candidates = entries.iter_mut().map(|entry| Candidate {
+            is_alive: entry.status() == Status::Alive,
+            hostname: &mut entry.hostname,
+        });
         make_unique(candidates.collect());
 
         Self { local, entries, awaits_join }
@@ -117,21 +119,19 @@ impl Entry {
     }
 
     pub(crate) fn to_node(&self) -> Node {
-        let statuses = [Status::Alive, Status::Leaving, Status::Left, Status::Failed];
-        let status = statuses.into_iter().find(|status| status.as_str() == self.status).unwrap_or_default();
-
-        let mut node = Node::new(self.name.as_str().into(), self.ip, status, self.tags.clone());
+        let mut node = Node::new(self.name.as_str().into(), self.ip, self.status(), self.tags.clone());
         node.hostname.clone_from(&self.hostname);
         node
     }
 
-    fn is_alive(&self) -> bool {
-        self.status == Status::Alive.as_str()
+    /// The field `status` as a type. A text that names no status is [`Status::None`].
+    pub fn status(&self) -> Status {
+        parse_status(self.status.as_bytes())
     }
 
     /// Whether the member is alive, passes its checks and is not drained.
     pub fn is_available(&self) -> bool {
-        self.is_alive() && Health::of(&self.tags).is_in_service()
+        (Verdict::of_status(self.status()) | verdict_of_tags(&self.tags)).is_in_service()
     }
 
     /// The port in the tag `port_SERVICE` or, without that tag, in `port`. The service matches in any case.

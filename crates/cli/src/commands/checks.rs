@@ -1,5 +1,6 @@
 //! `serf checks`: lists the checks and drains of a node and of its services.
 
+use serfdom_client::message::Status;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::health::{self, HealthItem};
 
@@ -70,8 +71,10 @@ async fn of_cluster(agent: &Client) -> Result<Vec<HealthItem>> {
     let call = async {
         match health::complete_problems(agent).await {
             Err(CallError::Unsupported) => {
-                let alive =
-                    MembersFilteredRequest { status: "alive".into(), ..MembersFilteredRequest::default() };
+                let alive = MembersFilteredRequest {
+                    status: Status::Alive.as_str().into(),
+                    ..MembersFilteredRequest::default()
+                };
                 Ok(members::list(agent, alive).await?.iter().flat_map(HealthItem::of_tags).collect())
             }
             result => result,
@@ -94,7 +97,7 @@ async fn of_member(agent: &Client, node: Option<&str>) -> Result<Vec<HealthItem>
     let name = if let Some(node) = node { node.into() } else { node_name(agent).await? };
     let members = agent.members().await.map_err(failed(NOT_READ))?;
     match members.iter().find(|member| member.name == name) {
-        Some(member) if member.status == "failed" || member.status == "left" => {
+        Some(member) if matches!(member.status(), Status::Failed | Status::Left) => {
             Err(format!("{NOT_READ}: the status of {} is {}", quote(name.as_bytes()), member.status).into())
         }
         Some(member) => Ok(HealthItem::of_tags(member)),
@@ -103,16 +106,11 @@ async fn of_member(agent: &Client, node: Option<&str>) -> Result<Vec<HealthItem>
 }
 
 fn row(item: &HealthItem) -> Vec<Cell> {
-    let style = match item.status.as_str() {
-        "passing" => Style::Green,
-        "failing" => Style::Red,
-        _ => Style::Yellow,
-    };
     vec![
         (&item.node).into(),
         item.service_id.as_deref().unwrap_or("-").into(),
         item.check.as_deref().unwrap_or("-").into(),
-        Cell(item.status.clone().into(), style),
+        Cell(item.status.clone().into(), Style::of(item.status())),
         (&item.reason).into(),
     ]
 }

@@ -1,5 +1,7 @@
 //! `serf force-leave`: changes the status of a failed member to left.
 
+use serfdom_client::message::Status;
+
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -46,7 +48,7 @@ fn futility(node: &Text, members: &[Member]) -> Option<String> {
     let quoted = quote(node.as_bytes());
     if let Some(member) = members.iter().find(|member| member.name == *node) {
         let remedy = "so it returns by itself. Run `serf leave` on that node, or stop its agent first";
-        return (member.status == "alive").then(|| format!("{quoted} is alive, {remedy}."));
+        return (member.status() == Status::Alive).then(|| format!("{quoted} is alive, {remedy}."));
     }
 
     let names: Vec<_> = members.iter().map(|member| member.name.to_string()).collect();

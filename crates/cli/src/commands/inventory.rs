@@ -2,6 +2,7 @@
 
 use serfdom_agent::catalog::{Entry, Outages, identifier};
 use serfdom_agent::command_line::to_string_pretty;
+use serfdom_client::message::Status;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::services::{InstanceDocument, announced_instances};
 
@@ -44,7 +45,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 
     let all = flags.is_on("all");
-    let hosts = catalog.entries.iter().filter(|it| it.is_available() || all && it.status == "alive");
+    let hosts = catalog.entries.iter().filter(|it| it.is_available() || all && it.status() == Status::Alive);
     let hosts: Vec<_> = hosts.map(|entry| Host::new(entry, &instances)).collect();
 
     if let Some(name) = flags.given_text("host") {

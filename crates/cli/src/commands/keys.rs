@@ -3,6 +3,7 @@
 mod rotate;
 
 use serfdom_client::message::KeyResponse;
+use serfdom_client::message::Status;
 
 use super::*;
 
@@ -113,7 +114,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 async fn warnings_from_members(agent: &Client) -> Vec<String> {
     let mut absent = Vec::new();
     for member in agent.members().await.unwrap_or_default() {
-        if member.status == "failed" || member.status == "left" {
+        if matches!(member.status(), Status::Failed | Status::Left) {
             absent.push(format!("{} ({})", member.name, member.status));
         }
     }

@@ -12,7 +12,7 @@ use serfdom_client::message::Condition;
 
 pub(super) use self::listing::list;
 use self::listing::{Listing, shows_problems};
-use self::state::{State, style_of};
+use self::state::State;
 use self::summary::{counts, next_commands};
 use self::watch::watch;
 use super::*;
@@ -106,10 +106,11 @@ fn text(listing: &Listing, detailed: bool, out: &Output) -> Vec<u8> {
         let mut tags =
             Vec::from_iter(tags.iter().map(|(key, it)| [key.as_bytes(), b"=", it.as_bytes()].concat()));
         tags.sort_unstable();
-        let word = state.problem().map_or_else(|| state.member.status.as_bytes(), str::as_bytes);
+        let word = state
+            .problem()
+            .map_or_else(|| state.member.status.as_bytes().to_vec(), |it| it.to_string().into());
 
-        let mut row =
-            vec![name.into(), address(state.member).into(), Cell(word.into(), style_of(&state.word()))];
+        let mut row = vec![name.into(), address(state.member).into(), Cell(word, state.style())];
         if has_times {
             row.push(state.condition.map(|it| since(it, Local::now())).unwrap_or_default().into());
         }

@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::call::{CallError, call};
-use super::members::{address, failing_checks, is_drained};
+use super::members::{address, failing_checks};
+pub use super::verdict::HealthStatus;
+#[doc(hidden)]
+pub use super::verdict::Verdict;
 use super::wire::name;
 use crate::Client;
 use crate::message::Member;
@@ -29,35 +32,41 @@ pub struct HealthItem {
 }
 
 impl HealthItem {
+    /// The field `status` as a type. `None` for a status of a later version.
+    #[must_use]
+    pub fn status(&self) -> Option<HealthStatus> {
+        HealthStatus::from_word(&self.status)
+    }
+
     /// Whether this is a check that fails.
     #[must_use]
     pub fn is_failing(&self) -> bool {
-        self.status == "failing"
+        self.status() == Some(HealthStatus::Failing)
     }
 
     /// Whether this is a drain.
     #[must_use]
     pub fn is_drain(&self) -> bool {
-        self.status == "drained"
+        self.status() == Some(HealthStatus::Drained)
     }
 
     /// The drain and the failing checks that the tags of a member name. HashiCorp's agents have only these.
     #[must_use]
     pub fn of_tags(member: &Member) -> Vec<Self> {
-        let item = |status: &str, check: Option<&str>| Self {
+        let item = |status: HealthStatus, check: Option<&str>| Self {
             node: member.name.to_string(),
             addr: address(member),
             check: check.map(str::to_owned),
-            status: status.to_owned(),
+            status: status.to_string(),
             ..Self::default()
         };
 
         let mut items = Vec::new();
-        if is_drained(member) {
-            items.push(item("drained", None));
+        for problem in Verdict::of_tags_of(member).without(HealthStatus::Failing).problems() {
+            items.push(item(problem, None));
         }
         for check in failing_checks(member).split(',').filter(|check| !check.is_empty()) {
-            items.push(item("failing", Some(check)));
+            items.push(item(HealthStatus::Failing, Some(check)));
         }
         items
     }

@@ -13,11 +13,6 @@ pub const DRAINED_TAG: &str = "drained";
 /// The value of [`DRAINED_TAG`] that takes a member out of service.
 pub const DRAINED: &str = "true";
 
-/// Whether the tags of a member take it out of service by [`DRAINED_TAG`].
-pub(super) fn is_drained(member: &Member) -> bool {
-    member.tags.get(DRAINED_TAG).is_some_and(|value| *value == DRAINED)
-}
-
 /// The value of [`FAILING_TAG`]. Empty if the member does not have it.
 pub(super) fn failing_checks(member: &Member) -> String {
     member.tags.get(FAILING_TAG).map(ToString::to_string).unwrap_or_default()

@@ -34,6 +34,7 @@ pub mod members;
 pub mod queries;
 pub mod services;
 pub mod values;
+mod verdict;
 
 // The agent shares the hidden items. Other programs have no use for them.
 #[doc(hidden)]

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serfdom::Status;
+use serfdom_client::remote::health::HealthStatus::{
+    self, Drained, Failed, Failing, Leaving, Passing, Unreachable,
+};
 
 use super::Service;
 use crate::model::node::Node;
@@ -16,36 +19,6 @@ pub(crate) struct Instance<'a> {
     pub(crate) service: &'a Service,
     /// Whether its member is unreachable, and the guard lets it leave the selection.
     is_withdrawn: bool,
-}
-
-/// The first reason why an instance should receive no traffic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum InstanceStatus {
-    /// Its member has failed.
-    Failed,
-    /// Its member is leaving.
-    Leaving,
-    /// The service or its member is drained.
-    Drained,
-    /// A check of the service or of its member fails.
-    Failing,
-    /// Its member does not answer. The guard may keep the instance available.
-    Unreachable,
-    /// There is no such reason.
-    Passing,
-}
-
-impl InstanceStatus {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Failed => "failed",
-            Self::Leaving => "leaving",
-            Self::Drained => "drained",
-            Self::Failing => "failing",
-            Self::Unreachable => "unreachable",
-            Self::Passing => "passing",
-        }
-    }
 }
 
 impl<'a> Instance<'a> {
@@ -70,30 +43,15 @@ impl<'a> Instance<'a> {
         self.service.endpoint_on(self.node.ip)
     }
 
-    pub(crate) fn status(&self) -> InstanceStatus {
-        let Self { node, service, .. } = self;
-        // Such an instance follows the tags alone, like the answers for its tags.
-        let is_node_failing =
-            if service.is_from_tags { node.health.is_failing } else { node.has_failing_check() };
-
-        if node.status == Status::Failed {
-            InstanceStatus::Failed
-        } else if !node.is_alive() {
-            InstanceStatus::Leaving
-        } else if node.health.is_drained || service.is_drained {
-            InstanceStatus::Drained
-        } else if is_node_failing || service.is_failing() {
-            InstanceStatus::Failing
-        } else if node.outage.is_some() {
-            InstanceStatus::Unreachable
-        } else {
-            InstanceStatus::Passing
-        }
+    /// The first reason why the instance should receive no traffic.
+    pub(crate) fn status(&self) -> HealthStatus {
+        let verdict = self.node.verdict_of(self.service);
+        verdict.first(&[Failed, Leaving, Drained, Failing, Unreachable]).unwrap_or(Passing)
     }
 
     /// Whether the instance is available, unless its member is unreachable.
     pub(crate) fn is_in_service(&self) -> bool {
-        matches!(self.status(), InstanceStatus::Passing | InstanceStatus::Unreachable)
+        self.node.verdict_of(self.service).is_in_service()
     }
 
     /// Whether service discovery publishes the instance in the selection that it is from.

@@ -1,6 +1,7 @@
 //! The findings about checks, drains and services. They need no probes: the agent has them for all members.
 
 use serfdom_client::remote::CallError;
+use serfdom_client::remote::health::HealthStatus::{Drained, Failing};
 use serfdom_client::remote::health::{self, HealthItem};
 use serfdom_client::remote::services::{self, Selection, ServiceDocument};
 
@@ -42,7 +43,7 @@ impl Health {
     pub(super) fn has_fault(&self) -> bool {
         self.are_services_unknown
             || !self.unavailable.is_empty()
-            || self.items.iter().any(HealthItem::is_failing)
+            || self.items.iter().any(|item| item.status().is_some_and(|status| !status.is_intended()))
     }
 
     /// One finding for each check, drain and service.
@@ -54,7 +55,7 @@ impl Health {
     pub(super) fn lines(&self) -> Vec<String> {
         let mut groups = BTreeMap::<_, Vec<&HealthItem>>::new();
         for item in &self.items {
-            groups.entry((item.is_drain(), &item.service, &item.check)).or_default().push(item);
+            groups.entry((item.is_drain(), &item.service, &item.check, &item.status)).or_default().push(item);
         }
 
         let mut lines: Vec<_> = groups.values().take(LINES_MAX).map(|group| group_line(group)).collect();
@@ -112,27 +113,32 @@ fn group_line(group: &[&HealthItem]) -> String {
 /// `place` says which member the reason is from, if that is not clear.
 fn item_finding(item: &HealthItem, place: &str) -> Finding {
     let check = item.check.as_deref().unwrap_or_default();
-    let repair =
-        format!("Repair what it tests; `serf checks {}` shows its state.", argument(&item.node, "NODE"));
+    let shows = format!("`serf checks {}` shows its state", argument(&item.node, "NODE"));
+    let repair = format!("Repair what it tests; {shows}.");
 
-    let (code, mut problem, remedy) = match (&item.service, item.is_drain()) {
-        (None, false) => {
+    let (code, mut problem, remedy) = match (&item.service, item.status()) {
+        (None, Some(Failing)) => {
             ("check-failing", format!("Its check '{check}' fails, so it is out of service."), repair)
         }
-        (Some(service), false) => {
+        (Some(service), Some(Failing)) => {
             ("service-failing", format!("The check '{check}' of its service '{service}' fails."), repair)
         }
-        (None, true) => {
+        (None, Some(Drained)) => {
             ("drained", "It is drained.".into(), "Run `serf drain off` on that node to put it back.".into())
         }
-        (Some(service), true) => {
+        (Some(service), Some(Drained)) => {
             let id = argument(item.service_id.as_deref().unwrap_or_default(), "ID");
             let remedy = format!("Run `serf drain -service={id} off` on that node to put it back.");
             ("service-drained", format!("Its service '{service}' is drained."), remedy)
         }
+        (service, _) => {
+            let subject =
+                service.as_ref().map_or_else(|| "It".into(), |name| format!("Its service '{name}'"));
+            (item.status.as_str(), format!("{subject} is {}.", item.status), format!("{shows}."))
+        }
     };
     if !item.reason.is_empty() {
-        let kind = if item.is_drain() { "Reason" } else { "Last error" };
+        let kind = if item.is_failing() { "Last error" } else { "Reason" };
         problem += &format!(" {kind}{place}: {}.", item.reason.trim_end_matches('.'));
     }
 
@@ -169,6 +175,16 @@ mod tests {
 
         let items = (0..10_000).map(|n| failing(n, &n.to_string())).collect();
         assert_eq!(Health { items, ..Health::default() }.lines().len(), LINES_MAX + 1);
+    }
+
+    #[test]
+    fn status_of_a_later_version_is_reported_in_its_word() {
+        let mut item = failing(1, "disk");
+        item.status = "asleep".into();
+
+        let finding = item_finding(&item, "");
+        assert_eq!(finding.code, "asleep");
+        assert_eq!(finding.problem, "It is asleep. Reason: error 1.");
     }
 
     #[test]

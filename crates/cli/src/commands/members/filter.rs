@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serfdom_agent::command_line::nearest;
 use serfdom_client::message::{Member, MembersFilteredRequest};
+use serfdom_client::remote::health::HealthStatus;
 
 use super::state::{PROBLEMS, STATUSES};
 use crate::commands::first_of;
@@ -11,8 +12,8 @@ use crate::commands::first_of;
 /// Maximum number of values of a tag in a note.
 const VALUES_MAX: usize = 8;
 
-fn states() -> impl Iterator<Item = &'static str> {
-    STATUSES.into_iter().chain(PROBLEMS)
+fn is_problem(word: &str) -> bool {
+    PROBLEMS.iter().any(|problem| problem.to_string() == word)
 }
 
 /// Whether a regular expression stands for itself.
@@ -29,7 +30,7 @@ pub(super) fn status_expression(status: String) -> String {
 /// The words of a status filter such as `failed|failing`, if the agent cannot match one of them.
 pub(super) fn problem_words(status: &str) -> Option<Vec<&str>> {
     let words: Vec<_> = status.split('|').collect();
-    let has_problem = words.iter().any(|word| PROBLEMS.contains(word));
+    let has_problem = words.iter().any(|word| is_problem(word));
     (has_problem && words.iter().all(|word| is_plain(word))).then_some(words)
 }
 
@@ -40,20 +41,26 @@ pub(super) fn status_note(status: &str, shows_problems: bool) -> Option<String> 
         return None;
     }
 
+    let states =
+        [STATUSES.map(|it| it.to_string()).to_vec(), PROBLEMS.map(|it| it.to_string()).to_vec()].concat();
     // The agent anchors only the first and the last alternative, so `fail|left` does match.
     let can_match =
-        |word: &str| states().any(|state| state == word || words.len() > 1 && state.contains(word));
+        |word: &str| states.iter().any(|state| state == word || words.len() > 1 && state.contains(word));
     if let Some(word) = words.iter().find(|word| !can_match(word)) {
-        return Some(match nearest(word, states()) {
+        return Some(match nearest(word, states.iter().map(String::as_str)) {
             Some(meant) => format!("there is no status '{word}'. Did you mean '{meant}'?"),
             None => {
-                format!("there is no status '{word}'. Write one of: {}.", Vec::from_iter(states()).join(", "))
+                format!("there is no status '{word}'. Write one of: {}.", states.join(", "))
             }
         });
     }
 
-    let word = words.iter().find(|word| !shows_problems && PROBLEMS.contains(word))?;
-    let source = if *word == "unreachable" { "GET /v1/members" } else { "`serf checks -cluster`" };
+    let word = words.iter().find(|word| !shows_problems && is_problem(word))?;
+    let source = if *word == HealthStatus::Unreachable.as_str() {
+        "GET /v1/members"
+    } else {
+        "`serf checks -cluster`"
+    };
     Some(format!("only the table on a terminal has the status '{word}'. For a script, use {source}."))
 }
 

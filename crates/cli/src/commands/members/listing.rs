@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serfdom_client::message::{Condition, Member, MembersFilteredRequest};
+use serfdom_client::message::{Condition, Member, MembersFilteredRequest, Status};
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::health::{self, HealthItem};
 use serfdom_client::{Client, Error, Text};
@@ -68,7 +68,7 @@ impl Listing {
         for item in items {
             by_node.entry(item.node.clone()).or_default().push(item);
         }
-        for member in self.members.iter().filter(|member| member.status == "alive") {
+        for member in self.members.iter().filter(|member| member.status() == Status::Alive) {
             if let Some(items) = by_node.remove(&member.name.to_string()) {
                 self.items.insert(member.name.clone(), items);
             }

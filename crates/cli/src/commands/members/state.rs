@@ -1,18 +1,50 @@
 //! The state of a member on a terminal: its status, or the first thing that is wrong with a live member.
 
-use serfdom_client::message::{Condition, Member};
-use serfdom_client::remote::health::HealthItem;
+use std::fmt;
 
+use serfdom_client::message::{Condition, Member, Status};
+use serfdom_client::remote::health::HealthStatus::{self, Drained, Failing, Passing, Unreachable};
+use serfdom_client::remote::health::{HealthItem, Verdict};
+
+use self::Problem::{OfMember, OfService};
 use crate::table::Style;
 
 /// The statuses, which the agent's filter and scripts see.
-pub(super) const STATUSES: [&str; 4] = ["alive", "leaving", "left", "failed"];
-/// The states that replace `alive`. The first one that applies counts.
-pub(super) const PROBLEMS: [&str; 5] =
-    ["unreachable", "drained", "failing", "service-failing", "service-drained"];
+pub(super) const STATUSES: [Status; 4] = [Status::Alive, Status::Leaving, Status::Left, Status::Failed];
+/// The states that replace `alive`, and that a filter accepts. The first one that applies counts, and then any other.
+pub(super) const PROBLEMS: [Problem; 5] =
+    [OfMember(Unreachable), OfMember(Drained), OfMember(Failing), OfService(Failing), OfService(Drained)];
 
 /// Maximum length of a reason in characters, so that the tags stay on the screen. `serf checks` has the whole text.
 const REASON_MAX: usize = 72;
+
+/// What is wrong with a live member, or with one of its services.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Problem {
+    OfMember(HealthStatus),
+    OfService(HealthStatus),
+}
+
+impl Problem {
+    fn of(item: &HealthItem) -> Self {
+        let status = item.status().unwrap_or(Failing);
+        if item.service.is_some() { OfService(status) } else { OfMember(status) }
+    }
+
+    fn status(self) -> HealthStatus {
+        let (OfMember(status) | OfService(status)) = self;
+        status
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            OfMember(status) => write!(f, "{status}"),
+            OfService(status) => write!(f, "service-{status}"),
+        }
+    }
+}
 
 /// A member with all that is wrong with it.
 pub(super) struct State<'a> {
@@ -23,25 +55,44 @@ pub(super) struct State<'a> {
 }
 
 impl State<'_> {
-    /// The first of [`PROBLEMS`] that applies.
-    pub(super) fn problem(&self) -> Option<&'static str> {
-        PROBLEMS.into_iter().find(|problem| self.has(problem))
+    fn problems(&self) -> impl Iterator<Item = Problem> {
+        let is_alive = self.member.status() == Status::Alive;
+        let is_unreachable = self.condition.is_some_and(|condition| condition.is_unreachable);
+
+        let all = is_unreachable
+            .then_some(OfMember(Unreachable))
+            .into_iter()
+            .chain(self.items.iter().map(Problem::of));
+        all.filter(move |_| is_alive)
+    }
+
+    /// The problem that replaces `alive`.
+    pub(super) fn problem(&self) -> Option<Problem> {
+        PROBLEMS.into_iter().chain(self.problems()).find(|&problem| self.problems().any(|own| own == problem))
     }
 
     /// The word in the column of the status.
     pub(super) fn word(&self) -> String {
-        self.problem().map_or_else(|| self.member.status.to_string(), str::to_owned)
+        self.problem().map_or_else(|| self.member.status.to_string(), |problem| problem.to_string())
+    }
+
+    /// What the word stands for. `None` if the status of the member is unknown.
+    pub(super) fn health(&self) -> Option<HealthStatus> {
+        match self.member.status() {
+            Status::None => None,
+            Status::Alive => Some(self.problem().map_or(Passing, Problem::status)),
+            gone => Verdict::of_status(gone).problems().next(),
+        }
+    }
+
+    pub(super) fn style(&self) -> Style {
+        self.health().map_or(Style::Plain, |health| Style::of(Some(health)))
     }
 
     /// Whether a word of a filter selects the member. `failing` and `drained` include the services.
     pub(super) fn matches(&self, word: &str) -> bool {
-        self.member.status == word || self.has(word) || self.has(&format!("service-{word}"))
-    }
-
-    fn has(&self, problem: &str) -> bool {
-        let is_unreachable = problem == "unreachable" && self.condition.is_some_and(|it| it.is_unreachable);
-        self.member.status == "alive"
-            && (is_unreachable || self.items.iter().any(|item| problem_of(item) == problem))
+        let is_named = |problem: Problem| problem.status().as_str() == word || problem.to_string() == word;
+        self.member.status == word || self.problems().any(is_named)
     }
 
     /// Why the member is in its state. Empty if all is well, or if the word has it all.
@@ -59,20 +110,11 @@ impl State<'_> {
     }
 }
 
-fn problem_of(item: &HealthItem) -> &'static str {
-    match (item.service.is_some(), item.is_drain()) {
-        (false, true) => "drained",
-        (false, false) => "failing",
-        (true, true) => "service-drained",
-        (true, false) => "service-failing",
-    }
-}
-
 fn item_text(item: &HealthItem) -> Option<String> {
     let subject = match (&item.service_id, &item.check) {
         (None, None) => return (!item.reason.is_empty()).then(|| item.reason.clone()),
         (None, Some(check)) => format!("check '{check}' fails"),
-        (Some(service), None) => format!("service '{service}' is drained"),
+        (Some(service), None) => format!("service '{service}' is {}", item.status),
         (Some(service), Some(_)) => format!("service '{service}' fails"),
     };
     Some(if item.reason.is_empty() { subject } else { format!("{subject}: {}", item.reason) })
@@ -82,15 +124,5 @@ fn shortened(text: &str) -> String {
     match text.char_indices().nth(REASON_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text.to_owned(),
-    }
-}
-
-pub(super) fn style_of(word: &str) -> Style {
-    match word {
-        "alive" => Style::Green,
-        "unreachable" | "leaving" | "drained" | "service-drained" => Style::Yellow,
-        "left" => Style::Dim,
-        "failed" | "failing" | "service-failing" => Style::Red,
-        _ => Style::Plain,
     }
 }

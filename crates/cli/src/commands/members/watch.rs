@@ -21,13 +21,13 @@ const POLL_FACTOR: u32 = 20;
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Problem {
     name: Text,
-    word: &'static str,
+    word: String,
     reason: String,
 }
 
 fn problems(listing: &Listing) -> BTreeSet<Problem> {
     let problem = |state: State<'_>| {
-        let word = state.problem()?;
+        let word = state.problem()?.to_string();
         Some(Problem { name: state.member.name.clone(), word, reason: state.reason() })
     };
     listing.states().filter_map(problem).collect()

@@ -5,7 +5,7 @@
 
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_client::remote::members::DRAINED_TAG;
+use serfdom_client::remote::health::{HealthStatus, Verdict};
 
 use super::execution::{Addressing, Execution};
 use super::recovery::{Listing, OutOfService, Recovery};
@@ -125,7 +125,7 @@ impl Rollout<'_> {
     async fn next_batch(&mut self, agent: &Client) -> Result<Vec<Text>> {
         // An operator may have drained a node during the previous batch.
         let current = self.selectors.members(agent, &self.query, "alive").await?;
-        let is_drained = |member: &Member| member.tags.get(DRAINED_TAG).is_some_and(|it| *it == "true");
+        let is_drained = |member: &Member| Verdict::of_tags_of(member).has(HealthStatus::Drained);
 
         let mut batch = Vec::new();
         while batch.len() < self.size

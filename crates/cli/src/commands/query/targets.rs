@@ -2,6 +2,7 @@
 
 use serfdom_agent::catalog::Selector;
 use serfdom_agent::members::MemberDocument;
+use serfdom_client::message::Status;
 use serfdom_client::remote::services::{Selection, find, instances};
 
 use super::*;
@@ -72,7 +73,7 @@ impl Selectors {
 
 /// Fails unless each `-node` is alive, and among these members.
 pub(super) fn require_named_nodes(query: &QueryRequest, members: &[Member]) -> Result {
-    let is_alive = |name: &Text| members.iter().any(|it| it.name == *name && it.status == "alive");
+    let is_alive = |name: &Text| members.iter().any(|it| it.name == *name && it.status() == Status::Alive);
     match query.filter_nodes.iter().flatten().find(|name| !is_alive(name)) {
         Some(name) => Err(format!("Error: no live member matches -node={name}; no query was sent").into()),
         None => Ok(()),

@@ -1,6 +1,7 @@
 //! The tables of services and of their instances.
 
-use serfdom_client::remote::members::DRAINED_TAG;
+use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Passing, Unreachable};
+use serfdom_client::remote::members::{DRAINED, DRAINED_TAG};
 use serfdom_client::remote::services::{self, InstanceDocument, ServiceDocument};
 
 use super::*;
@@ -29,7 +30,7 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
     }
 
     let instances = request(NOT_READ, services::find(&agent, selection)).await?;
-    let has_drain = instances.iter().any(|instance| instance.status == "drained");
+    let has_drain = instances.iter().any(|instance| instance.status() == Some(Drained));
     let drained = if has_drain && !out.is_json { drained_members(&agent).await? } else { BTreeSet::new() };
 
     let rows: Vec<_> = instances.iter().map(|instance| instance_row(instance, &drained)).collect();
@@ -60,7 +61,7 @@ fn print(
 
 /// The drain of a member and that of a service end by different commands, so the table shows which one it is.
 async fn drained_members(agent: &Client) -> Result<BTreeSet<String>> {
-    let tags = Some([(DRAINED_TAG, "true")].into_iter().collect());
+    let tags = Some([(DRAINED_TAG, DRAINED)].into_iter().collect());
     let members = async {
         Ok(agent
             .members_filtered(MembersFilteredRequest { tags, ..MembersFilteredRequest::default() })
@@ -82,7 +83,7 @@ fn service_row(service: &ServiceDocument) -> Vec<Cell> {
 
 fn instance_row(instance: &InstanceDocument, drained_members: &BTreeSet<String>) -> Vec<Cell> {
     let mut reasons = reasons(instance);
-    if instance.status == "drained" {
+    if instance.status() == Some(Drained) {
         let subject = if drained_members.contains(&instance.node) { "its member" } else { "the service" };
         reasons.insert(0, format!("{subject} is drained"));
     }
@@ -91,7 +92,7 @@ fn instance_row(instance: &InstanceDocument, drained_members: &BTreeSet<String>)
         (&instance.node).into(),
         (&instance.id).into(),
         endpoint(instance).into(),
-        Cell(instance.status.clone().into(), status_style(instance)),
+        Cell(instance.status.clone().into(), Style::of(instance.status())),
         Cell(instance.tags.join(",").into(), Style::Dim),
         reasons.join("; ").into(),
     ]
@@ -106,24 +107,16 @@ pub(super) fn endpoint(instance: &InstanceDocument) -> String {
     }
 }
 
-pub(super) fn status_style(instance: &InstanceDocument) -> Style {
-    match instance.status.as_str() {
-        "passing" => Style::Green,
-        "failed" | "failing" => Style::Red,
-        _ => Style::Yellow,
-    }
-}
-
 /// Why an instance is not passing, apart from a drain.
 pub(super) fn reasons(instance: &InstanceDocument) -> Vec<String> {
-    let reason = match instance.status.as_str() {
-        "passing" => return Vec::new(),
-        "failed" => "its member has failed",
-        "leaving" => "its member is leaving",
-        "unreachable" if instance.available => {
+    let reason = match instance.status() {
+        Some(Passing) => return Vec::new(),
+        Some(Failed) => "its member has failed",
+        Some(Leaving) => "its member is leaving",
+        Some(Unreachable) if instance.available => {
             "its member does not answer; it stays available, because too few others would remain"
         }
-        "unreachable" => "its member does not answer",
+        Some(Unreachable) => "its member does not answer",
         _ => return failing_checks(instance),
     };
     vec![reason.to_owned()]
@@ -131,7 +124,7 @@ pub(super) fn reasons(instance: &InstanceDocument) -> Vec<String> {
 
 fn failing_checks(instance: &InstanceDocument) -> Vec<String> {
     let mut texts = Vec::new();
-    for check in instance.checks.iter().filter(|check| check.status == "failing") {
+    for check in instance.checks.iter().filter(|check| check.status() == Some(Failing)) {
         let kind = if check.scope == "node" { "node check" } else { "check" };
         texts.push(match &check.error {
             Some(error) => format!("{kind} '{}': {error}", check.name),

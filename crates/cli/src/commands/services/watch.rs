@@ -2,7 +2,7 @@
 
 use serfdom_client::remote::services::{self, ChangeDocument, InstanceDocument};
 
-use super::list::{NOT_READ, endpoint, reasons, status_style};
+use super::list::{NOT_READ, endpoint, reasons};
 use super::*;
 
 /// Minimum time between two requests. The RPC protocol has no stream for services.
@@ -51,7 +51,7 @@ fn print(before: &[InstanceDocument], after: &[InstanceDocument], out: &mut Outp
 
         let mut line = format!("{time}  {:7}  {place}", change.event);
         if change.event != "removed" {
-            let status = status_style(instance).apply(&escape_control(&instance.status), out.colours);
+            let status = Style::of(instance.status()).apply(&escape_control(&instance.status), out.colours);
             line += &format!("  {status}  {}", escape_control(reasons(instance).join("; ")));
         }
         out.record(line.trim_end(), &change);

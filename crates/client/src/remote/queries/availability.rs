@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::message::Member;
-use crate::remote::members::{FAILING_TAG, failing_checks, is_drained};
+use crate::remote::members::{FAILING_TAG, failing_checks};
+use crate::remote::verdict::HealthStatus::{self, Drained, Failed, Failing, Leaving, Left, Unreachable};
+use crate::remote::verdict::Verdict;
 
 /// Whether a member and each of its services are in service at one time.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -33,33 +35,25 @@ pub struct Problem {
 /// The agent shares these.
 #[doc(hidden)]
 impl Problem {
-    /// A problem that no command has caused.
-    pub fn fault(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_intended: false }
+    /// A problem of this kind, in these words.
+    pub fn new(status: HealthStatus, reason: String) -> Self {
+        Self { reason, is_intended: status.is_intended() }
     }
 
-    /// A problem that a command has caused.
-    pub fn intended(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_intended: true }
+    /// The problem of a member that [`Availability`] reports, if it has any.
+    pub fn first(verdict: Verdict) -> Option<HealthStatus> {
+        verdict.first(&[Failed, Leaving, Left, Drained, Unreachable, Failing])
     }
 
-    /// The member is not alive.
-    pub fn absence(has_failed: bool) -> Self {
-        if has_failed { Self::fault("the member has failed") } else { Self::intended("the member has left") }
-    }
-
-    /// The member is drained.
-    pub fn drained() -> Self {
-        Self::intended("the member is drained")
-    }
-
-    /// The member has these names in its tag for failing checks. `None` if there are none.
-    pub fn of_failing_tag(names: &str) -> Option<Self> {
-        if names.is_empty() {
-            None
-        } else {
-            Some(Self::fault(format!("the member has {FAILING_TAG}={names}")))
-        }
+    /// A problem of a member that has these names in its tag for failing checks.
+    pub fn of_member(status: HealthStatus, failing_checks: &str) -> Self {
+        let reason = match status {
+            Failed => "the member has failed".to_owned(),
+            Leaving | Left => "the member has left".to_owned(),
+            Failing => format!("the member has {FAILING_TAG}={failing_checks}"),
+            _ => format!("the member is {status}"),
+        };
+        Self::new(status, reason)
     }
 }
 
@@ -74,20 +68,17 @@ impl Availability {
     /// Uses only the status and the tags, which are all that HashiCorp's agent has.
     #[must_use]
     pub fn of_member(member: &Member) -> Self {
-        let problem = if member.status != "alive" {
-            Some(Problem::absence(member.status == "failed"))
-        } else if is_drained(member) {
-            Some(Problem::drained())
-        } else {
-            Problem::of_failing_tag(&failing_checks(member))
-        };
+        let verdict = Verdict::of_status(member.status()) | Verdict::of_tags_of(member);
+        let problem =
+            Problem::first(verdict).map(|status| Problem::of_member(status, &failing_checks(member)));
         Self { problem, instances: Vec::new() }
     }
 
     /// The availability of a member that is not listed.
     #[must_use]
     pub fn absent() -> Self {
-        Self { problem: Some(Problem::fault("the member is not listed")), instances: Vec::new() }
+        let problem = Problem { reason: "the member is not listed".to_owned(), is_intended: false };
+        Self { problem: Some(problem), instances: Vec::new() }
     }
 
     /// Whether the member is alive, reachable and not drained, and passes its own checks.
@@ -113,7 +104,10 @@ impl Availability {
                 continue;
             }
             let problem = self.instances_of(service).find_map(|instance| instance.problem.clone());
-            let removed = || Problem::intended(format!("an instance of '{service}' is no longer registered"));
+            let removed = || Problem {
+                reason: format!("an instance of '{service}' is no longer registered"),
+                is_intended: true,
+            };
             losses.push(problem.unwrap_or_else(removed));
         }
         losses

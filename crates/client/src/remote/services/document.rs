@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::remote::verdict::HealthStatus;
+
 /// A service, with the number of its instances.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema), schema(as = Service))]
@@ -48,6 +50,14 @@ pub struct InstanceDocument {
     pub checks: Vec<CheckDocument>,
 }
 
+impl InstanceDocument {
+    /// The field `status` as a type. `None` for a status of a later version.
+    #[must_use]
+    pub fn status(&self) -> Option<HealthStatus> {
+        HealthStatus::from_word(&self.status)
+    }
+}
+
 /// A check that affects an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema), schema(as = Check))]
@@ -62,6 +72,14 @@ pub struct CheckDocument {
     /// The last error of a check that fails or warns, if its member has announced one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+}
+
+impl CheckDocument {
+    /// The field `status` as a type. `None` for a status of a later version.
+    #[must_use]
+    pub fn status(&self) -> Option<HealthStatus> {
+        HealthStatus::from_word(&self.status)
+    }
 }
 
 /// An item in a stream of changes. `node` and `id` together identify its instance.
