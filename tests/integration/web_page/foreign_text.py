@@ -51,7 +51,7 @@ def hostile_text_stays_text(page):
         ("members", "td .cause", f"Member check {ESCAPED}"),
         ("members", "td .tag", f"{ESCAPED}={ESCAPED}"),
         ("members", "td .tag", "__proto__=x"),
-        (f"members/{quote(HOSTILE)}", "h1", f"{ESCAPED} unhealthy"),
+        (f"members/{quote(HOSTILE)}", "h1", f"{ESCAPED} failing"),
         (f"map?group=tag:{quote(HOSTILE)}", ".group", f"{ESCAPED} 1 {ESCAPED}"),
         ("map?group=tag:__proto__", ".group h3", "no __proto__ 1"),
         (f"values/{quote(MARKUP)}", ".key", MARKUP),

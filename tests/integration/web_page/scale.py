@@ -70,7 +70,7 @@ def thousand_members_load_and_show_a_failure(page):
     assert page.focused() == "api-2: healthy"
     page.press(Keys.ARROW_DOWN, Keys.ARROW_UP)
     cluster.fail_check("api-2", "timed out")
-    until("the focus stays", page.focused, "api-2: unhealthy. Check http of api not passing")
+    until("the focus stays", page.focused, "api-2: failing. Check http of api not passing")
     page.press("p", Keys.ENTER)
     page.shows("h1", "web-11 failed")
 

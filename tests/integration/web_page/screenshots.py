@@ -70,7 +70,7 @@ def forty(page):
     local.fire("deploy", b"v2.4.1")
     broken |= {"/web-3/web", "/api-5/api"}
     agents["worker-4"].process.send_signal(signal.SIGSTOP)
-    page.shows(".counts", "1 unreachable 2 unhealthy 1 drained")
+    page.shows(".counts", "1 unreachable 2 failing 1 drained")
     return {"overview": "", "service": "services/web", "member": "members/api-5", "members": "members", "map": "map",
             "values": "values/limits/api", "activity": "activity"}
 

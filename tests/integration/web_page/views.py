@@ -45,7 +45,7 @@ def services_show_the_reason_for_each_missing_instance(page):
     page.shows("[aria-label=Reasons]", "Check http of web not passing HTTP status 503")
     page.shows("tbody tr", f"api healthy {members[0].ip}:9000")
     page.shows(".facts", "Round trip", " ms")
-    page.shows(".timeline li", "web unhealthy: check http HTTP status 503")
+    page.shows(".timeline li", "web failing: check http HTTP status 503")
 
     # The past is there when the page opens.
     members[3].request("PUT v1/local/drain")
@@ -77,8 +77,8 @@ def list_follows_the_members_and_search_is_in_the_url(page):
     web.request("PUT v1/local/drain")
     worker.crash()
     page.shows("tbody tr", "web-1 drained")
-    page.shows("tbody tr", "web-2 unhealthy", "Member check http not passing", mail.ip)
-    page.shows(".counts", "1 healthy 1 failed 0 unreachable 1 unhealthy 1 drained")
+    page.shows("tbody tr", "web-2 failing", "Member check http not passing", mail.ip)
+    page.shows(".counts", "1 healthy 1 failed 0 unreachable 1 failing 1 drained")
     page.lists("worker-1", "web-2", "web-1", "lb-1")
     assert page.script("return getSelection().toString()") == "worker-1"
     assert page.focused() == "worker-1"
@@ -106,8 +106,10 @@ def list_follows_the_members_and_search_is_in_the_url(page):
     page.go("")
     page.shows("h1 [role=status]", "2 members are not healthy")
     page.shows("[aria-label='Members with problems'] li", "worker-1 Member failed")
-    for change in "worker-1 failed", "web-1 drained", "web-2 unhealthy: check http":
+    for change in "worker-1 failed", "web-1 drained", "web-2 failing: check http":
         page.shows(".timeline li", change)
+    page.go("members?state=unhealthy")  # A link of version 0.1.0.
+    page.lists("web-2")
     page.go("activity?q=joined")
     page.shows(".timeline li", "web-1", "joined")
 

@@ -4,10 +4,10 @@ import { store } from "./store.js";
 import { compare, groupBy, pairs } from "./text.js";
 
 /**
- * The states, the worst first. `unhealthy` is the API's `failing`, which looks too much like `failed`.
+ * The states in the words of the API, the worst first. This order is the page's own.
  * @type {State[]}
  */
-export const STATES = ["failed", "unreachable", "unhealthy", "drained", "leaving", "healthy", "left"];
+export const STATES = ["failed", "unreachable", "failing", "drained", "leaving", "healthy", "left"];
 
 /** @param {{state: State}} a @param {{state: State}} b */
 const byState = (a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state);
@@ -62,7 +62,7 @@ function summarize(name, instances) {
   const worst = instances[0].state;
   if (!available) return { name, instances, available, state: "failed" };
   if (worst === "healthy") return { name, instances, available, state: worst };
-  return { name, instances, available, state: worst === "drained" || worst === "leaving" ? "drained" : "unhealthy" };
+  return { name, instances, available, state: worst === "drained" || worst === "leaving" ? "drained" : "failing" };
 }
 
 /** @param {Problem[]} problems @returns {Judged} */
@@ -123,7 +123,7 @@ function memberCheck(name, error, onset) {
   const text = `Member check ${name} not passing`;
   // The history has only the error with which the check began to fail.
   const firstError = onset?.reason && `first error: ${onset.reason}`;
-  return { state: "unhealthy", text, detail: error ?? firstError, since: onset?.time };
+  return { state: "failing", text, detail: error ?? firstError, since: onset?.time };
 }
 
 /** @param {Pick<Problem, "text" | "textOnMember">} texts @param {HistoryEntry | undefined} onset @returns {Problem} */
@@ -148,7 +148,7 @@ function instanceProblems(instance, member, onsets) {
   const problems = instance.checks.filter(isFailing).map(({ name, scope, error }) => {
     if (scope === "node") return memberCheck(name, error, onsets.of(node, "", name));
     const texts = { text: `Check ${name} not passing`, textOnMember: `Check ${name} of ${id} not passing` };
-    return { state: "unhealthy", ...texts, detail: error, since: onsets.of(node, id, name)?.time };
+    return { state: "failing", ...texts, detail: error, since: onsets.of(node, id, name)?.time };
   });
   if (status === "drained" && member?.tags.drained === "true") {
     problems.push(drain({ text: "Member drained" }, onsets.of(node)));
@@ -156,7 +156,7 @@ function instanceProblems(instance, member, onsets) {
     const texts = { text: "Service drained", textOnMember: `Service ${id} drained` };
     problems.push(drain(texts, onsets.of(node, id)));
   }
-  return problems.length ? problems : [{ state: "unhealthy", text: `Status ${status}` }];
+  return problems.length ? problems : [{ state: "failing", text: `Status ${status}` }];
 }
 
 /** @param {State} state @param {ListedMember | undefined} member @returns {Problem} */
@@ -167,7 +167,7 @@ function absence(state, member) {
   return member && agrees ? { state, text, detail: member.reason, since: member.since } : { state, text };
 }
 
-/** A member can be unreachable, unhealthy and drained at once. @param {Judged} subject @param {string} state */
+/** A member can be unreachable, failing and drained at once. @param {Judged} subject @param {string} state */
 export function hasState(subject, state) {
   return subject.state === state || subject.problems.some((problem) => problem.state === state);
 }
@@ -175,9 +175,8 @@ export function hasState(subject, state) {
 /** What a search for members matches. It includes the words of the command line. @param {Member} member */
 export function memberTexts(member) {
   const states = [member.state, ...member.problems.map((problem) => problem.state)];
-  const apiWords = [member.status, states.includes("unhealthy") ? "failing" : ""];
   const services = member.instances.map((instance) => `service=${instance.name}`);
-  return [member.name, member.addr, ...states, ...apiWords, ...pairs(member.tags), ...services];
+  return [member.name, member.addr, ...states, member.status, ...pairs(member.tags), ...services];
 }
 
 /** The formula of `Coordinate::distance_to`. `v1/rtt` would need one request for each member. @param {Member} member */

@@ -74,14 +74,14 @@ export function warnings() {
     cut_off && banner("cut-off", "failed", "This agent is cut off.", [
       "It reaches no peer, so the members that it lists as failed are probably running. Open the page of another agent.",
     ]),
-    encryption === "off" && banner("encryption", "unhealthy", "This cluster is not encrypted.", [
+    encryption === "off" && banner("encryption", "failing", "This cluster is not encrypted.", [
       "Any host that reaches a member can join it. Create a key with ",
       code("serf keygen"),
       ", and set ",
       code("encrypt_key"),
       " on all members.",
     ]),
-    encryption === "partial" && banner("encryption", "unhealthy", "This agent still allows unencrypted messages.", [
+    encryption === "partial" && banner("encryption", "failing", "This agent still allows unencrypted messages.", [
       "When all members have the key, set ",
       code("gossip_verify_outgoing"),
       " to true on all of them, and then ",

@@ -73,9 +73,8 @@ export function memberLinks(names, limit) {
 /** @param {Check[]} list */
 export function checks(list) {
   return list.map(({ name, status, error }) => {
-    const word = status === "failing" ? "unhealthy" : status;
     const warning = status === "warning" && h("bdi.detail", null, printable(` warning: ${error ?? ""}`));
-    const mark = h("span", { role: "img", "aria-label": word }, symbol(status === "passing" ? "healthy" : "unhealthy"));
+    const mark = h("span", { role: "img", "aria-label": status }, symbol(status === "passing" ? "healthy" : "failing"));
     return [h("span.check", null, mark, untrusted(name), warning), " "];
   });
 }
@@ -95,7 +94,7 @@ export function bar(subjects) {
  */
 export function counts(members, target, selected) {
   /** @type {State[]} */
-  const states = ["healthy", "failed", "unreachable", "unhealthy", "drained", "leaving", "left"];
+  const states = ["healthy", "failed", "unreachable", "failing", "drained", "leaving", "left"];
   const links = states.map((state) => {
     const count = members.filter((member) => hasState(member, state)).length;
     const isSelected = state === selected;

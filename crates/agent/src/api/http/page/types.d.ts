@@ -89,7 +89,7 @@ interface ClusterEvent extends Payload {
 
 // What the page derives from them
 
-type State = "failed" | "unreachable" | "unhealthy" | "drained" | "leaving" | "healthy" | "left";
+type State = "failed" | "unreachable" | "failing" | "drained" | "leaving" | "healthy" | "left";
 
 /** One reason why a member or an instance is not healthy. */
 interface Problem {

@@ -10,8 +10,10 @@ import { number, pairs, plural, search } from "../text.js";
 const searchBox = () => parts.searchBox("Search members", "Name, address, state or role=web");
 
 /** @param {Cluster} cluster @param {Route} route */
-export function membersView({ members }, { parameters: { q, state } }) {
-  const found = search(members, q, memberTexts).filter((member) => !state || hasState(member, state));
+export function membersView({ members }, { parameters }) {
+  // Links of version 0.1.0 have another word.
+  const state = parameters.state === "unhealthy" ? "failing" : parameters.state;
+  const found = search(members, parameters.q, memberTexts).filter((member) => !state || hasState(member, state));
   const { shown, more } = parts.firstRows(found);
 
   const columns = ["Name", "State", "Address", "Services", "Tags", "Round trip"];

@@ -60,7 +60,7 @@ function verdict(members, services) {
   const subject = (/** @type {{name: string}[]} */ list, /** @type {string} */ noun) =>
     `${plural(list.length, noun)} ${list.length === 1 ? "is" : "are"}`;
   const down = services.filter((service) => service.state === "failed");
-  const degraded = services.filter((service) => service.state === "unhealthy");
+  const degraded = services.filter((service) => service.state === "failing");
   const troubled = members.filter(hasProblem);
   const broken = troubled.filter(({ state }) => state !== "drained" && state !== "leaving");
 
@@ -70,7 +70,7 @@ function verdict(members, services) {
       `${subject(down, "service")} down${degraded.length ? `, ${number(degraded.length)} degraded` : ""}`,
     ];
   }
-  if (degraded.length) return ["unhealthy", `${subject(degraded, "service")} degraded`];
+  if (degraded.length) return ["failing", `${subject(degraded, "service")} degraded`];
   if (broken.length) return [broken[0].state, `${subject(broken, "member")} not healthy`];
   if (troubled.length) return ["drained", `${subject(troubled, "member")} drained or leaving`];
   return ["healthy", services.length ? "All services are healthy" : "All members are healthy"];

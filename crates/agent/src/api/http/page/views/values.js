@@ -150,7 +150,7 @@ function editor(entry) {
     isOutdated &&
     h(
       "p.cause",
-      { role: "alert", "data-state": "unhealthy" },
+      { role: "alert", "data-state": "failing" },
       "This value has changed meanwhile. Saving replaces that change.",
     ),
     h("div.actions", null, h("button.primary", null, "Save"), button("Cancel", cancel), form.status()),
