@@ -13,20 +13,20 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use quinn::ConnectionError::{ApplicationClosed, ConnectionClosed, LocallyClosed, TimedOut, TransportError};
+use quinn::ConnectionError::{LocallyClosed, TimedOut};
 use quinn::{Connecting, ConnectionError, EndpointConfig, Incoming, Side, VarInt};
 use quinn_proto::RandomConnectionIdGenerator;
-use rustls::{AlertDescription, Error::AlertReceived};
 use serfdom_proto::swim::{Address, Host, Name, PeerCertificate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
+use super::link::{Link, error, rejection};
 use super::runtime::{QuinnRuntime, Socket};
 use super::stream::Stream;
 use super::{CLOSE_MAX, DATAGRAMS_WINDOW, Quic};
 use crate::mutex::Mutex;
 use crate::net::{Connection, socket_addr};
 use crate::runtime::{Runtime, sleep, timeout};
-use crate::transport::credentials::{PeerChain, hint};
+use crate::transport::credentials::PeerChain;
 use crate::transport::{BindError, udp_tcp};
 
 /// Maximum number of established connections. A further one closes the oldest one without streams.
@@ -87,16 +87,6 @@ struct Peer {
 type Outcome = watch::Receiver<Option<Result<Arc<Link>, ConnectionError>>>;
 /// Sets an [`Outcome`].
 type Done = watch::Sender<Option<Result<Arc<Link>, ConnectionError>>>;
-
-/// An established connection.
-pub(super) struct Link {
-    id: u64,
-    pub(super) connection: quinn::Connection,
-    pub(super) peer: SocketAddr,
-    certificate: Arc<PeerChain>,
-    /// Each stream holds a clone.
-    pub(super) in_use: Arc<()>,
-}
 
 pub(super) struct Received {
     pub(super) from: SocketAddr,
@@ -483,26 +473,5 @@ struct ForgetOnDrop<'a> {
 impl Drop for ForgetOnDrop<'_> {
     fn drop(&mut self) {
         self.endpoint.forget(self.id, self.to);
-    }
-}
-
-/// Converts the reason for the end of a connection.
-pub(super) fn error(reason: &ConnectionError) -> io::Error {
-    let text = match reason {
-        TimedOut => "i/o timeout".to_owned(),
-        ApplicationClosed(_) => "the peer has shut down".to_owned(),
-        // Other texts may contain data from the peer.
-        reason => rejection(reason).unwrap_or_else(|| reason.to_string().escape_debug().to_string()),
-    };
-    io::Error::new(io::Error::from(reason.clone()).kind(), text)
-}
-
-/// The reason if a TLS alert has ended the connection.
-fn rejection(reason: &ConnectionError) -> Option<String> {
-    let alert = |code: u64| u8::try_from(code.checked_sub(0x100)?).ok().map(AlertDescription::from);
-    match reason {
-        TransportError(error) => Some(format!("{}{}", error.reason, hint(alert(error.code.into())?))),
-        ConnectionClosed(close) => Some(AlertReceived(alert(close.error_code.into())?).to_string()),
-        _ => None,
     }
 }

@@ -5,6 +5,7 @@
 //! idle. Gossip datagrams are QUIC datagrams, which are unreliable; gossip streams are QUIC streams.
 
 mod endpoint;
+mod link;
 mod runtime;
 mod stream;
 

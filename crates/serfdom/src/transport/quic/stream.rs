@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use quinn::{RecvStream, SendStream, VarInt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
-use super::endpoint::{Link, error};
+use super::link::{Link, error};
 
 /// First byte in each direction of a stream. It proves that the other end is there, as the handshake of TCP does.
 const GREETING: u8 = 1;
