@@ -34,3 +34,40 @@ impl Service {
         Verdict::default().with(Drained, self.is_drained).with(Failing, self.is_failing())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serfdom_client::remote::health::HealthStatus::{self, Failed};
+
+    use super::*;
+    use crate::model::service::CheckResult;
+    use crate::model::testing::{catalog_with_outages, node};
+
+    fn problems(verdict: Verdict) -> Vec<HealthStatus> {
+        verdict.problems().collect()
+    }
+
+    #[test]
+    fn instance_has_the_problems_of_its_member_and_of_its_service() {
+        let line = "a 10.0.0.1 failed drained=true | web 80 failing";
+        let catalog = catalog_with_outages(&[line], &["a 1 silent"]);
+        let node = catalog.local_node().expect("the member");
+
+        assert_eq!(problems(node.verdict()), [Failed, Drained, Unreachable]);
+        assert_eq!(problems(node.services[0].verdict()), [Failing]);
+        assert_eq!(problems(node.verdict_of(&node.services[0])), [Failed, Drained, Failing, Unreachable]);
+    }
+
+    #[test]
+    fn announced_result_overrides_the_tag_only_for_announced_services() {
+        let node = node("a 10.0.0.1 alive failing=disk service=db port=1 | web 80");
+        let mut announcement = node.announcement();
+        announcement.node_checks.push(CheckResult { name: "disk".into(), ..CheckResult::default() });
+        let node = node.with_announcement(announcement);
+        let [announced, of_tags] = &node.services[..] else { panic!("two services") };
+
+        assert!(node.verdict_of(announced).is_empty());
+        assert_eq!(problems(node.verdict_of(of_tags)), [Failing]);
+        assert!(!node.is_available());
+    }
+}

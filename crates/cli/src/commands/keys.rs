@@ -2,8 +2,7 @@
 
 mod rotate;
 
-use serfdom_client::message::KeyResponse;
-use serfdom_client::message::Status;
+use serfdom_client::message::{KeyResponse, Status};
 
 use super::*;
 
