@@ -72,47 +72,7 @@ mod tests {
     }
 }
 
-/// A directory for one test. Dropping it removes the directory.
 #[cfg(test)]
 pub(crate) mod testing {
-    use std::path::{Path, PathBuf};
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
-    pub(crate) struct Directory(PathBuf);
-
-    impl Directory {
-        pub(crate) fn new() -> Self {
-            static COUNT: AtomicUsize = AtomicUsize::new(0);
-            let name =
-                format!("serf-agent-test-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-            let path = std::env::temp_dir().join(name);
-            std::fs::create_dir_all(&path).expect("a directory for the test");
-            Self(path)
-        }
-
-        /// Creates a directory that only its owner can enter, whatever the modes of the files in it.
-        pub(crate) fn private() -> Self {
-            let directory = Self::new();
-            let mode = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-            std::fs::set_permissions(directory.path(), mode).expect("it is ours");
-            directory
-        }
-
-        pub(crate) fn path(&self) -> &Path {
-            &self.0
-        }
-
-        pub(crate) fn write(&self, name: &str, content: &str) -> PathBuf {
-            let path = self.0.join(name);
-            std::fs::create_dir_all(path.parent().expect("it is inside")).expect("a directory");
-            std::fs::write(&path, content).expect("a file for the test");
-            path
-        }
-    }
-
-    impl Drop for Directory {
-        fn drop(&mut self) {
-            drop(std::fs::remove_dir_all(&self.0));
-        }
-    }
+    pub(crate) use serfdom_testing::Directory;
 }

@@ -13,6 +13,7 @@ use serfdom_agent::config::{Config, HostNames, Sources, load};
 use serfdom_agent::events::{EventFilter, EventHandler};
 use serfdom_agent::logging::console::banner;
 use serfdom_agent::logging::parse_level;
+use serfdom_testing::Directory;
 
 fn entries(file: &str) -> Vec<Value> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(file);
@@ -23,29 +24,6 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// A temporary directory for one test, with the files that the configurations refer to.
-struct Directory(PathBuf);
-
-impl Directory {
-    fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("serf-agent-{name}-{}", std::process::id()));
-        fs::create_dir_all(&path).expect("a directory");
-        Self(path)
-    }
-
-    fn write(&self, name: &str, content: &str) -> PathBuf {
-        let path = self.0.join(name);
-        fs::write(&path, content).expect("a file");
-        path
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        drop(fs::remove_dir_all(&self.0));
-    }
-}
-
 /// Starts as far as possible without a node. Returns what an agent prints before its log, and the
 /// configuration if it is valid.
 fn start(directory: &Directory, config_text: &str) -> (String, Option<Config>) {
@@ -53,7 +31,7 @@ fn start(directory: &Directory, config_text: &str) -> (String, Option<Config>) {
     // Relative paths in the configurations are relative to the directory.
     let written: Value = serde_json::from_str(config_text).unwrap_or_default();
     let inside = |key: &'static str| {
-        let path = directory.0.join(written[key].as_str()?).display().to_string();
+        let path = directory.path().join(written[key].as_str()?).display().to_string();
         Some(("", key, path.into()))
     };
     let flags = ["keyring_file", "tags_file"].into_iter().filter_map(inside).collect();
@@ -81,7 +59,7 @@ const DIFFERENT: [(&str, &str); 2] = [
 
 #[test]
 fn configurations_are_accepted_and_rejected_as_recorded() {
-    let directory = Directory::new("config");
+    let directory = Directory::new();
     for (name, content) in [
         ("good.keyring", r#"["MDEyMzQ1Njc4OWFiY2RlZg=="]"#),
         ("empty.keyring", "[]"),
@@ -95,7 +73,7 @@ fn configurations_are_accepted_and_rejected_as_recorded() {
     }
     let (_, running) = start(&directory, "{}");
     compare("defaults", &running.expect("nothing is wrong with it"), &Value::Null);
-    let shorten = |output: &str| output.replace(&format!("{}/", directory.0.display()), "");
+    let shorten = |output: &str| output.replace(&format!("{}/", directory.path().display()), "");
     for entry in entries("config_examples.json").iter().skip(1) {
         let (name, theirs) = (text(&entry["name"]), &entry["decoded"]["0.10"]);
         let (output, running) = start(&directory, text(&entry["config_text"]));
@@ -217,7 +195,7 @@ fn compare(name: &str, config: &Config, theirs: &Value) {
 
 #[test]
 fn keyrings_are_accepted_and_rejected_as_recorded() {
-    let directory = Directory::new("keyring");
+    let directory = Directory::new();
     let mut seen = 0;
     for entry in entries("keyring.json") {
         let (name, file_text) = (text(&entry["name"]), text(&entry["file_text"]));

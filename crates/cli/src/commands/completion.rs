@@ -243,7 +243,7 @@ mod tests {
                 .stderr(Stdio::piped())
                 .spawn();
             let Ok(mut child) = child else {
-                eprintln!("skipped: {shell} is not installed");
+                serfdom_testing::skip(&format!("{shell} is not installed"));
                 continue;
             };
             child.stdin.take().expect("a pipe").write_all(script.as_bytes()).expect("written");
@@ -257,7 +257,7 @@ mod tests {
         let run = "serf() { printf 'two words\\tx\\n$(rm)`x`\\t\\n'; }
             COMP_WORDS=(serf rtt '') COMP_CWORD=2; _serf; printf '%s\\n' \"${COMPREPLY[@]}\"";
         let Ok(out) = Process::new("bash").args(["--norc", "-c", &format!("{BASH}\n{run}")]).output() else {
-            return;
+            return serfdom_testing::skip("bash is not installed");
         };
         assert_eq!(String::from_utf8_lossy(&out.stdout), "two\\ words\n\\$\\(rm\\)\\`x\\`\n");
     }

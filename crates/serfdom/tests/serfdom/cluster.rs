@@ -436,8 +436,9 @@ fn wildcard_address_accepts_ipv4_and_ipv6() {
         within(four.join([format!("127.0.0.1:{port}")])).await.unwrap();
         becomes(&wild, "four", Some(Status::Alive)).await;
         within(four.set_tags(Tags::from([("x".into(), "y".into())]))).await.unwrap();
-        // Some hosts have no IPv6.
-        let Ok((six, _)) = Serf::start(config("six", "[::1]:0")).await else { return };
+        let Ok((six, _)) = Serf::start(config("six", "[::1]:0")).await else {
+            return serfdom_testing::skip("this system has no IPv6");
+        };
         within(wild.join([addr(&six)])).await.unwrap();
         becomes(&six, "wild", Some(Status::Alive)).await;
         within(wild.set_tags(Tags::from([("x".into(), "y".into())]))).await.unwrap();

@@ -336,7 +336,7 @@ async fn what_is_dropped_frees_its_address(world: World) {
 
 async fn addresses_may_be_of_ipv6(world: World) {
     if std::net::UdpSocket::bind("[::1]:0").is_err() {
-        return eprintln!("no IPv6 on this machine: not tried");
+        return serfdom_testing::skip("this system has no IPv6");
     }
     let (mut a, mut b) = (world.bind("[::1]:0"), world.bind("[::1]:0"));
     world.deliver(&mut a, &mut b, b"datagram").await;

@@ -1,32 +1,13 @@
 //! Key management in a cluster, and keyring files.
 
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::path::Path;
 
 use serfdom::{Config, Key, KeyError, KeyReport, Serf, Status, Tags};
+use serfdom_testing::Directory;
 
 use crate::cluster::{addr, becomes, config, encrypted, key};
 use crate::events::pair;
 use crate::{on_both, within};
-
-/// A temporary directory, removed when dropped.
-struct Directory(PathBuf);
-
-impl Directory {
-    fn new() -> Self {
-        static COUNT: AtomicUsize = AtomicUsize::new(0);
-        let name = format!("serf-keys-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path).unwrap();
-        Self(path)
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 async fn keeping(name: &str, bind: &str, keys: &[Key], file: &Path) -> Serf {
     let keys = keys.to_vec();
@@ -55,7 +36,7 @@ fn key_rotation_updates_keyring_files() {
     on_both(async || {
         let directory = Directory::new();
         let (old, new) = (key(1, 16), key(2, 32));
-        let files = [directory.0.join("a"), directory.0.join("b")];
+        let files = [directory.path().join("a"), directory.path().join("b")];
         let a = keeping("a", "127.0.0.1:0", std::slice::from_ref(&old), &files[0]).await;
         let b = keeping("b", "127.0.0.2:0", std::slice::from_ref(&old), &files[1]).await;
         within(b.join([addr(&a)])).await.unwrap();
@@ -117,7 +98,7 @@ fn key_report_contains_errors_of_nodes() {
 fn unwritable_keyring_file_is_reported() {
     on_both(async || {
         let directory = Directory::new();
-        let file = directory.0.join("nowhere/ring");
+        let file = directory.path().join("nowhere/ring");
         let a = keeping("a", "127.0.0.1:0", &[key(1, 16)], &file).await;
         let report = within(a.keys().install(key(2, 32))).await.unwrap();
         let reason =

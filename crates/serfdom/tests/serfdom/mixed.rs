@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use serfdom::{Config, Error, Failure, RequestError, Serf};
+use serfdom_testing::{Directory, skip};
 
 use crate::{LIMIT, until, within};
 
@@ -33,7 +34,7 @@ fn program() -> Option<PathBuf> {
     }
     let program = PathBuf::from("/usr/bin/serf");
     if !program.exists() {
-        eprintln!("skipped: {} is not installed (apt-get install serf)", program.display());
+        skip(&format!("{} is not installed (apt-get install serf)", program.display()));
         return None;
     }
     Some(program)
@@ -55,14 +56,13 @@ struct Agent {
     child: Child,
     address: SocketAddr,
     rpc: SocketAddr,
-    dir: PathBuf,
+    dir: Directory,
 }
 
 impl Agent {
     async fn start(name: &str, address: SocketAddr, rpc: SocketAddr, seed: Option<SocketAddr>) -> Self {
-        let dir = std::env::temp_dir().join(format!("serf-mixed-{}-{name}", std::process::id()));
-        fs::create_dir_all(&dir).unwrap();
-        let log = File::create(dir.join("log")).unwrap();
+        let dir = Directory::new();
+        let log = File::create(dir.path().join("log")).unwrap();
 
         let mut command = Command::new(program().unwrap());
         command.args(["agent", &format!("-node={name}"), &format!("-bind={address}")]);
@@ -70,7 +70,7 @@ impl Agent {
         // HashiCorp's agent can log an error if a handler does not read its input.
         command.arg("-event-handler=cat >/dev/null; echo $SERF_EVENT $SERF_USER_EVENT >>handled");
         command.args(seed.map(|seed| format!("-join={seed}")));
-        command.current_dir(&dir).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        command.current_dir(dir.path()).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
 
         let agent = Self { child: command.spawn().unwrap(), address, rpc, dir };
         until(|| agent.read("log").contains("EventMemberJoin")).await;
@@ -78,7 +78,7 @@ impl Agent {
     }
 
     fn read(&self, file: &str) -> String {
-        fs::read_to_string(self.dir.join(file)).unwrap_or_default()
+        fs::read_to_string(self.dir.path().join(file)).unwrap_or_default()
     }
 
     /// The log lines that the agent would not write in a cluster of its own kind.
@@ -107,7 +107,6 @@ impl Drop for Agent {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 

@@ -1,10 +1,10 @@
 //! Nodes that start from the configuration files of an agent.
 
 use std::net::TcpListener;
-use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use serfdom::{Config, Membership, MembershipConfig, Serf, Status};
+use serfdom_testing::Directory;
 
 use crate::cluster::{addr, becomes, config, start};
 use crate::{until, within};
@@ -20,23 +20,6 @@ fn configured(name: &str, mut settings: Value) -> Config {
 /// An address at which no node listens yet.
 fn free_address(host: &str) -> String {
     TcpListener::bind((host, 0)).unwrap().local_addr().unwrap().to_string()
-}
-
-/// A file that is removed at the end of the test.
-struct File(PathBuf);
-
-impl File {
-    fn new(name: &str, content: &[u8]) -> Self {
-        let path = std::env::temp_dir().join(format!("serf-settings-{name}-{}", std::process::id()));
-        std::fs::write(&path, content).unwrap();
-        Self(path)
-    }
-}
-
-impl Drop for File {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.0);
-    }
 }
 
 fn utf16(text: &str) -> Vec<u8> {
@@ -91,12 +74,13 @@ async fn pending_join_does_not_keep_a_dropped_node_running() {
 
 #[test]
 fn files_of_windows_give_the_result_of_the_clean_file() {
-    let ring = File::new("ring", &utf16(&format!("[\"{KEY} \"]\r\n")));
-    let text = json!({"tags": {"city": "Zürich", "none": null}, "bind": " [::1] ", "keyring_file": ring.0});
+    let directory = Directory::new();
+    let ring = directory.write("ring", &utf16(&format!("[\"{KEY} \"]\r\n")));
+    let text = json!({"tags": {"city": "Zürich", "none": null}, "bind": " [::1] ", "keyring_file": ring});
     let text = format!("{text:#}\n").replace('\n', "\r\n");
     let windows_1252 = text.chars().map(|it| u8::try_from(it).unwrap()).collect();
     for content in [utf16(&text), format!("\u{feff}{text}").into_bytes(), windows_1252] {
-        let config = Config::from_file(&File::new("windows", &content).0).unwrap();
+        let config = Config::from_file(directory.write("config.json", &content)).unwrap();
         assert_eq!((config.tags["city"].as_str(), config.tags["none"].as_str()), ("Zürich", ""));
         assert_eq!((config.bind, config.gossip.keys.len()), ("[::1]:7946".parse().unwrap(), 1));
     }

@@ -2,28 +2,28 @@
 //! can take a port during a restart.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serfdom::{Config, Event, Serf, StartError, Status};
+use serfdom_testing::Directory;
 
 use crate::cluster::{addr, becomes, config, start};
 use crate::{on_both, within};
 
 /// The path of a snapshot in a temporary directory, which is removed when dropped.
-struct SnapshotFile(PathBuf);
+struct SnapshotFile {
+    path: PathBuf,
+    _directory: Directory,
+}
 
 impl SnapshotFile {
     fn new() -> Self {
-        static COUNT: AtomicUsize = AtomicUsize::new(0);
-        let name = format!("serf-snapshot-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let directory = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&directory).unwrap();
-        Self(directory.join("snap"))
+        let directory = Directory::new();
+        Self { path: directory.path().join("snap"), _directory: directory }
     }
 
     fn read(&self) -> String {
-        std::fs::read_to_string(&self.0).unwrap()
+        std::fs::read_to_string(&self.path).unwrap()
     }
 
     fn lines(&self) -> Vec<String> {
@@ -35,14 +35,8 @@ impl SnapshotFile {
     }
 }
 
-impl Drop for SnapshotFile {
-    fn drop(&mut self) {
-        drop(std::fs::remove_dir_all(self.0.parent().unwrap()));
-    }
-}
-
 fn recording(name: &str, bind: &str, file: &SnapshotFile) -> Config {
-    Config { snapshot_path: Some(file.0.clone()), ..config(name, bind) }
+    Config { snapshot_path: Some(file.path.clone()), ..config(name, bind) }
 }
 
 #[test]

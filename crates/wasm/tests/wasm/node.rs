@@ -1,6 +1,6 @@
 //! Runs the WebAssembly module in Node.js and compares its digests with those of the native simulator for the
 //! same seeds. `build.sh` builds the module and runs its own tests first. Without the target or Node.js, the
-//! test prints a notice and passes.
+//! test reports a skip.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use serfdom_proto::swim::Config;
 use serfdom_sim::{Latency, Link, Scenario, Sim, run_scenario};
+use serfdom_testing::skip;
 
 /// Exit code of `build.sh` if a required tool is missing.
 const LACKING: i32 = 3;
@@ -26,7 +27,7 @@ fn module_under_node_has_the_digests_of_the_native_simulator() {
     build.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
     let built = done(build, "");
     if built.status.code() == Some(LACKING) {
-        return skipped(&String::from_utf8_lossy(&built.stderr));
+        return skip(&String::from_utf8_lossy(&built.stderr));
     }
     assert!(built.status.success(), "build.sh: {}{}", text(&built.stdout), text(&built.stderr));
 
@@ -105,12 +106,4 @@ fn done(mut command: Command, input: &str) -> Output {
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
-}
-
-/// Writes to stderr directly, because the test harness captures the output of passing tests.
-fn skipped(reason: &str) {
-    let _ = writeln!(
-        std::io::stderr(),
-        "\nmodule_under_node…: SKIPPED, nothing was tested in WebAssembly: {reason}"
-    );
 }

@@ -353,7 +353,7 @@ mod tests {
         // `setsid` starts a process in a session of its own, which keeps the output open.
         let script = "setsid sleep 100 & echo $!; sleep 1000";
         if std::process::Command::new("setsid").arg("true").status().is_err() {
-            return;
+            return serfdom_testing::skip("setsid is not installed");
         }
         let marker = format!("escaped-{}", std::process::id());
         let environment = vec![("SERF_TEST_RUN".into(), marker.into())];

@@ -229,14 +229,13 @@ mod tests {
         }
     }
 
-    /// Changing the owner requires root. Other users skip this test.
     #[test]
     fn existing_file_keeps_its_owner() {
         let directory = Directory::new();
         let path = directory.write("ring", "old");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("changed");
         if chown(&path, Some(4321), Some(1234)).is_err() {
-            return;
+            return serfdom_testing::skip("only root can change the owner of a file");
         }
         replace(&path, b"new").expect("written");
         let now = fs::metadata(&path).expect("it exists");

@@ -1,6 +1,7 @@
 //! Invalid certificates must be rejected before a node starts.
 
 use serfdom::transport::{Credentials, CredentialsError, PeerVerificationError};
+use serfdom_testing::{Directory, skip};
 
 use super::certificates::{Authority, Certificate, self_signed};
 
@@ -37,9 +38,8 @@ fn certificate_that_peers_would_reject_is_rejected_on_load() {
 fn unreadable_file_is_named_in_the_error() {
     let authority = Authority::new();
     let good = authority.sign("a", |_| {});
-    let directory = std::env::temp_dir().join(format!("serf-credentials-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).unwrap();
-    let path = |name: &str| directory.join(name);
+    let directory = Directory::new();
+    let path = |name: &str| directory.path().join(name);
     for (name, text) in [
         ("a.pem", &good.chain),
         ("a.key", &good.key),
@@ -70,7 +70,6 @@ fn unreadable_file_is_named_in_the_error() {
         let error = load(certificate, key, authority).unwrap_err().to_string();
         assert!(error.contains(&path(culprit).display().to_string()) && error.contains(words), "{error}");
     }
-    std::fs::remove_dir_all(&directory).unwrap();
 }
 
 #[test]
@@ -106,22 +105,23 @@ fn carries_reports_names_in_the_certificate() {
 #[test]
 fn openssl_commands_in_documentation_create_valid_credentials() {
     if !std::process::Command::new("openssl").arg("version").output().is_ok_and(|o| o.status.success()) {
-        return eprintln!("no openssl on this machine: not tried");
+        return skip("openssl is not installed");
     }
     let page = include_str!("../../../../../docs/transports.md");
     let scripts = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let script = scripts.collect::<String>();
-    let directory = std::env::temp_dir().join(format!("serf-openssl-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).unwrap();
-    let shell =
-        std::process::Command::new("sh").args(["-ec", &script]).current_dir(&directory).output().unwrap();
+    let directory = Directory::new();
+    let shell = std::process::Command::new("sh")
+        .args(["-ec", &script])
+        .current_dir(directory.path())
+        .output()
+        .unwrap();
     assert!(shell.status.success(), "{}", String::from_utf8_lossy(&shell.stderr));
-    let path = |name: &str| directory.join(name);
+    let path = |name: &str| directory.path().join(name);
     let credentials = Credentials::from_files(path("web-1.pem"), path("web-1.key"), path("ca.pem")).unwrap();
     assert!(credentials.carries("web-1") && !credentials.carries("web-2"));
     let list = std::fs::read(path("revoked.pem")).unwrap();
     rejected(credentials.with_revocations(list), "Revoked");
-    std::fs::remove_dir_all(&directory).unwrap();
 }
 
 #[test]

@@ -38,14 +38,13 @@ fn rewrite_keeps_the_mode() {
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1, "nothing is left behind");
 }
 
-/// Only root can change the owner of a file. For other users this test checks nothing.
 #[test]
 fn rewrite_keeps_the_owner() {
     let directory = Directory::new();
     let path = directory.path().join("snap");
     let mut writer = open(&path);
     if chown(&path, Some(4321), Some(1234)).is_err() {
-        return;
+        return serfdom_testing::skip("only root can change the owner of a file");
     }
     writer.write(&replace("clock: 7\n")).unwrap();
     let now = fs::metadata(&path).unwrap();
