@@ -63,6 +63,7 @@ const LEAVE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 ///
 /// let agent = Agent::start(config).await?;
 /// assert_eq!(agent.node().members().len(), 1);
+/// assert_eq!(log::max_level(), log::LevelFilter::Off); // The program has not installed a logger.
 /// agent.shutdown().await;
 /// # Ok(())
 /// # }

@@ -1,4 +1,4 @@
-//! Agents that run in the process of the test, through [`Agent::start`].
+//! The handle of an agent: its start, reload and end.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::{interval, timeout};
 
-/// Maximum time to wait for a condition. It is long because test machines may be heavily loaded.
-const WAIT_MAX: Duration = Duration::from_secs(90);
+use crate::harness::wait::WAIT_MAX;
+
 const ANY_PORT: &str = "127.0.0.1:0";
 
 fn loaded(name: &str, settings: &[(&'static str, Value)]) -> Loaded {
@@ -102,12 +102,11 @@ async fn two_agents_form_a_cluster_and_serve_their_own_clients() {
 }
 
 #[tokio::test]
-async fn agent_installs_no_logger_and_refuses_a_monitor() {
+async fn agent_refuses_a_monitor() {
     let agent = start("a", &[]).await;
 
     let error = client(&agent).await.monitor("info").await.map(drop).expect_err("there is no log");
     assert!(error.to_string().contains("part of another program"), "{error}");
-    assert_eq!(log::max_level(), log::LevelFilter::Off);
 }
 
 #[tokio::test]

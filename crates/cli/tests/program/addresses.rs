@@ -3,7 +3,11 @@
 use std::io::Read;
 use std::net::{TcpListener, UdpSocket};
 
-use crate::agents::{Agent, Program, WAIT_MAX, cli, until};
+use serde_json::json;
+
+use crate::agents::{Agent, Program, cli};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::{WAIT_MAX, until};
 use crate::text_input::{check_file, expect};
 
 #[test]
@@ -11,9 +15,8 @@ fn metrics_for_a_port_without_host_go_to_this_machine() {
     let statsd = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let statsite = TcpListener::bind("127.0.0.1:0").expect("a port");
     let [udp, tcp] = [statsd.local_addr(), statsite.local_addr()].map(|it| it.expect("bound").port());
-    let mut agent = Agent::new(Program::Ours, "measured", &["-config-file=a.json"]);
-    agent.write("a.json", &format!(r#"{{"statsd_addr": ":{udp}", "statsite_addr": " :{tcp}"}}"#));
-    agent.start(&[]);
+    let settings = json!({"statsd_addr": format!(":{udp}"), "statsite_addr": format!(" :{tcp}")});
+    let _agent = InProcess::start("measured", settings);
 
     let mut start = [0; 1500];
     statsd.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
@@ -78,7 +81,7 @@ fn text_that_cannot_be_a_host_is_named() {
 
 #[test]
 fn advertised_port_without_host_keeps_the_bound_address() {
-    let agent = Agent::started(Program::Ours, "mapped", &["-advertise=:17946"]);
+    let agent = InProcess::start("mapped", json!({"advertise": ":17946"}));
     let (host, _) = agent.gossip.split_once(':').expect("a port");
     let members = String::from_utf8_lossy(&agent.cli("members", &[]).stdout).into_owned();
     assert!(members.contains(&format!("{host}:17946")), "{members}");
@@ -88,9 +91,8 @@ fn advertised_port_without_host_keeps_the_bound_address() {
 fn check_of_a_port_without_host_connects_to_this_machine() {
     let service = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = service.local_addr().expect("bound").port();
-    let mut agent = Agent::new(Program::Ours, "checked", &["-config-file=a.json"]);
-    agent.write("a.json", &format!(r#"{{"checks": [{{"name": "web", "tcp": ":{port} "}}]}}"#));
-    agent.start(&[]);
+    let _agent =
+        InProcess::start("checked", json!({"checks": [{"name": "web", "tcp": format!(":{port} ")}]}));
     service.set_nonblocking(true).expect("a socket");
     until("a connection", || service.accept().ok());
     expect(check_file(r#"{"checks": [{"name": "web", "tcp": "tcp://a:1"}]}"#), 1, "a URL is not an address");

@@ -6,14 +6,17 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::thread;
 
+use serde_json::json;
 use serfdom_client::message::{EventRecord, MonitorRequest, QueryRequest, StopRequest, StreamRequest};
 use serfdom_client::{Client, QueryReply, Request, Value};
 use serfdom_proto::wire::msgpack::Reader;
 
-use crate::agents::{Agent, Program, WAIT_MAX, until};
-use crate::rpc_client::{
+use crate::agents::{Agent, Program};
+use crate::harness::in_process::InProcess;
+use crate::harness::rpc::{
     HANDSHAKE, RpcClient, assert_serves, connect, connect_with_handshake, encode_auth, fire, read_to_end,
 };
+use crate::harness::wait::{WAIT_MAX, until};
 
 /// Upper limit for the agent's memory in these tests.
 const MEMORY_MAX: u64 = 20 << 10; // KiB
@@ -174,7 +177,7 @@ fn pipelined_requests_are_answered_to_slow_reader() {
 
 #[test]
 fn streams_are_limited_per_client_and_in_total() {
-    let agent = Agent::started(Program::Ours, "streaming", &["-log-level=warn"]);
+    let agent = InProcess::start("streaming", json!({}));
     let mut clients: Vec<RpcClient> = (0..16).map(|_| RpcClient::with_streams(&agent, "user", 64)).collect();
     clients[0].send(99, &Request::Stream(StreamRequest { kind: "user".into() }));
     assert_eq!(clients[0].next().error, "too many streams: the limit is 64");
@@ -197,7 +200,7 @@ fn streams_are_limited_per_client_and_in_total() {
 #[test]
 fn query_limit_applies_to_each_client() {
     const HOUR: i64 = 3_600_000_000_000;
-    let agent = Agent::started(Program::Ours, "busy", &["-log-level=warn"]);
+    let agent = InProcess::start("busy", json!({}));
     let query = |timeout| QueryRequest { name: "load".into(), timeout, ..QueryRequest::default() };
     let test = async {
         let [greedy, other] =
@@ -291,10 +294,7 @@ fn connection_is_closed_after_three_wrong_tokens() {
 /// Clients that are not admitted within 30 seconds are closed, whether they lack the handshake or the token.
 #[test]
 fn unauthenticated_clients_are_closed_after_timeout() {
-    let mut agent = Agent::new(Program::Ours, "locked", &["-config-file=auth.json"]);
-    agent.write("auth.json", r#"{"rpc_auth": "token"}"#);
-    agent.spawn(&[]);
-    agent.wait_log("==> Log data will now stream");
+    let agent = InProcess::start("locked", json!({"rpc_auth": "token"}));
     let wrong_version = b"\x82\xa7Command\xa9handshake\xa3Seq\x01\x81\xa7Version\x02";
     let unauthenticated = [
         b"".to_vec(),
@@ -326,7 +326,7 @@ fn unauthenticated_clients_are_closed_after_timeout() {
 #[test]
 #[cfg(target_os = "linux")]
 fn keepalive_is_enabled_for_clients() {
-    let agent = Agent::started(Program::Ours, "asking", &[]);
+    let agent = InProcess::start("asking", json!({}));
     let stream = connect_with_handshake(&agent);
     let hex = |address: SocketAddr| {
         let SocketAddr::V4(address) = address else { panic!("{address}") };

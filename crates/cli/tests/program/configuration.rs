@@ -1,6 +1,8 @@
 //! Configuration files: validation, reload, and effect.
 
-use crate::agents::{Agent, Program, converge, until};
+use crate::agents::{Agent, Program};
+use crate::harness::host::converge;
+use crate::harness::wait::until;
 
 #[test]
 fn check_config_validates_without_starting_agent() {

@@ -1,51 +1,25 @@
 //! Consul's API: the catalog, health, blocking queries and access.
 
-use std::io::Write;
-use std::net::{Shutdown, TcpStream};
+use std::net::Shutdown;
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, converge, until};
+use crate::agents::{Agent, Program};
 use crate::drains::reload;
-use crate::http::{Reply, connect, get, read_reply, send};
+use crate::harness::consul::{block, column, index, wait_column};
+use crate::harness::host::{converge, free_address};
+use crate::harness::http::{get, read_reply, send};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 use crate::service_discovery::{address, configured, wait_metric};
 use crate::unreachable::relay;
 
 /// Starts an agent with Consul's API, and returns the address of that API.
 fn served(name: &str, mut config: Value) -> (Agent, String) {
-    if config["consul_addr"].is_null() {
-        config["consul_addr"] = json!(":0");
-    }
+    config["consul_addr"] = json!(":0");
     let agent = configured(name, &config);
-    let api = address(&agent, "Consul").replace("0.0.0.0", "127.0.0.1");
+    let api = address(&agent, "Consul");
     (agent, api)
-}
-
-fn index(reply: &Reply) -> u64 {
-    let line = reply.header.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
-    line.and_then(|index| index.parse().ok()).unwrap_or_else(|| panic!("no index: {reply:?}"))
-}
-
-/// One field of each item of a list.
-fn column(reply: &Reply, pointer: &str) -> Value {
-    let list = reply.json();
-    list.as_array().expect("a list").iter().map(|item| item.pointer(pointer).cloned()).collect()
-}
-
-fn wait_column(api: &str, url: &str, pointer: &str, expected: &Value) {
-    until(&format!("{url} has {expected}"), || {
-        let reply = get(api, url);
-        (reply.status == 200 && column(&reply, pointer) == *expected).then_some(())
-    });
-}
-
-/// Opens a query that waits for a change of the current result. `url` ends with a parameter or `?`.
-fn block(api: &str, url: &str) -> TcpStream {
-    let index = index(&get(api, url));
-    let mut stream = connect(api);
-    let request = format!("GET {url}&index={index} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("written");
-    stream
 }
 
 fn wait_open(agent: &Agent, count: usize) {
@@ -55,8 +29,8 @@ fn wait_open(agent: &Agent, count: usize) {
 #[test]
 fn parameters_select_announced_instances_and_those_of_tags() {
     let web = json!({"name": "web", "port": 80, "tags": ["v1", "Blue"]});
-    let (a, api) = served("a", json!({"services": [web], "tags": {"rack": "r:1"}}));
-    let b = Agent::started(Program::Ours, "b", &["-tag=service=web", "-tag=port=81"]);
+    let (a, api) = InProcess::with_consul("a", json!({"services": [web], "tags": {"rack": "r:1"}}));
+    let b = InProcess::start("b", json!({"tags": {"service": "web", "port": "81"}}));
     b.join(&a);
     wait_column(&api, "/v1/health/service/WEB", "/Service/Port", &json!([80, 81]));
 
@@ -78,12 +52,12 @@ fn parameters_select_announced_instances_and_those_of_tags() {
     let by_id = get(&api, &format!("/v1/catalog/node/{}", ids[1].as_str().expect("a text")));
     assert_eq!(by_id.json()["Node"]["Node"], "b");
 
-    assert!(b.cli("drain", &["on"]).status.success());
+    b.drain();
     wait_column(&api, "/v1/health/state/critical", "/CheckID", &json!(["_node_maintenance"]));
     assert_eq!(column(&get(&api, "/v1/health/service/web?passing"), "/Node/Node"), json!(["a"]));
     assert_eq!(column(&get(&api, "/v1/health/service/web?passing=false"), "/Node/Node"), json!(["a", "b"]));
 
-    assert!(b.cli("leave", &[]).status.success());
+    b.request(async |client| client.leave().await).expect("it leaves");
     wait_column(&api, "/v1/health/state/any", "/Node", &json!(["a"]));
 }
 
@@ -165,7 +139,7 @@ fn silent_member_is_critical_only_while_the_guard_lets_it_leave() {
 
 #[test]
 fn wrong_request_gets_a_sentence() {
-    let (_agent, api) = served("a", json!({"consul_datacenter": "east"}));
+    let (_agent, api) = InProcess::with_consul("a", json!({"consul_datacenter": "east"}));
     for (request, status, text) in [
         ("GET /v1/catalog/nodes?index=x", 400, "'index' is 'x'"),
         ("GET /v1/catalog/nodes?index=1&wait=10", 400, "'wait' is '10'"),
@@ -212,8 +186,8 @@ fn token_is_accepted_in_three_places_and_is_not_logged() {
 fn client_without_a_token_off_loopback_reads_no_output_and_changes_nothing() {
     let checks = json!([{"run": "echo private; exit 1", "every": "100ms"}]);
     let services = json!([{"name": "web", "port": 80, "checks": checks}]);
-    let (_open, api) = served("a", json!({"consul_addr": "0.0.0.0:0", "services": services}));
-    let (_local, local_api) = served("b", json!({"services": services}));
+    let (_open, api) = InProcess::with_consul("a", json!({"consul_addr": "0.0.0.0:0", "services": services}));
+    let (_local, local_api) = InProcess::with_consul("b", json!({"services": services}));
 
     until("the output is there", || {
         get(&local_api, "/v1/health/checks/web").body.contains("private").then_some(())
@@ -224,8 +198,7 @@ fn client_without_a_token_off_loopback_reads_no_output_and_changes_nothing() {
 
 #[test]
 fn agent_that_has_not_joined_answers_500_instead_of_an_empty_list() {
-    let absent = Agent::new(Program::Ours, "b", &[]);
-    let (_agent, api) = served("a", json!({"retry_join": [absent.gossip]}));
+    let (_agent, api) = InProcess::with_consul("a", json!({"retry_join": [free_address()]}));
     let reply = get(&api, "/v1/health/service/web");
     assert!(reply.status == 500 && reply.body.contains("no other member"), "{reply:?}");
 }

@@ -1,31 +1,23 @@
 //! Consul's names on the DNS server of an agent.
 
-use crate::agents::{Agent, Program};
-use crate::dns_clients::{ask, outcome, query};
-use crate::service_discovery::address;
+use serde_json::{Value, json};
 
-const SRV: u8 = 33;
-const NOERROR: u8 = 0;
-const NXDOMAIN: u8 = 3;
-const REFUSED: u8 = 5;
+use crate::harness::dns::{NOERROR, NXDOMAIN, REFUSED, SRV, ask, outcome, query};
+use crate::harness::in_process::InProcess;
 
 /// The outcomes of SRV queries for a service in the datacenters `west` and `dc1`.
-fn outcomes(flags: &[&str]) -> [(u8, u8); 2] {
-    let flags =
-        [flags, &["-dns-addr=127.0.0.1:0", "-tag=service=web", "-tag=port=80", "-config-file=c.json"]]
-            .concat();
-    let mut agent = Agent::new(Program::Ours, "n", &flags);
-    agent.write("c.json", r#"{"consul_datacenter": "west"}"#);
-    agent.start(&[]);
-    agent.wait_log("DNS addr: '");
+fn outcomes(mut settings: Value) -> [(u8, u8); 2] {
+    settings["dns_addr"] = json!(":0");
+    settings["tags"] = json!({"service": "web", "port": "80"});
+    settings["consul_datacenter"] = json!("west");
+    let agent = InProcess::start("n", settings);
 
-    let server = address(&agent, "DNS").parse().expect("an address");
     ["web.service.west.consul", "web.service.dc1.consul"]
-        .map(|name| outcome(&ask(server, &query(name, SRV, &[]))))
+        .map(|name| outcome(&ask(agent.dns(), &query(name, SRV, &[]))))
 }
 
 #[test]
 fn consul_names_resolve_only_if_the_api_is_on() {
-    assert_eq!(outcomes(&["-consul-addr=127.0.0.1:0"]), [(NOERROR, 1), (NXDOMAIN, 0)]);
-    assert_eq!(outcomes(&[]), [(REFUSED, 0); 2]);
+    assert_eq!(outcomes(json!({"consul_addr": ":0"})), [(NOERROR, 1), (NXDOMAIN, 0)]);
+    assert_eq!(outcomes(json!({})), [(REFUSED, 0); 2]);
 }

@@ -1,21 +1,14 @@
 //! Consul's API: keys and values, the agent's own description, and the refusals.
 
 use std::io::Write;
-use std::net::TcpStream;
 
 use serde_json::json;
 
-use crate::agents::{Agent, Program};
-use crate::http::{Reply, connect, get, read_reply, send};
-use crate::kv::kv;
-use crate::service_discovery::{address, wait_metric};
-
-fn served(name: &str, flags: &[&str]) -> (Agent, String) {
-    let agent = Agent::started(Program::Ours, name, &[&["-consul-addr=127.0.0.1:0"], flags].concat());
-    agent.wait_log("Consul addr: '");
-    let api = address(&agent, "Consul");
-    (agent, api)
-}
+use crate::harness::consul::{block, index};
+use crate::harness::host::free_address;
+use crate::harness::http::{connect, get, read_reply, send, wait_metric};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 #[track_caller]
 fn write(api: &str, request: &str, body: &str) {
@@ -23,23 +16,9 @@ fn write(api: &str, request: &str, body: &str) {
     assert_eq!((reply.status, reply.body.trim()), (200, "true"), "{request}");
 }
 
-pub(crate) fn index(reply: &Reply) -> u64 {
-    let index = reply.header.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
-    index.and_then(|index| index.parse().ok()).expect("an index")
-}
-
-/// Opens a query that waits for a change of the current result. `url` has a parameter.
-fn block(api: &str, url: &str) -> TcpStream {
-    let index = index(&get(api, url));
-    let mut stream = connect(api);
-    let request = format!("GET {url}&index={index} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("written");
-    stream
-}
-
 #[test]
 fn values_are_read_as_pairs_bytes_and_keys() {
-    let (agent, api) = served("n", &[]);
+    let (agent, api) = InProcess::with_consul("n", json!({}));
     for (key, value) in [("a?flags=7", "<html>"), ("a/b", ""), ("a/c/d", "1"), ("a/c/e", "2"), ("ab", "3")] {
         write(&api, &format!("PUT /v1/kv/{key}"), value);
     }
@@ -63,7 +42,7 @@ fn values_are_read_as_pairs_bytes_and_keys() {
 
 #[test]
 fn index_rises_only_with_the_result() {
-    let (_agent, api) = served("n", &[]);
+    let (_agent, api) = InProcess::with_consul("n", json!({}));
     let indexes =
         || ["k/1", "k/2", "k?recurse", "k?keys"].map(|it| index(&get(&api, &format!("/v1/kv/{it}"))));
 
@@ -83,23 +62,21 @@ fn index_rises_only_with_the_result() {
 
 #[test]
 fn write_of_a_peer_ends_only_the_queries_for_its_key() {
-    let (agent, api) = served("a", &[]);
-    let peer = Agent::started(Program::Ours, "b", &[]);
+    let (agent, api) = InProcess::with_consul("a", json!({}));
+    let (peer, peer_api) = InProcess::with_consul("b", json!({}));
     peer.join(&agent);
-    crate::agents::until("the agent has caught up", || (get(&api, "/v1/kv/x").status == 404).then_some(()));
+    until("the agent has caught up", || (get(&api, "/v1/kv/x").status == 404).then_some(()));
     let (first, second) = (block(&api, "/v1/kv/app/?keys"), block(&api, "/v1/kv/other?raw"));
 
-    kv(&peer, &["put", "app/color", "blue"]);
+    write(&peer_api, "PUT /v1/kv/app/color", "blue");
     assert_eq!(read_reply(first).json(), json!(["app/color"]));
-    kv(&peer, &["put", "other", "later"]);
+    write(&peer_api, "PUT /v1/kv/other", "later");
     assert_eq!(read_reply(second).body, "later");
 }
 
 #[test]
 fn values_fail_until_the_agent_has_caught_up() {
-    let mut absent = Agent::started(Program::Ours, "absent", &[]);
-    absent.kill();
-    let (_agent, api) = served("n", &[&format!("-retry-join={}", absent.gossip)]);
+    let (_agent, api) = InProcess::with_consul("n", json!({"retry_join": [free_address()]}));
 
     assert_eq!(get(&api, "/v1/kv/a").status, 500);
     assert_eq!(get(&api, "/v1/kv/?keys").status, 500);
@@ -107,7 +84,7 @@ fn values_fail_until_the_agent_has_caught_up() {
 
 #[test]
 fn refused_requests_get_a_sentence_and_change_nothing() {
-    let (_agent, api) = served("n", &[]);
+    let (_agent, api) = InProcess::with_consul("n", json!({}));
     write(&api, "PUT /v1/kv/a", "kept");
     let (long_key, long_value) = (format!("PUT /v1/kv/{}", "k".repeat(513)), "v".repeat((64 << 10) + 1));
 
@@ -140,7 +117,7 @@ fn refused_requests_get_a_sentence_and_change_nothing() {
 
 #[test]
 fn agent_describes_itself_as_a_consul_client() {
-    let (agent, api) = served("n", &["-tag=role=web"]);
+    let (agent, api) = InProcess::with_consul("n", json!({"tags": {"role": "web"}}));
     let own = get(&api, "/v1/agent/self").json();
     assert_eq!((&own["Config"]["NodeName"], &own["Config"]["Version"]), (&json!("n"), &json!("1.8.0")));
     assert_eq!((&own["Meta"], &own["Member"]["Tags"]["role"]), (&json!({"role": "web"}), &json!("node")));
@@ -153,7 +130,7 @@ fn agent_describes_itself_as_a_consul_client() {
 
 #[test]
 fn query_with_the_modify_index_of_its_value_waits() {
-    let (agent, api) = served("a", &["-http-addr=:0"]);
+    let (agent, api) = InProcess::with_consul("a", json!({}));
     write(&api, "PUT /v1/kv/key", "one");
     let modify_index = get(&api, "/v1/kv/key").json()[0]["ModifyIndex"].clone();
 
@@ -161,5 +138,5 @@ fn query_with_the_modify_index_of_its_value_waits() {
     let request = format!("GET /v1/kv/key?index={modify_index} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     query.write_all(request.as_bytes()).unwrap();
 
-    wait_metric(&agent, "serf_consul_blocking_queries 1");
+    wait_metric(&agent.http(), "serf_consul_blocking_queries 1");
 }

@@ -6,8 +6,12 @@ use std::net::TcpListener;
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, converge, until};
-use crate::http::{Reply, get, send};
+use crate::agents::{Agent, Program};
+use crate::harness::consul::{index, put, statuses, try_put};
+use crate::harness::host::converge;
+use crate::harness::http::get;
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 use crate::service_discovery::run;
 
 fn agent(name: &str) -> Agent {
@@ -23,32 +27,9 @@ fn address(agent: &Agent, listener: &str) -> String {
     })
 }
 
-fn started(name: &str) -> (Agent, String) {
-    let mut agent = agent(name);
-    agent.start(&[]);
-    let api = address(&agent, "Consul");
-    (agent, api)
-}
-
-fn try_put(api: &str, path: &str, body: &Value) -> Reply {
-    send(api, &format!("PUT /v1/agent/{path}"), &[], &body.to_string())
-}
-
-fn put(api: &str, path: &str, body: &Value) {
-    let reply = try_put(api, path, body);
-    assert_eq!((reply.status, reply.body.as_str()), (200, ""), "{path}");
-}
-
-/// The local checks, as `ID=STATUS`.
-fn statuses(api: &str) -> Vec<String> {
-    let checks = get(api, "/v1/agent/checks").json();
-    let line = |(id, check): (&String, &Value)| format!("{id}={}", check["Status"].as_str().expect("a text"));
-    checks.as_object().expect("an object").iter().map(line).collect()
-}
-
 #[test]
 fn registration_reaches_peers_and_survives_a_restart_as_it_came() {
-    let (mut a, (b, peer)) = (agent("a"), started("b"));
+    let (mut a, (b, peer)) = (agent("a"), InProcess::with_consul("b", json!({})));
     let data = format!("-data-dir={}", a.path("data").display());
     a.start(&[&data]);
     b.join(&a);
@@ -93,7 +74,7 @@ fn registration_reaches_peers_and_survives_a_restart_as_it_came() {
 
 #[test]
 fn registration_keeps_other_checks_unless_it_replaces_them() {
-    let (_agent, api) = started("a");
+    let (_agent, api) = InProcess::with_consul("a", json!({}));
     let job = json!({"Name": "batch.job", "Check": {"TTL": "1h"}});
     put(&api, "service/register", &job);
     for name in ["disk/space", "memory"] {
@@ -114,11 +95,11 @@ fn registration_keeps_other_checks_unless_it_replaces_them() {
 
 #[test]
 fn service_without_a_port_is_listed_but_is_no_target() {
-    let (agent, api) = started("a");
+    let (agent, api) = InProcess::with_consul("a", json!({}));
     put(&api, "service/register", &json!({"Name": "web", "ID": "job"}));
     put(&api, "service/register", &json!({"Name": "web", "Address": "web.example", "Port": 80}));
 
-    let http = address(&agent, "HTTP");
+    let http = agent.http();
     let instances = get(&http, "/v1/services/web").json();
     assert_eq!((&instances[0]["port"], &instances[1]["addr"]), (&Value::Null, &json!("web.example")));
 
@@ -129,7 +110,7 @@ fn service_without_a_port_is_listed_but_is_no_target() {
 
 #[test]
 fn http_check_sends_its_request_and_follows_the_rules_of_consul() {
-    let (agent, api) = started("a");
+    let (agent, api) = InProcess::with_consul("a", json!({}));
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}/health", server.local_addr().expect("an address"));
 
@@ -155,7 +136,7 @@ fn http_check_sends_its_request_and_follows_the_rules_of_consul() {
 
 #[test]
 fn rejected_request_names_its_cause_and_changes_nothing() {
-    let (_agent, api) = started("a");
+    let (_agent, api) = InProcess::with_consul("a", json!({}));
     put(&api, "service/register", &json!({"Name": "web", "Port": 80, "Check": {"TTL": "1h"}}));
     let state = || (get(&api, "/v1/agent/services").json(), statuses(&api));
     let before = state();
@@ -219,9 +200,7 @@ fn service_files_load_and_an_invalid_one_fails_a_reload_with_its_line() {
 
 #[test]
 fn concurrent_change_of_a_check_does_not_bring_a_deregistered_service_back() {
-    let mut agent = agent("a");
-    agent.start(&[&format!("-data-dir={}", agent.path("data").display())]);
-    let api = address(&agent, "Consul");
+    let (_agent, api) = InProcess::with_consul("a", json!({"data_dir": "$DIR/data"}));
 
     for round in 0..30 {
         put(&api, "service/register", &json!({"Name": "web", "Port": 80}));
@@ -238,15 +217,15 @@ fn concurrent_change_of_a_check_does_not_bring_a_deregistered_service_back() {
 
 #[test]
 fn changed_registration_keeps_its_report_and_raises_the_index_of_all_checks() {
-    let (_agent, api) = started("a");
-    let index = || crate::consul_kv::index(&get(&api, "/v1/health/state/any"));
+    let (_agent, api) = InProcess::with_consul("a", json!({}));
+    let current_index = || index(&get(&api, "/v1/health/state/any"));
     put(&api, "service/register", &json!({"Name": "web", "Port": 80, "Check": {"TTL": "1h"}}));
     put(&api, "check/pass/service:web", &Value::Null);
     put(&api, "service/register", &json!({"Name": "plain", "Port": 80}));
-    let before = index();
+    let before = current_index();
 
     put(&api, "service/register", &json!({"Name": "plain", "Port": 81}));
-    assert!(index() > before);
+    assert!(current_index() > before);
 
     put(&api, "service/register", &json!({"Name": "web", "Port": 81, "Check": {"TTL": "2h"}}));
     assert_eq!(statuses(&api), ["service:web=passing"]);
@@ -254,7 +233,7 @@ fn changed_registration_keeps_its_report_and_raises_the_index_of_all_checks() {
 
 #[test]
 fn own_registration_cannot_take_the_id_of_a_consul_check() {
-    let (agent, api) = started("a");
+    let (agent, api) = InProcess::with_consul("a", json!({}));
     put(&api, "service/register", &json!({"Name": "web", "Check": {"CheckID": "service:jobs", "TTL": "1h"}}));
 
     let (is_registered, error) = run(&agent, "services", "register -name=jobs -port=1 -ttl=1h");

@@ -3,9 +3,13 @@
 use std::process::{Command, Output};
 
 use serde_json::{Value, json};
+use serfdom_testing::Directory;
 
-use crate::agents::{Agent, Program, converge, until};
-use crate::http::{Stream, get, local, post, send, served};
+use crate::agents::Program;
+use crate::harness::host::converge;
+use crate::harness::http::{Stream, get, post, send};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 const JSON: &str = "Content-Type: application/json";
 
@@ -16,7 +20,7 @@ fn simulate(flag: &str) -> Output {
 
 #[test]
 fn event_route_fires_an_event() {
-    let (_agent, http) = local("n", &[]);
+    let (_agent, http) = InProcess::with_http("n", json!({}));
     let mut stream = Stream::open(&http, "GET /v1/events?type=user", "");
     let reply = post(&http, "/v1/event", &json!({"name": "deploy", "payload": "v1", "coalesce": false}));
     assert_eq!(reply.status, 204, "{reply:?}");
@@ -26,7 +30,7 @@ fn event_route_fires_an_event() {
 
 #[test]
 fn query_route_returns_a_document_or_a_stream_with_counts() {
-    let (_agent, http) = local("n", &["-event-handler=query=cat"]);
+    let (_agent, http) = InProcess::with_http("n", json!({"event_handlers": ["query=cat"]}));
     let body = json!({"name": "echo", "payload": "hi", "request_ack": true, "timeout": 60});
     let response = json!({"from": "n", "payload": "hi\n", "payload_base64": "aGkK"});
     let result = json!({"name": "echo", "ltime": 1, "present": 1, "acks": ["n"], "responses": [response],
@@ -42,7 +46,7 @@ fn query_route_returns_a_document_or_a_stream_with_counts() {
 
 #[test]
 fn invalid_bodies_get_status_400() {
-    let (_agent, http) = local("n", &[]);
+    let (_agent, http) = InProcess::with_http("n", json!({}));
     for body in [
         "",
         "{}",
@@ -62,10 +66,11 @@ fn invalid_bodies_get_status_400() {
 fn routes_follow_the_access_rules() {
     let body = r#"{"name": "x"}"#;
     let form = "Content-Type: application/x-www-form-urlencoded";
-    let files = [("auth.json", r#"{"rpc_auth": "secret"}"#)];
-    let (_local, loopback) = local("local", &["-event-handler=user=true --token=secret"]);
-    let (_open, read_only) = served("open", "-http-addr=0.0.0.0:0", &[], &[]);
-    let (_guarded, guarded) = served("guarded", "-http-addr=:0", &["-config-file=auth.json"], &files);
+
+    let (_local, loopback) =
+        InProcess::with_http("local", json!({"event_handlers": ["user=true --token=secret"]}));
+    let (_open, read_only) = InProcess::with_http("open", json!({"http_addr": "0.0.0.0:0"}));
+    let (_guarded, guarded) = InProcess::with_http("guarded", json!({"rpc_auth": "secret"}));
 
     for request in ["POST /v1/event", "POST /v1/query"] {
         assert_eq!(send(&loopback, request, &[form], body).status, 415);
@@ -83,8 +88,8 @@ fn routes_follow_the_access_rules() {
 
 #[test]
 fn round_trip_is_in_seconds_with_to_and_from() {
-    let (a, http) = local("a", &[]);
-    let b = Agent::started(Program::Ours, "b", &[&format!("-join={}", a.gossip)]);
+    let (a, http) = InProcess::with_http("a", json!({}));
+    let b = InProcess::start("b", json!({"start_join": [a.gossip]}));
     converge(&[&a, &b]);
     until("b has a coordinate", || (get(&http, "/v1/rtt?node=b").status == 200).then_some(()));
 
@@ -105,7 +110,7 @@ fn round_trip_is_in_seconds_with_to_and_from() {
 
 #[test]
 fn coordinates_are_also_an_object() {
-    let (_agent, http) = local("n", &[]);
+    let (_agent, http) = InProcess::with_http("n", json!({}));
     let entry = &get(&http, "/v1/coordinates?node=").json()["coordinates"][0];
     for key in ["vec", "error", "adjustment", "height"] {
         assert!(!entry[key].is_null() && entry["coordinate"][key] == entry[key], "{entry}");
@@ -114,7 +119,7 @@ fn coordinates_are_also_an_object() {
 
 #[test]
 fn openapi_document_marks_what_is_deprecated() {
-    let (_agent, http) = local("n", &[]);
+    let (_agent, http) = InProcess::with_http("n", json!({}));
     let document = get(&http, "/v1/openapi.json").json();
     assert_eq!(document["components"]["schemas"]["Position"]["deprecated"], true);
 
@@ -131,16 +136,16 @@ fn openapi_document_marks_what_is_deprecated() {
 
 #[test]
 fn simulation_writes_its_plot() {
-    let directory = Agent::new(Program::Ours, "plot", &[]);
-    let output = simulate(&format!("-svg={}", directory.path("plot.svg").display()));
+    let directory = Directory::new();
+    let output = simulate(&format!("-svg={}", directory.path().join("plot.svg").display()));
     assert!(output.status.success() && output.stdout == simulate("-svg=").stdout, "{output:?}");
 
-    let plot = directory.read("plot.svg");
+    let plot = std::fs::read_to_string(directory.path().join("plot.svg")).expect("a plot");
     assert!(plot.starts_with("<svg ") && plot.ends_with("</svg>\n") && plot.contains("8 nodes, profile lan"));
     let ends: Vec<f64> = plot.split("<polyline points=\"").skip(1).map(last_x).collect();
     assert!(ends.len() == 2 && ends[0] < ends[1], "the event is faster than the failure: {plot}");
 
-    let output = simulate(&format!("-svg={}", directory.path("absent/plot.svg").display()));
+    let output = simulate(&format!("-svg={}", directory.path().join("absent/plot.svg").display()));
     assert_eq!(output.status.code(), Some(1));
     assert!(
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains("Error writing -svg=")

@@ -1,61 +1,27 @@
 //! What DNS clients and resolvers expect of the DNS server. `tests/integration/resolvers.py` tests it with
 //! the real ones.
 
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 
-use crate::agents::{Agent, Program, WAIT_MAX, until};
-use crate::service_discovery::address;
+use serde_json::json;
 
-const A: u8 = 1;
-const NS: u8 = 2;
-const PTR: u8 = 12;
-const SRV: u8 = 33;
-const NOERROR: u8 = 0;
-const FORMERR: u8 = 1;
-const NXDOMAIN: u8 = 3;
-const NOTIMP: u8 = 4;
+use crate::harness::dns::{A, FORMERR, NOERROR, NOTIMP, NS, NXDOMAIN, PTR, SRV, ask, outcome, query};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
+
 /// An OPT record with the size 1232 and the DO bit, without options.
 const OPT: [u8; 11] = [0, 0, 41, 4, 208, 0, 0, 0x80, 0, 0, 0];
 
-fn served(flag: &str) -> (Agent, SocketAddr) {
-    let agent = Agent::started(Program::Ours, "n", &[flag, "-tag=role=web", "-tag=port=80"]);
-    agent.wait_log("DNS addr: '");
-    let server = address(&agent, "DNS").parse().expect("an address");
+fn served(address: &str) -> (InProcess, SocketAddr) {
+    let agent = InProcess::start("n", json!({"dns_addr": address, "tags": {"role": "web", "port": "80"}}));
+    let server = agent.dns();
     (agent, server)
-}
-
-pub(crate) fn query(name: &str, rtype: u8, additional: &[&[u8]]) -> Vec<u8> {
-    let mut query = vec![0, 7, 0, 0, 0, 1, 0, 0, 0, 0, 0, additional.len() as u8];
-    for label in name.split('.') {
-        query.push(label.len() as u8);
-        query.extend(label.as_bytes());
-    }
-    query.extend([0, 0, rtype, 0, 1]);
-    query.extend(additional.concat());
-    query
-}
-
-/// Returns the response, which must come from the address that was asked.
-pub(crate) fn ask(server: SocketAddr, query: &[u8]) -> Vec<u8> {
-    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout can be set");
-    socket.send_to(query, server).expect("sent");
-
-    let mut response = [0; 4096];
-    let (len, from) = socket.recv_from(&mut response).expect("a response");
-    assert_eq!(from, server);
-    response[..len].to_vec()
-}
-
-/// The response code and the number of answers.
-pub(crate) fn outcome(response: &[u8]) -> (u8, u8) {
-    (response[3] & 0xf, response[7])
 }
 
 #[cfg(target_os = "linux")]
 #[test]
 fn response_comes_from_the_address_that_was_asked() {
-    let (_agent, mut server) = served("-dns-addr=0.0.0.0:0");
+    let (_agent, mut server) = served("0.0.0.0:0");
     for last in [2, 3] {
         server.set_ip([127, 0, 0, last].into());
         let response = ask(server, &query("ns.serf", A, &[]));
@@ -65,9 +31,9 @@ fn response_comes_from_the_address_that_was_asked() {
 
 #[test]
 fn drained_member_keeps_its_name_and_address() {
-    let (agent, server) = served("-dns-addr=:0");
+    let (agent, server) = served(":0");
     let resolve = |name: &str, rtype| outcome(&ask(server, &query(name, rtype, &[])));
-    assert!(agent.cli("drain", &["on"]).status.success());
+    agent.drain();
     until("the member is out of service", || (resolve("web.role.serf", A) == (NXDOMAIN, 0)).then_some(()));
 
     let ip: Ipv4Addr = agent.gossip.split(':').next().and_then(|ip| ip.parse().ok()).expect("an address");
@@ -81,7 +47,7 @@ fn drained_member_keeps_its_name_and_address() {
 
 #[test]
 fn domain_has_a_name_server_with_an_address() {
-    let (_agent, server) = served("-dns-addr=:0");
+    let (_agent, server) = served(":0");
     let response = ask(server, &query("serf", NS, &[]));
     assert_eq!(outcome(&response), (NOERROR, 1));
     assert!(response.ends_with(b"\x02ns\x04serf\0\0\x01\0\x01\0\0\0\0\0\x04\x7f\0\0\x01"), "{response:?}");
@@ -89,7 +55,7 @@ fn domain_has_a_name_server_with_an_address() {
 
 #[test]
 fn do_and_cd_bits_are_copied_and_unknown_bits_are_not() {
-    let (_agent, server) = served("-dns-addr=:0");
+    let (_agent, server) = served(":0");
     for (sent, returned) in [(0, 0), (0x80, 0x80), (0xff, 0x80)] {
         let mut opt = OPT;
         opt[7] = sent;
@@ -104,7 +70,7 @@ fn do_and_cd_bits_are_copied_and_unknown_bits_are_not() {
 
 #[test]
 fn errors_have_an_opt_record_if_the_query_has_one() {
-    let (_agent, server) = served("-dns-addr=:0");
+    let (_agent, server) = served(":0");
     let with = |additional: &[&[u8]]| query("n.node.serf", A, additional);
     let no_question = |flags| [&[0, 7, flags, 0, 0, 0, 0, 0, 0, 0, 0, 1], &OPT[..]].concat();
     let opt_with = |length, options: &[u8]| [&OPT[..10], &[length], options].concat();
@@ -128,7 +94,7 @@ fn errors_have_an_opt_record_if_the_query_has_one() {
 
 #[test]
 fn padded_query_is_answered() {
-    let (_agent, server) = served("-dns-addr=:0");
+    let (_agent, server) = served(":0");
     let padding = [&OPT[..9], &[8, 4, 0, 12, 8, 0], &[0; 2048]].concat();
     let response = ask(server, &query("n.node.serf", A, &[&padding]));
     assert!(outcome(&response) == (NOERROR, 1) && response.ends_with(&OPT), "{response:?}");

@@ -2,7 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, until};
+use crate::agents::{Agent, Program};
+use crate::harness::host::Host;
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 /// An agent with the configuration file `config.json`.
 pub(crate) fn configured(name: &str, config: &Value) -> Agent {
@@ -28,7 +31,7 @@ pub(crate) fn restart(agent: &mut Agent) {
 }
 
 /// Runs `serf drain`, which must succeed. Returns its standard error.
-fn drain(agent: &Agent, word: &str) -> String {
+fn drain(agent: &Host, word: &str) -> String {
     let out = agent.cli("drain", &[word]);
     assert!(out.status.success() && out.stdout.starts_with(b"This node is "), "{out:?}");
     String::from_utf8_lossy(&out.stderr).into_owned()
@@ -69,7 +72,7 @@ fn drain_survives_a_crash_and_a_leave_until_it_is_ended() {
 
 #[test]
 fn drain_without_a_place_for_state_causes_a_warning() {
-    let agent = started("a", &json!({}));
+    let agent = InProcess::start("a", json!({}));
     let warning = "Warning: the drain will not survive a restart of the agent: set data_dir, snapshot_path or tags_file";
     assert!(drain(&agent, "on").starts_with(warning));
     assert_eq!(drain(&agent, "off"), "");

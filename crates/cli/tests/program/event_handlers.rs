@@ -2,7 +2,10 @@
 
 use serde_json::json;
 
-use crate::agents::{Agent, Program, until};
+use crate::agents::{Agent, Program};
+use crate::harness::host::Host;
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 use crate::kv::kv;
 
 /// An agent with a configuration file, not yet started.
@@ -18,17 +21,17 @@ fn started(name: &str, config: &str, flags: &[&str]) -> Agent {
     agent
 }
 
-fn fire(agent: &Agent, name: &str, payload: &str) {
+fn fire(agent: &Host, name: &str, payload: &str) {
     let out = agent.cli("event", &["-coalesce=false", name, payload]);
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stdout));
 }
 
-fn wait_for(agent: &Agent, file: &str, content: &str) {
+fn wait_for(agent: &Host, file: &str, content: &str) {
     until(&format!("{file} is {content:?}"), || (agent.read(file) == content).then_some(()));
 }
 
 /// Waits until the file exists and is not empty.
-fn wait_for_file(agent: &Agent, file: &str) {
+fn wait_for_file(agent: &Host, file: &str) {
     until(&format!("{file} is there"), || (!agent.read(file).is_empty()).then_some(()));
 }
 
@@ -68,9 +71,9 @@ fn invalid_handler_prevents_start_and_is_located() {
 
 #[test]
 fn hung_handler_blocks_others_until_patience_expires() {
-    let handlers = format!(r#""event_handlers": ["user:hang={HANGS}", "user:next=echo next >>runs"]"#);
+    let handlers = json!([format!("user:hang=cd $DIR; {HANGS}"), "user:next=echo next >>$DIR/runs"]);
     let [strict, patient, hasty] = ["1h", "1s", "0s"].map(|wait| {
-        started("waiting", &format!(r#"{{"event_handler_patience": "{wait}", {handlers}}}"#), &[])
+        InProcess::start("waiting", json!({"event_handler_patience": wait, "event_handlers": handlers}))
     });
     for agent in [&strict, &patient, &hasty] {
         fire(agent, "hang", "");
@@ -97,12 +100,9 @@ fn hung_handler_blocks_others_until_patience_expires() {
 
 #[test]
 fn slow_handler_is_killed_after_timeout() {
-    let agent = started(
-        "bounded",
-        r#"{"event_handler_timeout": "1s",
-            "event_handlers": ["user:hang=sleep 1000 & sleep 1000", "user:next=echo next >>runs"]}"#,
-        &[],
-    );
+    let handlers = ["user:hang=sleep 1000 & sleep 1000", "user:next=echo next >>$DIR/runs"];
+    let agent =
+        InProcess::start("bounded", json!({"event_handler_timeout": "1s", "event_handlers": handlers}));
     fire(&agent, "hang", "");
     // On a slow machine the timeout may kill this handler as well, so retry.
     until("the next has run", || {
@@ -115,13 +115,13 @@ fn slow_handler_is_killed_after_timeout() {
 
 #[test]
 fn handlers_receive_events_as_json_if_configured() {
-    let agent = started(
-        "structured",
-        r#"{"event_handler_json": true, "tags": {"a.b": "x", "a-b": "y"},
-            "event_handlers": ["user=[ \"$SERF_EVENT_JSON\" = 1 ] && cat >user.new && mv user.new user",
-                               "member-join=cat >join.new && mv join.new join"]}"#,
-        &[],
-    );
+    let handlers = [
+        r#"user=cd $DIR; [ "$SERF_EVENT_JSON" = 1 ] && cat >user.new && mv user.new user"#,
+        "member-join=cd $DIR; cat >join.new && mv join.new join",
+    ];
+    let settings =
+        json!({"event_handler_json": true, "tags": {"a.b": "x", "a-b": "y"}, "event_handlers": handlers});
+    let agent = InProcess::start("structured", settings);
     fire(&agent, "deploy", "v\t1");
     for file in ["user", "join"] {
         wait_for_file(&agent, file);
@@ -147,8 +147,8 @@ fn handlers_receive_events_as_json_if_configured() {
 
 #[test]
 fn first_handler_responds_to_a_query() {
-    let handlers = ["-event-handler=query=printf 'to '; cat", "-event-handler=query=echo second"];
-    let agent = Agent::started(Program::Ours, "asked", &handlers);
+    let handlers = ["query=printf 'to '; cat", "query=echo second"];
+    let agent = InProcess::start("asked", json!({"event_handlers": handlers}));
     // On a slow machine the response may miss the timeout, so retry.
     until("there is a response", || {
         let out = agent.cli("query", &["-timeout=500ms", "load", "the question"]);
@@ -210,11 +210,8 @@ fn message_of_the_shell_is_logged_for_a_script_that_is_not_executable() {
 
 #[test]
 fn excessive_handler_output_is_truncated() {
-    let agent = started(
-        "drowned",
-        r#"{"event_handlers": ["user=head -c 30000000 /dev/zero | tr '\\0' x; printf '\\033[31mEND'"]}"#,
-        &[],
-    );
+    let handler = r"user=head -c 30000000 /dev/zero | tr '\0' x; printf '\033[31mEND'";
+    let agent = InProcess::start("drowned", json!({"event_handlers": [handler]}));
     fire(&agent, "e", "");
     agent.wait_log("generated 30000008 bytes of output, truncated to 8192");
     assert!(agent.log().contains("xxxxx\\x1b[31mEND\n"), "the end is logged, and harmless for a terminal");
@@ -244,14 +241,16 @@ const RECORDS: &str = r#"(echo "$SERF_EVENT $SERF_KV_PREFIX $SERF_KV_INITIAL"; c
 
 #[test]
 fn handler_for_values_runs_after_the_catch_up_and_then_for_merged_changes() {
-    let mut seed = Agent::new(Program::Ours, "seed", &[]);
-    let waits = format!("kv:app/={RECORDS}; while [ ! -e gate ] && [ -e runs ]; do sleep 0.05; done");
-    let config = json!({"event_handlers": [waits, "*=echo $SERF_EVENT >>all"], "retry_join": [seed.gossip]});
-    seed.start(&[]);
+    let seed = InProcess::start("seed", json!({}));
+    let waits =
+        format!("kv:app/=cd $DIR; {RECORDS}; while [ ! -e gate ] && [ -e runs ]; do sleep 0.05; done");
+    let config =
+        json!({"event_handlers": [waits, "*=echo $SERF_EVENT >>$DIR/all"], "retry_join": [seed.gossip]});
+
     kv(&seed, &["put", "app/a", "$(touch x)\n"]);
     kv(&seed, &["put", "other", "1"]);
 
-    let agent = started("late", &config.to_string(), &[]);
+    let agent = InProcess::start("late", config);
     let first = "kv app/ 1\nput\tapp/a\t$(touch x)\\n\n";
     wait_for(&agent, "runs", first);
 
@@ -289,8 +288,9 @@ fn reload_runs_only_the_added_handler_for_values() {
 
 #[test]
 fn handler_for_values_receives_all_of_them_when_the_node_gets_the_tags_of_where() {
-    let config = json!({"event_handlers": [{"on": "kv", "where": {"role": "web"}, "run": RECORDS}]});
-    let agent = started("a", &config.to_string(), &[]);
+    let run = format!("cd $DIR; {RECORDS}");
+    let config = json!({"event_handlers": [{"on": "kv", "where": {"role": "web"}, "run": run}]});
+    let agent = InProcess::start("a", config);
     kv(&agent, &["put", "a", "1"]);
     agent.wait_log("'where' does not match");
     assert_eq!(agent.read("runs"), "");

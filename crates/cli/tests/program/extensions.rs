@@ -3,11 +3,14 @@
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
+use serde_json::json;
 use serfdom_client::message::MembersFilteredRequest;
 use serfdom_client::{Request, reply, reply_with};
 
-use crate::agents::{Agent, Program, converge};
+use crate::agents::Program;
 use crate::fake_agent::{DONE, agent, members, output_and_code, records, run};
+use crate::harness::host::converge;
+use crate::harness::in_process::InProcess;
 
 /// Returns the notes, which are printed on stderr.
 fn notes(out: &Output) -> String {
@@ -96,8 +99,8 @@ fn early_query_ends_with_last_response() {
 
 #[test]
 fn early_query_works_with_real_agents() {
-    let flags = ["-tag=role=a web server", "-event-handler=query:load=echo 7"];
-    let [one, two] = ["one", "two"].map(|name| Agent::started(Program::Ours, name, &flags));
+    let settings = json!({"tags": {"role": "a web server"}, "event_handlers": ["query:load=echo 7"]});
+    let [one, two] = ["one", "two"].map(|name| InProcess::start(name, settings.clone()));
     one.join(&two);
     converge(&[&one, &two]);
     // If `-early` has no effect, the command runs for 10 hours.
@@ -210,11 +213,9 @@ fn simulation_is_deterministic() {
 
 #[test]
 fn token_is_read_from_a_file() {
-    let mut agent = Agent::new(Program::Ours, "guarded", &["-config-file=auth.json"]);
-    agent.write("auth.json", r#"{"rpc_auth": "secret"}"#);
+    let agent = InProcess::start("guarded", json!({"rpc_auth": "secret"}));
     agent.write("token", "secret\n");
-    agent.spawn(&[]);
-    agent.wait_log("agent: Serf agent starting");
+
     let file = agent.path("token");
     assert!(agent.cli("members", &[&format!("-rpc-auth-file={}", file.display())]).status.success());
     for (token, code) in [("", 0), ("wrong", 1)] {

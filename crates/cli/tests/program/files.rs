@@ -1,6 +1,7 @@
 //! Files that the agent writes: snapshot, keyring and tags.
 
-use crate::agents::{Agent, KEYS, Program, until};
+use crate::agents::{Agent, KEYS, Program};
+use crate::harness::wait::until;
 
 /// A number that `serf info` prints.
 fn info(agent: &Agent, key: &str) -> u64 {

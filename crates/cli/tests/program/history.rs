@@ -5,17 +5,21 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, converge, hashicorp_serf_is_installed, until};
+use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
 use crate::fake_agent::output_and_code;
-use crate::http::{get, send, served};
+use crate::harness::host::{Host, converge};
+use crate::harness::http::{get, send};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
+use crate::http::served;
 
-fn history(agent: &Agent, node: &str) -> Value {
+fn history(agent: &Host, node: &str) -> Value {
     let out = agent.cli("history", &[node, "-format=json"]);
     serde_json::from_slice(&out.stdout).unwrap_or_else(|_| panic!("{out:?}"))
 }
 
 /// The entries of a member, without those that depend on the load of the machine.
-fn entries(agent: &Agent, node: &str) -> Vec<Value> {
+fn entries(agent: &Host, node: &str) -> Vec<Value> {
     let mut entries = history(agent, node)["entries"].as_array().expect("a list").clone();
     let varying = ["stalled", "unreachable", "reachable", "flapping"];
     entries.retain(|entry| !varying.iter().any(|change| entry["change"] == *change));
@@ -23,13 +27,13 @@ fn entries(agent: &Agent, node: &str) -> Vec<Value> {
 }
 
 /// Waits until the latest entry of a member has this change, and returns it.
-fn wait_change(agent: &Agent, node: &str, change: &str) -> Value {
+fn wait_change(agent: &Host, node: &str, change: &str) -> Value {
     until(&format!("{node} is {change} in the history of {}", agent.name), || {
         entries(agent, node).pop().filter(|entry| entry["change"] == change)
     })
 }
 
-fn run(agent: &Agent, command: &str, args: &[&str]) -> String {
+fn run(agent: &Host, command: &str, args: &[&str]) -> String {
     output_and_code(&agent.cli(command, args))
 }
 
@@ -77,10 +81,10 @@ fn failure_leave_and_removal_are_listed_with_their_reasons() {
 
 #[test]
 fn check_and_drain_are_listed_by_all_members_and_the_output_only_over_rpc() {
-    let check = json!({"name": "web", "run": "! cat broken", "every": "100ms", "falls": 1});
-    let config = json!({"checks": [check]}).to_string();
-    let (a, http) = served("a", "-http-addr=:0", &["-config-file=config.json"], &[("config.json", &config)]);
-    let b = Agent::started(Program::Ours, "b", &[]);
+    let check = json!({"name": "web", "run": "! cat $DIR/broken", "every": "100ms", "falls": 1});
+
+    let (a, http) = InProcess::with_http("a", json!({"checks": [check]}));
+    let b = InProcess::start("b", json!({}));
     b.join(&a);
     converge(&[&a, &b]);
 
@@ -144,7 +148,7 @@ fn changes_of_a_service_are_listed_by_all_members_and_its_failure_by_none() {
 
 #[test]
 fn listener_that_every_host_can_read_has_no_errors_of_checks() {
-    let (a, public) = served("a", "-http-addr=0.0.0.0:0", &[], &[]);
+    let (a, public) = InProcess::with_http("a", json!({"http_addr": "0.0.0.0:0"}));
     until("the service is registered", || {
         a.cli("services", &["register", "-name=web", "-port=80", "-ttl=1h"]).status.success().then_some(())
     });
@@ -157,8 +161,7 @@ fn listener_that_every_host_can_read_has_no_errors_of_checks() {
 
 #[test]
 fn history_needs_the_token() {
-    let config = [("config.json", r#"{"rpc_auth": "token"}"#)];
-    let (a, http) = served("a", "-http-addr=:0", &["-config-file=config.json"], &config);
+    let (a, http) = InProcess::with_http("a", json!({"rpc_auth": "token"}));
 
     assert_eq!(get(&http, "/v1/history").status, 401);
     assert_eq!(send(&http, "GET /v1/history", &["Authorization: Bearer token"], "").status, 200);
@@ -185,7 +188,7 @@ fn stopped_agent_lists_its_stall() {
 
 #[test]
 fn hashicorp_agent_is_reported_to_keep_no_history() {
-    if !hashicorp_serf_is_installed("hashicorp_agent_is_reported_to_keep_no_history") {
+    if !hashicorp_serf_is_installed() {
         return;
     }
     let theirs = Agent::started(Program::Go, "theirs", &[]);

@@ -2,12 +2,15 @@
 
 use std::io::{Read, Write};
 
+use serde_json::json;
 use serfdom_client::{Request, reply};
 
-use crate::agents::{Agent, Program, until};
-use crate::rpc_client::{
+use crate::agents::{Agent, Program};
+use crate::harness::in_process::InProcess;
+use crate::harness::rpc::{
     HANDSHAKE, assert_serves, connect, connect_with_handshake, encode, fire, read_to_end,
 };
+use crate::harness::wait::until;
 
 #[test]
 fn agent_leaves_even_if_the_client_disconnects() {
@@ -42,7 +45,7 @@ fn each_client_that_requests_a_leave_gets_one_response() {
 
 #[test]
 fn invalid_requests_are_logged_at_a_limited_rate() {
-    let agent = Agent::started(Program::Ours, "quiet", &[]);
+    let agent = InProcess::start("quiet", json!({}));
     let mut stream = connect(&agent);
     let from = stream.local_addr().expect("it is bound");
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("written");
@@ -100,7 +103,7 @@ fn agent_keeps_running_when_its_output_is_not_read() {
 /// The agent runs one join at a time, so a join that takes hours would block all others.
 #[test]
 fn join_with_too_many_addresses_is_rejected() {
-    let agent = Agent::started(Program::Ours, "picky", &[]);
+    let agent = InProcess::start("picky", json!({}));
     let out = agent.cli("join", &["127.0.0.1:1"; 257]);
     let text = String::from_utf8_lossy(&out.stdout);
     assert_eq!(out.status.code(), Some(1));

@@ -1,13 +1,18 @@
 //! The HTTP API: requests, errors, event streams, authentication, limits and hostile clients.
 
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use serfdom_testing::skip;
 
-use crate::agents::{Agent, Program, WAIT_MAX, converge, until};
+use crate::agents::{Agent, Program};
+use crate::harness::host::converge;
+use crate::harness::http::{Stream, connect, get, post, send};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 /// Starts an agent with `http` as the HTTP flag. Also returns its HTTP address, which the banner shows.
 pub(crate) fn served(name: &str, http: &str, flags: &[&str], files: &[(&str, &str)]) -> (Agent, String) {
@@ -26,118 +31,10 @@ pub(crate) fn local(name: &str, flags: &[&str]) -> (Agent, String) {
     served(name, "-http-addr=:0", flags, &[])
 }
 
-pub(crate) fn connect(address: &str) -> TcpStream {
-    let stream = TcpStream::connect(address).expect("the agent listens");
-    stream.set_read_timeout(Some(WAIT_MAX)).expect("a timeout can be set");
-    stream
-}
-
-/// A response. `header` is in lower case.
-#[derive(Debug)]
-pub(crate) struct Reply {
-    pub(crate) status: u16,
-    pub(crate) header: String,
-    pub(crate) body: String,
-}
-
-impl Reply {
-    pub(crate) fn json(&self) -> Value {
-        serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
-    }
-
-    pub(crate) fn error(&self) -> String {
-        let document = self.json();
-        assert_eq!(document.as_object().map(serde_json::Map::len), Some(1), "{self:?}");
-        document["error"].as_str().expect("a text").to_owned()
-    }
-
-    pub(crate) fn has(&self, line: &str) -> bool {
-        self.header.lines().any(|it| it == line)
-    }
-}
-
-/// Sends a request on a new connection, and reads until the agent closes it.
-pub(crate) fn send(address: &str, request: &str, headers: &[&str], body: &str) -> Reply {
-    let mut stream = connect(address);
-    let host = if headers.iter().any(|it| it.starts_with("Host:")) { "" } else { "Host: localhost\r\n" };
-    let more: String = headers.iter().map(|it| format!("{it}\r\n")).collect();
-    let length = body.len();
-    let head = format!(
-        "{request} HTTP/1.1\r\nConnection: close\r\nContent-Length: {length}\r\n{host}{more}\r\n{body}"
-    );
-    stream.write_all(head.as_bytes()).expect("written");
-    read_reply(stream)
-}
-
-/// Reads until the agent closes the connection.
-pub(crate) fn read_reply(mut stream: TcpStream) -> Reply {
-    let mut all = String::new();
-    stream.read_to_string(&mut all).expect("text to its end");
-    let (head, body) = all.split_once("\r\n\r\n").expect("a header");
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-    Reply { status, header: head.to_lowercase(), body: body.to_owned() }
-}
-
-pub(crate) fn get(address: &str, url: &str) -> Reply {
-    send(address, &format!("GET {url}"), &[], "")
-}
-
-pub(crate) fn post(address: &str, url: &str, body: &Value) -> Reply {
-    send(address, &format!("POST {url}"), &["Content-Type: application/json"], &body.to_string())
-}
-
-/// An open event stream. Chunks are not decoded: the agent writes each event as one chunk.
-pub(crate) struct Stream(pub(crate) BufReader<TcpStream>);
-
-impl Stream {
-    pub(crate) fn open(address: &str, request: &str, body: &str) -> Self {
-        let mut stream = connect(address);
-        let length = body.len();
-        let head = format!(
-            "{request} HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\nContent-Type: application/json\r\n\
-             Content-Length: {length}\r\n\r\n{body}"
-        );
-        stream.write_all(head.as_bytes()).expect("written");
-        let mut this = Self(BufReader::new(stream));
-        assert_eq!(this.line(), "HTTP/1.1 200 OK");
-        assert!(this.until("content-type: ").ends_with("text/event-stream"));
-        this
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        let n = self.0.read_line(&mut line).expect("a line comes");
-        assert!(n > 0, "the stream has ended");
-        line.trim_end().to_owned()
-    }
-
-    /// Skips to the next line that starts with `begin`.
-    pub(crate) fn until(&mut self, begin: &str) -> String {
-        loop {
-            let line = self.line();
-            if line.starts_with(begin) {
-                return line;
-            }
-        }
-    }
-
-    pub(crate) fn event(&mut self) -> (String, Value) {
-        let kind = self.until("event: ").split_off("event: ".len());
-        let data = self.until("data: ");
-        (kind, serde_json::from_str(&data["data: ".len()..]).expect("JSON"))
-    }
-
-    pub(crate) fn rest(mut self) -> String {
-        let mut rest = String::new();
-        self.0.read_to_string(&mut rest).expect("text to its end");
-        rest
-    }
-}
-
 #[test]
 fn members_match_those_of_the_command_line() {
-    let (a, http) = local("a", &["-tag", "role=web", "-tag", "dc=east"]);
-    let b = Agent::started(Program::Ours, "b", &[&format!("-join={}", a.gossip), "-tag", "role=db"]);
+    let (a, http) = InProcess::with_http("a", json!({"tags": {"role": "web", "dc": "east"}}));
+    let b = InProcess::start("b", json!({"start_join": [a.gossip], "tags": {"role": "db"}}));
     converge(&[&a, &b]);
     let document = |args: &[&str]| -> Value {
         let out = a.cli("members", &[&["-format=json"], args].concat());
@@ -179,7 +76,7 @@ fn members_match_those_of_the_command_line() {
 
 #[test]
 fn invalid_requests_get_a_json_error() {
-    let (_agent, http) = local("n", &[]);
+    let (_agent, http) = InProcess::with_http("n", json!({}));
     for (request, status, error) in [
         ("GET /v1/membrs", 404, "unknown path \"/v1/membrs\"; see /v1/openapi.json for all paths"),
         (
@@ -293,7 +190,8 @@ fn event_streams_deliver_matching_events_until_the_agent_ends() {
 
 #[test]
 fn query_responses_come_as_one_document_or_as_a_stream() {
-    let (_agent, http) = local("n1", &["-tag", "role=web", "-event-handler=query:echo=cat"]);
+    let (_agent, http) =
+        InProcess::with_http("n1", json!({"tags": {"role": "web"}, "event_handlers": ["query:echo=cat"]}));
     let send_query = |body: Value| post(&http, "/v1/queries", &body);
     let timeout = 60;
     let reply = send_query(json!({"name": "echo", "payload": "hi", "request_ack": true, "timeout": timeout,
@@ -317,7 +215,7 @@ fn query_responses_come_as_one_document_or_as_a_stream() {
 
 #[test]
 fn metrics_are_served_for_prometheus() {
-    let (agent, http) = local("n", &["-event-handler=user=true --token=secret"]);
+    let (agent, http) = InProcess::with_http("n", json!({"event_handlers": ["user=true --token=secret"]}));
     assert_eq!(post(&http, "/v1/events", &json!({"name": "tick \"1\""})).status, 204);
     agent.cli("members", &[]);
     connect(&agent.rpc).write_all(b"GET / HTTP/1.1\r\n\r\n").expect("written");
@@ -341,7 +239,7 @@ fn metrics_are_served_for_prometheus() {
     });
     let page = get(&http, "/metrics").body;
     assert!(!page.contains("secret"));
-    // Prometheus's own check of the format and the names. It is skipped if the tool is missing.
+    // Prometheus's own check of the format and the names.
     let promtool = Command::new("promtool")
         .args(["check", "metrics"])
         .stdin(Stdio::piped())
@@ -353,6 +251,8 @@ fn metrics_are_served_for_prometheus() {
         let output = promtool.wait_with_output().expect("it ends");
         let problems = [output.stdout, output.stderr].concat();
         assert!(output.status.success() && problems.is_empty(), "{}", String::from_utf8_lossy(&problems));
+    } else {
+        skip("promtool is not installed");
     }
     assert_eq!(get(&http, "/v1/info").json()["event_handlers"], json!({"user:": "true"}));
     assert!(String::from_utf8_lossy(&agent.cli("info", &[]).stdout).contains("true --token=secret"));
@@ -360,9 +260,8 @@ fn metrics_are_served_for_prometheus() {
 
 #[test]
 fn requests_without_the_configured_token_are_rejected() {
-    let flags = ["-config-file=auth.json"];
-    let files = [("auth.json", r#"{"rpc_auth": "secret"}"#)];
-    let (agent, http) = served("guarded", "-http-addr=0.0.0.0:0", &flags, &files);
+    let (agent, http) =
+        InProcess::with_http("guarded", json!({"http_addr": "0.0.0.0:0", "rpc_auth": "secret"}));
     let foreign = "Host: serf.example";
     let json = "Content-Type: application/json";
     let event = |token: &str| send(&http, "POST /v1/events", &[foreign, json, token], r#"{"name": "x"}"#);
@@ -399,7 +298,7 @@ fn requests_without_the_configured_token_are_rejected() {
 #[test]
 fn without_a_token_remote_posts_and_cross_site_requests_are_rejected() {
     let json = "Content-Type: application/json";
-    let (agent, http) = served("readable", "-http-addr=0.0.0.0:0", &[], &[]);
+    let (agent, http) = InProcess::with_http("readable", json!({"http_addr": "0.0.0.0:0"}));
     assert_eq!(send(&http, "GET /v1/members", &["Host: serf.example"], "").status, 200);
     let reply = send(&http, "POST /v1/events", &[json], r#"{"name": "x"}"#);
     assert!(
@@ -408,7 +307,7 @@ fn without_a_token_remote_posts_and_cross_site_requests_are_rejected() {
     );
     agent.wait_log("[WARN] agent.http: clients without a token can read ");
 
-    let (_agent, http) = local("local", &[]);
+    let (_agent, http) = InProcess::with_http("local", json!({}));
     for (request, headers) in [
         ("GET /v1/members", &["Host: serf.example"][..]),
         ("GET /metrics", &["Host: 127.0.0.1.serf.example:7374"]),
@@ -532,7 +431,7 @@ fn hostile_http_clients_do_not_affect_others() {
 
 #[test]
 fn one_connection_serves_many_requests() {
-    let (_agent, http) = local("n", &[]);
+    let (_agent, http) = InProcess::with_http("n", json!({}));
     let mut stream = connect(&http);
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout can be set");
     for n in 0..100 {
@@ -549,7 +448,7 @@ fn one_connection_serves_many_requests() {
 
 #[test]
 fn new_stream_or_query_replaces_the_oldest_at_the_limit() {
-    let (agent, http) = local("n", &[]);
+    let (agent, http) = InProcess::with_http("n", json!({}));
     let endless = json!({"name": "x", "timeout": 300}).to_string();
     for (request, body, max, reached) in [
         ("GET /v1/events", "", 64, "64 event streams are open"),
@@ -597,7 +496,7 @@ fn join_and_tag_change_are_reported_as_one_join() {
 
 #[test]
 fn empty_switch_or_number_is_rejected() {
-    let (_agent, http) = local("a", &[]);
+    let (_agent, http) = InProcess::with_http("a", json!({}));
     for request in ["GET /v1/services/web?available=", "PUT /v1/kv/a?copies=", "PUT /v1/kv/a?flags="] {
         assert_eq!(send(&http, request, &[], "").status, 400, "{request}");
     }

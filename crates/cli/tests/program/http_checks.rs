@@ -1,66 +1,25 @@
 //! HTTP and HTTPS checks against servers that differ in their habits.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
-use std::thread;
 use std::time::Duration;
 
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, WAIT_MAX, until};
+use crate::agents::{Agent, Program};
+use crate::drains::configured;
+use crate::harness::checks::{first_result, read_request, respond, serve, serve_on, with_checks};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::WAIT_MAX;
 
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
 
-/// Serves one connection after another.
-fn serve_on(
-    listener: TcpListener,
-    handle: impl Fn(TcpStream) -> io::Result<()> + Send + 'static,
-) -> SocketAddr {
-    let address = listener.local_addr().expect("it is bound");
-    thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(handle(stream))));
-    address
-}
-
-fn serve(handle: impl Fn(TcpStream) -> io::Result<()> + Send + 'static) -> SocketAddr {
-    serve_on(TcpListener::bind("127.0.0.1:0").expect("a free port"), handle)
-}
-
-fn read_request(stream: &mut impl Read) -> io::Result<String> {
-    let (mut request, mut byte) = (Vec::new(), [0]);
-    while !request.ends_with(b"\r\n\r\n") {
-        stream.read_exact(&mut byte)?;
-        request.extend(byte);
-    }
-    Ok(String::from_utf8_lossy(&request).into_owned())
-}
-
-fn respond(mut stream: impl Read + Write, response: &[u8]) -> io::Result<()> {
-    read_request(&mut stream)?;
-    stream.write_all(response)?;
-    stream.flush()
-}
-
-/// An agent with these checks, which are named by their positions. It has not started yet.
+/// An agent with these checks. It has not started yet.
 fn agent_with(checks: impl IntoIterator<Item = Value>) -> Agent {
-    let mut checks: Vec<_> = checks.into_iter().collect();
-    for (n, check) in checks.iter_mut().enumerate() {
-        check["name"] = format!("c{n}").into();
-        check["every"] = "100ms".into();
-        check["timeout"] = "10m".into();
-    }
-
-    let agent = Agent::new(Program::Ours, "checked", &["-config-file=config.json"]);
-    agent.write("config.json", &json!({ "checks": checks }).to_string());
-    agent
-}
-
-/// The first result of a check, as the log has it.
-fn first_result(agent: &Agent, n: usize) -> String {
-    let start = format!("check 'c{n}' is ");
-    until(&start, || Some(agent.log().split_once(&start)?.1.split_once('\n')?.0.to_owned()))
+    configured("checked", &with_checks(checks))
 }
 
 #[test]
@@ -83,8 +42,7 @@ fn responses_that_curl_accepts_pass() {
         json!({"http": format!("http://{}", serve(move |stream| respond(stream, response.as_bytes())))})
     };
 
-    let mut agent = agent_with(responses.map(check));
-    agent.start(&[]);
+    let agent = InProcess::start("checked", with_checks(responses.map(check)));
     for (n, response) in responses.iter().enumerate() {
         assert_eq!(first_result(&agent, n), "passing", "{response:.80?}");
     }
@@ -100,8 +58,10 @@ fn endless_body_passes_and_endless_headers_fail() {
         json!({"http": format!("http://{address}")})
     };
 
-    let mut agent = agent_with([endless(b"HTTP/1.1 200 OK\r\n\r\n"), endless(b"HTTP/1.1 200 OK\r\nX: ")]);
-    agent.start(&[]);
+    let agent = InProcess::start(
+        "checked",
+        with_checks([endless(b"HTTP/1.1 200 OK\r\n\r\n"), endless(b"HTTP/1.1 200 OK\r\nX: ")]),
+    );
     assert_eq!(first_result(&agent, 0), "passing");
     assert!(first_result(&agent, 1).ends_with("the headers are larger than 1 MiB"));
 }
@@ -130,8 +90,7 @@ fn server_can_write_its_whole_body_in_pieces() {
             report.send((has_stayed, has_closed)).map_err(io::Error::other)
         });
 
-        let mut agent = agent_with([json!({"http": format!("http://{address}")})]);
-        agent.start(&[]);
+        let _agent = InProcess::start("checked", with_checks([json!({"http": format!("http://{address}")})]));
         for _ in 0..2 {
             assert_eq!(reports.recv_timeout(WAIT_MAX), Ok((true, true)), "{framing}");
         }
@@ -147,8 +106,7 @@ fn request_has_accept_credentials_and_server_name() {
     });
 
     let url = format!("http://admin:p%40ss@{address}?full#top");
-    let mut agent = agent_with([json!({"http": url, "server_name": "web.test"})]);
-    agent.start(&[]);
+    let _agent = InProcess::start("checked", with_checks([json!({"http": url, "server_name": "web.test"})]));
     let wanted = format!(
         "GET /?full HTTP/1.1\r\nHost: web.test:{}\r\nAuthorization: Basic YWRtaW46cEBzcw==\r\n\
          User-Agent: serf-check\r\nAccept: */*\r\nConnection: close\r\n\r\n",
@@ -163,9 +121,10 @@ fn localhost_reaches_a_server_of_either_family() {
     let listeners = ["127.0.0.1:0", "[::1]:0"].into_iter().flat_map(TcpListener::bind);
     let ports: Vec<_> = listeners.map(|it| serve_on(it, |stream| respond(stream, OK)).port()).collect();
 
-    let mut agent =
-        agent_with(ports.iter().map(|port| json!({"http": format!("http://app.localhost:{port}")})));
-    agent.start(&[]);
+    let agent = InProcess::start(
+        "checked",
+        with_checks(ports.iter().map(|port| json!({"http": format!("http://app.localhost:{port}")}))),
+    );
     for n in 0..ports.len() {
         assert_eq!(first_result(&agent, n), "passing");
     }

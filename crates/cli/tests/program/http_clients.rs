@@ -5,8 +5,10 @@ use std::net::{Shutdown, TcpStream};
 
 use serde_json::json;
 
-use crate::agents::until;
-use crate::http::{Stream, connect, get, local, post, read_reply, send};
+use crate::harness::http::{Stream, connect, get, post, read_reply, send};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
+use crate::http::local;
 
 /// Sends a request and closes the sending side, as `nc -N` does.
 fn half_closed(address: &str, request: &str) -> TcpStream {
@@ -24,7 +26,7 @@ fn query_request(body: &str) -> String {
 
 #[test]
 fn traefik_document_without_services_is_an_empty_object() {
-    let (_agent, http) = local("n", &["-tag=role=web"]);
+    let (_agent, http) = InProcess::with_http("n", json!({"tags": {"role": "web"}}));
     for parameters in ["", "?port=80&by=absent", "?port=80&where=role=db"] {
         assert_eq!(get(&http, &format!("/v1/sd/traefik{parameters}")).body, "{}", "{parameters}");
     }
@@ -32,7 +34,7 @@ fn traefik_document_without_services_is_an_empty_object() {
 
 #[test]
 fn client_that_half_closes_receives_its_response() {
-    let (_agent, http) = local("n", &["-event-handler=query=cat"]);
+    let (_agent, http) = InProcess::with_http("n", json!({"event_handlers": ["query=cat"]}));
     for path in ["/healthz", "/metrics", "/v1/members?name=n.*", "/v1/sd/prometheus"] {
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
         assert_eq!(read_reply(half_closed(&http, &request)).status, 200, "{path}");
@@ -48,7 +50,7 @@ fn client_that_half_closes_receives_its_response() {
 
 #[test]
 fn stream_continues_after_its_client_half_closes() {
-    let (_agent, http) = local("n", &[]);
+    let (_agent, http) = InProcess::with_http("n", json!({}));
     let mut stream = Stream::open(&http, "GET /v1/events?type=user", "");
     stream.0.get_ref().shutdown(Shutdown::Write).expect("connected");
     stream.until(":");
@@ -71,7 +73,7 @@ fn stream_ends_when_its_client_disconnects() {
 
 #[test]
 fn queries_of_half_closed_clients_have_their_own_limit() {
-    let (agent, http) = local("n", &[]);
+    let (agent, http) = InProcess::with_http("n", json!({}));
     let endless = r#"{"name": "x", "timeout": 300}"#;
     let _first = Stream::open(&http, "POST /v1/queries", endless);
 
@@ -89,7 +91,7 @@ fn queries_of_half_closed_clients_have_their_own_limit() {
 
 #[test]
 fn host_of_a_request_follows_rfc_9112() {
-    let (_agent, http) = local("n", &[]);
+    let (_agent, http) = InProcess::with_http("n", json!({}));
     for (head, status) in [
         ("GET /v1/members HTTP/1.0", 200),
         ("GET /v1/members HTTP/1.0\r\nHost: serf.example", 403),
@@ -106,7 +108,7 @@ fn host_of_a_request_follows_rfc_9112() {
 
 #[test]
 fn stream_with_weight_zero_is_not_sent() {
-    let (_agent, http) = local("n", &[]);
+    let (_agent, http) = InProcess::with_http("n", json!({}));
     let headers = ["Content-Type: application/json", "Accept: application/json, text/event-stream;q=0"];
     let reply = send(&http, "POST /v1/queries", &headers, r#"{"name": "x", "timeout": 0.01}"#);
     assert_eq!(reply.json()["end"], "timeout");

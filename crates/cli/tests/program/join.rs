@@ -2,7 +2,8 @@
 
 use std::net::TcpListener;
 
-use crate::agents::{Agent, Program, converge};
+use crate::agents::{Agent, Program};
+use crate::harness::host::converge;
 
 fn started(name: &str, addresses: &[&str]) -> Agent {
     let flags: Vec<String> = addresses.iter().map(|address| format!("-retry-join={address}")).collect();

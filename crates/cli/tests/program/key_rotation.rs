@@ -1,11 +1,15 @@
 //! `serf keys -rotate`. `tests/integration/keys.py` examines its packets, and interrupts each of its steps.
 
+use std::ops::Deref;
 use std::process::Output;
 
 use serde_json::{Value, json};
 use serfdom_agent::config::keyring::decode_base64;
 
-use crate::agents::{Agent, KEYS, Program, converge, hashicorp_serf_is_installed, until};
+use crate::agents::{Agent, KEYS, Program, hashicorp_serf_is_installed};
+use crate::harness::host::{Host, converge, form_cluster, free_address};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 const KEYRING: &str = "data/keyring";
 const INCOMPLETE_EXCLUSION: &str = include_str!("../../../../compatibility/formats/exclusion-1.json");
@@ -25,16 +29,20 @@ fn agent_with(name: &str, gossip: Value) -> Agent {
     agent
 }
 
-fn form_cluster(agents: &[&Agent]) {
-    agents[1..].iter().for_each(|agent| agent.join(agents[0]));
-    converge(agents);
+/// Like [`agent`], in the process of the test.
+fn in_process(name: &str, mut settings: Value) -> InProcess {
+    settings["data_dir"] = json!("$DIR/data");
+    settings["keyring_file"] = json!(format!("$DIR/{KEYRING}"));
+    settings["keyring_create"] = json!(true);
+    settings["encrypt_key"] = json!(KEYS[0]);
+    InProcess::start(name, settings)
 }
 
-fn keyring(agent: &Agent) -> Vec<String> {
+fn keyring(agent: &Host) -> Vec<String> {
     serde_json::from_str(&agent.read(KEYRING)).expect("a list of keys")
 }
 
-fn rotate(agent: &Agent, flags: &[&str]) -> Output {
+fn rotate(agent: &Host, flags: &[&str]) -> Output {
     agent.cli("keys", &[&["-rotate"], flags].concat())
 }
 
@@ -43,7 +51,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Asserts that all agents have stored the same single key, which is new and in no log. Returns it.
-fn common_new_key(agents: &[&Agent]) -> String {
+fn common_new_key(agents: &[&Host]) -> String {
     let key = keyring(agents[0]).remove(0);
     assert!(!KEYS.contains(&key.as_str()));
     for agent in agents {
@@ -54,7 +62,7 @@ fn common_new_key(agents: &[&Agent]) -> String {
 }
 
 /// Asserts that the rotation stops in its check. Returns the errors.
-fn refusal(agent: &Agent, flags: &[&str]) -> String {
+fn refusal(agent: &Host, flags: &[&str]) -> String {
     let before = agent.read(KEYRING);
     let out = rotate(agent, flags);
     let errors = text(&out.stderr);
@@ -65,7 +73,7 @@ fn refusal(agent: &Agent, flags: &[&str]) -> String {
     errors
 }
 
-fn assert_refused(agent: &Agent, flags: &[&str], reason: &str) {
+fn assert_refused(agent: &Host, flags: &[&str], reason: &str) {
     let errors = refusal(agent, flags);
     assert!(errors.contains(reason), "{errors}");
 }
@@ -145,8 +153,8 @@ fn silent_member_stops_the_rotation_and_a_running_rotation_stops_others() {
 
 #[test]
 fn simultaneous_rotations_leave_one_key() {
-    let agents = ["a", "b", "c"].map(agent);
-    let all = agents.each_ref();
+    let agents = ["a", "b", "c"].map(|name| in_process(name, json!({})));
+    let all = agents.each_ref().map(Deref::deref);
     form_cluster(&all);
 
     for _ in 0..5 {
@@ -162,9 +170,9 @@ fn simultaneous_rotations_leave_one_key() {
 
 #[test]
 fn unsafe_settings_and_wrong_names_stop_the_rotation() {
-    let a = agent("a");
-    let lax = agent_with("lax", json!({"gossip_verify_incoming": false}));
-    let forgetful = Agent::started(Program::Ours, "forgetful", &["-encrypt", KEYS[0]]);
+    let a = in_process("a", json!({}));
+    let lax = in_process("lax", json!({"gossip": {"gossip_verify_incoming": false}}));
+    let forgetful = InProcess::start("forgetful", json!({"encrypt_key": KEYS[0]}));
     form_cluster(&[&a, &lax, &forgetful]);
 
     assert_refused(&a, &[], "forgetful: no keyring_file, so a restart would lose the key");
@@ -176,7 +184,7 @@ fn unsafe_settings_and_wrong_names_stop_the_rotation() {
         &["-exclude=lax", "-exclude=forgetful", "-exclude=typo"],
         "typo: no member has this name",
     );
-    assert_refused(&Agent::started(Program::Ours, "plain", &[]), &[], "the cluster is not encrypted");
+    assert_refused(&InProcess::start("plain", json!({})), &[], "the cluster is not encrypted");
 
     for flags in
         [&["-exclude=lax"][..], &["-rotate", "-list"], &["-rotate", "-exclude="], &["-rotate", "lax"]]
@@ -199,9 +207,7 @@ fn member_that_cannot_write_its_keyring_stops_the_rotation() {
 
 #[test]
 fn agent_that_has_not_joined_does_not_rotate() {
-    let mut a = agent("a");
-    a.kill();
-    a.start(&["-retry-join", &Agent::new(Program::Ours, "absent", &[]).gossip]);
+    let a = in_process("a", json!({"retry_join": [free_address()]}));
 
     assert_refused(&a, &[], "this agent has not joined its cluster yet");
 }
@@ -268,7 +274,7 @@ fn exclusion_of_a_later_format_stops_the_start() {
 
 #[test]
 fn hashicorp_agent_takes_part_after_a_confirmation_but_not_in_an_exclusion() {
-    if !hashicorp_serf_is_installed("a rotation in a mixed cluster") {
+    if !hashicorp_serf_is_installed() {
         return;
     }
     let [a, b] = ["a", "b"].map(agent);
@@ -297,7 +303,7 @@ fn hashicorp_agent_takes_part_after_a_confirmation_but_not_in_an_exclusion() {
 
 #[test]
 fn embedded_node_takes_part_without_receiving_calls() {
-    let [a, b] = ["a", "b"].map(agent);
+    let [a, b] = ["a", "b"].map(|name| in_process(name, json!({})));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let bind = "127.0.0.1:0".parse().unwrap();

@@ -5,19 +5,22 @@ use std::process::{Child, Command, Output};
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, converge, hashicorp_serf_is_installed, until};
-use crate::http::{self, Reply};
+use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
+use crate::harness::host::{Host, converge, free_address};
+use crate::harness::http::{self, Reply};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 const VALUE_MAX: usize = 64 << 10;
 
 /// `serf kv` in the directory of the agent.
-fn command(agent: &Agent, arguments: &[&str]) -> Command {
+fn command(agent: &Host, arguments: &[&str]) -> Command {
     let mut command = Command::new(Program::Ours.path());
     command.args(["kv", &format!("-rpc-addr={}", agent.rpc)]).args(arguments).current_dir(agent.path(""));
     command
 }
 
-fn run(agent: &Agent, arguments: &[&str]) -> Output {
+fn run(agent: &Host, arguments: &[&str]) -> Output {
     command(agent, arguments).output().expect("the program starts")
 }
 
@@ -26,24 +29,24 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// The output of a command that succeeds.
-pub(crate) fn kv(agent: &Agent, arguments: &[&str]) -> String {
+pub(crate) fn kv(agent: &Host, arguments: &[&str]) -> String {
     let out = run(agent, arguments);
     assert!(out.status.success(), "{arguments:?}: {}", text(&out.stderr));
     text(&out.stdout)
 }
 
 /// Asserts that a command fails with this error, and prints nothing to standard output.
-fn assert_fails(agent: &Agent, arguments: &[&str], error: &str) {
+fn assert_fails(agent: &Host, arguments: &[&str], error: &str) {
     let out = run(agent, arguments);
     assert_eq!((out.status.code(), text(&out.stdout)), (Some(1), String::new()), "{arguments:?}");
     assert!(text(&out.stderr).contains(error), "{arguments:?}: {}", text(&out.stderr));
 }
 
-fn export(agent: &Agent) -> Value {
+fn export(agent: &Host) -> Value {
     serde_json::from_str(&kv(agent, &["export"])).expect("JSON")
 }
 
-fn import(agent: &Agent, values: impl IntoIterator<Item = Value>) -> Output {
+fn import(agent: &Host, values: impl IntoIterator<Item = Value>) -> Output {
     agent.write("values.json", &json!({"values": Vec::from_iter(values)}).to_string());
     run(agent, &["import", "values.json"])
 }
@@ -52,7 +55,7 @@ fn import(agent: &Agent, values: impl IntoIterator<Item = Value>) -> Output {
 struct Watch(Child);
 
 impl Watch {
-    fn start(agent: &Agent, arguments: &[&str]) -> Self {
+    fn start(agent: &Host, arguments: &[&str]) -> Self {
         let file = |name| File::create(agent.path(name)).expect("a file for the output");
         let mut watch = command(agent, &[&["watch"], arguments].concat());
         Self(watch.stdout(file("watch")).stderr(file("errors")).spawn().expect("the program starts"))
@@ -66,13 +69,13 @@ impl Drop for Watch {
     }
 }
 
-fn wait_for(agent: &Agent, file: &str, end: &str) {
+fn wait_for(agent: &Host, file: &str, end: &str) {
     until(&format!("{file} ends with {end:?}"), || agent.read(file).ends_with(end).then_some(()));
 }
 
 #[test]
 fn values_keep_their_bytes_and_reach_other_members() {
-    let [a, b] = ["a", "b"].map(|name| Agent::started(Program::Ours, name, &[]));
+    let [a, b] = ["a", "b"].map(|name| InProcess::start(name, json!({})));
     let first = run(&a, &["put", "text", "a\\n\tb\n\u{1b}"]);
     assert!(text(&first.stderr).contains("an outage of all nodes loses them; set data_dir"));
     assert!(run(&a, &["put", "number", "-5"]).stderr.is_empty(), "only the first write warns");
@@ -100,7 +103,7 @@ fn values_keep_their_bytes_and_reach_other_members() {
 
 #[test]
 fn bad_input_is_explained_on_standard_error_and_changes_nothing() {
-    let agent = Agent::started(Program::Ours, "a", &[]);
+    let agent = InProcess::start("a", json!({}));
     kv(&agent, &["put", "k", "v"]);
 
     for (arguments, error) in [
@@ -141,7 +144,7 @@ fn bad_input_is_explained_on_standard_error_and_changes_nothing() {
 
 #[test]
 fn export_equals_the_import_across_several_requests_and_pages() {
-    let agent = Agent::started(Program::Ours, "a", &[]);
+    let agent = InProcess::start("a", json!({}));
     let mut values = vec![
         json!({"key": "binary", "value_base64": "AP8=", "flags": u64::MAX}),
         json!({"key": "empty", "value": ""}),
@@ -187,8 +190,8 @@ fn agent_closes_the_connection_of_a_waiting_watch_whose_client_has_gone() {
 
 #[test]
 fn agent_that_has_not_caught_up_gives_errors_instead_of_empty_answers() {
-    let mut seed = Agent::new(Program::Ours, "seed", &[]);
-    let (agent, address) = http::local("a", &[&format!("-retry-join={}", seed.gossip)]);
+    let seed_address = free_address();
+    let (agent, address) = InProcess::with_http("a", json!({"retry_join": [seed_address]}));
 
     for arguments in [&["get", "k"][..], &["list"], &["export"], &["delete", "-all"]] {
         assert_fails(&agent, arguments, "has not caught up");
@@ -199,7 +202,7 @@ fn agent_that_has_not_caught_up_gives_errors_instead_of_empty_answers() {
     let _watch = Watch::start(&agent, &[]);
     wait_for(&agent, "errors", "the values follow when it has.\n");
 
-    seed.start(&[]);
+    let seed = InProcess::start("seed", json!({"bind": seed_address}));
     kv(&seed, &["put", "k", "v"]);
     seed.join(&agent);
     wait_for(&agent, "watch", "put\tk\tv\n");
@@ -207,7 +210,7 @@ fn agent_that_has_not_caught_up_gives_errors_instead_of_empty_answers() {
 
 #[test]
 fn hashicorps_agent_gives_one_sentence_for_each_verb() {
-    if !hashicorp_serf_is_installed("kv") {
+    if !hashicorp_serf_is_installed() {
         return;
     }
     let agent = Agent::started(Program::Go, "go", &[]);
@@ -223,7 +226,7 @@ fn hashicorps_agent_gives_one_sentence_for_each_verb() {
 
 #[test]
 fn http_reads_and_writes_bare_values() {
-    let (agent, address) = http::local("a", &[]);
+    let (agent, address) = InProcess::with_http("a", json!({}));
     let send = |request: &str, body: &str| -> Reply { http::send(&address, request, &[], body) };
 
     let first =

@@ -6,9 +6,10 @@ use std::os::unix::net::UnixDatagram;
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, WAIT_MAX, until};
+use crate::agents::{Agent, Program};
 use crate::drains::{configured, started};
 use crate::fake_agent;
+use crate::harness::wait::{WAIT_MAX, until};
 
 /// A command that runs until the test removes the file `running`.
 const HELD: &str = "echo $$ >running; while test -e running; do sleep 0.05; done";

@@ -1,4 +1,6 @@
 //! Tests that run the `serf` binary: alone, and in clusters with HashiCorp's `serf` if it is installed.
+//!
+//! Commands run against an agent in the process of the test, unless the test needs `serf agent` itself: see `agents.rs`.
 
 mod addresses;
 mod agents;
@@ -15,6 +17,8 @@ mod event_handlers;
 mod extensions;
 mod fake_agent;
 mod files;
+#[path = "../../../agent/tests/agent/harness/mod.rs"]
+mod harness;
 mod history;
 mod hostile_clients;
 mod http;
@@ -31,7 +35,6 @@ mod process;
 mod query_results;
 mod restarts;
 mod rolling_queries;
-mod rpc_client;
 mod seed_commands;
 mod service_discovery;
 mod service_files;

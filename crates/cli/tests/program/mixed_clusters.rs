@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::agents::{Agent, KEYS, Program, WAIT_MAX, converge, hashicorp_serf_is_installed, until};
+use crate::agents::{Agent, KEYS, Program, hashicorp_serf_is_installed};
+use crate::harness::host::converge;
+use crate::harness::wait::{WAIT_MAX, until};
 
 /// A package upgrade: a program of the other kind takes over the arguments and files of an agent. The other
 /// members must not see the node fail or leave.
 #[test]
 fn agent_is_replaced_by_other_program_without_member_events() {
-    if !hashicorp_serf_is_installed("agent_is_replaced_by_other_program_without_member_events") {
+    if !hashicorp_serf_is_installed() {
         return;
     }
     let agent = |program, name| {
@@ -56,7 +58,7 @@ impl serfdom::PingPolicy for MaximumPingPayload {
 
 #[test]
 fn hashicorp_agent_accepts_acks_with_ping_payload() {
-    if !hashicorp_serf_is_installed("hashicorp_agent_accepts_acks_with_ping_payload") {
+    if !hashicorp_serf_is_installed() {
         return;
     }
     // HashiCorp's agent learns coordinates from its pings.

@@ -1,8 +1,9 @@
 //! The earlier lines with which `serf monitor` begins.
 
 use crate::agents::{Agent, Program};
-use crate::http::{get, local};
-use crate::rpc_client::connect_with_handshake;
+use crate::harness::http::get;
+use crate::harness::rpc::connect_with_handshake;
+use crate::http::local;
 
 #[test]
 fn routine_clients_do_not_push_a_failure_out_of_the_monitor() {

@@ -7,15 +7,18 @@ use std::net::TcpListener;
 use std::os::unix::ffi::OsStringExt;
 use std::process::{Command, Output, Stdio};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use serfdom_client::message::{
     Coordinate, EventRecord, GetCoordinateResponse, JoinResponse, KeyResponse, LogRecord, MemberEventRecord,
     StatsResponse, UserEventRecord,
 };
 use serfdom_client::{Connection, Pairs, Request, ResponseBody, Step, Text, record, reply, reply_with};
+use serfdom_testing::skip;
 
-use crate::agents::{Agent, Program, until};
+use crate::agents::{Agent, Program};
 use crate::fake_agent::{agent, members, output_and_code, run, spawn};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 /// Parses standard output, which must be one JSON document.
 fn document(out: &Output) -> Value {
@@ -238,7 +241,9 @@ fn monitor_ends_when_its_output_pipe_closes() {
 
 #[test]
 fn full_disk_is_reported() {
-    let Ok(full) = OpenOptions::new().write(true).open("/dev/full") else { return };
+    let Ok(full) = OpenOptions::new().write(true).open("/dev/full") else {
+        return skip("this system has no /dev/full");
+    };
     let (address, _serve) = agent(minimal_reply);
     for (command, args) in [("members", vec![format!("-rpc-addr={address}")]), ("keygen", vec![])] {
         let out = Command::new(Program::Ours.path())
@@ -262,7 +267,9 @@ fn mistyped_flag_gets_a_suggestion() {
 
 #[test]
 fn watch_ends_when_its_output_cannot_be_written() {
-    let Ok(full) = OpenOptions::new().write(true).open("/dev/full") else { return };
+    let Ok(full) = OpenOptions::new().write(true).open("/dev/full") else {
+        return skip("this system has no /dev/full");
+    };
     let (address, _serve) = agent(minimal_reply);
     let mut child = Command::new(Program::Ours.path())
         .args(["members", "-watch", &format!("-rpc-addr={address}")])
@@ -418,7 +425,7 @@ fn invalid_response_ends_every_command_without_a_panic() {
 /// HashiCorp's agent closes the connection without a message.
 #[test]
 fn invalid_filter_expression_is_reported() {
-    let agent = Agent::started(Program::Ours, "patterned", &[]);
+    let agent = InProcess::start("patterned", json!({}));
     for flag in ["-name=(", "-status=(", "-tag=role=("] {
         let output = output_and_code(&run(&agent.rpc, "members", &[flag]));
         let error = "Error retrieving members: Failed to compile regex: error parsing regexp: ";

@@ -2,7 +2,10 @@
 
 use std::process::{Command, Stdio};
 
-use crate::agents::{Agent, Program, until};
+use serfdom_testing::skip;
+
+use crate::agents::{Agent, Program};
+use crate::harness::wait::until;
 
 fn fire(agent: &Agent, name: &str) {
     let out = agent.cli("event", &["-coalesce=false", name]);
@@ -18,8 +21,7 @@ fn agent_reaps_orphans_if_it_is_process_1() {
     let separate = ["--pid", "--fork", "--kill-child", "--mount-proc"];
     let tried = Command::new("unshare").args(separate).arg("true").stderr(Stdio::null()).status();
     if !tried.is_ok_and(|status| status.success()) {
-        eprintln!("skipped: process namespaces are not permitted here");
-        return;
+        return skip("process namespaces are not permitted here");
     }
     let handlers = [
         "-config-file=config.json",

@@ -1,4 +1,6 @@
 //! `serf query -results`, `-where` and `-service`.
+//!
+//! A node without a result from its handlers needs a process. In an embedded agent, the program could still respond.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +8,15 @@ use serde_json::{Value, json};
 use serfdom_client::Client;
 use serfdom_client::message::EventRecord;
 
-use crate::agents::{Agent, Program, converge, until};
-use crate::rolling_queries::{deploying, finish_query, has_run, start_query};
+use crate::agents::Agent;
+use crate::harness::host::{Host, converge};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
+use crate::rolling_queries::{deploying, deploying_process, finish_query, has_run, start_query};
 use crate::service_discovery::{configured, other_program, run};
 
 /// The records of `-results` by node, without their times. The timeout is longer than any test may take.
-fn results(agent: &Agent, arguments: &str) -> (bool, BTreeMap<String, Value>) {
+fn results(agent: &Host, arguments: &str) -> (bool, BTreeMap<String, Value>) {
     let query = start_query(agent, &format!("-results -format=json -timeout=1h {arguments}"));
     let (is_ok, text) = finish_query(agent, query);
 
@@ -124,7 +129,7 @@ async fn response_of_an_rpc_client_counts_on_a_node_without_a_handler() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn program_with_the_library_responds_and_receives_no_call() {
-    let a = configured("a", &json!({}));
+    let a = InProcess::start("a", json!({}));
     let bind = "127.0.0.1:0".parse().expect("an address");
     let config = serfdom::Config { bind, ..serfdom::Config::local("program") };
     let (serf, mut events) = serfdom::Serf::start(config).await.expect("it starts");
@@ -149,7 +154,7 @@ fn member_that_fails_or_restarts_during_its_handler_is_reported_before_the_timeo
     let script = "while kill -0 $PPID; do sleep 0.1; done";
     // It declares no member failed unless a connection is refused.
     let a = configured("a", &json!({"gossip": {"suspicion_mult": 100}}));
-    let mut b = deploying("b", script, json!({}));
+    let mut b = deploying_process("b", script, json!({}));
     b.join(&a);
     converge(&[&a, &b]);
 
@@ -162,7 +167,7 @@ fn member_that_fails_or_restarts_during_its_handler_is_reported_before_the_timeo
 
     let c = configured("c", &json!({}));
     let flags = [&*format!("-event-handler=query=touch ran; {script}")];
-    let mut d = Agent::started(other_program("failure during a query"), "d", &flags);
+    let mut d = Agent::started(other_program(), "d", &flags);
     d.join(&c);
     converge(&[&c, &d]);
 
@@ -178,7 +183,7 @@ fn selectors_match_whole_values_and_services_and_never_fall_back_to_all_nodes() 
     let web = json!({"tags": {"role": "web"}, "services": [{"name": "shop", "port": 80}]});
     let a = deploying("a", "echo a", web);
     let flags = ["-tag=role=webhook-db", "-event-handler=query=touch ran; echo b"];
-    let b = Agent::started(other_program("selectors"), "b", &flags);
+    let b = Agent::started(other_program(), "b", &flags);
     b.join(&a);
     converge(&[&a, &b]);
 
@@ -197,7 +202,7 @@ fn selectors_match_whole_values_and_services_and_never_fall_back_to_all_nodes() 
     }
     assert!(!has_run(&a));
 
-    for (origin, selector) in [(&a, "-where=role=web"), (&a, "-service=shop"), (&b, "-where=role=web")] {
+    for (origin, selector) in [(&*a, "-where=role=web"), (&*a, "-service=shop"), (&*b, "-where=role=web")] {
         let (_, text) = run(origin, "query", &format!("-early -no-ack -timeout=1m {selector} deploy"));
         assert_eq!(text, "Query 'deploy' dispatched\nResponse from 'a': a\nTotal Responses: 1\n");
         assert_eq!(Vec::from_iter(results(origin, &format!("{selector} deploy")).1.into_keys()), ["a"]);
@@ -209,9 +214,9 @@ fn selectors_match_whole_values_and_services_and_never_fall_back_to_all_nodes() 
 #[test]
 fn names_that_exceed_one_query_are_sent_in_several() {
     let name = |letter: &str| letter.repeat(120);
-    let flags = ["-tag=role=web", "-event-handler=query=echo 1 | tee -a ran"];
-    let origin = configured("origin", &json!({"query_size_limit": 400}));
-    let agents = ["a", "b", "c"].map(|letter| Agent::started(Program::Ours, &name(letter), &flags));
+    let settings = json!({"tags": {"role": "web"}, "event_handlers": ["query=echo 1 | tee -a $DIR/ran"]});
+    let origin = InProcess::start("origin", json!({"query_size_limit": 400}));
+    let agents = ["a", "b", "c"].map(|letter| InProcess::start(&name(letter), settings.clone()));
     agents.iter().for_each(|agent| agent.join(&origin));
     converge(&[&origin, &agents[0], &agents[1], &agents[2]]);
 

@@ -2,8 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, converge, until};
-use crate::http::get;
+use crate::agents::{Agent, Program};
+use crate::harness::host::converge;
+use crate::harness::http::get;
+use crate::harness::wait::until;
 
 /// Without these, periodic exchanges would repair in the end what the tests expect at once.
 fn without_periodic_repair() -> Value {

@@ -5,53 +5,65 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, converge, until};
+use crate::agents::{Agent, Program};
+use crate::harness::host::{Host, converge, form_cluster, free_address};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 use crate::service_discovery::{KillOnDrop, run};
 
-/// An agent whose handler of the query `deploy` runs this script. `$SERF` is the program, for this agent.
-pub(crate) fn deploying(name: &str, script: &str, mut config: Value) -> Agent {
-    let mut agent = Agent::new(Program::Ours, name, &["-config-file=config.json"]);
+/// An agent whose handler of the query `deploy` runs this script in its directory. `$SERF` is the program, for this agent.
+pub(crate) fn deploying(name: &str, script: &str, mut config: Value) -> InProcess {
+    let variables = format!("SERF='{}' SERF_RPC_ADDR=$(cat rpc-addr)", Program::Ours.path());
+    let run = format!("cd $DIR; export {variables}; touch ran; {script}");
+    config["event_handlers"] = json!([{"on": "query:deploy", "run": run}]);
+
+    let agent = InProcess::start(name, config);
+    agent.write("rpc-addr", &agent.rpc);
+    agent
+}
+
+/// Like [`deploying`], for an agent that is killed. Its script has no `$SERF`.
+pub(crate) fn deploying_process(name: &str, script: &str, mut config: Value) -> Agent {
     config["event_handlers"] = json!([{"on": "query:deploy", "run": format!("touch ran; {script}")}]);
-    agent.write("config.json", &config.to_string());
-    agent.environment = vec![("SERF", Program::Ours.path().into()), ("SERF_RPC_ADDR", agent.rpc.clone())];
+    let mut agent = Agent::new(Program::Ours, name, &["-config-file=config.json"]);
+    agent.write("config.json", &config.to_string().replace("$DIR", "."));
     agent.start(&[]);
     agent
 }
 
-pub(crate) fn has_run(agent: &Agent) -> bool {
+pub(crate) fn has_run(agent: &Host) -> bool {
     agent.path("ran").exists()
 }
 
 /// The service `web`. Its check fails while the file `down` exists.
 fn web(every: &str) -> Value {
-    let check = json!({"name": "up", "run": "test ! -e down", "every": every, "falls": 1, "rises": 1});
+    let check = json!({"name": "up", "run": "test ! -e $DIR/down", "every": every, "falls": 1, "rises": 1});
     json!({"services": [{"name": "web", "port": 80, "checks": [check]}]})
 }
 
 /// Joins the others to the first agent, and waits until that lists an instance of `web` on each.
-fn serve_web(agents: &[&Agent]) {
-    agents[1..].iter().for_each(|agent| agent.join(agents[0]));
-    converge(agents);
+fn serve_web(agents: &[&Host]) {
+    form_cluster(agents);
     let count = format!("{0} of {0}", agents.len());
     until(&count, || run(agents[0], "services", "list").1.contains(&count).then_some(()));
 }
 
 /// Starts `serf query`, with its output in the file `out` of the agent.
-pub(crate) fn start_query(agent: &Agent, arguments: &str) -> KillOnDrop {
+pub(crate) fn start_query(agent: &Host, arguments: &str) -> KillOnDrop {
     let out = File::create(agent.path("out")).expect("a file");
     let mut command = Command::new(Program::Ours.path());
     command.args(["query", &format!("-rpc-addr={}", agent.rpc)]).args(arguments.split(' '));
     KillOnDrop(command.stderr(out.try_clone().expect("a file")).stdout(out).spawn().expect("it starts"))
 }
 
-pub(crate) fn finish_query(agent: &Agent, mut query: KillOnDrop) -> (bool, String) {
+pub(crate) fn finish_query(agent: &Host, mut query: KillOnDrop) -> (bool, String) {
     let status = until("the query ends", || query.0.try_wait().expect("a child"));
     (status.success(), agent.read("out"))
 }
 
 #[test]
 fn next_batch_starts_when_the_failing_check_of_the_last_one_passes_again() {
-    let config = json!({"checks": [{"name": "up", "run": "test ! -e down", "every": "100ms"}]});
+    let config = json!({"checks": [{"name": "up", "run": "test ! -e $DIR/down", "every": "100ms"}]});
     // The application starts a while after the handler has ended.
     let restart = "touch down; until $SERF members | grep -q failing=up; do sleep 0.1; done; \
                    (sleep 1; rm down) >/dev/null 2>&1 & echo done";
@@ -136,7 +148,7 @@ fn member_of_an_earlier_batch_that_fails_later_stops_the_rollout() {
 
 #[test]
 fn rollout_goes_on_after_a_restart_of_its_own_agent() {
-    let mut a = deploying("a", "touch down; echo installed", web("1h"));
+    let mut a = deploying_process("a", "touch down; echo installed", web("1h"));
     let b = deploying("b", "", web("1h"));
     serve_web(&[&a, &b]);
 
@@ -155,8 +167,7 @@ fn rollout_goes_on_after_a_restart_of_its_own_agent() {
 
 #[test]
 fn where_selects_no_member_before_the_agent_has_joined() {
-    let seed = Agent::new(Program::Ours, "seed", &[]);
-    let a = deploying("a", "", json!({"tags": {"role": "web"}, "retry_join": [seed.gossip]}));
+    let a = deploying("a", "", json!({"tags": {"role": "web"}, "retry_join": [free_address()]}));
 
     for mode in ["-at-a-time=1", "-results", "-early"] {
         let (is_ok, text) = run(&a, "query", &format!("-where role=web {mode} deploy"));

@@ -2,7 +2,12 @@
 
 use std::process::{Command, Output};
 
-use crate::agents::{Agent, Program, converge, until};
+use serde_json::json;
+
+use crate::agents::{Agent, Program};
+use crate::harness::host::converge;
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 /// An agent whose command prints the file `seeds`, and adds a line to the file `runs`.
 fn reading_a_file(name: &str, seeds: &str) -> Agent {
@@ -92,9 +97,9 @@ fn hung_command_delays_no_address_and_is_killed_by_a_reload() {
 
 #[test]
 fn failed_command_is_logged_although_another_one_succeeds() {
-    let b = Agent::started(Program::Ours, "b", &[]);
-    let working = format!("-retry-join=exec=echo {}", b.gossip);
-    let a = Agent::started(Program::Ours, "a", &["-retry-join=exec=echo denied >&2; exit 3", &working]);
+    let b = InProcess::start("b", json!({}));
+    let working = format!("exec=echo {}", b.gossip);
+    let a = InProcess::start("a", json!({"retry_join": ["exec=echo denied >&2; exit 3", working]}));
 
     converge(&[&a, &b]);
     a.wait_log("[WARN] agent: seed source exec=echo ... failed: exit status 3: denied");

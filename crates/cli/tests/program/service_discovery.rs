@@ -7,8 +7,11 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, WAIT_MAX, converge, hashicorp_serf_is_installed, until};
-use crate::http::get;
+use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
+use crate::harness::host::{Host, form_cluster};
+use crate::harness::http::{self, get};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::{WAIT_MAX, until};
 use crate::rolling_queries::{finish_query, start_query};
 
 const NAMES: &str = "{% for m in members() %}{{ m.name }};{% endfor %}";
@@ -26,11 +29,6 @@ fn reload(agent: &Agent, config: &Value) {
     agent.signal("-HUP");
 }
 
-fn form_cluster(agents: &[&Agent]) {
-    agents[1..].iter().for_each(|agent| agent.join(agents[0]));
-    converge(agents);
-}
-
 /// The address of a listener, from the banner.
 pub(crate) fn address(agent: &Agent, listener: &str) -> String {
     let log = agent.log();
@@ -38,7 +36,7 @@ pub(crate) fn address(agent: &Agent, listener: &str) -> String {
     rest.split('\'').next().expect("an address").to_owned()
 }
 
-pub(crate) fn run(agent: &Agent, command: &str, arguments: &str) -> (bool, String) {
+pub(crate) fn run(agent: &Host, command: &str, arguments: &str) -> (bool, String) {
     let output = agent.cli(command, &arguments.split(' ').collect::<Vec<_>>());
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
 }
@@ -53,19 +51,19 @@ pub(crate) fn wait_file(agent: &Agent, file: &str, content: &str) {
 }
 
 pub(crate) fn wait_metric(agent: &Agent, line: &str) {
-    until(line, || get(&address(agent, "HTTP"), "/metrics").body.lines().any(|it| it == line).then_some(()));
+    http::wait_metric(&address(agent, "HTTP"), line);
 }
 
 /// HashiCorp's agent if it is installed, otherwise ours.
-pub(crate) fn other_program(test: &str) -> Program {
-    if hashicorp_serf_is_installed(test) { Program::Go } else { Program::Ours }
+pub(crate) fn other_program() -> Program {
+    if hashicorp_serf_is_installed() { Program::Go } else { Program::Ours }
 }
 
 #[test]
 fn check_and_drain_tags_reach_hashicorp_agents_and_survive_a_reload() {
     let checks = json!([{"name": "web", "run": "test -e ready", "every": "100ms"}]);
     let agent = configured("a", &json!({"checks": checks}));
-    let peer = Agent::started(other_program("tags in a mixed cluster"), "b", &[]);
+    let peer = Agent::started(other_program(), "b", &[]);
     form_cluster(&[&agent, &peer]);
     assert!(run(&agent, "drain", "on -format=json").0);
     reload(&agent, &json!({"checks": checks, "tags": {"v": "2"}}));
@@ -95,20 +93,20 @@ fn hung_check_is_killed_and_its_tag_is_not_saved() {
 #[test]
 fn dns_answers_over_udp_and_tcp_after_invalid_input() {
     let config = json!({"dns_addr": ":0", "dns_domain": "X.y.", "tags": {"role": "web", "port": "http"}});
-    let agent = configured("my server", &config);
+    let (agent, http) = InProcess::with_http("my server", config);
     let query = b"\0\x07\0\0\0\x01\0\0\0\0\0\0\x03web\x04role\x01x\x01y\0\0\x01\0\x01";
     let (udp, mut response) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 512]);
-    udp.connect(address(&agent, "DNS")).and_then(|()| udp.set_read_timeout(Some(WAIT_MAX))).unwrap();
+    udp.connect(agent.dns()).and_then(|()| udp.set_read_timeout(Some(WAIT_MAX))).unwrap();
     let len = udp.send(b"x").and_then(|_| udp.send(query)).and_then(|_| udp.recv(&mut response)).unwrap();
     assert_eq!(response[..8], [0, 7, 0x84, 0, 0, 1, 0, 1]);
 
     let framed = |message: &[u8]| [&[0, message.len() as u8], message].concat();
-    let (mut tcp, mut responses) = (TcpStream::connect(address(&agent, "DNS")).unwrap(), Vec::new());
+    let (mut tcp, mut responses) = (TcpStream::connect(agent.dns()).unwrap(), Vec::new());
     tcp.write_all(&[framed(query), framed(query), vec![0xff; 2]].concat()).unwrap();
     tcp.read_to_end(&mut responses).unwrap();
     assert_eq!(responses, framed(&response[..len]).repeat(2));
-    wait_metric(&agent, r#"serf_dropped_total{queue="dns_query",reason="invalid"} 2"#);
-    wait_metric(&agent, "serf_member_unusable_values 2");
+    http::wait_metric(&http, r#"serf_dropped_total{queue="dns_query",reason="invalid"} 2"#);
+    http::wait_metric(&http, "serf_member_unusable_values 2");
     agent.wait_log("member 'my server': tag 'port' is \"http\", which is not a port");
 }
 
@@ -205,9 +203,9 @@ fn reload_does_not_repeat_a_configured_drain() {
 
 #[test]
 fn rolling_query_skips_a_node_that_is_drained_meanwhile() {
-    let b = configured("b", &json!({}));
+    let b = InProcess::start("b", json!({}));
     let drain = format!("query={} drain on -rpc-addr={}", Program::Ours.path(), b.rpc);
-    let a = configured("a", &json!({"event_handlers": [drain]}));
+    let a = InProcess::start("a", json!({"event_handlers": [drain]}));
     form_cluster(&[&a, &b]);
     let (is_ok, text) = run(&b, "query", "-at-a-time=1 deploy");
     assert!(is_ok && text.contains("[2/2] b skipped: the member is drained"), "{text}");
@@ -215,8 +213,8 @@ fn rolling_query_skips_a_node_that_is_drained_meanwhile() {
 
 #[test]
 fn rolling_query_stops_if_its_results_cannot_be_written() {
-    let [a, b] =
-        ["a", "b"].map(|name| configured(name, &json!({"event_handlers": ["query=echo 1 | tee ran"]})));
+    let [a, b] = ["a", "b"]
+        .map(|name| InProcess::start(name, json!({"event_handlers": ["query=echo 1 | tee $DIR/ran"]})));
     form_cluster(&[&a, &b]);
     let full = std::fs::File::create("/dev/full").expect("a device");
     let arguments = ["query", &format!("-rpc-addr={}", a.rpc), "-at-a-time=1", "deploy"];
@@ -235,7 +233,7 @@ impl Drop for KillOnDrop {
 
 #[test]
 fn render_command_follows_a_hashicorp_agent_through_its_restart() {
-    let mut agent = Agent::started(other_program("render with HashiCorp's agent"), "a", &[]);
+    let mut agent = Agent::started(other_program(), "a", &[]);
     let mut peer = configured("b", &json!({}));
     form_cluster(&[&agent, &peer]);
     agent.write("in", &NAMES.replace("members()", "nearest(members())"));
@@ -263,8 +261,9 @@ fn render_command_follows_a_hashicorp_agent_through_its_restart() {
 
 #[test]
 fn documents_list_available_members() {
-    let agent = configured("all", &json!({"tags": {"role": "web", "port": "80", "port_my-app": "81"}}));
-    let (http, ip) = (address(&agent, "HTTP"), agent.gossip.split(':').next().unwrap());
+    let (agent, http) =
+        InProcess::with_http("all", json!({"tags": {"role": "web", "port": "80", "port_my-app": "81"}}));
+    let ip = agent.gossip.split(':').next().unwrap();
     let targets = |parameters: &str| get(&http, &format!("/v1/sd/prometheus?{parameters}")).json();
     let servers =
         || get(&http, "/v1/sd/traefik").json()["http"]["services"]["web"]["loadBalancer"]["servers"].clone();
@@ -318,7 +317,7 @@ fn majority_handler_is_skipped_before_unreachable_members_are_declared_failed() 
     let handler = |on, majority: Value| json!({"on": on, "majority": majority, "run": "cat >>handled"});
     let handlers = [handler("user:job", true.into()), handler("user:strict", 3.into())];
     let agent = configured("a", &json!({"event_handlers": handlers, "gossip": {"probe_interval": "1h"}}));
-    let peer = Agent::started(other_program("majority in a mixed cluster"), "b", &[]);
+    let peer = Agent::started(other_program(), "b", &[]);
     form_cluster(&[&agent, &peer]);
     run(&agent, "event", "-coalesce=false job 1");
     run(&agent, "event", "-coalesce=false strict 2");
@@ -332,7 +331,7 @@ fn majority_handler_is_skipped_before_unreachable_members_are_declared_failed() 
 #[test]
 fn rolling_query_stops_after_the_batch_with_a_failure() {
     let flags = ["-event-handler=query:deploy=cat >>deployed && echo done"];
-    let a = Agent::started(other_program("rolling query in a mixed cluster"), "a", &flags);
+    let a = Agent::started(other_program(), "a", &flags);
     let [b, d] = ["b", "d"].map(|name| Agent::started(Program::Ours, name, &flags));
     // A failure is printed at once, so it waits for the line of the other node in its batch.
     let wait = format!("until grep -q '] a ' '{}'; do sleep 0.1; done", b.path("out").display());

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, converge, hashicorp_serf_is_installed, until};
-use crate::dns_clients::{ask, outcome, query};
+use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
+use crate::harness::dns::{A, SERVFAIL, ask, outcome, query};
+use crate::harness::host::converge;
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 use crate::service_discovery::{KillOnDrop, address, run, wait_file};
 
 const SERVICES: &str = "{% for s in services() %}{{ s.node.name }}:{{ s.name }} {% endfor %}";
-const A: u8 = 1;
-const SERVFAIL: u8 = 2;
 
 fn configured(name: &str, config: &Value, template: &str, flags: &[&str]) -> Agent {
     let mut agent = Agent::new(Program::Ours, name, &[&["-config-file=config.json"], flags].concat());
@@ -151,8 +152,9 @@ fn changes_that_a_template_does_not_use_do_not_delay_its_file() {
 fn single_agent_keeps_its_services_while_a_join_is_pending() {
     let services = json!([{"name": "web", "port": 80}]);
     let config = json!({"dns_addr": ":0", "services": services, "gossip": {"tcp_timeout": "1m"}});
-    let agent = configured("a", &config, "", &[]);
-    assert_eq!(resolve(&agent, "web.service.serf"), (0, 1));
+    let agent = InProcess::start("a", config);
+    let resolve_web = || outcome(&ask(agent.dns(), &query("web.service.serf", A, &[])));
+    assert_eq!(resolve_web(), (0, 1));
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
 
     let mut join = Command::new(Program::Ours.path());
@@ -160,12 +162,13 @@ fn single_agent_keeps_its_services_while_a_join_is_pending() {
     let _join = KillOnDrop(join.stdout(Stdio::null()).spawn().unwrap());
     let _connection = silent.accept().unwrap();
 
-    assert_eq!(resolve(&agent, "web.service.serf"), (0, 1));
+    assert_eq!(resolve_web(), (0, 1));
 }
 
 #[test]
 fn render_command_works_beside_values_that_exceed_one_response() {
-    let agent = configured("a", &json!({}), "{{ kv('flag') }}", &[]);
+    let agent = InProcess::start("a", json!({}));
+    agent.write("in", "{{ kv('flag') }}");
     // In JSON, each of these bytes takes six.
     let zeros = "A".repeat(87_000);
     let values: Vec<_> =
@@ -200,7 +203,8 @@ fn slow_link(rpc: &str) -> String {
 
 #[test]
 fn render_command_waits_for_values_that_take_longer_than_one_request_may() {
-    let agent = configured("a", &json!({}), "{{ kv('text/49') | length }}", &[]);
+    let agent = InProcess::start("a", json!({}));
+    agent.write("in", "{{ kv('text/49') | length }}");
     let text = "a".repeat(65_536);
     let values: Vec<_> = (0..64).map(|n| json!({"key": format!("text/{n}"), "value": text})).collect();
     agent.write("values.json", &json!({"values": values}).to_string());
@@ -214,7 +218,7 @@ fn render_command_waits_for_values_that_take_longer_than_one_request_may() {
 
 #[test]
 fn render_command_names_an_agent_without_services_and_values() {
-    if !hashicorp_serf_is_installed("render of services with HashiCorp's agent") {
+    if !hashicorp_serf_is_installed() {
         return;
     }
     let agent = Agent::started(Program::Go, "a", &[]);

@@ -7,32 +7,35 @@ use std::process::Output;
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, until};
+use crate::agents::Agent;
 use crate::drains::{configured, reload, restart, started};
+use crate::harness::host::Host;
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
 /// Runs a command that must succeed. Returns its warnings.
-fn succeed(agent: &Agent, command: &str, arguments: &[&str]) -> String {
+fn succeed(agent: &Host, command: &str, arguments: &[&str]) -> String {
     let output = agent.cli(command, arguments);
     assert!(output.status.success(), "{arguments:?}: {}", text(&output));
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-fn assert_fails(agent: &Agent, command: &str, arguments: &[&str], error: &str) {
+fn assert_fails(agent: &Host, command: &str, arguments: &[&str], error: &str) {
     let output = agent.cli(command, arguments);
     assert!(!output.status.success() && text(&output).contains(error), "{arguments:?}: {}", text(&output));
 }
 
 /// The first instance of a service, or null.
-pub(crate) fn instance(agent: &Agent, name: &str) -> Value {
+pub(crate) fn instance(agent: &Host, name: &str) -> Value {
     let output = agent.cli("services", &["-format=json", "list", name]);
     serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default()[0].clone()
 }
 
-fn wait_instance(agent: &Agent, name: &str, pointer: &str, wanted: impl Into<Value>) {
+fn wait_instance(agent: &Host, name: &str, pointer: &str, wanted: impl Into<Value>) {
     let wanted = wanted.into();
     let has_it = || instance(agent, name).pointer(pointer).unwrap_or(&Value::Null) == &wanted;
     until(&format!("{name}{pointer} is {wanted}"), || has_it().then_some(()));
@@ -40,7 +43,7 @@ fn wait_instance(agent: &Agent, name: &str, pointer: &str, wanted: impl Into<Val
 
 /// A check that passes while the file `up` exists.
 fn file_check() -> Value {
-    json!({"run": "test -e up || { echo no socket; exit 1; }", "every": "100ms", "falls": 1, "rises": 1})
+    json!({"run": "test -e $DIR/up || { echo no socket; exit 1; }", "every": "100ms", "falls": 1, "rises": 1})
 }
 
 /// A service that takes more than half of the member state.
@@ -57,8 +60,8 @@ fn register(agent: &Agent, service: &Value) -> Output {
 fn failing_check_takes_out_only_its_service_and_a_peer_has_the_error() {
     let services =
         json!([{"name": "web", "port": 80}, {"name": "api", "port": 81, "checks": [file_check()]}]);
-    let agent = started("a", &json!({"services": services}));
-    let peer = Agent::started(Program::Ours, "b", &[]);
+    let agent = InProcess::start("a", json!({"services": services}));
+    let peer = InProcess::start("b", json!({}));
     peer.join(&agent);
 
     wait_instance(&peer, "api", "/checks/0/error", "exit status 1: no socket");
@@ -73,7 +76,7 @@ fn failing_check_takes_out_only_its_service_and_a_peer_has_the_error() {
 fn other_members_get_no_output_of_a_node_check_and_no_text_of_a_server() {
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("-http=http://user:hunter2@{}/", server.local_addr().expect("bound"));
-    let agent = started("a", &json!({"checks": [{"name": "disk", "run": "echo secret; exit 3"}]}));
+    let agent = InProcess::start("a", json!({"checks": [{"name": "disk", "run": "echo secret; exit 3"}]}));
 
     succeed(&agent, "services", &["register", "-name=web", "-port=80", &url]);
     let (mut stream, _) = server.accept().expect("the check connects");
@@ -126,7 +129,7 @@ fn registrations_drains_and_reported_failures_survive_a_reload_and_a_crash() {
 
 #[test]
 fn silent_application_is_removed_for_good() {
-    let agent = started("a", &json!({"data_dir": "."}));
+    let agent = InProcess::start("a", json!({"data_dir": "$DIR"}));
     succeed(&agent, "services", &["register", "-name=web", "-port=80", "-ttl=100ms", "-remove-after=100ms"]);
 
     agent.wait_log("check 'ttl' of service 'web' is failing: no report within 100ms");
@@ -137,7 +140,7 @@ fn silent_application_is_removed_for_good() {
 
 #[test]
 fn changes_warn_without_a_data_directory() {
-    let agent = started("a", &json!({}));
+    let agent = InProcess::start("a", json!({}));
     assert!(succeed(&agent, "services", &["register", "-name=web", "-port=80"]).contains("set data_dir"));
     assert!(succeed(&agent, "drain", &["-service=web", "on"]).contains("set data_dir"));
     assert_eq!(succeed(&agent, "drain", &["-service=web", "off"]), "");
@@ -145,7 +148,7 @@ fn changes_warn_without_a_data_directory() {
 
 #[test]
 fn failing_disk_prevents_a_registration_but_no_drain_or_removal() {
-    let agent = started("a", &json!({"data_dir": "."}));
+    let agent = InProcess::start("a", json!({"data_dir": "$DIR"}));
     succeed(&agent, "services", &["register", "-name=web", "-port=80"]);
     succeed(&agent, "services", &["register", "-name=old", "-port=80"]);
     fs::remove_file(agent.path("services.json")).expect("it exists");
@@ -262,7 +265,6 @@ fn second_agent_on_a_data_directory_does_not_start_and_changes_nothing() {
 #[test]
 fn keyring_is_created_in_a_new_data_directory() {
     let key = crate::agents::KEYS[0];
-    let config =
-        json!({"data_dir": "d", "keyring_file": "d/keys", "keyring_create": true, "encrypt_key": key});
-    assert!(started("a", &config).read("d/keys").contains(key));
+    let config = json!({"data_dir": "$DIR/d", "keyring_file": "$DIR/d/keys", "keyring_create": true, "encrypt_key": key});
+    assert!(InProcess::start("a", config).read("d/keys").contains(key));
 }

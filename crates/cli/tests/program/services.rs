@@ -5,8 +5,12 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, converge, hashicorp_serf_is_installed, until};
-use crate::http::{Reply, Stream, get, local, send, served};
+use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
+use crate::harness::host::{Host, converge};
+use crate::harness::http::{Reply, Stream, get, send};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
+use crate::http::local;
 use crate::service_discovery::{address, configured, other_program, run};
 
 /// Sends a request with the content type that `curl -d` sets.
@@ -20,22 +24,22 @@ fn register(http: &str, id: &str, service: &Value) {
 }
 
 /// The standard output of a command that succeeds.
-fn output(agent: &Agent, command: &str, arguments: &[&str]) -> String {
+fn output(agent: &Host, command: &str, arguments: &[&str]) -> String {
     let output = agent.cli(command, arguments);
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
-fn document(agent: &Agent, command: &str, arguments: &[&str]) -> Value {
+fn document(agent: &Host, command: &str, arguments: &[&str]) -> Value {
     serde_json::from_str(&output(agent, command, arguments)).expect("JSON")
 }
 
 /// Waits until `serf services` prints this text.
-fn wait_listed(agent: &Agent, arguments: &str, text: &str) {
+fn wait_listed(agent: &Host, arguments: &str, text: &str) {
     until(text, || run(agent, "services", arguments).1.contains(text).then_some(()));
 }
 
-fn host(agent: &Agent) -> &str {
+fn host(agent: &Host) -> &str {
     agent.gossip.split(':').next().expect("a host")
 }
 
@@ -44,8 +48,7 @@ fn other_members_show_why_an_instance_is_missing() {
     let web = json!({"name": "web", "port": 80, "tags": ["v2"]});
     let a = configured("a", &json!({"services": [web]}));
     let b = configured("b", &json!({}));
-    let c =
-        Agent::started(other_program("services in tags"), "c", &["-tag", "service=web", "-tag", "port=82"]);
+    let c = Agent::started(other_program(), "c", &["-tag", "service=web", "-tag", "port=82"]);
     b.join(&a);
     c.join(&a);
     converge(&[&a, &b]);
@@ -82,7 +85,7 @@ fn other_members_show_why_an_instance_is_missing() {
 
 #[test]
 fn file_is_registered_only_if_all_its_services_are_valid() {
-    let agent = Agent::started(Program::Ours, "a", &[]);
+    let agent = InProcess::start("a", json!({}));
     let path = agent.path("services.json").display().to_string();
     let register = |content: &str| {
         agent.write("services.json", content);
@@ -131,7 +134,7 @@ fn invalid_command_line_is_rejected_before_the_agent_is_contacted() {
 
 #[test]
 fn hashicorp_agent_has_no_services_but_an_inventory() {
-    if !hashicorp_serf_is_installed("services of HashiCorp's agent") {
+    if !hashicorp_serf_is_installed() {
         return;
     }
     let agent = Agent::started(Program::Go, "a", &["-tag", "service=web", "-tag", "port=80"]);
@@ -150,8 +153,11 @@ fn hashicorp_agent_has_no_services_but_an_inventory() {
 
 #[test]
 fn invalid_writes_over_http_change_nothing() {
-    let agent = configured("a", &json!({"services": [{"name": "web", "port": 80}], "tags": {"role": "web"}}));
-    let http = address(&agent, "HTTP");
+    let (agent, http) = InProcess::with_http(
+        "a",
+        json!({"services": [{"name": "web", "port": 80}], "tags": {"role": "web"}}),
+    );
+
     let state = || ["/v1/services", "/v1/services/web", "/v1/local/tags"].map(|path| get(&http, path).body);
     let before = state();
 
@@ -186,7 +192,7 @@ fn invalid_writes_over_http_change_nothing() {
 
 #[test]
 fn tags_and_drain_change_over_http() {
-    let (agent, http) = local("a", &["-tag", "role=web", "-tag", "old=1"]);
+    let (agent, http) = InProcess::with_http("a", json!({"tags": {"role": "web", "old": "1"}}));
 
     let changed = write(&http, "PATCH /v1/local/tags", r#"{"old": null, "v": "2"}"#);
     assert_eq!(changed.json(), json!({"tags": {"role": "web", "v": "2"}}));
@@ -201,8 +207,8 @@ fn tags_and_drain_change_over_http() {
 
 #[test]
 fn clients_without_access_cannot_write_or_read_the_errors_of_checks() {
-    let (agent, public) = served("a", "-http-addr=0.0.0.0:0", &[], &[]);
-    let (_other, loopback) = local("b", &[]);
+    let (agent, public) = InProcess::with_http("a", json!({"http_addr": "0.0.0.0:0"}));
+    let (_other, loopback) = InProcess::with_http("b", json!({}));
 
     for request in [
         "PUT services/web",
@@ -290,7 +296,8 @@ fn watch_prints_each_change_and_ends_with_the_agent() {
 
 #[test]
 fn documents_for_other_programs_follow_services() {
-    let (agent, http) = local("service_web", &["-tag", "service=old", "-tag", "port=70"]);
+    let (agent, http) =
+        InProcess::with_http("service_web", json!({"tags": {"service": "old", "port": "70"}}));
     let ip = host(&agent);
     let traefik = |query: &str| get(&http, &format!("/v1/sd/traefik{query}")).json();
     let prometheus = |query: &str| get(&http, &format!("/v1/sd/prometheus{query}")).json();

@@ -7,7 +7,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::agents::{Agent, Program, WAIT_MAX, cli, until};
+use crate::agents::{Agent, Program, cli};
+use crate::harness::wait::{WAIT_MAX, until};
 
 /// Standard output, which must be a single line.
 fn line(out: &std::process::Output) -> String {

@@ -6,10 +6,13 @@ use std::path::{Path, PathBuf};
 use serde_json::{Map, Value, json};
 use serfdom_agent::config::{Config, HostNames, Sources, load};
 use serfdom_proto::serf::snapshot::{Replay, Snapshot};
+use serfdom_testing::Directory;
 
-use crate::agents::{Agent, Program, until};
+use crate::agents::{Agent, Program};
 use crate::drains::configured;
-use crate::http::get;
+use crate::harness::host::free_address;
+use crate::harness::http::get;
+use crate::harness::wait::until;
 use crate::service_discovery::address;
 use crate::service_registry::instance;
 
@@ -90,7 +93,7 @@ fn agent_continues_the_clocks_and_calls_each_member_of_the_snapshot() {
     let mut snapshot = fixture("snapshot");
     let mut calls = Vec::new();
     for (name, stored_address) in &MEMBERS[..3] {
-        let address = Agent::new(Program::Ours, "absent", &[]).gossip.clone();
+        let address = free_address();
         snapshot = snapshot.replace(stored_address, &address);
         calls.push(format!("Attempting re-join to previously known node: {name}: {address}"));
     }
@@ -225,10 +228,8 @@ mod every_key {
         // The working directory of a test is not that of the file.
         let template = json!(fixture_path("servers.j2")).to_string();
         let text = fixture("every-key.json").replace("\"servers.j2\"", &template);
-        let directory = Agent::new(Program::Ours, "every-key", &[]);
-        directory.write("config.json", &text);
-
-        let files = vec![directory.path("config.json")];
+        let directory = Directory::new();
+        let files = vec![directory.write("config.json", &text)];
         let config = valid_config(&Sources { files, ..Sources::default() });
         (config, serde_json::from_str(&text).expect("a JSON document"))
     }

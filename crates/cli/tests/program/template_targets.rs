@@ -5,17 +5,20 @@ use std::os::unix::fs::symlink;
 
 use serde_json::json;
 
-use crate::agents::{Agent, KEYS, Program, until};
+use crate::agents::{Agent, KEYS, Program};
+use crate::harness::host::Host;
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 /// An agent whose directory has the template `in`, which renders as `node`.
-fn agent() -> Agent {
-    let agent = Agent::started(Program::Ours, "node", &[]);
+fn agent() -> InProcess {
+    let agent = InProcess::start("node", json!({}));
     agent.write("in", "{{ node.name }}");
     agent
 }
 
 /// Runs `serf render -once`. Returns its standard output, or its error.
-fn render(agent: &Agent, to: &str, flags: &[&str]) -> Result<String, String> {
+fn render(agent: &Host, to: &str, flags: &[&str]) -> Result<String, String> {
     let (from, to) = (agent.path("in").display().to_string(), format!("-to={}", agent.path(to).display()));
     let out = agent.cli("render", &[&["-once", &to], flags, &[&from]].concat());
 
@@ -23,7 +26,7 @@ fn render(agent: &Agent, to: &str, flags: &[&str]) -> Result<String, String> {
     if out.status.success() { Ok(text(&out.stdout)) } else { Err(text(&out.stderr)) }
 }
 
-fn hidden_files(agent: &Agent) -> Vec<String> {
+fn hidden_files(agent: &Host) -> Vec<String> {
     let entries = fs::read_dir(agent.path("")).expect("a directory").flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     names.filter(|name| name.starts_with('.')).collect()

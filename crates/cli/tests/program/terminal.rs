@@ -5,8 +5,11 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, converge, hashicorp_serf_is_installed, until};
+use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
 use crate::fake_agent::output_and_code;
+use crate::harness::host::{converge, free_address};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 use crate::service_discovery::{KillOnDrop, configured};
 
 /// An address at which no agent listens.
@@ -126,7 +129,7 @@ fn members_say_what_is_wrong_and_stay_alive_in_a_pipe() {
 
 #[test]
 fn members_of_hashicorp_agent_say_what_their_tags_have() {
-    if !hashicorp_serf_is_installed("members_of_hashicorp_agent_say_what_their_tags_have") {
+    if !hashicorp_serf_is_installed() {
         return;
     }
     let theirs = Agent::started(Program::Go, "theirs", &[]);
@@ -148,8 +151,7 @@ fn members_of_hashicorp_agent_say_what_their_tags_have() {
 
 #[test]
 fn checks_of_the_cluster_are_an_error_before_the_join() {
-    let seed = Agent::new(Program::Ours, "seed", &[]);
-    let a = Agent::started(Program::Ours, "a", &[&format!("-retry-join={}", seed.gossip)]);
+    let a = InProcess::start("a", json!({"retry_join": [free_address()]}));
 
     let output = piped(&a.rpc, "checks -cluster -format=json");
     assert!(output.starts_with("Error retrieving the checks: ") && output.ends_with("(1)"), "{output}");

@@ -2,22 +2,27 @@
 
 use std::process::Command;
 
-use crate::agents::{Agent, KEYS, Program, converge};
+use serde_json::json;
+use serfdom_testing::Directory;
+
+use crate::agents::{Agent, KEYS, Program};
+use crate::harness::host::converge;
+use crate::harness::in_process::InProcess;
 
 const TOKEN: &str = "s3cretTokenValue1234";
 
 /// The exit code and the output of `serf agent -check-config`.
 pub(crate) fn check(files: &[(&str, &[u8])], variables: &[(&str, &str)], flags: &[&str]) -> (i32, String) {
-    let directory = Agent::new(Program::Ours, "checked", &[]);
+    let directory = Directory::new();
     for (name, content) in files {
-        std::fs::write(directory.path(name), content).expect("a file");
+        directory.write(name, content);
     }
     let out = Command::new(Program::Ours.path())
         .args(["agent", "-check-config"])
         .args(flags)
         .env_clear()
         .envs(variables.iter().copied())
-        .current_dir(directory.path(""))
+        .current_dir(directory.path())
         .output()
         .expect("the program starts");
     (out.status.code().expect("it exits"), String::from_utf8_lossy(&out.stdout).into_owned())
@@ -278,7 +283,7 @@ fn removed_gossip_keys_are_warnings() {
 
 #[test]
 fn template_in_utf16_gives_the_same_result() {
-    let agent = Agent::started(Program::Ours, "rendering", &[]);
+    let agent = InProcess::start("rendering", json!({}));
     let path = agent.path("list.j2");
     std::fs::write(&path, utf16("Zürich {{ members()[0].name }}\n")).expect("a file");
     let out = agent.cli("render", &[&path.display().to_string()]);

@@ -6,9 +6,11 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::agents::{Agent, Program, WAIT_MAX, converge, until};
-use crate::dns_clients::{ask, outcome, query};
-use crate::http::get;
+use crate::agents::{Agent, Program};
+use crate::harness::dns::{ask, outcome, query};
+use crate::harness::host::converge;
+use crate::harness::http::get;
+use crate::harness::wait::{WAIT_MAX, until};
 use crate::service_discovery::{KillOnDrop, address, configured, other_program, run, wait_file, wait_metric};
 
 /// A cluster of `a`, `b` and `c`. The last two have the tag `role=web`, and only `c` has `dc=east`.
@@ -77,7 +79,7 @@ pub(crate) fn relay(to: String) -> String {
 
 #[test]
 fn silent_member_leaves_service_discovery_and_returns() {
-    let cluster = Cluster::start(other_program("unreachable member"));
+    let cluster = Cluster::start(other_program());
     let Cluster { a, c, .. } = &cluster;
     let render = ["render", "names.j2", "-to=rendered"];
     let _render = cluster.spawn(Command::new(Program::Ours.path()).args(render), "render.log");

@@ -2,19 +2,18 @@
 
 use std::process::Output;
 
-use crate::agents::{Agent, KEYS, Program, converge, hashicorp_serf_is_installed};
+use serde_json::json;
+
+use crate::agents::{Agent, KEYS, Program, hashicorp_serf_is_installed};
 use crate::fake_agent::output_and_code;
+use crate::harness::host::form_cluster;
+use crate::harness::in_process::InProcess;
 
 fn with_keyring_file(program: Program, name: &str) -> Agent {
     let mut agent = Agent::new(program, name, &["-keyring-file=keyring", "-event-handler=query=echo >ran"]);
     agent.write("keyring", &format!("[\"{}\"]", KEYS[0]));
     agent.start(&[]);
     agent
-}
-
-fn form_cluster(agents: &[&Agent]) {
-    agents[1..].iter().for_each(|agent| agent.join(agents[0]));
-    converge(agents);
 }
 
 fn stderr(out: &Output) -> String {
@@ -70,7 +69,7 @@ fn key_change_names_a_member_that_does_not_respond() {
 
 #[test]
 fn key_change_in_a_mixed_cluster_reports_what_is_unknown() {
-    if !hashicorp_serf_is_installed("warnings in a mixed cluster") {
+    if !hashicorp_serf_is_installed() {
         return;
     }
     let (ours, theirs) = (with_keyring_file(Program::Ours, "ours"), with_keyring_file(Program::Go, "theirs"));
@@ -94,7 +93,7 @@ fn key_change_in_a_mixed_cluster_reports_what_is_unknown() {
 
 #[test]
 fn query_with_a_repeated_unicode_class_is_answered() {
-    let agent = Agent::started(Program::Ours, "a", &["-tag=city=Zürich"]);
+    let agent = InProcess::start("a", json!({"tags": {"city": "Zürich"}}));
     for (filter, acks) in [(r"city=^\pL{1,20}$", "Total Acks: 1"), (r"city=^\p{Ll}{1,64}$", "Total Acks: 0")]
     {
         let output = output_and_code(&agent.cli("query", &["-timeout=500ms", "-tag", filter, "load"]));
@@ -105,7 +104,7 @@ fn query_with_a_repeated_unicode_class_is_answered() {
 
 #[test]
 fn query_with_filters_that_agents_ignore_is_reported() {
-    let agent = Agent::started(Program::Ours, "a", &[]);
+    let agent = InProcess::start("a", json!({}));
     let many = |count, expression| Vec::from_iter((0..count).map(|n| format!("-tag={n}={expression}")));
     for (filters, reason) in [
         (many(1, "x{"), "`x{` (tag \"0\")"),
@@ -121,7 +120,7 @@ fn query_with_filters_that_agents_ignore_is_reported() {
 
 #[test]
 fn query_with_a_malformed_filter_is_sent_with_a_warning_and_fails() {
-    let agent = Agent::started(Program::Ours, "a", &[]);
+    let agent = InProcess::start("a", json!({}));
     for filter in ["-tag=role=(", "-tag=role=*web"] {
         let out = agent.cli("query", &["-timeout=1ms", filter, "load"]);
         assert_eq!(output_and_code(&out), "Query 'load' dispatched\nTotal Acks: 0\nTotal Responses: 0\n(1)");
@@ -131,7 +130,7 @@ fn query_with_a_malformed_filter_is_sent_with_a_warning_and_fails() {
 
 #[test]
 fn query_through_a_hashicorp_agent_warns_of_a_filter_that_ours_ignore() {
-    if !hashicorp_serf_is_installed("filters in a mixed cluster") {
+    if !hashicorp_serf_is_installed() {
         return;
     }
     let agent = Agent::started(Program::Go, "a", &["-tag=a=x{"]);

@@ -3,18 +3,15 @@
 use std::fs;
 use std::path::Path;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::agents::{Agent, until};
-use crate::http::{get, local, send, served};
-
-fn configured(config: &Value) -> (Agent, String) {
-    served("a", "-http-addr=:0", &["-config-file=config.json"], &[("config.json", &config.to_string())])
-}
+use crate::harness::http::{get, send};
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 #[test]
 fn all_scripts_and_style_sheets_are_served_without_the_token() {
-    let (_agent, http) = configured(&json!({"rpc_auth": "token"}));
+    let (_agent, http) = InProcess::with_http("a", json!({"rpc_auth": "token"}));
     let index = get(&http, "/");
     assert!(index.body.contains(r#"data-access="token""#), "{index:?}");
     assert_eq!(get(&http, "/v1/summary").status, 401);
@@ -44,14 +41,14 @@ fn summary_reports_whether_plain_messages_are_possible() {
         (json!({"encrypt_key": key}), "enforced"),
         (json!({"encrypt_key": key, "gossip": {"gossip_verify_incoming": false}}), "partial"),
     ] {
-        let (_agent, http) = configured(&config);
+        let (_agent, http) = InProcess::with_http("a", config.clone());
         assert_eq!(get(&http, "/v1/summary").json()["encryption"], encryption, "{config}");
     }
 }
 
 #[test]
 fn each_revision_changes_only_with_its_subject() {
-    let (_agent, http) = local("a", &[]);
+    let (_agent, http) = InProcess::with_http("a", json!({}));
     let summary = || get(&http, "/v1/summary").json();
     let first = until("the view is whole", || Some(summary()).filter(|it| it["awaits"].is_null()));
     assert_eq!(summary(), first);

@@ -11,19 +11,19 @@ use serfdom_client::{Command, Request, ResponseBody, Value};
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::{Dialect, Reader, Writer};
 
-use crate::agents::Agent;
+use super::host::Host;
 
 pub(crate) const HANDSHAKE: &[u8] = b"\x82\xa7Command\xa9handshake\xa3Seq\x01\x81\xa7Version\x01";
 /// The response to [`HANDSHAKE`].
 const HANDSHAKE_RESPONSE: &[u8] = b"\x82\xa5Error\xa0\xa3Seq\x01";
 
-pub(crate) fn connect(agent: &Agent) -> TcpStream {
+pub(crate) fn connect(agent: &Host) -> TcpStream {
     let stream = TcpStream::connect(&agent.rpc).expect("the agent listens");
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout can be set");
     stream
 }
 
-pub(crate) fn connect_with_handshake(agent: &Agent) -> TcpStream {
+pub(crate) fn connect_with_handshake(agent: &Host) -> TcpStream {
     let mut stream = connect(agent);
     stream.write_all(HANDSHAKE).expect("written");
     let mut response = [0; HANDSHAKE_RESPONSE.len()];
@@ -44,9 +44,8 @@ pub(crate) fn read_to_end(mut stream: TcpStream) -> Vec<u8> {
 }
 
 /// Checks that the agent responds to a new client.
-pub(crate) fn assert_serves(agent: &Agent) {
-    let out = agent.cli("members", &[]);
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stdout));
+pub(crate) fn assert_serves(agent: &Host) {
+    assert!(agent.status_of(&agent.name).is_some());
 }
 
 fn encoded(command: &str, seq: u64, encode_body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
@@ -89,7 +88,7 @@ impl RpcClient {
     }
 
     /// Connects a client and opens `count` event streams.
-    pub(crate) fn with_streams(agent: &Agent, kind: &str, count: u64) -> Self {
+    pub(crate) fn with_streams(agent: &Host, kind: &str, count: u64) -> Self {
         let mut client = Self::new(connect_with_handshake(agent));
         client.pipeline(&Request::Stream(StreamRequest { kind: kind.into() }), count, || {});
         client
@@ -173,7 +172,7 @@ impl RpcClient {
 }
 
 /// Fires `count` events with payloads of `size` bytes on one connection.
-pub(crate) fn fire(agent: &Agent, name: &str, count: usize, size: usize) {
+pub(crate) fn fire(agent: &Host, name: &str, count: usize, size: usize) {
     let event = EventRequest { name: name.into(), payload: Some(vec![b'x'; size]), coalesce: false };
     RpcClient::new(connect_with_handshake(agent)).pipeline(&Request::Event(event), count as u64, || {});
 }
