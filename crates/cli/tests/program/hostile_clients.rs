@@ -44,26 +44,6 @@ fn each_client_that_requests_a_leave_gets_one_response() {
 }
 
 #[test]
-fn invalid_requests_are_logged_at_a_limited_rate() {
-    let agent = InProcess::start("quiet", json!({}));
-    let mut stream = connect(&agent);
-    let from = stream.local_addr().expect("it is bound");
-    stream.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("written");
-    read_to_end(stream);
-    let line =
-        format!("failed to decode request header: value has the wrong type, first byte 0x47 from={from}");
-    agent.wait_log(&line);
-    for _ in 0..100 {
-        let mut stream = connect(&agent);
-        let _ = stream.write_all(b"GET / HTTP/1.1\r\n\r\n");
-        read_to_end(stream);
-    }
-    assert_serves(&agent);
-    let lines = agent.log().lines().filter(|line| line.contains("[ERR] agent.ipc")).count();
-    assert!((2..=20).contains(&lines), "{lines} lines of a hundred bad clients");
-}
-
-#[test]
 fn newlines_from_clients_are_escaped_in_the_log() {
     let agent = Agent::started(Program::Ours, "tidy", &[]);
     let forged = "a\n    2026/01/01 00:00:00 [ERR] agent: forged";

@@ -1,8 +1,6 @@
 //! Checks, drains, DNS, templates, conditions and rolling queries with running agents.
 //! `tests/integration/run.py` tests them with real proxies and resolvers.
 
-use std::io::{Read, Write};
-use std::net::{TcpStream, UdpSocket};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
@@ -11,7 +9,7 @@ use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
 use crate::harness::host::{Host, form_cluster};
 use crate::harness::http::{self, get};
 use crate::harness::in_process::InProcess;
-use crate::harness::wait::{WAIT_MAX, until};
+use crate::harness::wait::until;
 use crate::rolling_queries::{finish_query, start_query};
 
 const NAMES: &str = "{% for m in members() %}{{ m.name }};{% endfor %}";
@@ -88,26 +86,6 @@ fn hung_check_is_killed_and_its_tag_is_not_saved() {
     assert_eq!(agent.read("tags"), "{\n  \"drained\": \"true\"\n}");
     reload(&agent, &json!({"tags_file": "tags"}));
     wait_tags(&agent, "a", "drained=true");
-}
-
-#[test]
-fn dns_answers_over_udp_and_tcp_after_invalid_input() {
-    let config = json!({"dns_addr": ":0", "dns_domain": "X.y.", "tags": {"role": "web", "port": "http"}});
-    let (agent, http) = InProcess::with_http("my server", config);
-    let query = b"\0\x07\0\0\0\x01\0\0\0\0\0\0\x03web\x04role\x01x\x01y\0\0\x01\0\x01";
-    let (udp, mut response) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 512]);
-    udp.connect(agent.dns()).and_then(|()| udp.set_read_timeout(Some(WAIT_MAX))).unwrap();
-    let len = udp.send(b"x").and_then(|_| udp.send(query)).and_then(|_| udp.recv(&mut response)).unwrap();
-    assert_eq!(response[..8], [0, 7, 0x84, 0, 0, 1, 0, 1]);
-
-    let framed = |message: &[u8]| [&[0, message.len() as u8], message].concat();
-    let (mut tcp, mut responses) = (TcpStream::connect(agent.dns()).unwrap(), Vec::new());
-    tcp.write_all(&[framed(query), framed(query), vec![0xff; 2]].concat()).unwrap();
-    tcp.read_to_end(&mut responses).unwrap();
-    assert_eq!(responses, framed(&response[..len]).repeat(2));
-    http::wait_metric(&http, r#"serf_dropped_total{queue="dns_query",reason="invalid"} 2"#);
-    http::wait_metric(&http, "serf_member_unusable_values 2");
-    agent.wait_log("member 'my server': tag 'port' is \"http\", which is not a port");
 }
 
 #[test]

@@ -119,3 +119,8 @@ impl Stream {
 pub(crate) fn wait_metric(address: &str, line: &str) {
     until(line, || get(address, "/metrics").body.lines().any(|it| it == line).then_some(()));
 }
+
+/// Sends a request with the content type that `curl -d` sets.
+pub(crate) fn write(http: &str, request: &str, body: &str) -> Reply {
+    send(http, request, &["Content-Type: application/x-www-form-urlencoded"], body)
+}

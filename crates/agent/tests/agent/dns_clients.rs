@@ -1,13 +1,15 @@
 //! What DNS clients and resolvers expect of the DNS server. `tests/integration/resolvers.py` tests it with
 //! the real ones.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 
 use serde_json::json;
 
 use crate::harness::dns::{A, FORMERR, NOERROR, NOTIMP, NS, NXDOMAIN, PTR, SRV, ask, outcome, query};
+use crate::harness::http;
 use crate::harness::in_process::InProcess;
-use crate::harness::wait::until;
+use crate::harness::wait::{WAIT_MAX, until};
 
 /// An OPT record with the size 1232 and the DO bit, without options.
 const OPT: [u8; 11] = [0, 0, 41, 4, 208, 0, 0, 0x80, 0, 0, 0];
@@ -98,4 +100,24 @@ fn padded_query_is_answered() {
     let padding = [&OPT[..9], &[8, 4, 0, 12, 8, 0], &[0; 2048]].concat();
     let response = ask(server, &query("n.node.serf", A, &[&padding]));
     assert!(outcome(&response) == (NOERROR, 1) && response.ends_with(&OPT), "{response:?}");
+}
+
+#[test]
+fn dns_answers_over_udp_and_tcp_after_invalid_input() {
+    let config = json!({"dns_addr": ":0", "dns_domain": "X.y.", "tags": {"role": "web", "port": "http"}});
+    let (agent, http) = InProcess::with_http("my server", config);
+    let query = b"\0\x07\0\0\0\x01\0\0\0\0\0\0\x03web\x04role\x01x\x01y\0\0\x01\0\x01";
+    let (udp, mut response) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 512]);
+    udp.connect(agent.dns()).and_then(|()| udp.set_read_timeout(Some(WAIT_MAX))).unwrap();
+    let len = udp.send(b"x").and_then(|_| udp.send(query)).and_then(|_| udp.recv(&mut response)).unwrap();
+    assert_eq!(response[..8], [0, 7, 0x84, 0, 0, 1, 0, 1]);
+
+    let framed = |message: &[u8]| [&[0, message.len() as u8], message].concat();
+    let (mut tcp, mut responses) = (TcpStream::connect(agent.dns()).unwrap(), Vec::new());
+    tcp.write_all(&[framed(query), framed(query), vec![0xff; 2]].concat()).unwrap();
+    tcp.read_to_end(&mut responses).unwrap();
+    assert_eq!(responses, framed(&response[..len]).repeat(2));
+    http::wait_metric(&http, r#"serf_dropped_total{queue="dns_query",reason="invalid"} 2"#);
+    http::wait_metric(&http, "serf_member_unusable_values 2");
+    agent.wait_log("member 'my server': tag 'port' is \"http\", which is not a port");
 }

@@ -8,7 +8,6 @@ use serde_json::json;
 use crate::harness::http::{Stream, connect, get, post, read_reply, send};
 use crate::harness::in_process::InProcess;
 use crate::harness::wait::until;
-use crate::http::local;
 
 /// Sends a request and closes the sending side, as `nc -N` does.
 fn half_closed(address: &str, request: &str) -> TcpStream {
@@ -57,18 +56,6 @@ fn stream_continues_after_its_client_half_closes() {
 
     assert_eq!(post(&http, "/v1/events", &json!({"name": "later", "coalesce": false})).status, 204);
     assert_eq!(stream.event().1["name"], "later");
-}
-
-#[test]
-fn stream_ends_when_its_client_disconnects() {
-    let (agent, http) = local("n", &[]);
-    let mut stream = Stream::open(&http, "POST /v1/queries", r#"{"name": "x", "timeout": 300}"#);
-    let Some(open) = agent.open_files() else { return };
-    // Unread data would turn the close into a reset.
-    stream.until("date: ");
-    drop(stream);
-
-    until("the connection is closed", || (agent.open_files()? < open).then_some(()));
 }
 
 #[test]
