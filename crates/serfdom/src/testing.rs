@@ -1,6 +1,7 @@
 //! Helpers for unit tests.
 
 use std::future::Future;
+use std::pin::Pin;
 use std::time::Duration;
 
 pub(crate) use serfdom_testing::Directory;
@@ -22,8 +23,11 @@ pub(crate) fn within<F: Future>(future: F) -> impl Future<Output = F::Output> {
 
 /// Runs a test on a single-threaded and on a multi-threaded tokio runtime.
 pub(crate) fn on_both<F: Future<Output = ()> + Send + 'static>(test: impl Fn() -> F) {
+    // Without the box, the compiler generates both of tokio's schedulers anew for each test.
+    let boxed = || -> Pin<Box<dyn Future<Output = ()> + Send>> { Box::pin(test()) };
+
     let single = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    single.block_on(test());
+    single.block_on(boxed());
     let multi = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    multi.block_on(async { tokio::spawn(test()).await.unwrap() });
+    multi.block_on(multi.spawn(boxed())).unwrap();
 }

@@ -30,6 +30,7 @@ mod threads;
 mod virtual_time;
 
 use std::future::Future;
+use std::pin::Pin;
 use std::time::Duration;
 
 /// Time limit for each condition, far longer than any of them takes.
@@ -59,10 +60,13 @@ fn until(mut condition: impl FnMut() -> bool) -> impl Future<Output = ()> {
 
 /// Runs a test on a single-threaded and on a multi-threaded tokio runtime.
 fn on_both<F: Future<Output = ()> + Send + 'static>(test: impl Fn() -> F) {
+    // Without the box, the compiler generates both of tokio's schedulers anew for each test.
+    let boxed = || -> Pin<Box<dyn Future<Output = ()> + Send>> { Box::pin(test()) };
+
     let single = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    single.block_on(test());
+    single.block_on(boxed());
     let multi = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    multi.block_on(async { tokio::spawn(test()).await.unwrap() });
+    multi.block_on(multi.spawn(boxed())).unwrap();
 }
 
 /// Returns a configuration after a change.
