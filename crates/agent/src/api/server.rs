@@ -240,7 +240,10 @@ mod tests {
 
         server.stop_accepting();
         assert!(echoes(&mut client, 1).await);
-        assert!(TcpStream::connect(address).await.is_err());
+
+        // A child process of another test may have a copy of the listener until its `exec`.
+        let refused = async { while TcpStream::connect(address).await.is_ok() {} };
+        tokio::time::timeout(Duration::from_secs(60), refused).await.expect("the listener closes");
     }
 
     #[tokio::test]
