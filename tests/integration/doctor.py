@@ -285,6 +285,8 @@ def run_case(test, peer):
 def main(serf):
     run("mount -t tmpfs none /run")
     os.symlink(serf, "serf")
+    if not os.path.exists(HASHICORP):
+        print(f"skipped: the cases with {HASHICORP}, which is not installed")
     with ThreadPoolExecutor(4) as pool:
         results = list(pool.map(run_case, *zip(*CASES)))
     print(*results, sep="\n")
