@@ -38,7 +38,7 @@ class ReleasedProgram(unittest.TestCase):
             "project/Cargo.toml": WORKSPACE.format(1),
             "project/base/Cargo.toml": PACKAGE.format("base"),
             "project/base/src/lib.rs": 'pub const AGE: &str = "old";',
-            "project/cli/Cargo.toml": PACKAGE.format("serf") + dependencies,
+            "project/cli/Cargo.toml": PACKAGE.format("serf") + dependencies + '\n[dev-dependencies]\nbase.path = "../base"',
             "project/cli/src/main.rs": 'fn main() { println!("{}", base::AGE) }',
         })
         shutil.copy(CI / "released-program", self.root / "project/.ci")
