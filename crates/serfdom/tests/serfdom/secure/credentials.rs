@@ -107,7 +107,7 @@ fn openssl_commands_in_documentation_create_valid_credentials() {
     if !std::process::Command::new("openssl").arg("version").output().is_ok_and(|o| o.status.success()) {
         return skip("openssl is not installed");
     }
-    let page = include_str!("../../../../../docs/transports.md");
+    let page = include_str!("../../../src/manual/transports.md");
     let scripts = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let script = scripts.collect::<String>();
     let directory = Directory::new();
