@@ -2,7 +2,7 @@
 //!
 //! The nodes run the same code as the agent, on a virtual network in virtual time. JavaScript can advance the
 //! time, partition and heal the network, crash nodes, and inspect the cluster. `js/cluster.js` is its API, and
-//! `docs/internals/wasm.md` describes how to build and use the module.
+//! `README.md` describes how to build and use the module.
 //!
 //! One instance of the module holds one cluster. A request is a JSON object. The host writes it to the buffer returned
 //! by [`serf_reserve`], calls [`serf_call`], and reads the result with [`serf_answer`] and [`serf_answer_len`].
