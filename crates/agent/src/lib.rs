@@ -35,11 +35,15 @@ mod agent;
 
 mod process;
 
+mod deprecated;
+
 pub use agent::error::{LeaveError, ReloadError, StartError};
 pub use agent::{Agent, Reloaded, StopReason};
 pub use api::listen_error::ListenError;
 pub use api::rpc::WARNINGS_SECTION;
 pub use api::rpc::queries::check_query_filters;
+#[allow(deprecated)]
+pub use deprecated::{json, logging, platform, text};
 pub use process::run;
 pub use support::exposure::exposure_warning;
 pub use tasks::mdns::DiscoveryError;
@@ -64,7 +68,7 @@ pub mod command_line {
     //! What the program `serf` shares with the agent. Other programs have no use for it.
 
     pub use crate::support::json::{to_string_line, to_string_pretty};
-    pub use crate::support::platform::{Signal, SignalKind};
+    pub use crate::support::platform::{SignalKind, listen_for};
     pub use crate::support::text::nearest;
 }
 
@@ -73,24 +77,6 @@ pub mod events {
 
     pub use crate::model::events::{EventDocument, EventFilter, KINDS, Payload};
     pub use crate::model::handlers::{EventHandler, EventHandlers, InvalidHandler};
-}
-
-pub mod json {
-    //! JSON with the escapes of Go's `encoding/json`, so that files and output equal those of HashiCorp's Serf.
-
-    pub use crate::support::json::{to_string_line, to_string_pretty};
-}
-
-pub mod logging {
-    //! The levels of the agent's log, and its startup messages.
-
-    pub use crate::support::logging::parse_level;
-
-    pub mod console {
-        //! The messages that the agent prints besides its log.
-
-        pub use crate::process::banner::banner;
-    }
 }
 
 pub mod members {
@@ -102,20 +88,8 @@ pub mod members {
     pub use crate::model::members::{MemberDocument, Protocol, RoundTrip};
 }
 
-pub mod platform {
-    //! Signals on Unix and Windows.
-
-    pub use crate::support::platform::{Signal, SignalKind};
-}
-
 pub mod services {
     //! Services and their instances as JSON, for the command line and the HTTP API.
 
     pub use serfdom_client::remote::services::{CheckDocument, InstanceDocument, ServiceDocument};
-}
-
-pub mod text {
-    //! Text that people read: quoting, escaping, errors of the operating system, and similar words.
-
-    pub use crate::support::text::{logged_name, nearest, os_error, printable, quote};
 }

@@ -4,9 +4,9 @@
 //! at the first argument that is not a flag.
 
 use serde_json::Value;
-use serfdom::text::{clean, variable};
+use serfdom::text::{clean, quote, variable};
+use serfdom_agent::command_line::nearest;
 use serfdom_agent::config::duration::GoDuration;
-use serfdom_agent::text::{nearest, quote};
 use serfdom_client::Text;
 
 /// The remedy for an argument that was taken for a flag.

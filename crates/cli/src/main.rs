@@ -14,8 +14,7 @@ mod table;
 use std::io::{self, ErrorKind, IsTerminal};
 use std::process::ExitCode;
 
-use serfdom_agent::text::os_error;
-use serfdom_client::Text;
+use serfdom_client::{Text, os_error};
 
 use crate::command::{Command, Failure};
 use crate::flags::FlagError;

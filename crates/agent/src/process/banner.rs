@@ -22,7 +22,7 @@ struct Fact {
 
 /// Formats the message that the agent runs, with its main settings. The text format omits those that are not set.
 /// `bind` is the actual address for gossip. `rpc_port` replaces an empty port or port 0 in `rpc_addr`.
-pub fn banner(config: &Config, bind: SocketAddr, rpc_port: Option<u16>) -> String {
+pub(crate) fn banner(config: &Config, bind: SocketAddr, rpc_port: Option<u16>) -> String {
     let facts = facts(config, bind, rpc_port);
     if config.is_log_json {
         let fields = facts.into_iter().map(|fact| (fact.key.to_owned(), fact.value));

@@ -14,7 +14,7 @@ use crate::agent::starting::{Bound, Starting};
 use crate::config::{self, Config, HostNames, Kind, Loaded, Sources};
 use crate::support::logging::syslog::{self, Syslog, SyslogError};
 use crate::support::logging::{Log, format, stdout};
-use crate::support::platform::{Signal, SignalKind, reaper};
+use crate::support::platform::{Signal, SignalKind, listen_for, reaper};
 use crate::telemetry::Telemetry;
 
 /// Why the process ends before its agent runs. The text is the message for the operator.
@@ -75,7 +75,7 @@ pub(super) async fn start(config: Config, log: &Log) -> Result<(Agent, Signal), 
 
     // Until here a signal ends the process at once, even during a name lookup. Only process 1 does not receive it.
     let mut signals = Signal::listen_for_agent().map_err(ProcessError::Signals)?;
-    let dumps = Signal::listen(SignalKind::DumpMetrics).map_err(ProcessError::Signals)?;
+    let dumps = listen_for(SignalKind::DumpMetrics).map_err(ProcessError::Signals)?;
     reaper::start().map_err(ProcessError::Signals)?;
     tokio::spawn(dump_metrics(dumps, starting.telemetry().clone()));
 

@@ -3,9 +3,9 @@
 use std::fmt::Display;
 
 use serfdom::proto::serf::USER_EVENT_MAX;
-pub use serfdom::text::{logged_name, printable, quote};
+pub(crate) use serfdom::text::{logged_name, printable, quote};
 use serfdom_client::Text;
-pub use serfdom_client::os_error;
+pub(crate) use serfdom_client::os_error;
 
 /// Converts bytes to text. As in Go and in RPC clients, each byte of invalid UTF-8 becomes U+FFFD.
 pub(crate) fn lossy(bytes: &[u8]) -> String {

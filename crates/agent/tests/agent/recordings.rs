@@ -1,6 +1,8 @@
 //! Compares the parsers for configurations, keyrings and event handlers with recordings of HashiCorp's agents
 //! that read the same input.
 
+#![allow(deprecated, reason = "the banner and the levels of the log have no other public path")]
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

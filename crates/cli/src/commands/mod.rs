@@ -34,10 +34,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use serfdom::text::quote;
+use serfdom_agent::command_line::nearest;
 use serfdom_agent::config::duration::GoDuration;
-use serfdom_agent::text::{nearest, os_error, quote};
 use serfdom_client::message::{EventRecord, Member, MembersFilteredRequest, QueryRequest};
-use serfdom_client::{Client, Error, QueryReply, TIMEOUT, Text};
+use serfdom_client::{Client, Error, QueryReply, TIMEOUT, Text, os_error};
 use tokio::time::{sleep, timeout};
 
 use self::connect::{block_on, connect, interruptible, node_name, reconnect};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serfdom_agent::catalog::{Catalog, Outages, RoundTrips};
-use serfdom_agent::command_line::{Signal, SignalKind};
+use serfdom_agent::command_line::{SignalKind, listen_for};
 use serfdom_agent::remote::StateReader;
 use serfdom_agent::templates::{Cluster, SharedState, Snapshot, Template, TemplateSettings, follow, update};
 use tokio::sync::watch;
@@ -70,7 +70,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         return template.render(&agent).await.map(|text| out.text(text)).map_err(failed("Error"));
     }
     let code = u8::from(flags.is_on("once"));
-    let mut terminate = Signal::listen(SignalKind::Terminate).map_err(failed("Error waiting for signals"))?;
+    let mut terminate = listen_for(SignalKind::Terminate).map_err(failed("Error waiting for signals"))?;
     // A dropped update kills its command and removes its new file.
     tokio::select! {
         result = interruptible(write([template], &agent, flags, out), Failure::Exit(code)) => result,
@@ -84,7 +84,7 @@ async fn write(mut group: [Template; 1], agent: &RemoteAgent, flags: &Flags, out
         let text = group[0].describe(&outcome);
         return outcome.map(|_| out.line(&text)).map_err(|_| failed("Error")(text));
     }
-    let mut hangup = Signal::listen(SignalKind::Hangup).map_err(failed("Error waiting for signals"))?;
+    let mut hangup = listen_for(SignalKind::Hangup).map_err(failed("Error waiting for signals"))?;
     loop {
         let (changed, changes) = watch::channel(());
         let follow = follow(&group, agent, changes, |template, outcome, is_news| match outcome {

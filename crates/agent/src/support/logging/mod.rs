@@ -33,11 +33,8 @@ const HELD_MAX: usize = 4 * 1024;
 const LINE_MAX: usize = 32 << 10;
 
 /// Parses a log level: `trace`, `debug`, `info`, `warn` or `err`, in any case.
-///
-/// # Errors
-///
-/// The text is not a level. The error is the message for the operator.
-pub fn parse_level(text: &str) -> Result<Level, String> {
+/// The error is the message for the operator.
+pub(crate) fn parse_level(text: &str) -> Result<Level, String> {
     let text = text.to_uppercase();
     let invalid = || format!("Invalid log level: {text}. Valid log levels are: [TRACE DEBUG INFO WARN ERR]");
     Level::iter().find(|level| level_name(*level) == text).ok_or_else(invalid)

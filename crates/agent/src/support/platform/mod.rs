@@ -37,42 +37,28 @@ pub enum SignalKind {
 /// A listener for signals. A signal that has had a listener does not end the process.
 ///
 /// The default value listens for no signal.
-///
-/// # Examples
-///
-/// ```no_run
-/// use serfdom_agent::platform::{Signal, SignalKind};
-///
-/// # async fn example() -> std::io::Result<()> {
-/// let mut hangups = Signal::listen(SignalKind::Hangup)?;
-/// while let Some(kind) = hangups.recv().await {
-///     println!("caught signal: {kind}");
-/// }
-/// # Ok(())
-/// # }
-/// ```
 #[derive(derive_more::Debug, Default)]
 pub struct Signal(#[debug(skip)] SelectAll<BoxStream<'static, SignalKind>>);
 
-impl Signal {
-    /// Listens for one kind of signal.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the system rejects the handler.
-    ///
-    /// # Panics
-    ///
-    /// On Unix, panics outside a tokio runtime that has I/O enabled.
-    pub fn listen(kind: SignalKind) -> io::Result<Self> {
-        Self::default().and(kind)
-    }
+/// Listens for one kind of signal.
+///
+/// # Errors
+///
+/// Fails if the system rejects the handler.
+///
+/// # Panics
+///
+/// On Unix, panics outside a tokio runtime that has I/O enabled.
+pub fn listen_for(kind: SignalKind) -> io::Result<Signal> {
+    Signal::default().and(kind)
+}
 
+impl Signal {
     /// Listens for the signals that end or reload an agent.
     pub(crate) fn listen_for_agent() -> io::Result<Self> {
         #[cfg(unix)]
         system::ignore_unused_signals()?;
-        Self::listen(SignalKind::Interrupt)?.and(SignalKind::Terminate)?.and(SignalKind::Hangup)
+        listen_for(SignalKind::Interrupt)?.and(SignalKind::Terminate)?.and(SignalKind::Hangup)
     }
 
     fn and(mut self, kind: SignalKind) -> io::Result<Self> {
