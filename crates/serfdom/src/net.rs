@@ -5,9 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-use serfdom_proto::swim::{Address, Name, PeerCertificate};
+use serfdom_proto::swim::{Address, Backoff, Name, PeerCertificate};
 use tokio::io::{AsyncRead, AsyncWrite};
+
+/// The pauses after a failed receive or accept.
+pub(crate) const SOCKET_PAUSES: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1));
 
 /// A boxed future, as dyn-compatible traits return it.
 pub type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;

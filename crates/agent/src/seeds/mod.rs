@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serfdom::address::{COMMAND_PREFIX, SourceEntry, split_list};
 use serfdom::net::Boxed;
+use serfdom::proto::swim::Backoff;
 use serfdom::{ResolveError, SeedSource};
 use tokio::time::{Instant, sleep_until};
 
@@ -20,10 +21,9 @@ use crate::support::text::printable;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Most addresses of one answer that are used, as for a host name. A few are enough to join a cluster.
 const ADDRESSES_MAX: usize = 64;
-/// The shortest time between the first two runs of a command. It doubles with each run, up to [`REUSE_MAX`].
-const REUSE_MIN: Duration = Duration::from_secs(2);
-/// It protects a provider's API from a short `retry_interval`. With the default one, each attempt runs the command.
-const REUSE_MAX: Duration = Duration::from_secs(15);
+/// The shortest times between the runs of a command. They protect a provider's API from a short `retry_interval`.
+/// With the default one, each attempt runs the command.
+const REUSE_TIMES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(15));
 
 /// The start of an entry for a cloud provider, as Consul and Nomad have it. The agent supports none.
 pub(crate) const PROVIDER_PREFIX: &str = "provider=";
@@ -118,6 +118,7 @@ pub(crate) struct Answer {
     pub(crate) time: Instant,
     /// How long it replaces another run of a command.
     reuse: Duration,
+    later_reuses: Backoff,
 }
 
 impl Source {
@@ -166,8 +167,9 @@ impl Source {
         let result = self.ask().await;
         self.log(&result, last.as_ref());
 
-        let reuse = last.map_or(REUSE_MIN, |last| REUSE_MAX.min(2 * last.reuse));
-        *self.last() = Some(Answer { result: result.clone(), time: Instant::now(), reuse });
+        let mut later_reuses = last.map_or(REUSE_TIMES, |last| last.later_reuses);
+        let reuse = later_reuses.next_pause();
+        *self.last() = Some(Answer { result: result.clone(), time: Instant::now(), reuse, later_reuses });
         result
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serfdom::proto::swim::Backoff;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -52,7 +53,8 @@ pub async fn follow(
     let wait = group.iter().map(|it| it.settings.wait.to_std()).min().unwrap_or_default();
     let wait_max = group.iter().map(|it| it.settings.wait_max.to_std()).min().unwrap_or_default().max(wait);
     let uses_round_trips = group.iter().any(|it| it.source.as_ref().is_ok_and(|it| it.uses_round_trips));
-    let (mut previous, mut retry) = (Vec::new(), None);
+    let mut previous = Vec::new();
+    let mut retries = Backoff::new(RETRY_MIN, REFRESH_INTERVAL);
     let mut reachability = cluster.reachability_changes();
     let mut earliest_update = Instant::now();
     loop {
@@ -76,10 +78,14 @@ pub async fn follow(
         for (n, (template, outcome)) in group.iter().zip(&outcomes).enumerate() {
             report(template, outcome, previous.get(n).is_none_or(|previous| is_news(previous, outcome)));
         }
-        let pause = retry.map_or(RETRY_MIN, |pause| REFRESH_INTERVAL.min(pause * 2));
-        retry = outcomes.iter().any(Result::is_err).then_some(pause);
+
+        let pause = if outcomes.iter().any(Result::is_err) {
+            Some(retries.next_pause())
+        } else {
+            retries.reset();
+            uses_round_trips.then_some(REFRESH_INTERVAL)
+        };
         previous = outcomes;
-        let pause = retry.or_else(|| uses_round_trips.then_some(REFRESH_INTERVAL));
         let _ = timeout(pause.unwrap_or(Duration::MAX), changes.changed()).await;
     }
 }

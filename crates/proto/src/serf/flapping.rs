@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::serf::context::Context;
-use crate::swim::{Instant, Name, TimeMap};
+use crate::swim::{Backoff, Instant, Name, TimeMap};
 
 /// A member flaps if it becomes unreachable within this many probe intervals after its return.
 const STABLE_INTERVALS: u32 = 10;
@@ -77,7 +77,7 @@ impl Flapping {
 
 fn delay(cx: &Context, flaps: u32) -> Duration {
     let Some(doublings) = flaps.checked_sub(1) else { return Duration::ZERO };
-    (cx.config().gossip.probe_interval / 2).saturating_mul(1 << doublings.min(DOUBLINGS_MAX))
+    Backoff::doubling(cx.config().gossip.probe_interval / 2, DOUBLINGS_MAX).after(doublings)
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `time`, `time_map`, `rng`, `limits`, `quota`, `stats`, `log`, `identity`, `certificate` | basic types |
+//! | `time`, `time_map`, `rng`, `backoff`, `limits`, `quota`, `stats`, `log`, `identity`, `certificate` | basic types |
 //! | `origin`, `broadcast`, `member`, `finding`, `suspicion`, `config`, `machine`, `delegate`, `command` | interface |
 //! | `timer`, `message`, `env`, `cx` | what each part gets and returns |
 //! | `link` | keys, nonces, codecs and buffers: seals and opens datagrams and streams |
@@ -27,6 +27,7 @@
 //! | `gossip` | the coordinator |
 //! | `membership` | the complete machine |
 
+mod backoff;
 mod broadcast;
 mod certificate;
 mod command;
@@ -61,6 +62,8 @@ mod time;
 mod time_map;
 mod timer;
 
+#[doc(hidden)]
+pub use backoff::Backoff;
 pub use broadcast::{Backlog, Phase, Recipient};
 pub use certificate::PeerCertificate;
 pub use command::{Command, CommandId, Event, ExchangeError, Failure, KeyChange, KeyringError, Outcome};

@@ -3,12 +3,11 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use serfdom_proto::swim::{Input, Instant, Machine, Transmit};
+use serfdom_proto::swim::{Backoff, Input, Instant, Machine, Transmit};
 
 use crate::clock::Clock;
-use crate::driver::backoff::Backoff;
 use crate::driver::diagnostics::Diagnostics;
-use crate::net::{Datagrams, is_delivery_error, would_block};
+use crate::net::{Datagrams, SOCKET_PAUSES, is_delivery_error, would_block};
 
 /// Size of the receive buffer. The largest possible datagram fits.
 const DATAGRAM_MAX: usize = 64 << 10;
@@ -43,7 +42,7 @@ impl DatagramSocket {
             receive_buffer: vec![0; DATAGRAM_MAX].into(),
             unsent: VecDeque::new(),
             paused_until: None,
-            backoff: Backoff::new(),
+            backoff: SOCKET_PAUSES,
             clock,
         }
     }

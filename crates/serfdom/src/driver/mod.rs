@@ -5,7 +5,6 @@
 //! next iteration. So a program can send requests from callbacks, and while it holds locks of its own.
 
 mod alarm;
-mod backoff;
 mod datagrams;
 pub(crate) mod diagnostics;
 mod event_loop;

@@ -18,9 +18,8 @@ use serfdom_proto::swim::{Address, Name, StreamEvent, StreamId};
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-use crate::driver::backoff::Backoff;
 use crate::error_text;
-use crate::net::{Connecting, Connection, Listener};
+use crate::net::{Connecting, Connection, Listener, SOCKET_PAUSES};
 use crate::runtime::{Runtime, sleep, timeout};
 
 /// Limit for the bytes of one read.
@@ -91,7 +90,7 @@ impl TaskContext {
     /// Accepts connections until the driver stops. At most `limit` of them exist at a time.
     pub(super) async fn accept(self, mut listener: Box<dyn Listener>, limit: usize, node: Name) {
         let slots = Arc::new(Semaphore::new(limit));
-        let mut backoff = Backoff::new();
+        let mut backoff = SOCKET_PAUSES;
 
         while let Ok(slot) = slots.clone().acquire_owned().await {
             match poll_fn(|cx| listener.poll_accept(cx)).await {

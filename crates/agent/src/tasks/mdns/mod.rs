@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
 use ipnet::IpNet;
+use serfdom::proto::swim::Backoff;
 use serfdom::{NodeState, Serf, Status};
 use socket2::Domain;
 use tokio::net::UdpSocket;
@@ -229,14 +230,13 @@ struct Search {
 impl Search {
     /// Sends questions, each from new sockets, until this node leaves the cluster.
     async fn run(self, open: impl Fn() -> io::Result<Vec<QuerySocket>>) {
-        let mut pause = LISTEN_TIME;
+        let mut pauses = Backoff::new(LISTEN_TIME, POLL_INTERVAL);
         while self.serf.state() == NodeState::Alive {
-            let next = Instant::now() + pause;
+            let next = Instant::now() + pauses.next_pause();
             if let Err(error) = self.search(&open).await {
                 log::error!(target: "agent.mdns", "Failed to poll for new hosts: {}", os_error(&error));
             }
             sleep_until(next).await;
-            pause = POLL_INTERVAL.min(pause * 2);
         }
     }
 

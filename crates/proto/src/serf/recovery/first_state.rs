@@ -10,7 +10,7 @@ use crate::serf::context::Context;
 use crate::serf::delivery::cutoff::{Cutoff, Listing};
 use crate::serf::member::Status;
 use crate::serf::members::table::{Record, Table};
-use crate::swim::{Instant, Peer};
+use crate::swim::{Backoff, Instant, Peer};
 
 /// Pause after the first fetch. It doubles with each further one, [`DOUBLINGS_MAX`] times. Datagrams are
 /// easily forged, so the pause also limits the connections that they can cause.
@@ -109,7 +109,7 @@ impl FirstState {
     /// Returns the peer for a push/pull: the last unknown one, or else a random member.
     pub(super) fn begin_fetch(&mut self, cx: &mut Context, table: &Table) -> Option<Peer> {
         self.next_fetch = None;
-        self.not_before = cx.now() + PAUSE_MIN * (1 << self.fetches.min(DOUBLINGS_MAX));
+        self.not_before = cx.now() + Backoff::doubling(PAUSE_MIN, DOUBLINGS_MAX).after(self.fetches);
         self.fetches = self.fetches.saturating_add(1);
 
         if let Some(peer) = self.unknown_peer.take() {

@@ -6,12 +6,10 @@ use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::snapshot::Snapshot;
-use crate::swim::{Address, Instant, LoggedName, Name, Peer, Rng, Severity};
+use crate::swim::{Address, Backoff, Instant, LoggedName, Name, Peer, Rng, Severity};
 
-/// Pause after the first failed round. It doubles up to [`PAUSE_MAX`]. Each pause is randomly shortened by up
-/// to half, so that nodes restarted together do not connect in step.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pauses between two rounds.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// A member of the snapshot.
 #[derive(Debug)]
@@ -35,7 +33,7 @@ pub(super) struct Rejoin {
     members: Vec<FormerMember>,
     /// Index of the next member to contact in this round.
     next: usize,
-    pause: Duration,
+    pauses: Backoff,
     next_round: Option<Instant>,
     /// No round begins after this time.
     until: Instant,
@@ -56,7 +54,7 @@ impl Rejoin {
         }
 
         let until = cx.now() + cx.config().reconnect_timeout;
-        Some(Self { members, next: 0, pause: PAUSE_MIN, next_round: None, until })
+        Some(Self { members, next: 0, pauses: PAUSES, next_round: None, until })
     }
 
     pub(super) fn members(&self) -> &[FormerMember] {
@@ -82,21 +80,20 @@ impl Rejoin {
         self.next += 1;
 
         // Operators know this message from HashiCorp's Serf. In later rounds it is only a debug message.
-        let severity = if self.pause == PAUSE_MIN { Severity::Info } else { Severity::Debug };
+        let severity = if self.pauses.failures() == 0 { Severity::Info } else { Severity::Debug };
         let logged = LoggedName(name.as_bytes());
         cx.log(severity, format_args!("Attempting re-join to previously known node: {logged}: {addr}"));
         RejoinStep::Contact(Peer::new(addr.clone(), name.clone()))
     }
 
     fn end_round(&mut self, cx: &mut Context) -> RejoinStep {
-        let pause = self.pause / 2 + cx.rng.duration(self.pause / 2);
+        let pause = self.pauses.next_random_pause(&mut cx.rng);
         let next_round = cx.now() + pause;
         if next_round > self.until {
             cx.log(Severity::Warn, format_args!("Failed to re-join any previously known node"));
             return RejoinStep::GiveUp;
         }
 
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
         self.next_round = Some(next_round);
         let text = format_args!("Failed to re-join any previously known node, trying again in {pause:.1?}");
         cx.log(Severity::Warn, text);
@@ -128,7 +125,7 @@ mod tests {
         rejoin.begin_round(&mut cx.rng);
         assert!(matches!(rejoin.advance(cx), RejoinStep::Contact(peer) if peer.name() == b"a"));
         assert!(matches!(rejoin.advance(cx), RejoinStep::Pause));
-        assert!(rejoin.next_round().is_some_and(|at| at <= cx.now() + PAUSE_MIN));
+        assert!(rejoin.next_round().is_some_and(|at| at <= cx.now() + PAUSES.after(0)));
 
         cx.set_now(cx.now() + cx.config().reconnect_timeout);
         rejoin.begin_round(&mut cx.rng);

@@ -14,7 +14,7 @@ use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::serf::members::table::Table;
 use crate::serf::replication::sets::Set;
-use crate::swim::{Instant, Name, Peer};
+use crate::swim::{Backoff, Instant, Name, Peer};
 
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
@@ -92,8 +92,8 @@ impl Readiness {
             return Vec::new();
         }
 
-        let scale = 1 << self.rounds.min(DOUBLINGS_MAX);
-        self.next_round = Some(cx.now() + PAUSE_MIN * scale);
+        let peers_max = 1 << self.rounds.min(DOUBLINGS_MAX);
+        self.next_round = Some(cx.now() + Backoff::doubling(PAUSE_MIN, DOUBLINGS_MAX).after(self.rounds));
         if is_repairing {
             return Vec::new();
         }
@@ -104,7 +104,7 @@ impl Readiness {
             let consulted = &self.consulted[set as usize];
             let unconsulted =
                 extension::readers(cx, table).filter(|record| !consulted.contains(record.name()));
-            let chosen: Vec<Peer> = unconsulted.take(scale as usize).map(|record| record.to_peer()).collect();
+            let chosen: Vec<Peer> = unconsulted.take(peers_max).map(|record| record.to_peer()).collect();
 
             // The state of a failed member is hidden, so it cannot be missing.
             if chosen.is_empty() && (set == Set::MemberStates || is_majority(table, consulted)) {

@@ -16,7 +16,7 @@ use crate::serf::replication::index::{BUCKETS, Index, Span};
 use crate::serf::replication::messages::{encode, encode_pull};
 use crate::serf::replication::sets::Set;
 use crate::serf::replication::store::COMPARED_MAX;
-use crate::swim::{Instant, Name, Peer};
+use crate::swim::{Backoff, Instant, Name, Peer};
 
 /// The pause after a repair, as a fraction of the probe timeout. Under constant writes, digests differ often.
 const PAUSE_PART: u32 = 4;
@@ -82,7 +82,7 @@ impl Repairs {
     }
 
     fn pause(&self, cx: &Context) -> Duration {
-        (cx.config().gossip.probe_timeout / PAUSE_PART).saturating_mul(1 << self.fruitless.min(DOUBLINGS_MAX))
+        Backoff::doubling(cx.config().gossip.probe_timeout / PAUSE_PART, DOUBLINGS_MAX).after(self.fruitless)
     }
 
     /// Records that a peer has the same digest, so no lasting cause makes digests differ.

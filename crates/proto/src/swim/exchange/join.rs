@@ -7,6 +7,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 
+use crate::swim::backoff::Backoff;
 use crate::swim::command::{CommandId, ExchangeError, ExchangeResult, Outcome};
 use crate::swim::env::Env;
 use crate::swim::exchange::request::Request;
@@ -48,7 +49,7 @@ impl Join {
         self.failed.retain(|(addr, _)| peers.iter().all(|peer| peer.addr != *addr));
         self.waiting = peers.into();
 
-        let pause_max = env.config().gossip_interval.saturating_mul(1 << self.retries);
+        let pause_max = Backoff::doubling(env.config().gossip_interval, RETRIES_MAX).after(self.retries);
         let pause = env.rng.duration(pause_max);
         env.set_timer(Timer::JoinRetry(id), pause);
         self.retries += 1;

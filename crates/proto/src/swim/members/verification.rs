@@ -16,6 +16,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::swim::backoff::Backoff;
 use crate::swim::command::ExchangeResult;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Claim;
@@ -181,7 +182,7 @@ impl Verifier {
 
         if entry.failures < ATTEMPTS_MAX {
             self.waiting.remove(&entry.rank);
-            let due = env.now() + interval.saturating_mul(1 << entry.failures);
+            let due = env.now() + Backoff::doubling(interval, ATTEMPTS_MAX).after(entry.failures);
             self.paused.insert(subject, due, ());
             return;
         }
