@@ -14,7 +14,7 @@ use crate::swim::config::{Config, ConfigError, META_MAX};
 use crate::swim::cx::Cx;
 use crate::swim::delegate::{Claim, Delegate};
 use crate::swim::detector::crash::CrashChecks;
-use crate::swim::detector::ping::StreamPing;
+use crate::swim::detector::ping::{PingOwner, Pings, StreamPing};
 use crate::swim::detector::probe::{ProbeEnd, Prober, RelayChoice};
 use crate::swim::detector::recovery::{AccusingPeer, Recovery, stream_ping_sender};
 use crate::swim::detector::responder::{Responder, admit_ping};
@@ -44,7 +44,6 @@ use crate::swim::members::view::View;
 use crate::swim::message::{Outgoing, Piggyback, Verdict, alive_claim, encode, read_evidence, record_claim};
 use crate::swim::origin::Origin;
 use crate::swim::pending::PendingCommands;
-use crate::swim::reachability::Pings;
 use crate::swim::reachability::inquiry::{Confirmed, Inquiries, Progress, Subject, Trigger, is_inquirer};
 use crate::swim::reachability::messages::{encode_report, read_report, requests_observation};
 use crate::swim::reachability::observation::{self, Observations};
@@ -808,10 +807,9 @@ impl Gossip {
 
     /// Checks a member that a peer cannot reach, if this node observes it.
     fn begin_check(&mut self, cx: &mut Cx<'_>, slot: Slot) {
-        let Some(pings) = self.checks.prepare(&mut self.env, &self.view, slot) else { return };
-        self.send(cx, pings.datagram);
-        let stream = pings.stream.map(|ping| self.dial_ping(ping));
-        self.checks.begin(&mut self.env, &self.view.members()[slot], pings.seq, stream);
+        let Some((seq, pings)) = self.checks.prepare(&mut self.env, &self.view, slot) else { return };
+        let stream = self.send_pings(cx, pings);
+        self.checks.begin(&mut self.env, &self.view.members()[slot], seq, stream);
     }
 
     fn end_check(&mut self, seq: u32) {
@@ -831,16 +829,40 @@ impl Gossip {
         self.streams.dial_ping(&mut self.env, ping.to, Purpose::Ping(ping.seq), ping.due)
     }
 
-    /// Handles a refused connection for the stream ping of a probe, an inquiry or a check.
+    /// Pings and dials a member. Returns the stream, if there is one.
+    fn send_pings(&mut self, cx: &mut Cx<'_>, pings: Pings) -> Option<StreamId> {
+        self.send_all(cx, pings.datagrams);
+        pings.stream.map(|ping| self.dial_ping(ping))
+    }
+
+    /// The part that waits for the ping with this number. It receives the ack, the nack or the refusal.
+    fn owner_of(&self, seq: u32) -> Option<PingOwner> {
+        let observation = |(member, sent)| PingOwner::Observation { member, sent };
+
+        (self.prober.target_of(seq).map(PingOwner::Probe))
+            .or_else(|| self.checks.contains(seq).then_some(PingOwner::Check))
+            .or_else(|| self.inquiries.member_of(seq).map(PingOwner::Inquiry))
+            .or_else(|| self.observations.ping_of(seq).map(observation))
+            .or_else(|| self.pending.has_ping(seq).then_some(PingOwner::Command))
+            .or_else(|| self.responder.has_relay(seq).then_some(PingOwner::Relay))
+            .or_else(|| self.verdicts.member_of(seq).map(PingOwner::Verdict))
+    }
+
+    /// Handles a refused connection for a stream ping.
     fn handle_refused_ping(&mut self, cx: &mut Cx<'_>, seq: u32) {
-        if let Some(target) = self.prober.target_of(seq) {
-            self.ping_indirectly(cx, RelayChoice::Observers);
-            self.begin_check(cx, target);
-        } else if let Some(slot) = self.inquiries.member_of(seq) {
-            self.inquiries.record_refusal(slot);
-        } else if let Some(unreachable) = self.checks.record_refusal(&mut self.env, self.view.members(), seq)
-        {
-            self.suspect_unreachable(cx, unreachable);
+        match self.owner_of(seq) {
+            Some(PingOwner::Probe(target)) => {
+                self.ping_indirectly(cx, RelayChoice::Observers);
+                self.begin_check(cx, target);
+            }
+            Some(PingOwner::Inquiry(slot)) => self.inquiries.record_refusal(slot),
+            Some(PingOwner::Check) => {
+                if let Some(unreachable) = self.checks.record_refusal(&mut self.env, self.view.members(), seq)
+                {
+                    self.suspect_unreachable(cx, unreachable);
+                }
+            }
+            _ => {}
         }
     }
 
@@ -877,21 +899,23 @@ impl Gossip {
     }
 
     fn receive_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>) {
-        if let Some(target) = self.prober.target_of(ack.seq) {
-            self.receive_probe_ack(cx, from, ack, target);
-        } else if self.checks.contains(ack.seq) {
-            self.record_answer(cx);
-            self.end_check(ack.seq);
-        } else if let Some(slot) = self.inquiries.member_of(ack.seq) {
-            self.inquiries.end(&mut self.env, slot);
-        } else if let Some((slot, sent)) = self.observations.ping_of(ack.seq) {
-            self.record_contact(cx, slot, Some(self.env.now().since(sent)));
-        } else if self.pending.has_ping(ack.seq) {
-            self.pending.end_ping(&mut self.env, ack.seq);
-        } else if let Some(relayed) = self.responder.end_relay(&mut self.env, self.view.members(), ack.seq) {
-            self.send(cx, relayed);
-        } else if let Some(slot) = self.verdicts.member_of(ack.seq) {
-            self.verdicts.record_ack(&mut self.env, slot);
+        let Some(owner) = self.owner_of(ack.seq) else { return };
+        match owner {
+            PingOwner::Probe(target) => self.receive_probe_ack(cx, from, ack, target),
+            PingOwner::Check => {
+                self.record_answer(cx);
+                self.end_check(ack.seq);
+            }
+            PingOwner::Inquiry(slot) => self.inquiries.end(&mut self.env, slot),
+            PingOwner::Observation { member, sent } => {
+                self.record_contact(cx, member, Some(self.env.now().since(sent)));
+            }
+            PingOwner::Verdict(slot) => self.verdicts.record_ack(&mut self.env, slot),
+            PingOwner::Command => self.pending.end_ping(&mut self.env, ack.seq),
+            PingOwner::Relay => {
+                let relayed = self.responder.end_relay(&mut self.env, self.view.members(), ack.seq);
+                self.send_all(cx, relayed);
+            }
         }
     }
 
@@ -913,13 +937,18 @@ impl Gossip {
     }
 
     fn receive_nack(&mut self, cx: &mut Cx<'_>, from: &Address, nack: Nack) {
-        if self.prober.target_of(nack.seq).is_some() {
-            self.prober.record_nack(from);
-            self.record_answer(cx);
-        } else if let Some(slot) = self.inquiries.member_of(nack.seq)
-            && let Some(confirmed) = self.inquiries.record_nack(&mut self.env, &self.verdicts, slot, from)
-        {
-            self.declare_unreachable(cx, confirmed);
+        match self.owner_of(nack.seq) {
+            Some(PingOwner::Probe(_)) => {
+                self.prober.record_nack(from);
+                self.record_answer(cx);
+            }
+            Some(PingOwner::Inquiry(slot)) => {
+                if let Some(confirmed) = self.inquiries.record_nack(&mut self.env, &self.verdicts, slot, from)
+                {
+                    self.declare_unreachable(cx, confirmed);
+                }
+            }
+            _ => {}
         }
     }
 
@@ -953,7 +982,9 @@ impl Gossip {
 
     fn advance_inquiry(&mut self, cx: &mut Cx<'_>, slot: Slot) {
         match self.inquiries.time_out(&mut self.env, self.view.members(), &self.verdicts, slot) {
-            Some(Progress::Pings(pings)) => self.send_pings(cx, pings),
+            Some(Progress::Pings(pings)) => {
+                self.send_pings(cx, pings);
+            }
             Some(Progress::Confirmed(confirmed)) => self.declare_unreachable(cx, confirmed),
             None => {}
         }
@@ -969,13 +1000,6 @@ impl Gossip {
         let pings = self.observations.request(&mut self.env, self.view.members(), request, round_trip);
         self.send_pings(cx, pings);
         true
-    }
-
-    fn send_pings(&mut self, cx: &mut Cx<'_>, pings: Pings) {
-        self.send_all(cx, pings.datagrams);
-        if let Some(ping) = pings.stream {
-            self.dial_ping(ping);
-        }
     }
 
     /// Records that a member has sent an ack, or that its host has accepted a connection.

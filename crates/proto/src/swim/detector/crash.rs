@@ -18,7 +18,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::swim::config::Config;
-use crate::swim::detector::ping::{StreamPing, answers_streams, first_wait, ping_of};
+use crate::swim::detector::ping::{Pings, StreamPing, answers_streams, first_wait, ping_of};
 use crate::swim::env::Env;
 use crate::swim::identity::Name;
 use crate::swim::machine::StreamId;
@@ -26,7 +26,6 @@ use crate::swim::member::{Member, Slot, State};
 use crate::swim::members::table::{Members, RingDirection};
 use crate::swim::members::update::{Symptom, Unreachable};
 use crate::swim::members::view::View;
-use crate::swim::message::Outgoing;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
 
@@ -60,14 +59,6 @@ struct Check {
     began: Instant,
     stream: Option<StreamId>,
     is_refused: bool,
-}
-
-/// The pings with which a check begins.
-#[derive(Debug)]
-pub(crate) struct CheckPings {
-    pub(crate) seq: u32,
-    pub(crate) datagram: Outgoing,
-    pub(crate) stream: Option<StreamPing>,
 }
 
 impl CrashChecks {
@@ -118,9 +109,9 @@ impl CrashChecks {
         self.checks.iter().find(|(_, check)| check.node == member.name).map(|(seq, _)| *seq)
     }
 
-    /// Returns the pings for the check of a member, if this node observes it and is not checking it already.
-    /// [`CrashChecks::begin`] must follow when they are sent.
-    pub(crate) fn prepare(&self, env: &mut Env, view: &View, slot: Slot) -> Option<CheckPings> {
+    /// Returns the sequence number and the pings for the check of a member, if this node observes it and is not
+    /// checking it already. [`CrashChecks::begin`] must follow when they are sent.
+    pub(crate) fn prepare(&self, env: &mut Env, view: &View, slot: Slot) -> Option<(u32, Pings)> {
         let member = &view.members()[slot];
         if !observes(env.config(), view, slot) || self.seq_of(member).is_some() {
             return None;
@@ -128,11 +119,11 @@ impl CrashChecks {
 
         let seq = env.next_seq();
         let config = env.config();
-        let mut pings = CheckPings { seq, datagram: ping_of(config, member, seq), stream: None };
+        let mut pings = Pings::of(ping_of(config, member, seq));
         if answers_streams(config, member) {
-            pings.stream = Some(StreamPing { to: member.peer(), seq, due: env.now() + config.probe_timeout });
+            pings.dial(member, seq, env.now() + config.probe_timeout);
         }
-        Some(pings)
+        Some((seq, pings))
     }
 
     /// Begins to wait for the answers to the pings of a check.
@@ -250,12 +241,12 @@ mod tests {
     /// Runs a check of the only other member, whose host refuses the connection after the first wait.
     fn refused_check(checks: &mut CrashChecks, env: &mut Env, view: &View) -> Option<Symptom> {
         let slot = slot(view, 1);
-        let pings = checks.prepare(env, view, slot).unwrap();
-        checks.begin(env, &view.members()[slot], pings.seq, Some(StreamId(2)));
+        let (seq, _) = checks.prepare(env, view, slot).unwrap();
+        checks.begin(env, &view.members()[slot], seq, Some(StreamId(2)));
         assert!(checks.prepare(env, view, slot).is_none(), "one check at a time");
 
         env.set_time(env.now() + first_wait(env.config()));
-        checks.record_refusal(env, view.members(), pings.seq).map(|unreachable| unreachable.symptom)
+        checks.record_refusal(env, view.members(), seq).map(|unreachable| unreachable.symptom)
     }
 
     #[test]

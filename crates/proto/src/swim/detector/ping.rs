@@ -1,10 +1,11 @@
-//! The pings that probes and crash checks share.
+//! The pings that probes, crash checks, inquiries and observations share.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::swim::config::Config;
 use crate::swim::identity::Peer;
-use crate::swim::member::{Member, State};
+use crate::swim::member::{Member, Slot, State};
 use crate::swim::message::{Outgoing, Piggyback, encode, encode_ping};
 use crate::swim::time::Instant;
 use crate::wire::swim::{Accusation, Kind};
@@ -19,6 +20,44 @@ pub(crate) struct StreamPing {
     pub(crate) seq: u32,
     /// When the stream times out.
     pub(crate) due: Instant,
+}
+
+/// The test of a member: the datagrams to send, and the stream to dial.
+#[derive(Debug, Default)]
+#[must_use]
+pub(crate) struct Pings {
+    pub(crate) datagrams: Vec<Outgoing>,
+    pub(crate) stream: Option<StreamPing>,
+}
+
+impl Pings {
+    /// A ping without broadcasts: the member is probably down, and they would be lost.
+    pub(crate) fn to(config: &Config, member: &Member, seq: u32) -> Self {
+        let message = encode_ping(config, seq, member.name.as_bytes());
+        Self::of(Outgoing { to: member.peer(), message, piggyback: Piggyback::Nothing })
+    }
+
+    /// This datagram alone.
+    pub(crate) fn of(datagram: Outgoing) -> Self {
+        Self { datagrams: [datagram].into(), stream: None }
+    }
+
+    /// Adds a ping over a stream, which times out at `due`.
+    pub(crate) fn dial(&mut self, member: &Member, seq: u32, due: Instant) {
+        self.stream = Some(StreamPing { to: member.peer(), seq, due });
+    }
+}
+
+/// The part that waits for the answer to a ping. All pings share the sequence numbers, so a number has one owner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PingOwner {
+    Probe(Slot),
+    Check,
+    Inquiry(Slot),
+    Observation { member: Slot, sent: Instant },
+    Verdict(Slot),
+    Command,
+    Relay,
 }
 
 /// The wait for an ack before this node dials the stream port, or counts a refusal as evidence.

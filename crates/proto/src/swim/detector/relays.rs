@@ -40,6 +40,10 @@ impl Relays {
         self.0.insert(seq, relay);
     }
 
+    pub(super) fn contains(&self, seq: u32) -> bool {
+        self.0.contains_key(&seq)
+    }
+
     /// Ends a relay after the ack of its target. Returns the ack for the requester.
     pub(super) fn end_with_ack(&mut self, env: &mut Env, members: &Members, seq: u32) -> Option<Outgoing> {
         let relay = self.remove(env, seq)?;

@@ -146,6 +146,11 @@ impl Responder {
         unproven == 0 || self.unproven.take_many(env.now(), unproven)
     }
 
+    /// Whether the ping of a relay has this sequence number.
+    pub(crate) fn has_relay(&self, seq: u32) -> bool {
+        self.relays.contains(seq)
+    }
+
     /// Ends a relay after the ack of its target. Returns the ack for the requester.
     pub(crate) fn end_relay(&mut self, env: &mut Env, members: &Members, seq: u32) -> Option<Outgoing> {
         self.relays.end_with_ack(env, members, seq)

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::swim::cx::Cx;
-use crate::swim::detector::ping::{StreamPing, answers_streams};
+use crate::swim::detector::ping::{Pings, answers_streams};
 use crate::swim::env::Env;
 use crate::swim::finding::Evidence;
 use crate::swim::identity::{Address, Peer};
@@ -18,7 +18,7 @@ use crate::swim::members::view::View;
 use crate::swim::message::{Outgoing, Piggyback};
 use crate::swim::quota::Quota;
 use crate::swim::reachability::messages::encode_request;
-use crate::swim::reachability::pings::{Pings, is_late, step};
+use crate::swim::reachability::timing::{is_late, step};
 use crate::swim::reachability::verdicts::Verdicts;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
@@ -245,7 +245,7 @@ impl Inquiry {
     fn run_round(&mut self, env: &mut Env, members: &Members, slot: Slot) -> Pings {
         let member = &members[slot];
         let mut pings = self.ping(env, members, slot);
-        pings.stream = Some(StreamPing { to: member.peer(), seq: self.seq, due: self.end });
+        pings.dial(member, self.seq, self.end);
 
         let in_turn = self.observers.iter().cycle().skip(self.rounds * ASKED_PER_ROUND);
         for observer in in_turn.take(ASKED_PER_ROUND.min(self.observers.len())) {

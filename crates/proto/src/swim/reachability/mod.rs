@@ -22,7 +22,5 @@
 pub(super) mod inquiry;
 pub(super) mod messages;
 pub(super) mod observation;
-mod pings;
+mod timing;
 pub(super) mod verdicts;
-
-pub(super) use pings::Pings;

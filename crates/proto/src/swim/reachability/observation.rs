@@ -10,7 +10,7 @@ use core::time::Duration;
 use crate::swim::config::Config;
 use crate::swim::cx::Cx;
 use crate::swim::detector::crash::observes;
-use crate::swim::detector::ping::{StreamPing, answers_streams};
+use crate::swim::detector::ping::{Pings, answers_streams};
 use crate::swim::env::Env;
 use crate::swim::identity::{Address, Peer};
 use crate::swim::member::Slot;
@@ -18,7 +18,7 @@ use crate::swim::members::table::Members;
 use crate::swim::members::view::View;
 use crate::swim::message::{Outgoing, Piggyback, encode};
 use crate::swim::quota::Quota;
-use crate::swim::reachability::pings::{Pings, is_late, step};
+use crate::swim::reachability::timing::{is_late, step};
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
 use crate::wire::swim::{Ack, IndirectPing, Kind, Nack};
@@ -116,7 +116,7 @@ impl Observations {
                 return Pings::default();
             }
             if is_repetition {
-                return Pings { datagrams: [requester.nack()].into(), stream: None };
+                return Pings::of(requester.nack());
             }
         }
 
@@ -177,7 +177,7 @@ impl Observation {
 
         // TCP repeats a lost first packet only after a second, so a further dial takes its place.
         if self.pings.len().is_multiple_of(2) {
-            pings.stream = Some(StreamPing { to: member.peer(), seq, due: self.end });
+            pings.dial(member, seq, self.end);
         }
 
         self.pings.insert(seq, env.now());

@@ -18,7 +18,7 @@ use crate::swim::limits::ACCUSER_MAX;
 use crate::swim::member::{Slot, State};
 use crate::swim::members::view::View;
 use crate::swim::message::{Outgoing, Piggyback, Verdict, encode, encode_ping};
-use crate::swim::reachability::pings::step;
+use crate::swim::reachability::timing::step;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
 use crate::wire::swim::{Accusation, Kind};
