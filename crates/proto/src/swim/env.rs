@@ -21,6 +21,11 @@ use crate::swim::timer::Timer;
 /// it could wait for two.
 const PROBE_WINDOW: Range<u128> = 50..70;
 
+/// A peer's probe time counts as later if it is ahead by this part of the probe interval.
+const PROBE_TIME_PART: u32 = 20;
+/// Later probe times are ignored, so that the probe time never stops at the end of its range. This is the year 2262.
+const PROBE_TIME_MAX: Instant = Instant::from_nanos(1 << 63);
+
 /// What every part may use.
 #[derive(Debug)]
 pub(crate) struct Env {
@@ -29,6 +34,8 @@ pub(crate) struct Env {
     pub(crate) stats: Stats,
     config: Config,
     now: Instant,
+    /// How far the [probe time](Env::probe_time) is ahead of `now`.
+    probe_lead: Duration,
     /// The sequence number of the last ping.
     seq: u32,
     /// Random offset of all ticks, so that nodes started together do not act at the same time.
@@ -48,6 +55,7 @@ impl Env {
             stats: Stats::default(),
             config,
             now,
+            probe_lead: Duration::ZERO,
             seq,
             phase,
             outputs: VecDeque::new(),
@@ -62,6 +70,20 @@ impl Env {
 
     pub(crate) fn set_time(&mut self, now: Instant) {
         self.now = now;
+    }
+
+    /// The time that selects the target of a probe. It follows the clock of the cluster that is furthest ahead. Each
+    /// member is probed in each interval only if all nodes agree on it.
+    pub(crate) fn probe_time(&self) -> Instant {
+        self.now + self.probe_lead
+    }
+
+    /// Adopts the probe time of a peer, if that is later. The delay of its ping only makes it seem earlier.
+    pub(crate) fn follow_probe_time(&mut self, time: Instant) {
+        let lead = time.since(self.probe_time());
+        if lead > self.config.probe_interval / PROBE_TIME_PART && time < PROBE_TIME_MAX {
+            self.probe_lead += lead;
+        }
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -93,11 +115,13 @@ impl Env {
 
         let step = interval.as_nanos().max(1);
         let mut phase = u128::from(self.phase.as_nanos()) % step;
+        let mut now = self.now;
         if timer == Timer::ProbeTick {
+            now = self.probe_time();
             phase = (step * PROBE_WINDOW.start + phase * (PROBE_WINDOW.end - PROBE_WINDOW.start)) / 100;
         }
 
-        let elapsed = (u128::from(self.now.as_nanos()) + step - phase) % step;
+        let elapsed = (u128::from(now.as_nanos()) + step - phase) % step;
         let wait = u64::try_from(step - elapsed).unwrap_or(u64::MAX);
         self.set_timer(timer, Duration::from_nanos(wait));
     }
@@ -152,6 +176,22 @@ mod tests {
             let Output::Timeout(Some(due), Reason::Probe) = env.poll() else { panic!("no tick") };
             assert!((500..700).contains(&due.since(Instant::ZERO).as_millis()), "{due:?}");
         }
+    }
+
+    #[test]
+    fn probe_time_follows_only_a_clearly_later_one_within_its_range() {
+        let mut env = env(0);
+        let at = |millis| Instant::ZERO + Duration::from_millis(millis);
+
+        let followed = [at(50), at(3_300), at(1_000), PROBE_TIME_MAX].map(|time| {
+            env.follow_probe_time(time);
+            env.probe_time()
+        });
+
+        assert_eq!(followed, [at(0), at(3_300), at(3_300), at(3_300)]);
+        env.set_tick(Timer::ProbeTick, Duration::from_secs(1));
+        let Output::Timeout(Some(due), _) = env.poll() else { panic!("no tick") };
+        assert!((at(200)..at(400)).contains(&due), "{due:?}");
     }
 
     #[test]

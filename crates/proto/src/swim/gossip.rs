@@ -18,6 +18,7 @@ use crate::swim::detector::ping::{PingOwner, Pings, StreamPing};
 use crate::swim::detector::probe::{ProbeEnd, Prober, RelayChoice};
 use crate::swim::detector::recovery::{AccusingPeer, Recovery, stream_ping_sender};
 use crate::swim::detector::responder::{Responder, admit_ping};
+use crate::swim::detector::timed_ping::read_ping;
 use crate::swim::detector::round_trips::RoundTrips;
 use crate::swim::dissemination::disseminator::Disseminator;
 use crate::swim::dissemination::queue::Order;
@@ -511,7 +512,10 @@ impl Gossip {
     ) -> Result<(), Malformed> {
         let reader = &mut Reader::new(body);
         match kind {
-            Kind::Ping => self.receive_ping(cx, from, &Ping::read(reader)?),
+            Kind::Ping => {
+                let (ping, probe_time) = read_ping(body)?;
+                self.receive_ping(cx, from, &ping, probe_time);
+            }
             Kind::IndirectPing => {
                 let request = IndirectPing::read(reader)?;
                 let is_observed = requests_observation(body) && self.observe(cx, &request);
@@ -757,7 +761,7 @@ impl Gossip {
             self.forget_gone(self.env.config().gossip_to_the_dead);
         }
 
-        let Some(ping) = self.prober.begin(&mut self.env, &self.view, &self.round_trips) else { return };
+        let Some(ping) = self.prober.begin(&mut self.env, cx, &self.view, &self.round_trips) else { return };
         let attachment = match self.prober.target() {
             Some(target) if ping.piggyback == Piggyback::Broadcasts => {
                 cx.delegate.probe_attachment(&self.view.members()[target])
@@ -866,7 +870,7 @@ impl Gossip {
         }
     }
 
-    fn receive_ping(&mut self, cx: &mut Cx<'_>, from: &Address, ping: &Ping<'_>) {
+    fn receive_ping(&mut self, cx: &mut Cx<'_>, from: &Address, ping: &Ping<'_>, probe_time: Instant) {
         if !admit_ping(&mut self.env, from, ping) {
             return;
         }
@@ -882,6 +886,7 @@ impl Gossip {
         self.send_all(cx, accusation);
     }
 
+        self.env.follow_probe_time(probe_time);
     fn receive_indirect_ping(&mut self, cx: &mut Cx<'_>, from: &Address, request: &IndirectPing<'_>) {
         let members = self.view.members();
         let Some(relayed) = self.responder.begin_relay(&mut self.env, cx, members, from, request) else {

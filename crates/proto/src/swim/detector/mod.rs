@@ -17,3 +17,4 @@ mod relays;
 mod requester;
 pub(super) mod responder;
 pub(super) mod round_trips;
+pub(super) mod timed_ping;

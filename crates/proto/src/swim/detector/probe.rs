@@ -30,6 +30,7 @@ use crate::swim::config::Config;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Notification;
 use crate::swim::detector::ping::{StreamPing, answers_streams, first_wait, ping_of};
+use crate::swim::detector::timed_ping::encode_timed_ping;
 use crate::swim::detector::round_trips::RoundTrips;
 use crate::swim::env::Env;
 use crate::swim::identity::{Address, LoggedName};
@@ -167,7 +168,13 @@ impl Prober {
     }
 
     /// Begins a probe, if another member is present. Returns its direct ping.
-    pub(crate) fn begin(&mut self, env: &mut Env, view: &View, round_trips: &RoundTrips) -> Option<Outgoing> {
+    pub(crate) fn begin(
+        &mut self,
+        env: &mut Env,
+        cx: &Cx<'_>,
+        view: &View,
+        round_trips: &RoundTrips,
+    ) -> Option<Outgoing> {
         let target = next_target(env, view)?;
         let member = &view.members()[target];
         let seq = env.next_seq();
@@ -210,7 +217,12 @@ impl Prober {
             stream_answered: false,
             has_relayed_ack: false,
         });
-        Some(ping_of(env.config(), member, seq))
+
+        let mut ping = ping_of(env.config(), member, seq);
+        if cx.detects_unreachable(member) {
+            ping.message = encode_timed_ping(env, seq, member.name.as_bytes());
+        }
+        Some(ping)
     }
 
     /// Repeats the direct ping, unless the target is gone.
@@ -389,11 +401,11 @@ impl Prober {
     }
 }
 
-/// Returns the member to probe next. Nodes with equal member lists and synchronized clocks probe different
+/// Returns the member to probe next. Nodes with equal member lists and probe times probe different
 /// members in each interval, so each member is probed once. Otherwise the choice is effectively random.
 fn next_target(env: &Env, view: &View) -> Option<Slot> {
     let interval = env.config().probe_interval.as_nanos().max(1);
-    let cursor = (u128::from(env.now().as_nanos()) / interval) as usize;
+    let cursor = (u128::from(env.probe_time().as_nanos()) / interval) as usize;
     view.members().present_at(view.me(), cursor)
 }
 
@@ -422,7 +434,7 @@ mod tests {
         let mut env = env();
         let view = view(&mut env, 6);
         let mut prober = Prober::default();
-        prober.begin(&mut env, &view, &RoundTrips::default()).unwrap();
+        prober.begin(&mut env, &cx(&mut ()), &view, &RoundTrips::default()).unwrap();
         let target = prober.target().unwrap();
 
         let requests = prober.ask_relays(&mut env, &view, RelayChoice::Random);
@@ -444,7 +456,7 @@ mod tests {
         let mut env = env();
         let view = view(&mut env, 2);
         let mut prober = Prober::default();
-        prober.begin(&mut env, &view, &RoundTrips::default()).unwrap();
+        prober.begin(&mut env, &cx(&mut ()), &view, &RoundTrips::default()).unwrap();
 
         prober.attach_stream(StreamId(2));
         prober.record_stream_result(StreamId(2), &Ok(()));
@@ -460,7 +472,7 @@ mod tests {
         let view = view(&mut env, 2);
         let mut prober = Prober::default();
         assert!(prober.record_tick());
-        prober.begin(&mut env, &view, &RoundTrips::default()).unwrap();
+        prober.begin(&mut env, &cx(&mut ()), &view, &RoundTrips::default()).unwrap();
 
         assert!(!prober.record_tick());
         let end = prober.end_with_ack(&mut env, &mut cx(&mut ()), view.members(), &Ack::default());
