@@ -9,7 +9,7 @@ use crate::serf::request::{RequestError, RequestKey};
 use crate::serf::state::{StateError, Write};
 use crate::serf::tags::{Tags, TagsTooLong};
 use crate::serf::user_event::EventTooLong;
-use crate::swim::{self, Address, CommandId, ExchangeError, KeyChange, Name, Peer};
+use crate::swim::{self, Address, CommandId, ExchangeError, KeyChange, Name, Peer, SeedCommand};
 
 /// A command for a node.
 ///
@@ -190,6 +190,9 @@ pub enum Command {
         /// The name of the member. The name of this node is ignored.
         name: Name,
     },
+    /// A command for the join list with this number. It has no outcome.
+    #[doc(hidden)]
+    Seeds(u64, SeedCommand),
 }
 
 /// The result of a command.

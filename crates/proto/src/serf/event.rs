@@ -13,7 +13,7 @@ use crate::serf::query::{QueryEvent, QueryKey, QueryOutcome, QueryReply};
 use crate::serf::request::Request;
 use crate::serf::snapshot::Write;
 use crate::serf::state::Stored;
-use crate::swim::{Address, CommandId, Identity, Name, Notice};
+use crate::swim::{Address, CommandId, Identity, Name, Notice, SeedEvent};
 use crate::wire::Key;
 
 /// An event for the driver.
@@ -79,6 +79,9 @@ pub enum Event {
     StoreState(Box<Stored>),
     /// A member waits for a response. The driver should answer with [`crate::serf::Command::Reply`].
     Request(Request),
+    /// A request or a report about the join list with this number.
+    #[doc(hidden)]
+    Seeds(u64, SeedEvent),
 }
 
 /// The same change of one or more members. Without coalescing there is always exactly one member.

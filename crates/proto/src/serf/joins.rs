@@ -6,15 +6,31 @@ use alloc::vec::Vec;
 use crate::serf::command::Failure;
 use crate::serf::context::Context;
 use crate::serf::delivery::cutoff::OldEvents;
-use crate::swim::{CommandId, Peer};
+use crate::swim::{CommandId, ListId, Peer};
 
 /// Most joins that wait for the running one. Without a limit, a program that repeats joins to unreachable
 /// addresses would keep this node busy for hours after the program has given up.
 const WAITING_MAX: usize = 64;
 
+/// What waits for a join.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Joiner {
+    Command(CommandId),
+    /// The contacts call seeds of this join list. They limit their calls themselves.
+    Seeds(ListId),
+}
+
+impl Joiner {
+    pub(crate) fn fail(self, cx: &mut Context, failure: Failure) {
+        if let Self::Command(id) = self {
+            cx.fail(id, failure);
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct JoinRequest {
-    pub(crate) id: CommandId,
+    pub(crate) joiner: Joiner,
     pub(crate) peers: Vec<Peer>,
     pub(crate) old_events: OldEvents,
 }
@@ -48,10 +64,11 @@ impl Joins {
 
     /// Returns the request if it runs at once. Otherwise it waits or fails.
     pub(crate) fn request(&mut self, cx: &mut Context, request: JoinRequest) -> Option<JoinRequest> {
+        let has_room = self.waiting.len() < WAITING_MAX || matches!(request.joiner, Joiner::Seeds(_));
         match self.running {
-            Some(_) if self.waiting.len() < WAITING_MAX => self.waiting.push_back(request),
-            Some(_) => cx.fail(request.id, Failure::TooManyJoins),
-            None if !cx.is_alive() => cx.fail(request.id, Failure::CannotJoin),
+            Some(_) if has_room => self.waiting.push_back(request),
+            Some(_) => request.joiner.fail(cx, Failure::TooManyJoins),
+            None if !cx.is_alive() => request.joiner.fail(cx, Failure::CannotJoin),
             None => {
                 self.running = Some(request.old_events);
                 return Some(request);
@@ -75,7 +92,7 @@ impl Joins {
     pub(crate) fn cancel(&mut self, cx: &mut Context) {
         self.running = None;
         for request in self.waiting.drain(..) {
-            cx.fail(request.id, Failure::Shutdown);
+            request.joiner.fail(cx, Failure::Shutdown);
         }
     }
 }
@@ -88,7 +105,11 @@ mod tests {
     use crate::serf::tests::{context, take_outcomes};
 
     fn request(id: u64) -> JoinRequest {
-        JoinRequest { id: CommandId(id), peers: Vec::new(), old_events: OldEvents::Ignore }
+        JoinRequest {
+            joiner: Joiner::Command(CommandId(id)),
+            peers: Vec::new(),
+            old_events: OldEvents::Ignore,
+        }
     }
 
     #[test]
@@ -98,7 +119,7 @@ mod tests {
         assert!(joins.request(cx, request(1)).is_some());
         assert!(joins.request(cx, request(2)).is_none());
         assert!(joins.request(cx, request(3)).is_none());
-        assert_eq!(joins.advance(cx).unwrap().id, CommandId(2));
+        assert_eq!(joins.advance(cx).unwrap().joiner, Joiner::Command(CommandId(2)));
 
         cx.set_state(NodeState::Leaving);
         assert!(joins.advance(cx).is_none());

@@ -23,7 +23,7 @@ use crate::serf::event::{Event, MemberChange, MemberEventKind};
 use crate::serf::events::{Events, NewEvent, check_length};
 use crate::serf::extension::{self, Header};
 use crate::serf::flapping::Flapping;
-use crate::serf::joins::{JoinRequest, Joins};
+use crate::serf::joins::{JoinRequest, Joiner, Joins};
 use crate::serf::keys::operation::KeyOperation;
 use crate::serf::keys::{KeyAnswer, KeyQueries, KeyStep};
 use crate::serf::mark;
@@ -39,6 +39,7 @@ use crate::serf::persistence::{Persistence, repair_clocks};
 use crate::serf::queries::outgoing::Requester;
 use crate::serf::queries::{InternalQuery, Queries, Receipt, log_respond_error};
 use crate::serf::query::{Query, QueryKey};
+use crate::serf::readiness::Readiness;
 use crate::serf::recovery::Recovery;
 use crate::serf::replication;
 use crate::serf::replication::replica::{Cluster, Replica, Set};
@@ -49,9 +50,9 @@ use crate::serf::snapshot::record::Clock;
 use crate::serf::state::{StateError, Write};
 use crate::serf::stats::Gauges;
 use crate::swim::{
-    self, Address, Backlog, Claim, CommandId, Delegate, ExchangeError, Finding, Gossip, Identity, Instant,
-    LoggedName, Name, Notification, Origin, Peer, Reason, Recipient, Refusal, Rng, Severity, State, Topic,
-    retransmit_limit,
+    self, Address, Backlog, Callee, Claim, CommandId, Delegate, ExchangeError, Finding, Gossip, Identity,
+    Instant, ListId, LoggedName, Name, Notification, Origin, Peer, Reason, Recipient, Refusal, Rng,
+    SeedCommand, Severity, State, Step, Topic, retransmit_limit,
 };
 use crate::wire::serf::{self, Join, Leave, PushPull, QueryResponse, UserEvent};
 use crate::wire::{List, Malformed, MessageKind, Reader};
@@ -94,7 +95,7 @@ impl Layer {
             flapping: Flapping::default(),
             conflict: NameConflict::default(),
             joins: Joins::default(),
-            recovery: Recovery::default(),
+            recovery: Recovery::new(&cx),
             cutoff: Cutoff::new(config),
             early: EarlyMessages::default(),
             events: Events::new(config, hash_seed),
@@ -109,6 +110,7 @@ impl Layer {
         if let Some(snapshot) = snapshot {
             layer.restore(snapshot);
         }
+        layer.recovery.schedule_settling(&layer.cx, layer.members.table());
         layer
     }
 
@@ -165,14 +167,24 @@ impl Layer {
     }
 
     fn cluster(&self) -> Cluster {
-        let is_joining = self.joins.running().is_some();
-        let is_cut_off = !self.recovery.silent().is_empty();
-        if is_joining || is_cut_off || self.recovery.awaits_state(&self.cx, self.members.table()) {
-            Cluster::Incomplete
-        } else if self.recovery.first_state().is_merged() {
-            Cluster::Complete
+        self.recovery.cluster(&self.cx, self.members.table(), &self.joins)
+    }
+
+    /// The one answer to whether the view of this node is complete.
+    pub(crate) fn readiness(&self, now: Instant) -> Readiness {
+        let table = self.members.table();
+        let lacks = |set| self.caught_up_replica(set).is_err_and(|error| error == StateError::NotCaughtUp);
+
+        if self.recovery.awaits_state(&self.cx, table) {
+            Readiness::Joining
+        } else if self.recovery.first_state().is_settling(now) {
+            Readiness::Settling
+        } else if table.len() > 1 && lacks(Set::MemberStates) {
+            Readiness::HasMembers
+        } else if lacks(Set::Values) {
+            Readiness::HasMemberStates
         } else {
-            Cluster::None
+            Readiness::HasState
         }
     }
 
@@ -244,11 +256,10 @@ impl Layer {
     fn member_joined(&mut self, member: &swim::Member) {
         let name = member.name.as_bytes();
         self.recovery.member_alive(&mut self.cx, &member.identity);
-        if self.members.table().get(name).is_none() {
-            if let Some(removal) = self.members.make_room(self.cx.config()) {
-                self.report_change(&removal);
-            }
-            self.recovery.member_added(name);
+        if self.members.table().get(name).is_none()
+            && let Some(removal) = self.members.make_room(self.cx.config())
+        {
+            self.report_change(&removal);
         }
 
         let previous = self.members.table().get(name).map(Record::to_member);
@@ -264,9 +275,6 @@ impl Layer {
     fn member_gone(&mut self, member: &swim::Member, cause: Cause) {
         let name = member.name.as_bytes();
         let Some(change) = self.members.mark_gone(&mut self.cx, name, cause) else { return };
-        if change.kind == MemberEventKind::Failed {
-            self.recovery.member_failed(self.cx.now(), &member.identity);
-        }
         self.report_change(&change);
 
         if let Some(removal) = self.members.complete_prune(name) {
@@ -360,7 +368,7 @@ impl Layer {
         match outcome {
             LeaveOutcome::Ignored => false,
             LeaveOutcome::UnknownMember(intent) => {
-                self.recovery.unknown_member_left(&mut self.cx, name);
+                self.recovery.stop_waiting_for(&mut self.cx, name);
                 self.members.buffer_intent(&mut self.cx, name, intent)
             }
             LeaveOutcome::Applied { change, must_prune } => {
@@ -659,7 +667,7 @@ impl Layer {
     /// Completes the running join. Returns the one that runs next.
     pub(crate) fn end_join(
         &mut self,
-        id: CommandId,
+        joiner: Joiner,
         contacted: Vec<Address>,
         failed: Vec<(Address, ExchangeError)>,
     ) -> Option<JoinRequest> {
@@ -671,7 +679,12 @@ impl Layer {
             }
         }
 
-        self.cx.complete(id, Outcome::Joined { contacted, failed });
+        match joiner {
+            Joiner::Command(id) => self.cx.complete(id, Outcome::Joined { contacted, failed }),
+            Joiner::Seeds(list) => {
+                self.recovery.seeds_called(&mut self.cx, self.members.table(), list, contacted, failed);
+            }
+        }
         self.joins.advance(&mut self.cx)
     }
 
@@ -699,7 +712,7 @@ impl Layer {
 
     /// Removes a member that is gone in the gossip layer, and ends all attempts to contact it.
     pub(crate) fn prune(&mut self, name: Name) {
-        self.recovery.unknown_member_left(&mut self.cx, name.as_bytes());
+        self.recovery.stop_waiting_for(&mut self.cx, name.as_bytes());
 
         // A buffered intent would show the next node of this name as leaving.
         if self.members.table().get(name.as_bytes()).is_some() {
@@ -816,21 +829,24 @@ impl Layer {
 
     // Peers that the node contacts for a part, and the results
 
-    pub(crate) fn begin_due_reconnect(&mut self) -> Option<Peer> {
-        self.recovery.begin_due_reconnect(&mut self.cx, self.members.table())
+    pub(crate) fn advance_contacts(&mut self) {
+        self.recovery.advance_contacts(&mut self.cx, self.members.table());
+    }
+
+    pub(crate) fn take_contact_step(&mut self) -> Option<Step> {
+        self.recovery.take_step(&mut self.cx)
+    }
+
+    pub(crate) fn contact_answered(&mut self, callee: Callee) {
+        self.recovery.contact_answered(&self.cx, callee);
     }
 
     pub(crate) fn reconnect_failed(&mut self, failures: &[(Address, ExchangeError)]) {
         self.recovery.reconnect_failed(failures);
     }
 
-    pub(crate) fn begin_due_recall(&mut self) -> Vec<Peer> {
-        self.recovery.begin_due_recall(&mut self.cx, self.members.table())
-    }
-
-    /// Returns whether to exchange states with the peer.
-    pub(crate) fn recall_answered(&mut self, peer: &Peer) -> bool {
-        self.recovery.recall_answered(&mut self.cx, peer)
+    pub(crate) fn seed_command(&mut self, list: ListId, command: SeedCommand) {
+        self.recovery.seed_command(&mut self.cx, self.members.table(), list, command);
     }
 
     pub(crate) fn begin_due_fetch(&mut self) -> Option<Peer> {
@@ -838,7 +854,7 @@ impl Layer {
     }
 
     pub(crate) fn begin_rejoin_round(&mut self) -> Option<Peer> {
-        self.recovery.begin_rejoin_round(&mut self.cx, &self.members)
+        self.recovery.begin_rejoin_round(&mut self.cx, self.members.table())
     }
 
     /// Handles the end of a push/pull with a member of the snapshot. Returns the next one to contact.
@@ -847,11 +863,11 @@ impl Layer {
             return None;
         }
         if contacted.is_empty() {
-            return self.recovery.continue_rejoin(&mut self.cx, &self.members);
+            return self.recovery.continue_rejoin(&mut self.cx, self.members.table());
         }
 
         self.joins.mark_joined();
-        self.recovery.complete_rejoin(&mut self.cx, &self.members);
+        self.recovery.complete_rejoin(&mut self.cx);
         None
     }
 
@@ -926,7 +942,7 @@ impl Layer {
 
         self.recovery.schedule_fetch(cx, table, &self.cutoff, &self.joins);
         self.recovery.schedule_release(cx, last_answer);
-        self.recovery.schedule_reconnect(cx, table);
+        self.recovery.schedule_settling(cx, table);
         cx.queues.schedule_check(cx.now() + cx.config().queue_check_interval);
     }
 }

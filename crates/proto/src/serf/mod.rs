@@ -15,7 +15,7 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `names`, `tags`, `member`, `condition`, `stats`, `pattern`, `query`, `request`, `state`, `user_event` | plain public types |
+//! | `names`, `tags`, `member`, `condition`, `readiness`, `stats`, `pattern`, `query`, `request`, `state`, `user_event` | plain public types |
 //! | `snapshot`, `policy`, `config`, `command`, `event` | the file format, and the interface of a node |
 //! | `lamport`, `message`, `mark`, `deadline` | helpers without state of a node |
 //! | `output`, `context` | time, settings, randomness, counters, broadcast queues and events |
@@ -53,6 +53,7 @@ mod persistence;
 mod policy;
 mod queries;
 mod query;
+mod readiness;
 mod recovery;
 mod replication;
 mod request;
@@ -80,6 +81,8 @@ pub use node::Node;
 pub use pattern::{PATTERN_MAX, Pattern, PatternError};
 pub use policy::{PING_PAYLOAD_MAX, PingPolicy, Policies};
 pub use query::{INTERNAL_PREFIX, Query, QueryEvent, QueryKey, QueryOutcome, QueryReply, RespondError};
+#[doc(hidden)]
+pub use readiness::Readiness;
 pub use request::{BODY_MAX, Request, RequestError, RequestKey};
 pub use stats::{Gauges, Stats};
 pub use tags::{META_MAX, Tags, TagsTooLong};

@@ -18,13 +18,14 @@ use crate::serf::deadline::Deadline;
 use crate::serf::delivery::cutoff::OldEvents;
 use crate::serf::event::Event;
 use crate::serf::events::NewEvent;
-use crate::serf::joins::JoinRequest;
+use crate::serf::joins::{JoinRequest, Joiner};
 use crate::serf::layer::{Layer, LeaveRequest};
 use crate::serf::mark;
 use crate::serf::member::{Member, NodeState};
 use crate::serf::members::table::{Record, Table};
 use crate::serf::queries::outgoing::Requester;
 use crate::serf::queries::{cluster_size, default_timeout};
+use crate::serf::readiness::Readiness;
 use crate::serf::replication::replica::Set;
 use crate::serf::requests::NewRequest;
 use crate::serf::state::{Entry, MemberState, StateError};
@@ -33,7 +34,8 @@ use crate::serf::tags::Tags;
 use crate::serf::tasks::leave::PendingLeave;
 use crate::serf::tasks::{Task, Tasks};
 use crate::swim::{
-    self, CommandId, Cx, Gossip, Input, Instant, Machine, Name, Output, Peer, Reason, Rng, Severity, Topic,
+    self, CommandId, Cx, Gossip, Input, Instant, Machine, Name, Output, Peer, Reason, Rng, Severity, Step,
+    Topic,
 };
 
 /// Version of the gossip protocol. All versions of the Serf protocol use this one.
@@ -322,6 +324,19 @@ impl Node {
         self.layer.gauges(&self.gossip)
     }
 
+    /// How complete the view of this node is at this time. A phase can end without an input, so it needs no deadline.
+    #[doc(hidden)]
+    pub fn readiness(&self, now: Instant) -> Readiness {
+        self.layer.readiness(now)
+    }
+
+    /// Until when the end of this phase can be expected. A client that waits so long gets a late answer instead of an
+    /// error. A longer wait is usually in vain.
+    #[doc(hidden)]
+    pub fn expected_end(&self, phase: Readiness) -> Instant {
+        self.layer.recovery().first_state().expected_end(phase)
+    }
+
     /// Flushes coalesced events and requests the last writes of the snapshot and the replicated state.
     /// [`Machine::poll`] returns them.
     ///
@@ -357,10 +372,7 @@ impl Node {
     fn run_command(&mut self, command: Command) {
         match command {
             Command::Join { id, peers, ignore_old } => {
-                let old_events = if ignore_old { OldEvents::Ignore } else { OldEvents::Replay };
-                if let Some(join) = self.layer.request_join(JoinRequest { id, peers, old_events }) {
-                    self.start_push_pull(Task::Join(join.id), join.peers);
-                }
+                self.request_join(Joiner::Command(id), peers, ignore_old);
             }
             Command::Leave { id } => self.begin_leave(id),
             Command::Shutdown { id } => self.shut_down(id),
@@ -421,9 +433,17 @@ impl Node {
                 self.expel(name);
                 self.cx_mut().complete(id, Outcome::Ok);
             }
+            Command::Seeds(list, command) => self.layer.seed_command(list, command),
             Command::StateStored { result } => self.layer.state_stored(result),
             Command::KeysStored { key, result } => self.layer.keys_stored(key, result),
             Command::SnapshotWritten { done } => self.layer.snapshot_written(done),
+        }
+    }
+
+    fn request_join(&mut self, joiner: Joiner, peers: Vec<Peer>, ignore_old: bool) {
+        let old_events = if ignore_old { OldEvents::Ignore } else { OldEvents::Replay };
+        if let Some(join) = self.layer.request_join(JoinRequest { joiner, peers, old_events }) {
+            self.start_push_pull(Task::Join(join.joiner), join.peers);
         }
     }
 
@@ -558,6 +578,21 @@ impl Node {
         self.cx_mut().broadcast_awaited(intent, id);
     }
 
+    /// Begins the calls to lost members and seeds that are due.
+    fn call_contacts(&mut self) {
+        self.layer.advance_contacts();
+        while let Some(step) = self.layer.take_contact_step() {
+            match step {
+                Step::Ping(callee) => self.start_bare_ping(Task::PingContact(callee.clone()), callee.peer),
+                Step::Reconnect { peer, .. } => self.start_push_pull(Task::Reconnect, vec![peer]),
+                Step::JoinSeeds { list, peers, ignore_old } => {
+                    self.request_join(Joiner::Seeds(list), peers, ignore_old);
+                }
+                Step::Report(list, event) => self.cx_mut().outbox.push(Event::Seeds(list, event)),
+            }
+        }
+    }
+
     fn begin_rejoin_round(&mut self) {
         if let Some(peer) = self.layer.begin_rejoin_round() {
             self.start_push_pull(Task::Rejoin, vec![peer]);
@@ -589,9 +624,9 @@ impl Node {
 
         let Some(task) = self.tasks.remove(id) else { return };
         match (task, outcome) {
-            (Task::Join(id), Joined { contacted, failed }) => {
-                if let Some(next) = self.layer.end_join(id, contacted, failed) {
-                    self.start_push_pull(Task::Join(next.id), next.peers);
+            (Task::Join(joiner), Joined { contacted, failed }) => {
+                if let Some(next) = self.layer.end_join(joiner, contacted, failed) {
+                    self.start_push_pull(Task::Join(next.joiner), next.peers);
                 }
             }
             (Task::Rejoin, Joined { contacted, .. }) => {
@@ -600,12 +635,7 @@ impl Node {
                 }
             }
             (Task::Reconnect, Joined { failed, .. }) => self.layer.reconnect_failed(&failed),
-            (Task::Recall(peer), Pong(_)) => {
-                let must_reconnect = self.layer.recall_answered(&peer);
-                if must_reconnect {
-                    self.start_push_pull(Task::Reconnect, vec![peer]);
-                }
-            }
+            (Task::PingContact(callee), Pong(_)) => self.layer.contact_answered(callee),
             (Task::Stream(stream), outcome) => self.layer.stream_ended(&stream, outcome),
             (Task::PingWinner, outcome) => self.layer.winner_ping_ended(&outcome),
             (Task::GossipLeave, outcome) => {
@@ -631,12 +661,6 @@ impl Node {
         self.layer.reap_if_due();
         self.layer.end_due_delays();
 
-        if let Some(peer) = self.layer.begin_due_reconnect() {
-            self.start_push_pull(Task::Reconnect, vec![peer]);
-        }
-        for peer in self.layer.begin_due_recall() {
-            self.start_bare_ping(Task::Recall(peer.clone()), peer);
-        }
         if let Some(peer) = self.layer.begin_due_fetch() {
             self.start_push_pull(Task::Fetch, vec![peer]);
         }
@@ -686,6 +710,7 @@ impl Node {
         if let Some(winner) = self.layer.begin_winner_ping() {
             self.start_bare_ping(Task::PingWinner, winner);
         }
+        self.call_contacts();
         self.layer.run_key_queries(&mut self.gossip);
         self.layer.advance_replica();
         self.send_queued();

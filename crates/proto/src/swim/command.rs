@@ -4,12 +4,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::swim::delegate::Refusal;
-use crate::swim::identity::{Address, LoggedName, Name, Peer};
+use crate::swim::exchange_error::ExchangeError;
+use crate::swim::identity::{Address, Peer};
 use crate::swim::log::Notice;
 use crate::swim::member::Member;
+use crate::swim::seeds::{SeedCommand, SeedEvent};
 use crate::wire::encrypt::Key;
-use crate::wire::error::Malformed;
 
 /// The number of a command. The caller chooses it, and [`Event::Done`] returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,6 +79,10 @@ pub enum Command {
         /// The key, and what to do with it.
         change: KeyChange,
     },
+    /// A command for the join list with this number. Only a [`Membership`](crate::swim::Membership) runs it. It gives
+    /// its own calls the highest command numbers.
+    #[doc(hidden)]
+    Seeds(u64, SeedCommand),
 }
 
 /// A change of the keyring.
@@ -145,6 +149,9 @@ pub enum Event {
     },
     /// A log line.
     Notice(Notice),
+    /// A request or a report about the join list with this number.
+    #[doc(hidden)]
+    Seeds(u64, SeedEvent),
 }
 
 /// The result of a command.
@@ -197,51 +204,4 @@ pub enum Failure {
     /// The keyring rejected the change.
     #[error(transparent)]
     Key(#[from] KeyringError),
-}
-
-pub(crate) type ExchangeResult = Result<(), ExchangeError>;
-
-/// Why an exchange over a stream failed. The messages are those of HashiCorp's Serf, where it has one.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ExchangeError {
-    /// The peer's host refused the connection: no process listens on the port.
-    #[error("{0}")]
-    ConnectionRefused(String),
-    /// Another error of the transport.
-    #[error("{0}")]
-    Io(String),
-    /// The connection to this address was not established in time.
-    #[error("dial tcp {0}: i/o timeout")]
-    DialTimeout(Address),
-    /// The stream was connected, but the exchange did not end in time.
-    #[error("i/o timeout")]
-    Timeout,
-    /// The peer closed the stream before its message was complete.
-    #[error("EOF")]
-    Closed,
-    /// The node at the address did not answer a ping for this name.
-    #[error("a node other than '{}' uses this address", LoggedName(.0.as_bytes()))]
-    OtherNode(Name),
-    /// [`crate::swim::Config::require_node_names`] is set, and the peer has no name. It was not dialled.
-    #[error("a node name is required")]
-    NameRequired,
-    /// The peer replied with this error text, which is cut after 512 bytes.
-    #[error("remote error: {0}")]
-    Remote(String),
-    /// The reply does not belong to the request.
-    #[error("unexpected reply")]
-    UnexpectedReply,
-    /// The request exceeds 20 MiB. It was not sent.
-    #[error("the local state is larger than peers accept")]
-    StateTooLarge,
-    /// The protocol versions of a node are outside of the range that all nodes support.
-    #[error("{0}")]
-    Versions(String),
-    /// The delegate rejected the peer's state. No member was changed.
-    #[error("merge refused: {0}")]
-    MergeRefused(Refusal),
-    /// The reply could not be decrypted or decoded.
-    #[error(transparent)]
-    Malformed(#[from] Malformed),
 }

@@ -7,10 +7,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::swim::broadcast::Phase;
-use crate::swim::command::{
-    Command, CommandId, Event, ExchangeError, Failure, KeyChange, KeyringError, Outcome,
-};
+use crate::swim::command::{Command, CommandId, Event, Failure, KeyChange, KeyringError, Outcome};
 use crate::swim::config::{Config, ConfigError, META_MAX};
+use crate::swim::contacts::Surroundings;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::{Claim, Delegate};
 use crate::swim::detector::crash::CrashChecks;
@@ -18,8 +17,8 @@ use crate::swim::detector::ping::{PingOwner, Pings, StreamPing};
 use crate::swim::detector::probe::{ProbeEnd, Prober, RelayChoice};
 use crate::swim::detector::recovery::{AccusingPeer, Recovery, stream_ping_sender};
 use crate::swim::detector::responder::{Responder, admit_ping};
-use crate::swim::detector::timed_ping::read_ping;
 use crate::swim::detector::round_trips::RoundTrips;
+use crate::swim::detector::timed_ping::read_ping;
 use crate::swim::dissemination::disseminator::Disseminator;
 use crate::swim::dissemination::queue::Order;
 use crate::swim::dissemination::selective::{SelectiveDatagram, SelectiveGossip};
@@ -30,6 +29,7 @@ use crate::swim::exchange::request::{Ended, IDENTIFY_SEQ, Purpose, Reply, Reques
 use crate::swim::exchange::schedule::PushPullSchedule;
 use crate::swim::exchange::stream_limit::StreamLimit;
 use crate::swim::exchange::streams::{Connected, Streams, encode_error, report_bad_request};
+use crate::swim::exchange_error::ExchangeError;
 use crate::swim::finding::Evidence;
 use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::link::codecs::{Encoding, codecs_for_reply};
@@ -338,6 +338,11 @@ impl Gossip {
         self.link.broadcast_max(self.env.config())
     }
 
+    /// The time, the randomness and the members, for the contacts of a node without a Serf layer.
+    pub(super) fn surroundings(&mut self) -> Surroundings<'_> {
+        Surroundings { now: self.env.now(), rng: &mut self.env.rng, roster: self.view.members() }
+    }
+
     /// When a peer or its host last answered a request of this node.
     pub(crate) fn last_answer(&self) -> Instant {
         self.recovery.last_answer()
@@ -358,9 +363,7 @@ impl Gossip {
                     self.env.finish_command(id, Outcome::Failed(failure));
                 }
             }
-            Command::Ping { id, ref peer } | Command::SendReliable { id, to: ref peer, .. }
-                if self.env.config().require_node_names && peer.name().is_empty() =>
-            {
+            Command::SendReliable { id, ref to, .. } if self.lacks_name(to) => {
                 self.env.finish_command(id, Outcome::Failed(Failure::NameRequired));
             }
             Command::Ping { id, peer } => self.ping_on_request(cx, id, peer, true),
@@ -368,7 +371,7 @@ impl Gossip {
             Command::SendReliable { id, to, bytes } => {
                 self.streams.dial_for_message(&mut self.env, id, to, &bytes)
             }
-            Command::Wake => {}
+            Command::Wake | Command::Seeds(..) => {}
             Command::Keyring { id, change } => {
                 let outcome = match self.change_keyring(change) {
                     Ok(()) => Outcome::Ok,
@@ -432,9 +435,17 @@ impl Gossip {
     /// gossip.
     pub(crate) fn ping_on_request(&mut self, cx: &mut Cx<'_>, id: CommandId, peer: Peer, piggyback: bool) {
         self.env.set_time(cx.now());
+        if self.lacks_name(&peer) {
+            return self.env.finish_command(id, Outcome::Failed(Failure::NameRequired));
+        }
+
         let piggyback = if piggyback { Piggyback::Broadcasts } else { Piggyback::Nothing };
         let ping = self.pending.begin_ping(&mut self.env, id, peer, piggyback);
         self.send(cx, ping);
+    }
+
+    fn lacks_name(&self, peer: &Peer) -> bool {
+        self.env.config().require_node_names && peer.name().is_empty()
     }
 
     /// Sends a message of the layer above in a datagram of its own.
@@ -875,6 +886,7 @@ impl Gossip {
             return;
         }
 
+        self.env.follow_probe_time(probe_time);
         self.view.restrict_codecs(cx.trusted_source(&ping.source).node, from, ping.codecs);
         if let Some(sender) = self.responder.answer_ping(&mut self.env, cx, self.view.members(), from, ping) {
             self.handle_named_ping(cx, from, sender);
@@ -886,7 +898,6 @@ impl Gossip {
         self.send_all(cx, accusation);
     }
 
-        self.env.follow_probe_time(probe_time);
     fn receive_indirect_ping(&mut self, cx: &mut Cx<'_>, from: &Address, request: &IndirectPing<'_>) {
         let members = self.view.members();
         let Some(relayed) = self.responder.begin_relay(&mut self.env, cx, members, from, request) else {

@@ -15,7 +15,7 @@
 //! | Modules | Content |
 //! |---|---|
 //! | `time`, `time_map`, `rng`, `backoff`, `limits`, `quota`, `stats`, `log`, `identity`, `certificate` | basic types |
-//! | `origin`, `broadcast`, `member`, `finding`, `suspicion`, `config`, `machine`, `delegate`, `command` | interface |
+//! | `origin`, `broadcast`, `member`, `finding`, `suspicion`, `config`, `machine`, `delegate`, `exchange_error`, `seeds`, `command` | interface |
 //! | `timer`, `message`, `env`, `cx` | what each part gets and returns |
 //! | `link` | keys, nonces, codecs and buffers: seals and opens datagrams and streams |
 //! | `members` | the table, the rules for claims, suspicions, departed members, verification |
@@ -24,6 +24,7 @@
 //! | `reachability` | inquiries, observations and verdicts on unreachable members |
 //! | `exchange` | streams and their limits, joins, push/pull |
 //! | `pending` | commands that wait for a broadcast or an ack |
+//! | `contacts` | lost members and join addresses, and when to call them |
 //! | `gossip` | the coordinator |
 //! | `membership` | the complete machine |
 
@@ -32,12 +33,14 @@ mod broadcast;
 mod certificate;
 mod command;
 mod config;
+mod contacts;
 mod cx;
 mod delegate;
 mod detector;
 mod dissemination;
 mod env;
 mod exchange;
+mod exchange_error;
 mod finding;
 #[cfg(test)]
 mod fixtures;
@@ -56,6 +59,7 @@ mod pending;
 mod quota;
 mod reachability;
 mod rng;
+mod seeds;
 mod stats;
 pub mod suspicion;
 mod time;
@@ -66,11 +70,12 @@ mod timer;
 pub use backoff::Backoff;
 pub use broadcast::{Backlog, Phase, Recipient};
 pub use certificate::PeerCertificate;
-pub use command::{Command, CommandId, Event, ExchangeError, Failure, KeyChange, KeyringError, Outcome};
+pub use command::{Command, CommandId, Event, Failure, KeyChange, KeyringError, Outcome};
 pub use config::{Config, ConfigError, LABEL_MAX, Limits, META_MAX, PROTOCOL_MAX, PROTOCOL_MIN};
 pub use delegate::{Claim, Delegate, Notification, Refusal};
 pub use dissemination::queue::{Order, TransmitQueue, retransmit_limit, urgent_transmissions};
 pub use exchange::schedule::push_pull_scale;
+pub use exchange_error::ExchangeError;
 pub use finding::{Evidence, Finding};
 pub use gossip::Gossip;
 pub use identity::{Address, Host, Identity, Interner, LoggedName, Name, Peer};
@@ -83,13 +88,17 @@ pub use members::table::Members;
 pub use membership::Membership;
 pub use origin::Origin;
 pub use rng::Rng;
+#[doc(hidden)]
+pub use seeds::{SeedCommand, SeedEvent, SeedOrigin, SeedPurpose, SeedSettings, SeedState};
 pub use stats::{Histogram, Stats};
 pub use time::Instant;
 pub(crate) use time_map::TimeMap;
 
 // The additional interface for the Serf layer.
+pub(crate) use contacts::{Callee, ContactReason, Contacts, Occupant, Others, Roster, Step, Surroundings};
 pub(crate) use cx::Cx;
 pub(crate) use dissemination::fair_share::FairScheduler;
 pub(crate) use log::TopicLimiter;
 pub(crate) use machine::EVENTS_KEPT;
 pub(crate) use quota::Quota;
+pub(crate) use seeds::ListId;

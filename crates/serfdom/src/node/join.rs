@@ -17,6 +17,13 @@ pub struct Joined<A = Address> {
     pub failed: Vec<JoinFailure>,
 }
 
+impl Joined {
+    /// The result of a join without addresses.
+    pub(super) fn none() -> Self {
+        Self { contacted: Vec::new(), failed: Vec::new() }
+    }
+}
+
 /// Why an address was not joined.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -78,14 +85,9 @@ impl JoinTargets {
         Self { resolutions }
     }
 
-    /// A target that needs no lookup.
-    pub(super) fn of_peer(peer: Peer) -> Self {
-        Self::new(vec![Resolution { text: peer.addr.to_string(), found: Ok(vec![peer]) }])
-    }
-
-    /// Whether this text of the join stands for at least one peer.
-    pub(super) fn has_resolved(&self, text: &str) -> bool {
-        self.resolutions.iter().any(|resolution| resolution.text == text && resolution.found.is_ok())
+    /// Why texts of the join stand for no peer.
+    pub(super) fn errors(&self) -> impl Iterator<Item = &ResolveError> {
+        self.resolutions.iter().filter_map(|resolution| resolution.found.as_ref().err())
     }
 
     /// Removes peers whose address is invalid. An address without any other peer becomes a failure.

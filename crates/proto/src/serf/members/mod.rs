@@ -107,6 +107,7 @@ impl Members {
     }
 
     /// The latest intent that arrived while this name was not in the table.
+    #[cfg(test)]
     pub(crate) fn buffered_intent(&self, name: &[u8]) -> Option<&Intent> {
         self.intents.get(name)
     }

@@ -15,7 +15,7 @@ use hashbrown::HashTable;
 use crate::serf::condition::{Cause, Condition};
 use crate::serf::member::{Member, Status};
 use crate::serf::members::intents::{Intent, IntentSource};
-use crate::swim::{Address, Identity, Instant, Name, Peer};
+use crate::swim::{Address, Identity, Instant, Name, Occupant, Others, Peer, Roster};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
@@ -329,6 +329,26 @@ impl Index<usize> for Table {
 
 fn hash(hasher: &FixedState, record: &Record) -> u64 {
     hasher.hash_one(record.name().as_bytes())
+}
+
+impl Roster for Table {
+    fn present(&self) -> usize {
+        Self::present(self)
+    }
+
+    fn others(&self) -> Others {
+        Others::of(Self::present(self), self.count(Status::Failed), self.count(Status::Left))
+    }
+
+    fn occupant(&self, addr: &Address) -> Occupant {
+        let occupant =
+            |record: &Record| if record.status().is_present() { Occupant::Present } else { Occupant::Gone };
+        self.iter()
+            .filter(|record| record.addr().same_socket(addr))
+            .map(occupant)
+            .min()
+            .unwrap_or(Occupant::None)
+    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use crate::serf::context::Context;
 use crate::serf::delivery::cutoff::{Cutoff, Listing};
 use crate::serf::member::Status;
 use crate::serf::members::table::{Record, Table};
+use crate::serf::readiness::Readiness;
 use crate::swim::{Backoff, Instant, Peer};
 
 /// Pause after the first fetch. It doubles with each further one, [`DOUBLINGS_MAX`] times. Datagrams are
@@ -21,11 +22,23 @@ pub(super) const JOIN_TIME: Duration = Duration::from_millis(100);
 /// The first state may come from a peer that has just restarted, too. For this many probe intervals after it,
 /// the ping of an unknown peer still causes a fetch.
 const DOUBT_INTERVALS: u32 = 10;
+/// How long former peers need to reveal themselves, in probe intervals. A member that still counts as alive is probed
+/// within 1.2 intervals.
+const SETTLING_INTERVALS: f64 = 1.5;
+/// Peers ping a failed member twice a second, whatever their probe interval is.
+const SETTLING_MIN: Duration = Duration::from_millis(1500);
+/// Clients wait for this time, so it must stay below their timeouts.
+const SETTLING_MAX: Duration = Duration::from_secs(8);
+/// How long the answer of a peer is worth a wait. It usually takes milliseconds.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// Whether this node has merged a state, and the attempts to fetch one.
 #[derive(Debug, Default)]
 pub(crate) struct FirstState {
+    started: Instant,
     merged_at: Option<Instant>,
+    /// The end of the wait for former peers. It begins at the start, or with the first state if the node expects one.
+    settles_at: Option<Instant>,
     /// Whether the first state listed this node.
     has_rejoined: bool,
     /// The number of members after the first merge.
@@ -41,6 +54,37 @@ pub(crate) struct FirstState {
 }
 
 impl FirstState {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { started: now, ..Self::default() }
+    }
+
+    pub(super) fn has_begun_settling(&self) -> bool {
+        self.settles_at.is_some()
+    }
+
+    pub(super) fn begin_settling(&mut self, cx: &Context) {
+        let intervals = cx.config().gossip.probe_interval.min(SETTLING_MAX).mul_f64(SETTLING_INTERVALS);
+        self.settles_at = Some(cx.now() + intervals.clamp(SETTLING_MIN, SETTLING_MAX));
+    }
+
+    /// The end of the wait for former peers. A node that a peer has recognized needs none.
+    fn settling_end(&self) -> Instant {
+        if self.has_rejoined { self.started } else { self.settles_at.unwrap_or(self.started) }
+    }
+
+    pub(crate) fn is_settling(&self, now: Instant) -> bool {
+        now < self.settling_end()
+    }
+
+    /// Until when the end of this phase can be expected.
+    pub(crate) fn expected_end(&self, phase: Readiness) -> Instant {
+        match phase {
+            Readiness::Joining => self.started + ANSWER_TIME,
+            Readiness::Settling => self.settling_end(),
+            _ => self.settling_end().max(self.merged_at.unwrap_or(self.started)) + ANSWER_TIME,
+        }
+    }
+
     pub(crate) fn is_merged(&self) -> bool {
         self.merged_at.is_some()
     }

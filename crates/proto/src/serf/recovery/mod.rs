@@ -2,19 +2,15 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | [`recall`] | pings the members that were lost in the last minutes |
-//! | [`reconnect`] | exchanges states with failed and missing members, without a time limit |
+//! | [`Contacts`] | pings and calls lost members and seeds |
 //! | [`rejoin`] | contacts the members of the snapshot after a restart |
-//! | [`first_state`] | fetches the first full state |
+//! | [`first_state`] | fetches the first full state, and decides when the member list is complete |
 //! | [`cut_off`] | keeps the members that failed while no peer answered |
 //!
-//! The methods return the peers to contact, and the caller starts the pings and push/pulls. Each contact
-//! names its member, so a different node at a reused address does not answer and merge two clusters.
+//! The methods return the peers to contact, and the caller starts the pings and push/pulls.
 
 mod cut_off;
 mod first_state;
-mod recall;
-mod reconnect;
 mod rejoin;
 
 use alloc::vec::Vec;
@@ -22,8 +18,6 @@ use core::time::Duration;
 
 use self::cut_off::SilentMembers;
 use self::first_state::{FirstState, JOIN_TIME};
-use self::recall::Recall;
-use self::reconnect::{Reconnect, log_attempt};
 use self::rejoin::{Rejoin, RejoinStep};
 use crate::serf::context::Context;
 use crate::serf::deadline::Deadline;
@@ -31,16 +25,17 @@ use crate::serf::delivery::cutoff::{Cutoff, Listing};
 use crate::serf::event::{MemberChange, MemberEventKind};
 use crate::serf::joins::Joins;
 use crate::serf::member::Status;
-use crate::serf::members::Members;
-use crate::serf::members::intents::IntentKind;
 use crate::serf::members::table::Table;
+use crate::serf::replication::replica::Cluster;
 use crate::serf::snapshot::Snapshot;
-use crate::swim::{Address, ExchangeError, Identity, Instant, Peer, Reason, Severity};
+use crate::swim::{
+    Address, Callee, ContactReason, Contacts, ExchangeError, Identity, Instant, ListId, LoggedName, Peer,
+    Reason, SeedCommand, Severity, Step, Surroundings,
+};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Recovery {
-    recall: Recall,
-    reconnect: Reconnect,
+    contacts: Contacts,
     /// None unless this node still contacts the members of its snapshot.
     rejoin: Option<Rejoin>,
     first_state: FirstState,
@@ -48,6 +43,17 @@ pub(crate) struct Recovery {
 }
 
 impl Recovery {
+    pub(crate) fn new(cx: &Context) -> Self {
+        let config = cx.config();
+        let ping_time = if cx.is_probing() { config.reconnect_timeout } else { Duration::ZERO };
+        Self {
+            contacts: Contacts::new(config.reconnect_interval, ping_time),
+            rejoin: None,
+            first_state: FirstState::new(cx.now()),
+            silent: SilentMembers::default(),
+        }
+    }
+
     pub(crate) fn first_state(&self) -> &FirstState {
         &self.first_state
     }
@@ -66,6 +72,18 @@ impl Recovery {
         has_cluster && !self.first_state.is_merged()
     }
 
+    /// Whether the replica may catch up with the listed members.
+    pub(crate) fn cluster(&self, cx: &Context, table: &Table, joins: &Joins) -> Cluster {
+        let is_cut_off = !self.silent.is_empty();
+        if joins.running().is_some() || is_cut_off || self.awaits_state(cx, table) {
+            Cluster::Incomplete
+        } else if self.first_state.is_merged() {
+            Cluster::Complete
+        } else {
+            Cluster::None
+        }
+    }
+
     /// Increases when silent members are removed, and when the first state is merged. Watchers of the member
     /// list need to learn that it is complete.
     pub(crate) fn version(&self) -> u64 {
@@ -76,17 +94,8 @@ impl Recovery {
 
     /// Stops waiting for a member that the gossip layer reports as alive.
     pub(crate) fn member_alive(&mut self, cx: &mut Context, member: &Identity) {
-        self.stop_waiting_for(cx, member.name.as_bytes());
-        self.recall.remove_address(&member.addr);
-    }
-
-    /// Handles a member that is added to the table.
-    pub(crate) fn member_added(&mut self, name: &[u8]) {
-        self.reconnect.remove_missing(name);
-    }
-
-    pub(crate) fn member_failed(&mut self, now: Instant, member: &Identity) {
-        self.recall.insert(now, &member.name, &member.addr);
+        self.contacts.member_alive(member);
+        self.silent.remove(cx, member.name.as_bytes());
     }
 
     /// Handles a member that has just failed, while no peer answered.
@@ -94,27 +103,24 @@ impl Recovery {
         self.silent.insert(cx, table, member);
     }
 
-    /// Handles the end of the status `failed` by a leave intent or by a reap. Other changes have no effect.
     pub(crate) fn member_changed(&mut self, cx: &mut Context, change: &MemberChange) {
         let member = &change.identity;
         match change.kind {
+            MemberEventKind::Failed => {
+                self.contacts.member_lost(cx.now(), &member.name, &member.addr, ContactReason::Failed);
+            }
             MemberEventKind::Leave if change.is_forced => self.stop_waiting_for(cx, member.name.as_bytes()),
-            // The member may be in another part of a split cluster, so it is still contacted.
+            MemberEventKind::Leave => self.contacts.member_left(cx.now(), member),
             MemberEventKind::Reap if change.status == Status::Failed => {
-                self.reconnect.add_missing(&member.name, &member.addr);
+                self.contacts.member_missing(&member.name)
             }
             _ => {}
         }
     }
 
-    /// Handles a leave intent about a member that is not in the table.
-    pub(crate) fn unknown_member_left(&mut self, cx: &mut Context, name: &[u8]) {
-        self.reconnect.remove_missing(name);
-        self.stop_waiting_for(cx, name);
-    }
-
-    fn stop_waiting_for(&mut self, cx: &mut Context, name: &[u8]) {
-        self.recall.remove(name);
+    /// Ends all calls to a member that has left, whether it is in the table or not.
+    pub(crate) fn stop_waiting_for(&mut self, cx: &mut Context, name: &[u8]) {
+        self.contacts.forget_member(name);
         self.silent.remove(cx, name);
     }
 
@@ -131,9 +137,8 @@ impl Recovery {
 
     pub(crate) fn next_deadline(&self, cx: &Context) -> Option<Deadline> {
         Deadline::earliest([
-            Deadline::of(self.reconnect.next_attempt(), Reason::Reconnect),
+            Deadline::of(if cx.is_alive() { self.contacts.next_deadline() } else { None }, Reason::Reconnect),
             Deadline::of(self.next_rejoin_round(), Reason::Reconnect),
-            Deadline::of(self.next_recall_round(cx), Reason::Reconnect),
             Deadline::of(self.first_state.next_fetch(), Reason::PushPull),
             Deadline::of(self.silent.release_at(), Reason::Reap),
         ])
@@ -143,6 +148,13 @@ impl Recovery {
         let is_joining = joins.running().is_some() || self.is_rejoining();
         let delay = if is_joining || self.first_state.is_merged() { JOIN_TIME } else { Duration::ZERO };
         self.first_state.schedule_fetch(cx, table, cutoff, delay);
+    }
+
+    /// Begins the wait for former peers, unless this node awaits a state.
+    pub(crate) fn schedule_settling(&mut self, cx: &Context, table: &Table) {
+        if !self.first_state.has_begun_settling() && !self.awaits_state(cx, table) {
+            self.first_state.begin_settling(cx);
+        }
     }
 
     /// Returns the peer to fetch a full state from, if a fetch is due.
@@ -161,61 +173,71 @@ impl Recovery {
         }
     }
 
-    pub(crate) fn schedule_reconnect(&mut self, cx: &Context, table: &Table) {
-        self.reconnect.schedule(cx, table);
+    // Lost members and seeds
+
+    /// Queues the calls that are due. A node that leaves makes none.
+    pub(crate) fn advance_contacts(&mut self, cx: &mut Context, table: &Table) {
+        if cx.is_alive() {
+            self.contacts.advance(&mut surroundings(cx, table));
+        }
     }
 
-    /// Returns a lost member to exchange states with, if an attempt is due.
-    pub(crate) fn begin_due_reconnect(&mut self, cx: &mut Context, table: &Table) -> Option<Peer> {
-        if cx.is_due(self.reconnect.next_attempt()) { self.reconnect.begin_attempt(cx, table) } else { None }
-    }
-
-    /// Handles the failures of a push/pull with a lost member.
-    pub(crate) fn reconnect_failed(&mut self, failures: &[(Address, ExchangeError)]) {
-        for (addr, error) in failures {
-            let is_other_node = matches!(
-                error,
-                ExchangeError::OtherNode(_) | ExchangeError::Remote(_) | ExchangeError::Malformed(_)
+    /// Returns the next call to begin, or report to pass on.
+    pub(crate) fn take_step(&mut self, cx: &mut Context) -> Option<Step> {
+        let step = self.contacts.take_step()?;
+        if let Step::Reconnect { peer, is_routine } = &step {
+            cx.stats.reconnects += 1;
+            let severity = if *is_routine { Severity::Debug } else { Severity::Info };
+            cx.log(
+                severity,
+                format_args!("attempting reconnect to {} {}", LoggedName(peer.name()), peer.addr),
             );
-            if is_other_node {
-                self.recall.remove_address(addr);
-            }
+        }
+        Some(step)
+    }
+
+    pub(crate) fn contact_answered(&mut self, cx: &Context, callee: Callee) {
+        if cx.is_alive() {
+            self.contacts.answered(cx.now(), callee);
         }
     }
 
-    fn next_recall_round(&self, cx: &Context) -> Option<Instant> {
-        if cx.is_probing() { self.recall.next_round() } else { None }
+    pub(crate) fn reconnect_failed(&mut self, failures: &[(Address, ExchangeError)]) {
+        self.contacts.push_pull_failed(failures);
     }
 
-    /// Returns the lost members to ping, if a round is due.
-    pub(crate) fn begin_due_recall(&mut self, cx: &mut Context, table: &Table) -> Vec<Peer> {
-        if !cx.is_due(self.next_recall_round(cx)) {
-            return Vec::new();
-        }
-
-        self.recall.begin_round(cx.now(), cx.config().reconnect_timeout, table.present(), &mut cx.rng)
+    pub(crate) fn seed_command(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        list: ListId,
+        command: SeedCommand,
+    ) {
+        self.contacts.command(&mut surroundings(cx, table), list, command);
     }
 
-    /// Handles the ack of a lost member. Returns whether to exchange states with it.
-    pub(crate) fn recall_answered(&mut self, cx: &mut Context, peer: &Peer) -> bool {
-        if !self.recall.record_answer(peer.name()) || !cx.is_alive() {
-            return false;
-        }
-
-        log_attempt(cx, Severity::Info, peer);
-        true
+    pub(crate) fn seeds_called(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        list: ListId,
+        contacted: Vec<Address>,
+        failed: Vec<(Address, ExchangeError)>,
+    ) {
+        self.contacts.seeds_called(&surroundings(cx, table), list, contacted, failed);
     }
 
     // The members of the snapshot
 
     /// Remembers the members of the snapshot. [`Recovery::begin_rejoin_round`] returns the first to contact.
     pub(crate) fn restore(&mut self, cx: &Context, snapshot: &Snapshot) {
-        let Some(rejoin) = Rejoin::new(cx, snapshot) else { return };
-
-        for member in rejoin.members() {
-            self.recall.insert(cx.now(), &member.name, &member.addr);
+        for (name, addr) in &snapshot.known {
+            // An entry with this node's address is this node under an old name, or a node that is gone.
+            if name != cx.name() && !cx.is_our_address(addr) {
+                self.contacts.member_lost(cx.now(), name, addr, ContactReason::Remembered);
+                self.rejoin.get_or_insert_with(|| Rejoin::new(cx));
+            }
         }
-        self.rejoin = Some(rejoin);
     }
 
     pub(crate) fn next_rejoin_round(&self) -> Option<Instant> {
@@ -223,15 +245,20 @@ impl Recovery {
     }
 
     /// Returns the first member to contact in a new round.
-    pub(crate) fn begin_rejoin_round(&mut self, cx: &mut Context, members: &Members) -> Option<Peer> {
-        self.rejoin.as_mut()?.begin_round(&mut cx.rng);
-        self.continue_rejoin(cx, members)
+    pub(crate) fn begin_rejoin_round(&mut self, cx: &mut Context, table: &Table) -> Option<Peer> {
+        let members = self.remembered();
+        if members.is_empty() {
+            self.end_rejoin();
+        }
+
+        self.rejoin.as_mut()?.begin_round(members, &mut cx.rng);
+        self.continue_rejoin(cx, table)
     }
 
     /// Returns the next member to contact. None at the end of a round, and once another member is present.
-    pub(crate) fn continue_rejoin(&mut self, cx: &mut Context, members: &Members) -> Option<Peer> {
-        if members.table().has_alive_peers(cx.name()) {
-            self.end_rejoin(members);
+    pub(crate) fn continue_rejoin(&mut self, cx: &mut Context, table: &Table) -> Option<Peer> {
+        if table.has_alive_peers(cx.name()) {
+            self.end_rejoin();
             return None;
         }
 
@@ -239,6 +266,9 @@ impl Recovery {
             RejoinStep::Contact(peer) => Some(peer),
             RejoinStep::Pause => None,
             RejoinStep::GiveUp => {
+                for peer in self.remembered() {
+                    self.contacts.forget_member(peer.name());
+                }
                 self.rejoin = None;
                 None
             }
@@ -246,31 +276,33 @@ impl Recovery {
     }
 
     /// Ends the rejoin, because the member that was contacted last has answered.
-    pub(crate) fn complete_rejoin(&mut self, cx: &mut Context, members: &Members) {
+    pub(crate) fn complete_rejoin(&mut self, cx: &mut Context) {
         if let Some(rejoin) = &self.rejoin {
             rejoin.log_success(cx);
         }
-        self.end_rejoin(members);
+        self.end_rejoin();
     }
 
     pub(crate) fn cancel_rejoin(&mut self) {
         self.rejoin = None;
     }
 
-    /// Members of the snapshot that are not present become missing members: after an outage of the whole
+    /// Members of the snapshot that have not appeared become missing members: after an outage of the whole
     /// cluster, restarted nodes can form separate groups.
-    fn end_rejoin(&mut self, members: &Members) {
-        let Some(rejoin) = self.rejoin.take() else { return };
-
-        for member in rejoin.members() {
-            let name = member.name.as_bytes();
-            let has_left =
-                members.buffered_intent(name).is_some_and(|intent| intent.kind == IntentKind::Leave);
-            if !has_left && members.table().get(name).is_none() {
-                self.reconnect.add_missing(&member.name, &member.addr);
-            }
+    fn end_rejoin(&mut self) {
+        self.rejoin = None;
+        for peer in self.remembered() {
+            self.contacts.member_missing(&peer.name().into());
         }
     }
+
+    fn remembered(&self) -> Vec<Peer> {
+        self.contacts.members(ContactReason::Remembered).cloned().collect()
+    }
+}
+
+fn surroundings<'a>(cx: &'a mut Context, table: &'a Table) -> Surroundings<'a> {
+    Surroundings { now: cx.now(), rng: &mut cx.rng, roster: table }
 }
 
 #[cfg(test)]
@@ -284,17 +316,26 @@ mod tests {
     fn absent_member_of_the_snapshot_is_contacted_after_the_rejoin_until_it_has_left() {
         let cx = &mut context();
         let members = members(&["a"]);
-        let mut recovery = Recovery::default();
+        let mut recovery = Recovery::new(cx);
         recovery.restore(cx, &Snapshot { known: vec![("b".into(), address(3))], ..Snapshot::default() });
-        assert!(recovery.begin_rejoin_round(cx, &members).is_none(), "another member is present");
+        assert!(recovery.begin_rejoin_round(cx, members.table()).is_none(), "another member is present");
         assert!(!recovery.is_rejoining());
 
-        recovery.schedule_reconnect(cx, members.table());
         let at = cx.now() + cx.config().reconnect_interval;
         assert_eq!(recovery.next_deadline(cx), Some(Deadline { at, reason: Reason::Reconnect }));
 
-        recovery.unknown_member_left(cx, b"b");
-        recovery.schedule_reconnect(cx, members.table());
+        recovery.stop_waiting_for(cx, b"b");
         assert_eq!(recovery.next_deadline(cx), None);
+    }
+
+    #[test]
+    fn snapshot_entries_with_the_name_or_the_address_of_this_node_are_not_contacted() {
+        let cx = &mut context();
+        let mut recovery = Recovery::new(cx);
+        let known = vec![("a".into(), address(2)), ("me".into(), address(3)), ("old-me".into(), address(1))];
+
+        recovery.restore(cx, &Snapshot { known, ..Snapshot::default() });
+
+        assert_eq!(recovery.remembered(), [Peer::new(address(2), "a".into())]);
     }
 }

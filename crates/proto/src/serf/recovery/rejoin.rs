@@ -5,18 +5,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::context::Context;
-use crate::serf::snapshot::Snapshot;
-use crate::swim::{Address, Backoff, Instant, LoggedName, Name, Peer, Rng, Severity};
+use crate::swim::{Backoff, Instant, LoggedName, Peer, Rng, Severity};
 
 /// The pauses between two rounds.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-
-/// A member of the snapshot.
-#[derive(Debug)]
-pub(super) struct FormerMember {
-    pub(super) name: Name,
-    pub(super) addr: Address,
-}
 
 #[derive(Debug)]
 pub(super) enum RejoinStep {
@@ -30,9 +22,10 @@ pub(super) enum RejoinStep {
 
 #[derive(Debug)]
 pub(super) struct Rejoin {
-    members: Vec<FormerMember>,
-    /// Index of the next member to contact in this round.
-    next: usize,
+    /// The members that this round has yet to contact.
+    waiting: Vec<Peer>,
+    /// The member that was contacted last.
+    current: Option<Peer>,
     pauses: Backoff,
     next_round: Option<Instant>,
     /// No round begins after this time.
@@ -40,25 +33,9 @@ pub(super) struct Rejoin {
 }
 
 impl Rejoin {
-    /// None if the snapshot has no other member.
-    pub(super) fn new(cx: &Context, snapshot: &Snapshot) -> Option<Self> {
-        let mut members = Vec::new();
-        for (name, addr) in &snapshot.known {
-            // An entry with this node's address is this node under an old name, or a node that is gone.
-            if name != cx.name() && !cx.is_our_address(addr) {
-                members.push(FormerMember { name: name.clone(), addr: addr.clone() });
-            }
-        }
-        if members.is_empty() {
-            return None;
-        }
-
+    pub(super) fn new(cx: &Context) -> Self {
         let until = cx.now() + cx.config().reconnect_timeout;
-        Some(Self { members, next: 0, pauses: PAUSES, next_round: None, until })
-    }
-
-    pub(super) fn members(&self) -> &[FormerMember] {
-        &self.members
+        Self { waiting: Vec::new(), current: None, pauses: PAUSES, next_round: None, until }
     }
 
     /// When the next round begins. None while a round is running.
@@ -66,24 +43,22 @@ impl Rejoin {
         self.next_round
     }
 
-    pub(super) fn begin_round(&mut self, rng: &mut Rng) {
-        rng.shuffle(&mut self.members);
-        self.next = 0;
+    pub(super) fn begin_round(&mut self, members: Vec<Peer>, rng: &mut Rng) {
+        self.waiting = members;
+        rng.shuffle(&mut self.waiting);
         self.next_round = None;
     }
 
     /// Moves on to the next member, or ends the round.
     pub(super) fn advance(&mut self, cx: &mut Context) -> RejoinStep {
-        let Some(FormerMember { name, addr }) = self.members.get(self.next) else {
-            return self.end_round(cx);
-        };
-        self.next += 1;
+        self.current = self.waiting.pop();
+        let Some(peer) = self.current.clone() else { return self.end_round(cx) };
 
         // Operators know this message from HashiCorp's Serf. In later rounds it is only a debug message.
         let severity = if self.pauses.failures() == 0 { Severity::Info } else { Severity::Debug };
-        let logged = LoggedName(name.as_bytes());
-        cx.log(severity, format_args!("Attempting re-join to previously known node: {logged}: {addr}"));
-        RejoinStep::Contact(Peer::new(addr.clone(), name.clone()))
+        let name = LoggedName(peer.name());
+        cx.log(severity, format_args!("Attempting re-join to previously known node: {name}: {}", peer.addr));
+        RejoinStep::Contact(peer)
     }
 
     fn end_round(&mut self, cx: &mut Context) -> RejoinStep {
@@ -102,9 +77,9 @@ impl Rejoin {
 
     /// Logs that the member that was contacted last has answered.
     pub(super) fn log_success(&self, cx: &mut Context) {
-        if let Some(FormerMember { name, addr }) = self.members.get(self.next - 1) {
-            let name = LoggedName(name.as_bytes());
-            cx.log(Severity::Info, format_args!("Re-joined to previously known node: {name}: {addr}"));
+        if let Some(peer) = &self.current {
+            let name = LoggedName(peer.name());
+            cx.log(Severity::Info, format_args!("Re-joined to previously known node: {name}: {}", peer.addr));
         }
     }
 }
@@ -117,18 +92,18 @@ mod tests {
     use crate::serf::tests::{address, context};
 
     #[test]
-    fn other_members_are_contacted_in_rounds_until_the_reconnect_timeout() {
+    fn members_are_contacted_in_rounds_until_the_reconnect_timeout() {
         let cx = &mut context();
-        let known = vec![("a".into(), address(2)), ("me".into(), address(3)), ("old-me".into(), address(1))];
-        let mut rejoin = Rejoin::new(cx, &Snapshot { known, ..Snapshot::default() }).unwrap();
+        let members = vec![Peer::new(address(2), "a".into())];
+        let mut rejoin = Rejoin::new(cx);
 
-        rejoin.begin_round(&mut cx.rng);
+        rejoin.begin_round(members.clone(), &mut cx.rng);
         assert!(matches!(rejoin.advance(cx), RejoinStep::Contact(peer) if peer.name() == b"a"));
         assert!(matches!(rejoin.advance(cx), RejoinStep::Pause));
         assert!(rejoin.next_round().is_some_and(|at| at <= cx.now() + PAUSES.after(0)));
 
         cx.set_now(cx.now() + cx.config().reconnect_timeout);
-        rejoin.begin_round(&mut cx.rng);
+        rejoin.begin_round(members, &mut cx.rng);
         assert!(matches!(rejoin.advance(cx), RejoinStep::Contact(_)));
         assert!(matches!(rejoin.advance(cx), RejoinStep::GiveUp));
     }

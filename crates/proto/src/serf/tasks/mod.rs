@@ -7,17 +7,18 @@ use core::mem;
 
 use crate::serf::command::Failure;
 use crate::serf::context::Context;
+use crate::serf::joins::Joiner;
 use crate::serf::output::streams::OpenStream;
-use crate::swim::{CommandId, Instant, Peer};
+use crate::swim::{Callee, CommandId, Instant};
 
 /// The purpose of a task. An id is that of the caller's command.
 #[derive(Debug)]
 pub(crate) enum Task {
-    Join(CommandId),
+    Join(Joiner),
     /// A push/pull with a failed or missing member.
     Reconnect,
-    /// A ping to a member that this node has lost recently.
-    Recall(Peer),
+    /// A ping to a lost member or a seed.
+    PingContact(Callee),
     /// A push/pull with a member of the snapshot.
     Rejoin,
     /// A push/pull for the first full state.
@@ -76,7 +77,11 @@ impl Tasks {
     /// Removes all tasks, and fails the commands that wait for them.
     pub(crate) fn cancel(&mut self, cx: &mut Context) {
         for running in mem::take(&mut self.running).into_values() {
-            if let Task::Join(id) | Task::ForceLeave(id) | Task::SetTags(id) | Task::Ping(id) = running.task {
+            if let Task::Join(Joiner::Command(id))
+            | Task::ForceLeave(id)
+            | Task::SetTags(id)
+            | Task::Ping(id) = running.task
+            {
                 cx.fail(id, Failure::Shutdown);
             }
         }

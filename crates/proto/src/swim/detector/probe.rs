@@ -25,14 +25,14 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use crate::swim::command::{ExchangeError, ExchangeResult};
 use crate::swim::config::Config;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Notification;
 use crate::swim::detector::ping::{StreamPing, answers_streams, first_wait, ping_of};
-use crate::swim::detector::timed_ping::encode_timed_ping;
 use crate::swim::detector::round_trips::RoundTrips;
+use crate::swim::detector::timed_ping::encode_timed_ping;
 use crate::swim::env::Env;
+use crate::swim::exchange_error::{ExchangeError, ExchangeResult};
 use crate::swim::identity::{Address, LoggedName};
 use crate::swim::log::{Severity, Topic};
 use crate::swim::machine::StreamId;

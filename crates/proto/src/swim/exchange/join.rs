@@ -8,9 +8,10 @@ use alloc::vec::Vec;
 use core::mem;
 
 use crate::swim::backoff::Backoff;
-use crate::swim::command::{CommandId, ExchangeError, ExchangeResult, Outcome};
+use crate::swim::command::{CommandId, Outcome};
 use crate::swim::env::Env;
 use crate::swim::exchange::request::Request;
+use crate::swim::exchange_error::{ExchangeError, ExchangeResult};
 use crate::swim::identity::{Address, Peer};
 use crate::swim::timer::Timer;
 

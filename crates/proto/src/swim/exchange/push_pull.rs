@@ -3,11 +3,11 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use crate::swim::command::{ExchangeError, ExchangeResult};
 use crate::swim::cx::Cx;
 use crate::swim::delegate::{Claim, Notification};
 use crate::swim::env::Env;
 use crate::swim::exchange::streams::encode_error;
+use crate::swim::exchange_error::{ExchangeError, ExchangeResult};
 use crate::swim::identity::{Address, Name};
 use crate::swim::log::{Severity, Topic};
 use crate::swim::member::State;

@@ -2,9 +2,10 @@
 
 use alloc::string::String;
 
-use crate::swim::command::{CommandId, ExchangeError, ExchangeResult};
+use crate::swim::command::CommandId;
 use crate::swim::config::Config;
 use crate::swim::env::Env;
+use crate::swim::exchange_error::{ExchangeError, ExchangeResult};
 use crate::swim::identity::Peer;
 use crate::swim::machine::StreamId;
 use crate::swim::time::Instant;

@@ -15,11 +15,12 @@ use alloc::vec::Vec;
 use core::{fmt, mem};
 
 use crate::swim::certificate::PeerCertificate;
-use crate::swim::command::{CommandId, ExchangeError, Failure, Outcome};
+use crate::swim::command::{CommandId, Failure, Outcome};
 use crate::swim::config::Config;
 use crate::swim::env::Env;
 use crate::swim::exchange::request::{Ended, IDENTIFY_SEQ, Purpose, Request};
 use crate::swim::exchange::stream_limit::{StreamLimit, Usage, stream_to_close};
+use crate::swim::exchange_error::ExchangeError;
 use crate::swim::identity::{Address, Peer};
 use crate::swim::link::sealer::STREAM_MESSAGE_MAX;
 use crate::swim::log::{Severity, Topic};

@@ -17,10 +17,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::swim::backoff::Backoff;
-use crate::swim::command::ExchangeResult;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Claim;
 use crate::swim::env::Env;
+use crate::swim::exchange_error::ExchangeResult;
 use crate::swim::identity::{Address, Host, Identity, LoggedName, Name, Peer};
 use crate::swim::limits::USUAL_CLAIM_MAX;
 use crate::swim::log::{Severity, Topic};
@@ -244,7 +244,7 @@ mod tests {
     use core::iter;
 
     use super::*;
-    use crate::swim::command::ExchangeError;
+    use crate::swim::exchange_error::ExchangeError;
     use crate::swim::fixtures::{env, identity, peer};
 
     fn store(verifier: &mut Verifier, env: &mut Env, node: u8, origin: u32) {

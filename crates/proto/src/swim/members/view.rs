@@ -18,11 +18,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::swim::command::ExchangeResult;
 use crate::swim::config::Config;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::{Claim, Notification};
 use crate::swim::env::Env;
+use crate::swim::exchange_error::ExchangeResult;
 use crate::swim::finding::{Evidence, Finding};
 use crate::swim::identity::{Address, Identity, LoggedName, Peer};
 use crate::swim::limits::{ACCUSER_MAX, CLAIM_MAX};

@@ -1,12 +1,11 @@
 //! The view of a node that its background joins have. It hides the difference between the two kinds of handles.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use serfdom_proto::serf::Status;
-use serfdom_proto::swim::{Address, Name, Peer};
-use tokio::sync::watch;
+use serfdom_proto::swim::{SeedCommand, SeedEvent};
+use tokio::sync::mpsc;
 
 use crate::node::auto_join::progress::{JoinProgress, Reporter};
 use crate::node::endpoint::Endpoint;
@@ -21,17 +20,19 @@ pub(in crate::node) trait Joiner: Send + Sync + 'static {
     /// Joins the targets once.
     fn attempt(&self, targets: JoinTargets) -> Pending<'_, Result<Joined, Error>>;
 
-    /// Whether the peer answers one ping.
-    fn ping(&self, peer: Peer) -> Pending<'_, bool>;
+    /// Removes the peers whose addresses the node cannot use.
+    fn remove_unfit(&self, _targets: &mut JoinTargets) {}
 
-    /// The members with any status at these addresses. Copying all members of a large cluster would pause the node.
-    fn members_at(&self, addresses: &[Address]) -> Vec<KnownMember>;
+    /// Whether the joins ignore the user events from before them.
+    fn ignores_old_events(&self) -> bool {
+        true
+    }
 
-    /// The numbers of the members.
-    fn counts(&self) -> MemberCounts;
+    /// Adds the receiver of the events about a join list.
+    fn subscribe(&self, list: u64, events: mpsc::UnboundedSender<SeedEvent>);
 
-    /// Changes with the member list. It closes when the node stops.
-    fn members_version(&self) -> watch::Receiver<u64>;
+    /// Queues a command for a join list. It is dropped if the node has stopped.
+    fn send(&self, list: u64, command: SeedCommand);
 
     /// Whether the node has neither begun to leave nor stopped.
     fn is_alive(&self) -> bool;
@@ -40,34 +41,21 @@ pub(in crate::node) trait Joiner: Send + Sync + 'static {
     fn closed(&self) -> Pending<'_, ()>;
 }
 
-/// The part of a member that joins depend on.
-pub(in crate::node) struct KnownMember {
-    pub(in crate::node) name: Name,
-    pub(in crate::node) addr: Address,
-    pub(in crate::node) status: Status,
-}
+/// Passes the events about each join list to its task. A list has one job at a time, so few events wait.
+#[derive(Default)]
+pub(in crate::node) struct ListSubscribers(BTreeMap<u64, mpsc::UnboundedSender<SeedEvent>>);
 
-/// The numbers of members by status, including the local one.
-pub(in crate::node) struct MemberCounts {
-    pub(in crate::node) alive: usize,
-    pub(in crate::node) leaving: usize,
-    pub(in crate::node) left: usize,
-    pub(in crate::node) failed: usize,
-    pub(in crate::node) local: Status,
-}
+impl ListSubscribers {
+    /// Adds a subscriber, and removes those that are gone.
+    pub(in crate::node) fn add(&mut self, list: u64, events: mpsc::UnboundedSender<SeedEvent>) {
+        self.0.retain(|_, events| !events.is_closed());
+        self.0.insert(list, events);
+    }
 
-impl MemberCounts {
-    /// Each status that another member has.
-    pub(super) fn statuses_of_others(&self) -> Vec<Status> {
-        let counts = [
-            (Status::Alive, self.alive),
-            (Status::Leaving, self.leaving),
-            (Status::Left, self.left),
-            (Status::Failed, self.failed),
-        ];
-        let of_others =
-            counts.into_iter().filter(|&(status, count)| count > usize::from(status == self.local));
-        of_others.map(|(status, _)| status).collect()
+    pub(in crate::node) fn publish(&self, list: u64, event: SeedEvent) {
+        if let Some(events) = self.0.get(&list) {
+            let _ = events.send(event);
+        }
     }
 }
 
@@ -90,22 +78,7 @@ impl JoiningNode {
         self.joiner.attempt(targets).await
     }
 
-    /// Joins a resolved address once. The program's resolver may not accept its text.
-    pub(super) async fn join_peer(&self, peer: Peer) -> Result<Joined, Error> {
-        self.joiner.attempt(JoinTargets::of_peer(peer)).await
-    }
-
     pub(super) fn report(&self, progress: JoinProgress<'_>) {
         (self.reporter)(progress);
-    }
-
-    pub(super) fn now(&self) -> Instant {
-        self.endpoint.runtime().now()
-    }
-
-    /// The end of a wait. A setting may exceed the range of the clock.
-    pub(super) fn deadline(&self, time: Duration) -> Instant {
-        const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-        self.now() + time.min(YEAR)
     }
 }

@@ -1,12 +1,12 @@
 //! The joins that a node makes by itself: at its start, and in the background. The agent uses [`retry`] too.
+//!
+//! The protocol decides when to join, and calls the seeds. This module resolves the entries, and reports the progress.
 
+mod entries;
 pub(super) mod joiner;
 pub(crate) mod progress;
-mod random;
 pub(crate) mod retry;
-mod seeds;
 pub(crate) mod sources;
-mod unreached;
 
 use std::sync::Arc;
 use std::time::Duration;

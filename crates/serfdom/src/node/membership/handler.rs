@@ -1,26 +1,24 @@
 //! Passes the events of the gossip layer to callers and subscribers.
 
 use serfdom_proto::swim::{self, Event, Outcome};
-use tokio::sync::watch;
 
 use crate::driver::handler::{Effect, EventHandler};
+use crate::node::auto_join::joiner::ListSubscribers;
 use crate::node::error::{Error, MembershipError};
 use crate::node::subscription::EventSender;
 
 pub(super) struct MembershipHandler {
     subscribers: Vec<EventSender<Event>>,
-    /// Counts the joins and the departures of members.
-    members_version: watch::Sender<u64>,
+    join_lists: ListSubscribers,
 }
 
 impl MembershipHandler {
     pub(super) fn new(first_subscriber: EventSender<Event>) -> Self {
-        Self { subscribers: vec![first_subscriber], members_version: watch::Sender::new(0) }
+        Self { subscribers: vec![first_subscriber], join_lists: ListSubscribers::default() }
     }
 
-    /// Follows the joins and the departures of members. The channel closes when the member stops.
-    pub(super) fn watch_members(&self) -> watch::Receiver<u64> {
-        self.members_version.subscribe()
+    pub(super) fn join_lists(&mut self) -> &mut ListSubscribers {
+        &mut self.join_lists
     }
 
     /// Adds a subscriber, and removes those that are gone.
@@ -42,10 +40,11 @@ impl EventHandler for MembershipHandler {
             }
             Event::Done { id, outcome } => Effect::Complete(id, Ok(outcome)),
             Event::Notice(notice) => Effect::Log(notice),
+            Event::Seeds(list, event) => {
+                self.join_lists.publish(list, event);
+                Effect::None
+            }
             event => {
-                if matches!(event, Event::Joined { .. } | Event::Left { .. }) {
-                    self.members_version.send_modify(|version| *version += 1);
-                }
                 self.subscribers.retain(|subscriber| subscriber.send(event.clone()));
                 Effect::None
             }

@@ -13,7 +13,6 @@ use serfdom_proto::serf::ConfigError;
 use serfdom_proto::swim::{
     self, Address, Command, CommandId, Delegate, Event as MembershipEvent, Member, Name, Outcome, Peer, Stats,
 };
-use tokio::sync::watch;
 
 use crate::config::MembershipConfig;
 use crate::driver::Driver;
@@ -62,7 +61,6 @@ struct Inner {
     endpoint: Endpoint,
     /// Only locked while the machine is locked.
     members: Mutex<MemberCache>,
-    members_version: watch::Receiver<u64>,
     /// Capacity of each subscriber's queue.
     event_queue: usize,
 }
@@ -133,7 +131,6 @@ impl Membership {
 
         let (subscriber, events) = subscription::queue(event_queue, Overflow::unreported());
         let handler = MembershipHandler::new(subscriber);
-        let members_version = handler.watch_members();
         let driver = Driver::start(
             machine,
             handler,
@@ -143,13 +140,7 @@ impl Membership {
             endpoint.name(),
         );
 
-        let inner = Inner {
-            driver,
-            endpoint,
-            members: Mutex::new(MemberCache::default()),
-            members_version,
-            event_queue,
-        };
+        let inner = Inner { driver, endpoint, members: Mutex::new(MemberCache::default()), event_queue };
         Ok((Self { inner: Arc::new(inner) }, events))
     }
 
@@ -303,7 +294,7 @@ impl Membership {
     }
 
     fn joiner(&self) -> MembershipJoiner {
-        MembershipJoiner::new(&self.inner.driver, self.inner.members_version.clone())
+        MembershipJoiner::new(&self.inner.driver)
     }
 
     async fn execute(&self, make: impl FnOnce(CommandId) -> Command) -> Result<Outcome, MembershipError> {

@@ -1,8 +1,10 @@
 //! Passes the events of the Serf layer to callers, subscribers and files.
 
+use std::mem;
+
 use serfdom_proto::serf::snapshot::Write;
 use serfdom_proto::serf::state::Stored;
-use serfdom_proto::serf::{self, Command, Node, Outcome, QueryKey};
+use serfdom_proto::serf::{self, Command, Node, Outcome, QueryKey, Readiness};
 use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::watch;
 
@@ -12,6 +14,7 @@ use crate::driver::Driver;
 use crate::driver::diagnostics::DriverStats;
 use crate::driver::handler::{Effect, EventHandler};
 use crate::driver::requests::RequestSender;
+use crate::node::auto_join::joiner::ListSubscribers;
 use crate::node::error::Error;
 use crate::node::serf::event::Event;
 use crate::node::serf::files::FileWriters;
@@ -36,6 +39,8 @@ pub(crate) struct SerfHandler {
     queries: RunningQueries,
     subscribers: Subscribers,
     members_version: watch::Sender<u64>,
+    readiness: watch::Sender<Readiness>,
+    join_lists: ListSubscribers,
     watchers: Watchers,
     followers: Followers,
     /// Receives the requests of members.
@@ -60,6 +65,8 @@ impl SerfHandler {
             queries: RunningQueries::default(),
             subscribers,
             members_version: watch::Sender::new(0),
+            readiness: watch::Sender::new(Readiness::Joining),
+            join_lists: ListSubscribers::default(),
             watchers: Watchers::default(),
             followers: Followers::default(),
             recipient: None,
@@ -80,6 +87,15 @@ impl SerfHandler {
 
     pub(super) fn followers(&mut self) -> &mut Followers {
         &mut self.followers
+    }
+
+    pub(super) fn join_lists(&mut self) -> &mut ListSubscribers {
+        &mut self.join_lists
+    }
+
+    /// Follows the changes of the phase that inputs cause. The channel closes when the node stops.
+    pub(super) fn watch_readiness(&self) -> watch::Receiver<Readiness> {
+        self.readiness.subscribe()
     }
 
     /// Follows the version of the member list. The channel closes when the node stops.
@@ -173,6 +189,7 @@ impl EventHandler for SerfHandler {
             serf::Event::Request(request) => {
                 request::deliver(self.recipient.as_deref(), request, self.requests.clone(), &self.clock);
             }
+            serf::Event::Seeds(list, event) => self.join_lists.publish(list, event),
             serf::Event::Snapshot(write) => self.write_snapshot(write),
             serf::Event::StoreState(addition) => self.write_state(*addition),
             serf::Event::KeysChanged { key, keys } => self.write_keyring(key, keys),
@@ -182,12 +199,8 @@ impl EventHandler for SerfHandler {
     }
 
     fn after_turn(&mut self, node: &mut Node, driver: DriverStats) {
-        let version = node.members_version();
-        self.members_version.send_if_modified(|published| {
-            let is_new = *published != version;
-            *published = version;
-            is_new
-        });
+        publish(&self.members_version, node.members_version());
+        publish(&self.readiness, node.readiness(self.clock.now()));
         self.watchers.wake(node);
         self.followers.after_turn(node);
 
@@ -202,4 +215,9 @@ impl EventHandler for SerfHandler {
     fn before_end(&mut self, node: &mut Node) {
         node.finish();
     }
+}
+
+/// Wakes the receivers only if the value has changed.
+fn publish<T: Copy + PartialEq>(channel: &watch::Sender<T>, value: T) {
+    channel.send_if_modified(|published| mem::replace(published, value) != value);
 }

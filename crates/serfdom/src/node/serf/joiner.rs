@@ -1,20 +1,20 @@
 //! The joins of a Serf node.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 
-use serfdom_proto::serf::{Command, Member, Node, NodeState, Outcome, Status};
-use serfdom_proto::swim::{Address, Peer};
-use tokio::sync::watch;
+use serfdom_proto::serf::{Command, Node, NodeState, Outcome};
+use serfdom_proto::swim::{SeedCommand, SeedEvent};
+use tokio::sync::mpsc;
 
 use crate::driver::Driver;
 use crate::driver::requests::{Closed, RequestSender};
 use crate::driver::shared::SharedMachine;
-use crate::identity::{Identity, NodeAddress};
-use crate::node::auto_join::joiner::{Joiner, KnownMember, MemberCounts, Pending};
+use crate::identity::NodeAddress;
+use crate::node::auto_join::joiner::{Joiner, Pending};
 use crate::node::error::Error;
 use crate::node::join::{JoinTargets, Joined};
 use crate::node::serf::handler::SerfHandler;
-use crate::node::serf::member_list::MemberList;
 
 /// What a node does with the user events from before its join.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,20 +24,21 @@ pub(super) enum OldEvents {
 }
 
 /// Makes joins to addresses of the type `A`. It does not keep the node running.
-pub(super) struct SerfJoiner<I, A> {
+pub(super) struct SerfJoiner<A> {
     requests: RequestSender<SerfHandler>,
     node: Arc<SharedMachine<Node>>,
-    members: Arc<MemberList<I, A>>,
     old_events: OldEvents,
+    addresses: PhantomData<fn() -> A>,
 }
 
-impl<I: Identity, A: NodeAddress> SerfJoiner<I, A> {
-    pub(super) fn new(
-        driver: &Driver<SerfHandler>,
-        members: Arc<MemberList<I, A>>,
-        old_events: OldEvents,
-    ) -> Self {
-        Self { requests: driver.requests().clone(), node: driver.machine().clone(), members, old_events }
+impl<A: NodeAddress> SerfJoiner<A> {
+    pub(super) fn new(driver: &Driver<SerfHandler>, old_events: OldEvents) -> Self {
+        Self {
+            requests: driver.requests().clone(),
+            node: driver.machine().clone(),
+            old_events,
+            addresses: PhantomData,
+        }
     }
 
     pub(super) async fn join(&self, targets: JoinTargets) -> Result<Joined<A>, Error> {
@@ -47,11 +48,11 @@ impl<I: Identity, A: NodeAddress> SerfJoiner<I, A> {
     }
 }
 
-impl<I: Identity, A: NodeAddress> Joiner for SerfJoiner<I, A> {
+impl<A: NodeAddress> Joiner for SerfJoiner<A> {
     fn attempt(&self, mut targets: JoinTargets) -> Pending<'_, Result<Joined, Error>> {
-        targets.retain(|address| A::from_address(address).map(drop));
+        self.remove_unfit(&mut targets);
         let peers = targets.peers();
-        let ignore_old = self.old_events == OldEvents::Ignore;
+        let ignore_old = self.ignores_old_events();
 
         Box::pin(async move {
             let outcome = self.requests.execute(|id| Command::Join { id, peers, ignore_old }).await?;
@@ -60,26 +61,20 @@ impl<I: Identity, A: NodeAddress> Joiner for SerfJoiner<I, A> {
         })
     }
 
-    fn ping(&self, peer: Peer) -> Pending<'_, bool> {
-        Box::pin(async move { self.requests.execute(|id| Command::Ping { id, peer }).await.is_ok() })
+    fn remove_unfit(&self, targets: &mut JoinTargets) {
+        targets.retain(|address| A::from_address(address).map(drop));
     }
 
-    fn members_at(&self, addresses: &[Address]) -> Vec<KnownMember> {
-        let known = |Member { name, addr, status, .. }| KnownMember { name, addr, status };
-        self.node.read(|node| node.members_at(addresses)).into_iter().map(known).collect()
+    fn ignores_old_events(&self) -> bool {
+        self.old_events == OldEvents::Ignore
     }
 
-    fn counts(&self) -> MemberCounts {
-        self.node.read(|node| {
-            let gauges = node.gauges();
-            let (leaving, left, failed) = (gauges.leaving, gauges.left, gauges.failed);
-            let local = node.local_member().map_or(Status::None, |member| member.status);
-            MemberCounts { alive: gauges.members - leaving - left - failed, leaving, left, failed, local }
-        })
+    fn subscribe(&self, list: u64, events: mpsc::UnboundedSender<SeedEvent>) {
+        let _ = self.requests.run(move |handler, _| handler.join_lists().add(list, events));
     }
 
-    fn members_version(&self) -> watch::Receiver<u64> {
-        self.members.version()
+    fn send(&self, list: u64, command: SeedCommand) {
+        let _ = self.requests.send(Command::Seeds(list, command));
     }
 
     fn is_alive(&self) -> bool {

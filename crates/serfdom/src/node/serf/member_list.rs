@@ -50,11 +50,6 @@ impl<I: Identity, A: NodeAddress> MemberList<I, A> {
         cached.members.clone()
     }
 
-    /// Changes with the list. It closes when the node stops.
-    pub(super) fn version(&self) -> watch::Receiver<u64> {
-        self.changes.clone()
-    }
-
     pub(super) fn watch(self: &Arc<Self>) -> MemberWatch<I, A> {
         let mut changes = self.changes.clone();
         changes.mark_unchanged();

@@ -21,9 +21,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_proto::serf::{Command, Coordinate, Member, Node, NodeState, Outcome, Query, Status, Tags};
+use serfdom_proto::serf::{
+    Command, Coordinate, Member, Node, NodeState, Outcome, Query, Readiness, Status, Tags,
+};
 use serfdom_proto::swim::{Address, CommandId, Name, Peer};
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, watch};
 
 use crate::clock::Dates;
 use crate::condition::Condition;
@@ -51,6 +53,7 @@ use crate::node::serf::state::watch::Subject;
 use crate::node::serf::subscribers::subscription;
 use crate::node::serf::types::{TypeFilter, convert_member};
 use crate::node::subscription::Events;
+use crate::runtime::timeout;
 use crate::stats::Stats;
 use crate::store::flush::Flush;
 
@@ -100,6 +103,7 @@ struct Inner<I, A> {
     name: I,
     advertise: A,
     members: Arc<MemberList<I, A>>,
+    readiness: watch::Receiver<Readiness>,
     key_lock: RwLock<()>,
     types: TypeFilter,
     /// One for each file of the node.
@@ -531,6 +535,36 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         Ok(())
     }
 
+    /// How complete the view of this node is.
+    #[doc(hidden)]
+    pub fn readiness(&self) -> Readiness {
+        let now = self.inner.endpoint.clock().now();
+        self.read(|node| node.readiness(now))
+    }
+
+    /// Waits for a phase, as long as the node [expects](Node::expected_end) to get further. That takes
+    /// seconds at most. Returns the phase that the node has reached.
+    #[doc(hidden)]
+    pub async fn wait_for_readiness(&self, wanted: Readiness) -> Readiness {
+        let mut changes = self.inner.readiness.clone();
+        loop {
+            changes.mark_unchanged();
+            let now = self.inner.endpoint.clock().now();
+            let (phase, end) = self.read(|node| {
+                let phase = node.readiness(now);
+                (phase, node.expected_end(phase))
+            });
+            if phase >= wanted || end <= now {
+                return phase;
+            }
+
+            let change = timeout(&**self.inner.endpoint.runtime(), end.since(now), changes.changed()).await;
+            if let Some(Err(_)) = change {
+                return phase;
+            }
+        }
+    }
+
     /// Marks a failed member as left, so that nodes stop trying to reconnect to it. A member that is alive
     /// refutes this. An unknown name is not an error.
     ///
@@ -625,8 +659,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         &self.inner.advertise
     }
 
-    fn joiner(&self, old_events: OldEvents) -> SerfJoiner<I, A> {
-        SerfJoiner::new(&self.inner.driver, self.inner.members.clone(), old_events)
+    fn joiner(&self, old_events: OldEvents) -> SerfJoiner<A> {
+        SerfJoiner::new(&self.inner.driver, old_events)
     }
 
     /// The lock for key queries: changes are exclusive, lists are shared.

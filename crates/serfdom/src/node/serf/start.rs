@@ -83,6 +83,7 @@ fn run<I: Identity, A: NodeAddress>(
     let handler =
         SerfHandler::new(requests.sender(), subscribers, types.clone(), observers, writers, endpoint.clock());
     let changes = handler.watch_members();
+    let readiness = handler.watch_readiness();
 
     let driver = Driver::start(node, handler, requests, sockets, endpoint.runtime(), endpoint.name());
     let members = Arc::new(MemberList::new(driver.machine().clone(), changes));
@@ -93,6 +94,7 @@ fn run<I: Identity, A: NodeAddress>(
         name,
         advertise,
         members,
+        readiness,
         key_lock: RwLock::new(()),
         types,
         flushes,

@@ -1,0 +1,290 @@
+//! [`Contacts`]: the timers of the list, and the calls that follow from them.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::swim::contacts::contact::ContactReason;
+use crate::swim::contacts::list::{Callee, ContactList};
+use crate::swim::contacts::roster::{Occupant, Surroundings};
+use crate::swim::contacts::schedule::{AfterAck, Due, JoinSchedule};
+use crate::swim::exchange_error::ExchangeError;
+use crate::swim::identity::{Address, Identity, Name, Peer};
+use crate::swim::seeds::{ListId, SeedCommand, SeedEvent, SeedOrigin, SeedState};
+use crate::swim::time::Instant;
+
+/// The time between two rounds of pings.
+pub(super) const ROUND: Duration = Duration::from_millis(500);
+/// Most addresses that are called after a lookup. One that answers is enough to heal a split.
+const CALLED_AT_ONCE_MAX: usize = 8;
+
+/// What the owner does next.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Send a ping without gossip. Pass an ack to [`Contacts::answered`].
+    Ping(Callee),
+    /// Exchange states with a lost member. Pass failures to [`Contacts::push_pull_failed`].
+    Reconnect {
+        peer: Peer,
+        /// Whether this is one of the endless calls to members that are not listed.
+        is_routine: bool,
+    },
+    /// Join these seeds. Pass the result to [`Contacts::seeds_called`].
+    JoinSeeds { list: ListId, peers: Vec<Peer>, ignore_old: bool },
+    /// Report this to the driver.
+    Report(ListId, SeedEvent),
+}
+
+/// The peers that a node calls because it has lost them, or has not reached them yet.
+#[derive(Debug, Default)]
+pub(crate) struct Contacts {
+    list: ContactList,
+    schedules: BTreeMap<ListId, JoinSchedule>,
+    reconnect_interval: Duration,
+    /// No ping is sent to a member that was lost longer ago.
+    member_ping_time: Duration,
+    next_round: Option<Instant>,
+    /// One member gets a push/pull in each round, because that usually brings back all members of a partition.
+    has_reconnected_in_round: bool,
+    next_reconnect: Option<Instant>,
+    steps: VecDeque<Step>,
+}
+
+// Members
+impl Contacts {
+    pub(crate) fn new(reconnect_interval: Duration, member_ping_time: Duration) -> Self {
+        Self { reconnect_interval, member_ping_time, ..Self::default() }
+    }
+
+    /// Adds a member that has failed, or that the snapshot remembers.
+    pub(crate) fn member_lost(&mut self, now: Instant, name: &Name, addr: &Address, reason: ContactReason) {
+        self.list.insert_member(now, name, addr, reason);
+        self.next_reconnect.get_or_insert(now + self.reconnect_interval);
+        if !self.member_ping_time.is_zero() {
+            self.begin_rounds(now);
+        }
+    }
+
+    /// Keeps calling a lost member that is not listed, without a time limit. So two parts of a split cluster find each
+    /// other after any time.
+    pub(crate) fn member_missing(&mut self, name: &Name) {
+        self.list.mark_missing(name);
+    }
+
+    pub(crate) fn member_alive(&mut self, member: &Identity) {
+        self.list.mark_known(&member.addr);
+        self.forget_member(member.name.as_bytes());
+    }
+
+    /// Handles a member that has left by itself.
+    pub(crate) fn member_left(&mut self, now: Instant, member: &Identity) {
+        if self.list.mark_left(now, &member.name, &member.addr) {
+            self.begin_rounds(now);
+        }
+    }
+
+    /// Ends all calls to a member.
+    pub(crate) fn forget_member(&mut self, name: &[u8]) {
+        self.list.remove_member(name);
+        if !self.list.has_members() {
+            self.next_reconnect = None;
+        }
+        if self.list.is_empty() {
+            self.next_round = None;
+        }
+    }
+
+    pub(crate) fn members(&self, reason: ContactReason) -> impl Iterator<Item = &Peer> {
+        self.list.members(reason)
+    }
+}
+
+// Join lists
+impl Contacts {
+    pub(crate) fn command(&mut self, cx: &mut Surroundings<'_>, list: ListId, command: SeedCommand) {
+        match command {
+            SeedCommand::Follow(settings) => {
+                self.list.remove_seeds(list);
+                self.schedules.insert(list, JoinSchedule::new(cx.now, settings));
+            }
+            SeedCommand::Found { origin, seeds, has_failed_lookup } => {
+                self.record_found(cx, list, origin, &seeds, has_failed_lookup);
+            }
+            SeedCommand::Attempted { has_answer } => {
+                let Some(schedule) = self.schedules.get_mut(&list) else { return };
+                let event = schedule.end_attempt(cx, has_answer);
+                if event == SeedEvent::GaveUp {
+                    self.forget_list(list);
+                }
+                self.steps.push_back(Step::Report(list, event));
+            }
+            SeedCommand::Forget => self.forget_list(list),
+        }
+    }
+
+    fn record_found(
+        &mut self,
+        cx: &Surroundings<'_>,
+        list: ListId,
+        origin: SeedOrigin,
+        seeds: &[(Peer, SeedState)],
+        has_failed_lookup: bool,
+    ) {
+        let Some(schedule) = self.schedules.get_mut(&list) else { return };
+        if schedule.record_found(cx.now, origin, has_failed_lookup) {
+            // The periodic calls cover the addresses of names that were found before.
+            let is_new = |peer: &Peer| !self.list.has_seeds(list, |contact| contact.peer.addr == peer.addr);
+            let unknown = (seeds.iter().map(|(peer, _)| peer))
+                .filter(|peer| origin == SeedOrigin::Sources || is_new(peer))
+                .filter(|peer| cx.roster.occupant(&peer.addr) == Occupant::None);
+            let unknown = unknown.take(CALLED_AT_ONCE_MAX).cloned().collect();
+            self.join_seeds(list, unknown);
+        }
+
+        self.list.replace_seeds(cx, list, origin, seeds);
+        if self.is_pinging(cx.now, list) {
+            // The first ping waits for no round: a seed may have started since the driver has tried it.
+            self.next_round.get_or_insert(cx.now);
+        }
+    }
+
+    fn forget_list(&mut self, list: ListId) {
+        self.schedules.remove(&list);
+        self.list.remove_seeds(list);
+    }
+
+    fn is_pinging(&self, now: Instant, list: ListId) -> bool {
+        self.list.has_seeds(list, |contact| contact.pings(now, Duration::MAX).is_some())
+    }
+
+    fn join_seeds(&mut self, list: ListId, peers: Vec<Peer>) {
+        if let Some(schedule) = self.schedules.get_mut(&list)
+            && !peers.is_empty()
+        {
+            schedule.begin_call();
+            self.steps.push_back(Step::JoinSeeds { list, peers, ignore_old: schedule.ignores_old_events() });
+        }
+    }
+
+    /// Does what is due for a join list.
+    fn advance_list(&mut self, cx: &mut Surroundings<'_>, list: ListId) {
+        let is_pinging = self.is_pinging(cx.now, list);
+        let Some(schedule) = self.schedules.get_mut(&list) else { return };
+
+        let mut due = schedule.take_due(cx, is_pinging);
+        if due == Some(Due::Call) {
+            let has_seeds = self.list.has_seeds(list, |contact| contact.reason == ContactReason::Seed);
+            due = schedule.end_due_call(cx, has_seeds);
+
+            if !schedule.is_calling()
+                && let Some(seed) = self.list.draw_seed(cx, list)
+            {
+                self.join_seeds(list, vec![seed]);
+            }
+        }
+        if let Some(Due::Job(job)) = due {
+            self.steps.push_back(Step::Report(list, job));
+        }
+    }
+}
+
+// Calls and their results
+impl Contacts {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        let of_lists = self.schedules.values().filter_map(JoinSchedule::next_deadline);
+        of_lists.chain(self.next_round).chain(self.next_reconnect).min()
+    }
+
+    /// Queues the steps that are due. The owner calls it after each input, until its node leaves.
+    pub(crate) fn advance(&mut self, cx: &mut Surroundings<'_>) {
+        for schedule in self.schedules.values_mut() {
+            schedule.follow_members(cx);
+        }
+        let now = cx.now;
+        if self.next_deadline().is_none_or(|due| due > now) {
+            return;
+        }
+
+        if self.next_reconnect.take_if(|due| *due <= now).is_some() && self.list.has_members() {
+            self.next_reconnect = Some(now + self.reconnect_interval);
+            if let Some((peer, reason)) = self.list.draw_member(cx) {
+                self.steps.push_back(Step::Reconnect { peer, is_routine: reason == ContactReason::Missing });
+            }
+        }
+
+        if self.next_round.take_if(|due| *due <= now).is_some()
+            && let Some(callees) = self.list.draw_pings(cx, self.member_ping_time)
+        {
+            self.next_round = Some(now + ROUND);
+            self.has_reconnected_in_round = false;
+            self.steps.extend(callees.into_iter().map(Step::Ping));
+        }
+
+        for list in self.schedules.keys().copied().collect::<Vec<_>>() {
+            self.advance_list(cx, list);
+        }
+    }
+
+    pub(crate) fn take_step(&mut self) -> Option<Step> {
+        self.steps.pop_front()
+    }
+
+    /// Handles the ack to a [`Step::Ping`].
+    pub(crate) fn answered(&mut self, now: Instant, callee: Callee) {
+        let Some(list) = callee.list else {
+            if !self.has_reconnected_in_round && self.list.record_ack(&callee) {
+                self.has_reconnected_in_round = true;
+                self.steps.push_back(Step::Reconnect { peer: callee.peer, is_routine: false });
+            }
+            return;
+        };
+
+        match self.schedules.get_mut(&list).map(|schedule| schedule.record_ack(now)) {
+            // A seed that answers only pings would use up all retries within seconds.
+            Some(AfterAck::Attempt) => self.list.use_up_pings(&callee),
+            Some(AfterAck::PushPull) if self.list.record_ack(&callee) => {
+                self.join_seeds(list, vec![callee.peer])
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles the failures of a push/pull with contacts.
+    pub(crate) fn push_pull_failed(&mut self, failures: &[(Address, ExchangeError)]) {
+        for (addr, error) in failures {
+            if matches!(
+                error,
+                ExchangeError::OtherNode(_) | ExchangeError::Remote(_) | ExchangeError::Malformed(_)
+            ) {
+                self.list.end_pings(addr);
+            }
+        }
+    }
+
+    /// Handles the end of a [`Step::JoinSeeds`].
+    pub(crate) fn seeds_called(
+        &mut self,
+        cx: &Surroundings<'_>,
+        list: ListId,
+        contacted: Vec<Address>,
+        failed: Vec<(Address, ExchangeError)>,
+    ) {
+        let Some(schedule) = self.schedules.get_mut(&list) else { return };
+        schedule.end_call();
+
+        self.push_pull_failed(&failed);
+        if contacted.is_empty() && !failed.is_empty() {
+            self.steps.push_back(Step::Report(list, SeedEvent::SeedFailed(failed)));
+        }
+        for addr in contacted {
+            if self.list.record_seed_join(cx, &addr) {
+                self.steps.push_back(Step::Report(list, SeedEvent::SeedJoined(addr)));
+            }
+        }
+    }
+
+    fn begin_rounds(&mut self, now: Instant) {
+        self.next_round.get_or_insert(now + ROUND);
+    }
+}

@@ -1,0 +1,117 @@
+//! The entries of a join list. The node decides when they are resolved; this module passes their addresses to it.
+
+use std::collections::BTreeMap;
+
+use serfdom_proto::swim::{Address, Peer, SeedCommand, SeedOrigin, SeedState};
+
+use crate::node::auto_join::joiner::JoiningNode;
+use crate::node::auto_join::sources::{self, Sources};
+use crate::node::error::Error;
+use crate::node::join::{JoinFailure, JoinTargets, Joined};
+use crate::resolve::ResolveError;
+
+/// A join list that the node follows until this is dropped.
+pub(super) struct Entries {
+    pub(super) node: JoiningNode,
+    pub(super) list: u64,
+    pub(super) names: Vec<String>,
+    /// Addresses that need no lookup. The program's resolver may not accept their text.
+    pub(super) resolved: Vec<Peer>,
+    pub(super) sources: Sources,
+}
+
+/// The name of the source that has returned each address.
+pub(super) type ListedBy = BTreeMap<Address, String>;
+
+impl Entries {
+    /// The names, and those of the sources.
+    pub(super) fn texts(&self) -> Vec<String> {
+        let sources = self.sources.iter().map(|source| source.name().to_owned());
+        self.names.iter().cloned().chain(sources).collect()
+    }
+
+    pub(super) fn send(&self, command: SeedCommand) {
+        self.node.joiner.send(self.list, command);
+    }
+
+    /// Joins all entries once. The node receives the addresses of the names while a source is still slow.
+    pub(super) async fn join(&self) -> Result<Joined, Error> {
+        let join_names = async {
+            let result =
+                if self.names.is_empty() { Ok(Joined::none()) } else { self.node.join(&self.names).await };
+            self.pass_result(SeedOrigin::Names, &result);
+            result
+        };
+        let join_sources = async {
+            let result = sources::join_all(&self.node, &self.sources).await;
+            self.pass_result(SeedOrigin::Sources, &result);
+            result
+        };
+
+        let (of_names, of_sources) = tokio::join!(join_names, join_sources);
+        sources::combine(of_names, of_sources)
+    }
+
+    /// Resolves the entries of one origin.
+    pub(super) async fn look_up(&self, origin: SeedOrigin) -> ListedBy {
+        let mut peers = Vec::new();
+        let mut has_failed_lookup = false;
+        let mut add = |mut targets: JoinTargets| {
+            self.node.joiner.remove_unfit(&mut targets);
+            has_failed_lookup |= targets.errors().any(is_worth_repeating);
+            peers.extend(targets.peers());
+            targets.peers()
+        };
+
+        let mut listed_by = ListedBy::new();
+        if origin == SeedOrigin::Names {
+            add(self.node.endpoint.resolve(&self.names).await);
+            peers.extend(self.resolved.iter().cloned());
+        } else {
+            for source in self.sources.iter() {
+                let found = add(sources::resolve(&self.node, source).await);
+                listed_by.extend(found.into_iter().map(|peer| (peer.addr, source.name().to_owned())));
+            }
+        }
+
+        let seeds = peers.into_iter().map(|peer| (peer, SeedState::Untried)).collect();
+        self.send(SeedCommand::Found { origin, seeds, has_failed_lookup });
+        listed_by
+    }
+
+    fn pass_result(&self, origin: SeedOrigin, result: &Result<Joined, Error>) {
+        match result {
+            Ok(joined) => self.pass_join(origin, &joined.contacted, &joined.failed),
+            Err(Error::NotJoined(failures)) => self.pass_join(origin, &[], &failures.0),
+            Err(_) => {}
+        }
+    }
+
+    /// Passes the addresses of a join to the node, each with what the join has shown.
+    pub(super) fn pass_join(&self, origin: SeedOrigin, contacted: &[Address], failed: &[JoinFailure]) {
+        let seed = |address: &Address, state| (Peer { addr: address.clone(), name: None }, state);
+
+        let mut seeds: Vec<_> = contacted.iter().map(|address| seed(address, SeedState::Answered)).collect();
+        let mut has_failed_lookup = false;
+        for failure in failed {
+            match failure {
+                JoinFailure::Contact { address, reason } if reason.to_string().starts_with("dial ") => {
+                    seeds.push(seed(address, SeedState::Down));
+                }
+                JoinFailure::Contact { address, .. } => seeds.push(seed(address, SeedState::Rejecting)),
+                JoinFailure::Resolve { reason, .. } => has_failed_lookup |= is_worth_repeating(reason),
+            }
+        }
+        self.send(SeedCommand::Found { origin, seeds, has_failed_lookup });
+    }
+}
+
+impl Drop for Entries {
+    fn drop(&mut self) {
+        self.send(SeedCommand::Forget);
+    }
+}
+
+fn is_worth_repeating(error: &ResolveError) -> bool {
+    matches!(error, ResolveError::Lookup { .. })
+}
