@@ -1,6 +1,8 @@
 //! Tests of the simulator, and of clusters in it.
 
 mod outages;
+mod readiness;
+mod seeds;
 mod simulator;
 mod state;
 mod testbed;

@@ -72,6 +72,24 @@ fn node_without_state_and_join_address_is_back_after_a_restart() {
 }
 
 #[test]
+fn unnoticed_restart_is_found_although_all_clocks_differ() {
+    for seed in 0..40 {
+        let mut sim = Sim::new(seed);
+        for at in 0..7 {
+            sim.add(Sim::lan(at)).unwrap();
+            sim.set_clock(at, sim.now() + Duration::from_millis(1_370) * (at * at) as u32);
+            sim.start(at).unwrap();
+        }
+        (1..7).for_each(|at| _ = sim.join(at, 0));
+        sim.run(15 * SECOND + 3 * STEP * seed as u32);
+
+        sim.start(seed as usize % 7).unwrap();
+
+        assert_agreement(&mut sim, &format!("seed {seed}"));
+    }
+}
+
+#[test]
 fn last_survivor_finds_all_restarted_nodes() {
     let mut sim = formed(1, 5);
     (1..5).for_each(|at| sim.power_off(at));

@@ -1,0 +1,258 @@
+//! Nodes that follow a join list. All times are simulated.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serfdom_proto::serf::{Command, Event, Outcome, Status};
+use serfdom_proto::swim::{
+    CommandId, Peer, SeedCommand, SeedEvent, SeedOrigin, SeedPurpose, SeedSettings, SeedState,
+};
+use serfdom_sim::{Link, NodeIndex, Sim};
+
+const SECOND: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(30);
+const LIST: u64 = 1;
+
+/// A cluster with the part of a driver that resolves join lists.
+struct Cluster {
+    sim: Sim,
+    /// The nodes that the entries stand for. Without one, a lookup fails.
+    listed: Vec<NodeIndex>,
+    origin: SeedOrigin,
+    attempts: BTreeMap<NodeIndex, CommandId>,
+    events: Vec<SeedEvent>,
+}
+
+impl Cluster {
+    fn of(sim: Sim, listed: &[NodeIndex]) -> Self {
+        Self {
+            sim,
+            listed: listed.into(),
+            origin: SeedOrigin::Names,
+            attempts: BTreeMap::new(),
+            events: Vec::new(),
+        }
+    }
+
+    /// Nodes that list only themselves.
+    fn apart(seed: u64, nodes: usize, listed: &[NodeIndex]) -> Self {
+        let mut sim = Sim::new(seed);
+        (0..nodes).for_each(|at| _ = sim.add(Sim::lan(at)).unwrap());
+        Self::of(sim, listed)
+    }
+
+    fn send(&mut self, at: NodeIndex, command: SeedCommand) {
+        self.sim.command(at, |_| Command::Seeds(LIST, command));
+    }
+
+    fn follow(&mut self, nodes: impl IntoIterator<Item = NodeIndex>) {
+        let mut settings = SeedSettings::new(SeedPurpose::Join, INTERVAL);
+        settings.has_sources = self.origin == SeedOrigin::Sources;
+        for at in nodes {
+            self.send(at, SeedCommand::Follow(settings));
+        }
+    }
+
+    fn peers(&self) -> Vec<Peer> {
+        self.listed.iter().map(|at| Peer { addr: self.sim.addr(*at), name: None }).collect()
+    }
+
+    fn pass(&mut self, at: NodeIndex, origin: SeedOrigin, state: impl Fn(&Peer) -> SeedState) {
+        let seeds = self.peers().into_iter().map(|peer| (peer.clone(), state(&peer))).collect();
+        self.send(at, SeedCommand::Found { origin, seeds, has_failed_lookup: self.listed.is_empty() });
+    }
+
+    fn run(&mut self, time: Duration) {
+        let until = self.sim.now() + time;
+        while let Some((at, event)) = self.sim.advance(until) {
+            match event {
+                Event::Seeds(LIST, event) => self.handle(at, event),
+                Event::Done { id, outcome: Outcome::Joined { contacted, .. } }
+                    if self.attempts.get(&at) == Some(&id) =>
+                {
+                    let has_answered = |peer: &Peer| contacted.contains(&peer.addr);
+                    self.pass(at, self.origin, |peer| {
+                        if has_answered(peer) { SeedState::Answered } else { SeedState::Down }
+                    });
+                    self.send(at, SeedCommand::Attempted { has_answer: !contacted.is_empty() });
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn handle(&mut self, at: NodeIndex, event: SeedEvent) {
+        match event {
+            SeedEvent::Attempt { .. } => {
+                let peers = self.peers();
+                let id = self.sim.command(at, |id| Command::Join { id, peers, ignore_old: true });
+                self.attempts.insert(at, id);
+            }
+            SeedEvent::LookUp(origin) => self.pass(at, origin, |_| SeedState::Untried),
+            _ => {}
+        }
+        self.events.push(event);
+    }
+
+    fn count(&self, is_wanted: impl Fn(&SeedEvent) -> bool) -> usize {
+        self.events.iter().filter(|event| is_wanted(event)).count()
+    }
+
+    fn attempts(&self) -> usize {
+        self.count(|event| matches!(event, SeedEvent::Attempt { .. }))
+    }
+
+    fn is_one(&self) -> bool {
+        let running: Vec<_> = (0..self.sim.node_count()).filter(|at| self.sim.is_up(*at)).collect();
+        running.iter().all(|at| running.iter().all(|of| self.sim.status(*at, *of) == Status::Alive))
+    }
+
+    fn leave(&mut self, at: NodeIndex) {
+        self.sim.command(at, |id| Command::Leave { id });
+        self.run(3 * SECOND);
+        self.sim.kill(at);
+    }
+}
+
+fn in_each_size(test: impl Fn(u64, usize)) {
+    for nodes in [2, 3, 5, 20] {
+        (0..3).for_each(|seed| test(seed, nodes));
+    }
+}
+
+#[test]
+fn seed_that_starts_late_is_joined_within_two_seconds() {
+    in_each_size(|seed, nodes| {
+        let mut cluster = Cluster::apart(seed, nodes, &[0]);
+        cluster.sim.kill(0);
+        cluster.follow(1..nodes);
+        cluster.run(40 * SECOND);
+
+        cluster.sim.start(0).unwrap();
+        cluster.run(2 * SECOND);
+
+        assert!(cluster.is_one(), "{nodes} nodes, seed {seed}");
+    });
+}
+
+#[test]
+fn seed_that_has_left_is_back_within_two_seconds_of_its_start() {
+    in_each_size(|seed, nodes| {
+        let mut cluster = Cluster::apart(seed, nodes, &[0]);
+        cluster.follow(1..nodes);
+        cluster.run(5 * SECOND);
+        cluster.leave(0);
+        cluster.run(40 * SECOND);
+
+        cluster.sim.start(0).unwrap();
+        cluster.run(2 * SECOND);
+
+        assert!(cluster.is_one(), "{nodes} nodes, seed {seed}");
+        assert_eq!(cluster.attempts(), nodes - 1, "no node joins again after a leave");
+    });
+}
+
+#[test]
+fn another_node_at_the_address_of_a_seed_that_has_left_is_not_joined() {
+    let mut cluster = Cluster::apart(1, 3, &[0]);
+    cluster.follow(1..3);
+    cluster.run(5 * SECOND);
+    cluster.leave(0);
+
+    cluster.sim.start_with(0, |config| config.gossip.name = "stranger".into()).unwrap();
+    cluster.run(600 * SECOND);
+
+    assert_eq!(cluster.sim.node(0).unwrap().member_count(), 1);
+}
+
+#[test]
+fn seed_that_an_operator_has_removed_is_not_called() {
+    let mut cluster = Cluster::apart(1, 3, &[0]);
+    cluster.follow(1..3);
+    cluster.run(5 * SECOND);
+    cluster.sim.kill(0);
+    cluster.run(5 * SECOND);
+    let name = cluster.sim.name(0);
+    cluster.sim.command(1, |id| Command::ForceLeave { id, name, prune: true });
+    cluster.run(60 * SECOND);
+
+    cluster.sim.start(0).unwrap();
+    cluster.run(600 * SECOND);
+
+    assert_eq!(cluster.sim.node(0).unwrap().member_count(), 1);
+}
+
+#[test]
+fn name_that_resolves_late_is_looked_up_every_two_seconds() {
+    let mut cluster = Cluster::apart(1, 2, &[]);
+    cluster.follow([1]);
+    cluster.run(21 * SECOND);
+    assert_eq!(cluster.count(|event| matches!(event, SeedEvent::LookUp(_))), 10);
+
+    cluster.listed = vec![0];
+    cluster.run(2 * SECOND);
+
+    assert!(cluster.is_one());
+}
+
+#[test]
+fn address_that_has_never_answered_is_joined_after_the_pings_have_ended() {
+    let mut cluster = Cluster::apart(1, 3, &[0, 1]);
+    cluster.sim.power_off(0);
+    cluster.follow([2]);
+    cluster.run(3600 * SECOND);
+
+    cluster.sim.start(0).unwrap();
+    cluster.run(INTERVAL + 2 * SECOND);
+
+    assert!(cluster.is_one());
+    assert_eq!(cluster.count(|event| *event == SeedEvent::SeedJoined(cluster.sim.addr(0))), 1);
+}
+
+#[test]
+fn few_members_check_a_source_and_find_the_other_group() {
+    let mut cluster = Cluster::of(Sim::converged(1, 20, &Sim::lan(0), Link::lan()).unwrap(), &[0]);
+    let other = cluster.sim.add(Sim::lan(20)).unwrap();
+    cluster.origin = SeedOrigin::Sources;
+    cluster.follow(0..20);
+    cluster.run(5 * SECOND);
+
+    // The checks are due after 30, 90 and 210 seconds.
+    cluster.listed.push(other);
+    cluster.run(220 * SECOND);
+
+    assert!(cluster.is_one());
+    let checks = cluster.count(|event| matches!(event, SeedEvent::LookUp(_)));
+    assert!((3..20).contains(&checks), "{checks}");
+}
+
+#[test]
+fn node_that_has_lost_all_peers_joins_again_with_growing_pauses() {
+    let mut cluster = Cluster::apart(1, 3, &[0]);
+    cluster.follow([1]);
+    cluster.run(5 * SECOND);
+    cluster.sim.kill(0);
+    cluster.run(1200 * SECOND);
+    assert!((7..=12).contains(&cluster.attempts()), "{:?}", cluster.events);
+
+    cluster.listed = vec![2];
+    cluster.run(300 * SECOND);
+
+    assert!(cluster.is_one());
+}
+
+#[test]
+fn first_join_is_given_up_after_its_last_retry() {
+    let mut cluster = Cluster::apart(1, 2, &[0]);
+    cluster.sim.kill(0);
+    let mut settings = SeedSettings::new(SeedPurpose::Join, INTERVAL);
+    settings.retries_max = 2;
+    cluster.send(1, SeedCommand::Follow(settings));
+    cluster.run(3 * INTERVAL);
+
+    cluster.sim.start(0).unwrap();
+    cluster.run(3 * INTERVAL);
+
+    assert_eq!((cluster.attempts(), cluster.events.last()), (3, Some(&SeedEvent::GaveUp)));
+    assert!(!cluster.is_one());
+}
