@@ -101,6 +101,7 @@ impl Recovery {
     /// Handles a member that has just failed, while no peer answered.
     pub(crate) fn member_failed_in_silence(&mut self, cx: &mut Context, table: &Table, member: &Identity) {
         self.silent.insert(cx, table, member);
+        self.contacts.set_silent(&member.name, self.silent.get(member.name.as_bytes()).is_some());
     }
 
     pub(crate) fn member_changed(&mut self, cx: &mut Context, change: &MemberChange) {
@@ -169,6 +170,9 @@ impl Recovery {
 
     pub(crate) fn release_silent_if_due(&mut self, cx: &mut Context) {
         if cx.is_due(self.silent.release_at()) {
+            for name in self.silent.names() {
+                self.contacts.set_silent(name, false);
+            }
             self.silent.release(cx);
         }
     }

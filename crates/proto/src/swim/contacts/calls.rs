@@ -72,6 +72,15 @@ impl Contacts {
         self.list.mark_missing(name);
     }
 
+    /// Makes this node ping a failed member without the help of others, or ends that.
+    pub(crate) fn set_silent(&mut self, name: &Name, is_silent: bool) {
+        if is_silent {
+            self.list.change_reason(name, ContactReason::Failed, ContactReason::Silent);
+        } else {
+            self.list.change_reason(name, ContactReason::Silent, ContactReason::Failed);
+        }
+    }
+
     pub(crate) fn member_alive(&mut self, member: &Identity) {
         self.list.mark_known(&member.addr);
         self.forget_member(member.name.as_bytes());

@@ -20,6 +20,8 @@ pub(super) const SEED_PING_TIME: Duration = Duration::from_secs(10 * 60);
 pub(crate) enum ContactReason {
     /// The member is listed as failed.
     Failed,
+    /// The member has failed while this node was cut off. The other members probably still list it as alive.
+    Silent,
     /// The member is not listed, and is not known to have left. It may be in another part of a split cluster.
     Missing,
     /// The member is in the snapshot, and this node has not rejoined yet.
@@ -48,7 +50,7 @@ pub(super) struct Rate {
 impl ContactReason {
     pub(super) const fn rate(self) -> Rate {
         let (ping_time, push_pulls, push_pulls_max) = match self {
-            Self::Failed => (Duration::MAX, 1, usize::MAX),
+            Self::Failed | Self::Silent => (Duration::MAX, 1, usize::MAX),
             Self::Missing => (Duration::MAX, 1, 3),
             Self::Remembered => (Duration::MAX, 0, 0),
             Self::Seed => (SEED_PING_TIME, 3, 3),
@@ -75,6 +77,11 @@ pub(super) struct Contact {
 impl Contact {
     pub(super) fn new(peer: Peer, reason: ContactReason, now: Instant) -> Self {
         Self { peer, reason, since: now, setbacks: 0, may_ping: true }
+    }
+
+    /// Whether the other members have this contact too, and share its pings.
+    pub(super) fn is_shared(&self) -> bool {
+        self.reason != ContactReason::Silent
     }
 
     /// The pings that the whole cluster sends in this round. `None` once they have ended, at `age_max` at the latest.

@@ -75,6 +75,15 @@ impl ContactList {
         }
     }
 
+    /// Changes the reason of a member, if it has the one in `from`.
+    pub(super) fn change_reason(&mut self, name: &Name, from: ContactReason, to: ContactReason) {
+        if let Some(contact) = self.members.get_mut(name)
+            && contact.reason == from
+        {
+            contact.reason = to;
+        }
+    }
+
     /// Keeps a contact whose member is not listed.
     pub(super) fn mark_missing(&mut self, name: &Name) {
         let Some(contact) = self.members.get_mut(name) else { return };
@@ -212,8 +221,10 @@ impl ContactList {
         for (candidates, share, pings_max) in
             [(members, share, MEMBER_PINGS_MAX), (seeds, 1.0, SEED_PINGS_MAX)]
         {
-            let mut drawn: Vec<_> =
-                candidates.iter().filter(|(_, _, pings)| cx.draws_share_of(pings * share)).collect();
+            let mut drawn = candidates;
+            drawn.retain(|(contact, _, pings)| {
+                if contact.is_shared() { cx.draws_share_of(pings * share) } else { cx.rng.unit() < *pings }
+            });
             cx.rng.shuffle(&mut drawn);
             drawn.truncate(pings_max);
             chosen.extend(
@@ -233,7 +244,7 @@ impl ContactList {
 
     /// Chooses the lost member for a periodic push/pull, if this node makes one.
     pub(super) fn draw_member(&mut self, cx: &mut Surroundings<'_>) -> Option<(Peer, ContactReason)> {
-        let reasons = [ContactReason::Failed, ContactReason::Missing];
+        let reasons = [ContactReason::Failed, ContactReason::Silent, ContactReason::Missing];
         let Contact { peer, reason, .. } = draw(cx, &reasons, self.members.values())?.clone();
 
         if reason == ContactReason::Missing && cx.roster.occupant(&peer.addr) == Occupant::Present {

@@ -135,6 +135,18 @@ fn pings_fall_with_the_size_of_the_cluster_and_with_time() {
 }
 
 #[test]
+fn silent_member_is_pinged_in_each_round_whatever_the_size_of_the_cluster() {
+    let mut node = Node::among(1000);
+    let name = node.lose(1);
+
+    node.contacts.set_silent(&name, true);
+    assert_eq!(node.calls(20 * ROUND).0, 20);
+
+    node.contacts.set_silent(&name, false);
+    assert!(node.calls(20 * ROUND).0 < 3);
+}
+
+#[test]
 fn pings_of_one_node_are_limited() {
     let mut node = Node::among(1);
     (0..1000).for_each(|number| _ = node.lose(number));
