@@ -763,6 +763,9 @@ impl Gossip {
         let may_begin = self.prober.record_tick();
         if may_begin {
             self.begin_probe(cx);
+        } else {
+            let ping = self.prober.ping_again(&mut self.env, self.view.members());
+            self.send_all(cx, ping);
         }
     }
 

@@ -86,6 +86,26 @@ struct Probe {
     stream_answered: bool,
     /// An ack for the target came from a peer whose certificate does not carry the target's name.
     has_relayed_ack: bool,
+    /// Another node has the address now, and would log each ping.
+    has_found_other_node: bool,
+}
+
+impl Probe {
+    /// A further direct ping, unless the target is gone.
+    fn repeated_ping(&mut self, env: &mut Env, members: &Members) -> Option<Outgoing> {
+        let target = &members[self.target];
+        if target.state.is_gone() || self.has_found_other_node {
+            return None;
+        }
+
+        let seq = *self.repeat_seq.get_or_insert_with(|| env.next_seq());
+        let mut ping = ping_of(env.config(), target, seq);
+        if ping.piggyback == Piggyback::Broadcasts {
+            // The target may be down, and they would be lost.
+            ping.piggyback = Piggyback::Nothing;
+        }
+        Some(ping)
+    }
 }
 
 /// The members that are asked for indirect pings.
@@ -157,6 +177,14 @@ impl Prober {
         self.probe.is_none()
     }
 
+    /// The ping for a tick during a running probe. An unhealthy node probes for several intervals, and a target that
+    /// restarts without state meanwhile may receive no other ping.
+    pub(crate) fn ping_again(&mut self, env: &mut Env, members: &Members) -> Option<Outgoing> {
+        let probe = self.probe.as_mut()?;
+        let is_ending = probe.deadline <= env.now() + probe.ack_wait;
+        if env.config().observers == 0 || is_ending { None } else { probe.repeated_ping(env, members) }
+    }
+
     /// Counts a probe that is about to begin. Returns true after a cycle: one probe for each present member.
     pub(crate) fn advance_cycle(&mut self, members: &Members) -> bool {
         self.probes_in_cycle += 1;
@@ -216,6 +244,7 @@ impl Prober {
             stream: None,
             stream_answered: false,
             has_relayed_ack: false,
+            has_found_other_node: false,
         });
 
         let mut ping = ping_of(env.config(), member, seq);
@@ -228,21 +257,14 @@ impl Prober {
     /// Repeats the direct ping, unless the target is gone.
     pub(crate) fn repeat(&mut self, env: &mut Env, members: &Members) -> Option<Repeat> {
         let probe = self.probe.as_mut()?;
-        let target = &members[probe.target];
-        if target.state.is_gone() || probe.repeats == REPEATS_MAX {
+        if probe.repeats == REPEATS_MAX {
             return None;
         }
+        let ping = probe.repeated_ping(env, members)?;
 
         probe.repeats += 1;
         if probe.repeats < REPEATS_MAX && env.now() + probe.ack_wait < probe.deadline {
             env.set_timer(Timer::ProbeRepeat, probe.ack_wait);
-        }
-
-        let seq = *probe.repeat_seq.get_or_insert_with(|| env.next_seq());
-        let mut ping = ping_of(env.config(), target, seq);
-        if ping.piggyback == Piggyback::Broadcasts {
-            // The target may be down, and they would be lost.
-            ping.piggyback = Piggyback::Nothing;
         }
         Some(Repeat { ping, is_inquiry_due: probe.repeats == INQUIRY_REPEAT })
     }
@@ -282,10 +304,7 @@ impl Prober {
         {
             probe.stream = None;
             probe.stream_answered |= result.is_ok();
-            if *result == Err(ExchangeError::Closed) {
-                // Another node has the address now, and would log each ping.
-                probe.repeats = REPEATS_MAX;
-            }
+            probe.has_found_other_node |= *result == Err(ExchangeError::Closed);
         }
     }
 
