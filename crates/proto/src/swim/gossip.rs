@@ -39,6 +39,7 @@ use crate::swim::link::sealer::{Direction, Link, STREAM_MESSAGE_MAX};
 use crate::swim::log::{Severity, Topic};
 use crate::swim::machine::{Input, Output, StreamEvent, StreamId};
 use crate::swim::member::{Member, Slot, State};
+use crate::swim::members::incarnation::INCARNATION_TRUSTED;
 use crate::swim::members::table::Members;
 use crate::swim::members::update::{AliveOutcome, Change, Unreachable, Update};
 use crate::swim::members::view::View;
@@ -620,8 +621,11 @@ impl Gossip {
     }
 
     fn receive_suspect(&mut self, cx: &mut Cx<'_>, from: &Address, accusation: &Accusation<'_>) {
+        // Outdated suspicions are usual. But a peer follows a very high incarnation only in steps.
+        let own = self.view.local().incarnation;
+        let has_missed_refutation = accusation.incarnation < own && own > INCARNATION_TRUSTED;
         self.apply_suspect(cx, accusation);
-        self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation: false });
+        self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
     }
 
     fn receive_dead(

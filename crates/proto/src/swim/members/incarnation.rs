@@ -4,7 +4,7 @@ use crate::swim::quota::Quota;
 use crate::swim::time::Instant;
 
 /// Incarnations up to this value are accepted as claimed. Members exceed it only through false claims.
-pub(super) const INCARNATION_TRUSTED: u32 = 1 << 31;
+pub(crate) const INCARNATION_TRUSTED: u32 = 1 << 31;
 
 /// Above [`INCARNATION_TRUSTED`], one claim raises an incarnation by at most this much. Otherwise one message
 /// could use up the incarnations that a member needs to refute false claims and to announce new tags.

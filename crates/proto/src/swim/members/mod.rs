@@ -5,7 +5,7 @@
 
 mod admission;
 mod departed;
-mod incarnation;
+pub(super) mod incarnation;
 mod suspicions;
 pub(super) mod table;
 pub(super) mod update;
