@@ -28,7 +28,7 @@ type Connection = BufReader<Box<dyn Stream>>;
 
 /// The request of a check.
 #[derive(Clone, Debug, derive_more::PartialEq, derive_more::Eq)]
-pub(super) struct HttpCheck {
+pub(crate) struct HttpCheck {
     url: Url,
     /// The name in the `Host` header and in the certificate.
     server_name: String,
@@ -42,7 +42,7 @@ pub(super) struct HttpCheck {
 
 impl HttpCheck {
     /// An empty `server_name` stands for the host of the URL. The error says what is wrong and what to do.
-    pub(super) fn new(url: &str, server_name: &str, trust: Trust) -> Result<Self, String> {
+    pub(crate) fn new(url: &str, server_name: &str, trust: Trust) -> Result<Self, String> {
         let url = Url::parse(url).map_err(|problem| format!("'http' is not a valid URL: {problem}"))?;
         if !url.is_https() && trust != Trust::System {
             return Err("'tls_ca_file' and 'tls_skip_verify' need HTTPS; start 'http' with https://".into());
@@ -59,7 +59,7 @@ impl HttpCheck {
     }
 
     /// With Consul's rules, a status from 200 to 299 is a success, and 429 is a warning.
-    pub(super) fn with_consul_rules(self, request: Request) -> Self {
+    pub(crate) fn with_consul_rules(self, request: Request) -> Self {
         Self { consul: Some(request), ..self }
     }
 

@@ -1,16 +1,15 @@
 //! One check: its settings and its attempts.
 
 mod connect;
-pub(crate) mod consul;
-mod http;
+pub(crate) mod http;
 pub(crate) mod outcome;
 mod response;
 pub(crate) mod service;
 pub(crate) mod state;
 #[cfg(test)]
 mod tests;
-mod tls;
-mod url;
+pub(crate) mod tls;
+pub(crate) mod url;
 mod verifier;
 
 use std::io;
@@ -31,7 +30,7 @@ use crate::support::shell;
 use crate::support::text::os_error;
 
 /// Minimum of `every`. Shorter intervals would keep the agent busy.
-const EVERY_MIN: Duration = Duration::from_millis(100);
+pub(crate) const EVERY_MIN: Duration = Duration::from_millis(100);
 
 /// A check with valid settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,13 +39,13 @@ pub(crate) struct Check {
     pub(crate) every: Duration,
     pub(crate) falls: u32,
     pub(crate) rises: u32,
-    timeout: Duration,
-    test: Test,
+    pub(crate) timeout: Duration,
+    pub(crate) test: Test,
 }
 
 /// What an attempt does.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Test {
+pub(crate) enum Test {
     Http(HttpCheck),
     /// Connects to this address.
     Tcp(String),
@@ -162,7 +161,7 @@ pub(crate) fn all_failing(checks: &[Check]) -> String {
     names.join(",")
 }
 
-fn validate_address(text: &str) -> Result<(), String> {
+pub(crate) fn validate_address(text: &str) -> Result<(), String> {
     let (_, port) = split_host_port(text).map_err(|error| error.to_string())?;
     if port == 0 {
         return Err("the port is 0".into());

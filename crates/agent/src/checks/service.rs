@@ -12,9 +12,9 @@ use crate::model::service::details::CheckDetails;
 use crate::support::text::printable;
 
 /// Maximum number of checks of a service. Each one takes a task, and room in the member state.
-pub(super) const CHECKS_MAX: usize = 64;
+pub(crate) const CHECKS_MAX: usize = 64;
 /// Maximum length of the URL or address in a check that a client registers, in bytes. The agent stores it.
-pub(super) const TARGET_MAX: usize = 2048;
+pub(crate) const TARGET_MAX: usize = 2048;
 
 /// Where a service comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

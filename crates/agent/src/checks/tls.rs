@@ -23,7 +23,7 @@ const SYSTEM_ROOTS_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The certificates that a check accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Trust {
+pub(crate) enum Trust {
     /// Those that the system's authorities have issued.
     System,
     /// Those that are in this PEM file, or that an authority in it has issued.

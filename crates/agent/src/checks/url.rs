@@ -30,11 +30,11 @@ enum Scheme {
 /// What a check sends besides its URL.
 #[derive(Clone, derive_more::Debug, PartialEq, Eq)]
 #[debug("Request({method})")] // The headers and the body may be secret.
-pub(super) struct Request {
-    pub(super) method: String,
+pub(crate) struct Request {
+    pub(crate) method: String,
     /// Valid names and values. They replace the default headers with these names.
-    pub(super) headers: Vec<(String, String)>,
-    pub(super) body: String,
+    pub(crate) headers: Vec<(String, String)>,
+    pub(crate) body: String,
 }
 
 impl Scheme {

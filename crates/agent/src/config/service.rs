@@ -5,10 +5,11 @@ use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN}
 pub use serfdom_client::remote::services::ServiceSettings;
 use serfdom_proto::wire::tags::encode_pairs;
 
+use super::consul::check;
 use super::consul::definition::ConsulService;
+use crate::checks::Check;
 use crate::checks::service::{self, Origin, ServiceCheck};
 use crate::checks::state::State;
-use crate::checks::{Check, consul};
 use crate::model::health::with_failing;
 use crate::model::service::announcement::Announcement;
 use crate::model::service::{CheckResult, Service, default_check_id};
@@ -52,7 +53,7 @@ impl Written {
         let service = written.service();
         service.validate().map_err(|error| error.to_string())?;
 
-        let checks = consul::validate(&written.checks, origin)?;
+        let checks = check::validate(&written.checks, origin)?;
         Ok(Definition { service, checks, origin, written: self.clone() })
     }
 }

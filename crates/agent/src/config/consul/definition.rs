@@ -5,7 +5,7 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checks::consul::ConsulCheck;
+use super::check::ConsulCheck;
 use crate::model::service::Service;
 use crate::model::service::details::{Details, TaggedAddress};
 

@@ -6,8 +6,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serfdom::duration::GoDuration;
 
+use super::check::ConsulCheck;
 use super::definition::ConsulService;
-use crate::checks::consul::ConsulCheck;
 use crate::checks::outcome::{Outcome, Status};
 use crate::model::service::details::TaggedAddress;
 use crate::model::service::{WEIGHT_DEFAULT, default_check_id};

@@ -6,6 +6,7 @@
 //! | `json` | reads a definition from JSON |
 //! | `directory` | reads the files of `consul_config_dir` |
 
+pub(crate) mod check;
 pub(crate) mod definition;
 pub(super) mod directory;
 pub(crate) mod json;

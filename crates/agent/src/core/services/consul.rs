@@ -5,8 +5,8 @@ use tokio::time::Instant;
 use super::Registry;
 use super::error::RegistryError;
 use super::table::Table;
-use crate::checks::consul::ConsulCheck;
 use crate::checks::outcome::Outcome;
+use crate::config::consul::check::ConsulCheck;
 use crate::config::consul::definition::ConsulService;
 use crate::config::service::Written;
 

@@ -9,16 +9,16 @@ use hyper::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
 
-use super::http::HttpCheck;
-use super::outcome::Status;
-use super::service::{CHECKS_MAX, Kind, Origin, ServiceCheck, TARGET_MAX};
-use super::tls::Trust;
-use super::url::Request;
-use super::{Check, EVERY_MIN, Test, is_unset, validate_address};
+use crate::checks::http::HttpCheck;
+use crate::checks::outcome::Status;
+use crate::checks::service::{CHECKS_MAX, Kind, Origin, ServiceCheck, TARGET_MAX};
+use crate::checks::tls::Trust;
+use crate::checks::url::Request;
+use crate::checks::{Check, EVERY_MIN, Test, validate_address};
 use crate::model::service::ID_MAX;
 use crate::model::service::details::CheckDetails;
 use crate::model::tags::has_control_character;
-use crate::support::duration_text;
+use crate::support::duration_text::{self, is_unset};
 use crate::support::text::logged_name;
 
 /// Maximum length of the ID and of the name in bytes. Their defaults contain the ID or the name of the service.
