@@ -48,7 +48,7 @@ pub use process::run;
 pub use support::exposure::exposure_warning;
 pub use tasks::mdns::DiscoveryError;
 
-pub use self::core::tags::TagsError;
+pub use self::core::local::error::TagsError;
 
 pub mod catalog {
     //! The members as DNS, templates and service discovery publish them.

@@ -9,7 +9,7 @@ use serfdom::transport::BindError;
 
 use crate::api::listen_error::ListenError;
 use crate::config::Diagnostic;
-use crate::core::tags::TagsError;
+use crate::core::local::error::TagsError;
 use crate::support::hints::for_bind;
 use crate::support::text::os_error;
 use crate::tasks::mdns::DiscoveryError;

@@ -20,15 +20,13 @@ use self::error::{LeaveError, ReloadError, StartError};
 use crate::api::dns::DnsServer;
 use crate::api::http::HttpServer;
 use crate::api::rpc::RpcServer;
-use crate::checks::all_failing;
 use crate::config::reload::{self, Plan};
 use crate::config::{Config, Diagnostic, Loaded, RpcAddress};
 use crate::core::Core;
 use crate::core::join::join;
-use crate::core::services::Registry;
-use crate::core::tags::TagsError;
+use crate::core::local::error::TagsError;
+use crate::core::local::task::LocalTask;
 use crate::seeds::JoinList;
-use crate::tasks::checks::Checks;
 use crate::tasks::event_handlers::Handlers;
 use crate::tasks::join::{follow_addresses, retry_join};
 use crate::tasks::mdns::Discovery;
@@ -104,7 +102,8 @@ struct Servers {
 }
 
 struct Tasks {
-    checks: Checks,
+    /// It runs the checks, and stores and announces the state of this node.
+    local: LocalTask,
     templates: TemplateRunner,
     handlers: Handlers,
     collectors: Collectors,
@@ -286,11 +285,14 @@ impl Agent {
 
     pub(crate) fn plan_reload(&self, loaded: Loaded) -> Result<Plan, Diagnostic> {
         let plan = reload::plan(&self.config, loaded)?;
-        self.core.services().check_reload(&plan).map_err(|problem| reload::services_error(&problem))?;
+        self.core
+            .local()
+            .check_reload(&plan)
+            .map_err(|problem| reload::services_error(&problem.to_string()))?;
         Ok(plan)
     }
 
-    /// Applies a plan. The caller must run the returned future, which announces the services and the tags.
+    /// Applies a plan. The returned future waits until the services and the tags are announced.
     ///
     /// After an error the tags and the checks both stay, because they share one size limit. The rest is applied.
     pub(crate) fn apply(
@@ -298,6 +300,7 @@ impl Agent {
         plan: Plan,
     ) -> Result<impl Future<Output = Result<(), TagsError>> + use<>, TagsError> {
         let tasks = &mut self.tasks;
+        let announced = self.core.local().reload(&plan);
 
         self.core.set_event_handlers(plan.event_handlers.clone());
         tasks.handlers.replace(plan.event_handlers);
@@ -306,31 +309,16 @@ impl Agent {
             tasks.retry_addresses.send_replace(JoinList::new(&plan.retry_join));
         }
 
-        let tags = self.core.reload_tags(plan.tags, all_failing(&plan.checks));
-        if tags.is_ok() {
-            self.core.availability().set_node_checks(plan.checks.clone());
-            tasks.checks.replace(&self.core, plan.checks);
-        }
-
-        self.core.services().reload(plan.services);
-
         self.core.set_templates(&plan.templates);
-        tasks.templates.replace(plan.templates, first_results(&tasks.checks, self.core.services()));
-
-        tags?;
-        let core = self.core.clone();
-        Ok(async move {
-            core.services().announced().await;
-            core.publish_tags().await
-        })
+        tasks.templates.replace(plan.templates, self.core.local().first_results());
+        announced
     }
 
     /// Stops the tasks that would react to the end of the node: joins, checks and templates. A second call does nothing.
     pub(crate) async fn stop_tasks(&mut self) {
         self.tasks.retry_join.shutdown().await;
         self.tasks.unreached.shutdown().await;
-        self.tasks.checks.finish().await;
-        self.core.services().finish().await;
+        self.tasks.local.node().finish().await;
         self.tasks.templates.stop();
     }
 
@@ -366,15 +354,5 @@ impl Agent {
         join_all(http.into_iter().chain(consul).map(HttpServer::close)).await;
         rpc.close().await;
         log::info!(target: "agent", "shutdown complete");
-    }
-}
-
-/// Waits until no check of the node or of a service fails only for lack of a result.
-fn first_results(checks: &Checks, services: &Registry) -> impl Future<Output = ()> + use<> {
-    let of_node = checks.first_results();
-    let services = services.clone();
-    async move {
-        of_node.await;
-        services.first_results().await;
     }
 }

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 use super::error::StartError;
 use super::transport::BoundTransport;
-use super::{Agent, Servers, ShutdownOnDrop, Tasks, first_results};
+use super::{Agent, Servers, ShutdownOnDrop, Tasks};
 use crate::api::consul;
 use crate::api::dns::{self, DnsServer};
 use crate::api::http::{self, HttpServer};
@@ -32,15 +32,14 @@ use crate::api::rpc::listener::BoundListener;
 use crate::api::rpc::{self, RpcServer};
 use crate::config::{Config, RpcAddress, keyring};
 use crate::core::keys::participant::Participant;
-use crate::core::services::Registry;
-use crate::core::tags::{RestoreError, TagStore};
+use crate::core::local::error::NoRoomForDrain;
+use crate::core::local::task::{RestoredTags, StartingNode};
 use crate::core::{Core, Parts};
 use crate::history::History;
 use crate::seeds::JoinList;
 use crate::support::hints::advertise_warning;
 use crate::support::logging::Log;
 use crate::support::platform::open_files;
-use crate::tasks::checks::{Checks, Observers};
 use crate::tasks::event_handlers::Handlers;
 use crate::tasks::mdns::Discovery;
 use crate::tasks::templates::TemplateRunner;
@@ -57,13 +56,11 @@ pub(crate) struct Starting {
     consul: Option<http::BoundListener>,
     dns: Option<dns::BoundSockets>,
     log: Option<Log>,
-    tags: Arc<TagStore>,
-    services: Registry,
+    local: StartingNode,
     participant: Participant,
     telemetry: Telemetry,
     collectors: Collectors,
     history: History,
-    checks: Checks,
 }
 
 /// The configuration and the sockets that the banner reports.
@@ -79,9 +76,8 @@ impl Starting {
     /// Prepares the files, binds all addresses and starts the checks. `log` is the log that clients can watch.
     pub(crate) async fn bind(mut config: Config, log: Option<Log>) -> Result<Self, StartError> {
         prepare_files(&config)?;
-        let tags = TagStore::restore(&config)
-            .map(Arc::new)
-            .map_err(|RestoreError { path, source }| StartError::Drain { path, source })?;
+        let tags = RestoredTags::read(&config)
+            .map_err(|NoRoomForDrain { path, source }| StartError::Drain { path, source })?;
         let participant = Participant::restore(&config)
             .map_err(|error| StartError::Exclusion { path: error.path, reason: error.reason.to_string() })?;
 
@@ -109,28 +105,12 @@ impl Starting {
         let (telemetry, collectors) =
             telemetry::start(&config.settings.statsd_addr, &config.settings.statsite_addr);
         let history = History::new(config.node.serf.gossip.name.clone());
-        let services = Registry::restore(&config, tags.clone(), telemetry.clone())
-            .map_err(|error| StartError::Services { path: error.path, reason: error.reason })?;
-        let observers =
-            Observers { telemetry: telemetry.clone(), history: history.clone(), services: services.clone() };
-        let checks = Checks::start(observers, config.checks.clone());
+        let local = tags.start_checks(&config, telemetry.clone(), history.clone()).map_err(|error| {
+            StartError::Services { path: error.path().to_owned(), reason: error.to_string() }
+        })?;
 
         let bound = Bound { config, gossip: gossip.address(), rpc };
-        Ok(Self {
-            bound,
-            gossip,
-            http,
-            consul,
-            dns,
-            log,
-            tags,
-            services,
-            participant,
-            telemetry,
-            collectors,
-            history,
-            checks,
-        })
+        Ok(Self { bound, gossip, http, consul, dns, log, local, participant, telemetry, collectors, history })
     }
 
     pub(crate) fn bound(&self) -> &Bound {
@@ -143,7 +123,7 @@ impl Starting {
 
     /// Whether [`Self::wait_for_checks`] may take time.
     pub(crate) fn has_checks(&self) -> bool {
-        !self.bound.config.checks.is_empty() || self.services.has_attempts()
+        self.local.has_attempts()
     }
 
     /// Waits for the first results of the checks, but not until peers would declare the node failed.
@@ -152,8 +132,8 @@ impl Starting {
         // A suspicion begins at least one probe interval after the last ack. That leaves the node time to refute it.
         let limit = suspicion::shortest(gossip.suspicion_mult, 1, gossip.probe_interval).min(CHECKS_WAIT_MAX);
 
-        if timeout(limit, first_results(&self.checks, &self.services)).await.is_err() {
-            let names = [self.checks.pending(), self.services.pending()].concat().join(",");
+        if timeout(limit, self.local.first_results()).await.is_err() {
+            let names = self.local.pending().join(",");
             log::warn!(target: "agent", "no result after {limit:?}, starting as failing: checks={names}");
         }
     }
@@ -171,23 +151,20 @@ impl Starting {
             consul,
             dns,
             log,
-            tags,
-            services,
+            local,
             mut participant,
             telemetry,
             collectors,
             history,
-            mut checks,
         } = self;
         let config = &bound.config;
         check_open_files(config);
 
-        let failing = checks.failing();
         let mut node_config = config.node.clone();
         node_config.metrics = Some(metrics_observer(telemetry.clone(), history.clone()));
         node_config.transitions = Some(history.observer());
         node_config.transport = Arc::new(gossip);
-        node_config.serf.tags = tags.at_start(failing.clone());
+        node_config.serf.tags = local.first_tags();
         // Health must change on a full disk too, and must not return from the last run.
         node_config.serf.store_member_state = false;
         node_config.serf.accepts_calls = true;
@@ -195,7 +172,7 @@ impl Starting {
         let (serf, events) = Serf::start(node_config).await?;
         let node = ShutdownOnDrop { serf: serf.clone(), runtime: Handle::current() };
         let requests = serf.incoming_requests();
-        services.attach(&serf).await;
+        let local = local.attach(&serf).await;
         tokio::spawn(history.clone().follow_services(serf.clone()));
         warn_of_advertised_address(config, &serf);
 
@@ -206,8 +183,7 @@ impl Starting {
             telemetry: telemetry.clone(),
             history,
             log,
-            tags,
-            services,
+            local: local.node().clone(),
             participant,
             retry_join,
         };
@@ -234,12 +210,11 @@ impl Starting {
         tokio::spawn(peers::serve(core.clone(), requests));
 
         let handlers = Handlers::start(&core, events, config.event_handlers.clone());
-        checks.update_tag(&core, failing);
         let mut templates = TemplateRunner::new(&serf, &telemetry, core.catalog());
-        templates.replace(config.templates.clone(), first_results(&checks, core.services()));
+        templates.replace(config.templates.clone(), core.local().first_results());
 
         let tasks = Tasks {
-            checks,
+            local,
             templates,
             handlers,
             collectors,

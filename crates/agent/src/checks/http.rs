@@ -9,10 +9,11 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::connect::connect;
-use super::outcome::{Outcome, Status};
+use super::outcome::Outcome;
 use super::response::{Head, read_head};
-use super::tls::{self, Trust};
+use super::tls::{self, TlsError, Trust};
 use super::url::{Request, Url};
+use crate::model::service::CheckStatus;
 use crate::support::text::os_error;
 
 /// How long the server may take to close the connection after the end of its response.
@@ -33,19 +34,53 @@ pub(crate) struct HttpCheck {
     /// The name in the `Host` header and in the certificate.
     server_name: String,
     trust: Trust,
-    /// Present if Consul's rules apply.
-    consul: Option<Request>,
+    request: Request,
+    rules: StatusRules,
     /// Locked while a connection is open, so that a check has at most one.
     #[eq(skip)]
     turn: Arc<Mutex<()>>,
 }
 
+/// How the status of a response becomes a result. One from 200 to 299 always passes. One without a rule fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StatusRules {
+    pub(crate) redirects: Redirects,
+    /// The result of 429.
+    pub(crate) too_many_requests: CheckStatus,
+    /// Whether the output of a success names the status.
+    pub(crate) shows_success: bool,
+}
+
+/// The result of a status from 300 to 399. No check follows a redirect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Redirects {
+    Pass,
+    Fail,
+}
+
+/// What is wrong with the request of a check, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidRequest {
+    #[error("'http' is not a valid URL: {0}")]
+    Url(&'static str),
+    #[error("'tls_ca_file' and 'tls_skip_verify' need HTTPS; start 'http' with https://")]
+    NoHttps,
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
 impl HttpCheck {
-    /// An empty `server_name` stands for the host of the URL. The error says what is wrong and what to do.
-    pub(crate) fn new(url: &str, server_name: &str, trust: Trust) -> Result<Self, String> {
-        let url = Url::parse(url).map_err(|problem| format!("'http' is not a valid URL: {problem}"))?;
+    /// An empty `server_name` stands for the host of the URL.
+    pub(crate) fn new(
+        url: &str,
+        server_name: &str,
+        trust: Trust,
+        request: Request,
+        rules: StatusRules,
+    ) -> Result<Self, InvalidRequest> {
+        let url = Url::parse(url).map_err(InvalidRequest::Url)?;
         if !url.is_https() && trust != Trust::System {
-            return Err("'tls_ca_file' and 'tls_skip_verify' need HTTPS; start 'http' with https://".into());
+            return Err(InvalidRequest::NoHttps);
         }
 
         let is_named = !server_name.is_empty();
@@ -55,22 +90,17 @@ impl HttpCheck {
         }
 
         trust.validate()?;
-        Ok(Self { url, server_name, trust, consul: None, turn: Arc::default() })
+        Ok(Self { url, server_name, trust, request, rules, turn: Arc::default() })
     }
 
-    /// With Consul's rules, a status from 200 to 299 is a success, and 429 is a warning.
-    pub(crate) fn with_consul_rules(self, request: Request) -> Self {
-        Self { consul: Some(request), ..self }
-    }
-
-    /// Sends the request. A status from 200 to 399 is a success. Returns as soon as the headers have arrived.
+    /// Sends the request. Returns as soon as the headers have arrived.
     pub(super) async fn attempt(&self, limit: Duration, every: Duration) -> Outcome {
         let turn = self.turn.clone().lock_owned().await;
         let start = Instant::now();
         let (head, connection) = match timeout(limit, self.exchange()).await {
             Ok(Ok(exchanged)) => exchanged,
-            Ok(Err(error)) => return Outcome::new(Status::Critical, error),
-            Err(_) => return Outcome::new(Status::Critical, format!("timed out after {limit:?}")),
+            Ok(Err(error)) => return Outcome::new(CheckStatus::Failing, error),
+            Err(_) => return Outcome::new(CheckStatus::Failing, format!("timed out after {limit:?}")),
         };
         let status = head.status;
 
@@ -91,15 +121,15 @@ impl HttpCheck {
             Err(_) => format!("HTTP status {status}"),
         };
 
-        match (status, self.consul.is_some()) {
-            (200..=399, false) => Outcome::new(Status::Passing, ""),
-            (200..=299, true) => Outcome::new(Status::Passing, text),
-            (300..=399, true) => Outcome::new(
-                Status::Critical,
-                format!("{text}; a check follows no redirect, so set the final URL"),
-            ),
-            (429, true) => Outcome::new(Status::Warning, text),
-            _ => Outcome::new(Status::Critical, text),
+        match status {
+            300..=399 if self.rules.redirects == Redirects::Fail => {
+                let text = format!("{text}; a check follows no redirect, so set the final URL");
+                Outcome::new(CheckStatus::Failing, text)
+            }
+            200..=399 if self.rules.shows_success => Outcome::new(CheckStatus::Passing, text),
+            200..=399 => Outcome::new(CheckStatus::Passing, ""),
+            429 => Outcome::new(self.rules.too_many_requests, text),
+            _ => Outcome::new(CheckStatus::Failing, text),
         }
     }
 
@@ -107,8 +137,7 @@ impl HttpCheck {
         let mut connection = BufReader::new(self.open().await?);
 
         // A server may respond and close before it has read the request, so only the response counts.
-        let _ =
-            connection.write_all(self.url.request(&self.server_name, self.consul.as_ref()).as_bytes()).await;
+        let _ = connection.write_all(self.url.request(&self.server_name, &self.request).as_bytes()).await;
         let _ = connection.flush().await;
 
         match read_head(&mut connection).await {
@@ -118,7 +147,10 @@ impl HttpCheck {
     }
 
     async fn open(&self) -> Result<Box<dyn Stream>, String> {
-        let connector = if self.url.is_https() { Some(tls::connector(&self.trust).await?) } else { None };
+        let mut connector = None;
+        if self.url.is_https() {
+            connector = Some(tls::connector(&self.trust).await.map_err(|error| error.to_string())?);
+        }
 
         let address = self.url.address();
         let connected = connect(&self.url.host, self.url.port).await;
@@ -129,7 +161,7 @@ impl HttpCheck {
         // The request would otherwise wait for the acknowledgment of the handshake.
         let _ = stream.set_nodelay(true);
 
-        let server_name = tls::parse_name(&self.server_name)?;
+        let server_name = tls::parse_name(&self.server_name).map_err(|error| error.to_string())?;
         match connector.connect(server_name, stream).await {
             Ok(stream) => Ok(Box::new(stream)),
             Err(error) => Err(format!("TLS with {address} failed: {}", tls::describe(&error))),

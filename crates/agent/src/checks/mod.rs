@@ -1,10 +1,11 @@
-//! One check: its settings and its attempts.
+//! One check and its attempts. `settings` reads the agent's own format, and `config::consul` that of Consul.
 
 mod connect;
 pub(crate) mod http;
 pub(crate) mod outcome;
 mod response;
 pub(crate) mod service;
+pub(crate) mod settings;
 pub(crate) mod state;
 #[cfg(test)]
 mod tests;
@@ -16,16 +17,14 @@ use std::io;
 use std::time::Duration;
 
 pub use serfdom_client::remote::services::CheckSettings;
-use serfdom_client::split_host_port;
+use serfdom_client::{AddressError, split_host_port};
 use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::http::HttpCheck;
-use self::outcome::{Outcome, Status};
-use self::tls::Trust;
+use self::outcome::Outcome;
 pub(crate) use self::url::without_password;
-use crate::model::names::validate_name;
-use crate::support::duration_text::is_unset;
+use crate::model::service::CheckStatus;
 use crate::support::shell;
 use crate::support::text::os_error;
 
@@ -55,67 +54,13 @@ pub(crate) enum Test {
     Program(Vec<String>),
 }
 
-/// Validates a check of the node. The error says what is wrong and what to do.
-pub(crate) fn validate_node_check(settings: &CheckSettings) -> Result<Check, String> {
-    if !is_unset(&settings.ttl) || !is_unset(&settings.remove_after) {
-        return Err(
-            "only a check of a service can have 'ttl' or 'remove_after'; move it into 'services'".into()
-        );
-    }
-    attempts(settings, &settings.name)
-}
-
-/// Validates the keys of a check that makes attempts.
-fn attempts(settings: &CheckSettings, name: &str) -> Result<Check, String> {
-    let CheckSettings { http, tcp, run, every, timeout, falls, rises, .. } = settings;
-    validate_name(name).map_err(|error| error.to_string())?;
-
-    let kinds = [http, tcp, run].iter().filter(|text| !text.is_empty()).count();
-    if kinds != 1 {
-        return Err("set exactly one of 'http', 'tcp' and 'run'".into());
-    }
-    if !tcp.is_empty() {
-        validate_address(tcp).map_err(|reason| format!("'tcp' is {tcp:?}: {reason}; write HOST:PORT"))?;
-    }
-
-    if every.to_std() < EVERY_MIN {
-        return Err(format!("'every' is {every}; set at least {EVERY_MIN:?}"));
-    }
-    if timeout.to_std().is_zero() || *falls == 0 || *rises == 0 {
-        return Err("'timeout', 'falls' and 'rises' must be greater than 0".into());
-    }
-
-    let test = match request(settings)? {
-        Some(request) => Test::Http(request),
-        None if run.is_empty() => Test::Tcp(tcp.clone()),
-        None => Test::Run(run.clone()),
-    };
-    Ok(Check {
-        name: name.to_owned(),
-        every: every.to_std(),
-        falls: *falls,
-        rises: *rises,
-        timeout: timeout.to_std(),
-        test,
-    })
-}
-
-/// The request of an HTTP check, or `None` for the other kinds.
-fn request(settings: &CheckSettings) -> Result<Option<HttpCheck>, String> {
-    let trust = match (settings.tls_ca_file.as_str(), settings.tls_skip_verify) {
-        ("", false) => Trust::System,
-        ("", true) => Trust::Any,
-        (path, false) => Trust::File(path.into()),
-        (_, true) => return Err("set only one of 'tls_ca_file' and 'tls_skip_verify'".into()),
-    };
-
-    if !settings.http.is_empty() {
-        HttpCheck::new(&settings.http, &settings.server_name, trust).map(Some)
-    } else if trust == Trust::System && settings.server_name.is_empty() {
-        Ok(None)
-    } else {
-        Err("'server_name', 'tls_ca_file' and 'tls_skip_verify' need a URL; set 'http'".into())
-    }
+/// The address of a TCP check is not `HOST:PORT`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidAddress {
+    #[error(transparent)]
+    Malformed(#[from] AddressError),
+    #[error("the port is 0")]
+    PortZero,
 }
 
 impl Check {
@@ -161,19 +106,16 @@ pub(crate) fn all_failing(checks: &[Check]) -> String {
     names.join(",")
 }
 
-pub(crate) fn validate_address(text: &str) -> Result<(), String> {
-    let (_, port) = split_host_port(text).map_err(|error| error.to_string())?;
-    if port == 0 {
-        return Err("the port is 0".into());
-    }
-    Ok(())
+pub(crate) fn validate_address(text: &str) -> Result<(), InvalidAddress> {
+    let (_, port) = split_host_port(text)?;
+    if port == 0 { Err(InvalidAddress::PortZero) } else { Ok(()) }
 }
 
 async fn attempt_program(args: &[String], limit: Duration) -> Outcome {
     match shell::run_program(args, limit).await {
-        Ok(()) => Outcome::new(Status::Passing, ""),
-        Err(failure) if failure.code == Some(1) => Outcome::new(Status::Warning, failure.text),
-        Err(failure) => Outcome::new(Status::Critical, failure.text),
+        Ok(()) => Outcome::new(CheckStatus::Passing, ""),
+        Err(failure) if failure.code == Some(1) => Outcome::new(CheckStatus::Warning, failure.text),
+        Err(failure) => Outcome::new(CheckStatus::Failing, failure.text),
     }
 }
 

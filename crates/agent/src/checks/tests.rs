@@ -4,11 +4,12 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
+use super::state::State;
 use super::*;
 
 fn check(mut settings: Value) -> Check {
     settings["name"] = "web".into();
-    validate_node_check(&serde_json::from_value(settings).expect("known keys")).expect("valid")
+    settings::node_check(&serde_json::from_value(settings).expect("known keys")).expect("valid")
 }
 
 #[tokio::test]
@@ -51,4 +52,15 @@ async fn silent_server_passes_tcp_check_and_fails_http_check() {
 async fn failed_command_reports_its_output_on_one_line() {
     let result = check(json!({"run": "echo disk; echo full >&2; exit 3"})).attempt().await.into_result();
     assert_eq!(result, Err("exit status 3: disk full".into()));
+}
+
+#[test]
+fn first_result_decides_and_later_ones_need_a_streak() {
+    let check = check(json!({"run": "true"}));
+    let mut state = State::without_result(true);
+    let record = |result| {
+        state.record(&check, (result == '-').then_some("refused"));
+        if state.is_failing() { '-' } else { '+' }
+    };
+    assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");
 }

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use rustls::client::Resumption;
 use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertStore};
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinError, spawn_blocking};
 use tokio_rustls::TlsConnector;
 
 use super::verifier::{NoVerifier, OwnAuthorityVerifier, webpki_error};
-use crate::support::files;
+use crate::support::files::{self, FileError};
 use crate::support::text::{os_error, printable};
 
 /// How long the system's roots are used before they are read again. Reading them takes longer than a
@@ -32,9 +32,38 @@ pub(crate) enum Trust {
     Any,
 }
 
+/// Why a check cannot begin a handshake, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TlsError {
+    #[error(
+        "the server name {0:?} is invalid; set 'server_name' to a host name or an IP address, without a port"
+    )]
+    ServerName(String),
+    #[error("'tls_ca_file': {0}")]
+    AuthorityFile(FileError),
+    #[error("'tls_ca_file': {}: {source}", .path.display())]
+    AuthorityPem { path: PathBuf, source: pem::Error },
+    #[error(
+        "'tls_ca_file': {} has no valid certificate; it must be a PEM file, with the line -----BEGIN CERTIFICATE-----",
+        .0.display()
+    )]
+    NoAuthority(PathBuf),
+    /// It has the first error of reading them.
+    #[error(
+        "this system has no root certificates{}; install ca-certificates, or set SSL_CERT_FILE or the check's \
+         'tls_ca_file'",
+        .0.as_ref().map(|error| format!(" ({error})")).unwrap_or_default()
+    )]
+    NoRoots(Option<rustls_native_certs::Error>),
+    #[error(transparent)]
+    Setup(#[from] Error),
+    #[error(transparent)]
+    Interrupted(#[from] JoinError),
+}
+
 impl Trust {
     /// Checks that the file of an own authority is usable.
-    pub(super) fn validate(&self) -> Result<(), String> {
+    pub(super) fn validate(&self) -> Result<(), TlsError> {
         match self {
             Self::File(path) => read_authority(path).map(drop),
             Self::System | Self::Any => Ok(()),
@@ -42,27 +71,20 @@ impl Trust {
     }
 }
 
-pub(super) fn parse_name(name: &str) -> Result<ServerName<'static>, String> {
-    let remedy = "set 'server_name' to a host name or an IP address, without a port";
-    ServerName::try_from(name.to_owned())
-        .map_err(|_| format!("the server name {name:?} is invalid; {remedy}"))
+pub(super) fn parse_name(name: &str) -> Result<ServerName<'static>, TlsError> {
+    ServerName::try_from(name.to_owned()).map_err(|_| TlsError::ServerName(name.to_owned()))
 }
 
 /// Prepares one handshake. An own authority is read each time, so that a renewed one needs no reload.
-pub(super) async fn connector(trust: &Trust) -> Result<TlsConnector, String> {
+pub(super) async fn connector(trust: &Trust) -> Result<TlsConnector, TlsError> {
     let trust = trust.clone();
-    let task = spawn_blocking(move || client_config(&trust));
-    let config = match task.await {
-        Ok(result) => result?,
-        Err(panic) => return Err(panic.to_string()),
-    };
-
+    let config = spawn_blocking(move || client_config(&trust)).await??;
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
-fn client_config(trust: &Trust) -> Result<ClientConfig, String> {
+fn client_config(trust: &Trust) -> Result<ClientConfig, TlsError> {
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    let builder = builder.with_safe_default_protocol_versions()?;
     let builder = match trust {
         Trust::System => builder.with_root_certificates(system_roots()?),
         Trust::File(path) => {
@@ -84,7 +106,7 @@ struct CachedRoots {
     read_at: Instant,
 }
 
-fn system_roots() -> Result<Arc<RootCertStore>, String> {
+fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
     static CACHE: Mutex<Option<CachedRoots>> = Mutex::new(None);
 
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -98,9 +120,7 @@ fn system_roots() -> Result<Arc<RootCertStore>, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
-        let cause = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
-        let remedy = "install ca-certificates, or set SSL_CERT_FILE or the check's 'tls_ca_file'";
-        return Err(format!("this system has no root certificates{cause}; {remedy}"));
+        return Err(TlsError::NoRoots(found.errors.into_iter().next()));
     }
 
     let roots = Arc::new(roots);
@@ -108,15 +128,14 @@ fn system_roots() -> Result<Arc<RootCertStore>, String> {
     Ok(roots)
 }
 
-fn read_authority(path: &Path) -> Result<OwnAuthorityVerifier, String> {
-    let file = files::read_text(path).map_err(|error| format!("'tls_ca_file': {error}"))?;
+fn read_authority(path: &Path) -> Result<OwnAuthorityVerifier, TlsError> {
+    let file = files::read_text(path).map_err(TlsError::AuthorityFile)?;
 
     let certificates = CertificateDer::pem_slice_iter(file.text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    let certificates = certificates.map_err(|error| format!("'tls_ca_file': {}: {error}", path.display()))?;
+    let certificates =
+        certificates.map_err(|source| TlsError::AuthorityPem { path: path.to_owned(), source })?;
 
-    let remedy = "it must be a PEM file, with the line -----BEGIN CERTIFICATE-----";
-    OwnAuthorityVerifier::new(certificates)
-        .ok_or_else(|| format!("'tls_ca_file': {} has no valid certificate; {remedy}", path.display()))
+    OwnAuthorityVerifier::new(certificates).ok_or_else(|| TlsError::NoAuthority(path.to_owned()))
 }
 
 /// Describes the error of a connection, with a remedy if it is one of TLS.

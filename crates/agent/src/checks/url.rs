@@ -37,6 +37,12 @@ pub(crate) struct Request {
     pub(crate) body: String,
 }
 
+impl Request {
+    pub(super) fn get() -> Self {
+        Self { method: "GET".to_owned(), headers: Vec::new(), body: String::new() }
+    }
+}
+
 impl Scheme {
     fn default_port(self) -> u16 {
         match self {
@@ -82,15 +88,13 @@ impl Url {
     }
 
     /// The request for this URL, to the virtual host `server_name`.
-    pub(super) fn request(&self, server_name: &str, custom: Option<&Request>) -> String {
+    pub(super) fn request(&self, server_name: &str, custom: &Request) -> String {
         let mut host = bracketed(server_name);
         if self.port != self.scheme.default_port() {
             host += &format!(":{}", self.port);
         }
 
-        let method = custom.map_or("GET", |custom| &custom.method);
-        let body = custom.map_or("", |custom| &custom.body);
-        let custom = custom.map_or(&[][..], |custom| &custom.headers);
+        let Request { method, headers: custom, body } = custom;
 
         let mut defaults = vec![("Host", host)];
         if let Some(credentials) = &self.credentials {
@@ -108,7 +112,7 @@ impl Url {
                 request += &format!("{name}: {value}\r\n");
             }
         }
-        if !body.is_empty() || !matches!(method, "GET" | "HEAD") {
+        if !body.is_empty() || !matches!(method.as_str(), "GET" | "HEAD") {
             request += &format!("Content-Length: {}\r\n", body.len());
         }
         request + "Connection: close\r\n\r\n" + body
@@ -225,7 +229,7 @@ mod tests {
         ] {
             let url = Url::parse(text).expect(text);
             assert_eq!(url.address(), address);
-            assert!(url.request(url.server_name(), None).starts_with(start), "{url:?}");
+            assert!(url.request(url.server_name(), &Request::get()).starts_with(start), "{url:?}");
         }
     }
 

@@ -1,22 +1,17 @@
-//! A service as a file or a client describes it, and what a node needs to have services.
+//! The definition of a service of this node. Both formats parse into it, and it states their rules as fields.
 
-use serfdom::Tags;
-use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
+pub(crate) mod admission;
+
 pub use serfdom_client::remote::services::ServiceSettings;
-use serfdom_proto::wire::tags::encode_pairs;
 
-use super::consul::check;
+use super::consul::check::{self as consul_check, InvalidConsulChecks, default_check_id};
 use super::consul::definition::ConsulService;
-use crate::checks::Check;
-use crate::checks::service::{self, Origin, ServiceCheck};
-use crate::checks::state::State;
-use crate::model::health::with_failing;
-use crate::model::service::announcement::Announcement;
-use crate::model::service::{CheckResult, Service, default_check_id};
-use crate::support::text::logged_name;
+use crate::checks::service::{Origin, ServiceCheck};
+use crate::checks::settings::{InvalidChecks, service_checks};
+use crate::model::service::{InvalidService, Service, Strictness};
 
-/// Maximum size of the tags of a node with services, in bytes. Three bytes after them announce that it has a state.
-pub(crate) const TAGS_MAX: usize = META_MAX - 3;
+/// Maximum number of checks of a service. Each one takes a task, and room in the member state.
+const CHECKS_MAX: usize = 64;
 
 /// A service with valid settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +19,12 @@ pub(crate) struct Definition {
     /// It is not drained, and has no results of checks.
     pub(crate) service: Service,
     pub(crate) checks: Vec<ServiceCheck>,
+    /// For each check, the ID by which a client can name it without its service.
+    pub(crate) check_ids: Vec<String>,
+    /// Whether clients have no other names for its checks, so that no other service may have one of these IDs.
+    pub(crate) reserves_check_ids: bool,
     pub(crate) origin: Origin,
+    /// What `services.json` stores. No rule depends on it.
     pub(crate) written: Written,
 }
 
@@ -35,6 +35,19 @@ pub(crate) enum Written {
     Consul(ConsulService),
 }
 
+/// What is wrong with a service, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidDefinition {
+    #[error(transparent)]
+    Service(#[from] InvalidService),
+    #[error("it has {0} checks, and the limit is {CHECKS_MAX}; remove some")]
+    TooManyChecks(usize),
+    #[error(transparent)]
+    Checks(#[from] InvalidChecks),
+    #[error(transparent)]
+    ConsulChecks(#[from] InvalidConsulChecks),
+}
+
 impl Written {
     pub(crate) fn id(&self) -> &str {
         match self {
@@ -42,112 +55,112 @@ impl Written {
             Self::Consul(service) => &service.id,
         }
     }
-
-    /// The error says what is wrong and what to do.
-    pub(crate) fn validate(&self, origin: Origin) -> Result<Definition, String> {
-        let written = match self {
-            Self::Native(settings) => return validate_settings(settings, origin),
-            Self::Consul(written) => written,
-        };
-
-        let service = written.service();
-        service.validate().map_err(|error| error.to_string())?;
-
-        let checks = check::validate(&written.checks, origin)?;
-        Ok(Definition { service, checks, origin, written: self.clone() })
-    }
-}
-
-/// The error says what is wrong and what to do.
-pub(crate) fn validate_settings(settings: &ServiceSettings, origin: Origin) -> Result<Definition, String> {
-    let service = Service {
-        id: settings.effective_id().into(),
-        address: settings.address,
-        weight: settings.weight,
-        tags: settings.tags.iter().map(Into::into).collect(),
-        meta: settings.meta.clone().into(),
-        ..Service::new(&settings.name, settings.port)
-    };
-    service.validate().map_err(|error| error.to_string())?;
-
-    let checks = service::validate(&settings.checks, origin)?;
-    Ok(Definition { service, checks, origin, written: Written::Native(settings.clone()) })
 }
 
 impl Definition {
+    pub(crate) fn new(written: Written, origin: Origin) -> Result<Self, InvalidDefinition> {
+        match written {
+            Written::Native(settings) => Self::of_settings(settings, origin),
+            Written::Consul(service) => Self::of_consul(service, origin),
+        }
+    }
+
     pub(crate) fn id(&self) -> &str {
         &self.service.id
     }
 
-    /// The IDs of its checks in Consul's API, in their order.
-    pub(crate) fn check_ids(&self) -> impl Iterator<Item = String> {
-        self.checks.iter().enumerate().map(|(index, check)| match check.details {
-            Some(_) => check.name.clone(),
-            None => default_check_id(self.id(), index, self.checks.len()),
+    fn of_settings(settings: ServiceSettings, origin: Origin) -> Result<Self, InvalidDefinition> {
+        let service = Service {
+            id: settings.effective_id().into(),
+            address: settings.address,
+            weight: settings.weight,
+            tags: settings.tags.iter().map(Into::into).collect(),
+            meta: settings.meta.clone().into(),
+            ..Service::new(&settings.name, settings.port)
+        };
+        service.validate(Strictness::Strict)?;
+
+        let count = check_count(settings.checks.len())?;
+        Ok(Self {
+            checks: service_checks(&settings.checks, origin)?,
+            check_ids: (0..count).map(|index| default_check_id(&service.id, index, count)).collect(),
+            reserves_check_ids: false,
+            service,
+            origin,
+            written: Written::Native(settings),
+        })
+    }
+
+    fn of_consul(written: ConsulService, origin: Origin) -> Result<Self, InvalidDefinition> {
+        let service = written.service();
+        service.validate(Strictness::Lenient)?;
+
+        check_count(written.checks.len())?;
+        Ok(Self {
+            checks: consul_check::validate(&written.checks, origin)?,
+            check_ids: written.checks.iter().map(|check| check.id.clone()).collect(),
+            reserves_check_ids: true,
+            service,
+            origin,
+            written: Written::Consul(written),
         })
     }
 }
 
-/// Checks that no check with Consul's definition shares its ID with one of another service. Reports name only that ID.
-pub(crate) fn check_ids_are_free<'a>(
-    definition: &Definition,
-    others: impl IntoIterator<Item = &'a Definition>,
-) -> Result<(), String> {
-    let is_native = |definition: &Definition| matches!(definition.written, Written::Native(_));
+fn check_count(count: usize) -> Result<usize, InvalidDefinition> {
+    if count > CHECKS_MAX { Err(InvalidDefinition::TooManyChecks(count)) } else { Ok(count) }
+}
 
-    for other in others.into_iter().filter(|other| !is_native(definition) || !is_native(other)) {
-        if let Some(id) = other.check_ids().find(|id| definition.check_ids().any(|own| own == *id)) {
-            let (id, other) = (logged_name(id.as_bytes()), other.id());
-            return Err(format!("a check of the service '{other}' has the ID '{id}' too; set another one"));
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::checks::service::{Kind, OnRegistration};
+    use crate::config::consul::json;
+    use crate::model::service::CheckStatus;
+
+    fn native(service: Value) -> Result<Definition, InvalidDefinition> {
+        Definition::new(Written::Native(serde_json::from_value(service).expect("known keys")), Origin::Client)
+    }
+
+    fn consul(service: Value) -> Result<Definition, InvalidDefinition> {
+        let service = json::service(service, &mut Vec::new()).expect("known keys");
+        Definition::new(Written::Consul(service), Origin::Client)
+    }
+
+    #[test]
+    fn client_cannot_run_a_command_or_read_a_file() {
+        for (check, wanted) in [
+            (json!({"run": "true"}), "runs a command"),
+            (json!({"http": "https://a", "tls_ca_file": "ca.pem"}), "read a file"),
+            (json!({"http": "a".repeat(2049)}), "the limit is 2048"),
+        ] {
+            let error = native(json!({"name": "web", "port": 80, "checks": [check]})).expect_err(wanted);
+            assert!(error.to_string().contains(wanted), "{error}");
         }
     }
-    Ok(())
-}
 
-/// Checks that these services, and the checks of the node, fit into its member state.
-pub(crate) fn check_size<'a>(
-    definitions: impl IntoIterator<Item = &'a Definition>,
-    node_checks: Vec<CheckResult>,
-) -> Result<(), String> {
-    let announced = |definition: &Definition| {
-        let result =
-            |check: &ServiceCheck| CheckResult { details: check.details.clone(), ..passing(&check.name) };
-        let checks = definition.checks.iter().map(result).collect();
-        Service { checks, ..definition.service.clone() }
-    };
+    #[test]
+    fn each_format_states_its_rules_for_reports() {
+        let ttl = std::time::Duration::from_secs(1);
+        let rules = |first_status, on_registration| Kind::Reports { ttl, first_status, on_registration };
 
-    let announcement = Announcement {
-        services: definitions.into_iter().map(announced).collect(),
-        node_checks,
-        ..Announcement::default()
-    };
-    announcement.check_size().map_err(|error| error.to_string())
-}
+        let own = native(json!({"name": "web", "port": 80, "checks": [{"ttl": "1s"}]})).expect("valid");
+        assert_eq!(own.checks[0].kind, rules(CheckStatus::Passing, OnRegistration::Passes));
 
-/// The results of these checks while they pass.
-pub(crate) fn all_passing(checks: &[Check]) -> Vec<CheckResult> {
-    checks.iter().map(|check| passing(&check.name)).collect()
-}
-
-fn passing(name: &str) -> CheckResult {
-    State::reported(None).result(name)
-}
-
-/// Whether tags are within [`TAGS_MAX`], also while the checks with these names fail.
-pub(crate) fn allow_services(tags: &Tags, checks: &str) -> bool {
-    let fit = |tags: &Tags| encode_pairs(PROTOCOL_VERSION_MAX, tags.iter()).len() <= TAGS_MAX;
-    fit(tags) && fit(&with_failing(tags, checks))
-}
-
-/// Checks that a node can announce services. `has_room` is the result of [`allow_services`].
-pub(crate) fn check_node(protocol: u8, has_room: bool) -> Result<(), String> {
-    if protocol == PROTOCOL_VERSION_MIN {
-        return Err("a node with protocol 2 cannot announce services; start it without 'protocol'".into());
+        let other = consul(json!({"Name": "web", "Check": {"TTL": "1s"}})).expect("valid");
+        assert_eq!(other.checks[0].kind, rules(CheckStatus::Failing, OnRegistration::KeepsReport));
+        assert_eq!([own.check_ids, other.check_ids], [["service:web"]; 2]);
     }
-    if !has_room {
-        return Err(format!(
-            "a node with services may have {TAGS_MAX} bytes of tags, with the names of its checks; shorten the tags"
-        ));
+
+    #[test]
+    fn only_consuls_format_allows_dots_and_no_port() {
+        assert!(consul(json!({"Name": "web.shop"})).is_ok());
+
+        let dotted = native(json!({"name": "web.shop", "port": 80}));
+        assert!(matches!(dotted, Err(InvalidDefinition::Service(InvalidService::Name(_)))));
+        let without_port = native(json!({"name": "web", "port": 0}));
+        assert!(matches!(without_port, Err(InvalidDefinition::Service(InvalidService::Port))));
     }
-    Ok(())
 }

@@ -3,11 +3,11 @@
 use futures_util::future::join_all;
 use serfdom::Serf;
 use serfdom_client::remote::queries::Availability;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 
-use super::services::Registry;
+use super::local::handle::LocalNode;
 use crate::checks::Check;
-use crate::checks::service::{Kind, ServiceCheck};
+use crate::checks::service::ServiceCheck;
 use crate::model::availability::availability_of;
 use crate::model::node::Node;
 use crate::model::service::CheckResult;
@@ -15,9 +15,7 @@ use crate::model::service::announcement::Announcement;
 
 pub(crate) struct LocalAvailability {
     serf: Serf,
-    services: Registry,
-    /// The checks of the node, as of the last reload.
-    node_checks: watch::Sender<Vec<Check>>,
+    local: LocalNode,
     /// The lock allows one test at a time, which limits the processes and the connections.
     testing: Mutex<()>,
 }
@@ -31,22 +29,13 @@ struct Failure {
 }
 
 impl LocalAvailability {
-    pub(super) fn new(serf: &Serf, services: &Registry, node_checks: &[Check]) -> Self {
-        Self {
-            serf: serf.clone(),
-            services: services.clone(),
-            node_checks: watch::Sender::new(node_checks.to_vec()),
-            testing: Mutex::new(()),
-        }
-    }
-
-    pub(crate) fn set_node_checks(&self, checks: Vec<Check>) {
-        self.node_checks.send_replace(checks);
+    pub(super) fn new(serf: &Serf, local: &LocalNode) -> Self {
+        Self { serf: serf.clone(), local: local.clone(), testing: Mutex::new(()) }
     }
 
     /// The availability by the last results of the checks.
     pub(crate) fn current(&self) -> Availability {
-        self.with(self.services.announcement())
+        self.with(self.local.announcement())
     }
 
     /// Like [`Self::current`], but the checks must also pass one more attempt: the last regular one may precede a
@@ -54,13 +43,12 @@ impl LocalAvailability {
     pub(crate) async fn test(&self) -> Availability {
         let _testing = self.testing.lock().await;
 
-        let node_checks = self.node_checks.borrow().clone();
-        let of_node = join_all(node_checks.into_iter().map(attempt_of_node));
-        let service_checks = self.services.checks_in_service().into_iter();
+        let of_node = join_all(self.local.node_checks().into_iter().map(attempt_of_node));
+        let service_checks = self.local.checks_in_service().into_iter();
         let of_services = join_all(service_checks.map(|(id, check)| attempt_of_service(id, check)));
         let (of_node, of_services) = tokio::join!(of_node, of_services);
 
-        let mut announcement = self.services.announcement();
+        let mut announcement = self.local.announcement();
         for failure in of_node.into_iter().chain(of_services).flatten() {
             if let Some(result) = result_of(&mut announcement, &failure) {
                 result.is_failing = true;
@@ -85,8 +73,7 @@ async fn attempt_of_node(check: Check) -> Option<Failure> {
 }
 
 async fn attempt_of_service(id: String, check: ServiceCheck) -> Option<Failure> {
-    let Kind::Attempts(attempts) = &check.kind else { return None };
-    let error = attempts.attempt().await.into_result().err()?;
+    let error = check.attempts()?.attempt().await.into_result().err()?;
     let error = check.public_error(&error);
     Some(Failure { service: Some(id), check: check.name, error })
 }

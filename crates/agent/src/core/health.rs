@@ -33,7 +33,7 @@ impl Core {
         }
 
         if name == *self.name() {
-            return Ok(local_items(&member, self.services.announcement(), &self.history));
+            return Ok(local_items(&member, self.local.announcement(), &self.history));
         }
         let state = self.serf.member_states().get(name).ok().flatten().unwrap_or_default();
         Ok(items(&member, Announcement::decode(&state).0))

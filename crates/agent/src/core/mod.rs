@@ -9,20 +9,19 @@ pub(crate) mod health;
 pub(crate) mod info;
 pub(crate) mod join;
 pub(crate) mod keys;
+pub(crate) mod local;
 pub(crate) mod member_filter;
 pub(crate) mod peers;
 pub(crate) mod queries;
 pub(crate) mod rendering;
-pub(crate) mod services;
 mod settling;
 pub(crate) mod summary;
-pub(crate) mod tags;
 pub(crate) mod values;
 
 use std::sync::Arc;
 
 use log::Level;
-use serfdom::{Condition, Coordinate, Events, Member, Name, NodeState, QueryResponses, Serf, Tags};
+use serfdom::{Condition, Coordinate, Events, Member, Name, NodeState, QueryResponses, Serf};
 use serfdom_client::message::{DoctorResponse, HistoryResponse};
 use tokio::sync::{Mutex, watch};
 
@@ -33,18 +32,16 @@ use self::join::JoinError;
 use self::keys::participant::Participant;
 use self::keys::rotation::Rotations;
 use self::keys::{KeyCommand, KeyError, KeyOutcome};
+use self::local::handle::LocalNode;
 use self::member_filter::{Filter, FilterMatcher, MatchError};
 use self::queries::ClientQuery;
 use self::queries::results::Results;
 use self::rendering::{NamedTemplates, RenderError};
-use self::services::Registry;
-use self::tags::{Changed, TagStore, TagsError};
 use self::values::ValueStore;
 use crate::config::Config;
 use crate::doctor::{self, Doctor};
 use crate::history::{CheckErrors, History, UnknownMember};
 use crate::model::handlers::EventHandlers;
-use crate::model::health::DRAINED_TAG;
 use crate::seeds::JoinList;
 use crate::support::logging::{Log, Watch};
 use crate::support::text::{logged_name, logged_payload};
@@ -57,8 +54,7 @@ pub(crate) struct Core {
     telemetry: Telemetry,
     history: History,
     log: Option<Log>,
-    tags: Arc<TagStore>,
-    services: Registry,
+    local: LocalNode,
     values: ValueStore,
     availability: LocalAvailability,
     query_results: Results,
@@ -81,8 +77,7 @@ pub(crate) struct Parts {
     pub(crate) history: History,
     /// `None` if the program that runs the agent has a logger of its own.
     pub(crate) log: Option<Log>,
-    pub(crate) tags: Arc<TagStore>,
-    pub(crate) services: Registry,
+    pub(crate) local: LocalNode,
     pub(crate) participant: Participant,
     /// The addresses of `retry_join`, as of the last reload.
     pub(crate) retry_join: watch::Receiver<JoinList>,
@@ -104,19 +99,18 @@ pub(crate) enum Removal {
 
 impl Core {
     pub(crate) fn new(config: &Config, parts: Parts) -> Self {
-        let Parts { serf, telemetry, history, log, tags, services, participant, retry_join } = parts;
+        let Parts { serf, telemetry, history, log, local, participant, retry_join } = parts;
         let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
         Self {
             values: ValueStore::new(&serf, config),
-            availability: LocalAvailability::new(&serf, &services, &config.checks),
+            availability: LocalAvailability::new(&serf, &local),
             query_results: Results::new(log.is_none()),
             rotations: Rotations::new(&serf, participant),
             serf,
             telemetry,
             history,
             log,
-            tags,
-            services,
+            local,
             catalog,
             matcher: FilterMatcher::default(),
             enforces_encryption: keys::enforces_encryption(config),
@@ -250,29 +244,10 @@ impl Core {
         let _ = requests.wait_for(|is_requested| *is_requested).await;
     }
 
-    // Tags
+    // Tags, drains and services
 
-    /// Deletes and then sets tags; see [`TagStore::change`].
-    pub(crate) async fn change_tags(&self, delete: &[String], set: Tags) -> Result<Changed, TagsError> {
-        let ends_drain = delete.iter().any(|key| key == DRAINED_TAG) && !set.contains_key(DRAINED_TAG);
-        let changed = self.tags.change(&self.serf, delete, set, || !self.services.is_empty()).await?;
-
-        if ends_drain {
-            self.services.set_node_drain_reason("").await;
-        }
-        Ok(changed)
-    }
-
-    /// Announces the names of the failing checks.
-    pub(crate) async fn set_failing_checks(&self, names: String) -> Result<(), TagsError> {
-        self.tags.set_failing(&self.serf, names).await
-    }
-
-    // Services
-
-    /// The services of this node.
-    pub(crate) fn services(&self) -> &Registry {
-        &self.services
+    pub(crate) fn local(&self) -> &LocalNode {
+        &self.local
     }
 
     /// Whether this node and its services are in service.
@@ -339,15 +314,5 @@ impl Core {
 
     pub(crate) fn set_templates(&self, templates: &[Template]) {
         self.templates.replace(templates);
-    }
-
-    /// Takes the configured tags and the names of all checks; see [`TagStore::reload`].
-    pub(crate) fn reload_tags(&self, configured: Option<Tags>, checks: String) -> Result<(), TagsError> {
-        self.tags.reload(configured, checks)
-    }
-
-    /// Saves and announces the result of [`Self::reload_tags`].
-    pub(crate) async fn publish_tags(&self) -> Result<(), TagsError> {
-        self.tags.publish(&self.serf).await
     }
 }

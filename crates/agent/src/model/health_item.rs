@@ -37,7 +37,7 @@ fn service_items(mut subject: HealthItem, service: &Service) -> Vec<HealthItem> 
 fn check_item(subject: &HealthItem, check: &CheckResult) -> HealthItem {
     let reason = if check.is_failing || check.is_warning { check.error.as_str() } else { "" };
 
-    let mut item = item(subject, check.status(), reason);
+    let mut item = item(subject, check.status().as_str(), reason);
     item.check = Some(check.name.to_string());
     item
 }

@@ -36,9 +36,9 @@ pub(crate) const NO_RESULT: &str = "no result yet";
 pub(crate) struct Service {
     /// Unique on its member.
     pub(crate) id: CompactString,
-    /// A DNS label. It matches in any case. That of a service with details may have dots.
+    /// One DNS label, or several with dots between them. It matches in any case.
     pub(crate) name: CompactString,
-    /// 0 if it has none. Only a service with details can lack it.
+    /// 0 if it has none.
     pub(crate) port: u16,
     /// `None` for the address of the member, or for [`Self::host`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,7 +53,7 @@ pub(crate) struct Service {
     pub(crate) is_drained: bool,
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
     pub(crate) checks: Box<[CheckResult]>,
-    /// Present if it has Consul's definition, or a reason for its drain.
+    /// The fields that most services lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) details: Option<Box<Details>>,
     /// Whether it stands for the tags `service` and `port`.
@@ -61,7 +61,7 @@ pub(crate) struct Service {
     pub(crate) is_from_tags: bool,
 }
 
-/// The state of one check.
+/// The state of one check, as members announce it. [`Self::status`] has its two flags as one value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct CheckResult {
     pub(crate) name: CompactString,
@@ -73,9 +73,27 @@ pub(crate) struct CheckResult {
     /// The last error of a check that fails or warns. With details, also the output while it passes. It may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) error: String,
-    /// Present if it has Consul's definition.
+    /// The fields that most checks lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) details: Option<Box<CheckDetails>>,
+}
+
+/// The status of one check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckStatus {
+    Passing,
+    /// The service stays available.
+    Warning,
+    Failing,
+}
+
+/// What the name and the port of a service may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Strictness {
+    /// The name is one DNS label, and the service has a port.
+    Strict,
+    /// The name may have dots, and the port may be 0. Every announced service meets this.
+    Lenient,
 }
 
 /// What is wrong with a service.
@@ -140,19 +158,19 @@ impl Service {
     }
 
     /// The rules for the services of this node and of its peers.
-    pub(crate) fn validate(&self) -> Result<(), InvalidService> {
+    pub(crate) fn validate(&self, strictness: Strictness) -> Result<(), InvalidService> {
         let is_invalid = |text: &str| text.is_empty() || has_control_character(text);
 
-        let has_details = self.details.is_some();
+        let is_lenient = strictness == Strictness::Lenient;
         let is_dotted = self.name.len() <= ID_MAX && self.name.split('.').all(is_name);
 
-        if !(is_name(&self.name) || (has_details && is_dotted)) {
+        if !(is_name(&self.name) || (is_lenient && is_dotted)) {
             return Err(InvalidService::Name(self.name.to_string()));
         }
         if !is_id(&self.id) {
             return Err(InvalidService::Id(self.id.to_string()));
         }
-        if self.port == 0 && !has_details {
+        if self.port == 0 && !is_lenient {
             return Err(InvalidService::Port);
         }
         if self.weight == 0 {
@@ -229,16 +247,6 @@ impl Service {
     pub(crate) fn warning_weight(&self) -> u16 {
         self.details().warning_weight.unwrap_or(WEIGHT_DEFAULT)
     }
-
-    /// The ID of the check at this position in Consul's API.
-    pub(crate) fn check_id(&self, index: usize) -> String {
-        let check = &self.checks[index];
-        if check.details.is_some() {
-            check.name.to_string()
-        } else {
-            default_check_id(&self.id, index, self.checks.len())
-        }
-    }
 }
 
 impl CheckResult {
@@ -261,30 +269,25 @@ impl CheckResult {
         self.details.as_ref().map_or("", |details| &details.kind)
     }
 
-    pub(crate) fn status(&self) -> &'static str {
+    pub(crate) fn status(&self) -> CheckStatus {
         if self.is_failing {
-            "failing"
+            CheckStatus::Failing
         } else if self.is_warning {
-            "warning"
+            CheckStatus::Warning
         } else {
-            "passing"
-        }
-    }
-
-    pub(crate) fn consul_status(&self) -> &'static str {
-        if self.is_failing {
-            "critical"
-        } else if self.is_warning {
-            "warning"
-        } else {
-            "passing"
+            CheckStatus::Passing
         }
     }
 }
 
-/// The ID that Consul's clients compute for the check at `index` of the `count` checks of a service.
-pub(crate) fn default_check_id(service: &str, index: usize, count: usize) -> String {
-    if count == 1 { format!("service:{service}") } else { format!("service:{service}:{}", index + 1) }
+impl CheckStatus {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Passing => "passing",
+            Self::Warning => "warning",
+            Self::Failing => "failing",
+        }
+    }
 }
 
 /// A leading `_` would make the name the label of a protocol.

@@ -11,7 +11,7 @@ use crate::agent::Agent;
 use crate::agent::error::ReloadError;
 use crate::config::reload::SignalSettings;
 use crate::config::{self, Config, HostNames, Loaded, Sources};
-use crate::core::tags::TagsError;
+use crate::core::local::error::TagsError;
 use crate::support::logging::Log;
 use crate::support::platform::systemd;
 

@@ -7,7 +7,8 @@ use serfdom::text::json::cause;
 
 use crate::checks::service::Origin;
 use crate::config::ServiceSettings;
-use crate::config::service::{check_size, validate_settings};
+use crate::config::service::admission::check_size;
+use crate::config::service::{Definition as Validated, Written};
 use crate::support::text::printable;
 
 /// A valid service, with its place in a file.
@@ -77,7 +78,9 @@ pub fn parse(text: &str) -> Result<Vec<Definition>, InvalidFile> {
 ///
 /// A client cannot register the service. The text has the mistake and its remedy.
 pub fn validate(settings: &ServiceSettings) -> Result<(), String> {
-    check_size([&validate_settings(settings, Origin::Client)?], Vec::new())
+    let written = Written::Native(settings.clone());
+    let service = Validated::new(written, Origin::Client).map_err(|error| error.to_string())?;
+    check_size([&service], Vec::new()).map_err(|error| error.to_string())
 }
 
 /// The services as written.

@@ -11,10 +11,9 @@ use serfdom::{Name, Status};
 
 use super::blocking::Answer;
 use super::catalog::definitions;
-use super::objects::{
-    CRITICAL, CheckObject, NodeObject, PASSING, ServiceObject, node_checks, service_checks,
-};
+use super::objects::{CheckObject, NodeObject, ServiceObject, node_checks, service_checks};
 use super::selection::View;
+use crate::config::consul::status::ConsulStatus::{self, Critical, Passing};
 use crate::model::catalog::Catalog;
 use crate::model::node::Node;
 use crate::model::outages::withdrawn;
@@ -41,7 +40,7 @@ pub(super) fn service(view: &View<'_>, name: &str) -> Answer {
         checks.push(serf_health(node, instance.is_available()));
         checks.extend(service_checks(&node.name, service, view.errors()));
 
-        if !is_passing_only || checks.iter().all(|check| check.status == PASSING) {
+        if !is_passing_only || checks.iter().all(|check| check.status == Passing) {
             let node = NodeObject::new(node, &view.options.datacenter);
             entries.push(Entry { node, service: ServiceObject::new(service), checks });
         }
@@ -57,7 +56,8 @@ pub(super) fn checks(view: &View<'_>, name: &str) -> Answer {
 
 pub(super) fn state(view: &View<'_>, status: &str) -> Answer {
     let mut checks = all_checks(view, view.nodes());
-    checks.retain(|check| status == "any" || check.status == status);
+    let wanted = ConsulStatus::parse(status);
+    checks.retain(|check| status == "any" || Some(check.status) == wanted);
 
     let answer = view.answer(&checks);
     if status == "any" { answer.also_following(&definitions(&view.instances(|_| true))) } else { answer }
@@ -112,11 +112,11 @@ fn kept_members(catalog: &Catalog) -> HashMap<&Name, Vec<&str>> {
 /// `is_kept` says whether the guard keeps the member if it is unreachable.
 fn serf_health(node: &Node, is_kept: bool) -> CheckObject<'_> {
     let (status, output) = match node.status {
-        Status::Alive if node.outage.is_none() => (PASSING, "The member is alive"),
-        Status::Alive if is_kept => (PASSING, "The member is unreachable, but too few others would remain"),
-        Status::Alive => (CRITICAL, "The member is unreachable"),
-        Status::Failed => (CRITICAL, "The member has failed"),
-        _ => (CRITICAL, "The member is leaving"),
+        Status::Alive if node.outage.is_none() => (Passing, "The member is alive"),
+        Status::Alive if is_kept => (Passing, "The member is unreachable, but too few others would remain"),
+        Status::Alive => (Critical, "The member is unreachable"),
+        Status::Failed => (Critical, "The member has failed"),
+        _ => (Critical, "The member is leaving"),
     };
     let check = CheckObject::of_node(&node.name, "serfHealth", "Serf Health Status", status);
     CheckObject { output: Cow::Borrowed(output), ..check }

@@ -10,13 +10,12 @@ use serde::{Serialize, Serializer};
 use serfdom::Name;
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::config::consul::check::default_check_id;
+use crate::config::consul::status::ConsulStatus;
 use crate::model::node::Node;
 use crate::model::service::selection::Errors;
 use crate::model::service::{CheckResult, Service};
 use crate::model::text_map::TextMap;
-
-pub(super) const PASSING: &str = "passing";
-pub(super) const CRITICAL: &str = "critical";
 
 /// A UUID that all agents derive from the name of a member.
 #[derive(Clone, Copy)]
@@ -266,7 +265,7 @@ pub(super) struct CheckObject<'a> {
     #[serde(rename = "CheckID")]
     pub(super) check_id: Cow<'a, str>,
     pub(super) name: Cow<'a, str>,
-    pub(super) status: &'static str,
+    pub(super) status: ConsulStatus,
     pub(super) notes: Cow<'a, str>,
     pub(super) output: Cow<'a, str>,
     #[serde(rename = "ServiceID")]
@@ -286,7 +285,7 @@ impl<'a> CheckObject<'a> {
         node: &'a str,
         id: impl Into<Cow<'a, str>>,
         name: impl Into<Cow<'a, str>>,
-        status: &'static str,
+        status: ConsulStatus,
     ) -> Self {
         Self {
             node,
@@ -306,7 +305,11 @@ impl<'a> CheckObject<'a> {
 
     /// The check that stands for a drain. Clients look for its ID.
     fn maintenance(node: &'a str, id: impl Into<Cow<'a, str>>, name: &'a str, reason: &'a str) -> Self {
-        Self { notes: reason.into(), kind: "maintenance", ..Self::of_node(node, id, name, CRITICAL) }
+        Self {
+            notes: reason.into(),
+            kind: "maintenance",
+            ..Self::of_node(node, id, name, ConsulStatus::Critical)
+        }
     }
 }
 
@@ -320,7 +323,7 @@ pub(super) fn node_checks(node: &Node, errors: Errors) -> Vec<CheckObject<'_>> {
 
     checks.extend(node.checks().map(|check| {
         let (id, name) = (check.name.to_string(), check.title().to_owned());
-        let object = CheckObject::of_node(&node.name, id, name, check.consul_status());
+        let object = CheckObject::of_node(&node.name, id, name, check.status().into());
         CheckObject { output: output(&check, errors).to_owned().into(), ..object }
     }));
     checks
@@ -339,7 +342,7 @@ pub(super) fn service_checks<'a>(
         notes: check.notes().into(),
         output: output(check, errors).into(),
         kind: check.kind(),
-        ..CheckObject::of_node(node, service.check_id(at), check.title(), check.consul_status())
+        ..CheckObject::of_node(node, check_id(service, at), check.title(), check.status().into())
     });
 
     let of_service = |check| CheckObject {
@@ -349,6 +352,16 @@ pub(super) fn service_checks<'a>(
         ..check
     };
     maintenance.into_iter().chain(results).map(of_service).collect()
+}
+
+/// The ID of the check at this position. A check with details has its ID as its name.
+fn check_id(service: &Service, index: usize) -> String {
+    let check = &service.checks[index];
+    if check.details.is_some() {
+        check.name.to_string()
+    } else {
+        default_check_id(&service.id, index, service.checks.len())
+    }
 }
 
 fn output(check: &CheckResult, errors: Errors) -> &str {

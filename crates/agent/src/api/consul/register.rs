@@ -13,11 +13,16 @@ use serfdom::Tags;
 use super::error::{ApiError, ApiResult, bad_request, not_found, server_error};
 use super::objects::{ServiceObject, node_checks, service_checks};
 use super::request::Context;
-use crate::checks::outcome::{Outcome, Status};
+use crate::checks::outcome::Outcome;
+use crate::checks::service::Origin;
+use crate::config::consul::definition::ConsulService;
 use crate::config::consul::json::{self, Rejection};
-use crate::core::services::{OtherChecks, RegistryError};
-use crate::model::health::{DRAINED, DRAINED_TAG};
+use crate::config::service::{Definition, Written};
+use crate::core::local::error::{InvalidChange, RegistryError};
+use crate::core::local::services::Services;
+use crate::model::health::DRAINED_TAG;
 use crate::model::node::Node;
+use crate::model::service::CheckStatus;
 use crate::support::text::printable;
 
 pub(super) fn routes() -> Router {
@@ -31,9 +36,9 @@ pub(super) fn routes() -> Router {
         .route("/v1/agent/checks", get(list_checks))
         .route("/v1/agent/check/register", put(register_check))
         .route("/v1/agent/check/deregister/{*id}", put(deregister_check))
-        .route("/v1/agent/check/pass/{*id}", report(Status::Passing))
-        .route("/v1/agent/check/warn/{*id}", report(Status::Warning))
-        .route("/v1/agent/check/fail/{*id}", report(Status::Critical))
+        .route("/v1/agent/check/pass/{*id}", report(CheckStatus::Passing))
+        .route("/v1/agent/check/warn/{*id}", report(CheckStatus::Warning))
+        .route("/v1/agent/check/fail/{*id}", report(CheckStatus::Failing))
         .route("/v1/agent/check/update/{*id}", put(update_check))
 }
 
@@ -74,52 +79,82 @@ async fn list_checks(cx: Context) -> ApiResult {
 fn local_node(cx: &Context) -> ApiResult<Node> {
     let node = cx.core().node().local_member().as_ref().and_then(Node::of);
     let node = node.ok_or_else(|| server_error("this node is not running"))?;
-    Ok(node.with_announcement(cx.core().services().announcement()))
+    Ok(node.with_announcement(cx.core().local().announcement()))
 }
 
 // Services
 
 async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
     let replaces = cx.flag("replace-existing-checks")?;
-    let other_checks = if replaces { OtherChecks::Removed } else { OtherChecks::Kept };
+    let mut service = json::service(parse(&body)?, &mut Vec::new()).map_err(rejection)?;
 
-    let service = json::service(parse(&body)?, &mut Vec::new()).map_err(rejection)?;
-    cx.core().services().register_consul(service, other_checks).await.map_err(registry_error)
+    let with_earlier_checks = move |services: &Services| {
+        if !replaces && let Ok(earlier) = registered(services, &service.id) {
+            service.keep_checks_of(earlier);
+        }
+        definition(service)
+    };
+    cx.core().local().define(with_earlier_checks).await.map(drop).map_err(registry_error)
 }
 
 /// An unknown service is no error, so a client can repeat the request.
 async fn deregister_service(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
-    match cx.core().services().deregister(&id).await {
+    match cx.core().local().deregister(&id).await {
         Ok(_) | Err(RegistryError::Unknown(_)) => Ok(()),
         Err(error) => Err(registry_error(error)),
     }
+}
+
+/// A service that a client has registered through this API.
+fn registered<'a>(services: &'a Services, id: &str) -> Result<&'a ConsulService, RegistryError> {
+    match &services.registered(id)?.written {
+        Written::Consul(service) => Ok(service),
+        Written::Native(_) => Err(InvalidChange::OtherFormat(id.to_owned()).into()),
+    }
+}
+
+fn definition(service: ConsulService) -> Result<Definition, RegistryError> {
+    Ok(Definition::new(Written::Consul(service), Origin::Client)?)
 }
 
 // Checks
 
 async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
     let (service, check) = json::check_of_service(parse(&body)?).map_err(rejection)?;
-    cx.core().services().register_check(service, check).await.map_err(registry_error)
+
+    let with_check = move |services: &Services| {
+        let mut service = registered(services, &service)?.clone();
+        service.set_check(check);
+        definition(service)
+    };
+    cx.core().local().define(with_check).await.map(drop).map_err(registry_error)
 }
 
 /// An unknown check is no error: clients remove the checks of a service after the service.
 async fn deregister_check(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
-    match cx.core().services().deregister_check(id).await {
-        Ok(()) | Err(RegistryError::UnknownCheck(_)) => Ok(()),
+    let without_check = move |services: &Services| {
+        let (service, index) = services.find_check(&id)?;
+        let mut service = registered(services, &service)?.clone();
+        service.checks.remove(index);
+        definition(service)
+    };
+
+    match cx.core().local().define(without_check).await {
+        Ok(_) | Err(RegistryError::UnknownCheck(_)) => Ok(()),
         Err(error) => Err(registry_error(error)),
     }
 }
 
-fn report(status: Status) -> MethodRouter {
+fn report(status: CheckStatus) -> MethodRouter {
     put(move |cx: Context, Path(id): Path<String>| async move {
         let outcome = Outcome::new(status, cx.value("note").unwrap_or_default());
-        cx.core().services().report_check(&id, outcome).await.map_err(registry_error)
+        cx.core().local().report_check(&id, outcome).await.map_err(registry_error)
     })
 }
 
 async fn update_check(cx: Context, Path(id): Path<String>, body: Bytes) -> ApiResult<()> {
     let outcome = json::report(parse(&body)?).map_err(rejection)?;
-    cx.core().services().report_check(&id, outcome).await.map_err(registry_error)
+    cx.core().local().report_check(&id, outcome).await.map_err(registry_error)
 }
 
 // Maintenance
@@ -128,24 +163,18 @@ async fn set_service_maintenance(cx: Context, Path(id): Path<String>) -> ApiResu
     let is_enabled = is_enabled(&cx)?;
     let reason = cx.value("reason").unwrap_or_default();
 
-    let changed = cx.core().services().set_drain(&id, is_enabled, reason).await;
+    let changed = cx.core().local().set_drain(&id, is_enabled, reason).await;
     changed.map(drop).map_err(registry_error)
 }
 
 async fn set_node_maintenance(cx: Context) -> ApiResult<()> {
-    let core = cx.core();
-    if !is_enabled(&cx)? {
-        return core
-            .change_tags(&[DRAINED_TAG.to_owned()], Tags::new())
-            .await
-            .map(drop)
-            .map_err(server_error);
-    }
-
-    let drained = Tags::from([(DRAINED_TAG.to_owned(), DRAINED.to_owned())]);
-    core.change_tags(&[], drained).await.map_err(server_error)?;
-    core.services().set_node_drain_reason(cx.value("reason").unwrap_or_default()).await;
-    Ok(())
+    let node = cx.core().local();
+    let changed = if is_enabled(&cx)? {
+        node.drain_node(cx.value("reason").unwrap_or_default()).await
+    } else {
+        node.change_tags(&[DRAINED_TAG.to_owned()], Tags::new()).await
+    };
+    changed.map(drop).map_err(server_error)
 }
 
 fn is_enabled(cx: &Context) -> ApiResult<bool> {
@@ -165,8 +194,8 @@ fn parse(body: &[u8]) -> ApiResult<Value> {
 
 fn rejection(rejection: Rejection) -> ApiError {
     match rejection {
-        Rejection::Invalid(text) => bad_request(text),
-        Rejection::Unsupported(text) => (StatusCode::NOT_IMPLEMENTED, text),
+        Rejection::Unsupported(_) => (StatusCode::NOT_IMPLEMENTED, rejection.to_string()),
+        _ => bad_request(rejection),
     }
 }
 

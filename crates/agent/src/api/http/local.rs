@@ -20,8 +20,8 @@ use super::error::{ApiError, ApiResult, bad_request, unavailable};
 use super::routes::NoParameters;
 use crate::config::ServiceSettings;
 use crate::core::Core;
-use crate::core::services::RegistryError;
-use crate::core::tags::{Changed, TagsError};
+use crate::core::local::error::{RegistryError, TagsError};
+use crate::core::local::replies::Changed;
 use crate::model::health::{DRAINED, DRAINED_TAG};
 use crate::model::tags;
 use crate::support::text::logged_name;
@@ -66,7 +66,7 @@ async fn register_service(
 ) -> ApiResult<Json<Registration>> {
     let settings = with_id(parse(&body)?, id)?;
 
-    let registered = cx.core().services().register(settings).await.map_err(registry_error)?;
+    let registered = cx.core().local().register(settings).await.map_err(registry_error)?;
     Ok(Json(Registration { id: registered.id, warning: registered.warning }))
 }
 
@@ -90,7 +90,7 @@ async fn deregister_service(
     Path(ServiceId { id }): Path<ServiceId>,
     _: Query<NoParameters>,
 ) -> ApiResult<Json<Registration>> {
-    let warning = cx.core().services().deregister(&id).await.map_err(registry_error)?;
+    let warning = cx.core().local().deregister(&id).await.map_err(registry_error)?;
     Ok(Json(Registration { id, warning }))
 }
 
@@ -135,7 +135,7 @@ async fn fail_check(
 }
 
 async fn report(cx: &Context, id: String, check: Option<String>, result: Result<(), String>) -> ApiResult {
-    cx.core().services().report(&id, check.as_deref(), result).await.map_err(registry_error)?;
+    cx.core().local().report(&id, check.as_deref(), result).await.map_err(registry_error)?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -176,7 +176,7 @@ async fn undrain_service(
 }
 
 async fn set_service_drained(cx: &Context, id: String, drained: bool) -> ApiResult<Json<Drain>> {
-    let warning = cx.core().services().set_drained(&id, drained).await.map_err(registry_error)?;
+    let warning = cx.core().local().set_drained(&id, drained).await.map_err(registry_error)?;
     Ok(Json(Drain { drained, warning }))
 }
 
@@ -249,11 +249,7 @@ fn announced_tags(core: &Core) -> Tags {
 
 /// Returns the warning of the change.
 async fn apply_tags(cx: &Context, delete: Vec<String>, set: Tags) -> ApiResult<Option<String>> {
-    // The change has several steps. A task completes it even if the client disconnects.
-    let core = cx.api.core.clone();
-    let change = tokio::spawn(async move { core.change_tags(&delete, set).await });
-
-    match change.await.map_err(unavailable)? {
+    match cx.core().local().change_tags(&delete, set).await {
         Ok(Changed::OtherTags) => Ok(None),
         Ok(Changed::Drain { warning }) => Ok(warning),
         Err(error) => Err(tags_error(error)),

@@ -14,8 +14,8 @@ use super::records::{conditions_response, member_record, utf8_pairs};
 use crate::core::catalog::Published;
 use crate::core::info::Scripts;
 use crate::core::keys::{EncodedKey, KeyCommand, KeyOutcome};
+use crate::core::local::replies::Changed;
 use crate::core::member_filter::Filter;
-use crate::core::tags::Changed;
 use crate::core::{Core, Removal};
 use crate::history::CheckErrors;
 
@@ -155,7 +155,7 @@ pub(super) async fn tags(core: &Core, seq: u64, request: TagsRequest) -> Respons
     };
     let delete: Vec<String> = request.delete_tags.iter().flatten().map(Text::to_string).collect();
 
-    match core.change_tags(&delete, set).await {
+    match core.local().change_tags(&delete, set).await {
         Ok(Changed::OtherTags) => ResponseWithWarnings { response: reply(seq, ""), warnings: None },
         Ok(Changed::Drain { warning }) => {
             ResponseWithWarnings { response: reply(seq, ""), warnings: Some(Vec::from_iter(warning)) }

@@ -54,6 +54,7 @@ impl ConsulService {
             weight: self.passing_weight,
             tags: self.tags.iter().map(Into::into).collect(),
             meta: self.meta.clone().into(),
+            // Agents of 0.1.0 accept a name with dots, and the port 0, only from a record with details.
             details: Some(Box::new(details)),
             ..Service::new(&self.name, self.port)
         }

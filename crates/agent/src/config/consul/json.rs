@@ -6,11 +6,12 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serfdom::duration::GoDuration;
 
-use super::check::ConsulCheck;
+use super::check::{ConsulCheck, default_check_id};
 use super::definition::ConsulService;
-use crate::checks::outcome::{Outcome, Status};
+use super::status::ConsulStatus;
+use crate::checks::outcome::Outcome;
+use crate::model::service::WEIGHT_DEFAULT;
 use crate::model::service::details::TaggedAddress;
-use crate::model::service::{WEIGHT_DEFAULT, default_check_id};
 use crate::support::text::logged_name;
 
 /// The keys that select a kind of check that the agent cannot run.
@@ -20,14 +21,45 @@ const OTHER_KINDS: [&str; 7] =
 const COMMAND_KINDS: [&str; 2] = ["Script", "DockerContainerID"];
 const NUMBER: &str = "a number from 0 to 65535, without quotes";
 
-/// Why a definition is not accepted. The text says what is wrong and what to do.
+/// Why a definition is not accepted, and what to do. No text quotes a value that may be secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejection {
-    #[error("{0}")]
-    Invalid(String),
-    /// Consul would accept it.
-    #[error("{0}")]
-    Unsupported(String),
+    #[error("{0} is not a JSON object; write it in braces")]
+    NoObject(&'static str),
+    #[error("{object} has '{}' in two spellings; remove one", logged_name(.key.as_bytes()))]
+    TwoSpellings { object: &'static str, key: String },
+    #[error("'{key}' is invalid; set {expected}")]
+    Type { key: &'static str, expected: &'static str },
+    #[error("'{key}' is '{}'; set a time with a unit, such as \"10s\"", logged_name(.text.as_bytes()))]
+    Time { key: &'static str, text: String },
+    #[error("'Status' is '{}'; set passing, warning or critical", logged_name(.0.as_bytes()))]
+    Status(String),
+    #[error("set 'Status' to passing, warning or critical")]
+    NoStatus,
+    #[error("{0} has no name; set 'Name'")]
+    NoName(&'static str),
+    #[error("set 'Passing' in 'Weights' to a number from 1 to 65535")]
+    NoWeight,
+    #[error(
+        "the agent runs no check with '{0}'; use 'HTTP', 'TCP' or 'TTL', or 'Args' in a file in 'consul_config_dir'"
+    )]
+    Command(&'static str),
+    #[error(transparent)]
+    Unsupported(#[from] Unsupported),
+}
+
+/// What Consul would accept.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unsupported {
+    #[error(
+        "a client cannot register a check of the whole node; set 'ServiceID', or add the check to 'checks' in the \
+         agent's configuration"
+    )]
+    NodeCheck,
+    #[error("Serfdom has no service mesh; remove 'Kind', 'Proxy' and 'Connect' from the service")]
+    Mesh,
+    #[error("Serfdom cannot run a check with '{0}'; use 'HTTP', 'TCP' or 'TTL'")]
+    Kind(&'static str),
 }
 
 /// Reads a service. Adds the keys that have no effect to `ignored`.
@@ -37,7 +69,7 @@ pub(crate) fn service(value: Value, ignored: &mut Vec<String>) -> Result<ConsulS
 
     let name = object.text("Name")?;
     if name.is_empty() {
-        return Err(Rejection::Invalid("the service has no name; set 'Name'".into()));
+        return Err(Rejection::NoName("the service"));
     }
     let id = or_default(object.text("ID")?, || name.clone());
     let (passing_weight, warning_weight) = weights(object.take("Weights"), ignored)?;
@@ -80,17 +112,13 @@ pub(crate) fn check_of_service(value: Value) -> Result<(String, ConsulCheck), Re
     let mut object = Object::of("the check", value)?;
     let mut check = check(&mut object)?;
     if check.name.is_empty() {
-        return Err(Rejection::Invalid("the check has no name; set 'Name'".into()));
+        return Err(Rejection::NoName("the check"));
     }
     check.id = or_default(check.id, || check.name.clone());
 
     let service = object.text("ServiceID")?;
     if service.is_empty() {
-        return Err(Rejection::Unsupported(
-            "a client cannot register a check of the whole node; set 'ServiceID', or add the check to 'checks' in \
-             the agent's configuration"
-                .into(),
-        ));
+        return Err(Unsupported::NodeCheck.into());
     }
     Ok((service, check))
 }
@@ -98,8 +126,8 @@ pub(crate) fn check_of_service(value: Value) -> Result<(String, ConsulCheck), Re
 /// Reads the report for a `TTL` check.
 pub(crate) fn report(value: Value) -> Result<Outcome, Rejection> {
     let mut object = Object::of("the report", value)?;
-    let missing = || Rejection::Invalid("set 'Status' to passing, warning or critical".into());
-    Ok(Outcome::new(object.status()?.ok_or_else(missing)?, object.text("Output")?))
+    let status = object.status()?.ok_or(Rejection::NoStatus)?;
+    Ok(Outcome::new(status.into(), object.text("Output")?))
 }
 
 fn reject_mesh(service: &mut Object) -> Result<(), Rejection> {
@@ -110,9 +138,7 @@ fn reject_mesh(service: &mut Object) -> Result<(), Rejection> {
 
     let kind = service.text("Kind")?;
     if uses_connect || service.has("Proxy") || !matches!(kind.as_str(), "" | "typical") {
-        return Err(Rejection::Unsupported(
-            "Serfdom has no service mesh; remove 'Kind', 'Proxy' and 'Connect' from the service".into(),
-        ));
+        return Err(Unsupported::Mesh.into());
     }
     Ok(())
 }
@@ -126,7 +152,7 @@ fn weights(value: Option<Value>, ignored: &mut Vec<String>) -> Result<(u16, u16)
     object.finish(ignored);
 
     if passing == 0 {
-        return Err(Rejection::Invalid("set 'Passing' in 'Weights' to a number from 1 to 65535".into()));
+        return Err(Rejection::NoWeight);
     }
     Ok((passing, warning))
 }
@@ -149,15 +175,10 @@ fn tagged_addresses(
 
 fn check(object: &mut Object) -> Result<ConsulCheck, Rejection> {
     if let Some(key) = COMMAND_KINDS.into_iter().find(|key| object.has(key)) {
-        return Err(Rejection::Invalid(format!(
-            "the agent runs no check with '{key}'; use 'HTTP', 'TCP' or 'TTL', or 'Args' in a file in \
-             'consul_config_dir'"
-        )));
+        return Err(Rejection::Command(key));
     }
     if let Some(key) = OTHER_KINDS.into_iter().find(|key| object.has(key)) {
-        return Err(Rejection::Unsupported(format!(
-            "Serfdom cannot run a check with '{key}'; use 'HTTP', 'TCP' or 'TTL'"
-        )));
+        return Err(Unsupported::Kind(key).into());
     }
 
     let (id, check_id) = (object.text("ID")?, object.text("CheckID")?);
@@ -206,18 +227,17 @@ fn is_blank(value: &Value) -> bool {
 struct Object(BTreeMap<String, (String, Value)>);
 
 impl Object {
-    fn of(what: &str, value: Value) -> Result<Self, Rejection> {
+    fn of(what: &'static str, value: Value) -> Result<Self, Rejection> {
         let written = match value {
             Value::Object(members) => members,
             Value::Null => serde_json::Map::new(),
-            _ => return Err(Rejection::Invalid(format!("{what} is not a JSON object; write it in braces"))),
+            _ => return Err(Rejection::NoObject(what)),
         };
 
         let mut members = BTreeMap::new();
         for (key, value) in written.into_iter().filter(|(_, value)| !value.is_null()) {
             if let Some((key, _)) = members.insert(folded(&key), (key, value)) {
-                let key = logged_name(key.as_bytes());
-                return Err(Rejection::Invalid(format!("{what} has '{key}' in two spellings; remove one")));
+                return Err(Rejection::TwoSpellings { object: what, key });
             }
         }
         Ok(Self(members))
@@ -231,19 +251,22 @@ impl Object {
         self.0.get(&folded(key)).is_some_and(|(_, value)| !is_blank(value))
     }
 
-    /// A missing key has the default. The error does not quote the value, which may be secret.
-    fn read<T: DeserializeOwned + Default>(&mut self, key: &str, expected: &str) -> Result<T, Rejection> {
+    /// A missing key has the default.
+    fn read<T: DeserializeOwned + Default>(
+        &mut self,
+        key: &'static str,
+        expected: &'static str,
+    ) -> Result<T, Rejection> {
         let Some(value) = self.take(key) else { return Ok(T::default()) };
-        serde_json::from_value(value)
-            .map_err(|_| Rejection::Invalid(format!("'{key}' is invalid; set {expected}")))
+        serde_json::from_value(value).map_err(|_| Rejection::Type { key, expected })
     }
 
-    fn text(&mut self, key: &str) -> Result<String, Rejection> {
+    fn text(&mut self, key: &'static str) -> Result<String, Rejection> {
         self.read(key, "a text in quotes")
     }
 
     /// A text such as `1m30s`, or a number of nanoseconds.
-    fn time(&mut self, key: &str) -> Result<GoDuration, Rejection> {
+    fn time(&mut self, key: &'static str) -> Result<GoDuration, Rejection> {
         let text = match self.take(key).filter(|value| !is_blank(value)) {
             None => return Ok(GoDuration::default()),
             Some(Value::String(text)) => text,
@@ -253,24 +276,16 @@ impl Object {
 
         match text.parse() {
             Ok(time) if !text.starts_with('-') => Ok(time),
-            _ => Err(Rejection::Invalid(format!(
-                "'{key}' is '{}'; set a time with a unit, such as \"10s\"",
-                logged_name(text.as_bytes())
-            ))),
+            _ => Err(Rejection::Time { key, text }),
         }
     }
 
-    fn status(&mut self) -> Result<Option<Status>, Rejection> {
-        match self.text("Status")?.as_str() {
-            "" => Ok(None),
-            "passing" => Ok(Some(Status::Passing)),
-            "warning" => Ok(Some(Status::Warning)),
-            "critical" => Ok(Some(Status::Critical)),
-            other => Err(Rejection::Invalid(format!(
-                "'Status' is '{}'; set passing, warning or critical",
-                logged_name(other.as_bytes())
-            ))),
+    fn status(&mut self) -> Result<Option<ConsulStatus>, Rejection> {
+        let word = self.text("Status")?;
+        if word.is_empty() {
+            return Ok(None);
         }
+        ConsulStatus::parse(&word).map(Some).ok_or(Rejection::Status(word))
     }
 
     fn finish(self, ignored: &mut Vec<String>) {

@@ -2,7 +2,9 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `definition` | a service as written, and its validation |
+//! | `definition` | a service as written |
+//! | `check` | a check as written, its validation, and its rules |
+//! | `status` | the words for the status of a check |
 //! | `json` | reads a definition from JSON |
 //! | `directory` | reads the files of `consul_config_dir` |
 
@@ -10,3 +12,4 @@ pub(crate) mod check;
 pub(crate) mod definition;
 pub(super) mod directory;
 pub(crate) mod json;
+pub(crate) mod status;

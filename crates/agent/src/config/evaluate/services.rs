@@ -1,6 +1,7 @@
 //! The services of `services` and of `consul_config_dir`. An invalid one is reported and left out.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::Path;
 
 use serfdom::proto::serf;
@@ -10,9 +11,10 @@ use crate::checks::{Check, all_failing};
 use crate::config::collector::Collector;
 use crate::config::consul::directory;
 use crate::config::diagnostic::{Kind, Location};
-use crate::config::service::{
-    Definition, Written, all_passing, allow_services, check_ids_are_free, check_node, check_size,
+use crate::config::service::admission::{
+    all_passing, allow_services, check_ids_are_free, check_node, check_size,
 };
+use crate::config::service::{Definition, Written};
 use crate::config::settings::PrivateSettings;
 
 /// Where a service is written.
@@ -35,27 +37,30 @@ pub(super) fn evaluate(
     let mut index_of_id = BTreeMap::new();
     for (index, (place, service)) in written.iter().enumerate() {
         let first = *index_of_id.entry(service.id()).or_insert(index);
-        let validated = service.validate(Origin::Configuration).and_then(|service| {
-            if first != index {
-                let (other, id) = (written[first].0.describe(collector), service.id());
-                return Err(format!("the service at {other} has the ID '{id}' too; set another 'id'"));
+        let service = match Definition::new(service.clone(), Origin::Configuration) {
+            Ok(service) => service,
+            Err(problem) => {
+                place.reject(collector, problem);
+                continue;
             }
-            check_ids_are_free(&service, &services).map(|()| service)
-        });
+        };
 
-        match validated {
-            Ok(service) => {
-                services.push(service);
-                places.push(place);
-            }
-            Err(problem) => place.reject(collector, &problem),
+        if first != index {
+            let (other, id) = (written[first].0.describe(collector), service.id());
+            place
+                .reject(collector, format!("the service at {other} has the ID '{id}' too; set another 'id'"));
+        } else if let Err(problem) = check_ids_are_free(&service, &services) {
+            place.reject(collector, problem);
+        } else {
+            services.push(service);
+            places.push(place);
         }
     }
     let Some(first) = places.first() else { return services };
 
     let has_room = allow_services(&node.tags, &all_failing(node_checks));
     if let Err(problem) = check_node(node.protocol_version, has_room) {
-        first.reject(collector, &problem);
+        first.reject(collector, problem);
     }
 
     let check_first = |count: usize| check_size(&services[..count], all_passing(node_checks));
@@ -63,7 +68,7 @@ pub(super) fn evaluate(
         // The error is at the first service that does not fit.
         let counts: Vec<usize> = (1..services.len()).collect();
         let fitting = counts.partition_point(|&count| check_first(count).is_ok());
-        places[fitting].reject(collector, &problem);
+        places[fitting].reject(collector, problem);
     }
     services
 }
@@ -92,7 +97,7 @@ impl Place {
         }
     }
 
-    fn reject(&self, collector: &mut Collector, problem: &str) {
+    fn reject(&self, collector: &mut Collector, problem: impl Display) {
         let text = format!("Invalid service: {problem}");
         match self {
             Self::Key(key) => collector.reject(key, text, ""),

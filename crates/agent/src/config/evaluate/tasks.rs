@@ -2,7 +2,8 @@
 
 use serfdom::proto::serf::{self, PROTOCOL_VERSION_MIN};
 
-use crate::checks::{Check, CheckSettings, all_failing, validate_node_check};
+use crate::checks::settings::{InvalidCheck, node_check};
+use crate::checks::{Check, CheckSettings, all_failing};
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Fault, Kind};
 use crate::config::settings::Settings;
@@ -51,14 +52,18 @@ pub(super) fn checks(collector: &mut Collector, settings: &Settings, node: &serf
     checks
 }
 
-fn validate_check(written: &CheckSettings, earlier: &[Check], node: &serf::Config) -> Result<Check, String> {
-    let check = validate_node_check(written)?;
+fn validate_check(
+    written: &CheckSettings,
+    earlier: &[Check],
+    node: &serf::Config,
+) -> Result<Check, InvalidCheck> {
+    let check = node_check(written)?;
 
     if earlier.iter().any(|other| other.name == check.name) {
-        return Err(format!("another check has the name '{}'; rename one of them", check.name));
+        return Err(InvalidCheck::NameTaken(check.name));
     }
     if node.protocol_version == PROTOCOL_VERSION_MIN {
-        return Err("protocol 2 has no tags for its result; remove 'protocol'".to_owned());
+        return Err(InvalidCheck::OldProtocol);
     }
     Ok(check)
 }

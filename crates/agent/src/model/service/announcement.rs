@@ -7,7 +7,7 @@ use serfdom::MemberState;
 use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 
 use super::details::Details;
-use super::{CheckResult, Service};
+use super::{CheckResult, CheckStatus, InvalidService, Service, Strictness};
 use crate::support::text::{logged_name, printable};
 
 /// The key of a service is this prefix and its ID.
@@ -39,6 +39,17 @@ pub(crate) struct Announcement {
      and metadata, or remove services"
 )]
 pub(crate) struct TooLarge(usize);
+
+/// Why the record of a member's service is left out.
+#[derive(Debug, thiserror::Error)]
+enum InvalidRecord {
+    #[error("{}", shortened(.0))]
+    Malformed(serde_json::Error),
+    #[error("its record has another ID")]
+    OtherId,
+    #[error(transparent)]
+    Service(#[from] InvalidService),
+}
 
 impl Announcement {
     /// Reads the state of a member. Also returns what is wrong with each record that it leaves out.
@@ -93,7 +104,7 @@ impl Announcement {
         let mut room = MEMBER_STATE_BYTES_MAX.saturating_sub(size(&fitting.records()));
 
         for (check, original) in fitting.checks_mut().zip(self.checks()) {
-            if !original.is_failing && !original.is_warning && original.details.is_none() {
+            if original.status() == CheckStatus::Passing && original.details.is_none() {
                 continue;
             }
             let error = &original.error[..original.error.floor_char_boundary(ERROR_MAX)];
@@ -156,18 +167,20 @@ pub(crate) fn is_record(key: &str) -> bool {
     key.starts_with(SERVICE_PREFIX) || key == CHECKS_KEY || key == DRAIN_KEY
 }
 
-fn decode_service(id: &str, record: &[u8]) -> Result<Service, String> {
-    let service: Service = serde_json::from_slice(record).map_err(|error| {
-        // The error quotes the text of the peer.
-        let text = error.to_string();
-        printable(&text[..text.floor_char_boundary(ERROR_MAX)])
-    })?;
-
+fn decode_service(id: &str, record: &[u8]) -> Result<Service, InvalidRecord> {
+    let service: Service = serde_json::from_slice(record).map_err(InvalidRecord::Malformed)?;
     if service.id != id {
-        return Err("its record has another ID".to_owned());
+        return Err(InvalidRecord::OtherId);
     }
-    service.validate().map_err(|error| error.to_string())?;
+
+    service.validate(Strictness::Lenient)?;
     Ok(service)
+}
+
+/// The error quotes the text of the peer.
+fn shortened(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    printable(&text[..text.floor_char_boundary(ERROR_MAX)])
 }
 
 fn json(value: &impl Serialize) -> Vec<u8> {

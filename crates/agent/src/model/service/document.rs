@@ -52,7 +52,7 @@ fn check_document(check: CheckResult, scope: &str) -> CheckDocument {
     let mut document = CheckDocument::default();
     document.name = name.into();
     document.scope = scope.to_owned();
-    document.status = status.to_owned();
+    document.status = status.as_str().to_owned();
     if !error.is_empty() && (is_failing || is_warning) {
         document.error = Some(error);
     }

@@ -7,7 +7,7 @@ use serfdom_proto::wire::msgpack::{Dialect, Writer};
 use super::announcement::{Announcement, ERROR_MAX, Records};
 use super::document::{instance_document, service_documents};
 use super::instance::Instance;
-use super::{CheckResult, Service};
+use super::{CheckResult, Service, Strictness};
 use crate::model::node::Node;
 use crate::model::testing::{catalog_with_outages, node, service};
 
@@ -38,7 +38,9 @@ fn statuses(node: &Node) -> Vec<&'static str> {
 fn invalid_fields_are_named() {
     let long = "x".repeat(64);
     for name in ["", "a.b", "a b", "_web", "web-", "wéb", "a\nb", &long] {
-        let error = Service { id: "id".into(), ..Service::new(name, 80) }.validate().expect_err(name);
+        let error = Service { id: "id".into(), ..Service::new(name, 80) }
+            .validate(Strictness::Strict)
+            .expect_err(name);
         assert!(error.to_string().starts_with("'name' is") && !error.to_string().contains('\n'), "{error}");
     }
     for (line, message) in [
@@ -51,10 +53,13 @@ fn invalid_fields_are_named() {
         ("web 80 tag=a\x1b[2J", "the tag 'a"),
         ("web 80 team=a\nb", "the key 'team'"),
     ] {
-        let error = service(line).validate().expect_err(line).to_string();
+        let error = service(line).validate(Strictness::Strict).expect_err(line).to_string();
         assert!(error.starts_with(message) && !error.contains(char::is_control), "{error}");
     }
-    assert_eq!(service("My_web-2 80 id=web-2.shop:80 tag=rule=Host(`ü`) empty=").validate(), Ok(()));
+    assert_eq!(
+        service("My_web-2 80 id=web-2.shop:80 tag=rule=Host(`ü`) empty=").validate(Strictness::Strict),
+        Ok(())
+    );
 }
 
 /// Agents of different versions read each other's records.

@@ -5,7 +5,7 @@ use tokio::task::JoinError;
 use crate::core::catalog::Incomplete;
 use crate::core::health::NoHealth;
 use crate::core::keys::rotation::RotationError;
-use crate::core::services::RegistryError;
+use crate::core::local::error::RegistryError;
 use crate::model::service::selection::UnknownService;
 
 /// The result of a call in JSON.

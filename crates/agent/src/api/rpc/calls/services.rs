@@ -59,22 +59,22 @@ pub(super) async fn announcements(core: &Core) -> Outcome {
 }
 
 pub(super) async fn register(core: &Core, settings: ServiceSettings) -> Outcome {
-    let registered = core.services().register(settings).await?;
+    let registered = core.local().register(settings).await?;
     Ok(applied(registered.id, registered.warning))
 }
 
 pub(super) async fn deregister(core: &Core, id: String) -> Outcome {
-    let warning = core.services().deregister(&id).await?;
+    let warning = core.local().deregister(&id).await?;
     Ok(applied(id, warning))
 }
 
 pub(super) async fn report(core: &Core, Report { id, check, result }: Report) -> Outcome {
-    core.services().report(&id, check.as_deref(), result).await?;
+    core.local().report(&id, check.as_deref(), result).await?;
     Ok(encode(&()))
 }
 
 pub(super) async fn drain(core: &Core, Drain { id, drained }: Drain) -> Outcome {
-    let warning = core.services().set_drained(&id, drained).await?;
+    let warning = core.local().set_drained(&id, drained).await?;
     Ok(applied(id, warning))
 }
 

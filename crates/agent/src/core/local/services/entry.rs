@@ -4,18 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serfdom::duration::GoDuration;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::error::RegistryError;
+use crate::checks::Check;
 use crate::checks::outcome::Outcome;
-use crate::checks::service::{Kind, Origin, ServiceCheck};
+use crate::checks::service::{Kind, OnRegistration, Origin, ServiceCheck};
 use crate::checks::state::State;
 use crate::config::service::Definition;
+use crate::core::local::error::InvalidChange;
 use crate::model::service::{CheckResult, Service};
-use crate::support::text::{list, logged_name};
 
-/// Dropping this stops its tasks.
 pub(super) struct Entry {
     pub(super) definition: Definition,
     pub(super) is_drained: bool,
@@ -23,8 +21,6 @@ pub(super) struct Entry {
     pub(super) drain_reason: String,
     /// In the order of the definition.
     pub(super) checks: Vec<RunningCheck>,
-    /// The task that waits for [`Self::next_deadline`].
-    pub(super) timer: JoinSet<()>,
 }
 
 pub(super) struct RunningCheck {
@@ -34,8 +30,8 @@ pub(super) struct RunningCheck {
     expires_at: Option<Instant>,
     /// `None` while the check passes.
     failing_since: Option<Instant>,
-    /// The task that makes the attempts. A `ttl` check has none.
-    pub(super) attempts: JoinSet<()>,
+    /// Whether its attempts are requested.
+    is_started: bool,
 }
 
 impl Entry {
@@ -45,9 +41,7 @@ impl Entry {
         let drain_reason =
             previous.as_ref().map(|previous| previous.drain_reason.clone()).unwrap_or_default();
 
-        // As in Consul, the last report outlasts any change of the definition.
-        let reported =
-            previous.iter().flat_map(|previous| &previous.checks).filter(|it| it.takes_consul_reports());
+        let reported = previous.iter().flat_map(|previous| &previous.checks).filter(|it| it.keeps_report());
         let mut reports: BTreeMap<_, _> =
             reported.map(|it| (it.check.name.clone(), it.state.clone())).collect();
 
@@ -67,7 +61,7 @@ impl Entry {
                     .with_report(reports.remove(&check.name), now),
             });
         }
-        Self { definition, is_drained, drain_reason, checks, timer: JoinSet::new() }
+        Self { definition, is_drained, drain_reason, checks }
     }
 
     pub(super) fn is_registered(&self) -> bool {
@@ -75,7 +69,22 @@ impl Entry {
     }
 
     pub(super) fn is_failing(&self) -> bool {
-        self.checks.iter().any(|running| running.state.is_failing)
+        self.checks.iter().any(|running| running.state.is_failing())
+    }
+
+    /// The checks that make attempts.
+    pub(super) fn attempts(&self) -> impl Iterator<Item = &Check> {
+        self.checks.iter().filter_map(|running| running.check.attempts())
+    }
+
+    /// Returns the checks whose attempts must begin. Those that it has taken over continue.
+    pub(super) fn start_attempts(&mut self) -> Vec<&Check> {
+        let mut started = Vec::new();
+        for running in self.checks.iter_mut().filter(|running| !running.is_started) {
+            running.is_started = true;
+            started.extend(running.check.attempts());
+        }
+        started
     }
 
     /// The service as other members see it.
@@ -90,26 +99,23 @@ impl Entry {
     }
 
     /// The positions of the checks that a report is for: the one with this name, or all that have a `ttl`.
-    pub(super) fn reported_checks(&self, name: Option<&str>) -> Result<Vec<usize>, RegistryError> {
+    pub(super) fn reported_checks(&self, name: Option<&str>) -> Result<Vec<usize>, InvalidChange> {
         let name_at = |index: usize| self.checks[index].check.name.as_str();
         let id = self.definition.id();
 
         let all: Vec<usize> =
             (0..self.checks.len()).filter(|&index| self.checks[index].ttl().is_some()).collect();
         if all.is_empty() {
-            return Err(RegistryError::Invalid(format!(
-                "the service '{id}' has no check with 'ttl', so it takes no reports; add one, or drain the service"
-            )));
+            return Err(InvalidChange::NoTtlCheck(id.to_owned()));
         }
         let Some(name) = name else { return Ok(all) };
 
         match all.iter().find(|&&index| name_at(index) == name) {
             Some(&index) => Ok(vec![index]),
-            None => Err(RegistryError::Invalid(format!(
-                "the service '{id}' has no check '{}' with 'ttl'; it has {}",
-                logged_name(name.as_bytes()),
-                list(all.into_iter().map(name_at))
-            ))),
+            None => {
+                let known = all.iter().map(|&index| name_at(index).to_owned()).collect();
+                Err(InvalidChange::UnknownTtlCheck { id: id.to_owned(), name: name.to_owned(), known })
+            }
         }
     }
 
@@ -126,24 +132,22 @@ impl Entry {
 }
 
 impl RunningCheck {
-    /// The creation of a `ttl` check counts as its first report, unless its definition has a status.
+    /// `is_failing` is the state of a check without a first status.
     fn new(check: ServiceCheck, is_failing: bool, now: Instant) -> Self {
-        let state = match (&check.kind, check.initial) {
-            (Kind::Attempts(_), None) => State::without_result(is_failing),
-            (Kind::Attempts(_), Some(status)) => State::initial(status),
-            (Kind::Ttl(_), None) => State::reported(None),
-            (Kind::Ttl(_), Some(status)) => State::of(&Outcome::new(status, "")),
+        let state = match check.kind {
+            Kind::Attempts { first_status: None, .. } => State::without_result(is_failing),
+            Kind::Attempts { first_status: Some(status), .. } => State::initial(status),
+            Kind::Reports { first_status, .. } => State::of(&Outcome::new(first_status, "")),
         };
 
-        let mut running =
-            Self { check, state, expires_at: None, failing_since: None, attempts: JoinSet::new() };
+        let mut running = Self { check, state, expires_at: None, failing_since: None, is_started: false };
         running.restart_clocks(now);
         running
     }
 
     fn with_report(mut self, report: Option<State>, now: Instant) -> Self {
         if let Some(state) = report
-            && self.takes_consul_reports()
+            && self.keeps_report()
         {
             self.state = state;
             self.restart_clocks(now);
@@ -151,28 +155,31 @@ impl RunningCheck {
         self
     }
 
-    fn takes_consul_reports(&self) -> bool {
-        !self.is_native() && self.ttl().is_some()
+    pub(super) fn keeps_report(&self) -> bool {
+        matches!(self.check.kind, Kind::Reports { on_registration: OnRegistration::KeepsReport, .. })
+    }
+
+    /// Whether a registration counts as a report of success. It does not withdraw a failure that is still in effect.
+    pub(super) fn passes_at_registration(&self) -> bool {
+        let has_reported_failure = self.state.is_failing() && self.expires_at.is_some();
+        let passes = matches!(self.check.kind, Kind::Reports { on_registration: OnRegistration::Passes, .. });
+        passes && !has_reported_failure
     }
 
     fn result(&self) -> CheckResult {
         CheckResult { details: self.check.details.clone(), ..self.state.result(&self.check.name) }
     }
 
-    pub(super) fn is_native(&self) -> bool {
-        self.check.details.is_none()
-    }
-
     pub(super) fn ttl(&self) -> Option<Duration> {
         match self.check.kind {
-            Kind::Ttl(ttl) => Some(ttl),
-            Kind::Attempts(_) => None,
+            Kind::Reports { ttl, .. } => Some(ttl),
+            Kind::Attempts { .. } => None,
         }
     }
 
     /// Grants the whole `ttl` and `remove_after` from now on.
     pub(super) fn restart_clocks(&mut self, now: Instant) {
-        if self.state.is_failing {
+        if self.state.is_failing() {
             self.expires_at = None;
             self.failing_since = Some(now);
         } else {
@@ -186,8 +193,8 @@ impl RunningCheck {
         let outcome = Outcome::new(outcome.status, self.check.public_error(&outcome.output));
 
         let has_changed = match &self.check.kind {
-            Kind::Attempts(check) => self.state.record_outcome(check, &outcome),
-            Kind::Ttl(ttl) => {
+            Kind::Attempts { check, .. } => self.state.record_outcome(check, &outcome),
+            Kind::Reports { ttl, .. } => {
                 let before = self.state.status();
                 self.state = State::of(&outcome);
                 self.expires_at = Some(now + *ttl);
@@ -195,13 +202,8 @@ impl RunningCheck {
             }
         };
 
-        self.failing_since = if self.state.is_failing { self.failing_since.or(Some(now)) } else { None };
+        self.failing_since = if self.state.is_failing() { self.failing_since.or(Some(now)) } else { None };
         has_changed
-    }
-
-    /// Whether a failure that the application has reported is still in effect.
-    pub(super) fn has_reported_failure(&self) -> bool {
-        self.state.is_failing && self.expires_at.is_some()
     }
 
     /// The error of a `ttl` check whose last report has expired. [`Self::record`] and [`Self::forget_report`] follow.

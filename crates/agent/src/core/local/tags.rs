@@ -1,37 +1,11 @@
-//! The tags, the drain and the failing checks of the local node, as one value without I/O.
+//! The tags of the local node. They have its drain, and the names of its failing checks.
 
 use serfdom::Tags;
-use serfdom::proto::serf::TagsTooLong;
 
-use crate::config::service::{TAGS_MAX, allow_services};
+use super::error::TagsError;
+use crate::config::service::admission::allow_services;
 use crate::model::health::{DRAINED, DRAINED_TAG, with_failing};
 use crate::model::tags::fit;
-
-/// Why a change of the tags has failed.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum TagsError {
-    /// The tags exceed the 512 bytes of the protocol. Nothing has changed.
-    #[error("{TagsTooLong}")]
-    TooLong,
-    /// The tags would exceed that limit if all checks failed. Nothing has changed.
-    #[error("{TagsTooLong}, with the room for the names of failing checks")]
-    NoRoomForChecks,
-    /// The tags would exceed the 509 bytes of a node with services, if all checks failed. Nothing has changed.
-    #[error(
-        "a node with services may have {TAGS_MAX} bytes of tags, with the names of its checks; shorten the tags"
-    )]
-    NoRoomForServices,
-    /// The node is leaving, or has stopped. Nothing has changed.
-    #[error("the agent is shutting down")]
-    ShuttingDown,
-    /// The tags file cannot be written, for this reason. Nothing has changed.
-    #[error("{0}")]
-    NotSaved(String),
-    /// The agent has the new tags, but other members may not have received them yet.
-    #[error(transparent)]
-    NotAnnounced(serfdom::Error),
-}
 
 #[derive(Debug)]
 pub(super) struct LocalTags {
@@ -43,13 +17,18 @@ pub(super) struct LocalTags {
     checks: String,
     /// The value of the tag `drained` in the configuration.
     configured_drain: Option<String>,
-    /// Whether the drain file must exist, if that has changed since it was stored.
-    unstored_drain: Option<bool>,
+}
+
+/// The result of [`LocalTags::reload`].
+#[derive(Debug)]
+pub(super) struct Reloaded {
+    /// Whether the configuration has another value for the tag `drained`. It replaces the result of `serf drain`.
+    pub(super) changes_drain: bool,
 }
 
 impl LocalTags {
     pub(super) fn from_file(tags: Tags, checks: String) -> Self {
-        Self { tags, failing: String::new(), checks, configured_drain: None, unstored_drain: None }
+        Self { tags, failing: String::new(), checks, configured_drain: None }
     }
 
     pub(super) fn from_configuration(tags: Tags, checks: String) -> Self {
@@ -60,6 +39,11 @@ impl LocalTags {
     /// The tags that other members see.
     pub(super) fn announced(&self) -> Tags {
         with_failing(&self.tags, &self.failing)
+    }
+
+    /// The tags that the tags file has.
+    pub(super) fn saved(&self) -> &Tags {
+        &self.tags
     }
 
     pub(super) fn is_drain_configured(&self) -> bool {
@@ -100,17 +84,9 @@ impl LocalTags {
         self.tags = tags;
     }
 
-    pub(super) fn mark_drain_unstored(&mut self, is_drained: bool) {
-        self.unstored_drain = Some(is_drained);
-    }
-
-    pub(super) fn take_unstored_drain(&mut self) -> Option<bool> {
-        self.unstored_drain.take()
-    }
-
     /// Takes the names of all checks, and the configured tags unless a file stores them. The result of `serf drain`
     /// stays, unless the configured value of its tag has changed. An error changes nothing.
-    pub(super) fn reload(&mut self, configured: Option<Tags>, checks: String) -> Result<(), TagsError> {
+    pub(super) fn reload(&mut self, configured: Option<Tags>, checks: String) -> Result<Reloaded, TagsError> {
         let configured_drain = match &configured {
             Some(tags) => tags.get(DRAINED_TAG).cloned(),
             None => self.configured_drain.clone(),
@@ -121,13 +97,11 @@ impl LocalTags {
         if tags != self.tags {
             log::info!(target: "agent", "applying the tags of the configuration");
         }
-        if configured_drain != self.configured_drain {
-            self.unstored_drain = Some(false);
-        }
+        let changes_drain = configured_drain != self.configured_drain;
         self.tags = tags;
         self.checks = checks;
         self.configured_drain = configured_drain;
-        Ok(())
+        Ok(Reloaded { changes_drain })
     }
 
     /// The tags after [`Self::reload`].
@@ -187,9 +161,9 @@ mod tests {
         let mut local = LocalTags::from_configuration(tags(&[("role", "web")]), String::new());
         local.restore_drain().expect("there is room");
 
-        local.reload(Some(tags(&[("role", "db")])), String::new()).expect("there is room");
+        let reloaded = local.reload(Some(tags(&[("role", "db")])), String::new()).expect("there is room");
         assert_eq!(local.announced(), tags(&[("role", "db"), ("drained", "true")]));
-        assert_eq!(local.take_unstored_drain(), None);
+        assert!(!reloaded.changes_drain);
     }
 
     #[test]

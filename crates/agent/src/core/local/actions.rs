@@ -1,0 +1,112 @@
+//! The work that follows from a change of the local node.
+
+use serfdom::Tags;
+
+use super::stored::Stored;
+use crate::checks::Check;
+use crate::model::service::announcement::Announcement;
+
+/// One piece of work for the task.
+#[derive(Debug)]
+pub(super) enum Action {
+    /// Make the attempts of a check, in place of an earlier one with this key.
+    StartCheck(CheckKey, Box<Check>),
+    StopCheck(CheckKey),
+    StopAllChecks,
+    /// Write, and report the result. Each target has one write at a time.
+    Write(Write),
+}
+
+/// Identifies a check on this node.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CheckKey {
+    /// The ID of its service. `None` for a check of the node.
+    pub(super) service: Option<String>,
+    pub(super) name: String,
+}
+
+/// A place that has a copy of a part of the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Target {
+    ServicesFile,
+    TagsFile,
+    DrainFile,
+    /// It precedes the tags: after longer tags, the node may be unable to withdraw its services.
+    MemberState,
+    Tags,
+}
+
+/// The whole content of a target.
+#[derive(Debug)]
+pub(super) enum Write {
+    ServicesFile(Stored),
+    TagsFile(Tags),
+    /// Whether the file must exist.
+    DrainFile(bool),
+    MemberState(Announcement),
+    Tags(Tags),
+}
+
+/// Why a write has failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum WriteError {
+    /// The text names the file and the error of the system.
+    #[error("{0}")]
+    File(String),
+    #[error(transparent)]
+    Node(#[from] serfdom::Error),
+}
+
+/// What the changes of a part require, until the coordinator takes it.
+#[derive(Debug, Default)]
+pub(super) struct Effects {
+    /// The largest change of the announcement.
+    pub(super) announcement: Change,
+    /// Whether the content of `services.json` may have changed.
+    pub(super) is_unsaved: bool,
+    /// The checks to start and to stop.
+    pub(super) checks: Vec<Action>,
+}
+
+/// How much the announcement has changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Change {
+    #[default]
+    None,
+    /// Only the text of an error.
+    Text,
+    /// A service, or the status of a check.
+    Status,
+}
+
+impl Write {
+    pub(super) fn target(&self) -> Target {
+        match self {
+            Self::ServicesFile(_) => Target::ServicesFile,
+            Self::TagsFile(_) => Target::TagsFile,
+            Self::DrainFile(_) => Target::DrainFile,
+            Self::MemberState(_) => Target::MemberState,
+            Self::Tags(_) => Target::Tags,
+        }
+    }
+}
+
+impl Effects {
+    pub(super) fn announce(&mut self, change: Change) {
+        self.announcement = self.announcement.max(change);
+    }
+
+    pub(super) fn start_check(&mut self, service: Option<&str>, check: &Check) {
+        self.checks.push(Action::StartCheck(CheckKey::new(service, &check.name), Box::new(check.clone())));
+    }
+
+    pub(super) fn stop_check(&mut self, service: Option<&str>, name: &str) {
+        self.checks.push(Action::StopCheck(CheckKey::new(service, name)));
+    }
+}
+
+impl CheckKey {
+    fn new(service: Option<&str>, name: &str) -> Self {
+        Self { service: service.map(str::to_owned), name: name.to_owned() }
+    }
+}

@@ -1,0 +1,222 @@
+//! The calls that read and change the local node.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use serfdom::{NodeState, Serf, Tags};
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+
+use super::actions::Target;
+use super::error::{NoRoomAfterReload, RegistryError, TagsError};
+use super::replies::{Changed, ServiceResult, TagsResult};
+use super::services::{Report, Services};
+use super::shared::Shared;
+use super::state::{Local, TagChange};
+use crate::checks::Check;
+use crate::checks::outcome::Outcome;
+use crate::checks::service::{Origin, ServiceCheck};
+use crate::config::ServiceSettings;
+use crate::config::reload::Plan;
+use crate::config::service::{Definition, Written};
+use crate::model::health::{DRAINED, DRAINED_TAG};
+use crate::model::service::announcement::Announcement;
+
+/// The tags, drains, services and checks of this node. Clones share them.
+///
+/// When a call returns, the node announces its change. Only a new text for the error of a check that fails already
+/// follows later. A call that is dropped after its first poll makes its change all the same.
+#[derive(Clone)]
+pub(crate) struct LocalNode {
+    shared: Arc<Shared>,
+    serf: Serf,
+    /// It is closed when the task has ended.
+    has_stopped_checks: watch::Receiver<bool>,
+}
+
+/// The result of [`LocalNode::register`].
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Registered {
+    pub(crate) id: String,
+    /// Set if a restart undoes the registration.
+    pub(crate) warning: Option<String>,
+}
+
+impl LocalNode {
+    pub(super) fn new(shared: Arc<Shared>, serf: Serf, has_stopped_checks: watch::Receiver<bool>) -> Self {
+        Self { shared, serf, has_stopped_checks }
+    }
+
+    // Reading
+
+    /// The services and the checks of the node, with all changes that are in effect.
+    pub(crate) fn announcement(&self) -> Announcement {
+        self.shared.read(Local::announcement)
+    }
+
+    pub(crate) fn node_checks(&self) -> Vec<Check> {
+        self.shared.read(|local| local.node_checks().to_vec())
+    }
+
+    /// The checks of the services that are neither drained nor failing, each with the ID of its service.
+    pub(crate) fn checks_in_service(&self) -> Vec<(String, ServiceCheck)> {
+        self.shared.read(|local| local.services().checks_in_service())
+    }
+
+    // Tags
+
+    /// Deletes and then sets tags. Tags that are too long, or that the tags file does not take, change nothing.
+    pub(crate) async fn change_tags(&self, delete: &[String], set: Tags) -> Result<Changed, TagsError> {
+        self.request_tags(TagChange { delete: delete.to_vec(), set, drain_reason: None }).await
+    }
+
+    /// Drains the node, with a reason for all members. It may be empty.
+    pub(crate) async fn drain_node(&self, reason: &str) -> Result<Changed, TagsError> {
+        let set = Tags::from([(DRAINED_TAG.to_owned(), DRAINED.to_owned())]);
+        self.request_tags(TagChange { delete: Vec::new(), set, drain_reason: Some(reason.to_owned()) }).await
+    }
+
+    // Services
+
+    /// Adds a service, or replaces the registered one with its ID. A drain stays, and so do the states of equal checks.
+    pub(crate) async fn register(&self, settings: ServiceSettings) -> Result<Registered, RegistryError> {
+        let id = settings.effective_id().to_owned();
+        let warning =
+            self.define(|_| Ok(Definition::new(Written::Native(settings), Origin::Client)?)).await?;
+        Ok(Registered { id, warning })
+    }
+
+    /// Registers the service that `define` returns. No other registration changes the services in between. Returns a
+    /// warning if a restart undoes that.
+    pub(crate) async fn define(
+        &self,
+        define: impl FnOnce(&Services) -> Result<Definition, RegistryError> + Send + 'static,
+    ) -> Result<Option<String>, RegistryError> {
+        self.request_services(|local, now| local.register(Box::new(define), now)).await
+    }
+
+    /// Removes a registered service. A full disk does not prevent that, but causes a warning.
+    pub(crate) async fn deregister(&self, id: &str) -> Result<Option<String>, RegistryError> {
+        self.request_services(|local, now| local.deregister(id, now)).await
+    }
+
+    /// Records the report of an application for its `ttl` check with this name, or for all. The error is its note.
+    pub(crate) async fn report(
+        &self,
+        id: &str,
+        check: Option<&str>,
+        result: Result<(), String>,
+    ) -> Result<(), RegistryError> {
+        let report = Report::OfService { id, check, result };
+        self.request_services(|local, now| local.report(report, now)).await.map(drop)
+    }
+
+    /// Records the report of an application for the `ttl` check that has this one of [`Definition::check_ids`].
+    pub(crate) async fn report_check(&self, id: &str, outcome: Outcome) -> Result<(), RegistryError> {
+        let report = Report::OfCheck { id, outcome };
+        self.request_services(|local, now| local.report(report, now)).await.map(drop)
+    }
+
+    /// Drains one service, or ends its drain. Returns a warning if a restart undoes that, as on a full disk.
+    pub(crate) async fn set_drained(
+        &self,
+        id: &str,
+        is_drained: bool,
+    ) -> Result<Option<String>, RegistryError> {
+        self.set_drain(id, is_drained, "").await
+    }
+
+    /// Like [`Self::set_drained`], with a reason for all members. An empty one leaves that of a drain as it is.
+    pub(crate) async fn set_drain(
+        &self,
+        id: &str,
+        is_drained: bool,
+        reason: &str,
+    ) -> Result<Option<String>, RegistryError> {
+        self.request_services(|local, now| local.set_drain(id, is_drained, reason, now)).await
+    }
+
+    // The agent
+
+    /// Waits until no check fails only for lack of a result, and the member state has the results.
+    pub(crate) fn first_results(&self) -> impl Future<Output = ()> + use<> {
+        let node = self.clone();
+        async move {
+            node.shared.first_results().await;
+            node.announced().await;
+        }
+    }
+
+    /// Checks that the node has room for the services of a reload, together with the registered ones.
+    pub(crate) fn check_reload(&self, plan: &Plan) -> Result<(), NoRoomAfterReload> {
+        self.shared.read(|local| local.check_reload(plan))
+    }
+
+    /// Applies the tags, checks and services of a plan that [`Self::check_reload`] has accepted. The future waits until
+    /// they are announced.
+    ///
+    /// After an error the tags and the checks both stay, because they share one size limit. The services are replaced.
+    pub(crate) fn reload(
+        &self,
+        plan: &Plan,
+    ) -> Result<impl Future<Output = Result<(), TagsError>> + use<>, TagsError> {
+        let reply = self.shared.change(|local, now| local.reload(plan, now))?;
+
+        let node = self.clone();
+        Ok(async move { node.receive(reply).await.unwrap_or(Err(TagsError::ShuttingDown)).map(drop) })
+    }
+
+    /// Stops the checks, kills their commands, and completes the writes of `services.json`. Later changes fail.
+    pub(crate) async fn finish(&self) {
+        let saved = self.shared.change(|local, now| {
+            local.stop();
+            local.flush(Target::ServicesFile, now)
+        });
+
+        let _ = self.has_stopped_checks.clone().wait_for(|has_stopped| *has_stopped).await;
+        self.receive(saved).await;
+    }
+
+    /// Waits until the member state has all changes. A failure is logged, and the write is repeated.
+    pub(super) async fn announced(&self) {
+        let announced = self.shared.change(|local, now| local.flush(Target::MemberState, now));
+        self.receive(announced).await;
+    }
+
+    // Requests
+
+    async fn request_tags(&self, change: TagChange) -> TagsResult {
+        let reply = self.request(|local, now| local.change_tags(change, now));
+        self.receive(reply).await.unwrap_or(Err(TagsError::ShuttingDown))
+    }
+
+    async fn request_services(
+        &self,
+        change: impl FnOnce(&mut Local, Instant) -> oneshot::Receiver<ServiceResult>,
+    ) -> ServiceResult {
+        let reply = self.request(change);
+        self.receive(reply).await.unwrap_or(Err(RegistryError::ShuttingDown))
+    }
+
+    fn request<T>(&self, change: impl FnOnce(&mut Local, Instant) -> T) -> T {
+        // A node that is leaving would reject the change after it is stored.
+        if self.serf.state() != NodeState::Alive {
+            self.shared.change(|local, _| local.stop());
+        }
+        self.shared.change(change)
+    }
+
+    /// `None` if the task has ended before the reply.
+    async fn receive<T>(&self, reply: oneshot::Receiver<T>) -> Option<T> {
+        let mut task = self.has_stopped_checks.clone();
+        let ended = async move { while task.changed().await.is_ok() {} };
+
+        tokio::select! {
+            biased;
+            reply = reply => reply.ok(),
+            () = ended => None,
+        }
+    }
+}

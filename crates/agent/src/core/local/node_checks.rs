@@ -1,0 +1,224 @@
+//! The checks of the node. The names of the failing ones are the value of the tag `failing`.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::actions::{Change, Effects};
+use crate::checks::Check;
+use crate::checks::state::{State, log_result};
+use crate::history::History;
+use crate::model::service::CheckResult;
+use crate::telemetry::Telemetry;
+
+/// Minimum time between two changes of the tag. Each change is gossiped to all members.
+const TAG_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct NodeChecks {
+    checks: Vec<Check>,
+    /// By name.
+    states: BTreeMap<String, State>,
+    /// The value of the tag, which follows the states with a delay.
+    tag: String,
+    /// The earliest time of its next change.
+    next_tag_change: Option<Instant>,
+    /// The tag takes the first results together. Otherwise the first of them would delay the others.
+    has_had_all_results: bool,
+    effects: Effects,
+    telemetry: Telemetry,
+    history: History,
+}
+
+impl NodeChecks {
+    /// Each check fails until its first result, so that the node receives no traffic before its services are ready.
+    pub(super) fn new(checks: Vec<Check>, telemetry: Telemetry, history: History) -> Self {
+        let mut effects = Effects::default();
+        for check in &checks {
+            effects.start_check(None, check);
+        }
+
+        Self {
+            states: checks.iter().map(|check| (check.name.clone(), State::without_result(true))).collect(),
+            tag: String::new(),
+            next_tag_change: None,
+            has_had_all_results: checks.is_empty(),
+            checks,
+            effects,
+            telemetry,
+            history,
+        }
+    }
+
+    pub(super) fn checks(&self) -> &[Check] {
+        &self.checks
+    }
+
+    /// The results for other members.
+    pub(super) fn results(&self) -> Vec<CheckResult> {
+        self.states.iter().map(|(name, state)| state.result(name)).collect()
+    }
+
+    /// The names of the checks that fail only for lack of a result.
+    pub(super) fn pending(&self) -> impl Iterator<Item = String> {
+        self.states.iter().filter(|(_, state)| !state.is_decided()).map(|(name, _)| name.clone())
+    }
+
+    pub(super) fn take_effects(&mut self) -> Effects {
+        mem::take(&mut self.effects)
+    }
+
+    /// Replaces the checks, and starts all of them anew. A check with a known name keeps its state.
+    pub(super) fn replace(&mut self, checks: Vec<Check>) {
+        if checks == self.checks {
+            return;
+        }
+        let before = self.results();
+
+        // Until its first result, a new check leaves the node as it is: in service or not.
+        let new = State::without_result(!self.failing().is_empty());
+        let state_of = |check: &Check| self.states.get(&check.name).unwrap_or(&new).clone();
+        self.states = checks.iter().map(|check| (check.name.clone(), state_of(check))).collect();
+
+        let is_kept = |name: &str| self.states.contains_key(name);
+        self.telemetry.count(|agent| agent.checks.retain(|name, _| is_kept(name)));
+        self.history.retain_check_errors(is_kept);
+
+        for check in mem::replace(&mut self.checks, checks) {
+            self.effects.stop_check(None, &check.name);
+        }
+        for check in &self.checks {
+            self.effects.start_check(None, check);
+        }
+        self.note_changes_since(&before);
+    }
+
+    /// Records the result of an attempt, unless the check has been replaced meanwhile.
+    pub(super) fn record_attempt(&mut self, check: &Check, result: &Result<(), String>) {
+        if !self.checks.contains(check) {
+            return;
+        }
+        let before = self.results();
+        let name = &check.name;
+        let Some(state) = self.states.get_mut(name) else { return };
+
+        let error = result.as_ref().err();
+        if let Some(error) = error {
+            self.history.set_check_error(name, error);
+        }
+
+        let has_changed = state.record(check, error.map(|error| check.without_output(error)));
+        self.telemetry.count(|agent| {
+            agent.checks.entry(name.clone()).or_default().record(error.is_some(), state.is_failing());
+        });
+        log_result(format_args!("check '{name}'"), result, has_changed);
+        self.note_changes_since(&before);
+    }
+
+    fn note_changes_since(&mut self, before: &[CheckResult]) {
+        let has_all_results = self.pending().next().is_none();
+        self.has_had_all_results |= has_all_results;
+
+        let after = self.results();
+        let status = |result: &CheckResult| (result.name.clone(), result.status());
+        if !after.iter().map(status).eq(before.iter().map(status)) {
+            self.effects.announce(Change::Status);
+        } else if after != before {
+            self.effects.announce(Change::Text);
+        }
+    }
+
+    // The tag
+
+    /// The value of the tag with which the node starts.
+    pub(super) fn first_tag(&mut self) -> String {
+        self.tag = self.failing();
+        self.tag.clone()
+    }
+
+    /// Returns the new value of the tag, if a change is due.
+    pub(super) fn poll_tag(&mut self, now: Instant) -> Option<String> {
+        if !self.is_tag_outdated() || self.next_tag_change.is_some_and(|earliest| now < earliest) {
+            return None;
+        }
+
+        self.tag = self.failing();
+        self.next_tag_change = Some(now + TAG_INTERVAL);
+        Some(self.tag.clone())
+    }
+
+    /// The time of a change of the tag that [`Self::poll_tag`] has held back.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        if self.is_tag_outdated() { self.next_tag_change } else { None }
+    }
+
+    fn is_tag_outdated(&self) -> bool {
+        self.has_had_all_results && self.tag != self.failing()
+    }
+
+    fn failing(&self) -> String {
+        let failing = self.states.iter().filter(|(_, state)| state.is_failing());
+        let names: Vec<&str> = failing.map(|(name, _)| name.as_str()).collect();
+        names.join(",")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::core::local::testing::{SECOND, config, history, telemetry};
+
+    fn checks(names: &[&str]) -> Vec<Check> {
+        let check = |name| json!({"name": name, "run": "true", "falls": 1, "rises": 1});
+        config(&json!({"checks": names.iter().map(check).collect::<Vec<_>>()})).checks
+    }
+
+    fn attempt(node: &mut NodeChecks, index: usize, has_failed: bool) {
+        let check = node.checks[index].clone();
+        node.record_attempt(&check, &if has_failed { Err("refused".into()) } else { Ok(()) });
+    }
+
+    #[test]
+    fn tag_is_set_only_on_change_and_at_most_every_five_seconds() {
+        let (mut node, start) = (NodeChecks::new(checks(&["web"]), telemetry(), history()), Instant::now());
+        let attempts = BTreeMap::from([(1, true), (2, false), (7, true), (8, false), (20, true), (30, true)]);
+
+        let mut sent = Vec::new();
+        for second in 0..40 {
+            let now = start + second * SECOND;
+            match attempts.get(&second) {
+                Some(has_failed) => attempt(&mut node, 0, *has_failed),
+                None if node.next_deadline() == Some(now) => {}
+                None => continue,
+            }
+            sent.extend(node.poll_tag(now).map(|value| format!("{second}:{value}")));
+        }
+        assert_eq!(sent, ["1:web", "6:", "20:web"]);
+    }
+
+    #[test]
+    fn tag_takes_the_first_results_together() {
+        let (mut node, now) = (NodeChecks::new(checks(&["a", "b"]), telemetry(), history()), Instant::now());
+        assert_eq!(node.first_tag(), "a,b");
+
+        attempt(&mut node, 0, false);
+        assert_eq!(node.poll_tag(now), None);
+
+        attempt(&mut node, 1, false);
+        assert_eq!(node.poll_tag(now).as_deref(), Some(""));
+    }
+
+    #[test]
+    fn result_of_a_replaced_check_is_ignored() {
+        let mut node = NodeChecks::new(checks(&["a"]), telemetry(), history());
+        let replaced = node.checks[0].clone();
+        node.replace(vec![Check { every: 60 * SECOND, ..replaced.clone() }]);
+
+        node.record_attempt(&replaced, &Ok(()));
+
+        assert_eq!(Vec::from_iter(node.pending()), ["a"]);
+    }
+}

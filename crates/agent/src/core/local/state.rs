@@ -1,0 +1,354 @@
+//! `Local`: the state of the local node as one value without I/O. The time is an argument.
+//!
+//! Most changes take effect at once, also on a full disk, and their reply waits for the writes. Two kinds take effect
+//! only when a file has them: registrations, and tags with `tags_file`. They wait in a queue for their file. All other
+//! changes continue meanwhile, and take precedence: the stored change is rejected if they leave no room for it.
+
+mod queue;
+mod service_changes;
+mod tag_changes;
+#[cfg(test)]
+mod tests;
+
+use std::mem;
+use std::time::Duration;
+
+use serfdom::Tags;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use self::queue::Queue;
+use self::service_changes::{ServiceChange, StoringService};
+use self::tag_changes::StoringTags;
+pub(super) use self::tag_changes::TagChange;
+use super::actions::{Action, Change, CheckKey, Target, Write, WriteError};
+use super::error::{NoRoomAfterReload, RegistryError, TagsError};
+use super::node_checks::NodeChecks;
+use super::replies::{Changed, Client, Replies, Reply, TagsResult};
+use super::schedule::Schedule;
+use super::services::Services;
+use super::stored::Stored;
+use super::tags::LocalTags;
+use crate::checks::outcome::Outcome;
+use crate::checks::service::public_line;
+use crate::checks::{Check, all_failing};
+use crate::config::Config;
+use crate::config::reload::Plan;
+use crate::config::service::Definition;
+use crate::config::service::admission::{
+    AdmissionError, all_passing, allow_services, check_node, check_size,
+};
+use crate::history::History;
+use crate::model::service::announcement::Announcement;
+use crate::telemetry::Telemetry;
+
+/// The delay of a change of only an error's text, which is gossiped to all members, and of a write that has failed.
+pub(super) const DELAY: Duration = Duration::from_secs(5);
+
+pub(super) struct Local {
+    phase: Phase,
+    /// The version of the Serf protocol.
+    protocol: u8,
+    tags: LocalTags,
+    /// Whether the file of the drain must exist after its next write.
+    stores_drain: bool,
+    /// Why the node is drained. It may be empty.
+    drain_reason: String,
+    node_checks: NodeChecks,
+    services: Services,
+    tag_changes: Queue<TagChange, Changed, TagsError>,
+    storing_tags: Option<StoringTags>,
+    service_changes: Queue<ServiceChange, Option<String>, RegistryError>,
+    storing_service: Option<StoringService>,
+    schedule: Schedule,
+    replies: Replies,
+    actions: Vec<Action>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// Only the checks run. Another agent may still own the data directory.
+    Starting,
+    Running,
+    /// The writes that are due are completed. Checks and deadlines have ended, and changes of clients fail.
+    Stopped,
+}
+
+/// What the last run has left.
+pub(super) struct Restored {
+    /// The files that this agent has.
+    pub(super) files: Vec<Target>,
+    pub(super) tags: LocalTags,
+    pub(super) stored: Stored,
+}
+
+impl Local {
+    // The start and the end
+
+    pub(super) fn new(
+        config: &Config,
+        restored: Restored,
+        telemetry: Telemetry,
+        history: History,
+        now: Instant,
+    ) -> Self {
+        let Restored { files, tags, stored } = restored;
+        let mut local = Self {
+            phase: Phase::Starting,
+            protocol: config.node.serf.protocol_version,
+            tags,
+            stores_drain: false,
+            drain_reason: public_line(&stored.node_drain_reason),
+            node_checks: NodeChecks::new(config.checks.clone(), telemetry.clone(), history),
+            services: Services::new(telemetry),
+            tag_changes: Queue::default(),
+            storing_tags: None,
+            service_changes: Queue::default(),
+            storing_service: None,
+            schedule: Schedule::new(files),
+            replies: Replies::default(),
+            actions: Vec::new(),
+        };
+
+        let node = local.check_node();
+        local.services.configure(config.services.clone(), now);
+        local.services.restore(&stored, &node, &local.node_checks.results(), now);
+        local
+    }
+
+    /// The tags with which the node starts.
+    pub(super) fn first_tags(&mut self) -> Tags {
+        self.tags.set_failing(self.node_checks.first_tag());
+        self.tags.announced()
+    }
+
+    /// Allows writes and deadlines, because the node runs. Reports cannot arrive before, so their time begins here.
+    pub(super) fn attach(&mut self, now: Instant) {
+        self.phase = Phase::Running;
+        self.services.restart_clocks(now);
+        self.schedule.request(Target::MemberState, now);
+    }
+
+    /// Ends the checks and deadlines. The changes that are not being stored yet fail, and so do later ones.
+    pub(super) fn stop(&mut self) {
+        if mem::replace(&mut self.phase, Phase::Stopped) == Phase::Stopped {
+            return;
+        }
+
+        self.actions.push(Action::StopAllChecks);
+        self.tag_changes.fail_all(|| TagsError::ShuttingDown);
+        self.service_changes.fail_all(|| RegistryError::ShuttingDown);
+    }
+
+    // Reading
+
+    pub(super) fn services(&self) -> &Services {
+        &self.services
+    }
+
+    pub(super) fn node_checks(&self) -> &[Check] {
+        self.node_checks.checks()
+    }
+
+    /// The services and the checks of the node, with all changes that are in effect.
+    pub(super) fn announcement(&self) -> Announcement {
+        Announcement {
+            services: self.services.announced(),
+            node_checks: self.node_checks.results(),
+            drain_reason: self.drain_reason.clone(),
+        }
+    }
+
+    /// The checks that fail only for lack of a result. Those of services are named `ID/NAME`.
+    pub(super) fn pending(&self) -> impl Iterator<Item = String> {
+        self.node_checks.pending().chain(self.services.pending())
+    }
+
+    fn stored(&self) -> Stored {
+        let mut stored = self.services.stored();
+        stored.node_drain_reason.clone_from(&self.drain_reason);
+        stored
+    }
+
+    fn check_node(&self) -> Result<(), AdmissionError> {
+        check_node(self.protocol, self.tags.allows_services())
+    }
+
+    // Changes by the agent
+
+    pub(super) fn record_attempt(&mut self, key: &CheckKey, check: &Check, outcome: Outcome, now: Instant) {
+        match &key.service {
+            Some(id) => self.services.record_attempt(id, check, outcome, now),
+            None => self.node_checks.record_attempt(check, &outcome.into_result()),
+        }
+    }
+
+    /// Checks that the node has room for the services of a reload, together with the registered ones.
+    pub(super) fn check_reload(&self, plan: &Plan) -> Result<(), NoRoomAfterReload> {
+        let registered: Vec<&Definition> = self.services.kept_by(&plan.services).collect();
+        if plan.services.is_empty() && registered.is_empty() {
+            return Ok(());
+        }
+
+        let tags = self.tags.reloaded(plan.tags.clone());
+        check_node(self.protocol, allow_services(&tags, &all_failing(&plan.checks)))?;
+
+        let count = registered.len();
+        check_size(plan.services.iter().chain(registered), all_passing(&plan.checks))
+            .map_err(|source| NoRoomAfterReload::Size { registered: count, source })
+    }
+
+    /// Applies a reload that [`Self::check_reload`] has accepted. The reply follows the announcement of the tags.
+    ///
+    /// After an error the tags and the checks both stay, because they share one size limit. The services are replaced.
+    pub(super) fn reload(
+        &mut self,
+        plan: &Plan,
+        now: Instant,
+    ) -> Result<oneshot::Receiver<TagsResult>, TagsError> {
+        let tags = self.tags.reload(plan.tags.clone(), all_failing(&plan.checks));
+        self.services.configure(plan.services.clone(), now);
+
+        if tags?.changes_drain {
+            self.store_drain(false, now);
+        }
+        self.node_checks.replace(plan.checks.clone());
+        self.schedule.request(Target::Tags, now);
+
+        let (client, receiver) = oneshot::channel();
+        let targets = [Target::MemberState, Target::Tags];
+        self.reply_after(Reply::to(Client::Tags(client)), &targets, now);
+        Ok(receiver)
+    }
+
+    /// Replies when a target has all changes so far, or its write has failed.
+    pub(super) fn flush(&mut self, target: Target, now: Instant) -> oneshot::Receiver<()> {
+        let (client, receiver) = oneshot::channel();
+        self.reply_after(Reply::to(Client::Agent(client)), &[target], now);
+        receiver
+    }
+
+    // The work
+
+    /// Handles the deadlines that have passed, and returns the work that is due. It must follow each change.
+    pub(super) fn poll(&mut self, now: Instant) -> Vec<Action> {
+        if self.phase == Phase::Running {
+            self.services.handle_deadlines(now);
+            self.update_failing_tag(now);
+        }
+        self.take_effects(now);
+
+        if self.phase != Phase::Starting {
+            for target in self.schedule.due(now) {
+                self.begin_write(self.content_of(target));
+            }
+        }
+        mem::take(&mut self.actions)
+    }
+
+    /// The time of the next call of [`Self::poll`], unless a change or the end of a write precedes it.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        if self.phase != Phase::Running {
+            return None;
+        }
+
+        let deadlines =
+            [self.services.next_deadline(), self.node_checks.next_deadline(), self.schedule.next_deadline()];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Takes the result of an [`Action::Write`].
+    pub(super) fn end_write(&mut self, target: Target, result: &Result<(), WriteError>, now: Instant) {
+        let Some(ended) = self.schedule.end(target, result.is_err()) else { return };
+        self.replies.end_write(ended.id, result);
+
+        if let Err(error) = result {
+            self.handle_failure(target, error, ended.was_failing, now);
+        }
+        match target {
+            Target::ServicesFile => self.end_storing_service(result, now),
+            Target::TagsFile => self.end_storing_tags(result, now),
+            Target::DrainFile | Target::MemberState | Target::Tags => {}
+        }
+    }
+
+    /// A write that is repeated logs only its first failure.
+    fn handle_failure(&mut self, target: Target, error: &WriteError, was_failing: bool, now: Instant) {
+        match target {
+            Target::ServicesFile => {
+                if !was_failing {
+                    log::warn!(target: "agent", "failed to store the services: {error}");
+                }
+                self.schedule.request(target, now + DELAY);
+            }
+            Target::MemberState => {
+                // A node without services may have tags that leave no room for a state. Its tag has the results.
+                if !was_failing && self.phase == Phase::Running && !self.services.is_empty() {
+                    log::warn!(target: "agent", "failed to announce the services: {error}");
+                }
+                self.schedule.request(target, now + DELAY);
+            }
+            Target::DrainFile => log::warn!(target: "agent", "failed to store the drain: {error}"),
+            // The client receives the error. The node continues to gossip the tags.
+            Target::TagsFile | Target::Tags => {}
+        }
+    }
+
+    fn update_failing_tag(&mut self, now: Instant) {
+        let Some(failing) = self.node_checks.poll_tag(now) else { return };
+
+        self.tags.set_failing(failing);
+        self.schedule.request(Target::Tags, now);
+        self.reply_after(Reply::to(Client::FailingTag), &[Target::Tags], now);
+    }
+
+    /// A failure does not prevent the drain: a full disk is a reason for one.
+    fn store_drain(&mut self, is_drained: bool, now: Instant) {
+        self.stores_drain = is_drained;
+        self.schedule.request(Target::DrainFile, now);
+    }
+
+    /// Schedules what the changes of the parts require.
+    fn take_effects(&mut self, now: Instant) {
+        for effects in [self.node_checks.take_effects(), self.services.take_effects()] {
+            match effects.announcement {
+                Change::None => {}
+                Change::Text => self.schedule.request(Target::MemberState, now + DELAY),
+                Change::Status => self.schedule.request(Target::MemberState, now),
+            }
+
+            // A check whose status changes often must not keep a full disk busy.
+            if effects.is_unsaved {
+                let delay =
+                    if self.schedule.is_failing(Target::ServicesFile) { DELAY } else { Duration::ZERO };
+                self.schedule.request(Target::ServicesFile, now + delay);
+            }
+            if self.phase != Phase::Stopped {
+                self.actions.extend(effects.checks);
+            }
+        }
+    }
+
+    fn content_of(&self, target: Target) -> Write {
+        match target {
+            Target::ServicesFile => Write::ServicesFile(self.stored()),
+            Target::TagsFile => Write::TagsFile(self.tags.saved().clone()),
+            Target::DrainFile => Write::DrainFile(self.stores_drain),
+            Target::MemberState => Write::MemberState(self.announcement()),
+            Target::Tags => Write::Tags(self.tags.announced()),
+        }
+    }
+
+    fn begin_write(&mut self, write: Write) {
+        self.schedule.begin(write.target());
+        self.actions.push(Action::Write(write));
+    }
+
+    /// Sends a reply when these targets have all changes so far.
+    fn reply_after(&mut self, reply: Reply, targets: &[Target], now: Instant) {
+        self.take_effects(now);
+
+        let writes = targets.iter().filter_map(|target| self.schedule.flush(*target, now)).collect();
+        self.replies.send_after(reply, writes);
+    }
+}

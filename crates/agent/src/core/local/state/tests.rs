@@ -1,0 +1,370 @@
+//! Full disks, slow disks, races and clients that disconnect. The test ends each write.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+
+use serde_json::{Value, json};
+
+use super::queue::QUEUE_MAX;
+use super::*;
+use crate::config::reload;
+use crate::core::local::actions::Target::{DrainFile, MemberState, ServicesFile, TagsFile};
+use crate::core::local::replies::ServiceResult;
+use crate::core::local::services::Report;
+use crate::core::local::testing::{config, history, loaded, registration, telemetry};
+
+const FULL: &str = "no space left on device";
+
+/// A node whose writes wait for the test.
+struct Bench {
+    local: Local,
+    now: Instant,
+    running: BTreeMap<Target, Write>,
+    /// The last successful write of each target.
+    written: BTreeMap<Target, Write>,
+}
+
+impl Bench {
+    fn new(files: &[Target]) -> Self {
+        let tags = LocalTags::from_configuration(Tags::new(), String::new());
+        let restored = Restored { files: files.to_vec(), tags, stored: Stored::default() };
+        let now = Instant::now();
+
+        let mut local = Local::new(&config(&json!({})), restored, telemetry(), history(), now);
+        local.attach(now);
+        let mut bench = Self { local, now, running: BTreeMap::new(), written: BTreeMap::new() };
+        bench.settle();
+        bench
+    }
+
+    /// The targets whose write is running.
+    fn running(&mut self) -> Vec<Target> {
+        for action in self.local.poll(self.now) {
+            if let Action::Write(write) = action {
+                assert!(self.running.insert(write.target(), write).is_none(), "two writes of one target");
+            }
+        }
+        self.running.keys().copied().collect()
+    }
+
+    fn succeed(&mut self, target: Target) {
+        self.running();
+        self.written.insert(target, self.running.remove(&target).expect("a running write"));
+        self.local.end_write(target, &Ok(()), self.now);
+    }
+
+    fn fail(&mut self, target: Target) {
+        self.running();
+        self.running.remove(&target).expect("a running write");
+        self.local.end_write(target, &Err(WriteError::File(FULL.into())), self.now);
+    }
+
+    /// Lets all writes succeed, until none is due.
+    fn settle(&mut self) {
+        while let Some(&target) = self.running().first() {
+            self.succeed(target);
+        }
+    }
+
+    fn register(&mut self, name: &str) -> oneshot::Receiver<ServiceResult> {
+        let definition = registration(name, 80, json!([{"ttl": "1h"}]));
+        self.local.register(Box::new(|_| Ok(definition)), self.now)
+    }
+
+    fn set_tag(&mut self, key: &str, value: &str) -> oneshot::Receiver<TagsResult> {
+        let set = Tags::from([(key.into(), value.into())]);
+        self.local.change_tags(TagChange { set, ..TagChange::default() }, self.now)
+    }
+
+    fn reload(&mut self, settings: &Value) {
+        let plan = reload::plan(&config(&json!({})), loaded(settings)).expect("valid");
+        self.local.check_reload(&plan).expect("there is room");
+        self.local.reload(&plan, self.now).expect("there is room");
+    }
+
+    fn stored(&self) -> &Stored {
+        let Write::ServicesFile(stored) = &self.written[&ServicesFile] else { panic!("another write") };
+        stored
+    }
+
+    fn stored_ids(&self) -> Vec<&str> {
+        self.stored().registered.iter().map(|settings| settings.effective_id()).collect()
+    }
+
+    fn announcement(&self) -> &Announcement {
+        let Write::MemberState(announcement) = &self.written[&MemberState] else { panic!("another write") };
+        announcement
+    }
+
+    fn announced_ids(&self) -> Vec<&str> {
+        self.announcement().services.iter().map(|service| service.id.as_str()).collect()
+    }
+
+    fn tag_keys(&self, target: Target) -> Vec<&str> {
+        let (Write::Tags(tags) | Write::TagsFile(tags)) = &self.written[&target] else {
+            panic!("another write")
+        };
+        tags.keys().map(String::as_str).collect()
+    }
+}
+
+fn reply<T>(mut receiver: oneshot::Receiver<T>) -> T {
+    receiver.try_recv().expect("a reply")
+}
+
+fn error<T: Debug, E: ToString>(receiver: oneshot::Receiver<Result<T, E>>) -> String {
+    reply(receiver).expect_err("an error").to_string()
+}
+
+#[test]
+fn unused_node_writes_no_file_and_has_no_deadline() {
+    let bench = Bench::new(&[ServicesFile, DrainFile]);
+
+    assert_eq!(Vec::from_iter(bench.written.keys()), [&MemberState]);
+    assert!(bench.announcement().encode().is_empty());
+    assert_eq!(bench.local.next_deadline(), None);
+}
+
+#[test]
+fn starting_node_writes_nothing() {
+    let mut stored = Stored::default();
+    stored.drained.insert("gone".into());
+    let tags = LocalTags::from_configuration(Tags::new(), String::new());
+    let restored = Restored { files: vec![ServicesFile], tags, stored };
+
+    let now = Instant::now();
+    let mut local = Local::new(&config(&json!({})), restored, telemetry(), history(), now);
+    assert!(local.poll(now).is_empty());
+
+    local.attach(now);
+    assert!(matches!(local.poll(now)[0], Action::Write(Write::ServicesFile(_))));
+}
+
+#[test]
+fn registration_is_stored_then_announced_then_confirmed() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    let client = bench.register("web");
+    assert_eq!(bench.running(), [ServicesFile]);
+    assert!(bench.local.announcement().services.is_empty());
+
+    bench.succeed(ServicesFile);
+    assert_eq!(bench.running(), [MemberState]);
+    assert!(client.is_empty());
+
+    bench.succeed(MemberState);
+    assert_eq!(reply(client).expect("registered"), None);
+    assert_eq!([bench.stored_ids(), bench.announced_ids()], [["web"]; 2]);
+}
+
+#[test]
+fn full_disk_rejects_a_new_registration_but_not_a_repeated_one() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    bench.register("web");
+    bench.settle();
+
+    let new = bench.register("db");
+    bench.fail(ServicesFile);
+    assert!(error(new).ends_with(FULL));
+    assert_eq!(bench.local.announcement().services.len(), 1);
+
+    assert_eq!(reply(bench.register("web")).expect("registered"), None);
+    assert_eq!(bench.running(), []);
+}
+
+#[test]
+fn deregistration_on_a_full_disk_warns_and_is_stored_later() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    bench.register("web");
+    bench.settle();
+
+    let client = bench.local.deregister("web", bench.now);
+    bench.fail(ServicesFile);
+    bench.settle();
+    let warning = format!("the service may return after a restart of the agent: {FULL}");
+    assert_eq!(reply(client).expect("deregistered"), Some(warning));
+    assert_eq!((bench.stored_ids(), bench.announced_ids()), (vec!["web"], vec![]));
+
+    bench.now = bench.local.next_deadline().expect("another attempt");
+    bench.settle();
+    assert!(bench.stored_ids().is_empty());
+    assert_eq!(bench.local.next_deadline(), None);
+}
+
+#[test]
+fn reports_and_tags_pass_a_disk_that_hangs() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    bench.register("web");
+    bench.settle();
+    bench.register("db");
+
+    let failure = Report::OfService { id: "web", check: None, result: Err("down".into()) };
+    let report = bench.local.report(failure, bench.now);
+    let tag = bench.set_tag("role", "web");
+    bench.succeed(MemberState);
+    bench.succeed(Target::Tags);
+
+    assert!(reply(report).is_ok() && reply(tag).is_ok());
+    assert!(bench.announcement().services[0].is_failing());
+
+    bench.settle();
+    assert_eq!(bench.stored_ids(), ["db", "web"]);
+    assert_eq!(bench.stored().failing["web"]["ttl"], "down");
+}
+
+#[test]
+fn changes_of_disconnected_clients_are_completed_in_their_order() {
+    let mut bench = Bench::new(&[ServicesFile, TagsFile]);
+    drop(bench.register("web"));
+    drop(bench.register("db"));
+    drop(bench.local.deregister("web", bench.now));
+    drop(bench.set_tag("a", "1"));
+    drop(bench.set_tag("b", "2"));
+
+    bench.settle();
+
+    assert_eq!([bench.stored_ids(), bench.announced_ids()], [["db"]; 2]);
+    assert_eq!([bench.tag_keys(TagsFile), bench.tag_keys(Target::Tags)], [["a", "b"]; 2]);
+}
+
+#[test]
+fn long_queue_keeps_only_the_changes_of_connected_clients() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    bench.register("storing");
+    let _connected = bench.register("connected");
+    for _ in 1..QUEUE_MAX {
+        bench.register("dropped");
+    }
+
+    bench.register("last");
+    bench.settle();
+
+    assert_eq!(bench.stored_ids(), ["connected", "last", "storing"]);
+}
+
+#[test]
+fn reload_takes_the_id_of_a_registration_that_is_being_stored() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    let client = bench.register("web");
+
+    bench.reload(&json!({"services": [{"name": "web", "port": 81}]}));
+    bench.settle();
+
+    assert!(matches!(reply(client), Err(RegistryError::Configured(_))));
+    assert!(bench.stored_ids().is_empty());
+    assert_eq!(bench.announcement().services[0].port, 81);
+}
+
+#[test]
+fn long_tags_and_a_first_service_exclude_each_other_in_both_orders() {
+    let long = "x".repeat(505);
+
+    let mut bench = Bench::new(&[ServicesFile]);
+    let service = bench.register("web");
+    let tag = bench.set_tag("k", &long);
+    bench.settle();
+    assert!(reply(tag).is_ok() && error(service).contains("509 bytes"));
+    assert!(bench.stored_ids().is_empty());
+
+    let mut bench = Bench::new(&[TagsFile]);
+    let tag = bench.set_tag("k", &long);
+    let service = bench.register("web");
+    bench.settle();
+    assert!(reply(service).is_ok() && error(tag).contains("509 bytes"));
+    assert!(bench.tag_keys(TagsFile).is_empty());
+}
+
+#[test]
+fn tags_that_their_file_does_not_take_change_nothing() {
+    let mut bench = Bench::new(&[TagsFile]);
+    let first = bench.set_tag("a", "1");
+    let second = bench.set_tag("b", "2");
+
+    bench.fail(TagsFile);
+    bench.settle();
+
+    assert_eq!(error(first), FULL);
+    assert_eq!(reply(second).expect("changed"), Changed::OtherTags);
+    assert_eq!([bench.tag_keys(TagsFile), bench.tag_keys(Target::Tags)], [["b"]; 2]);
+}
+
+#[test]
+fn drain_is_announced_after_its_write_also_if_that_fails() {
+    let mut bench = Bench::new(&[DrainFile]);
+    let client = bench.set_tag("drained", "true");
+    assert_eq!(bench.running(), [DrainFile]);
+
+    bench.fail(DrainFile);
+    bench.settle();
+
+    let warning = Some(format!("the drain will not survive a restart of the agent: {FULL}"));
+    assert_eq!(reply(client).expect("drained"), Changed::Drain { warning });
+    assert_eq!(bench.tag_keys(Target::Tags), ["drained"]);
+}
+
+#[test]
+fn drain_and_its_reason_are_one_change() {
+    let mut bench = Bench::new(&[ServicesFile, DrainFile]);
+    let set = Tags::from([("drained".into(), "true".into())]);
+    drop(
+        bench
+            .local
+            .change_tags(TagChange { set, drain_reason: Some("kernel".into()), delete: vec![] }, bench.now),
+    );
+    bench.settle();
+    assert_eq!([&bench.announcement().drain_reason, &bench.stored().node_drain_reason], ["kernel"; 2]);
+
+    let end = TagChange { delete: vec!["drained".into()], ..TagChange::default() };
+    drop(bench.local.change_tags(end, bench.now));
+    bench.settle();
+    assert_eq!([&bench.announcement().drain_reason, &bench.stored().node_drain_reason], [""; 2]);
+    assert!(matches!(bench.written[&DrainFile], Write::DrainFile(false)));
+}
+
+#[test]
+fn reply_waits_for_a_write_that_has_its_change() {
+    let mut bench = Bench::new(&[]);
+    let first = bench.set_tag("a", "1");
+    bench.running();
+    let second = bench.set_tag("b", "2");
+
+    bench.succeed(Target::Tags);
+    assert!(reply(first).is_ok() && second.is_empty());
+
+    bench.succeed(Target::Tags);
+    assert!(reply(second).is_ok());
+}
+
+#[test]
+fn failed_announcement_is_reported_and_repeated() {
+    let mut bench = Bench::new(&[]);
+    let client = bench.register("web");
+    bench.running();
+    bench.running.clear();
+    bench.local.end_write(MemberState, &Err(serfdom::Error::from(serfdom::Closed).into()), bench.now);
+    assert!(matches!(reply(client), Err(RegistryError::NotAnnounced(_))));
+    assert_eq!(bench.running(), []);
+
+    bench.now += DELAY;
+    bench.settle();
+    assert_eq!(bench.announced_ids(), ["web"]);
+}
+
+#[test]
+fn stop_completes_the_running_write_and_fails_the_other_changes() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    let storing = bench.register("web");
+    let waiting = bench.register("db");
+
+    bench.local.stop();
+    let saved = bench.local.flush(ServicesFile, bench.now);
+    assert!(saved.is_empty());
+    bench.settle();
+
+    reply(saved);
+    assert!(reply(storing).is_ok());
+    for message in [error(waiting), error(bench.register("late")), error(bench.set_tag("a", "1"))] {
+        assert_eq!(message, "the agent is shutting down");
+    }
+    assert_eq!(bench.stored_ids(), ["web"]);
+    assert_eq!(bench.local.next_deadline(), None);
+}

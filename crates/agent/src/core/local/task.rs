@@ -1,0 +1,201 @@
+//! Does the work that `Local` returns. The task sleeps without a timer while there is none.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+
+use futures_util::future::OptionFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use serfdom::{NodeState, Serf, Tags};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::actions::{Action, CheckKey, Target, Write, WriteError};
+use super::error::{NoRoomForDrain, ReadError};
+use super::files::Files;
+use super::handle::LocalNode;
+use super::shared::{Shared, Work};
+use super::state::{Local, Restored};
+use super::tags::LocalTags;
+use crate::checks::Check;
+use crate::config::Config;
+use crate::history::History;
+use crate::model::service::announcement::{Announcement, is_record};
+use crate::model::tags::fit;
+use crate::telemetry::Telemetry;
+
+/// The first step of a start: the tags and the drain of the last run.
+pub(crate) struct RestoredTags {
+    files: Files,
+    tags: LocalTags,
+}
+
+/// The second step: the checks run, but the node does not. Nothing is written. Dropping this stops the checks.
+pub(crate) struct StartingNode(Worker);
+
+/// The task of a node that runs. Dropping this stops it, and the checks.
+pub(crate) struct LocalTask {
+    node: LocalNode,
+    _task: JoinSet<()>,
+}
+
+struct Worker {
+    shared: Arc<Shared>,
+    files: Arc<Files>,
+    /// The task of each check that makes attempts.
+    attempts: BTreeMap<CheckKey, JoinSet<()>>,
+}
+
+impl RestoredTags {
+    pub(crate) fn read(config: &Config) -> Result<Self, NoRoomForDrain> {
+        let files = Files::of(config);
+        Ok(Self { tags: files.read_tags(config)?, files })
+    }
+
+    /// Starts the checks of the node, of the configured services, and of those that the last run has stored.
+    pub(crate) fn start_checks(
+        self,
+        config: &Config,
+        telemetry: Telemetry,
+        history: History,
+    ) -> Result<StartingNode, ReadError> {
+        let Self { files, tags } = self;
+        let restored = Restored { files: files.targets(), tags, stored: files.read_services()? };
+        let local = Local::new(config, restored, telemetry, history, Instant::now());
+
+        let shared = Arc::new(Shared::new(local));
+        let mut worker = Worker { shared, files: Arc::new(files), attempts: BTreeMap::new() };
+        for action in worker.shared.poll().actions {
+            // A starting node has no other work.
+            if let Action::StartCheck(key, check) = action {
+                worker.start_check(key, check);
+            }
+        }
+        Ok(StartingNode(worker))
+    }
+}
+
+impl StartingNode {
+    /// Whether a check makes attempts, so that [`Self::first_results`] may take time.
+    pub(crate) fn has_attempts(&self) -> bool {
+        !self.0.attempts.is_empty()
+    }
+
+    /// Waits until no check fails only for lack of a result.
+    pub(crate) async fn first_results(&self) {
+        self.0.shared.first_results().await;
+    }
+
+    /// The checks that fail only for lack of a result. Those of services are named `ID/NAME`.
+    pub(crate) fn pending(&self) -> Vec<String> {
+        self.0.shared.read(|local| local.pending().collect())
+    }
+
+    /// The tags with which the node must start.
+    pub(crate) fn first_tags(&self) -> Tags {
+        self.0.shared.change(|local, _| local.first_tags())
+    }
+
+    /// Announces the services on a node that has just started, and has locked the data directory.
+    pub(crate) async fn attach(self, serf: &Serf) -> LocalTask {
+        let Self(worker) = self;
+        worker.shared.change(Local::attach);
+
+        let (has_stopped_checks, receiver) = watch::channel(false);
+        let node = LocalNode::new(worker.shared.clone(), serf.clone(), receiver);
+        let mut task = JoinSet::new();
+        task.spawn(worker.run(serf.clone(), has_stopped_checks));
+
+        node.announced().await;
+        LocalTask { node, _task: task }
+    }
+}
+
+impl LocalTask {
+    pub(crate) fn node(&self) -> &LocalNode {
+        &self.node
+    }
+}
+
+impl Worker {
+    async fn run(mut self, serf: Serf, has_stopped_checks: watch::Sender<bool>) {
+        let mut writes = FuturesUnordered::new();
+        loop {
+            let Work { actions, deadline } = self.shared.poll();
+            for action in actions {
+                match action {
+                    Action::StartCheck(key, check) => self.start_check(key, check),
+                    Action::StopCheck(key) => _ = self.attempts.remove(&key),
+                    Action::StopAllChecks => {
+                        self.stop_all_checks().await;
+                        has_stopped_checks.send_replace(true);
+                    }
+                    Action::Write(content) => writes.push(write(content, self.files.clone(), &serf)),
+                }
+            }
+
+            tokio::select! {
+                () = self.shared.changed() => {}
+                Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
+                Some((target, result)) = writes.next() => {
+                    // A write that fails because the node has left needs no warning and no repetition.
+                    if serf.state() != NodeState::Alive {
+                        self.shared.change(|local, _| local.stop());
+                    }
+                    self.shared.change(|local, now| local.end_write(target, &result, now));
+                }
+            }
+        }
+    }
+
+    fn start_check(&mut self, key: CheckKey, check: Box<Check>) {
+        let mut task = JoinSet::new();
+        task.spawn(make_attempts(self.shared.clone(), key.clone(), check));
+        self.attempts.insert(key, task);
+    }
+
+    /// Returns when the commands of the checks are killed.
+    async fn stop_all_checks(&mut self) {
+        self.attempts.values_mut().for_each(JoinSet::abort_all);
+        for mut task in mem::take(&mut self.attempts).into_values() {
+            task.shutdown().await;
+        }
+    }
+}
+
+async fn make_attempts(shared: Arc<Shared>, key: CheckKey, check: Box<Check>) {
+    check
+        .repeat(|outcome| shared.change(|local, now| local.record_attempt(&key, &check, outcome, now)))
+        .await;
+}
+
+async fn write(content: Write, files: Arc<Files>, serf: &Serf) -> (Target, Result<(), WriteError>) {
+    let target = content.target();
+    let result = match content {
+        Write::ServicesFile(stored) => files.write_services(stored).await,
+        Write::TagsFile(tags) => files.write_tags(tags).await,
+        Write::DrainFile(is_drained) => files.write_drain(is_drained).await,
+        Write::MemberState(announcement) => announce(&announcement, serf).await.map_err(WriteError::from),
+        // Only checks that a reload has removed can exceed the room. The removal of their names announces all tags.
+        Write::Tags(tags) if !fit(&tags) => Ok(()),
+        Write::Tags(tags) => serf.set_tags(tags).await.map_err(WriteError::from),
+    };
+    (target, result)
+}
+
+/// Writes the records that differ from those of the member state.
+async fn announce(announcement: &Announcement, serf: &Serf) -> Result<(), serfdom::Error> {
+    let records = announcement.encode();
+    let current = serf.member_states().local();
+
+    let removed = current.iter().filter(|(key, _)| is_record(key) && !records.contains_key(*key));
+    let mut changes: Vec<_> = removed.map(|(key, _)| (key.to_owned(), None)).collect();
+    for (key, record) in records {
+        if current.get(&key) != Some(&record) {
+            changes.push((key, Some(record)));
+        }
+    }
+
+    if changes.is_empty() { Ok(()) } else { serf.member_states().update(changes).await }
+}

@@ -1,0 +1,40 @@
+//! Configurations and services for tests.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::checks::service::Origin;
+use crate::config::service::{Definition, Written};
+use crate::config::{Config, HostNames, Loaded, ServiceSettings, Sources, load};
+use crate::history::History;
+use crate::support::files::testing::Directory;
+use crate::telemetry::{self, Telemetry};
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+
+pub(super) fn loaded(settings: &Value) -> Loaded {
+    let directory = Directory::private();
+    let file = directory.write("agent.json", &settings.to_string());
+    load(&Sources { files: vec![file], ..Sources::default() }, HostNames::Skip)
+}
+
+pub(super) fn config(settings: &Value) -> Config {
+    loaded(settings).into_config().expect("a valid configuration")
+}
+
+pub(super) fn telemetry() -> Telemetry {
+    telemetry::start("", "").0
+}
+
+pub(super) fn history() -> History {
+    History::new("a".into())
+}
+
+pub(super) fn settings(name: &str, port: u16, checks: Value) -> ServiceSettings {
+    serde_json::from_value(json!({"name": name, "port": port, "checks": checks})).expect("known keys")
+}
+
+pub(super) fn registration(name: &str, port: u16, checks: Value) -> Definition {
+    Definition::new(Written::Native(settings(name, port, checks)), Origin::Client).expect("valid")
+}
