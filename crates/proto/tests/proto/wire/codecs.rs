@@ -414,11 +414,16 @@ fn algorithm_names_parse_to_their_algorithm() {
     );
 }
 
+/// Any byte, a zero or one of three letters, equally often. `prop_oneof!` would seed a new generator for each byte.
+fn compressible_byte() -> impl Strategy<Value = u8> {
+    (0_usize..3, any::<u8>(), 97_u8..100).prop_map(|(choice, byte, letter)| [byte, 0, letter][choice])
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn arbitrary_bytes_survive_round_trip(plain in vec(prop_oneof![any::<u8>(), Just(0), 97_u8..100], 0..5000)) {
+    fn arbitrary_bytes_survive_round_trip(plain in vec(compressible_byte(), 0..5000)) {
         for algorithm in built() {
             prop_assert_eq!(inflate(algorithm, &packed(algorithm, &plain), plain.len()), Ok(plain.clone()));
         }
