@@ -3,35 +3,27 @@
 mod follower;
 mod warnings;
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use serfdom::{Condition, Member, Serf, StateError};
+use serfdom::proto::serf::Readiness;
+use serfdom::{Condition, Member, Serf};
 use tokio::task::yield_now;
-use tokio::time::{Instant, timeout_at};
 
 use self::follower::Follower;
 use self::warnings::Warnings;
-use super::settling::Settling;
 use crate::config::Config;
 use crate::model::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, Completeness, RoundTrips};
 use crate::model::view;
 use crate::telemetry::Telemetry;
 use crate::templates::{Cluster, Snapshot};
 
-/// How long clients wait for the services after the agent has its members. They usually follow within milliseconds.
-const SERVICES_WAIT: Duration = Duration::from_secs(1);
-
 /// Applies the changes of members at the first request after them. An agent that never requests it spends nothing on it.
 pub(crate) struct LiveCatalog {
     serf: Serf,
     telemetry: Telemetry,
-    settling: Arc<Settling>,
     serves_dns: bool,
     /// `None` until the first request.
     follower: Mutex<Option<Follower>>,
-    /// The end of the wait for the services, once it has begun.
-    services_deadline: OnceLock<Instant>,
 }
 
 /// The members for service discovery at one time.
@@ -65,10 +57,8 @@ impl LiveCatalog {
         Self {
             serf: serf.clone(),
             telemetry: telemetry.clone(),
-            settling: Settling::start(serf.clone(), config.node.serf.gossip.probe_interval),
             serves_dns: config.dns_addr.is_some(),
             follower: Mutex::default(),
-            services_deadline: OnceLock::new(),
         }
     }
 
@@ -113,7 +103,7 @@ impl LiveCatalog {
 
     /// The members of [`Self::complete`].
     pub(crate) async fn complete_members(&self) -> Result<Published, Incomplete> {
-        self.settling.wait().await;
+        self.wait_for(Readiness::HasMembers).await;
         if self.awaits_members() { Err(Incomplete::Members) } else { Ok(self.published_members()) }
     }
 
@@ -135,11 +125,13 @@ impl LiveCatalog {
     /// Waits for the short time after the start in which the member list only seems complete, and then for the state of
     /// the cluster. A client receives a late answer instead of a short list or an error. This builds no catalog.
     pub(crate) async fn wait_until_settled(&self) {
-        self.settling.wait().await;
+        self.wait_for(Readiness::HasState).await;
+    }
 
-        if self.completeness() == Completeness::AwaitsServices {
-            let deadline = *self.services_deadline.get_or_init(|| Instant::now() + SERVICES_WAIT);
-            let _ = timeout_at(deadline, self.serf.caught_up()).await;
+    /// A node that has found no cluster is not about to have its members, so its clients do not wait.
+    async fn wait_for(&self, wanted: Readiness) {
+        if (Readiness::Settling..wanted).contains(&self.serf.readiness()) {
+            self.serf.wait_for_readiness(wanted).await;
         }
     }
 
@@ -184,23 +176,18 @@ impl LiveCatalog {
         Published { members, unreachable }
     }
 
+    /// The phase of the node, as far as it concerns the catalog.
     pub(super) fn completeness(&self) -> Completeness {
-        if self.awaits_members() {
-            return Completeness::AwaitsJoin;
-        }
-        match self.serf.member_states().get(self.serf.name()) {
-            // A single node has all services, also while it tries to join.
-            Err(StateError::NotCaughtUp) if self.serf.stats().gauges.members > 1 => {
-                Completeness::AwaitsServices
-            }
-            // A node that exchanges no state has only the services of tags, like HashiCorp's agents.
+        match self.serf.readiness() {
+            Readiness::Joining | Readiness::Settling => Completeness::AwaitsJoin,
+            Readiness::HasMembers => Completeness::AwaitsServices,
             _ => Completeness::Complete,
         }
     }
 
     /// Whether the member list is incomplete, or may be.
     fn awaits_members(&self) -> bool {
-        self.serf.stats().gauges.awaits_state || self.settling.end().is_some()
+        self.completeness() == Completeness::AwaitsJoin
     }
 }
 

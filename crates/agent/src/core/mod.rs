@@ -14,7 +14,6 @@ pub(crate) mod member_filter;
 pub(crate) mod peers;
 pub(crate) mod queries;
 pub(crate) mod rendering;
-mod settling;
 pub(crate) mod summary;
 pub(crate) mod values;
 

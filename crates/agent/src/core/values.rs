@@ -4,19 +4,16 @@ pub(crate) mod versions;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
+use serfdom::proto::serf::Readiness;
 use serfdom::{Error, Serf, SharedValues};
 use serfdom_client::remote::values::{Change, Value, check_key};
-use tokio::time::{Instant, timeout_at};
 
 use self::versions::{Version, Versions};
 use super::Core;
 use crate::config::Config;
 use crate::support::text::logged_name;
 
-/// How long after the start reads wait for the values of a peer.
-const FIRST_ANSWER_WAIT: Duration = Duration::from_secs(1);
 const NO_DATA_DIR: &str = "this agent keeps the shared values only in memory, so an outage of all nodes loses them; \
     set data_dir or -data-dir";
 
@@ -25,7 +22,6 @@ pub(crate) struct ValueStore {
     serf: Serf,
     /// True until the first write of an agent without a data directory.
     must_warn: AtomicBool,
-    first_answer_due: Instant,
     /// `None` until a client has asked for a version.
     versions: Mutex<Option<Versions>>,
 }
@@ -35,7 +31,6 @@ impl ValueStore {
         Self {
             serf: serf.clone(),
             must_warn: AtomicBool::new(config.node.data_dir.is_none()),
-            first_answer_due: Instant::now() + FIRST_ANSWER_WAIT,
             versions: Mutex::new(None),
         }
     }
@@ -81,10 +76,7 @@ impl Core {
     /// Reads then fail if the node still does not have the values of its cluster.
     pub(crate) async fn settled_values(&self) -> SharedValues<'_> {
         // The values of the data directory may be outdated, and a peer usually answers within milliseconds.
-        if Instant::now() < self.values.first_answer_due {
-            let _ = timeout_at(self.values.first_answer_due, self.serf.caught_up()).await;
-        }
-        self.catalog.wait_until_settled().await;
+        self.serf.wait_for_readiness(Readiness::HasState).await;
         self.serf.values()
     }
 
