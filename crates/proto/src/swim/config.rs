@@ -101,7 +101,7 @@ pub struct Config {
     pub compression: bool,
     /// Compression algorithms to use in addition to LZW, the preferred one first. Each member gets the first one that
     /// it supports, too. Only algorithms of this build are allowed ([`Compression::is_built`]). All profiles leave the
-    /// list empty: then only LZW is used, and nothing is announced. See `docs/internals/codecs.md` for the negotiation.
+    /// list empty: then only LZW is used, and nothing is announced. See [`crate::wire::codecs`] for the negotiation.
     pub algorithms: Vec<Compression>,
     /// Checksums of datagrams to use in addition to CRC-32. The rules of [`Config::algorithms`] apply.
     pub checksums: Vec<Checksum>,

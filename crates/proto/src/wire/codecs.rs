@@ -1,4 +1,6 @@
-//! The sets of algorithms that nodes announce to each other, as described in `docs/internals/codecs.md`.
+//! The sets of algorithms that nodes announce to each other.
+//!
+#![cfg_attr(doc, doc = include_str!("codecs.md"))]
 
 use crate::prelude::*;
 use crate::wire::{Checksum, Compression, Malformed, Reader, Value, Writer};

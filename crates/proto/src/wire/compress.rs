@@ -1,7 +1,7 @@
 //! The compression envelope around a message, and the algorithms it can contain. LZW is always available;
 //! each other algorithm is a crate feature. The caller decides when to compress, and with which algorithm.
 //!
-//! `docs/internals/codecs.md` describes the formats. Each submodule implements one algorithm. Its `compress` and
+//! [`super::codecs`] describes the formats. Each submodule implements one algorithm. Its `compress` and
 //! `inflate` write to an empty `out`, and `inflate` stops at a limit.
 
 #[cfg(feature = "brotli")]

@@ -55,7 +55,7 @@ pub enum Kind {
     /// The sender's message could not be read, [`ErrReply`]. Streams only.
     Err = 13,
     /// A checksum that HashiCorp's memberlist does not support, and the rest of the packet. It replaces
-    /// `HasCrc`, and is sent only to peers that announced support for it (`docs/internals/codecs.md`).
+    /// `HasCrc`, and is sent only to peers that announced support for it ([`super::codecs`]).
     HasChecksum = 240,
     /// A label and the rest of the packet or stream. Outermost layer only.
     HasLabel = 244,

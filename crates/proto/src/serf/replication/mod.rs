@@ -1,5 +1,4 @@
-//! Keeps the replicated state of this node equal to that of its peers. `docs/internals/replication.md` describes the
-//! protocol.
+//! Keeps the replicated state of this node equal to that of its peers.
 //!
 //! | Modules | Content |
 //! |---|---|
@@ -8,6 +7,8 @@
 //! | `fetch`, `repair`, `readiness` | getting what gossip has not brought, and knowing when that is done |
 //! | `batch`, `storage`, `writer`, `copies` | the way of a write: checks, disk, further members |
 //! | `replica` | routes messages and deadlines to these parts |
+//!
+#![cfg_attr(doc, doc = include_str!("README.md"))]
 
 mod batch;
 mod copies;

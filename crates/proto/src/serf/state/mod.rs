@@ -6,7 +6,7 @@
 //! | shared values ([`Entry`]) | any member | the last write wins |
 //!
 //! Changes spread by gossip, and digests find what a node has missed. Only members with the mark for it take
-//! part. `docs/internals/replication.md` describes the protocol.
+//! part. `src/serf/replication/README.md` describes the protocol.
 
 pub(super) mod entry;
 pub(super) mod error;

@@ -1,14 +1,5 @@
-//! Negotiation of compression algorithms and checksums that HashiCorp's Serf lacks
-//! (`docs/internals/codecs.md`).
-//!
-//! A node that is configured to use any of these codecs announces them in every ping and in every push/pull
-//! request. The receiver returns its own in the ack or the reply. Other peers ignore the field.
-//!
-//! Codecs of a member are used only if it returned them from its own address, in reply to this node. A ping
-//! can be forged, so it only removes codecs.
-//!
-//! Pings, acks and the messages piggybacked on them always use the encoding that every member reads. So a
-//! wrong list of codecs costs some gossip, but never causes a suspicion.
+//! Negotiation of compression algorithms and checksums that HashiCorp's Serf lacks. [`crate::wire::codecs`] has
+//! the rules.
 
 use crate::swim::config::Config;
 use crate::swim::member::{Member, State};

@@ -34,7 +34,7 @@ use crate::node::subscription::{self, Events, Overflow};
 /// This is a handle. It is cheap to clone, and all clones refer to the same member. Dropping the last one
 /// stops the member. Peers then consider the member failed, unless it [left](Membership::leave) before. Its port is
 /// free soon after the drop, or when [`Membership::shutdown`] returns.
-/// `docs/extending.md` and the example `membership` show more.
+/// [The manual](crate::manual::extending#gossip-without-serf) and the example `membership` show more.
 ///
 /// ```no_run
 /// use serfdom::{Membership, MembershipConfig, MembershipEvent};
