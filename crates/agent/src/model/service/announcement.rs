@@ -1,4 +1,4 @@
-//! What an agent announces in its member state. `docs/internals/services.md` describes the format.
+//! What an agent announces in its member state. `src/README.md` describes the format.
 
 use std::collections::BTreeMap;
 
