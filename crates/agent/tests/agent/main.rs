@@ -13,5 +13,6 @@ mod http_clients;
 mod in_process;
 mod local_api;
 mod recordings;
+mod remote;
 mod rpc;
 mod web_page;
