@@ -14,8 +14,8 @@ use super::auth::Auth;
 use super::connection::Context;
 use super::error::{ApiResult, bad_request};
 use super::events::{UserEvent, event_stream, fire_event, numbered, probed, server_sent};
+use super::parameters::NoParameters;
 use super::queries::{QueryRequest, QueryResult, RunningQuery, Step, accepts_event_stream, steps};
-use super::routes::NoParameters;
 use super::status::{Info, info_document};
 
 /// The paths of this module. The OpenAPI document marks their operations.

@@ -16,7 +16,7 @@ use serfdom::{Event, Name};
 
 use super::connection::Context;
 use super::error::{ApiResult, bad_request, node_error, try_later};
-use super::routes::NoParameters;
+use super::parameters::NoParameters;
 use super::socket::Socket;
 use crate::api::connection_limit::{ActiveRequest, Resource};
 use crate::model::events::{EventDocument, EventFilter, KINDS};

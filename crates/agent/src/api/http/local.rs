@@ -17,7 +17,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::connection::Context;
 use super::error::{ApiError, ApiResult, bad_request, unavailable};
-use super::routes::NoParameters;
+use super::parameters::NoParameters;
 use crate::config::ServiceSettings;
 use crate::core::Core;
 use crate::core::local::error::{RegistryError, TagsError};

@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 use super::connection::Context;
 use super::error::{ApiResult, bad_request, node_error, try_later, unavailable};
 use super::events::{decode_payload, event_stream, non_empty, probed, server_sent};
-use super::routes::NoParameters;
+use super::parameters::NoParameters;
 use crate::api::connection_limit::{ActiveRequest, Admission, Resource};
 use crate::core::queries::ClientQuery;
 use crate::model::events::Payload;

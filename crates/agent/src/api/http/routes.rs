@@ -48,20 +48,6 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 ))]
 struct Description;
 
-/// The parameters of a route that has none.
-#[derive(serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NoParameters {}
-
-/// Reads an optional parameter, but rejects an empty one. That is nearly always an unset variable in a script.
-pub(super) fn not_empty<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
-where
-    D: serde::Deserializer<'de>,
-    T: serde::Deserialize<'de>,
-{
-    T::deserialize(deserializer).map(Some)
-}
-
 /// Creates the routes with their OpenAPI document.
 pub(super) fn router() -> Router {
     let (router, mut document) = OpenApiRouter::with_openapi(Description::openapi())

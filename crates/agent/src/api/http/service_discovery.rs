@@ -9,8 +9,10 @@ use axum_extra::extract::Query;
 use serde::{Deserialize, Deserializer};
 use serfdom_client::remote::services::Selection;
 
+use super::connection::Context;
 use super::error::{ApiResult, bad_request, try_later, unavailable};
-use super::{Context, routes::NoParameters, services};
+use super::parameters::NoParameters;
+use super::services;
 use crate::core::rendering::RenderError;
 use crate::templates::TemplateError;
 

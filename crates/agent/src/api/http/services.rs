@@ -13,10 +13,10 @@ use tokio::task::{coop::consume_budget, spawn_blocking};
 use utoipa::IntoParams;
 
 use super::auth::Auth;
+use super::connection::{Client, Context};
 use super::error::{ApiResult, bad_request, try_later};
 use super::events::{event_stream, probed, server_sent};
-use super::routes::not_empty;
-use super::{Client, Context};
+use super::parameters::not_empty;
 use crate::api::connection_limit::Resource;
 use crate::core::catalog::LiveCatalog;
 use crate::model::catalog::{Catalog, Completeness};

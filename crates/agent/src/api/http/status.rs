@@ -10,7 +10,7 @@ use serfdom::NodeState;
 
 use super::connection::Context;
 use super::error::{ApiResult, unavailable};
-use super::routes::NoParameters;
+use super::parameters::NoParameters;
 use crate::core::info::Scripts;
 use crate::core::summary::Summary;
 use crate::support::text::lossy;

@@ -19,9 +19,9 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Context;
+use super::connection::Context;
 use super::error::{ApiError, ApiResult, bad_request, node_error, try_later, unavailable};
-use super::routes::{NoParameters, not_empty};
+use super::parameters::{NoParameters, not_empty};
 use crate::support::text::quote;
 
 /// A list is sent in pieces of about this many bytes. The node waits while the agent encodes a piece.

@@ -12,7 +12,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::targets::{Endpoints, Target, withdrawn};
 use super::{given, service_selection};
-use crate::api::http::Context;
+use crate::api::http::connection::Context;
 use crate::api::http::error::{ApiResult, bad_request, try_later};
 use crate::api::http::services::catalog_with_services;
 use crate::model::catalog::Catalog;

@@ -9,7 +9,7 @@ use utoipa::IntoParams;
 
 use super::targets::{Endpoints, Target, withdrawn};
 use super::{given, service_selection};
-use crate::api::http::Context;
+use crate::api::http::connection::Context;
 use crate::api::http::error::{ApiResult, bad_request};
 use crate::api::http::services::catalog_with_services;
 use crate::model::catalog::Catalog;

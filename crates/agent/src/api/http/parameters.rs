@@ -1,0 +1,15 @@
+//! The rules for parameters that several routes share.
+
+/// The parameters of a route that has none.
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoParameters {}
+
+/// Reads an optional parameter, but rejects an empty one. That is nearly always an unset variable in a script.
+pub(super) fn not_empty<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+where
+    D: serde::Deserializer<'de>,
+    T: serde::Deserialize<'de>,
+{
+    T::deserialize(deserializer).map(Some)
+}
