@@ -5,7 +5,7 @@ use std::time::Duration;
 use serfdom_proto::serf::snapshot::Replay;
 use serfdom_proto::serf::{Command, Config, Event, Status};
 use serfdom_proto::swim::Address;
-use serfdom_sim::{Firewall, Link, NodeIndex, Sim};
+use serfdom_sim::{Firewall, Link, NodeIndex, Scenario, Sim, run_scenario};
 
 const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(10);
@@ -332,5 +332,19 @@ fn only_peer_finds_a_node_that_reboots_during_a_long_probe() {
         sim.run(SECOND + 10 * STEP * seed as u32);
         sim.start(0).unwrap();
         assert_agreement(&mut sim, &format!("seed {seed}"));
+    }
+}
+
+#[test]
+fn scenarios_with_a_late_recovery_break_no_rule() {
+    for (seed, cause) in [
+        (900_058, "wrong clocks"),
+        (900_369, "wrong clocks"),
+        (7_312_064, "a restart during the long probe of an unhealthy peer"),
+        (7_313_631, "a member that has failed only for a node that was cut off"),
+        (7_311_753, "a forged incarnation that a restarted peer lags behind"),
+    ] {
+        let result = run_scenario(&Scenario::draw(seed, 9), None);
+        assert!(result.is_ok(), "seed {seed}, with {cause}: {result:?}");
     }
 }
