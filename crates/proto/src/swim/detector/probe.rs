@@ -91,10 +91,10 @@ struct Probe {
 }
 
 impl Probe {
-    /// A further direct ping, unless the target is gone.
+    /// A further direct ping, unless the target has left.
     fn repeated_ping(&mut self, env: &mut Env, members: &Members) -> Option<Outgoing> {
         let target = &members[self.target];
-        if target.state.is_gone() || self.has_found_other_node {
+        if target.state == State::Left || self.has_found_other_node {
             return None;
         }
 
@@ -178,7 +178,8 @@ impl Prober {
     }
 
     /// The ping for a tick during a running probe. An unhealthy node probes for several intervals, and a target that
-    /// restarts without state meanwhile may receive no other ping.
+    /// restarts without state meanwhile may receive no other ping. That includes a target whose suspicion has just
+    /// expired: its refutation ends the pings of the contacts.
     pub(crate) fn ping_again(&mut self, env: &mut Env, members: &Members) -> Option<Outgoing> {
         let probe = self.probe.as_mut()?;
         let is_ending = probe.deadline <= env.now() + probe.ack_wait;
@@ -257,7 +258,7 @@ impl Prober {
     /// Repeats the direct ping, unless the target is gone.
     pub(crate) fn repeat(&mut self, env: &mut Env, members: &Members) -> Option<Repeat> {
         let probe = self.probe.as_mut()?;
-        if probe.repeats == REPEATS_MAX {
+        if members[probe.target].state.is_gone() || probe.repeats == REPEATS_MAX {
             return None;
         }
         let ping = probe.repeated_ping(env, members)?;
