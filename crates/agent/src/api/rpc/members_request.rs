@@ -70,9 +70,7 @@ mod tests {
         use MembersRequest::{Catalog, Conditions, History, Members};
 
         assert!(matches!(decode("alive", &["role"]), Ok(Members(_))));
-        assert!(
-            matches!(decode("serfdom:history", &["a"]), Ok(History(Some(name))) if name == Name::from("a"))
-        );
+        assert!(matches!(decode("serfdom:history", &["a"]), Ok(History(Some(name))) if name == "a"));
         assert!(matches!(decode("serfdom:history", &[]), Ok(History(None))));
         assert!(matches!(decode("serfdom:catalog", &[]), Ok(Catalog { with_conditions: false })));
 

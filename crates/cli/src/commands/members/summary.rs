@@ -15,7 +15,8 @@ const LONG_LIST: usize = 20;
 pub(super) fn counts(listing: &Listing, colours: bool) -> String {
     let mut states = BTreeMap::new();
     for state in listing.states() {
-        let (_, count) = states.entry(escape_control(state.word())).or_insert((state.style(), 0_usize));
+        let (_, count) =
+            states.entry(escape_control(state.word())).or_insert_with(|| (state.style(), 0_usize));
         *count += 1;
     }
 

@@ -137,7 +137,7 @@ impl ContactList {
             };
             if is_unanswered(&contact) {
                 // After a lookup alone, the address of a node with peers first gets a push/pull.
-                let is_awaited = former.map_or(cx.roster.present() <= 1, |former| former.may_ping);
+                let is_awaited = former.map_or_else(|| cx.roster.present() <= 1, |former| former.may_ping);
                 contact.may_ping = *state == SeedState::Down || (*state == SeedState::Untried && is_awaited);
             }
             self.seeds.push(Seed { list, origin, contact });
