@@ -542,8 +542,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         self.read(|node| node.readiness(now))
     }
 
-    /// Waits for a phase, as long as the node [expects](Node::expected_end) to get further. That takes
-    /// seconds at most. Returns the phase that the node has reached.
+    /// Waits for a phase, as long as the node [expects](Node::expected_end) to get further. Each phase has
+    /// a deadline, and the longest lasts 8 s. Returns the phase that the node has reached.
     #[doc(hidden)]
     pub async fn wait_for_readiness(&self, wanted: Readiness) -> Readiness {
         let mut changes = self.inner.readiness.clone();
