@@ -14,10 +14,10 @@ use serfdom::{Member, Name};
 pub(crate) use self::editor::Editor;
 pub(crate) use self::slots::Slot;
 use self::slots::Slots;
+use super::instance::{Instance, withdraw_unreachable};
 use super::node::Node;
 use super::selector::Selector;
 use super::service::Service;
-use super::service::instance::{Instance, withdraw_unreachable};
 use crate::support::text::lossy;
 
 /// The reason for the operator while the agent has no full member list.

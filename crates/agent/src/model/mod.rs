@@ -2,14 +2,18 @@
 
 pub(crate) mod availability;
 pub(crate) mod catalog;
+pub(crate) mod changes;
+pub(crate) mod document;
 pub(crate) mod events;
 pub(crate) mod handlers;
 pub(crate) mod health;
 pub(crate) mod health_item;
+pub(crate) mod instance;
 pub(crate) mod members;
 pub(crate) mod names;
 pub(crate) mod node;
 pub(crate) mod outages;
+pub(crate) mod selection;
 pub(crate) mod selector;
 pub(crate) mod service;
 pub(crate) mod tags;

@@ -1,11 +1,7 @@
 //! A service as its member announces it, and the rules for its fields.
 
 pub(crate) mod announcement;
-pub(crate) mod changes;
 pub(crate) mod details;
-pub(crate) mod document;
-pub(crate) mod instance;
-pub(crate) mod selection;
 #[cfg(test)]
 mod tests;
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::instance::Instance;
 use crate::model::node::Node;
 use crate::model::outages::Outage;
 use crate::model::service::Service;
-use crate::model::service::instance::Instance;
 use crate::model::view::Entry;
 
 /// A shared value. `None` if it is not UTF-8.

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::query::{InstanceRow, MemberRow, Query};
 use crate::model::catalog::Catalog;
+use crate::model::instance::Instance;
 use crate::model::node::Node;
-use crate::model::service::instance::Instance;
 
 /// Most queries that are kept. A template that computes more keys counts as using everything.
 const QUERIES_MAX: usize = 1024;

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::blocking::Answer;
 use super::objects::{FlatEntry, NodeObject, ServiceObject};
 use super::selection::View;
-use crate::model::service::instance::Instance;
+use crate::model::instance::Instance;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

@@ -15,9 +15,9 @@ use super::objects::{CheckObject, NodeObject, ServiceObject, node_checks, servic
 use super::selection::View;
 use crate::config::consul::status::ConsulStatus::{self, Critical, Passing};
 use crate::model::catalog::Catalog;
+use crate::model::instance::Instance;
 use crate::model::node::Node;
 use crate::model::outages::withdrawn;
-use crate::model::service::instance::Instance;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

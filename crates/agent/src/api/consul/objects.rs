@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::config::consul::check::default_check_id;
 use crate::config::consul::status::ConsulStatus;
 use crate::model::node::Node;
-use crate::model::service::selection::Errors;
+use crate::model::selection::Errors;
 use crate::model::service::{CheckResult, Service};
 use crate::model::text_map::TextMap;
 

@@ -14,7 +14,7 @@ use super::index::Answer;
 use super::{AllResults, Api};
 use crate::api::http::connection::Client;
 use crate::core::Core;
-use crate::model::service::selection::Errors;
+use crate::model::selection::Errors;
 use crate::support::text::logged_name;
 
 /// The extractor for the client and the parameters of a request.

@@ -12,10 +12,10 @@ use super::error::{ApiError, ApiResult, bad_request};
 use super::objects::node_id;
 use super::request::Context;
 use crate::model::catalog::Catalog;
+use crate::model::instance::Instance;
 use crate::model::node::Node;
+use crate::model::selection::Errors;
 use crate::model::service::Service;
-use crate::model::service::instance::Instance;
-use crate::model::service::selection::Errors;
 
 /// What a result depends on, besides its path and the catalog.
 #[derive(PartialEq, Eq, Hash)]

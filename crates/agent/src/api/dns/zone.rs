@@ -9,9 +9,9 @@ use domain::base::Name;
 use super::host::{ADDRESS_LABEL, Host, Names, Port, address_label};
 use super::index::{Edit, HostId, HostList, Index, PairIndex};
 use crate::model::catalog::{Catalog, RoundTrips, Slot, round_trip};
+use crate::model::instance::Instance;
 use crate::model::node::Node;
 use crate::model::outages::withdrawn;
-use crate::model::service::instance::Instance;
 use crate::model::service::{SERVICE_TAG, Service, WEIGHT_DEFAULT};
 
 /// The label of the name server below the domain.

@@ -11,7 +11,7 @@ use super::error::ApiResult;
 use super::services::errors_for;
 use crate::history::CheckErrors;
 use crate::history::document::HistoryDocument;
-use crate::model::service::selection::Errors;
+use crate::model::selection::Errors;
 
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]

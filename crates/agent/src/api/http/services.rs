@@ -20,8 +20,8 @@ use super::parameters::not_empty;
 use crate::api::connection_limit::Resource;
 use crate::core::catalog::LiveCatalog;
 use crate::model::catalog::{Catalog, Completeness};
-use crate::model::service::changes::ChangeTracker;
-use crate::model::service::selection::{Errors, require_known, selected_instances, selected_services};
+use crate::model::changes::ChangeTracker;
+use crate::model::selection::{Errors, require_known, selected_instances, selected_services};
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]

@@ -5,9 +5,9 @@ use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 
 use super::announcement::{Announcement, ERROR_MAX, Records};
-use super::document::{instance_document, service_documents};
-use super::instance::Instance;
 use super::{CheckResult, Service, Strictness};
+use crate::model::document::{instance_document, service_documents};
+use crate::model::instance::Instance;
 use crate::model::node::Node;
 use crate::model::testing::{catalog_with_outages, node, service};
 

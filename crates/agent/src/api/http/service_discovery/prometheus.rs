@@ -16,11 +16,11 @@ use crate::api::http::connection::Context;
 use crate::api::http::error::{ApiResult, bad_request, try_later};
 use crate::api::http::services::catalog_with_services;
 use crate::model::catalog::Catalog;
+use crate::model::instance::Instance;
 use crate::model::names::identifier;
 use crate::model::node::Node;
+use crate::model::selection::selects;
 use crate::model::selector::Selector;
-use crate::model::service::instance::Instance;
-use crate::model::service::selection::selects;
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]

@@ -13,10 +13,10 @@ use crate::api::http::connection::Context;
 use crate::api::http::error::{ApiResult, bad_request};
 use crate::api::http::services::catalog_with_services;
 use crate::model::catalog::Catalog;
+use crate::model::instance::Instance;
 use crate::model::names::is_hostname;
+use crate::model::selection::{AnnouncedNames, selects};
 use crate::model::selector::Selector;
-use crate::model::service::instance::Instance;
-use crate::model::service::selection::{AnnouncedNames, selects};
 use crate::model::service::{Service, WEIGHT_DEFAULT};
 
 #[derive(Default, Deserialize, IntoParams)]

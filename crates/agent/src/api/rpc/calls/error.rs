@@ -6,7 +6,7 @@ use crate::core::catalog::Incomplete;
 use crate::core::health::NoHealth;
 use crate::core::keys::rotation::RotationError;
 use crate::core::local::error::RegistryError;
-use crate::model::service::selection::UnknownService;
+use crate::model::selection::UnknownService;
 
 /// The result of a call in JSON.
 pub(in crate::api::rpc) type Outcome = Result<Vec<u8>, CallFailure>;

@@ -9,10 +9,8 @@ use super::error::{CallFailure, Outcome};
 use crate::api::call::encode;
 use crate::core::Core;
 use crate::model::catalog::Catalog;
-use crate::model::service::document::instance_document;
-use crate::model::service::selection::{
-    AnnouncedNames, Errors, require_known, selected_instances, selected_services,
-};
+use crate::model::document::instance_document;
+use crate::model::selection::{AnnouncedNames, Errors, require_known, selected_instances, selected_services};
 use crate::templates::list_announcements;
 
 pub(super) async fn list(core: &Core, selection: Selection) -> Outcome {

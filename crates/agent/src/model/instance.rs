@@ -8,9 +8,9 @@ use serfdom_client::remote::health::HealthStatus::{
     self, Drained, Failed, Failing, Leaving, Passing, Unreachable,
 };
 
-use super::Service;
-use crate::model::node::Node;
-use crate::model::outages::withdrawn;
+use super::node::Node;
+use super::outages::withdrawn;
+use super::service::Service;
 
 /// One service of one member.
 #[derive(Clone, Copy, Debug)]

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashSet};
 
 use serfdom_client::remote::services::{InstanceDocument, Selection, ServiceDocument};
 
-use super::Service;
+use super::catalog::Catalog;
 use super::document::{instance_document, service_documents};
 use super::instance::Instance;
-use crate::model::catalog::Catalog;
+use super::service::Service;
 use crate::support::text::{logged_name, nearest};
 
 /// Whether documents have the errors of checks, which can contain the output of commands.

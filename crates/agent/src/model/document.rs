@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serfdom_client::remote::services::{CheckDocument, InstanceDocument, ServiceDocument};
 
-use super::CheckResult;
 use super::instance::Instance;
+use super::service::CheckResult;
 
 /// Summarizes instances by their service, sorted by name.
 pub(crate) fn service_documents(instances: &[Instance<'_>]) -> Vec<ServiceDocument> {

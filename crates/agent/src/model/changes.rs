@@ -8,11 +8,11 @@ use std::sync::Arc;
 use serfdom::Name;
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection};
 
+use super::catalog::{Catalog, Slot};
 use super::instance::Instance;
+use super::node::Node;
+use super::outages::{Rank, withdrawn};
 use super::selection::{Errors, document, selects};
-use crate::model::catalog::{Catalog, Slot};
-use crate::model::node::Node;
-use crate::model::outages::{Rank, withdrawn};
 
 /// Follows the selected instances through the versions of a catalog.
 pub(crate) struct ChangeTracker {
@@ -175,7 +175,7 @@ impl Key {
 mod tests {
     use super::*;
     use crate::model::catalog::Editor;
-    use crate::model::service::selection::selected_instances;
+    use crate::model::selection::selected_instances;
     use crate::model::testing::{node, outages};
 
     /// A node whose member is unreachable since this second, if one is given.
