@@ -8,25 +8,9 @@
 #[cfg(feature = "murmur3")]
 mod murmur3;
 
-use crate::prelude::*;
-use crate::wire::codecs::algorithms;
-use crate::wire::{Kind, Malformed};
-
-algorithms! {
-    /// A checksum algorithm. The value is its number in the header.
-    Checksum, "checksum" {
-        /// CRC-32 (IEEE). The only algorithm of HashiCorp's memberlist.
-        Crc32 = 0, "crc32", 0;
-        /// XXH32 with seed 0. Feature `xxhash`.
-        Xxh32 = 1, "xxh32", 0x10, "xxhash";
-        /// XXH64 with seed 0. Feature `xxhash`.
-        Xxh64 = 2, "xxh64", 0x20, "xxhash";
-        /// XXH3, 64 bits, with seed 0. Feature `xxhash`.
-        Xxh3 = 3, "xxh3", 0x40, "xxhash";
-        /// MurmurHash3, x86, 32 bits, with seed 0. Feature `murmur3`.
-        Murmur3 = 4, "murmur3", 0x80, "murmur3";
-    }
-}
+use crate::wire::error::Malformed;
+pub use crate::wire::numbers::Checksum;
+use crate::wire::numbers::Kind;
 
 impl Checksum {
     /// Length of the header in bytes.

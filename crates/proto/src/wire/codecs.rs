@@ -2,71 +2,11 @@
 //!
 #![cfg_attr(doc, doc = include_str!("codecs.md"))]
 
-use crate::prelude::*;
-use crate::wire::{Checksum, Compression, Malformed, Reader, Value, Writer};
-
-/// Defines an enum of algorithms, and everything that follows from its table.
-///
-/// Each row has the number of the algorithm on the wire, its name in configurations, its bit in [`Codecs`] (0
-/// if every peer supports it), and the crate feature that it requires, if any.
-macro_rules! algorithms {
-    ($(#[$about:meta])* $type:ident, $noun:literal {
-        $($(#[$doc:meta])* $variant:ident = $number:literal, $name:literal, $bit:literal $(, $feature:tt)?;)+
-    }) => {
-        $(#[$about])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display, derive_more::TryFrom)]
-        #[display("{}", self.name())]
-        #[try_from(repr)]
-        #[repr(u8)]
-        pub enum $type { $($(#[$doc])* $variant = $number,)+ }
-
-        impl $type {
-            /// All algorithms, including those not compiled into this build.
-            pub const ALL: [Self; [$($name),+].len()] = [$(Self::$variant),+];
-
-            /// The name of the algorithm in configurations.
-            pub fn name(self) -> &'static str {
-                match self { $(Self::$variant => $name,)+ }
-            }
-
-            /// The crate feature that enables the algorithm. `None` if it is always available.
-            pub fn feature(self) -> Option<&'static str> {
-                match self { $(Self::$variant => [$(Some($feature),)? None][0],)+ }
-            }
-
-            /// Whether the algorithm is compiled into this build.
-            pub fn is_built(self) -> bool {
-                match self { $(Self::$variant => true $(&& cfg!(feature = $feature))?,)+ }
-            }
-
-            pub(crate) fn bit(self) -> u8 {
-                match self { $(Self::$variant => $bit,)+ }
-            }
-        }
-
-        /// Parses the name of an algorithm. Fails if it is not compiled into this build.
-        impl core::str::FromStr for $type {
-            type Err = $crate::wire::codecs::CodecError;
-
-            fn from_str(name: &str) -> Result<Self, Self::Err> {
-                let text = match Self::ALL.into_iter().find(|algorithm| algorithm.name() == name) {
-                    Some(algorithm) if algorithm.is_built() => return Ok(algorithm),
-                    Some(algorithm) => {
-                        let feature = algorithm.feature().unwrap_or_default();
-                        format!("unavailable {} {name:?}: this build lacks the feature '{feature}'", $noun)
-                    }
-                    None => {
-                        let known = Self::ALL.map(Self::name).join(", ");
-                        format!("unknown {} {name:?}: expected one of {known}", $noun)
-                    }
-                };
-                Err($crate::wire::codecs::CodecError(text))
-            }
-        }
-    };
-}
-
-pub(crate) use algorithms;
+use crate::wire::error::Malformed;
+use crate::wire::msgpack::{Reader, Writer};
+pub use crate::wire::numbers::CodecError;
+use crate::wire::numbers::{Checksum, Compression};
+use crate::wire::value::Value;
 
 /// The algorithms that a node supports in addition to those of HashiCorp's memberlist.
 ///
@@ -132,8 +72,3 @@ impl<'a> Value<'a> for Codecs {
         w.uint(self.0.into());
     }
 }
-
-/// A configured algorithm is unknown, or not compiled into this build.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct CodecError(pub(crate) String);

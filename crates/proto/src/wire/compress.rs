@@ -16,27 +16,12 @@ mod zstd;
 
 use self::lzw::Lzw;
 use crate::prelude::*;
-use crate::wire::codecs::algorithms;
+use crate::wire::error::Malformed;
+use crate::wire::msgpack::Reader;
+pub use crate::wire::numbers::Compression;
+use crate::wire::numbers::Kind;
+use crate::wire::swim;
 use crate::wire::value::messages;
-use crate::wire::{Kind, Malformed, Reader, swim};
-
-algorithms! {
-    /// A compression algorithm. The value is its number in the envelope.
-    ///
-    /// Those that HashiCorp's memberlist lacks use ASCII letters, to avoid numbers that it may assign next.
-    Compression, "compression" {
-        /// LZW as in GIF files. The only algorithm of HashiCorp's memberlist.
-        Lzw = 0, "lzw", 0;
-        /// The uncompressed length as four little-endian bytes, then an LZ4 block. Feature `lz4`.
-        Lz4 = b'L', "lz4", 0x01, "lz4";
-        /// A raw Snappy stream. Feature `snappy`, the only one that requires `std`.
-        Snappy = b'S', "snappy", 0x02, "snappy";
-        /// One Zstandard frame. Feature `zstd`.
-        Zstd = b'Z', "zstd", 0x04, "zstd";
-        /// A Brotli stream, without large windows. Feature `brotli`.
-        Brotli = b'B', "brotli", 0x08, "brotli";
-    }
-}
 
 messages! {
     /// The body of a compressed message.

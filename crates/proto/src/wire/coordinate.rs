@@ -1,8 +1,10 @@
 //! Encodes and decodes network coordinates, which are sent in ack payloads and RPC replies.
 
 use crate::prelude::*;
+use crate::wire::error::Malformed;
+use crate::wire::list::List;
+use crate::wire::msgpack::{Dialect, Reader, Writer};
 use crate::wire::value::messages;
-use crate::wire::{Dialect, List, Malformed, Reader, Writer};
 
 /// First byte of the payload that Serf adds to acks.
 const PING_PAYLOAD_VERSION: u8 = 1;

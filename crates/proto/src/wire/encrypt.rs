@@ -12,7 +12,7 @@ use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, Tag};
 use zeroize::Zeroizing;
 
 use crate::prelude::*;
-use crate::wire::Malformed;
+use crate::wire::error::Malformed;
 
 const NONCE_BYTES: usize = 12;
 /// Version and nonce.

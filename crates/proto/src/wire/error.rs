@@ -1,6 +1,6 @@
 //! The reasons why received bytes are rejected.
 
-use crate::wire::{Checksum, Compression, Kind};
+use crate::wire::numbers::{Checksum, Compression, Kind};
 
 /// Why received bytes were rejected.
 ///

@@ -1,7 +1,8 @@
 //! The label header, which separates clusters on the same network. Encryption also authenticates the label.
 
 use crate::prelude::*;
-use crate::wire::{Kind, Malformed};
+use crate::wire::error::Malformed;
+use crate::wire::numbers::Kind;
 
 /// Appends the header for `label`, or nothing for an empty label.
 pub(crate) fn put_label(out: &mut Vec<u8>, label: &[u8]) {

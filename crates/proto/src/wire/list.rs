@@ -2,7 +2,9 @@
 //! order and duplicates. The caller decides what a duplicate means.
 
 use crate::prelude::*;
-use crate::wire::{Malformed, Reader, Value, Writer};
+use crate::wire::error::Malformed;
+use crate::wire::msgpack::{Reader, Writer};
+use crate::wire::value::Value;
 
 /// An array of values, or a map if `T` is a pair.
 ///

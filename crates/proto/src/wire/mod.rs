@@ -34,6 +34,7 @@ pub mod host;
 pub mod label;
 pub mod list;
 pub mod msgpack;
+mod numbers;
 pub mod packet;
 pub mod serf;
 pub mod stream;
@@ -44,13 +45,8 @@ pub mod value;
 pub use error::Malformed;
 
 // Short paths for the other modules.
-pub(crate) use checksum::Checksum;
-pub(crate) use codecs::Codecs;
-pub(crate) use compress::{Compression, Compressor};
 pub(crate) use encrypt::Key;
 pub(crate) use list::List;
 pub(crate) use msgpack::{Dialect, Reader, Writer};
-pub(crate) use packet::Inbound;
 pub(crate) use serf::MessageKind;
-pub(crate) use swim::Kind;
 pub(crate) use value::Value;

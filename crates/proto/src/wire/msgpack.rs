@@ -1,7 +1,7 @@
 //! MessagePack: a reader for every form that the Go codecs accept, and a writer for the forms that they emit.
 
 use crate::prelude::*;
-use crate::wire::Malformed;
+use crate::wire::error::Malformed;
 
 /// The formats in which values are written. Readers accept all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

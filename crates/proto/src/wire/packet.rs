@@ -40,8 +40,12 @@
 //! ```
 
 use crate::prelude::*;
+use crate::wire::compress::Compressor;
+use crate::wire::encrypt::Key;
+use crate::wire::error::Malformed;
 use crate::wire::label::{check_label, put_label};
-use crate::wire::{Checksum, Compression, Compressor, Key, Kind, Malformed, checksum, encrypt};
+use crate::wire::numbers::{Checksum, Compression, Kind};
+use crate::wire::{checksum, encrypt};
 
 /// Maximum number of nested compound and compression layers in a datagram. HashiCorp's memberlist sends two.
 pub const MAX_NESTING: usize = 4;

@@ -19,8 +19,11 @@
 //! ```
 
 use crate::prelude::*;
+use crate::wire::error::Malformed;
+use crate::wire::list::List;
+use crate::wire::msgpack::{Dialect, Reader, Writer};
+use crate::wire::value::Value;
 use crate::wire::value::messages;
-use crate::wire::{Dialect, List, Malformed, Reader, Value, Writer};
 
 /// The type byte of a Serf message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::TryFrom)]

@@ -3,10 +3,17 @@
 //! Layers from outside to inside: label, encryption, compression, message.
 
 use crate::prelude::*;
+use crate::wire::codecs::Codecs;
+use crate::wire::compress::Compressor;
+use crate::wire::encrypt;
+use crate::wire::encrypt::Key;
+use crate::wire::error::Malformed;
 use crate::wire::label::{check_label, put_label};
+use crate::wire::msgpack::Reader;
 use crate::wire::msgpack::Scan;
+use crate::wire::numbers::{Compression, Kind};
+use crate::wire::packet::Inbound;
 use crate::wire::swim::{Ack, ErrReply, NodeState, Ping, PushPullHeader, UserHeader};
-use crate::wire::{Codecs, Compression, Compressor, Inbound, Key, Kind, Malformed, Reader, encrypt};
 
 /// Type byte and length of an encrypted message. Both are authenticated together with the label.
 const FRAME_HEADER_BYTES: usize = 5;

@@ -18,48 +18,10 @@
 //! ```
 
 use crate::prelude::*;
+use crate::wire::codecs::Codecs;
+use crate::wire::msgpack::{Dialect, Writer};
+pub use crate::wire::numbers::Kind;
 use crate::wire::value::messages;
-use crate::wire::{Codecs, Dialect, Writer};
-
-/// The type byte of a gossip message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::TryFrom)]
-#[try_from(repr)]
-#[repr(u8)]
-pub enum Kind {
-    /// A direct probe, [`Ping`].
-    Ping = 0,
-    /// A request to probe another node, [`IndirectPing`].
-    IndirectPing = 1,
-    /// The reply to a ping, [`Ack`].
-    Ack = 2,
-    /// A suspicion that a node has failed, [`Accusation`].
-    Suspect = 3,
-    /// A node joined, changed or refuted a suspicion, [`Alive`].
-    Alive = 4,
-    /// A node has failed or left, [`Accusation`].
-    Dead = 5,
-    /// An exchange of full states: [`PushPullHeader`], nodes and user state. Streams only.
-    PushPull = 6,
-    /// Several messages in one packet. Datagrams only.
-    Compound = 7,
-    /// An application message, opaque to this layer.
-    User = 8,
-    /// A compressed message.
-    Compress = 9,
-    /// An encrypted message. Streams only: encrypted datagrams have no type byte.
-    Encrypt = 10,
-    /// The target of an indirect ping did not reply, [`Nack`].
-    Nack = 11,
-    /// A CRC-32 and the rest of the packet. Datagrams only, around compression and inside encryption.
-    HasCrc = 12,
-    /// The sender's message could not be read, [`ErrReply`]. Streams only.
-    Err = 13,
-    /// A checksum that HashiCorp's memberlist does not support, and the rest of the packet. It replaces
-    /// `HasCrc`, and is sent only to peers that announced support for it ([`super::codecs`]).
-    HasChecksum = 240,
-    /// A label and the rest of the packet or stream. Outermost layer only.
-    HasLabel = 244,
-}
 
 /// Appends a complete message in the gossip dialect: the type byte of `kind`, then the output of `body`.
 pub fn put(out: &mut Vec<u8>, kind: Kind, body: impl FnOnce(&mut Writer<'_>)) {

@@ -13,7 +13,8 @@
 //! ```
 
 use crate::prelude::*;
-use crate::wire::{Dialect, Malformed, Reader, Writer};
+use crate::wire::error::Malformed;
+use crate::wire::msgpack::{Dialect, Reader, Writer};
 
 /// Tags by name. Names and values are byte strings, because Go does not require UTF-8.
 pub type Tags = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -1,7 +1,8 @@
 //! The types of message fields, and the macro that describes a message.
 
 use crate::prelude::*;
-use crate::wire::{Malformed, Reader, Writer};
+use crate::wire::error::Malformed;
+use crate::wire::msgpack::{Reader, Writer};
 
 /// A type that is sent as one MessagePack value, or as one pair of a map.
 pub trait Value<'a>: Clone {
