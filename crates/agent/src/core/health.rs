@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use serfdom::{Member, MemberState, Name, Status};
-use serfdom_client::remote::health::HealthItem;
+use serfdom_client::remote::health::{HealthItem, HealthStatus};
 
 use super::Core;
 use crate::history::History;
-use crate::model::health::{failing_checks, is_drained};
+use crate::model::health::verdict_of_meta;
 use crate::model::health_item::health_items;
 use crate::model::node::Node;
 use crate::model::service::announcement::Announcement;
@@ -59,7 +59,9 @@ impl Core {
                 } else {
                     items_if_affected(member, states.get(&member.name).copied())
                 };
-                problems.extend(all.into_iter().filter(|item| item.is_failing() || item.is_drain()));
+                problems.extend(
+                    all.into_iter().filter(|item| item.status().is_some_and(HealthStatus::is_problem)),
+                );
             }
             problems
         }
@@ -70,11 +72,8 @@ impl Core {
 fn items_if_affected(member: &Member, state: Option<&MemberState>) -> Vec<HealthItem> {
     let announcement = state.map(|state| Announcement::decode(state).0).unwrap_or_default();
 
-    let is_affected = is_drained(member)
-        || failing_checks(member).next().is_some()
-        || announcement.node_checks.iter().any(|check| check.is_failing)
-        || announcement.services.iter().any(|service| service.is_drained || service.is_failing());
-    if is_affected { items(member, announcement) } else { Vec::new() }
+    let verdict = verdict_of_meta(member) | announcement.verdict();
+    if verdict.is_empty() { Vec::new() } else { items(member, announcement) }
 }
 
 /// The errors of this node's own checks have the output of their commands.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use serfdom::{Member, Name, Status, Tags};
 use serfdom_client::remote::health::{HealthStatus, Verdict};
 
-use super::health::{FAILING_TAG, Health, verdict_of_tags};
+use super::health::{FAILING_TAG, verdict_of_tags};
 use super::names::hostname_of;
 use super::outages::{Outage, Rank};
 use super::service::announcement::Announcement;
@@ -25,7 +25,6 @@ pub(crate) struct Node {
     /// The advertised address.
     pub(crate) ip: IpAddr,
     pub(crate) status: Status,
-    pub(crate) health: Health,
     /// The problems that its tags announce.
     pub(crate) tagged: Verdict,
     pub(crate) tags: TextMap,
@@ -47,7 +46,6 @@ impl Node {
     }
 
     pub(super) fn new(id: Name, ip: IpAddr, status: Status, tags: Tags) -> Self {
-        let health = Health::of(&tags);
         let tagged = verdict_of_tags(&tags);
         let tags = TextMap::from(tags);
         Self {
@@ -56,7 +54,6 @@ impl Node {
             id,
             ip,
             status,
-            health,
             tagged,
             outage: None,
             services: Service::of_tags(&tags).into_iter().collect(),

@@ -10,6 +10,7 @@ use std::ops::Not;
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
+use serfdom_client::remote::health::HealthStatus;
 pub(crate) use serfdom_client::remote::services::WEIGHT_DEFAULT;
 
 use self::details::{CheckDetails, Details};
@@ -276,13 +277,19 @@ impl CheckResult {
     }
 }
 
+impl From<CheckStatus> for HealthStatus {
+    fn from(status: CheckStatus) -> Self {
+        match status {
+            CheckStatus::Passing => Self::Passing,
+            CheckStatus::Warning => Self::Warning,
+            CheckStatus::Failing => Self::Failing,
+        }
+    }
+}
+
 impl CheckStatus {
     pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Passing => "passing",
-            Self::Warning => "warning",
-            Self::Failing => "failing",
-        }
+        HealthStatus::from(self).as_str()
     }
 }
 

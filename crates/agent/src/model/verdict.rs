@@ -1,11 +1,14 @@
 //! What is wrong with a member, a service and an instance. Only this file turns their facts into problems.
 //! A view picks one with [`Verdict::first`].
 
+use std::ops::BitOr;
+
 use serfdom_client::remote::health::HealthStatus::{Drained, Failing, Unreachable};
 use serfdom_client::remote::health::Verdict;
 
 use super::node::Node;
 use super::service::Service;
+use super::service::announcement::Announcement;
 
 impl Node {
     /// The problems of the member. Its checks count as its tag names them.
@@ -32,6 +35,15 @@ impl Service {
     /// The problems of the service, without those of its member.
     pub(crate) fn verdict(&self) -> Verdict {
         Verdict::default().with(Drained, self.is_drained).with(Failing, self.is_failing())
+    }
+}
+
+impl Announcement {
+    /// The problems of its checks and services.
+    pub(crate) fn verdict(&self) -> Verdict {
+        let of_checks =
+            Verdict::default().with(Failing, self.node_checks.iter().any(|check| check.is_failing));
+        self.services.iter().map(Service::verdict).fold(of_checks, BitOr::bitor)
     }
 }
 

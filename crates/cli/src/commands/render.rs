@@ -209,7 +209,7 @@ impl RemoteAgent {
                 Err(_) => (recover(flags, template, &mut connection).await, true),
             };
             // An agent that leaves must not remove its node from the file.
-            if data.catalog.local_entry().is_some_and(|local| local.status != "alive") {
+            if data.catalog.local_entry().is_some_and(|local| local.status() != serfdom::Status::Alive) {
                 continue;
             }
             // HashiCorp's agent lists only itself after a restart, until it has joined again.

@@ -3,11 +3,11 @@
 //! That check is critical as soon as a member is unreachable, long before it is declared failed. The guard limits this
 //! to half of the instances of a selection, as it does in DNS.
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 
 use serde::Serialize;
-use serfdom::{Name, Status};
+use serfdom::Name;
+use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Left, Unreachable};
 
 use super::blocking::Answer;
 use super::catalog::definitions;
@@ -111,13 +111,18 @@ fn kept_members(catalog: &Catalog) -> HashMap<&Name, Vec<&str>> {
 
 /// `is_kept` says whether the guard keeps the member if it is unreachable.
 fn serf_health(node: &Node, is_kept: bool) -> CheckObject<'_> {
-    let (status, output) = match node.status {
-        Status::Alive if node.outage.is_none() => (Passing, "The member is alive"),
-        Status::Alive if is_kept => (Passing, "The member is unreachable, but too few others would remain"),
-        Status::Alive => (Critical, "The member is unreachable"),
-        Status::Failed => (Critical, "The member has failed"),
-        _ => (Critical, "The member is leaving"),
+    // Drains and failing checks are checks of their own.
+    let problem =
+        node.verdict().without(Drained).without(Failing).first(&[Failed, Leaving, Left, Unreachable]);
+    let (status, output) = match problem {
+        None => (Passing, "The member is alive".into()),
+        Some(Unreachable) if is_kept => {
+            (Passing, "The member is unreachable, but too few others would remain".into())
+        }
+        Some(Failed) => (Critical, "The member has failed".into()),
+        Some(Left) => (Critical, "The member is leaving".into()),
+        Some(problem) => (Critical, format!("The member is {problem}").into()),
     };
     let check = CheckObject::of_node(&node.name, "serfHealth", "Serf Health Status", status);
-    CheckObject { output: Cow::Borrowed(output), ..check }
+    CheckObject { output, ..check }
 }

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use compact_str::CompactString;
 use serde::{Serialize, Serializer};
 use serfdom::Name;
+use serfdom_client::remote::health::HealthStatus::Drained;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::config::consul::check::default_check_id;
@@ -316,7 +317,7 @@ impl<'a> CheckObject<'a> {
 /// The checks of a node, without `serfHealth`.
 pub(super) fn node_checks(node: &Node, errors: Errors) -> Vec<CheckObject<'_>> {
     let mut checks = Vec::new();
-    if node.health.is_drained {
+    if node.verdict().has(Drained) {
         let name = "Node Maintenance Mode";
         checks.push(CheckObject::maintenance(&node.name, "_node_maintenance", name, &node.drain_reason));
     }
@@ -334,7 +335,7 @@ pub(super) fn service_checks<'a>(
     service: &'a Service,
     errors: Errors,
 ) -> Vec<CheckObject<'a>> {
-    let maintenance = service.is_drained.then(|| {
+    let maintenance = service.verdict().has(Drained).then(|| {
         let id = format!("_service_maintenance:{}", service.id);
         CheckObject::maintenance(node, id, "Service Maintenance Mode", &service.details().drain_reason)
     });
