@@ -198,7 +198,7 @@ impl Starting {
             }
         };
         let token = &config.settings.rpc_auth;
-        let datacenter = &config.private.consul_datacenter;
+        let datacenter = &config.consul_datacenter;
         let dns_datacenter = config.consul_addr.map(|_| datacenter.clone());
         let servers = Servers {
             rpc,

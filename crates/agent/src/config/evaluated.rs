@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::profile::Profile;
 use super::service::Definition;
-use super::settings::{PrivateSettings, Settings};
+use super::settings::Settings;
 use super::values::Values;
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
@@ -50,8 +50,7 @@ pub struct Config {
     pub dns_addr: Option<SocketAddr>,
     /// The address of Consul's API. `None`: the API is disabled.
     pub(crate) consul_addr: Option<SocketAddr>,
-    #[debug(skip)]
-    pub(crate) private: PrivateSettings,
+    pub(crate) consul_datacenter: String,
     pub(crate) checks: Vec<Check>,
     pub(crate) services: Vec<Definition>,
     pub(crate) templates: Vec<Template>,

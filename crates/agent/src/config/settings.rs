@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
-use serfdom_client::remote::services::ServiceSettings;
 
 use super::value_type::whole_number;
 use crate::checks::CheckSettings;
@@ -119,14 +118,6 @@ pub struct Settings {
     /// No effect. The key is `MsgpackUseNewTimeFormat`.
     #[serde(rename = "MsgpackUseNewTimeFormat")]
     pub msgpack_use_new_time_format: bool,
-}
-
-/// The values of some settings that are not fields of [`Settings`].
-#[derive(Clone)]
-pub(crate) struct PrivateSettings {
-    pub(crate) services: Vec<ServiceSettings>,
-    pub(crate) consul_config_dir: String,
-    pub(crate) consul_datacenter: String,
 }
 
 #[cfg(test)]

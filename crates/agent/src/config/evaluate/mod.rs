@@ -17,7 +17,6 @@ use super::address::HostNames;
 use super::collector::Collector;
 use super::evaluated::Config;
 use super::profile::Profile;
-use super::settings::PrivateSettings;
 use super::sources::Sources;
 
 /// Evaluates all settings in the order of HashiCorp's agent, because scripts read the first error.
@@ -61,14 +60,10 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
 
     let listeners = listeners::addresses(collector, &settings, names);
     listeners::validate_dns_domain(collector, &settings);
-    let private = PrivateSettings {
-        consul_datacenter: listeners::datacenter(collector),
-        services: collector.values().get("services"),
-        consul_config_dir: collector.values().get("consul_config_dir"),
-    };
+    let consul_datacenter = listeners::datacenter(collector);
 
     let checks = tasks::checks(collector, &settings, &node.serf);
-    let services = services::evaluate(collector, &private, &checks, &node.serf);
+    let services = services::evaluate(collector, &checks, &node.serf);
     let templates = tasks::templates(collector, &settings);
 
     Config {
@@ -82,7 +77,7 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         http_addr: listeners.http,
         dns_addr: listeners.dns,
         consul_addr: listeners.consul,
-        private,
+        consul_datacenter,
         checks,
         services,
         templates,

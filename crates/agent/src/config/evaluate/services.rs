@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use serfdom::proto::serf;
+use serfdom_client::remote::services::ServiceSettings;
 
 use crate::checks::service::Origin;
 use crate::checks::{Check, all_failing};
@@ -15,7 +16,6 @@ use crate::config::service::admission::{
     all_passing, allow_services, check_ids_are_free, check_node, check_size,
 };
 use crate::config::service::{Definition, Written};
-use crate::config::settings::PrivateSettings;
 
 /// Where a service is written.
 enum Place {
@@ -26,11 +26,10 @@ enum Place {
 
 pub(super) fn evaluate(
     collector: &mut Collector,
-    settings: &PrivateSettings,
     node_checks: &[Check],
     node: &serf::Config,
 ) -> Vec<Definition> {
-    let written = written(collector, settings);
+    let written = written(collector);
 
     let mut services = Vec::new();
     let mut places = Vec::new();
@@ -73,14 +72,17 @@ pub(super) fn evaluate(
     services
 }
 
-fn written(collector: &mut Collector, settings: &PrivateSettings) -> Vec<(Place, Written)> {
+fn written(collector: &mut Collector) -> Vec<(Place, Written)> {
+    let services: Vec<ServiceSettings> = collector.values().get("services");
+    let consul_dir: String = collector.values().get("consul_config_dir");
+
     let mut written = Vec::new();
-    for (index, service) in settings.services.iter().enumerate() {
-        written.push((Place::Key(format!("services[{index}]")), Written::Native(service.clone())));
+    for (index, service) in services.into_iter().enumerate() {
+        written.push((Place::Key(format!("services[{index}]")), Written::Native(service)));
     }
 
-    if !settings.consul_config_dir.is_empty() {
-        for (location, service) in directory::read(collector, Path::new(&settings.consul_config_dir)) {
+    if !consul_dir.is_empty() {
+        for (location, service) in directory::read(collector, Path::new(&consul_dir)) {
             written.push((Place::ConsulFile(location), Written::Consul(service)));
         }
     }
