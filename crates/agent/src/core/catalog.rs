@@ -12,7 +12,7 @@ use tokio::task::yield_now;
 use self::follower::Follower;
 use self::warnings::Warnings;
 use crate::config::Config;
-use crate::model::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, Completeness, RoundTrips};
+use crate::model::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, RoundTrips};
 use crate::model::view;
 use crate::telemetry::Telemetry;
 use crate::templates::{Cluster, Snapshot};
@@ -43,11 +43,11 @@ pub(crate) enum Incomplete {
 }
 
 impl Incomplete {
-    fn check(completeness: Completeness) -> Result<(), Self> {
-        match completeness {
-            Completeness::AwaitsJoin => Err(Self::Members),
-            Completeness::AwaitsServices => Err(Self::Services),
-            Completeness::Complete => Ok(()),
+    fn check(reached: Readiness, wanted: Readiness) -> Result<(), Self> {
+        match reached {
+            _ if reached >= wanted => Ok(()),
+            Readiness::Joining | Readiness::Settling => Err(Self::Members),
+            _ => Err(Self::Services),
         }
     }
 }
@@ -82,29 +82,23 @@ impl LiveCatalog {
         }
     }
 
-    /// Like [`Self::current`], but only if the catalog has all members, or will in a moment.
-    pub(crate) async fn complete(&self) -> Result<Arc<Catalog>, Incomplete> {
-        let catalog = self.settled().await;
-        if catalog.awaits_join() { Err(Incomplete::Members) } else { Ok(catalog) }
+    /// Like [`Self::current`], after [`Self::wait_for`] the services of all members.
+    pub(crate) async fn settled(&self) -> Arc<Catalog> {
+        self.wait_for(Readiness::HasMemberStates).await;
+        self.current().await
     }
 
-    /// Like [`Self::complete`], but the catalog also has the services of all members.
-    pub(crate) async fn complete_with_services(&self) -> Result<Arc<Catalog>, Incomplete> {
+    /// Like [`Self::settled`], but only if the catalog has reached this phase.
+    pub(crate) async fn complete(&self, wanted: Readiness) -> Result<Arc<Catalog>, Incomplete> {
         let catalog = self.settled().await;
-        Incomplete::check(catalog.completeness())?;
+        Incomplete::check(catalog.readiness(), wanted)?;
         Ok(catalog)
     }
 
-    /// Fails like [`Self::complete_with_services`], but builds no catalog.
-    pub(crate) async fn require_complete(&self) -> Result<(), Incomplete> {
-        self.wait_until_settled().await;
-        Incomplete::check(self.completeness())
-    }
-
-    /// The members of [`Self::complete`].
-    pub(crate) async fn complete_members(&self) -> Result<Published, Incomplete> {
-        self.wait_for(Readiness::HasMembers).await;
-        if self.awaits_members() { Err(Incomplete::Members) } else { Ok(self.published_members()) }
+    /// Fails like [`Self::complete`], but builds no catalog.
+    pub(crate) async fn require(&self, wanted: Readiness) -> Result<(), Incomplete> {
+        self.wait_for(wanted).await;
+        Incomplete::check(self.serf.readiness(), wanted)
     }
 
     /// The catalog with the statuses of `serf members`, also while the node is cut off.
@@ -116,20 +110,9 @@ impl LiveCatalog {
         }
     }
 
-    /// Like [`Self::current`], after [`Self::wait_until_settled`].
-    pub(crate) async fn settled(&self) -> Arc<Catalog> {
-        self.wait_until_settled().await;
-        self.current().await
-    }
-
-    /// Waits for the short time after the start in which the member list only seems complete, and then for the state of
-    /// the cluster. A client receives a late answer instead of a short list or an error. This builds no catalog.
-    pub(crate) async fn wait_until_settled(&self) {
-        self.wait_for(Readiness::HasState).await;
-    }
-
-    /// A node that has found no cluster is not about to have its members, so its clients do not wait.
-    async fn wait_for(&self, wanted: Readiness) {
+    /// Waits for a phase that the node is about to reach. A client then receives a late answer instead of a short list
+    /// or an error. A node that has found no cluster is not about to reach any.
+    pub(crate) async fn wait_for(&self, wanted: Readiness) {
         if (Readiness::Settling..wanted).contains(&self.serf.readiness()) {
             self.serf.wait_for_readiness(wanted).await;
         }
@@ -148,7 +131,7 @@ impl LiveCatalog {
     }
 
     fn step(&self) -> Option<Arc<Catalog>> {
-        self.with_follower(|follower| follower.step(self.completeness()))
+        self.with_follower(|follower| follower.step(self.serf.readiness()))
     }
 
     fn with_follower<T>(&self, work: impl FnOnce(&mut Follower) -> T) -> T {
@@ -157,7 +140,8 @@ impl LiveCatalog {
         work(follower.get_or_insert_with(start))
     }
 
-    fn published_members(&self) -> Published {
+    /// The members of [`Self::current`].
+    pub(crate) fn published_members(&self) -> Published {
         let listed = self.serf.conditions();
         let silent = self.serf.silent_members();
         let is_silent =
@@ -176,18 +160,9 @@ impl LiveCatalog {
         Published { members, unreachable }
     }
 
-    /// The phase of the node, as far as it concerns the catalog.
-    pub(super) fn completeness(&self) -> Completeness {
-        match self.serf.readiness() {
-            Readiness::Joining | Readiness::Settling => Completeness::AwaitsJoin,
-            Readiness::HasMembers => Completeness::AwaitsServices,
-            _ => Completeness::Complete,
-        }
-    }
-
     /// Whether the member list is incomplete, or may be.
     fn awaits_members(&self) -> bool {
-        self.completeness() == Completeness::AwaitsJoin
+        self.serf.readiness() < Readiness::HasMembers
     }
 }
 
@@ -217,6 +192,8 @@ impl Cluster for LiveCatalog {
     }
 
     async fn settled(&self) {
-        self.settled().await;
+        // Templates also read values.
+        self.wait_for(Readiness::HasState).await;
+        self.current().await;
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serfdom::proto::serf::Readiness;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinError;
 
@@ -41,11 +42,10 @@ impl NamedTemplates {
     pub(super) async fn render(&self, name: &str, catalog: &Arc<LiveCatalog>) -> Result<String, RenderError> {
         let template = self.by_name.borrow().get(name).cloned();
         let template = template.ok_or_else(|| RenderError::UnknownName(name.to_owned()))?;
-        if template.may_use_services() {
-            catalog.complete_with_services().await?;
-        } else {
-            catalog.complete().await?;
-        }
+        catalog.wait_for(Readiness::HasState).await;
+        let wanted =
+            if template.may_use_services() { Readiness::HasMemberStates } else { Readiness::HasMembers };
+        catalog.complete(wanted).await?;
 
         // A rendering cannot be cancelled. The task keeps the lock even if the client disconnects.
         let guard = self.rendering.clone().lock_owned().await;

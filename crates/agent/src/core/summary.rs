@@ -5,10 +5,10 @@ use std::mem::discriminant;
 
 use serde::Serialize;
 use serfdom::Serf;
+use serfdom::proto::serf::Readiness;
 use utoipa::ToSchema;
 
 use super::Core;
-use crate::model::catalog::Completeness;
 
 /// The state of the agent's view of its cluster.
 #[derive(Serialize, ToSchema)]
@@ -37,10 +37,10 @@ impl Core {
             (true, false) => "partial",
             (true, true) => "enforced",
         };
-        let awaits = match self.catalog.completeness() {
-            Completeness::AwaitsJoin => Some("members"),
-            Completeness::AwaitsServices => Some("services"),
-            Completeness::Complete => None,
+        let awaits = match self.serf.readiness() {
+            Readiness::Joining | Readiness::Settling => Some("members"),
+            Readiness::HasMembers => Some("services"),
+            _ => None,
         };
 
         Summary {

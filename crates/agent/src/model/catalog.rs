@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serfdom::proto::serf::Readiness;
 use serfdom::{Member, Name};
 
 pub(crate) use self::editor::Editor;
@@ -35,21 +36,13 @@ pub(crate) struct Catalog {
     slots: Slots,
     /// The slots of all nodes, sorted by name.
     order: Arc<Vec<Slot>>,
-    completeness: Completeness,
-}
-
-/// What a catalog may still lack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Completeness {
-    AwaitsJoin,
-    /// It has all members.
-    AwaitsServices,
-    Complete,
+    /// The phase of the node when the catalog was built.
+    readiness: Readiness,
 }
 
 impl Catalog {
     fn empty(local: String) -> Self {
-        Self { local, slots: Slots::default(), order: Arc::default(), completeness: Completeness::AwaitsJoin }
+        Self { local, slots: Slots::default(), order: Arc::default(), readiness: Readiness::Joining }
     }
 
     /// Builds a catalog of members without announced services.
@@ -63,7 +56,7 @@ impl Catalog {
         awaits_join: bool,
     ) -> Arc<Self> {
         let mut editor = Editor::new(local);
-        editor.set_completeness(if awaits_join { Completeness::AwaitsJoin } else { Completeness::Complete });
+        editor.set_readiness(if awaits_join { Readiness::Joining } else { Readiness::HasState });
         for node in nodes {
             editor.insert(node);
         }
@@ -100,13 +93,18 @@ impl Catalog {
         selection
     }
 
-    pub(crate) fn completeness(&self) -> Completeness {
-        self.completeness
+    pub(crate) fn readiness(&self) -> Readiness {
+        self.readiness
     }
 
     /// Whether the agent has no full member list of its cluster yet. The nodes may then be incomplete.
     pub(crate) fn awaits_join(&self) -> bool {
-        self.completeness == Completeness::AwaitsJoin
+        self.readiness < Readiness::HasMembers
+    }
+
+    /// Whether the catalog has all members with all their services.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.readiness >= Readiness::HasMemberStates
     }
 
     /// The slots of [`Self::nodes`].

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serfdom::proto::serf::Readiness;
 use serfdom::{Serf, SharedValue};
 
 use super::query::{InstanceRow, MemberRow, Query, Row, Text};
 use super::usage::{Rendering, Usage};
-use crate::model::catalog::{AWAITS_SERVICES, Catalog, Completeness};
+use crate::model::catalog::{AWAITS_SERVICES, Catalog};
 use crate::model::node::Node;
 use crate::model::outages::{Outages, withdrawn};
 use crate::model::selector::Selector;
@@ -172,11 +173,7 @@ impl Values {
 
 /// Before the join, only a missing file is written. It gets the local services, as it gets the local member.
 fn check_services(catalog: &Catalog) -> Result<(), String> {
-    if catalog.completeness() == Completeness::AwaitsServices {
-        Err(AWAITS_SERVICES.to_owned())
-    } else {
-        Ok(())
-    }
+    if catalog.readiness() == Readiness::HasMembers { Err(AWAITS_SERVICES.to_owned()) } else { Ok(()) }
 }
 
 /// The announcements of all members. Errors of checks are left out, because their changes concern no template.

@@ -56,7 +56,7 @@ impl Usage {
     pub(crate) fn differs_in(&self, old: &Catalog, new: &Catalog) -> bool {
         let differs_at = |slot| self.differs_on([old, new].map(|catalog| catalog.at(slot).map(Arc::as_ref)));
 
-        old.completeness() != new.completeness()
+        (old.awaits_join(), old.is_complete()) != (new.awaits_join(), new.is_complete())
             || old.local_node().map(MemberRow::of) != new.local_node().map(MemberRow::of)
             || new.changes_since(old).into_iter().any(differs_at)
     }

@@ -7,6 +7,7 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
 use serfdom::Serf;
+use serfdom::proto::serf::Readiness;
 
 use super::blocking::{Answer, Source};
 use super::error::{ApiResult, server_error};
@@ -91,7 +92,7 @@ impl Source for Members {
     }
 
     async fn state(core: &Arc<Core>) -> ApiResult<Self::State> {
-        let catalog = core.catalog().complete_with_services().await.map_err(server_error)?;
+        let catalog = core.catalog().complete(Readiness::HasMemberStates).await.map_err(server_error)?;
         Ok((catalog, core.node().clone()))
     }
 

@@ -9,7 +9,6 @@ use super::host::{ADDRESS_LABEL, Host, Naming};
 use super::index::HostId;
 use super::lookup::{Lookup, Order, find_node, lookup};
 use super::zone::{ConsulDomain, NAME_SERVER, Zone};
-use crate::model::catalog::Completeness;
 
 /// Finds a name like [`lookup`], and Consul's names too if the zone has them. The native domain may be `consul`, or lie
 /// below it. Consul's names then come first, and the native names fill the rest.
@@ -82,7 +81,7 @@ fn find_member<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
 /// Finds `[TAG.]NAME` or `_NAME._TAG`.
 fn find_service<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
     // NXDOMAIN or a short list would make a proxy drop its servers while its agent restarts.
-    if zone.catalog.completeness() != Completeness::Complete {
+    if !zone.catalog.is_complete() {
         return Err(OptRcode::SERVFAIL);
     }
 

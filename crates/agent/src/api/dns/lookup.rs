@@ -7,7 +7,6 @@ use domain::base::iana::OptRcode;
 use super::host::{ADDRESS_LABEL, Naming};
 use super::index::{HostId, intersect};
 use super::zone::{NAME_SERVER, Zone};
-use crate::model::catalog::Completeness;
 use crate::model::service::SERVICE_TAG;
 
 /// What a name stands for.
@@ -47,7 +46,7 @@ pub(super) fn lookup<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, 
 
     // NXDOMAIN or a short list would make a proxy drop its servers while its agent restarts.
     let is_service = below.last() == Some(&ADDRESS_LABEL) || split_at_service(below).is_some();
-    if is_service && zone.catalog.completeness() != Completeness::Complete {
+    if is_service && !zone.catalog.is_complete() {
         return Err(OptRcode::SERVFAIL);
     }
 

@@ -8,6 +8,7 @@ use axum_extra::extract::Query;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use serde::Deserialize;
+use serfdom::proto::serf::Readiness;
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection, ServiceDocument};
 use tokio::task::{coop::consume_budget, spawn_blocking};
 use utoipa::IntoParams;
@@ -19,7 +20,7 @@ use super::events::{event_stream, probed, server_sent};
 use super::parameters::not_empty;
 use crate::api::connection_limit::Resource;
 use crate::core::catalog::LiveCatalog;
-use crate::model::catalog::{Catalog, Completeness};
+use crate::model::catalog::Catalog;
 use crate::model::changes::ChangeTracker;
 use crate::model::selection::{Errors, require_known, selected_instances, selected_services};
 
@@ -128,7 +129,7 @@ impl Follower {
             self.next_change = self.live.next_change().boxed();
 
             let catalog = self.live.current().await;
-            if catalog.completeness() == Completeness::Complete && !self.tracker.is_at(&catalog) {
+            if catalog.is_complete() && !self.tracker.is_at(&catalog) {
                 return self.advance(catalog).await;
             }
         }
@@ -160,7 +161,7 @@ pub(super) fn selection(name: Option<String>, tags: Vec<String>) -> ApiResult<Se
 }
 
 pub(super) async fn catalog_with_services(client: &Client) -> ApiResult<Arc<Catalog>> {
-    client.core().catalog().complete_with_services().await.map_err(try_later)
+    client.core().catalog().complete(Readiness::HasMemberStates).await.map_err(try_later)
 }
 
 /// Every host can read from a listener that has neither a token nor a loopback address.

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use serfdom::proto::serf::Readiness;
 use serfdom::{KeyReport, Name};
 use serfdom_client::message::{
     CallEnvelope, Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest,
@@ -108,7 +109,8 @@ pub(super) fn coordinate(core: &Core, seq: u64, request: &GetCoordinateRequest) 
 
 /// Responds with the members that service discovery publishes, if they are complete.
 pub(super) async fn catalog(core: &Core, seq: u64, with_conditions: bool) -> Vec<u8> {
-    match core.catalog().complete_members().await {
+    let catalog = core.catalog();
+    match catalog.require(Readiness::HasMembers).await.map(|()| catalog.published_members()) {
         Ok(Published { members, unreachable }) if with_conditions => {
             reply_with(seq, "", &conditions_response(&members, &unreachable))
         }

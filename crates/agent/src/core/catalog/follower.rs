@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use serfdom::proto::serf::Readiness;
 use serfdom::{MemberUpdate, MemberUpdates, Serf};
 
 use super::warnings::Warnings;
-use crate::model::catalog::{Catalog, Completeness, Editor};
+use crate::model::catalog::{Catalog, Editor};
 use crate::model::node::Node;
 use crate::model::outages::Outage;
 use crate::model::service::announcement::Announcement;
@@ -32,18 +33,18 @@ impl Follower {
         &self.updates
     }
 
-    /// Applies some changes. Returns the catalog if no more are waiting. `completeness` must be read before the call.
-    pub(super) fn step(&mut self, completeness: Completeness) -> Option<Arc<Catalog>> {
+    /// Applies some changes. Returns the catalog if no more are waiting. `readiness` must be read before the call.
+    pub(super) fn step(&mut self, readiness: Readiness) -> Option<Arc<Catalog>> {
         let updates = self.updates.take(STEP);
         let is_last = updates.len() < STEP;
-        if updates.is_empty() && completeness == self.latest.completeness() {
+        if updates.is_empty() && readiness == self.latest.readiness() {
             return Some(self.latest.clone());
         }
 
         for update in updates {
             self.apply(update);
         }
-        self.editor.set_completeness(completeness);
+        self.editor.set_readiness(readiness);
 
         let catalog = self.editor.catalog();
         self.examine_changes(&catalog);

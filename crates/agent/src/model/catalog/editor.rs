@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use serfdom::Name;
+use serfdom::proto::serf::Readiness;
 
+use super::Catalog;
 use super::slots::Slot;
-use super::{Catalog, Completeness};
 use crate::model::names::{Candidate, hostname_of, make_unique, stable_hash};
 use crate::model::node::Node;
 
@@ -43,9 +44,9 @@ impl Editor {
         self.catalog.clone()
     }
 
-    pub(crate) fn set_completeness(&mut self, completeness: Completeness) {
-        if self.catalog.completeness != completeness {
-            Arc::make_mut(&mut self.catalog).completeness = completeness;
+    pub(crate) fn set_readiness(&mut self, readiness: Readiness) {
+        if self.catalog.readiness != readiness {
+            Arc::make_mut(&mut self.catalog).readiness = readiness;
         }
     }
 

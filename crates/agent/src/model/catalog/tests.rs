@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use serfdom::Member;
+use serfdom::proto::serf::Readiness;
 use serfdom_proto::swim::Rng;
 
-use super::{Catalog, Completeness, Editor};
+use super::{Catalog, Editor};
 use crate::model::names::{derive_hostname, is_hostname, stable_hash};
 use crate::model::node::Node;
 use crate::model::selector::Selector;
@@ -109,7 +110,7 @@ fn sorted_nodes(catalog: &Catalog) -> Vec<Node> {
 fn catalog_after_random_changes_equals_one_that_is_built_whole() {
     let mut rng = Rng::from_seed([3; 32]);
     let mut editor = Editor::new("a".into());
-    editor.set_completeness(Completeness::Complete);
+    editor.set_readiness(Readiness::HasState);
     let mut members = BTreeMap::new();
 
     for _ in 0..1500 {

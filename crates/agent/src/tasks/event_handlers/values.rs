@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::mem;
 use std::sync::Arc;
 
+use serfdom::proto::serf::Readiness;
 use serfdom::{Error, Failure, Serf};
 use serfdom_client::remote::values::Change;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -147,7 +148,7 @@ impl Follower {
     /// The values of the data directory may be outdated, and an agent without any state only seems to be alone.
     async fn wait_for_cluster(&self) -> Result<(), Error> {
         self.serf.caught_up().await?;
-        self.catalog.wait_until_settled().await;
+        self.catalog.wait_for(Readiness::HasState).await;
         self.serf.caught_up().await
     }
 

@@ -124,6 +124,6 @@ impl Cluster for RecordedCluster {
     }
 
     async fn settled(&self) {
-        self.catalog.settled().await;
+        Cluster::settled(&*self.catalog).await;
     }
 }

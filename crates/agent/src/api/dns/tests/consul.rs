@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use serfdom::proto::serf::Readiness;
+
 use super::{UDP, ask, query, records, summary, zone_of};
 use crate::api::dns::zone::Zone;
-use crate::model::catalog::{Catalog, Completeness, Editor};
+use crate::model::catalog::{Catalog, Editor};
 use crate::model::service::CheckResult;
 use crate::model::service::details::Details;
 use crate::model::testing::{self, catalog};
@@ -111,7 +113,7 @@ fn domain_consul_has_both_kinds_of_names() {
 fn consul_services_fail_until_they_have_arrived() {
     let mut editor = Editor::new("a".into());
     editor.insert(testing::node("a 10.0.0.1 alive | web 80"));
-    editor.set_completeness(Completeness::AwaitsServices);
+    editor.set_readiness(Readiness::HasMembers);
 
     let cases = [
         ("web.service.consul A", "SERVFAIL"),
@@ -134,7 +136,7 @@ fn host_names_missing_ports_and_warnings_apply_in_both_domains() {
 
     let mut editor = Editor::new("a".into());
     editor.insert(node);
-    editor.set_completeness(Completeness::Complete);
+    editor.set_readiness(Readiness::HasState);
     let zone = zone_with("serf", "dc1", &editor.catalog());
 
     for domain in ["serf", "dc1.consul"] {

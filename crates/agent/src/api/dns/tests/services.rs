@@ -1,10 +1,11 @@
 //! The names of services, and a zone that changes in steps.
 
+use serfdom::proto::serf::Readiness;
 use serfdom_proto::swim::Rng;
 
 use super::{assert_no_name_below_a_missing_one, large, summary, zone_of};
 use crate::api::dns::zone::Zone;
-use crate::model::catalog::{Completeness, Editor};
+use crate::model::catalog::Editor;
 use crate::model::testing::{self, catalog, catalog_with_outages};
 
 fn shop() -> Zone {
@@ -83,7 +84,7 @@ fn unreachable_instances_leave_at_most_half_of_an_answer() {
 fn services_fail_until_they_have_arrived_but_tags_resolve() {
     let mut editor = Editor::new("a".into());
     editor.insert(testing::node("a 10.0.0.1 alive role=web | web 80"));
-    editor.set_completeness(Completeness::AwaitsServices);
+    editor.set_readiness(Readiness::HasMembers);
     let zone = zone_of(editor.catalog());
 
     let answers =
@@ -119,7 +120,7 @@ fn zone_after_random_changes_answers_like_one_that_is_built_whole() {
     ];
     let mut rng = Rng::from_seed([4; 32]);
     let mut editor = Editor::new("a".into());
-    editor.set_completeness(Completeness::Complete);
+    editor.set_readiness(Readiness::HasState);
     let mut zone = zone_of(editor.catalog());
 
     for _ in 0..300 {

@@ -7,6 +7,7 @@ use axum::{Json, http::header::CONTENT_TYPE};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize, Serializer};
 use serfdom::Status;
+use serfdom::proto::serf::Readiness;
 use serfdom_client::remote::services::Selection;
 use utoipa::{IntoParams, ToSchema};
 
@@ -64,7 +65,7 @@ pub(in crate::api::http) async fn prometheus_targets(
     let endpoints = Endpoints::parse(&r#where, &port)?;
 
     let Some(selection) = service_selection(service, tag)? else {
-        let catalog = cx.core().catalog().complete().await.map_err(try_later)?;
+        let catalog = cx.core().catalog().complete(Readiness::HasMembers).await.map_err(try_later)?;
         return cx.expensive_on_thread(move || Json(members(&catalog, &endpoints, all))).await;
     };
     if !port.is_empty() {

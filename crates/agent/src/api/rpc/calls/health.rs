@@ -1,6 +1,7 @@
 //! The calls for the checks and drains of members and of their services.
 
 use serfdom::Name;
+use serfdom::proto::serf::Readiness;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -11,13 +12,13 @@ use crate::core::Core;
 pub(super) async fn of_member(core: &Core, name: Option<String>) -> Outcome {
     let name = name.map(Name::from);
     if name.as_ref().is_some_and(|name| name != core.name()) {
-        core.catalog().require_complete().await?;
+        core.catalog().require(Readiness::HasMemberStates).await?;
     }
     Ok(encode(&core.health_of(name)?))
 }
 
 pub(super) async fn complete_problems(core: &Core) -> Outcome {
-    core.catalog().require_complete().await?;
+    core.catalog().require(Readiness::HasMemberStates).await?;
     problems(core).await
 }
 

@@ -1,5 +1,6 @@
 //! The calls that list the services of the cluster, and those that change the services of this node.
 
+use serfdom::proto::serf::Readiness;
 use serfdom_client::remote::services::{Applied, Selection, ServiceSettings};
 use serfdom_client::remote::wire::{Drain, Report};
 use tokio::sync::Mutex;
@@ -43,7 +44,8 @@ async fn read(core: &Core, build: impl FnOnce(&Catalog) -> Outcome + Send + 'sta
     /// One document at a time limits the threads and the memory.
     static BUILDING: Mutex<()> = Mutex::const_new(());
 
-    let catalog = core.catalog().complete_with_services().await.map_err(CallFailure::IncompleteServices)?;
+    let catalog =
+        core.catalog().complete(Readiness::HasMemberStates).await.map_err(CallFailure::IncompleteServices)?;
 
     let _building = BUILDING.lock().await;
     spawn_blocking(move || build(&catalog)).await?
