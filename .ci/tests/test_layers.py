@@ -14,7 +14,7 @@ class Layers(unittest.TestCase):
         for name, text in files.items():
             (directory / name).parent.mkdir(parents=True, exist_ok=True)
             (directory / name).write_text(text)
-        return list(LAYERS["problems"](LAYERS["graph"](directory, list(parent))))
+        return list(LAYERS["problems"](LAYERS["graph"](directory, list(parent)), is_strict=True))
 
     def test_cycle_is_found_in_each_form_of_a_path(self):
         for source in [
