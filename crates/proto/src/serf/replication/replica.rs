@@ -10,6 +10,8 @@ use crate::serf::mark;
 use crate::serf::member::NodeState;
 use crate::serf::members::table::Table;
 use crate::serf::replication::batch::Batch;
+use crate::serf::replication::catch_up::CatchUp;
+pub(crate) use crate::serf::replication::catch_up::Cluster;
 use crate::serf::replication::copies::Copies;
 use crate::serf::replication::fetch::{Fetches, Wanted};
 use crate::serf::replication::index::{BUCKETS, Span};
@@ -17,8 +19,6 @@ use crate::serf::replication::messages::{
     Digests, Notice, Page, Pull, Step, Sums, WireEntry, encode, pack, unpack,
 };
 use crate::serf::replication::news;
-pub(crate) use crate::serf::replication::readiness::Cluster;
-use crate::serf::replication::readiness::Readiness;
 use crate::serf::replication::repair::{Completed, Repairs, Source};
 pub(crate) use crate::serf::replication::sets::Set;
 use crate::serf::replication::sets::{Merged, Sets, is_valid, refuse};
@@ -43,7 +43,7 @@ const INFORMED_PEERS: usize = 2;
 #[derive(Debug)]
 pub(crate) struct Replica {
     sets: Sets,
-    readiness: Readiness,
+    catch_up: CatchUp,
     repairs: [Repairs; 2],
     fetches: Fetches,
     writer: Writer,
@@ -64,7 +64,7 @@ impl Replica {
     pub(crate) fn new(cx: &Context, stored: Option<Stored>) -> Self {
         let mut replica = Self {
             sets: Sets::default(),
-            readiness: Readiness::default(),
+            catch_up: CatchUp::default(),
             repairs: Set::ALL.map(Repairs::new),
             fetches: Fetches::default(),
             writer: Writer::new(stored.as_ref().map(|stored| Storage::new(stored.is_complete))),
@@ -76,7 +76,7 @@ impl Replica {
             replica.sets.restore_value(entry);
         }
         if stored.is_complete && replica.sets.store(Set::Values).len() > 0 {
-            replica.readiness.complete(Set::Values);
+            replica.catch_up.complete(Set::Values);
         }
         if let Some(state) = stored.member_state
             && !state.is_empty()
@@ -96,7 +96,7 @@ impl Replica {
         set: Set,
     ) -> Result<(), StateError> {
         check_mark(cx, table)?;
-        if cluster == Cluster::None || self.readiness.is_caught_up(set) {
+        if cluster == Cluster::None || self.catch_up.is_caught_up(set) {
             Ok(())
         } else {
             Err(StateError::NotCaughtUp)
@@ -217,9 +217,9 @@ impl Replica {
     fn currency(&self, cluster: Cluster) -> Currency {
         if cluster == Cluster::None {
             Currency::Current
-        } else if !self.readiness.is_caught_up(Set::Values) {
+        } else if !self.catch_up.is_caught_up(Set::Values) {
             Currency::Behind
-        } else if self.readiness.behind() != 0 || self.repairs[Set::Values as usize].is_running() {
+        } else if self.catch_up.behind() != 0 || self.repairs[Set::Values as usize].is_running() {
             // The disk has no member states, so those show whether a peer has answered.
             Currency::Outdated
         } else {
@@ -258,7 +258,7 @@ impl Replica {
     /// Declares that this node has all state of its cluster, because the cluster begins with it.
     pub(crate) fn found_cluster(&mut self) {
         for set in Set::ALL {
-            self.readiness.complete(set);
+            self.catch_up.complete(set);
         }
     }
 
@@ -301,7 +301,7 @@ impl Replica {
         let digests = Digests {
             values: self.digest(Set::Values),
             member_states: self.digest(Set::MemberStates),
-            behind: self.readiness.behind(),
+            behind: self.catch_up.behind(),
             is_reply,
         };
         encode(cx, Kind::Digests, 0, Set::Values, &digests)
@@ -443,8 +443,8 @@ impl Replica {
                 repairs.record_agreement();
             }
             if is_equal || digests.of(set) == 0 {
-                self.readiness.record_source(set, &peer, is_behind);
-            } else if repairs.may_begin(cx, !self.readiness.is_caught_up(set)) {
+                self.catch_up.record_source(set, &peer, is_behind);
+            } else if repairs.may_begin(cx, !self.catch_up.is_caught_up(set)) {
                 repairs.begin(cx, Source { peer: peer.clone(), is_behind });
             }
             differs |= !is_equal;
@@ -536,7 +536,7 @@ impl Replica {
 
     fn end_repair(&mut self, cx: &mut Context, table: &Table, set: Set, completed: Option<Completed>) {
         let Some(Completed { source, has_news }) = completed else { return };
-        self.readiness.record_source(set, &source.peer, source.is_behind);
+        self.catch_up.record_source(set, &source.peer, source.is_behind);
         if has_news {
             self.inform_peers(cx, table, INFORMED_PEERS);
         }
@@ -573,7 +573,7 @@ impl Replica {
         self.fetches.remove_expired(cx.now());
         self.fetches.begin_due(cx, table, &self.sets);
 
-        if self.readiness.behind() != 0 {
+        if self.catch_up.behind() != 0 {
             self.catch_up(cx, table, cluster);
         }
 
@@ -587,10 +587,10 @@ impl Replica {
     fn catch_up(&mut self, cx: &mut Context, table: &Table, cluster: Cluster) {
         // No peer would answer a node without the mark.
         let cluster = if check_mark(cx, table).is_ok() { cluster } else { Cluster::Incomplete };
-        self.readiness.schedule(cx.now(), cluster);
+        self.catch_up.schedule(cx.now(), cluster);
 
         let is_repairing = self.repairs.iter().any(Repairs::is_running);
-        for peer in self.readiness.begin_due_round(cx, table, is_repairing) {
+        for peer in self.catch_up.begin_due_round(cx, table, is_repairing) {
             self.send_digests(cx, peer, false);
         }
     }
@@ -601,7 +601,7 @@ impl Replica {
             values.due(),
             member_states.due(),
             self.fetches.next_deadline(now),
-            self.readiness.next_round(),
+            self.catch_up.next_round(),
             self.writer.due(),
             self.copies.next_attempt(),
         ];

@@ -32,7 +32,7 @@ pub(crate) enum Cluster {
 
 /// The progress of this node's catching up.
 #[derive(Debug, Default)]
-pub(super) struct Readiness {
+pub(super) struct CatchUp {
     is_caught_up: [bool; 2],
     /// For each set, the peers that had not caught up either, and whose entries this node has.
     consulted: [BTreeSet<Name>; 2],
@@ -40,7 +40,7 @@ pub(super) struct Readiness {
     next_round: Option<Instant>,
 }
 
-impl Readiness {
+impl CatchUp {
     /// Whether this node has caught up with a cluster. That lasts until it stops.
     pub(super) fn is_caught_up(&self, set: Set) -> bool {
         self.is_caught_up[set as usize]
