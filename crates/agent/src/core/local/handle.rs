@@ -27,7 +27,8 @@ use crate::model::service::announcement::Announcement;
 /// The tags, drains, services and checks of this node. Clones share them.
 ///
 /// When a call returns, the node announces its change. Only a new text for the error of a check that fails already
-/// follows later. A call that is dropped after its first poll makes its change all the same.
+/// follows later. A call that is dropped after its first poll makes its change all the same, unless the disk
+/// hangs and its queue is full.
 #[derive(Clone)]
 pub(crate) struct LocalNode {
     shared: Arc<Shared>,
@@ -171,7 +172,7 @@ impl LocalNode {
     /// Stops the checks, kills their commands, and completes the writes of `services.json`. Later changes fail.
     pub(crate) async fn finish(&self) {
         let saved = self.shared.change(|local, now| {
-            local.stop();
+            local.stop(now);
             local.flush(Target::ServicesFile, now)
         });
 
@@ -203,7 +204,7 @@ impl LocalNode {
     fn request<T>(&self, change: impl FnOnce(&mut Local, Instant) -> T) -> T {
         // A node that is leaving would reject the change after it is stored.
         if self.serf.state() != NodeState::Alive {
-            self.shared.change(|local, _| local.stop());
+            self.shared.change(Local::stop);
         }
         self.shared.change(change)
     }

@@ -24,6 +24,8 @@ pub(super) struct NodeChecks {
     tag: String,
     /// The earliest time of its next change.
     next_tag_change: Option<Instant>,
+    /// Whether the last change of the tag waits for its write.
+    is_tag_unwritten: bool,
     /// The tag takes the first results together. Otherwise the first of them would delay the others.
     has_had_all_results: bool,
     effects: Effects,
@@ -43,6 +45,7 @@ impl NodeChecks {
             states: checks.iter().map(|check| (check.name.clone(), State::without_result(true))).collect(),
             tag: String::new(),
             next_tag_change: None,
+            is_tag_unwritten: false,
             has_had_all_results: checks.is_empty(),
             checks,
             effects,
@@ -145,7 +148,15 @@ impl NodeChecks {
 
         self.tag = self.failing();
         self.next_tag_change = Some(now + TAG_INTERVAL);
+        self.is_tag_unwritten = true;
         Some(self.tag.clone())
+    }
+
+    /// The interval counts from the write of a change, which may have waited for another one.
+    pub(super) fn record_tag_write(&mut self, now: Instant) {
+        if mem::take(&mut self.is_tag_unwritten) {
+            self.next_tag_change = Some(now + TAG_INTERVAL);
+        }
     }
 
     /// The time of a change of the tag that [`Self::poll_tag`] has held back.

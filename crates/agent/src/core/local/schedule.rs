@@ -53,6 +53,18 @@ impl Schedule {
         self.0.get(&target).is_some_and(|writes| writes.is_failing)
     }
 
+    /// Whether a change waits for a write that has not begun.
+    pub(super) fn is_outdated(&self, target: Target) -> bool {
+        self.0.get(&target).is_some_and(|writes| writes.due.is_some())
+    }
+
+    /// Makes a delayed write due.
+    pub(super) fn end_delay(&mut self, target: Target, now: Instant) {
+        if self.is_outdated(target) {
+            self.request(target, now);
+        }
+    }
+
     /// Requests a write at this time, unless an earlier one is due.
     pub(super) fn request(&mut self, target: Target, at: Instant) {
         if let Some(writes) = self.0.get_mut(&target) {
@@ -107,11 +119,13 @@ impl Schedule {
     /// The targets that need a write and can begin one, each with its time.
     fn waiting(&self) -> impl Iterator<Item = (Target, Instant)> {
         // Peers see a change of the drain only when a crash cannot undo it.
-        let is_storing_drain =
-            self.0.get(&Target::DrainFile).is_some_and(|it| it.is_running || it.due.is_some());
+        let is_storing_drain = self.is_running(Target::DrainFile) || self.is_outdated(Target::DrainFile);
+        // Longer tags may leave no room for the member state, so it goes first.
+        let is_state_behind = self.is_running(Target::MemberState) && self.is_outdated(Target::MemberState);
 
         self.0.iter().filter_map(move |(&target, writes)| {
-            let is_blocked = writes.is_running || (target == Target::Tags && is_storing_drain);
+            let is_blocked =
+                writes.is_running || (target == Target::Tags && (is_storing_drain || is_state_behind));
             if is_blocked { None } else { Some((target, writes.due?)) }
         })
     }

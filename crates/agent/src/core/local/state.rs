@@ -130,14 +130,15 @@ impl Local {
     }
 
     /// Ends the checks and deadlines. The changes that are not being stored yet fail, and so do later ones.
-    pub(super) fn stop(&mut self) {
+    /// Deregistrations that wait take effect, or their services would return after a restart.
+    pub(super) fn stop(&mut self, now: Instant) {
         if mem::replace(&mut self.phase, Phase::Stopped) == Phase::Stopped {
             return;
         }
 
         self.actions.push(Action::StopAllChecks);
         self.tag_changes.fail_all(|| TagsError::ShuttingDown);
-        self.service_changes.fail_all(|| RegistryError::ShuttingDown);
+        self.end_service_changes(now);
     }
 
     // Reading
@@ -240,7 +241,7 @@ impl Local {
 
         if self.phase != Phase::Starting {
             for target in self.schedule.due(now) {
-                self.begin_write(self.content_of(target));
+                self.begin_write(self.content_of(target), now);
             }
         }
         mem::take(&mut self.actions)
@@ -259,11 +260,15 @@ impl Local {
 
     /// Takes the result of an [`Action::Write`].
     pub(super) fn end_write(&mut self, target: Target, result: &Result<(), WriteError>, now: Instant) {
-        let Some(ended) = self.schedule.end(target, result.is_err()) else { return };
+        // A rejected registration leaves nothing to repeat.
+        let is_needed = target != Target::ServicesFile || !self.is_storing_only_a_registration();
+        let Some(ended) = self.schedule.end(target, result.is_err() && is_needed) else { return };
         self.replies.end_write(ended.id, result);
 
-        if let Err(error) = result {
-            self.handle_failure(target, error, ended.was_failing, now);
+        match result {
+            Err(error) if is_needed => self.handle_failure(target, error, ended.was_failing, now),
+            Ok(()) if ended.was_failing => self.schedule.end_delay(target, now),
+            _ => {}
         }
         match target {
             Target::ServicesFile => self.end_storing_service(result, now),
@@ -339,7 +344,10 @@ impl Local {
         }
     }
 
-    fn begin_write(&mut self, write: Write) {
+    fn begin_write(&mut self, write: Write, now: Instant) {
+        if write.target() == Target::Tags {
+            self.node_checks.record_tag_write(now);
+        }
         self.schedule.begin(write.target());
         self.actions.push(Action::Write(write));
     }

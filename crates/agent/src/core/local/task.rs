@@ -141,7 +141,7 @@ impl Worker {
                 Some((target, result)) = writes.next() => {
                     // A write that fails because the node has left needs no warning and no repetition.
                     if serf.state() != NodeState::Alive {
-                        self.shared.change(|local, _| local.stop());
+                        self.shared.change(|local, now| local.stop(now));
                     }
                     self.shared.change(|local, now| local.end_write(target, &result, now));
                 }

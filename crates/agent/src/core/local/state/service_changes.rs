@@ -29,6 +29,8 @@ pub(super) struct StoringService {
     definition: Definition,
     /// The content of the write.
     stored: Stored,
+    /// Whether the write has further changes.
+    has_other_changes: bool,
     client: oneshot::Sender<ServiceResult>,
 }
 
@@ -92,13 +94,30 @@ impl Local {
     }
 
     pub(super) fn end_storing_service(&mut self, result: &Result<(), WriteError>, now: Instant) {
-        if let Some(StoringService { definition, stored, client }) = self.storing_service.take() {
+        if let Some(StoringService { definition, stored, client, .. }) = self.storing_service.take() {
             match result {
                 Ok(()) => self.end_registration(definition, &stored, client, now),
                 Err(error) => _ = client.send(Err(RegistryError::NotSaved(error.to_string()))),
             }
         }
         self.advance_service_changes(now);
+    }
+
+    pub(super) fn is_storing_only_a_registration(&self) -> bool {
+        self.storing_service.as_ref().is_some_and(|storing| !storing.has_other_changes)
+    }
+
+    /// Empties the queue at the stop.
+    pub(super) fn end_service_changes(&mut self, now: Instant) {
+        while let Some((change, client)) = self.service_changes.pop() {
+            let storing = self.storing_service.as_ref().map(|storing| storing.definition.id());
+            match change {
+                ServiceChange::Deregister(id) if storing != Some(&id) => {
+                    self.remove_service(&id, client, now)
+                }
+                _ => _ = client.send(Err(RegistryError::ShuttingDown)),
+            }
+        }
     }
 
     fn enqueue(&mut self, change: ServiceChange, now: Instant) -> oneshot::Receiver<ServiceResult> {
@@ -139,8 +158,9 @@ impl Local {
         let mut stored = self.stored();
         stored.set(&definition);
 
-        self.begin_write(Write::ServicesFile(stored.clone()));
-        self.storing_service = Some(StoringService { definition, stored, client });
+        let has_other_changes = self.schedule.is_outdated(Target::ServicesFile);
+        self.begin_write(Write::ServicesFile(stored.clone()), now);
+        self.storing_service = Some(StoringService { definition, stored, has_other_changes, client });
     }
 
     /// `stored` is the content of the file, which has the registration.

@@ -67,7 +67,7 @@ impl Local {
         {
             match self.tags_after(&change) {
                 Ok(tags) if self.schedule.has(Target::TagsFile) => {
-                    self.begin_write(Write::TagsFile(tags));
+                    self.begin_write(Write::TagsFile(tags), now);
                     self.storing_tags = Some(StoringTags { change, client });
                 }
                 Ok(tags) => self.apply_tags(tags, &change, client, now),

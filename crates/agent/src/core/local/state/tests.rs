@@ -355,7 +355,7 @@ fn stop_completes_the_running_write_and_fails_the_other_changes() {
     let storing = bench.register("web");
     let waiting = bench.register("db");
 
-    bench.local.stop();
+    bench.local.stop(bench.now);
     let saved = bench.local.flush(ServicesFile, bench.now);
     assert!(saved.is_empty());
     bench.settle();
@@ -367,4 +367,61 @@ fn stop_completes_the_running_write_and_fails_the_other_changes() {
     }
     assert_eq!(bench.stored_ids(), ["web"]);
     assert_eq!(bench.local.next_deadline(), None);
+}
+
+#[test]
+fn stop_stores_a_deregistration_that_waits() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    bench.register("web");
+    bench.register("db");
+    bench.settle();
+    bench.local.deregister("web", bench.now);
+    assert!(bench.running().contains(&ServicesFile));
+    let waiting = bench.local.deregister("db", bench.now);
+
+    bench.local.stop(bench.now);
+    bench.settle();
+
+    assert_eq!(reply(waiting).expect("deregistered"), None);
+    assert!(bench.stored_ids().is_empty());
+}
+
+#[test]
+fn rejected_registration_is_not_written_again() {
+    let mut bench = Bench::new(&[ServicesFile]);
+
+    bench.register("web");
+    bench.fail(ServicesFile);
+
+    assert_eq!(bench.local.next_deadline(), None);
+}
+
+#[test]
+fn change_that_a_full_disk_has_delayed_is_written_when_the_disk_recovers() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    bench.register("web");
+    bench.register("db");
+    bench.settle();
+    bench.local.deregister("db", bench.now);
+    bench.fail(ServicesFile);
+    bench.now += DELAY;
+    assert!(bench.running().contains(&ServicesFile));
+
+    bench.local.report(Report::OfService { id: "web", check: None, result: Err("down".into()) }, bench.now);
+    bench.settle();
+
+    assert_eq!(bench.stored().failing["web"]["ttl"], "down");
+}
+
+#[test]
+fn tags_of_a_reload_follow_its_member_state() {
+    let mut bench = Bench::new(&[]);
+    bench.register("web");
+    assert_eq!(bench.running(), [MemberState]);
+
+    bench.reload(&json!({"services": [{"name": "db", "port": 81}], "tags": {"role": "db"}}));
+    assert_eq!(bench.running(), [MemberState]);
+
+    bench.succeed(MemberState);
+    assert_eq!(bench.running(), [MemberState, Target::Tags]);
 }
