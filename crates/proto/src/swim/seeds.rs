@@ -24,7 +24,7 @@ pub enum SeedCommand {
     Found {
         /// The entries that were resolved.
         origin: SeedOrigin,
-        /// Their addresses. At most 256 are used.
+        /// Their addresses. At most [`Self::SEEDS_MAX`] are used.
         seeds: Vec<(Peer, SeedState)>,
         /// Whether the lookup of an entry has failed, and is worth repeating.
         has_failed_lookup: bool,
@@ -36,6 +36,11 @@ pub enum SeedCommand {
     },
     /// Forget the list and its addresses.
     Forget,
+}
+
+impl SeedCommand {
+    /// Most addresses of one origin that a node calls between its attempts.
+    pub const SEEDS_MAX: usize = 256;
 }
 
 /// How a node follows a join list.
@@ -69,7 +74,8 @@ pub enum SeedPurpose {
     Join,
     /// Like `Join`, after an address of an earlier list has answered.
     Rejoin,
-    /// The addresses that have missed another join. Each is called until it answers.
+    /// The addresses that have missed another join. Each is called until it answers, and again after its member
+    /// has left.
     Remainder,
 }
 

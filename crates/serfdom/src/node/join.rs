@@ -85,9 +85,11 @@ impl JoinTargets {
         Self { resolutions }
     }
 
-    /// Why texts of the join stand for no peer.
-    pub(super) fn errors(&self) -> impl Iterator<Item = &ResolveError> {
-        self.resolutions.iter().filter_map(|resolution| resolution.found.as_ref().err())
+    /// The texts of the join that stand for no peer.
+    pub(super) fn failures(&self) -> impl Iterator<Item = JoinFailure> {
+        self.resolutions.iter().filter_map(|Resolution { text, found }| {
+            Some(JoinFailure::Resolve { address: text.clone(), reason: found.as_ref().err()?.clone() })
+        })
     }
 
     /// Removes peers whose address is invalid. An address without any other peer becomes a failure.

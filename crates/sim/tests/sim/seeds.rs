@@ -18,6 +18,8 @@ struct Cluster {
     sim: Sim,
     /// The nodes that the entries stand for. Without one, a lookup fails.
     listed: Vec<NodeIndex>,
+    /// Whether the lookup of a further entry always fails.
+    has_unknown_name: bool,
     origin: SeedOrigin,
     attempts: BTreeMap<NodeIndex, CommandId>,
     events: Vec<SeedEvent>,
@@ -28,6 +30,7 @@ impl Cluster {
         Self {
             sim,
             listed: listed.into(),
+            has_unknown_name: false,
             origin: SeedOrigin::Names,
             attempts: BTreeMap::new(),
             events: Vec::new(),
@@ -59,7 +62,8 @@ impl Cluster {
 
     fn pass(&mut self, at: NodeIndex, origin: SeedOrigin, state: impl Fn(&Peer) -> SeedState) {
         let seeds = self.peers().into_iter().map(|peer| (peer.clone(), state(&peer))).collect();
-        self.send(at, SeedCommand::Found { origin, seeds, has_failed_lookup: self.listed.is_empty() });
+        let has_failed_lookup = self.listed.is_empty() || self.has_unknown_name;
+        self.send(at, SeedCommand::Found { origin, seeds, has_failed_lookup });
     }
 
     fn run(&mut self, time: Duration) {
@@ -150,6 +154,54 @@ fn seed_that_has_left_is_back_within_two_seconds_of_its_start() {
         assert!(cluster.is_one(), "{nodes} nodes, seed {seed}");
         assert_eq!(cluster.attempts(), nodes - 1, "no node joins again after a leave");
     });
+}
+
+#[test]
+fn seed_that_has_left_is_awaited_while_its_source_lacks_it() {
+    in_each_size(|seed, nodes| {
+        let mut cluster = Cluster::apart(seed, nodes, &[0]);
+        cluster.origin = SeedOrigin::Sources;
+        cluster.follow(1..nodes);
+        cluster.run(5 * SECOND);
+        cluster.leave(0);
+        cluster.listed.clear();
+        cluster.run(100 * SECOND);
+
+        cluster.sim.start(0).unwrap();
+        cluster.run(2 * SECOND);
+
+        assert!(cluster.is_one(), "{nodes} nodes, seed {seed}");
+    });
+}
+
+#[test]
+fn name_that_has_never_answered_is_looked_up_again() {
+    let mut cluster = Cluster::apart(1, 4, &[0, 1]);
+    cluster.sim.power_off(0);
+    cluster.follow([2]);
+    cluster.run(100 * SECOND);
+
+    // The call of the new address waits for the timeout of the old one.
+    cluster.listed = vec![3, 1];
+    cluster.run(INTERVAL + 12 * SECOND);
+
+    assert!(cluster.is_one());
+}
+
+#[test]
+fn name_that_has_failed_for_long_does_not_end_the_lookups_of_a_lost_seed() {
+    let mut cluster = Cluster::apart(1, 3, &[0]);
+    cluster.has_unknown_name = true;
+    cluster.follow([1]);
+    cluster.run(3600 * SECOND);
+    cluster.sim.kill(0);
+    cluster.listed.clear();
+    cluster.run(200 * SECOND);
+
+    cluster.listed = vec![2];
+    cluster.run(3 * SECOND);
+
+    assert!(cluster.is_one());
 }
 
 #[test]

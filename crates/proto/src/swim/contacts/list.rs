@@ -7,15 +7,13 @@ use core::time::Duration;
 use crate::swim::contacts::contact::{Contact, ContactReason, HALVINGS_MAX};
 use crate::swim::contacts::roster::{Occupant, Surroundings};
 use crate::swim::identity::{Address, Name, Peer};
-use crate::swim::seeds::{ListId, SeedOrigin, SeedState};
+use crate::swim::seeds::{ListId, SeedCommand, SeedOrigin, SeedState};
 use crate::swim::time::Instant;
 
 /// Most missing members. The one that was lost first is dropped first.
 pub(super) const MISSING_MAX: usize = 256;
 /// Most bytes of the name and the host of a member that is pinged or missing.
 pub(super) const MEMBER_LEN_MAX: usize = 512;
-/// Most addresses of one origin in a join list.
-const SEEDS_MAX: usize = 256;
 /// More lost members than this share the pings of this many.
 const PINGED_MEMBERS: usize = 256;
 /// Most pings of one node in a round, to members and to seeds.
@@ -120,7 +118,7 @@ impl ContactList {
         let former: Vec<Seed> =
             self.seeds.extract_if(.., |seed| seed.list == list && seed.origin == origin).collect();
 
-        for (peer, state) in found.iter().take(SEEDS_MAX) {
+        for (peer, state) in found.iter().take(SeedCommand::SEEDS_MAX) {
             let former =
                 former.iter().map(|seed| &seed.contact).find(|contact| contact.peer.addr == peer.addr);
             let is_known = *state == SeedState::Answered || cx.roster.occupant(&peer.addr) != Occupant::None;
@@ -142,6 +140,14 @@ impl ContactList {
             }
             self.seeds.push(Seed { list, origin, contact });
         }
+
+        // A source or a name often lacks a seed exactly while it restarts.
+        let is_awaited = |seed: &Seed| {
+            seed.contact.reason == ContactReason::LeftSeed
+                && seed.contact.pings(cx.now, Duration::MAX).is_some()
+                && found.iter().all(|(peer, _)| peer.addr != seed.contact.peer.addr)
+        };
+        self.seeds.extend(former.into_iter().filter(is_awaited).take(SeedCommand::SEEDS_MAX));
     }
 
     pub(super) fn remove_seeds(&mut self, list: ListId) {

@@ -105,6 +105,10 @@ impl JoinSchedule {
             // The contacts are pinged meanwhile. Nodes that are separated together do not all join at once.
             self.next_attempt = cx.now + cx.rng.duration(self.settings.interval);
             self.attempt_pauses.reset();
+            // Another entry may have failed for long, but that of the lost seed begins to fail now.
+            for since in self.failing_since.iter_mut().flatten() {
+                *since = cx.now;
+            }
         }
         self.needs_join = needs_join;
     }
@@ -147,10 +151,11 @@ impl JoinSchedule {
         Some(Due::Call)
     }
 
-    /// Ends the periodic call, and schedules the next one. Returns the lookup of names that have not resolved.
+    /// Ends the periodic call, and schedules the next one. Returns the lookup of names that have not resolved or
+    /// not answered: their addresses may have changed.
     pub(super) fn end_due_call(&mut self, cx: &mut Surroundings<'_>, has_seeds: bool) -> Option<Due> {
-        let needs_lookup = self.failing_since[SeedOrigin::Names as usize].is_some();
-        if has_seeds || needs_lookup {
+        let needs_lookup = has_seeds || self.failing_since[SeedOrigin::Names as usize].is_some();
+        if needs_lookup {
             self.next_call = Some(cx.now + self.settings.interval);
         }
 

@@ -89,7 +89,7 @@ impl Node {
         assert_eq!(self.contacts.take_step(), Some(Step::Report(1, SeedEvent::Joined)));
     }
 
-    /// The steps in this time. No call is answered.
+    /// The steps in this time. No call is answered, and each lookup finds the address of [`Self::follow`].
     fn run(&mut self, time: Duration) -> Vec<Step> {
         let end = self.now + time;
         let mut steps = Vec::new();
@@ -98,6 +98,9 @@ impl Node {
             while let Some(step) = self.contacts.take_step() {
                 if let Step::JoinSeeds { list, .. } = step {
                     self.with(|contacts, cx| contacts.seeds_called(cx, list, Vec::new(), Vec::new()));
+                }
+                if let Step::Report(_, SeedEvent::LookUp(origin)) = step {
+                    self.find(origin, 9, SeedState::Untried);
                 }
                 steps.push(step);
             }

@@ -1,13 +1,15 @@
 //! The entries of a join list. The node decides when they are resolved; this module passes their addresses to it.
 
 use std::collections::BTreeMap;
+use std::sync::Once;
 
 use serfdom_proto::swim::{Address, Peer, SeedCommand, SeedOrigin, SeedState};
 
 use crate::node::auto_join::joiner::JoiningNode;
+use crate::node::auto_join::progress::JoinProgress;
 use crate::node::auto_join::sources::{self, Sources};
 use crate::node::error::Error;
-use crate::node::join::{JoinFailure, JoinTargets, Joined};
+use crate::node::join::{JoinFailure, JoinFailures, JoinTargets, Joined};
 use crate::resolve::ResolveError;
 
 /// A join list that the node follows until this is dropped.
@@ -18,6 +20,7 @@ pub(super) struct Entries {
     /// Addresses that need no lookup. The program's resolver may not accept their text.
     pub(super) resolved: Vec<Peer>,
     pub(super) sources: Sources,
+    pub(super) long_list_warning: Once,
 }
 
 /// The name of the source that has returned each address.
@@ -55,10 +58,10 @@ impl Entries {
     /// Resolves the entries of one origin.
     pub(super) async fn look_up(&self, origin: SeedOrigin) -> ListedBy {
         let mut peers = Vec::new();
-        let mut has_failed_lookup = false;
+        let mut failed = Vec::new();
         let mut add = |mut targets: JoinTargets| {
             self.node.joiner.remove_unfit(&mut targets);
-            has_failed_lookup |= targets.errors().any(is_worth_repeating);
+            failed.extend(targets.failures());
             peers.extend(targets.peers());
             targets.peers()
         };
@@ -68,14 +71,18 @@ impl Entries {
             add(self.node.endpoint.resolve(&self.names).await);
             peers.extend(self.resolved.iter().cloned());
         } else {
-            for source in self.sources.iter() {
-                let found = add(sources::resolve(&self.node, source).await);
+            let all = sources::resolve_all(&self.node, &self.sources).await;
+            for (source, targets) in self.sources.iter().zip(all) {
+                let found = add(targets);
                 listed_by.extend(found.into_iter().map(|peer| (peer.addr, source.name().to_owned())));
             }
         }
 
         let seeds = peers.into_iter().map(|peer| (peer, SeedState::Untried)).collect();
-        self.send(SeedCommand::Found { origin, seeds, has_failed_lookup });
+        self.pass_seeds(origin, seeds, &failed);
+        if !failed.is_empty() {
+            self.node.report(JoinProgress::SeedFailed(&JoinFailures(failed).into()));
+        }
         listed_by
     }
 
@@ -92,16 +99,27 @@ impl Entries {
         let seed = |address: &Address, state| (Peer { addr: address.clone(), name: None }, state);
 
         let mut seeds: Vec<_> = contacted.iter().map(|address| seed(address, SeedState::Answered)).collect();
-        let mut has_failed_lookup = false;
         for failure in failed {
             match failure {
                 JoinFailure::Contact { address, reason } if reason.to_string().starts_with("dial ") => {
                     seeds.push(seed(address, SeedState::Down));
                 }
                 JoinFailure::Contact { address, .. } => seeds.push(seed(address, SeedState::Rejecting)),
-                JoinFailure::Resolve { reason, .. } => has_failed_lookup |= is_worth_repeating(reason),
+                JoinFailure::Resolve { .. } => {}
             }
         }
+        self.pass_seeds(origin, seeds, failed);
+    }
+
+    fn pass_seeds(&self, origin: SeedOrigin, seeds: Vec<(Peer, SeedState)>, failed: &[JoinFailure]) {
+        if seeds.len() > SeedCommand::SEEDS_MAX {
+            self.long_list_warning.call_once(|| {
+                let (count, limit) = (seeds.len(), SeedCommand::SEEDS_MAX);
+                log::warn!(target: "serf", "a join list has {count} addresses; between its attempts, the node calls only {limit}");
+            });
+        }
+
+        let has_failed_lookup = failed.iter().any(is_worth_repeating);
         self.send(SeedCommand::Found { origin, seeds, has_failed_lookup });
     }
 }
@@ -112,6 +130,6 @@ impl Drop for Entries {
     }
 }
 
-fn is_worth_repeating(error: &ResolveError) -> bool {
-    matches!(error, ResolveError::Lookup { .. })
+fn is_worth_repeating(failure: &JoinFailure) -> bool {
+    matches!(failure, JoinFailure::Resolve { reason: ResolveError::Lookup { .. }, .. })
 }

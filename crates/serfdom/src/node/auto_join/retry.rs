@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use serfdom_proto::swim::{Peer, SeedCommand, SeedEvent, SeedOrigin, SeedPurpose, SeedSettings};
@@ -52,7 +52,7 @@ impl RetryJoin {
         self.run(&entries, reports).await;
     }
 
-    /// Calls the addresses that did not answer another join. Returns only if there are none.
+    /// Calls the addresses that did not answer another join. Returns if there are none, or when the node stops.
     pub async fn retry_unreached(mut self, failed: Vec<JoinFailure>) {
         if failed.is_empty() {
             return;
@@ -71,11 +71,23 @@ impl RetryJoin {
         let entries = self.entries(names, resolved, Sources::default());
         let reports = self.follow(&entries, SeedPurpose::Remainder);
         entries.pass_join(SeedOrigin::Names, &[], &failed);
-        self.run(&entries, reports).await;
+
+        let joiner = self.node.joiner.clone();
+        tokio::select! {
+            () = self.run(&entries, reports) => {}
+            () = joiner.closed() => {}
+        }
     }
 
     fn entries(&self, names: Vec<String>, resolved: Vec<Peer>, sources: Sources) -> Entries {
-        Entries { node: self.node.clone(), list: new_command_id().0, names, resolved, sources }
+        Entries {
+            node: self.node.clone(),
+            list: new_command_id().0,
+            names,
+            resolved,
+            sources,
+            long_list_warning: Once::new(),
+        }
     }
 
     /// Passes a new list to the node.

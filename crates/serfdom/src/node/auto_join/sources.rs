@@ -25,13 +25,26 @@ pub trait SeedSource: Send + Sync + 'static {
 pub(super) type Sources = Arc<[Arc<dyn SeedSource>]>;
 
 /// The peers that a source lists now.
-pub(super) async fn resolve(node: &JoiningNode, source: &Arc<dyn SeedSource>) -> JoinTargets {
+async fn resolve(node: &JoiningNode, source: &Arc<dyn SeedSource>) -> JoinTargets {
     match source.clone().addresses().await {
         Ok(addresses) => node.endpoint.resolve(addresses).await,
         Err(error) => {
             JoinTargets::new(vec![Resolution { text: source.name().to_owned(), found: Err(error) }])
         }
     }
+}
+
+/// The peers of each source, in their order. The sources run at the same time.
+pub(super) fn resolve_all<'a>(
+    node: &'a JoiningNode,
+    sources: &'a [Arc<dyn SeedSource>],
+) -> Pending<'a, Vec<JoinTargets>> {
+    Box::pin(async move {
+        let Some((last, others)) = sources.split_last() else { return Vec::new() };
+        let (mut all, of_last) = tokio::join!(resolve_all(node, others), resolve(node, last));
+        all.push(of_last);
+        all
+    })
 }
 
 /// Joins the peers of each source as soon as it returns them, so that a slow source delays no other.
