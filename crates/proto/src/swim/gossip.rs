@@ -1259,6 +1259,10 @@ impl Gossip {
         cx.origin = Origin::at(&request.peer.addr);
         cx.connected_host = Some(request.peer.addr.clone());
         let merged = self.merge(cx, state, Initiator::Local);
+        if merged.is_ok() {
+            let accusation = self.recovery.handle_reply(&self.env, self.view.members(), &request.peer);
+            self.send_all(cx, accusation);
+        }
 
         if request.purpose == Purpose::Sync {
             self.view.set_codecs(&request.peer, state.codecs);

@@ -343,6 +343,7 @@ fn scenarios_with_a_late_recovery_break_no_rule() {
         (7_312_064, "a restart during the long probe of an unhealthy peer"),
         (7_313_631, "a member that has failed only for a node that was cut off"),
         (7_311_753, "a forged incarnation that a restarted peer lags behind"),
+        (8_425_510, "a refutation that gossip does not bring to the caller"),
     ] {
         let result = run_scenario(&Scenario::draw(seed, 9), None);
         assert!(result.is_ok(), "seed {seed}, with {cause}: {result:?}");

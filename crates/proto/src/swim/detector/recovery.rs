@@ -1,7 +1,7 @@
 //! Recovery after an outage or a restart. Gossip about a node ends within a second, and a node that was away
 //! has missed it. Only that node can refute an accusation, so each of these rules sends it one directly:
 //!
-//! - A node that is listed as dead sends a ping.
+//! - A node that is listed as dead sends a ping, or answers a push/pull.
 //! - A node announces an incarnation that is not above the stored one.
 //! - A member dies after a second address has claimed its name. It may have restarted there.
 //! - This node receives an answer after a silence, in which its own accusations were lost.
@@ -122,6 +122,16 @@ impl Recovery {
             return None;
         }
         Some(direct_accusation(env.config(), Kind::Dead, incarnation, sender))
+    }
+
+    /// Returns the accusation of a peer that is still listed as dead after its reply to a push/pull. The reply precedes
+    /// its refutation, which gossip may not bring here. The peer answers the accusation with it.
+    pub(crate) fn handle_reply(&self, env: &Env, members: &Members, peer: &Peer) -> Option<Outgoing> {
+        let member = &members[members.find_peer(peer)?];
+        if member.state != State::Dead {
+            return None;
+        }
+        Some(direct_accusation(env.config(), Kind::Dead, member.incarnation, member.peer()))
     }
 
     /// Returns an accusation of a claimed node with the incarnation `known` here, so that it refutes with a
