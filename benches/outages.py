@@ -271,6 +271,8 @@ def measure_lists(program: str, has_snapshot: bool, has_seed: bool) -> tuple[str
             time.sleep(BACK_AFTER + 0.5 + random.random())
         watcher.ends.set()
         watcher.join()
+        if any(file_list(agent) is None for agent in cluster.running()):
+            sys.exit("an agent has not written its template")
     case = f"{'with' if has_snapshot else 'without'} snapshot, seed {'up' if has_seed else 'down'}"
     result = f"{len(restarts)} restarts, {watcher.short_lists} of {watcher.lists} lists lack a server"
     return f"{case}: {result}", watcher.short_lists
@@ -285,7 +287,7 @@ def measure(what: str, program: str, runs: int) -> int:
         elif what == "outages":
             lines = list(pool.map(lambda name: measure_outage(program, name, runs), OUTAGES))
         else:
-            Path("servers.j2").write_text("{% for m in members(role='web') %}{{ m.ip }}\n{% endfor %}")
+            Path("servers.j2").write_text("{% for m in members(role='web') %}{{ m.addr }}\n{% endfor %}")
             cases = itertools.product([False, True], repeat=2)
             results = list(pool.map(lambda case: measure_lists(program, case[0], case[1]), cases))
             lines = [line for line, _ in results]
