@@ -43,7 +43,10 @@ impl Health {
     pub(super) fn has_fault(&self) -> bool {
         self.are_services_unknown
             || !self.unavailable.is_empty()
-            || self.items.iter().any(|item| item.status().is_some_and(|status| !status.is_intended()))
+            || self
+                .items
+                .iter()
+                .any(|item| item.status().is_some_and(|status| status.is_problem() && !status.is_intended()))
     }
 
     /// One finding for each check, drain and service.
