@@ -49,7 +49,8 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::PLAIN
 };
 
-const NO_HISTORY: &str = "Error: this agent keeps no history: it is HashiCorp's, or an older version; `serf monitor` shows its log";
+const NO_HISTORY: &str =
+    "Error: this agent keeps no history: it is HashiCorp's, or Serfdom 48e933f; `serf monitor` shows its log";
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     if flags.arguments.len() > 1 {

@@ -65,7 +65,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     Ok(())
 }
 
-/// HashiCorp's agent and older versions have no services.
+/// HashiCorp's agent and Serfdom 0.1.0 (`48e933f`) have no services.
 async fn request_instances(agent: &Client) -> Result<Instances> {
     let list = match announced_instances(agent).await {
         Err(CallError::Unsupported) => Vec::new(),

@@ -10,7 +10,7 @@ use crate::Client;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The agent is one of HashiCorp's Serf, or an older Serfdom.
+    /// The agent is one of HashiCorp's Serf, or a version of Serfdom without this call.
     #[error("the agent has no services and shared values; upgrade it to this version of Serfdom")]
     Unsupported,
     /// The agent has rejected the call, or the connection has failed.

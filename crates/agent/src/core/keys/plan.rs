@@ -22,8 +22,8 @@ const UNKNOWN_KEYRING_FILE: &str = "does not report whether it has a keyring_fil
     if its configuration has one, add -assume-keyring-files";
 const REPLACE_BEFORE_START: &str = "replace their keyring_file before they start: with the old key, they would join \
     the excluded machine, and `serf keys -install` would send it the new key";
-const NO_CALLS: &str = "can receive a key only through gossip, where an excluded member reads it (HashiCorp's Serf, an \
-    older Serfdom, an embedded node, or tags of more than 509 bytes); upgrade it, or block the excluded machines in \
+const NO_CALLS: &str = "can receive a key only through gossip, where an excluded member reads it (HashiCorp's Serf, \
+    Serfdom 48e933f, an embedded node, or tags of more than 509 bytes); upgrade it, or block the excluded machines in \
     the firewall of every member, remove them with `serf force-leave -prune`, and run `serf keys -rotate`";
 
 /// A rotation that has passed the check.

@@ -20,7 +20,7 @@ pub(super) struct Listing {
     pub(super) conditions: BTreeMap<Text, Condition>,
     /// The failing checks and the drains of live members, by name. Only a table on a terminal has them.
     pub(super) items: BTreeMap<Text, Vec<HealthItem>>,
-    /// Whether the agent is HashiCorp's or an older version, which has only the tags.
+    /// Whether the agent is HashiCorp's or Serfdom 0.1.0 (`48e933f`), which has only the tags.
     pub(super) is_from_tags: bool,
 }
 

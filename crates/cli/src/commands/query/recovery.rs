@@ -216,7 +216,7 @@ async fn request_listing(agent: &Client, names: &BTreeSet<String>) -> Result<Lis
         return Ok(listing);
     }
 
-    // HashiCorp's agent and older versions of Serfdom have only tags.
+    // HashiCorp's agent and Serfdom 0.1.0 (`48e933f`) have only tags.
     let members = agent.members().await?;
     Ok(members.iter().map(|member| (member.name.to_string(), Availability::of_member(member))).collect())
 }
