@@ -118,7 +118,8 @@ impl Node {
     fn calls(&mut self, time: Duration) -> (usize, usize) {
         let steps = self.run(time);
         let pings = steps.iter().filter(|step| matches!(step, Step::Ping(_))).count();
-        (pings, steps.len() - pings)
+        let is_push_pull = |step: &&Step| matches!(step, Step::Reconnect { .. } | Step::JoinSeeds { .. });
+        (pings, steps.iter().filter(is_push_pull).count())
     }
 }
 
