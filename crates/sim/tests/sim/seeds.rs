@@ -181,9 +181,8 @@ fn name_that_has_never_answered_is_looked_up_again() {
     cluster.follow([2]);
     cluster.run(100 * SECOND);
 
-    // The call of the new address waits for the timeout of the old one.
     cluster.listed = vec![3, 1];
-    cluster.run(INTERVAL + 12 * SECOND);
+    cluster.run(INTERVAL + 2 * SECOND);
 
     assert!(cluster.is_one());
 }

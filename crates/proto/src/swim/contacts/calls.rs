@@ -134,13 +134,14 @@ impl Contacts {
 
     fn record_found(
         &mut self,
-        cx: &Surroundings<'_>,
+        cx: &mut Surroundings<'_>,
         list: ListId,
         origin: SeedOrigin,
         seeds: &[(Peer, SeedState)],
         has_failed_lookup: bool,
     ) {
         let Some(schedule) = self.schedules.get_mut(&list) else { return };
+        let is_call_due = schedule.take_delayed_call();
         if schedule.record_found(cx.now, origin, has_failed_lookup) {
             // The periodic calls cover the addresses of names that were found before.
             let is_new = |peer: &Peer| !self.list.has_seeds(list, |contact| contact.peer.addr == peer.addr);
@@ -152,6 +153,9 @@ impl Contacts {
         }
 
         self.list.replace_seeds(cx, list, origin, seeds);
+        if is_call_due {
+            self.call_seed(cx, list);
+        }
         if self.is_pinging(cx.now, list) {
             // The first ping waits for no round: a seed may have started since the driver has tried it.
             self.next_round.get_or_insert(cx.now);
@@ -165,6 +169,15 @@ impl Contacts {
 
     fn is_pinging(&self, now: Instant, list: ListId) -> bool {
         self.list.has_seeds(list, |contact| contact.pings(now, Duration::MAX).is_some())
+    }
+
+    /// Makes the periodic push/pull with a seed that has never answered, unless a call is running.
+    fn call_seed(&mut self, cx: &mut Surroundings<'_>, list: ListId) {
+        if self.schedules.get(&list).is_some_and(|schedule| !schedule.is_calling())
+            && let Some(seed) = self.list.draw_seed(cx, list)
+        {
+            self.join_seeds(list, vec![seed]);
+        }
     }
 
     fn join_seeds(&mut self, list: ListId, peers: Vec<Peer>) {
@@ -185,11 +198,9 @@ impl Contacts {
         if due == Some(Due::Call) {
             let has_seeds = self.list.has_seeds(list, |contact| contact.reason == ContactReason::Seed);
             due = schedule.end_due_call(cx, has_seeds);
-
-            if !schedule.is_calling()
-                && let Some(seed) = self.list.draw_seed(cx, list)
-            {
-                self.join_seeds(list, vec![seed]);
+            // Joins run one at a time, so the timeout of a former address would delay the new one.
+            if due.is_none() {
+                self.call_seed(cx, list);
             }
         }
         if let Some(Due::Job(job)) = due {

@@ -60,6 +60,8 @@ pub(super) struct JoinSchedule {
     next_attempt: Instant,
     attempt_pauses: Backoff,
     next_call: Option<Instant>,
+    /// Whether the periodic call waits for the running lookup.
+    is_call_delayed: bool,
     next_check: Instant,
     check_pauses: Backoff,
     /// For each origin, since when its lookups fail.
@@ -81,6 +83,7 @@ impl JoinSchedule {
             attempt_pauses: Backoff::new(settings.interval, PAUSE_MAX),
             // A node with peers makes no attempt, so the names of a changed list need a lookup.
             next_call: is_rejoin.then_some(now),
+            is_call_delayed: false,
             failing_since: [is_rejoin.then_some(now), None],
             next_check: now,
             check_pauses: Backoff::new(settings.interval.saturating_mul(2), PAUSE_MAX.max(settings.interval)),
@@ -105,7 +108,7 @@ impl JoinSchedule {
             // The contacts are pinged meanwhile. Nodes that are separated together do not all join at once.
             self.next_attempt = cx.now + cx.rng.duration(self.settings.interval);
             self.attempt_pauses.reset();
-            // Another entry may have failed for long, but that of the lost seed begins to fail now.
+            // The name of the lost seed gets the full time of quick lookups, even if another name has long failed.
             for since in self.failing_since.iter_mut().flatten() {
                 *since = cx.now;
             }
@@ -159,11 +162,13 @@ impl JoinSchedule {
             self.next_call = Some(cx.now + self.settings.interval);
         }
 
-        if needs_lookup && cx.draws_share_of(LOOKING_MEMBERS) {
-            Some(self.look_up(SeedOrigin::Names))
-        } else {
-            None
-        }
+        self.is_call_delayed = needs_lookup && cx.draws_share_of(LOOKING_MEMBERS);
+        if self.is_call_delayed { Some(self.look_up(SeedOrigin::Names)) } else { None }
+    }
+
+    /// Returns true once after [`Self::end_due_call`] has returned a lookup.
+    pub(super) fn take_delayed_call(&mut self) -> bool {
+        core::mem::take(&mut self.is_call_delayed)
     }
 
     /// Two groups can start from different lists, and never list each other. So the checks do not end.

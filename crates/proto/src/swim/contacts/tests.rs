@@ -118,8 +118,12 @@ impl Node {
     fn calls(&mut self, time: Duration) -> (usize, usize) {
         let steps = self.run(time);
         let pings = steps.iter().filter(|step| matches!(step, Step::Ping(_))).count();
-        let is_push_pull = |step: &&Step| matches!(step, Step::Reconnect { .. } | Step::JoinSeeds { .. });
-        (pings, steps.iter().filter(is_push_pull).count())
+        let lookups =
+            steps.iter().filter(|step| matches!(step, Step::Report(_, SeedEvent::LookUp(_)))).count();
+        let push_pulls = steps.len() - pings - lookups;
+
+        assert!(lookups <= push_pulls, "{lookups} lookups for {push_pulls} push/pulls");
+        (pings, push_pulls)
     }
 }
 
