@@ -211,6 +211,20 @@ mod tests {
     }
 
     #[test]
+    fn interval_of_the_tag_counts_from_a_late_write() {
+        let (mut node, start) = (NodeChecks::new(checks(&["web"]), telemetry(), history()), Instant::now());
+        attempt(&mut node, 0, true);
+        assert!(node.poll_tag(start).is_some());
+
+        node.record_tag_write(start + 4 * SECOND);
+        // This write has other tags.
+        node.record_tag_write(start + 6 * SECOND);
+        attempt(&mut node, 0, false);
+
+        assert_eq!(node.next_deadline(), Some(start + 4 * SECOND + TAG_INTERVAL));
+    }
+
+    #[test]
     fn tag_takes_the_first_results_together() {
         let (mut node, now) = (NodeChecks::new(checks(&["a", "b"]), telemetry(), history()), Instant::now());
         assert_eq!(node.first_tag(), "a,b");

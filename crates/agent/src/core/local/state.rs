@@ -261,12 +261,12 @@ impl Local {
     /// Takes the result of an [`Action::Write`].
     pub(super) fn end_write(&mut self, target: Target, result: &Result<(), WriteError>, now: Instant) {
         // A rejected registration leaves nothing to repeat.
-        let is_needed = target != Target::ServicesFile || !self.is_storing_only_a_registration();
-        let Some(ended) = self.schedule.end(target, result.is_err() && is_needed) else { return };
+        let must_succeed = target != Target::ServicesFile || !self.is_storing_only_a_registration();
+        let Some(ended) = self.schedule.end(target, result.is_err() && must_succeed) else { return };
         self.replies.end_write(ended.id, result);
 
         match result {
-            Err(error) if is_needed => self.handle_failure(target, error, ended.was_failing, now),
+            Err(error) if must_succeed => self.handle_failure(target, error, ended.was_failing, now),
             Ok(()) if ended.was_failing => self.schedule.end_delay(target, now),
             _ => {}
         }
