@@ -82,7 +82,7 @@ impl LiveCatalog {
         }
     }
 
-    /// Like [`Self::current`], after [`Self::wait_for`] the services of all members.
+    /// Like [`Self::current`], but it first [waits](Self::wait_for) for the services of all members.
     pub(crate) async fn settled(&self) -> Arc<Catalog> {
         self.wait_for(Readiness::HasMemberStates).await;
         self.current().await

@@ -125,7 +125,7 @@ impl Recovery {
     }
 
     /// Returns the accusation of a peer that is still listed as dead after its reply to a push/pull. The reply precedes
-    /// its refutation, which gossip may not bring here. The peer answers the accusation with it.
+    /// its refutation, which gossip may not bring here. The accusation makes the peer send it directly.
     pub(crate) fn handle_reply(&self, env: &Env, members: &Members, peer: &Peer) -> Option<Outgoing> {
         let member = &members[members.find_peer(peer)?];
         if member.state != State::Dead {
