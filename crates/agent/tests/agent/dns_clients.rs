@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::harness::dns::{A, FORMERR, NOERROR, NOTIMP, NS, NXDOMAIN, PTR, SRV, ask, outcome, query};
 use crate::harness::http;
 use crate::harness::in_process::InProcess;
-use crate::harness::wait::{WAIT_MAX, until};
+use crate::harness::wait::{WAIT_MAX, uninterrupted, until};
 
 /// An OPT record with the size 1232 and the DO bit, without options.
 const OPT: [u8; 11] = [0, 0, 41, 4, 208, 0, 0, 0x80, 0, 0, 0];
@@ -109,7 +109,11 @@ fn dns_answers_over_udp_and_tcp_after_invalid_input() {
     let query = b"\0\x07\0\0\0\x01\0\0\0\0\0\0\x03web\x04role\x01x\x01y\0\0\x01\0\x01";
     let (udp, mut response) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 512]);
     udp.connect(agent.dns()).and_then(|()| udp.set_read_timeout(Some(WAIT_MAX))).unwrap();
-    let len = udp.send(b"x").and_then(|_| udp.send(query)).and_then(|_| udp.recv(&mut response)).unwrap();
+    let len = udp
+        .send(b"x")
+        .and_then(|_| udp.send(query))
+        .and_then(|_| uninterrupted(|| udp.recv(&mut response)))
+        .unwrap();
     assert_eq!(response[..8], [0, 7, 0x84, 0, 0, 1, 0, 1]);
 
     let framed = |message: &[u8]| [&[0, message.len() as u8], message].concat();

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::http::{Stream, connect, get, post, send};
 use crate::harness::in_process::InProcess;
+use crate::harness::wait::uninterrupted;
 
 #[test]
 fn invalid_requests_get_a_json_error() {
@@ -193,7 +194,7 @@ fn one_connection_serves_many_requests() {
         let mut answer = Vec::new();
         while !answer.ends_with(b"{\"status\":\"alive\"}") {
             let mut buffer = [0; 1024];
-            let taken = stream.read(&mut buffer).expect("an answer");
+            let taken = uninterrupted(|| stream.read(&mut buffer)).expect("an answer");
             assert!(taken > 0, "closed after {n}");
             answer.extend_from_slice(&buffer[..taken]);
         }

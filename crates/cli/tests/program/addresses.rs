@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::agents::{Agent, Program, cli};
 use crate::harness::in_process::InProcess;
-use crate::harness::wait::{WAIT_MAX, until};
+use crate::harness::wait::{WAIT_MAX, uninterrupted, until};
 use crate::text_input::{check_file, expect};
 
 #[test]
@@ -20,7 +20,7 @@ fn metrics_for_a_port_without_host_go_to_this_machine() {
 
     let mut start = [0; 1500];
     statsd.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
-    statsd.recv(&mut start).expect("a datagram");
+    uninterrupted(|| statsd.recv(&mut start)).expect("a datagram");
     assert!(start.starts_with(b"serf"));
 
     statsite.set_nonblocking(true).expect("a socket");

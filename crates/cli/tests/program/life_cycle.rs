@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::agents::{Agent, Program};
 use crate::drains::{configured, started};
 use crate::fake_agent;
-use crate::harness::wait::{WAIT_MAX, until};
+use crate::harness::wait::{WAIT_MAX, uninterrupted, until};
 
 /// A command that runs until the test removes the file `running`.
 const HELD: &str = "echo $$ >running; while test -e running; do sleep 0.05; done";
@@ -33,7 +33,10 @@ fn web_servers(dns: &str) -> u8 {
     let query = b"\0\x07\0\0\0\x01\0\0\0\0\0\0\x03web\x04role\x04serf\0\0\x01\0\x01";
     let (socket, mut response) = (UdpSocket::bind("127.0.0.1:0").expect("a port"), [0; 512]);
     socket.set_read_timeout(Some(WAIT_MAX)).expect("it can be set");
-    socket.send_to(query, dns).and_then(|_| socket.recv(&mut response)).expect("a response");
+    socket
+        .send_to(query, dns)
+        .and_then(|_| uninterrupted(|| socket.recv(&mut response)))
+        .expect("a response");
     response[7]
 }
 
@@ -135,7 +138,7 @@ fn service_manager_with_an_abstract_socket_is_notified() {
     agent.start(&[]);
 
     let mut message = [0; 1000];
-    manager.recv(&mut message).expect("a notification");
+    uninterrupted(|| manager.recv(&mut message)).expect("a notification");
     assert!(message.starts_with(b"READY=1\n"));
 }
 

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::agents::{Agent, Program, cli};
-use crate::harness::wait::{WAIT_MAX, until};
+use crate::harness::wait::{WAIT_MAX, uninterrupted, until};
 
 /// Standard output, which must be a single line.
 fn line(out: &std::process::Output) -> String {
@@ -207,7 +207,7 @@ impl Manager {
 
     fn next(&self) -> String {
         let mut buffer = [0; 1000];
-        let len = self.0.recv(&mut buffer).expect("a notification");
+        let len = uninterrupted(|| self.0.recv(&mut buffer)).expect("a notification");
         String::from_utf8_lossy(&buffer[..len]).trim_end().to_owned()
     }
 

@@ -10,7 +10,7 @@ use crate::agents::{Agent, Program};
 use crate::harness::dns::{ask, outcome, query};
 use crate::harness::host::converge;
 use crate::harness::http::get;
-use crate::harness::wait::{WAIT_MAX, until};
+use crate::harness::wait::{WAIT_MAX, uninterrupted, until};
 use crate::service_discovery::{KillOnDrop, address, configured, other_program, run, wait_file, wait_metric};
 
 /// A cluster of `a`, `b` and `c`. The last two have the tag `role=web`, and only `c` has `dc=east`.
@@ -70,7 +70,7 @@ pub(crate) fn relay(to: String) -> String {
 
     std::thread::spawn(move || {
         let mut datagram = [0; 4096];
-        while let Ok(len) = socket.recv(&mut datagram) {
+        while let Ok(len) = uninterrupted(|| socket.recv(&mut datagram)) {
             let _ = socket.send_to(&datagram[..len], &to);
         }
     });

@@ -193,7 +193,13 @@ mod tests {
     fn received(daemon: &UnixDatagram, count: usize) -> Vec<String> {
         let mut buffer = vec![0; MESSAGE_MAX + 1];
         let receive = |_| {
-            let len = daemon.recv(&mut buffer).expect("a message");
+            // The end of another test's child process interrupts a read with a timeout.
+            let len = loop {
+                match daemon.recv(&mut buffer) {
+                    Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                    result => break result.expect("a message"),
+                }
+            };
             shortened(str::from_utf8(&buffer[..len]).expect("text"))
         };
         (0..count).map(receive).collect()

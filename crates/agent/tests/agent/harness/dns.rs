@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, UdpSocket};
 
-use super::wait::WAIT_MAX;
+use super::wait::{WAIT_MAX, uninterrupted};
 
 // Record types.
 pub(crate) const A: u8 = 1;
@@ -36,7 +36,7 @@ pub(crate) fn ask(server: SocketAddr, query: &[u8]) -> Vec<u8> {
     socket.send_to(query, server).expect("sent");
 
     let mut response = [0; 4096];
-    let (len, from) = socket.recv_from(&mut response).expect("a response");
+    let (len, from) = uninterrupted(|| socket.recv_from(&mut response)).expect("a response");
     assert_eq!(from, server);
     response[..len].to_vec()
 }

@@ -1,5 +1,6 @@
 //! Waits with a deadline.
 
+use std::io;
 use std::time::{Duration, Instant};
 
 /// Maximum time to wait for a condition. It is long because test machines may be heavily loaded.
@@ -14,5 +15,16 @@ pub(crate) fn until<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
         }
         assert!(Instant::now() < end, "not within {WAIT_MAX:?}: {what}");
         std::thread::sleep(Duration::from_millis(30)); // between polls
+    }
+}
+
+/// Repeats a read that a signal has interrupted. Linux restarts no read of a socket with a timeout, and agents in this
+/// process handle the signals of their ended children.
+pub(crate) fn uninterrupted<T>(mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
     }
 }
