@@ -136,7 +136,12 @@ impl<'a> Execution<'a> {
                 }
                 Err(MemberError::Unanswered(_)) => sleep(POLL_INTERVAL).await,
                 Err(MemberError::Gone) => return self.lost(node, MEMBER_IS_GONE),
-                _ => return self.lost(node, "the result is unknown: the agent of the member has restarted"),
+                _ => {
+                    return self.lost(
+                        node,
+                        "the result is unknown: the agent of the member has restarted, or has dropped it",
+                    );
+                }
             }
         }
     }
