@@ -196,7 +196,7 @@ mod tests {
             // The end of another test's child process interrupts a read with a timeout.
             let len = loop {
                 match daemon.recv(&mut buffer) {
-                    Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                     result => break result.expect("a message"),
                 }
             };
