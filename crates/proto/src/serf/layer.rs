@@ -988,6 +988,7 @@ impl Delegate for Layer {
             Notification::LostInSilence(member) => {
                 self.recovery.member_failed_in_silence(&mut self.cx, self.members.table(), &member.identity);
             }
+            Notification::LostUnconfirmed(member) => self.recovery.member_failed_unconfirmed(&member.name),
             Notification::UnknownPeer(peer) => {
                 self.recovery.pinged_by_unknown_peer(&self.cx, self.members.table(), peer);
             }

@@ -90,6 +90,7 @@ fn to_event(notification: &Notification<'_>) -> Option<Event> {
         }
         Notification::RemoteState { .. }
         | Notification::LostInSilence(_)
+        | Notification::LostUnconfirmed(_)
         | Notification::UnknownPeer(_)
         | Notification::Dead { .. }
         | Notification::Unreachable { .. }

@@ -231,4 +231,7 @@ pub enum Notification<'a> {
     },
     /// An unreachable member has answered again.
     Reachable(&'a Member),
+    /// Follows `Left` if no peer has confirmed the suspicion. The peers are not told, and may still list the member.
+    #[doc(hidden)]
+    LostUnconfirmed(&'a Member),
 }

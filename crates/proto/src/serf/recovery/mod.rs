@@ -29,8 +29,8 @@ use crate::serf::members::table::Table;
 use crate::serf::replication::replica::Cluster;
 use crate::serf::snapshot::Snapshot;
 use crate::swim::{
-    Address, Callee, ContactReason, Contacts, ExchangeError, Identity, Instant, ListId, LoggedName, Peer,
-    Reason, SeedCommand, Severity, Step, Surroundings,
+    Address, Callee, ContactReason, Contacts, ExchangeError, Identity, Instant, ListId, LoggedName, Name,
+    Peer, Reason, SeedCommand, Severity, Step, Surroundings,
 };
 
 #[derive(Debug)]
@@ -102,6 +102,11 @@ impl Recovery {
     pub(crate) fn member_failed_in_silence(&mut self, cx: &mut Context, table: &Table, member: &Identity) {
         self.silent.insert(cx, table, member);
         self.contacts.set_silent(&member.name, self.silent.get(member.name.as_bytes()).is_some());
+    }
+
+    /// Handles a member that has just failed for this node alone. No peer shares the pings to it.
+    pub(crate) fn member_failed_unconfirmed(&mut self, name: &Name) {
+        self.contacts.set_silent(name, true);
     }
 
     pub(crate) fn member_changed(&mut self, cx: &mut Context, change: &MemberChange) {

@@ -20,7 +20,8 @@ pub(super) const SEED_PING_TIME: Duration = Duration::from_secs(10 * 60);
 pub(crate) enum ContactReason {
     /// The member is listed as failed.
     Failed,
-    /// The member has failed while this node was cut off. The other members probably still list it as alive.
+    /// The member has failed while this node was cut off, or without a confirmation. The other members probably still
+    /// list it as alive.
     Silent,
     /// The member is not listed, and is not known to have left. It may be in another part of a split cluster.
     Missing,

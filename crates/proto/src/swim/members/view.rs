@@ -502,6 +502,7 @@ impl View {
             // connection is broken. It sends the accusation only to the member, which can refute it.
             let accusation = direct_accusation(env.config(), Kind::Dead, incarnation, member.peer());
             expiry.direct_accusation = Some(accusation);
+            cx.notify(Notification::LostUnconfirmed(member));
         }
         Some(expiry)
     }
