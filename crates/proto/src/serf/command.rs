@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use crate::serf::query::{Query, QueryKey, RespondError};
 use crate::serf::request::{RequestError, RequestKey};
-use crate::serf::state::{StateError, Write};
+use crate::serf::state::{Decision, StateError, Write};
 use crate::serf::tags::{Tags, TagsTooLong};
 use crate::serf::user_event::EventTooLong;
 use crate::swim::{self, Address, CommandId, ExchangeError, KeyChange, Name, Peer, SeedCommand};
@@ -34,7 +34,8 @@ pub enum Command {
     /// Announce a leave and leave the cluster.
     ///
     /// Ends with [`Outcome::Ok`], normally within two `broadcast_timeout`s and a `leave_propagate_delay`. A
-    /// stalled write to the snapshot file can add another `broadcast_timeout`.
+    /// stalled write to the snapshot file can add another `broadcast_timeout`. A node with shared values
+    /// [hands them over](Command::HandOver) first.
     ///
     /// The node still answers peers afterwards. A second leave waits for the first.
     Leave {
@@ -193,6 +194,21 @@ pub enum Command {
     /// A command for the join list with this number. It has no outcome.
     #[doc(hidden)]
     Seeds(u64, SeedCommand),
+    /// Refuse further writes of shared values, and wait until a member that stays has all values of this node.
+    ///
+    /// Ends within 20 s, with [`Outcome::Ok`] or [`StateError::NotHandedOver`]. The last member of a cluster has nothing
+    /// to hand over. A second command has the outcome of the first.
+    HandOver {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+    },
+    /// End a wait about the shared values. Ends with [`Outcome::Ok`] or [`Failure::State`].
+    Decide {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// What the operator has decided.
+        decision: Decision,
+    },
 }
 
 /// The result of a command.

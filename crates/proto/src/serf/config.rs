@@ -6,7 +6,7 @@ use crate::sealed::NonExhaustive;
 use crate::serf::names::{NameError, validate_name};
 use crate::serf::policy::Policies;
 use crate::serf::snapshot::Snapshot;
-use crate::serf::state::Stored;
+use crate::serf::state::{DELETIONS_MAX, Stored};
 use crate::serf::tags::{self, Tags, TagsTooLong};
 use crate::serf::user_event::USER_EVENT_MAX;
 
@@ -116,6 +116,12 @@ pub struct Config {
     /// Whether a node with a disk stores its own member state. On by default. Turn it off for a state that describes the
     /// running process, such as its health. The state then is empty after a restart, and a change waits for no disk.
     pub store_member_state: bool,
+    /// The least time for which the cluster remembers a deleted key. Default: 1 h. After a longer partition, the smaller
+    /// side may have to [give up](crate::serf::state::Stored::dropped) the keys that it has created.
+    pub deletion_retention: Duration,
+    /// The number of deleted keys above which the cluster forgets old ones. Simulations lower it.
+    #[doc(hidden)]
+    pub deletions_kept: usize,
     /// Callbacks that accept or reject members, and make other decisions.
     pub policies: Policies,
     /// Whether the node announces that it is an agent, whose requests are the calls of other agents.
@@ -167,6 +173,8 @@ impl Config {
             snapshot: None,
             stored_state: None,
             store_member_state: true,
+            deletion_retention: Duration::from_secs(3600),
+            deletions_kept: DELETIONS_MAX / 2,
             policies: Policies::default(),
             accepts_calls: false,
             keys_locked: false,

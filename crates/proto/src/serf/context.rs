@@ -6,6 +6,7 @@ use core::{fmt, mem};
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::config::Config;
 use crate::serf::event::Event;
+use crate::serf::extension::Header;
 use crate::serf::member::NodeState;
 use crate::serf::output::broadcast::{QueueKind, Queues, depth_max};
 use crate::serf::output::outbox::Outbox;
@@ -45,6 +46,8 @@ pub(crate) struct Context {
     pub(crate) outbox: Outbox,
     pub(crate) queues: Queues,
     pub(crate) streams: Streams,
+    /// What each message about shared values says of their cluster. Only the replica sets it.
+    pub(crate) values_header: Header<'static>,
     datagrams: Vec<Datagram>,
     state_gossip: Vec<StateGossip>,
     limiter: TopicLimiter,
@@ -62,6 +65,7 @@ impl Context {
             outbox,
             queues: Queues::default(),
             streams: Streams::default(),
+            values_header: Header::default(),
             datagrams: Vec::new(),
             state_gossip: Vec::new(),
             limiter: TopicLimiter::default(),
@@ -170,9 +174,9 @@ impl Context {
         is_queued
     }
 
-    /// Queues a message for a datagram if it fits, and else for a stream. Its loss is not reported.
-    pub(crate) fn send_any_size(&mut self, to: Peer, message: Vec<u8>) {
-        if message.len() <= self.queues.room() {
+    /// Queues a message for a datagram if it fits and wants no stream, and else for a stream. Its loss is not reported.
+    pub(crate) fn send_any_size(&mut self, to: Peer, message: Vec<u8>, wants_stream: bool) {
+        if !wants_stream && message.len() <= self.queues.room() {
             self.send(to, message);
         } else {
             self.send_reliably(to, message, 0);

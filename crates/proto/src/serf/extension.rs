@@ -40,14 +40,37 @@ messages! {
         pub(crate) id: u64 = I if is_set,
         /// The number of the set of entries that the message is about.
         pub(crate) set: u8 = S if is_set,
+        /// The cluster ID of the sender's values.
+        pub(crate) cluster: u64 = C if is_set,
+        pub(crate) is_settled: bool = E if is_set,
+        /// For a settled ID: whether the sender has caught up. For another one: whether it has exchanged values.
+        pub(crate) is_shared: bool = H if is_set,
+        /// Whether a third of the members or more have another ID than the sender.
+        pub(crate) is_contested: bool = A if is_set,
+        /// Whether two thirds or more have.
+        pub(crate) is_outnumbered: bool = O if is_set,
+        /// The stamp up to which the sender has forgotten deletions.
+        pub(crate) floor: u64 = L if is_set,
+        /// Whether a reply must use a stream, because datagrams are lost.
+        pub(crate) wants_stream: bool = T if is_set,
     }
 }
 
 /// Encodes a message of this node.
 pub(crate) fn encode<'a>(cx: &Context, kind: Kind, id: u64, set: u8, body: &impl Value<'a>) -> Vec<u8> {
+    encode_with(cx, kind, Header { id, set, ..Header::default() }, body)
+}
+
+/// Encodes a message with further fields in its header. It adds the name of this node.
+pub(crate) fn encode_with<'a>(
+    cx: &Context,
+    kind: Kind,
+    header: Header<'_>,
+    body: &impl Value<'a>,
+) -> Vec<u8> {
     let mut message = alloc::vec![kind as u8];
     let mut writer = Writer::new(&mut message, Dialect::Gossip);
-    Header { from: cx.name().as_bytes(), id, set }.write(&mut writer);
+    Header { from: cx.name().as_bytes(), ..header }.write(&mut writer);
     body.write(&mut writer);
     message
 }

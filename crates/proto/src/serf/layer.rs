@@ -9,6 +9,7 @@
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::condition::{Cause, Transition, TransitionKind};
@@ -47,7 +48,7 @@ use crate::serf::request::RequestKey;
 use crate::serf::requests::{self, NewRequest, Requests};
 use crate::serf::snapshot::Snapshot;
 use crate::serf::snapshot::record::Clock;
-use crate::serf::state::{StateError, Write};
+use crate::serf::state::{self, Decision, StateError, Write};
 use crate::serf::stats::Gauges;
 use crate::swim::{
     self, Address, Backlog, Callee, Claim, CommandId, Delegate, ExchangeError, Finding, Gossip, Identity,
@@ -59,6 +60,8 @@ use crate::wire::{List, Malformed, MessageKind, Reader};
 
 /// Largest query or response accepted. Both are sent in datagrams, so no valid one is longer.
 const DATAGRAM_MAX: usize = 64 << 10;
+/// How long after its join a renamed node waits for the failure of its former self: longer than a suspicion lasts.
+const FORMER_NAME_TIME: Duration = Duration::from_secs(120);
 
 pub(crate) struct Layer {
     cx: Context,
@@ -77,6 +80,8 @@ pub(crate) struct Layer {
     persistence: Persistence,
     replica: Replica,
     requests: Requests,
+    /// The name that this node had with its disk, until the cluster has been told to remove it.
+    former_name: Option<Name>,
 }
 
 impl Layer {
@@ -87,7 +92,9 @@ impl Layer {
         let hash_seed = rng.next_u64();
 
         let stored_state = config.stored_state.take();
-        let cx = Context::new(config, rng, now);
+        let former_name = stored_state.as_ref().and_then(|stored| stored.former_name.clone());
+        let mut cx = Context::new(config, rng, now);
+        let replica = Replica::new(&mut cx, stored_state);
         let config = cx.config();
 
         let mut layer = Self {
@@ -103,7 +110,8 @@ impl Layer {
             key_queries: KeyQueries::new(config.keys_locked),
             coordinates: coordinate_seed.map(|seed| CoordinateTracker::new(Rng::from_seed(seed), hash_seed)),
             persistence: Persistence::default(),
-            replica: Replica::new(&cx, stored_state),
+            replica,
+            former_name,
             requests: Requests::default(),
             cx,
         };
@@ -119,7 +127,7 @@ impl Layer {
         self.members.restore(&snapshot);
         self.events.restore(&snapshot);
         self.queries.restore(&snapshot);
-        self.recovery.restore(&self.cx, &snapshot);
+        self.recovery.restore(&self.cx, &snapshot, self.former_name.as_ref());
 
         let restored = self.clocks();
         self.cutoff.restore(self.cx.name(), &snapshot, restored);
@@ -181,11 +189,21 @@ impl Layer {
             Readiness::Settling
         } else if table.len() > 1 && lacks(Set::MemberStates) {
             Readiness::HasMembers
-        } else if lacks(Set::Values) {
+        } else if self.awaits_values() {
             Readiness::HasMemberStates
         } else {
             Readiness::HasState
         }
+    }
+
+    /// Whether this node exchanges values, and does not have those of its cluster yet.
+    pub(crate) fn awaits_values(&self) -> bool {
+        self.caught_up_replica(Set::Values).err() != Some(StateError::Unmarked)
+            && !self.replica.is_confirmed(self.cluster())
+    }
+
+    pub(crate) fn values_status(&self) -> state::Status {
+        self.replica.status(&self.cx, self.members.table(), self.cluster(), self.recovery.unlisted_names())
     }
 
     #[cfg(test)]
@@ -213,7 +231,7 @@ impl Layer {
     pub(crate) fn gauges(&self, gossip: &Gossip) -> Gauges {
         let table = self.members.table();
         let queues = &self.cx.queues;
-        self.replica.add_gauges(Gauges {
+        let gauges = Gauges {
             members: table.len(),
             leaving: table.count(Status::Leaving),
             failed: table.count(Status::Failed),
@@ -235,7 +253,8 @@ impl Layer {
             encrypted: !gossip.keyring().is_empty(),
             coordinate_resets: self.coordinates().map(CoordinateTracker::resets),
             ..Gauges::default()
-        })
+        };
+        self.replica.add_gauges(&self.cx, table, self.cluster(), gauges)
     }
 
     fn clocks(&self) -> Times {
@@ -330,6 +349,9 @@ impl Layer {
             self.queries.stop_waiting_for(cx, name);
             self.requests.stop_waiting_for(cx, name);
             cx.streams.remove_waiting(|message| message.to.name() == name.as_bytes());
+        }
+        if change.kind == MemberEventKind::Leave {
+            self.replica.member_left(cx, self.members.table(), &change.identity, change.is_forced);
         }
         self.replica.member_changed(cx, self.members.table(), name);
 
@@ -673,6 +695,7 @@ impl Layer {
     ) -> Option<JoinRequest> {
         if !contacted.is_empty() {
             self.joins.mark_joined();
+            self.replica.record_seeds(&contacted);
             // A join intent would cancel a leave that has begun in the meantime.
             if self.cx.is_alive() {
                 self.members.announce_join(&mut self.cx);
@@ -697,6 +720,7 @@ impl Layer {
         self.cx.set_state(NodeState::Leaving);
         self.recovery.cancel_rejoin();
         self.persistence.record_leave(&self.members);
+        self.hand_over(None);
 
         let me = self.cx.name().clone();
         self.declare_leave(&LeaveRequest { name: me, prune: false })
@@ -708,6 +732,35 @@ impl Layer {
         let leave = Leave { ltime, node: request.name.as_bytes(), prune: request.prune };
         self.apply_leave(&leave);
         encode(MessageKind::Leave, &leave)
+    }
+
+    /// Like [`Layer::declare_leave`], for the command of an operator.
+    pub(crate) fn force_leave(&mut self, request: &LeaveRequest) -> Vec<u8> {
+        let table = self.members.table();
+        if table.get(request.name.as_bytes()).is_none() {
+            self.recovery.dismiss(&self.cx, request.name.as_bytes());
+            self.replica.unlisted_member_removed(table);
+        }
+        self.declare_leave(request)
+    }
+
+    /// Removes the member that this node was before it got another name. A running one at another address is the
+    /// original of a cloned disk.
+    pub(crate) fn remove_former_self(&mut self) {
+        let Some(name) = &self.former_name else { return };
+        let is_running = self
+            .members
+            .table()
+            .get(name.as_bytes())
+            .is_some_and(|record| record.status().is_present() && !self.cx.is_our_address(record.addr()));
+        let Some(merged_at) = self.recovery.first_state().merged_at() else { return };
+        if self.cx.now().since(merged_at) > FORMER_NAME_TIME || name == self.cx.name() {
+            self.former_name = None;
+        } else if !is_running {
+            let intent = self.declare_leave(&LeaveRequest { name: name.clone(), prune: true });
+            self.cx.broadcast(QueueKind::OwnIntent, &intent, None, Origin::UNKNOWN);
+            self.former_name = None;
+        }
     }
 
     /// Removes a member that is gone in the gossip layer, and ends all attempts to contact it.
@@ -747,6 +800,24 @@ impl Layer {
         self.replica.write(&mut self.cx, self.members.table(), cluster, id, write);
     }
 
+    /// Begins the handover of the shared values, unless it has begun. Its end completes the command.
+    pub(crate) fn hand_over(&mut self, command: Option<CommandId>) {
+        let cluster = self.cluster();
+        self.replica.hand_over(&mut self.cx, self.members.table(), cluster, command);
+    }
+
+    pub(crate) fn decide(&mut self, id: CommandId, decision: Decision) {
+        let cluster = self.cluster();
+        self.replica.decide(&mut self.cx, self.members.table(), cluster, id, decision);
+        if decision == Decision::Accept {
+            self.recovery.accept(&mut self.cx);
+        }
+    }
+
+    pub(crate) fn set_clock_step(&mut self, nanos: i64) {
+        self.replica.set_clock_step(nanos);
+    }
+
     pub(crate) fn state_stored(&mut self, result: Result<(), String>) {
         self.replica.stored(&mut self.cx, result);
     }
@@ -771,7 +842,7 @@ impl Layer {
     /// Does the work on the replicated state that an input has caused, or that is due.
     pub(crate) fn advance_replica(&mut self) {
         let cluster = self.cluster();
-        self.replica.advance(&mut self.cx, self.members.table(), cluster);
+        self.replica.advance(&mut self.cx, self.members.table(), cluster, |cx| self.recovery.unlisted(cx));
     }
 
     pub(crate) fn lock_keys(&mut self, is_locked: bool) {
@@ -989,6 +1060,9 @@ impl Delegate for Layer {
                 self.recovery.member_failed_in_silence(&mut self.cx, self.members.table(), &member.identity);
             }
             Notification::LostUnconfirmed(member) => self.recovery.member_failed_unconfirmed(&member.name),
+            Notification::AnsweredOnlyByStream(member) => {
+                self.replica.probed_by_stream(&mut self.cx, self.members.table(), &member.name);
+            }
             Notification::UnknownPeer(peer) => {
                 self.recovery.pinged_by_unknown_peer(&self.cx, self.members.table(), peer);
             }

@@ -20,13 +20,18 @@ const REACHABILITY: u8 = 1;
 const STATE: u8 = 2;
 /// The node is an agent, whose requests are the calls of other agents.
 const CALLS: u8 = 4;
+/// The node knows cluster IDs, and forgets deletions.
+const LINEAGE: u8 = 8;
 /// In older versions of the Serf protocol, all bytes of the meta data are the role.
 const MARK_SINCE: u8 = 3;
 
 /// The meta data of a node with these tags. Tags that leave no room get no mark.
 pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong> {
     let mut meta = tags::encode(config.protocol_version, tags)?;
-    let mut capabilities = if config.gossip.observers > 0 { REACHABILITY | STATE } else { STATE };
+    let mut capabilities = STATE | LINEAGE;
+    if config.gossip.observers > 0 {
+        capabilities |= REACHABILITY;
+    }
     if config.accepts_calls {
         capabilities |= CALLS;
     }
@@ -63,6 +68,11 @@ pub(super) fn has_reachability(meta: &[u8]) -> bool {
 /// Whether a member with this meta data exchanges replicated state, and accepts requests.
 pub(super) fn has_state(meta: &[u8]) -> bool {
     has(meta, STATE)
+}
+
+/// Whether a member with this meta data knows cluster IDs, and forgets deletions.
+pub(super) fn has_lineage(meta: &[u8]) -> bool {
+    has(meta, LINEAGE)
 }
 
 impl<I, A> Member<I, A> {

@@ -28,7 +28,7 @@ use crate::serf::queries::{cluster_size, default_timeout};
 use crate::serf::readiness::Readiness;
 use crate::serf::replication::replica::Set;
 use crate::serf::requests::NewRequest;
-use crate::serf::state::{Entry, MemberState, StateError};
+use crate::serf::state::{self, Entry, MemberState, StateError};
 use crate::serf::stats::{Gauges, Stats};
 use crate::serf::tags::Tags;
 use crate::serf::tasks::leave::PendingLeave;
@@ -215,6 +215,40 @@ impl Node {
         Ok(self.layer.caught_up_replica(Set::Values)?.values(prefix))
     }
 
+    /// The versions of a key that this node has seen and still has, newest first. Deletions are among them.
+    pub fn value_versions(&self, key: &str) -> impl Iterator<Item = &Entry> + use<'_> {
+        self.layer.replica().versions(&key.into())
+    }
+
+    /// The deleted keys that begin with `prefix`, sorted: each deletion with the last value that this node has seen.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Node::value`].
+    pub fn deleted_values<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> Result<impl Iterator<Item = (&'a Entry, &'a Entry)>, StateError> {
+        Ok(self.layer.caught_up_replica(Set::Values)?.deleted(prefix))
+    }
+
+    /// Whether this node exchanges values, and has at most those of its own disk so far.
+    pub fn awaits_values(&self) -> bool {
+        self.layer.awaits_values()
+    }
+
+    /// The condition of the shared values. With many deleted keys, this reads all of them.
+    pub fn values_status(&self) -> state::Status {
+        self.layer.values_status()
+    }
+
+    /// Reports that the system's date is this many nanoseconds ahead of the time that the driver passes to
+    /// [`Machine::handle`], or behind it if negative. Call it when the date has been set. Shared values get their
+    /// stamps from the sum.
+    pub fn set_clock_step(&mut self, nanos: i64) {
+        self.layer.set_clock_step(nanos);
+    }
+
     /// The state of a live member, which may be empty. `None` if no such member is alive or leaving.
     ///
     /// # Errors
@@ -389,6 +423,8 @@ impl Node {
             | Command::LockKeys { id, .. }
             | Command::ChangeKeys { id, .. }
             | Command::Expel { id, .. }
+            | Command::HandOver { id }
+            | Command::Decide { id, .. }
                 if self.state() == NodeState::Shutdown =>
             {
                 self.cx_mut().fail(id, Failure::Shutdown);
@@ -433,6 +469,8 @@ impl Node {
                 self.expel(name);
                 self.cx_mut().complete(id, Outcome::Ok);
             }
+            Command::HandOver { id } => self.layer.hand_over(Some(id)),
+            Command::Decide { id, decision } => self.layer.decide(id, decision),
             Command::Seeds(list, command) => self.layer.seed_command(list, command),
             Command::StateStored { result } => self.layer.state_stored(result),
             Command::KeysStored { key, result } => self.layer.keys_stored(key, result),
@@ -455,7 +493,7 @@ impl Node {
     }
 
     /// Leaves in three steps. The leave intent comes first, so that other members do not treat this node as
-    /// failed. The gossip layer's leave message follows. Then this node still answers peers for
+    /// failed. The gossip layer's leave message follows, after the handover. Then this node still answers peers for
     /// `leave_propagate_delay`.
     fn begin_leave(&mut self, id: CommandId) {
         match self.state() {
@@ -468,7 +506,7 @@ impl Node {
                 if self.table().has_alive_peers(self.name()) && self.fits_in_datagram(&intent) {
                     self.start_broadcast(Task::LeaveIntent, &intent);
                 } else {
-                    self.start_gossip_leave();
+                    self.leave.end_intent();
                 }
             }
         }
@@ -488,7 +526,7 @@ impl Node {
         let is_present_peer = !self.cx().is_me(name) && self.table().is_present(name);
         let has_recipients = is_present_peer || self.table().has_alive_peers(self.name());
 
-        let intent = self.layer.declare_leave(request);
+        let intent = self.layer.force_leave(request);
         if !has_recipients {
             self.cx_mut().complete(id, Outcome::Ok);
         } else if self.fits_in_datagram(&intent) {
@@ -603,7 +641,7 @@ impl Node {
     fn broadcast_ended(&mut self, id: CommandId) {
         match self.tasks.remove(id) {
             Some(Task::ForceLeave(id)) => self.cx_mut().complete(id, Outcome::Ok),
-            Some(Task::LeaveIntent) => self.start_gossip_leave(),
+            Some(Task::LeaveIntent) => self.leave.end_intent(),
             _ => {}
         }
     }
@@ -613,7 +651,7 @@ impl Node {
             Task::ForceLeave(id) => self.cx_mut().fail(*id, Failure::ForceLeaveTimeout),
             Task::LeaveIntent => {
                 self.cx_mut().log(Severity::Warn, format_args!("timeout while waiting for graceful leave"));
-                self.start_gossip_leave();
+                self.leave.end_intent();
             }
             _ => {}
         }
@@ -711,11 +749,16 @@ impl Node {
             self.start_bare_ping(Task::PingWinner, winner);
         }
         self.call_contacts();
+        self.layer.remove_former_self();
         self.layer.run_key_queries(&mut self.gossip);
         self.layer.advance_replica();
         self.send_queued();
         for id in self.cx_mut().queues.finished() {
             self.broadcast_ended(id);
+        }
+        // Peers fetch nothing from a member that has left.
+        if !self.layer.replica().is_handing_over() && self.leave.take_intent_end() {
+            self.start_gossip_leave();
         }
 
         self.layer.schedule_deadlines(self.gossip.last_answer());

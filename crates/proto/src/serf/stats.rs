@@ -1,5 +1,7 @@
 //! Statistics of a node. Counters only grow, so take differences to compute rates.
 
+use core::time::Duration;
+
 use crate::swim::Histogram;
 
 /// Counters of the Serf layer.
@@ -112,6 +114,10 @@ pub struct Stats {
     pub requests_refused: u64,
     /// Messages that were dropped, because too many were waiting for a stream.
     pub dropped_stream_messages: u64,
+    /// Shared values that this node has given up; see [`crate::serf::state::Stored::dropped`].
+    pub values_dropped: u64,
+    /// Deleted keys that this node has forgotten.
+    pub deletions_forgotten: u64,
 }
 
 /// Gauges of a node.
@@ -164,4 +170,16 @@ pub struct Gauges {
     pub encrypted: bool,
     /// How often the network coordinate became invalid and was reset to the origin. None if coordinates are disabled.
     pub coordinate_resets: Option<u64>,
+    /// The deleted keys among `shared_keys`.
+    pub deleted_keys: usize,
+    /// The bytes of these keys.
+    pub deleted_bytes: usize,
+    /// Live members with the values of another cluster.
+    pub foreign_members: usize,
+    /// Members whose clocks are known to be wrong. This node may be among them.
+    pub wrong_clocks: usize,
+    /// Whether the shared values are [those of the cluster](crate::serf::state::Status::is_confirmed).
+    pub values_confirmed: bool,
+    /// The [lag](crate::serf::state::Status::lag) of the replicated state, or zero.
+    pub values_lag: Duration,
 }

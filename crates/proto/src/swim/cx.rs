@@ -91,6 +91,7 @@ fn to_event(notification: &Notification<'_>) -> Option<Event> {
         Notification::RemoteState { .. }
         | Notification::LostInSilence(_)
         | Notification::LostUnconfirmed(_)
+        | Notification::AnsweredOnlyByStream(_)
         | Notification::UnknownPeer(_)
         | Notification::Dead { .. }
         | Notification::Unreachable { .. }

@@ -234,4 +234,7 @@ pub enum Notification<'a> {
     /// Follows `Left` if no peer has confirmed the suspicion. The peers are not told, and may still list the member.
     #[doc(hidden)]
     LostUnconfirmed(&'a Member),
+    /// A member has answered a probe on a stream, but none of its datagrams.
+    #[doc(hidden)]
+    AnsweredOnlyByStream(&'a Member),
 }

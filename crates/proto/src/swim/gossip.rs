@@ -239,7 +239,7 @@ impl Gossip {
                 self.inquire_into_probe_target(cx);
             }
             Timer::ProbeDeadline => {
-                let end = self.prober.end_at_deadline(&mut self.env, self.view.members());
+                let end = self.prober.end_at_deadline(&mut self.env, cx, self.view.members());
                 self.finish_probe(cx, end);
             }
             Timer::Relay(seq) => {
@@ -635,8 +635,13 @@ impl Gossip {
         accusation: &Accusation<'_>,
         evidence: Evidence,
     ) {
-        let has_missed_refutation = accusation.incarnation < self.view.local().incarnation;
+        let own = self.view.local().incarnation;
+        let has_missed_refutation = accusation.incarnation < own;
         self.apply_dead(cx, accusation, evidence);
+        if self.view.local().incarnation > own {
+            let refutations = self.recovery.announce_return(&self.env, &self.view);
+            self.send_all(cx, refutations);
+        }
         self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
     }
 

@@ -345,6 +345,7 @@ fn scenarios_with_a_late_recovery_break_no_rule() {
         (7_311_753, "a forged incarnation that a restarted peer lags behind"),
         (8_425_510, "a refutation that gossip does not bring to the caller"),
         (9_646_459, "a member that has failed only for a node behind a rejecting firewall"),
+        (2243, "the refutation of a death that gossip does not bring to one member"),
     ] {
         let result = run_scenario(&Scenario::draw(seed, 9), None);
         assert!(result.is_ok(), "seed {seed}, with {cause}: {result:?}");

@@ -89,6 +89,10 @@ impl FirstState {
         self.merged_at.is_some()
     }
 
+    pub(crate) fn merged_at(&self) -> Option<Instant> {
+        self.merged_at
+    }
+
     pub(crate) fn has_rejoined(&self) -> bool {
         self.has_rejoined
     }

@@ -13,6 +13,7 @@ mod cut_off;
 mod first_state;
 mod rejoin;
 
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -26,7 +27,7 @@ use crate::serf::event::{MemberChange, MemberEventKind};
 use crate::serf::joins::Joins;
 use crate::serf::member::Status;
 use crate::serf::members::table::Table;
-use crate::serf::replication::replica::Cluster;
+use crate::serf::replication::replica::{Cluster, Unlisted};
 use crate::serf::snapshot::Snapshot;
 use crate::swim::{
     Address, Callee, ContactReason, Contacts, ExchangeError, Identity, Instant, ListId, LoggedName, Name,
@@ -40,6 +41,10 @@ pub(crate) struct Recovery {
     rejoin: Option<Rejoin>,
     first_state: FirstState,
     silent: SilentMembers,
+    /// The unknown names that operators have removed on this node.
+    dismissed: usize,
+    /// Whether an operator has given up the cluster that this node has expected.
+    is_alone: bool,
 }
 
 impl Recovery {
@@ -51,6 +56,8 @@ impl Recovery {
             rejoin: None,
             first_state: FirstState::new(cx.now()),
             silent: SilentMembers::default(),
+            dismissed: 0,
+            is_alone: false,
         }
     }
 
@@ -68,14 +75,66 @@ impl Recovery {
 
     /// Whether this node has or expects a cluster, but no full state of it.
     pub(crate) fn awaits_state(&self, cx: &Context, table: &Table) -> bool {
-        let has_cluster = cx.config().awaits_join || self.is_rejoining() || table.has_alive_peers(cx.name());
-        has_cluster && !self.first_state.is_merged()
+        let expects_cluster = !self.is_alone && (cx.config().awaits_join || self.is_rejoining());
+        (expects_cluster || table.has_alive_peers(cx.name())) && !self.first_state.is_merged()
+    }
+
+    fn unlisted_members(&self) -> impl Iterator<Item = &Peer> {
+        self.contacts.members(ContactReason::Remembered).chain(self.contacts.members(ContactReason::Missing))
+    }
+
+    /// The silent seeds, except for those of the silent members.
+    fn silent_seeds(&self) -> impl Iterator<Item = &Peer> {
+        let is_member =
+            |seed: &Peer| self.unlisted_members().any(|member| member.addr.same_socket(&seed.addr));
+        self.contacts.unanswered_seeds().filter(move |seed| !is_member(seed))
+    }
+
+    /// How many members and seeds this node misses beside those in its table.
+    pub(crate) fn unlisted(&self, cx: &Context) -> Unlisted {
+        // A driver reports the seeds of a join only after its end.
+        let is_early = self.first_state.merged_at().is_some_and(|at| cx.now() < at + JOIN_TIME);
+        let is_unknown = self.contacts.is_trying_seeds() || (is_early && cx.config().awaits_join);
+        let seeds = self.silent_seeds().count() + self.contacts.unresolved_lists();
+        Unlisted {
+            members: self.unlisted_members().count(),
+            seeds: (!is_unknown).then_some(seeds),
+            dismissed: self.dismissed,
+        }
+    }
+
+    /// The names of those members, and the addresses of those seeds.
+    pub(crate) fn unlisted_names(&self) -> impl Iterator<Item = String> {
+        let members = self.unlisted_members().map(|peer| Name::from(peer.name()).to_string());
+        members.chain(self.silent_seeds().map(|seed| seed.addr.to_string()))
+    }
+
+    /// Handles the `force-leave` of an unlisted name on this node. After the last silent member or seed,
+    /// the node no longer waits for a cluster.
+    pub(crate) fn dismiss(&mut self, cx: &Context, name: &[u8]) {
+        let was_member = self.contacts.dismiss_member(name);
+        self.dismissed += usize::from(!was_member);
+        let Unlisted { members, seeds, dismissed } = self.unlisted(cx);
+        if members == 0 && (was_member || seeds.is_some_and(|seeds| (1..=dismissed).contains(&seeds))) {
+            self.is_alone = true;
+            self.rejoin = None;
+        }
+    }
+
+    /// Ends the wait for a cluster, and for the members that have failed while this node was cut off. The calls to
+    /// them go on.
+    pub(crate) fn accept(&mut self, cx: &mut Context) {
+        self.is_alone = true;
+        if !self.silent.is_empty() {
+            self.release_silent(cx);
+        }
     }
 
     /// Whether the replica may catch up with the listed members.
     pub(crate) fn cluster(&self, cx: &Context, table: &Table, joins: &Joins) -> Cluster {
         let is_cut_off = !self.silent.is_empty();
-        if joins.running().is_some() || is_cut_off || self.awaits_state(cx, table) {
+        let is_joining = joins.running().is_some() && (self.first_state.is_merged() || !self.is_alone);
+        if is_joining || is_cut_off || self.awaits_state(cx, table) {
             Cluster::Incomplete
         } else if self.first_state.is_merged() {
             Cluster::Complete
@@ -87,7 +146,7 @@ impl Recovery {
     /// Increases when silent members are removed, and when the first state is merged. Watchers of the member
     /// list need to learn that it is complete.
     pub(crate) fn version(&self) -> u64 {
-        self.silent.version() + u64::from(self.first_state.is_merged())
+        self.silent.version() + u64::from(self.first_state.is_merged()) + u64::from(self.is_alone)
     }
 
     // Changes of members
@@ -175,11 +234,15 @@ impl Recovery {
 
     pub(crate) fn release_silent_if_due(&mut self, cx: &mut Context) {
         if cx.is_due(self.silent.release_at()) {
-            for name in self.silent.names() {
-                self.contacts.set_silent(name, false);
-            }
-            self.silent.release(cx);
+            self.release_silent(cx);
         }
+    }
+
+    fn release_silent(&mut self, cx: &mut Context) {
+        for name in self.silent.names() {
+            self.contacts.set_silent(name, false);
+        }
+        self.silent.release(cx);
     }
 
     // Lost members and seeds
@@ -239,10 +302,10 @@ impl Recovery {
     // The members of the snapshot
 
     /// Remembers the members of the snapshot. [`Recovery::begin_rejoin_round`] returns the first to contact.
-    pub(crate) fn restore(&mut self, cx: &Context, snapshot: &Snapshot) {
+    pub(crate) fn restore(&mut self, cx: &Context, snapshot: &Snapshot, former_name: Option<&Name>) {
         for (name, addr) in &snapshot.known {
             // An entry with this node's address is this node under an old name, or a node that is gone.
-            if name != cx.name() && !cx.is_our_address(addr) {
+            if name != cx.name() && Some(name) != former_name && !cx.is_our_address(addr) {
                 self.contacts.member_lost(cx.now(), name, addr, ContactReason::Remembered);
                 self.rejoin.get_or_insert_with(|| Rejoin::new(cx));
             }
@@ -326,7 +389,11 @@ mod tests {
         let cx = &mut context();
         let members = members(&["a"]);
         let mut recovery = Recovery::new(cx);
-        recovery.restore(cx, &Snapshot { known: vec![("b".into(), address(3))], ..Snapshot::default() });
+        recovery.restore(
+            cx,
+            &Snapshot { known: vec![("b".into(), address(3))], ..Snapshot::default() },
+            None,
+        );
         assert!(recovery.begin_rejoin_round(cx, members.table()).is_none(), "another member is present");
         assert!(!recovery.is_rejoining());
 
@@ -343,7 +410,7 @@ mod tests {
         let mut recovery = Recovery::new(cx);
         let known = vec![("a".into(), address(2)), ("me".into(), address(3)), ("old-me".into(), address(1))];
 
-        recovery.restore(cx, &Snapshot { known, ..Snapshot::default() });
+        recovery.restore(cx, &Snapshot { known, ..Snapshot::default() }, None);
 
         assert_eq!(recovery.remembered(), [Peer::new(address(2), "a".into())]);
     }

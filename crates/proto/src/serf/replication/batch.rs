@@ -3,27 +3,42 @@
 //! A write takes effect only after the driver has stored it. So a full disk refuses it. All writes that arrive
 //! during one write to the disk form the next batch.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::replication::sets::{Set, Sets};
-use crate::serf::state::entry::{Entry, next_stamp};
+use crate::serf::replication::store::Usage;
+use crate::serf::state::entry::{Entry, value_stamp};
 use crate::serf::state::error::StateError;
-use crate::serf::state::limits::{SHARED_BYTES_MAX, SHARED_KEYS_MAX, VALUE_MAX};
+use crate::serf::state::limits::{
+    DELETION_BYTES_MAX, DELETIONS_MAX, RESTORE_FACTOR, SHARED_BYTES_MAX, SHARED_KEYS_MAX, VALUE_MAX,
+};
 use crate::serf::state::member_state::{MemberState, check_key};
-use crate::serf::state::write::{Operation, Write};
+use crate::serf::state::write::{Operation, Repetition, Write};
 use crate::swim::{CommandId, Name};
+
+/// A deleted prefix renews the deletions below it, unless they are more. Otherwise a prefix that is deleted regularly
+/// would keep all its keys from being forgotten.
+const RENEWED_MAX: usize = 1024;
 
 /// A write that has passed its checks.
 #[derive(Debug)]
 pub(super) struct Accepted {
     pub(super) id: CommandId,
-    /// The key of a put or a delete.
-    pub(super) key: Option<Name>,
+    /// The entry of a put or a delete.
+    pub(super) entry: Option<Entry>,
     pub(super) copies: usize,
     pub(super) timeout: Duration,
+    pub(super) repetition: Repetition,
+}
+
+/// What the stamps of writes depend on.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stamping {
+    pub(super) date: u64,
+    pub(super) floor: u64,
 }
 
 /// Writes that are stored together. Each one sees the earlier ones.
@@ -32,30 +47,17 @@ pub(super) struct Batch {
     pub(super) writes: Vec<Accepted>,
     /// The new entries.
     pub(super) values: BTreeMap<Name, Entry>,
-    /// The keys that had the written value or deletion already.
-    pub(super) unchanged: BTreeSet<Name>,
     /// The new state of this node.
     pub(super) member_state: Option<MemberState>,
-    /// The number of shared keys after the batch.
-    keys: usize,
-    /// The bytes of the shared keys and values after the batch.
-    bytes: usize,
-    /// Whether peers are unlikely to have newer entries than this node.
-    is_current: bool,
+    /// The room that the shared values take after the batch.
+    usage: Usage,
+    stamping: Stamping,
 }
 
 impl Batch {
-    pub(super) fn new(sets: &Sets, is_current: bool) -> Self {
-        let values = sets.store(Set::Values);
-        Self {
-            writes: Vec::new(),
-            values: BTreeMap::new(),
-            unchanged: BTreeSet::new(),
-            member_state: None,
-            keys: values.len(),
-            bytes: values.bytes(),
-            is_current,
-        }
+    pub(super) fn new(sets: &Sets, stamping: Stamping) -> Self {
+        let usage = sets.store(Set::Values).usage();
+        Self { writes: Vec::new(), values: BTreeMap::new(), member_state: None, usage, stamping }
     }
 
     /// Checks a write, and adds it. An error changes nothing.
@@ -66,17 +68,14 @@ impl Batch {
         id: CommandId,
         write: Write,
     ) -> Result<(), StateError> {
-        let copies = write.copies();
-        let key = match write.operation {
+        let entry = match &write.operation {
             Operation::Value { key, value } => {
-                check_key(&key)?;
-                let key = Name::from(key);
+                check_key(key)?;
                 let flags = if value.is_some() { write.flags } else { 0 };
-                self.set_value(cx, sets, Entry::new(key.clone(), 0, flags, value), copies)?;
-                Some(key)
+                Some(self.set_value(cx, sets, Entry::new(key.into(), 0, flags, value.clone()), &write)?)
             }
             Operation::DeletePrefix(prefix) => {
-                self.delete_prefix(cx, sets, prefix.as_bytes())?;
+                self.delete_prefix(cx, sets, prefix.as_bytes());
                 None
             }
             Operation::MemberState(changes) => {
@@ -89,59 +88,95 @@ impl Batch {
                 }
                 None
             }
+            Operation::Flush => None,
         };
 
-        self.writes.push(Accepted { id, key, copies, timeout: write.timeout });
+        let repetition = write.repetition;
+        self.writes.push(Accepted { id, entry, copies: write.copies(), timeout: write.timeout, repetition });
         Ok(())
     }
 
-    /// Stamps an entry, and adds it. A write that takes no further room passes also above the quotas.
+    fn current<'a>(&'a self, sets: &'a Sets, key: &Name) -> Option<&'a Entry> {
+        self.values.get(key).or_else(|| sets.store(Set::Values).get(key.as_bytes()))
+    }
+
+    /// Adds the entry of a put or a delete, and returns it. An equal value gets a new stamp too: otherwise it would lose
+    /// against each earlier write that has not arrived yet.
     fn set_value(
         &mut self,
         cx: &Context,
         sets: &Sets,
-        mut entry: Entry,
-        copies: usize,
-    ) -> Result<(), StateError> {
+        entry: Entry,
+        write: &Write,
+    ) -> Result<Entry, StateError> {
         if entry.bytes().len() > VALUE_MAX {
             return Err(StateError::ValueTooLong(entry.bytes().len()));
         }
 
-        let previous =
-            self.values.get(&entry.key).or_else(|| sets.store(Set::Values).get(entry.key.as_bytes()));
-        let is_equal =
-            previous.is_some_and(|previous| previous.value == entry.value && previous.flags == entry.flags);
-        // Without a new stamp, the write loses against each newer entry that has not arrived yet.
-        if is_equal && self.is_current && copies <= 1 {
-            self.unchanged.insert(entry.key);
-            return Ok(());
+        let previous = self.current(sets, &entry.key);
+        // A repetition does not undo a later write of this node.
+        if let Some(previous) = previous
+            && write.repetition.count > 0
+            && previous.writer == *cx.name()
+            && previous.stamp > write.repetition.stamp
+            && previous.stamp != write.repetition.above
+        {
+            return Ok(previous.clone());
         }
+        check_room(self.usage, previous, &entry, if write.is_restore { RESTORE_FACTOR } else { 1 })?;
 
-        let keys = self.keys + usize::from(previous.is_none());
-        if keys > self.keys && keys > SHARED_KEYS_MAX {
-            return Err(StateError::TooManyKeys);
-        }
-        let bytes = self.bytes + entry.size() - previous.map_or(0, Entry::size);
-        if bytes > self.bytes && bytes > SHARED_BYTES_MAX {
-            return Err(StateError::TooManyBytes(bytes));
-        }
-
-        entry.stamp = next_stamp(cx.now(), previous);
-        self.keys = keys;
-        self.bytes = bytes;
-        self.values.insert(entry.key.clone(), entry);
-        Ok(())
+        let entry = entry.with_origin(cx.name().clone(), self.stamping.date);
+        Ok(self.insert(sets, entry, write.repetition.above))
     }
 
-    fn delete_prefix(&mut self, cx: &Context, sets: &Sets, prefix: &[u8]) -> Result<(), StateError> {
+    fn insert(&mut self, sets: &Sets, mut entry: Entry, above: u64) -> Entry {
+        let previous = self.current(sets, &entry.key);
+        let above = previous.map_or(0, |previous| previous.stamp).max(above).max(self.stamping.floor);
+        entry.stamp = value_stamp(self.stamping.date, above);
+
+        self.usage = self.usage.after(previous, Some(&entry));
+        self.values.insert(entry.key.clone(), entry.clone());
+        entry
+    }
+
+    fn delete_prefix(&mut self, cx: &Context, sets: &Sets, prefix: &[u8]) {
         let written = self.values.values().filter(|entry| entry.key.as_bytes().starts_with(prefix));
         let stored =
             sets.store(Set::Values).with_prefix(prefix).filter(|entry| !self.values.contains_key(&entry.key));
-        let keys: Vec<Name> = written.chain(stored).map(|entry| entry.key.clone()).collect();
+        let (live, deleted): (Vec<&Entry>, Vec<&Entry>) =
+            written.chain(stored).partition(|entry| entry.value.is_some());
 
-        for key in keys {
-            self.set_value(cx, sets, Entry::new(key, 0, 0, None), 1)?;
+        let deletion = |entry: &Entry| {
+            Entry::new(entry.key.clone(), 0, 0, None).with_origin(cx.name().clone(), self.stamping.date)
+        };
+        let mut deletions: Vec<Entry> = live.into_iter().map(deletion).collect();
+        if deleted.len() <= RENEWED_MAX {
+            // They keep their origin, so that the undoing of this deletion leaves them alone.
+            deletions.extend(deleted.into_iter().cloned());
         }
-        Ok(())
+
+        for entry in deletions {
+            self.insert(sets, entry, 0);
+        }
     }
+}
+
+/// Checks the quotas. A write that takes no further room passes also above them.
+fn check_room(
+    before: Usage,
+    previous: Option<&Entry>,
+    entry: &Entry,
+    factor: usize,
+) -> Result<(), StateError> {
+    let after = before.after(previous, Some(entry));
+    if after.keys > before.keys.max(factor * SHARED_KEYS_MAX) {
+        return Err(StateError::TooManyKeys);
+    }
+    if after.bytes > before.bytes.max(factor * SHARED_BYTES_MAX) {
+        return Err(StateError::TooManyBytes(after.bytes));
+    }
+
+    let is_full =
+        before.deletions >= factor * DELETIONS_MAX || before.deletion_bytes >= factor * DELETION_BYTES_MAX;
+    if is_full && previous.is_none() { Err(StateError::TooManyDeletions) } else { Ok(()) }
 }

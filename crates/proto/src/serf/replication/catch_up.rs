@@ -1,24 +1,37 @@
 //! Whether this node has caught up with its cluster.
 //!
 //! A node has caught up with a set when it has all entries of a peer that has caught up. If no peer has, it needs
-//! the entries of all live peers. For shared values, these must outnumber the failed ones. Until then it asks more and
-//! more peers for their digests.
+//! the entries of all live peers. For shared values, these must outnumber the silent members and seeds. Until then it
+//! asks more and more peers for their digests.
+//!
+//! A complete disk makes the values readable before that. It is no proof for others: the disk may be old.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::extension;
-use crate::serf::mark;
-use crate::serf::member::Status;
 use crate::serf::members::table::Table;
+use crate::serf::replication::kinship::Kinship;
+use crate::serf::replication::repair::Source;
 use crate::serf::replication::sets::Set;
 use crate::swim::{Backoff, Instant, Name, Peer};
 
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const DOUBLINGS_MAX: u32 = 5;
+
+/// The members and seeds that this node has heard of, but does not list.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Unlisted {
+    /// Members of the snapshot, and those that have failed long ago.
+    pub(crate) members: usize,
+    /// Other addresses of the join lists that have not answered. `None` while they are being tried.
+    pub(crate) seeds: Option<usize>,
+    /// The unknown names that an operator has removed. Each stands for a seed, or for a member whose name is lost.
+    pub(crate) dismissed: usize,
+}
 
 /// What the member list shows about the cluster of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,8 +47,15 @@ pub(crate) enum Cluster {
 #[derive(Debug, Default)]
 pub(super) struct CatchUp {
     is_caught_up: [bool; 2],
-    /// For each set, the peers that had not caught up either, and whose entries this node has.
-    consulted: [BTreeSet<Name>; 2],
+    /// Whether the node has had all values of its cluster at an earlier time.
+    was_complete: bool,
+    /// Whether an operator has given up the silent members and seeds.
+    is_accepted: bool,
+    /// For each set, the peers that had not caught up either, and whose entries this node has. Each has the size of
+    /// the cluster that it knows of: a new node lacks that.
+    consulted: [BTreeMap<Name, usize>; 2],
+    /// The members and seeds that this node knew of in its last round.
+    size: Option<usize>,
     rounds: u32,
     next_round: Option<Instant>,
 }
@@ -44,6 +64,25 @@ impl CatchUp {
     /// Whether this node has caught up with a cluster. That lasts until it stops.
     pub(super) fn is_caught_up(&self, set: Set) -> bool {
         self.is_caught_up[set as usize]
+    }
+
+    /// Whether the entries of a set may be read.
+    pub(super) fn is_readable(&self, set: Set) -> bool {
+        self.is_caught_up(set) || (set == Set::Values && self.was_complete)
+    }
+
+    /// Declares that the values must be compared with the cluster again. They stay readable if they are complete.
+    pub(super) fn doubt_values(&mut self, is_complete: bool) {
+        self.is_caught_up[Set::Values as usize] = false;
+        self.consulted[Set::Values as usize].clear();
+        self.was_complete = is_complete;
+        self.rounds = 0;
+    }
+
+    /// Ends the wait for silent members and seeds. The live members are still asked.
+    pub(super) fn accept(&mut self, now: Instant) {
+        self.is_accepted = true;
+        self.next_round = self.next_round.map(|_| now);
     }
 
     /// One bit for each set with which this node has not caught up.
@@ -60,12 +99,18 @@ impl CatchUp {
     }
 
     /// Records that this node has all entries that a peer had.
-    pub(super) fn record_source(&mut self, set: Set, peer: &Peer, is_behind: bool) {
-        if !is_behind {
+    pub(super) fn record_source(&mut self, set: Set, source: &Source) {
+        if !source.is_behind {
             self.complete(set);
-        } else if !self.is_caught_up(set) {
-            self.consulted[set as usize].insert(peer.name().into());
+        } else if let Some(size) = source.size.filter(|_| !self.is_caught_up(set)) {
+            self.consulted[set as usize].insert(source.peer.name().into(), size);
         }
+    }
+
+    /// For peers that have not caught up either: the members and seeds that this node knows of. 0 if it cannot tell.
+    pub(super) fn size(&self) -> u32 {
+        let size = self.size.filter(|_| !self.is_caught_up(Set::Values));
+        u32::try_from(size.unwrap_or_default()).unwrap_or(u32::MAX)
     }
 
     /// Begins the rounds of questions as soon as the member list is complete.
@@ -86,12 +131,15 @@ impl CatchUp {
         &mut self,
         cx: &mut Context,
         table: &Table,
+        kinship: &Kinship,
+        unlisted: Unlisted,
         is_repairing: bool,
     ) -> Vec<Peer> {
         if !cx.is_due(self.next_round) {
             return Vec::new();
         }
 
+        self.size = count_cluster(table, kinship, unlisted);
         let peers_max = 1 << self.rounds.min(DOUBLINGS_MAX);
         self.next_round = Some(cx.now() + Backoff::doubling(PAUSE_MIN, DOUBLINGS_MAX).after(self.rounds));
         if is_repairing {
@@ -102,27 +150,43 @@ impl CatchUp {
         let mut peers = Vec::new();
         for set in Set::ALL.into_iter().filter(|set| !self.is_caught_up(*set)).collect::<Vec<_>>() {
             let consulted = &self.consulted[set as usize];
-            let unconsulted =
-                extension::readers(cx, table).filter(|record| !consulted.contains(record.name()));
+            let unconsulted = extension::readers(cx, table).filter(|record| {
+                !consulted.contains_key(record.name())
+                    && (set == Set::MemberStates || !kinship.is_foreign(record.name()))
+            });
             let chosen: Vec<Peer> = unconsulted.take(peers_max).map(|record| record.to_peer()).collect();
 
             // The state of a failed member is hidden, so it cannot be missing.
-            if chosen.is_empty() && (set == Set::MemberStates || is_majority(table, consulted)) {
+            if chosen.is_empty()
+                && (set == Set::MemberStates || self.is_accepted || self.has_majority(unlisted))
+            {
                 self.complete(set);
             } else if peers.is_empty() {
                 // One reply has the digests of both sets.
                 peers = chosen;
+                if peers.is_empty() {
+                    // A consulted peer may have caught up meanwhile.
+                    peers.extend(kinship.peers(cx, table).next().map(|record| record.to_peer()));
+                }
             }
         }
         peers
     }
+
+    /// Whether this node and the consulted peers outnumber those that may have further values. Otherwise they are
+    /// probably cut off from their cluster, or have started before it.
+    fn has_majority(&self, unlisted: Unlisted) -> bool {
+        let Some(own) = self.size else { return false };
+        let consulted = &self.consulted[Set::Values as usize];
+        let of_peers = consulted.values().max().map_or(0, |size| size.saturating_sub(unlisted.dismissed));
+        2 * (1 + consulted.len()) > own.max(of_peers)
+    }
 }
 
-/// Whether this node and the consulted peers outnumber the failed members that may have further entries. Otherwise
-/// they are probably cut off from their cluster.
-fn is_majority(table: &Table, consulted: &BTreeSet<Name>) -> bool {
-    let missed = table
-        .with_status(Status::Failed)
-        .filter(|record| mark::has_state(&record.identity().meta) && !consulted.contains(record.name()));
-    1 + consulted.len() > missed.count()
+/// The members and seeds that may have values, this node included. `None` while its seeds are being tried.
+fn count_cluster(table: &Table, kinship: &Kinship, unlisted: Unlisted) -> Option<usize> {
+    let (present, failed) = kinship.count_members(table);
+    let listed = present + failed + kinship.foreign().len();
+    let known = listed + unlisted.members + unlisted.seeds?.saturating_sub(unlisted.dismissed);
+    Some(known.max(kinship.size()))
 }

@@ -1,22 +1,34 @@
 //! Writes that wait until further members have them.
+//!
+//! A member may have a version with a higher stamp that was written earlier, by a wrong clock. The write would be
+//! confirmed, and in effect nowhere. So it is repeated above that stamp. A version that has reached the member only
+//! after the write may be a reaction to it, and stays.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::ToString;
+use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
-use crate::serf::extension::{self, Kind};
+use crate::serf::extension::Kind;
 use crate::serf::members::table::Table;
 use crate::serf::replication::batch::Accepted;
-use crate::serf::replication::messages::{WireEntry, encode};
-use crate::serf::replication::sets::Set;
+use crate::serf::replication::kinship::Kinship;
+use crate::serf::replication::messages::{Copied, WireEntry, encode_for_path};
 use crate::serf::replication::store::Store;
+use crate::serf::state::entry::Entry;
 use crate::serf::state::error::StateError;
+use crate::serf::state::write::{Operation, Repetition, Write};
 use crate::swim::{CommandId, Instant, Name, TimeMap};
 
 /// The shortest time between two attempts, whatever the probe timeout is.
 const ATTEMPT_PAUSE_MIN: Duration = Duration::from_millis(10);
+/// From this attempt on, every second one uses a stream: datagrams may be blocked.
+const FIRST_STREAM_ATTEMPT: u32 = 3;
+/// Most repetitions of a write. Two nodes with wrong clocks could otherwise outbid each other until their timeouts.
+const REPETITIONS_MAX: u32 = 3;
 
 /// The writes that wait for copies, by the ID of their messages.
 #[derive(Debug, Default)]
@@ -24,16 +36,22 @@ pub(super) struct Copies {
     waiting: BTreeMap<u64, Waiting>,
     /// When each of them asks further members.
     attempts: TimeMap<u64>,
+    /// The writes that must be stamped again.
+    repeated: Vec<(CommandId, Write)>,
 }
 
 #[derive(Debug)]
 struct Waiting {
     command: CommandId,
-    key: Name,
+    entry: Entry,
     wanted: usize,
     /// The other members that have the entry.
     holders: BTreeSet<Name>,
+    /// When the first attempt took effect on this node.
+    began: Instant,
     end: Instant,
+    attempts: u32,
+    repetitions: u32,
 }
 
 impl Copies {
@@ -43,20 +61,25 @@ impl Copies {
 
     /// Completes a write that is in effect, at once or when it has its copies.
     pub(super) fn complete(&mut self, cx: &mut Context, write: Accepted) {
-        let (Some(key), 2..) = (write.key, write.copies) else { return cx.complete(write.id, Outcome::Ok) };
+        let Accepted { id: command, entry, copies: wanted, timeout, repetition } = write;
+        let (Some(entry), 2..) = (entry, wanted) else { return cx.complete(command, Outcome::Ok) };
 
         let id = cx.rng.next_u64();
-        let end = cx.now() + write.timeout;
-        self.waiting.insert(
-            id,
-            Waiting { command: write.id, key, wanted: write.copies, holders: BTreeSet::new(), end },
-        );
+        let end = cx.now() + timeout;
+        let began = repetition.began.unwrap_or_else(|| cx.now());
+        let (holders, repetitions) = (BTreeSet::new(), repetition.count);
+        self.waiting
+            .insert(id, Waiting { command, entry, wanted, holders, began, end, attempts: 0, repetitions });
         self.attempts.set(id, cx.now());
     }
 
-    /// Records that a member has the entry of a write.
-    pub(super) fn record_copy(&mut self, cx: &mut Context, id: u64, holder: Name) {
+    /// Records the version that a member has stored.
+    pub(super) fn record_copy(&mut self, cx: &mut Context, id: u64, holder: Name, version: Copied) {
         let Some(waiting) = self.waiting.get_mut(&id) else { return };
+        if waiting.is_outbid(cx.now(), version) {
+            return self.repeat(cx, id, version.stamp);
+        }
+
         waiting.holders.insert(holder);
         if waiting.missing() == 0 {
             cx.complete(waiting.command, Outcome::Ok);
@@ -65,15 +88,42 @@ impl Copies {
         }
     }
 
+    fn repeat(&mut self, cx: &Context, id: u64, above: u64) {
+        let may_repeat = |_: &u64, waiting: &mut Waiting| waiting.repetitions < REPETITIONS_MAX;
+        let Some((_, waiting)) = self.waiting.extract_if(id..=id, may_repeat).next() else { return };
+        self.attempts.cancel(id);
+
+        let Entry { key, stamp, flags, value, .. } = waiting.entry;
+        let mut write = Write::new(Operation::Value { key: key.to_string(), value })
+            .with_flags(flags)
+            .with_copies(waiting.wanted)
+            .with_timeout(waiting.end.since(cx.now()))
+            .restoring();
+        write.repetition =
+            Repetition { count: waiting.repetitions + 1, began: Some(waiting.began), stamp, above };
+        self.repeated.push((waiting.command, write));
+    }
+
+    /// Takes the writes that must be stamped again.
+    pub(super) fn take_repeated(&mut self) -> Vec<(CommandId, Write)> {
+        mem::take(&mut self.repeated)
+    }
+
     pub(super) fn next_attempt(&self) -> Option<Instant> {
         self.attempts.first().map(|(due, _)| due)
     }
 
     /// Sends the entry of each due write to as many members as it lacks copies, or fails the write.
-    pub(super) fn run_due_attempts(&mut self, cx: &mut Context, table: &Table, values: &Store) {
+    pub(super) fn run_due_attempts(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        kinship: &Kinship,
+        values: &Store,
+    ) {
         let now = cx.now();
         while let Some((_, id, ())) = self.attempts.pop_if(|due| due <= now) {
-            let waiting = &self.waiting[&id];
+            let Some(waiting) = self.waiting.get_mut(&id) else { continue };
             if now >= waiting.end {
                 let error =
                     StateError::TooFewCopies { wanted: waiting.wanted, confirmed: waiting.holders.len() + 1 };
@@ -82,15 +132,18 @@ impl Copies {
                 continue;
             }
 
-            waiting.send(cx, table, values, id);
+            waiting.attempts += 1;
+            waiting.send(cx, table, kinship, values, id);
             let pause = cx.config().gossip.probe_timeout.max(ATTEMPT_PAUSE_MIN);
             self.attempts.set(id, waiting.end.min(now + pause));
         }
     }
 
     pub(super) fn cancel(&mut self, cx: &mut Context) {
-        for waiting in mem::take(self).waiting.into_values() {
-            cx.fail(waiting.command, Failure::Shutdown);
+        let Self { waiting, repeated, .. } = mem::take(self);
+        let waiting = waiting.into_values().map(|waiting| waiting.command);
+        for command in waiting.chain(repeated.into_iter().map(|(command, _)| command)) {
+            cx.fail(command, Failure::Shutdown);
         }
     }
 }
@@ -100,15 +153,22 @@ impl Waiting {
         self.wanted.saturating_sub(self.holders.len() + 1)
     }
 
-    /// The key may have a newer entry by now, which is as good.
-    fn send(&self, cx: &mut Context, table: &Table, values: &Store, id: u64) {
-        let Some(entry) = values.get(self.key.as_bytes()) else { return };
-        let message = encode(cx, Kind::Copy, id, Set::Values, &WireEntry::of(entry));
+    /// Whether a version wins against this write, although a member has had it before.
+    fn is_outbid(&self, now: Instant, version: Copied) -> bool {
+        version.stamp > self.entry.stamp && Duration::from_micros(version.age) >= now.since(self.began)
+    }
 
-        let candidates = extension::readers(cx, table)
+    /// The key may have a newer entry by now. The replies show whether that is as good.
+    fn send(&self, cx: &mut Context, table: &Table, kinship: &Kinship, values: &Store, id: u64) {
+        let Some(entry) = values.get(self.entry.key.as_bytes()) else { return };
+        let wants_stream = self.attempts >= FIRST_STREAM_ATTEMPT && self.attempts % 2 == 1;
+        let message = encode_for_path(cx, Kind::Copy, id, wants_stream, &WireEntry::of(entry));
+
+        let candidates = kinship
+            .peers(cx, table)
             .filter(|record| !record.is_unreachable() && !self.holders.contains(record.name()));
         for record in candidates.take(self.missing()) {
-            cx.send_any_size(record.to_peer(), message.clone());
+            cx.send_any_size(record.to_peer(), message.clone(), wants_stream);
         }
     }
 }

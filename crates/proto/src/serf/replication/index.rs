@@ -9,6 +9,8 @@ use crate::swim::Name;
 /// The positions are divided into this many buckets, by their highest byte.
 pub(super) const BUCKETS: usize = 256;
 const BUCKET_SHIFT: u32 = 56;
+/// The stamp of a comparison that only settles the cluster ID, and covers no entry.
+pub(super) const SETTLING: u64 = 1;
 
 /// Positions from `first` to `last`, inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,15 +32,31 @@ pub(super) struct Indexed<'a> {
     pub(super) position: u64,
     pub(super) key: &'a Name,
     pub(super) hash: u64,
+    pub(super) stamp: u64,
+    pub(super) is_deleted: bool,
+}
+
+/// What the index has of an entry, so that a scan needs no lookups.
+#[derive(Debug, Clone, Copy)]
+struct Summary {
+    hash: u64,
+    stamp: u64,
+    is_deleted: bool,
+}
+
+/// The bucket of a position.
+pub(super) fn bucket_of(position: u64) -> usize {
+    (position >> BUCKET_SHIFT) as usize
 }
 
 /// A sum can be updated in constant time, whatever the order of the changes.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    hashes: BTreeMap<(u64, Name), u64>,
+    hashes: BTreeMap<(u64, Name), Summary>,
     /// The sum of the hashes in each bucket. Empty until the first entry, so an unused index takes no memory.
     sums: Vec<u64>,
     digest: u64,
+    highest_stamp: u64,
 }
 
 impl Index {
@@ -56,18 +74,48 @@ impl Index {
         (0..BUCKETS).map(|bucket| self.sums.get(bucket).copied().unwrap_or_default())
     }
 
+    /// The highest stamp that an entry has had.
+    pub(super) fn highest_stamp(&self) -> u64 {
+        self.highest_stamp
+    }
+
+    /// The sums of the entries up to a stamp. 0 stands for all of them.
+    pub(super) fn sums_until(&self, until: u64) -> Vec<u64> {
+        match until {
+            SETTLING => alloc::vec![0; BUCKETS],
+            _ if until == 0 || until >= self.highest_stamp => self.sums().collect(),
+            _ => self.sums_where(|entry| entry.stamp <= until),
+        }
+    }
+
+    /// The sums of some entries. This reads all of them.
+    pub(super) fn sums_where(&self, is_counted: impl Fn(&Indexed<'_>) -> bool) -> Vec<u64> {
+        let mut sums = alloc::vec![0_u64; BUCKETS];
+        for entry in self.iter().filter(is_counted) {
+            let sum = &mut sums[bucket_of(entry.position)];
+            *sum = sum.wrapping_add(entry.hash);
+        }
+        sums
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = Indexed<'_>> {
+        self.within(Span { first: 0, last: u64::MAX })
+    }
+
     /// Adds an entry, in place of the one with its key.
     pub(super) fn insert(&mut self, entry: &Entry) {
         let position = position(entry.key.as_bytes());
         let hash = entry.hash();
-        let old = self.hashes.insert((position, entry.key.clone()), hash);
-        self.add(position, hash.wrapping_sub(old.unwrap_or_default()));
+        self.highest_stamp = self.highest_stamp.max(entry.stamp);
+        let summary = Summary { hash, stamp: entry.stamp, is_deleted: entry.value.is_none() };
+        let old = self.hashes.insert((position, entry.key.clone()), summary);
+        self.add(position, hash.wrapping_sub(old.map_or(0, |old| old.hash)));
     }
 
     /// Returns whether the key was in the index.
     pub(super) fn remove(&mut self, key: &Name) -> bool {
         let position = position(key.as_bytes());
-        let Some(hash) = self.hashes.remove(&(position, key.clone())) else { return false };
+        let Some(Summary { hash, .. }) = self.hashes.remove(&(position, key.clone())) else { return false };
         self.add(position, hash.wrapping_neg());
         true
     }
@@ -79,14 +127,15 @@ impl Index {
     /// The entries in a span, in the order of their positions.
     pub(super) fn within(&self, span: Span) -> impl Iterator<Item = Indexed<'_>> {
         let from_first = self.hashes.range((span.first, Name::default())..);
-        let entries =
-            from_first.map(|((position, key), hash)| Indexed { position: *position, key, hash: *hash });
+        let entries = from_first.map(|(&(position, ref key), &Summary { hash, stamp, is_deleted })| {
+            Indexed { position, key, hash, stamp, is_deleted }
+        });
         entries.take_while(move |entry| entry.position <= span.last)
     }
 
     fn add(&mut self, position: u64, difference: u64) {
         self.sums.resize(BUCKETS, 0);
-        let sum = &mut self.sums[(position >> BUCKET_SHIFT) as usize];
+        let sum = &mut self.sums[bucket_of(position)];
         *sum = sum.wrapping_add(difference);
         self.digest = self.digest.wrapping_add(difference);
     }

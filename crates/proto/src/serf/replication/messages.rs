@@ -3,10 +3,12 @@
 use alloc::vec::Vec;
 
 use crate::serf::context::Context;
-use crate::serf::extension::{self, Kind};
+use crate::serf::extension::{self, Header, Kind};
+use crate::serf::members::table::Table;
 use crate::serf::replication::index::Span;
 use crate::serf::replication::sets::Set;
 use crate::serf::state::entry::Entry;
+use crate::serf::state::limits::WRITER_MAX;
 use crate::serf::state::member_state::Change;
 use crate::wire::value::messages;
 use crate::wire::{List, Value};
@@ -23,6 +25,18 @@ messages! {
         /// One bit for each set with which the sender has not caught up. Such a sender always gets a reply.
         pub(super) behind: u8 = B if is_set,
         pub(super) is_reply: bool = R if is_set,
+        /// What the sender's clock shows. Digests with an ID in their header always get a reply with that ID.
+        pub(super) date: u64 = D if is_set,
+        /// Whether the sender may lack values below its floor.
+        pub(super) is_partial: bool = P if is_set,
+        /// Whether the sender is handing its values over, or its disk lacks some.
+        pub(super) is_volatile: bool = E if is_set,
+        /// While the sender has not caught up: the members and seeds that it knows of, or 0 until it has counted them.
+        /// In a reply to a node that has not caught up: the size of the cluster that the sender remembers.
+        pub(super) size: u32 = N if is_set,
+        /// For a recipient that still has the sender's former cluster ID: that ID, and the floor that goes with it.
+        pub(super) former: u64 = O if is_set,
+        pub(super) former_floor: u64 = L if is_set,
     }
 
     /// An [`Entry`]: the body of the kinds `Entry` and `Copy`, and the element of a page.
@@ -33,6 +47,30 @@ messages! {
         pub(super) flags: u64 = F if is_set,
         pub(super) value: &'a [u8] = V if is_set,
         pub(super) is_deleted: bool = D if is_set,
+        pub(super) writer: &'a [u8] = W if is_set,
+        /// The date of the write, unless it is the stamp.
+        pub(super) time: u64 = A if is_set,
+    }
+
+    /// The confirmation of a copy, with the version that the sender has stored. Version 0.1 sends `true` instead.
+    #[derive(Copy)]
+    pub(super) struct Copied {
+        pub(super) stamp: u64 = T,
+        /// For how many microseconds the sender has had it.
+        pub(super) age: u64 = A,
+    }
+
+    /// Requests the sums for a comparison. A repair sends `true` instead.
+    #[derive(Copy)]
+    pub(super) struct Question {
+        /// The sender's digest of the values. A recipient with another one repairs at once.
+        pub(super) digest: u64 = V if is_set,
+        /// Only the entries up to this stamp count. Without `wants_stored`, the sender proposes it as the floor.
+        pub(super) until: u64 = U if is_set,
+        /// Whether the sum of a bucket counts only if it is on the recipient's disk.
+        pub(super) wants_stored: bool = S if is_set,
+        /// Whether an operator has declared the live members to be the cluster.
+        pub(super) is_forced: bool = F if is_set,
     }
 
     /// The changes between two states of a member, whose whole state does not fit into a datagram.
@@ -57,6 +95,13 @@ messages! {
     pub(super) struct Sums<'a> {
         /// See [`pack`].
         pub(super) sums: &'a [u8] = S,
+        /// The stamp up to which entries count, or 0 for all. Version 0.1 counts all.
+        pub(super) until: u64 = T if is_set,
+        /// The buckets that the sender's disk lacks, one byte for each.
+        pub(super) unstored: &'a [u8] = U if is_set,
+        pub(super) is_ending: bool = E if is_set,
+        /// The size of the cluster, as the sender remembers it.
+        pub(super) size: u32 = N if is_set,
     }
 
     /// Requests the entries at some positions.
@@ -92,19 +137,25 @@ impl Digests {
 
 impl<'a> WireEntry<'a> {
     pub(super) fn of(entry: &'a Entry) -> Self {
-        let Entry { key, stamp, flags, value } = entry;
+        let Entry { key, stamp, flags, value, writer, time } = entry;
         Self {
             key: key.as_bytes(),
             stamp: *stamp,
             flags: *flags,
             value: entry.bytes(),
             is_deleted: value.is_none(),
+            writer: writer.as_bytes(),
+            time: if time == stamp { 0 } else { *time },
         }
     }
 
-    pub(super) fn to_entry(self) -> Entry {
+    /// The entry shares the name of its writer with the member list.
+    pub(super) fn to_entry(self, table: &Table) -> Entry {
         let value = if self.is_deleted { None } else { Some(self.value.into()) };
-        Entry::new(self.key.into(), self.stamp, self.flags, value)
+        let writer = &self.writer[..self.writer.len().min(WRITER_MAX)];
+        let writer = table.get(writer).map_or_else(|| writer.into(), |record| record.name().clone());
+        let time = if self.time == 0 { self.stamp } else { self.time };
+        Entry::new(self.key.into(), self.stamp, self.flags, value).with_origin(writer, time)
     }
 
     pub(super) fn of_change((key, value): Change<'a>) -> Self {
@@ -125,7 +176,21 @@ impl<'a> WireEntry<'a> {
 
 /// Encodes a message about a set.
 pub(super) fn encode<'a>(cx: &Context, kind: Kind, id: u64, set: Set, body: &impl Value<'a>) -> Vec<u8> {
-    extension::encode(cx, kind, id, set as u8, body)
+    match set {
+        Set::Values => encode_for_path(cx, kind, id, false, body),
+        Set::MemberStates => extension::encode(cx, kind, id, set as u8, body),
+    }
+}
+
+/// Encodes a message about shared values, whose reply may have to use a stream.
+pub(super) fn encode_for_path<'a>(
+    cx: &Context,
+    kind: Kind,
+    id: u64,
+    wants_stream: bool,
+    body: &impl Value<'a>,
+) -> Vec<u8> {
+    extension::encode_with(cx, kind, Header { id, wants_stream, ..cx.values_header }, body)
 }
 
 pub(super) fn encode_pull(cx: &Context, id: u64, set: Set, spans: &[Span], known: &[u64]) -> Vec<u8> {

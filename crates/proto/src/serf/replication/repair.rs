@@ -5,14 +5,16 @@
 //! ```
 //!
 //! Each request names what this node has, so the peer keeps no state. At most one repair runs at a time.
+//!
+//! A peer with a higher floor has forgotten deletions. Its repair also finds the keys below that floor that it lacks.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::extension::Kind;
-use crate::serf::replication::index::{BUCKETS, Index, Span};
+use crate::serf::replication::index::{BUCKETS, Index, Span, bucket_of};
 use crate::serf::replication::messages::{encode, encode_pull};
 use crate::serf::replication::sets::Set;
 use crate::serf::replication::store::COMPARED_MAX;
@@ -34,6 +36,8 @@ pub(super) struct Repairs {
     last_end: Option<Instant>,
     /// The number of repairs in a row that have found nothing.
     fruitless: u32,
+    /// Since when no request has had a reply, although digests differ.
+    unanswered_since: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -46,6 +50,8 @@ struct Repair {
     /// The last position of the running pull.
     pulled_until: u64,
     has_news: bool,
+    /// The keys below the floor of the source that it has not shown yet.
+    doubtful: BTreeSet<Name>,
     /// When the request times out.
     due: Instant,
     end: Instant,
@@ -57,6 +63,10 @@ pub(super) struct Source {
     pub(super) peer: Peer,
     /// Whether it had not caught up itself when the repair began.
     pub(super) is_behind: bool,
+    /// If it is behind: the size of the cluster that it knows of. `None` if it has not said so yet.
+    pub(super) size: Option<usize>,
+    /// Its floor, if this node takes that over. Else 0.
+    pub(super) new_floor: u64,
 }
 
 /// A repair that has compared all buckets.
@@ -64,11 +74,13 @@ pub(super) struct Source {
 pub(super) struct Completed {
     pub(super) source: Source,
     pub(super) has_news: bool,
+    /// The keys that were below the new floor, and that the source lacks.
+    pub(super) unknown: BTreeSet<Name>,
 }
 
 impl Repairs {
     pub(super) fn new(set: Set) -> Self {
-        Self { set, running: None, last_end: None, fruitless: 0 }
+        Self { set, running: None, last_end: None, fruitless: 0, unanswered_since: None }
     }
 
     /// Whether a repair may begin. A node that has not caught up `is_urgent`, and makes no pause.
@@ -81,6 +93,23 @@ impl Repairs {
         self.running.is_some()
     }
 
+    /// The floor that the running repair takes over, or 0.
+    pub(super) fn new_floor(&self) -> u64 {
+        self.running.as_ref().map_or(0, |repair| repair.source.new_floor)
+    }
+
+    /// For how long this node has known of a difference, and has had no reply about it.
+    pub(super) fn lag(&self, now: Instant) -> Duration {
+        self.unanswered_since.map_or(Duration::ZERO, |since| now.since(since))
+    }
+
+    /// Records that the source of the running repair has an entry of this key.
+    pub(super) fn record_key(&mut self, key: &[u8]) {
+        if let Some(repair) = &mut self.running {
+            repair.doubtful.remove(key);
+        }
+    }
+
     fn pause(&self, cx: &Context) -> Duration {
         Backoff::doubling(cx.config().gossip.probe_timeout / PAUSE_PART, DOUBLINGS_MAX).after(self.fruitless)
     }
@@ -88,10 +117,12 @@ impl Repairs {
     /// Records that a peer has the same digest, so no lasting cause makes digests differ.
     pub(super) fn record_agreement(&mut self) {
         self.fruitless = 0;
+        self.unanswered_since = None;
     }
 
     pub(super) fn begin(&mut self, cx: &mut Context, source: Source) {
         cx.stats.state_repairs += 1;
+        self.unanswered_since.get_or_insert_with(|| cx.now());
         let id = cx.rng.next_u64();
         let request = encode(cx, Kind::SumsRequest, id, self.set, &true);
         cx.send_reliably(source.peer.clone(), request, id);
@@ -103,6 +134,7 @@ impl Repairs {
             remaining: None,
             pulled_until: 0,
             has_news: false,
+            doubtful: BTreeSet::new(),
             due: cx.now() + timeout,
             end: cx.now() + timeout.saturating_mul(TIMEOUTS_MAX),
         });
@@ -122,11 +154,21 @@ impl Repairs {
         index: &Index,
         sums: &[u64],
     ) -> Option<Completed> {
-        let own: Vec<u64> = index.sums().collect();
-        let differing = (0..BUCKETS)
-            .filter(|bucket| sums.get(*bucket).is_some_and(|sum| *sum != 0 && *sum != own[*bucket]));
+        let repair = self.running.as_mut()?;
+        let floor = repair.source.new_floor;
+        let own: Vec<u64> = match floor {
+            0 => index.sums().collect(),
+            _ => index.sums_where(|entry| entry.stamp > floor || !entry.is_deleted),
+        };
+        let differs = |bucket: usize| sums.get(bucket) != own.get(bucket);
 
-        self.running.as_mut()?.remaining = Some(differing.map(Span::of_bucket).collect());
+        if floor > 0 {
+            let below = index.iter().filter(|entry| entry.stamp <= floor);
+            let doubtful = below.filter(|entry| entry.is_deleted || differs(bucket_of(entry.position)));
+            repair.doubtful = doubtful.map(|entry| entry.key.clone()).collect();
+        }
+        let pulled = (0..BUCKETS).filter(|bucket| differs(*bucket) && sums.get(*bucket) != Some(&0));
+        repair.remaining = Some(pulled.map(Span::of_bucket).collect());
         self.pull(cx, index)
     }
 
@@ -160,15 +202,21 @@ impl Repairs {
     /// Requests the next page, or completes the repair.
     fn pull(&mut self, cx: &mut Context, index: &Index) -> Option<Completed> {
         let repair = self.running.as_mut()?;
-        let (spans, known) = next_spans(index, repair.remaining.as_ref()?);
+        let (spans, known) = next_spans(index, repair.remaining.as_ref()?, repair.source.new_floor);
         let Some(last) = spans.last() else {
-            let Repair { source, has_news, .. } = self.end(cx)?;
-            return Some(Completed { source, has_news });
+            self.unanswered_since = None;
+            let Repair { source, has_news, doubtful, .. } = self.end(cx)?;
+            return Some(Completed { source, has_news, unknown: doubtful });
         };
 
+        self.unanswered_since = Some(cx.now());
         repair.id = cx.rng.next_u64();
         repair.pulled_until = last.last;
-        repair.due = repair.end.min(cx.now() + cx.config().gossip.stream_timeout);
+        repair.due = cx.now() + cx.config().gossip.stream_timeout;
+        // Taking a floor cannot be continued later, so it may last as long as pages arrive.
+        if repair.source.new_floor == 0 {
+            repair.due = repair.due.min(repair.end);
+        }
         let request = encode_pull(cx, repair.id, self.set, &spans, &known);
         cx.send_reliably(repair.source.peer.clone(), request, repair.id);
         None
@@ -177,7 +225,9 @@ impl Repairs {
     fn end(&mut self, cx: &Context) -> Option<Repair> {
         let repair = self.running.take()?;
         self.last_end = Some(cx.now());
-        self.fruitless = if repair.has_news { 0 } else { self.fruitless.saturating_add(1) };
+        let has_found_something =
+            repair.has_news || (repair.source.new_floor > 0 && self.unanswered_since.is_none());
+        self.fruitless = if has_found_something { 0 } else { self.fruitless.saturating_add(1) };
         Some(repair)
     }
 
@@ -199,6 +249,10 @@ impl Repairs {
         if self.running.as_ref().is_some_and(|repair| repair.source.peer.name() == name.as_bytes()) {
             self.abort(cx);
         }
+        // The difference may have been with this member alone.
+        if self.running.is_none() {
+            self.unanswered_since = None;
+        }
     }
 
     /// When the running repair times out.
@@ -207,12 +261,13 @@ impl Repairs {
     }
 }
 
-/// The spans of the next pull, and the hashes that this node has in them.
-fn next_spans(index: &Index, remaining: &VecDeque<Span>) -> (Vec<Span>, Vec<u64>) {
+/// The spans of the next pull, and the hashes that this node has in them. It names none up to a new floor, so that the
+/// source shows each of those keys that it has.
+fn next_spans(index: &Index, remaining: &VecDeque<Span>, new_floor: u64) -> (Vec<Span>, Vec<u64>) {
     let mut spans = Vec::new();
     let mut known = Vec::new();
     for span in remaining {
-        for entry in index.within(*span) {
+        for entry in index.within(*span).filter(|entry| entry.stamp > new_floor) {
             known.push(entry.hash);
             if known.len() == COMPARED_MAX {
                 spans.push(Span { first: span.first, last: entry.position });

@@ -1,41 +1,47 @@
 //! [`Replica`]: the coordinator of the replicated state of one node.
+//!
+//! This file has its reads, writes and deadlines. `receive` handles messages, and `upkeep` the decisions about the whole
+//! store.
+
+mod receive;
+mod upkeep;
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::serf::command::Failure;
 use crate::serf::context::Context;
-use crate::serf::extension::{self, Header, Kind};
+use crate::serf::extension::{self, Kind};
 use crate::serf::mark;
-use crate::serf::member::NodeState;
+use crate::serf::member::{NodeState, Status};
 use crate::serf::members::table::Table;
-use crate::serf::replication::batch::Batch;
+use crate::serf::replication::batch::{Batch, Stamping};
 use crate::serf::replication::catch_up::CatchUp;
-pub(crate) use crate::serf::replication::catch_up::Cluster;
+pub(crate) use crate::serf::replication::catch_up::{Cluster, Unlisted};
+use crate::serf::replication::clocks::{Clocks, SURVEYED};
 use crate::serf::replication::copies::Copies;
-use crate::serf::replication::fetch::{Fetches, Wanted};
-use crate::serf::replication::index::{BUCKETS, Span};
-use crate::serf::replication::messages::{
-    Digests, Notice, Page, Pull, Step, Sums, WireEntry, encode, pack, unpack,
-};
+use crate::serf::replication::fetch::Fetches;
+use crate::serf::replication::handover::Handover;
+use crate::serf::replication::kinship::Kinship;
+use crate::serf::replication::messages::{Digests, encode_for_path};
 use crate::serf::replication::news;
-use crate::serf::replication::repair::{Completed, Repairs, Source};
+use crate::serf::replication::repair::Repairs;
+use crate::serf::replication::rounds::Rounds;
 pub(crate) use crate::serf::replication::sets::Set;
-use crate::serf::replication::sets::{Merged, Sets, is_valid, refuse};
-use crate::serf::replication::storage::Storage;
-use crate::serf::replication::store::{COMPARED_MAX, PAGE_ENTRIES};
-use crate::serf::replication::writer::{Confirmation, Currency, Writer};
-use crate::serf::state::Stored;
-use crate::serf::state::Write;
+use crate::serf::replication::sets::Sets;
+use crate::serf::replication::storage::{Standing, Storage};
+use crate::serf::replication::writer::Writer;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::error::StateError;
 use crate::serf::state::member_state::MemberState;
-use crate::serf::stats::Gauges;
-use crate::swim::{CommandId, Identity, Instant, LoggedName, Name, Peer};
-use crate::wire::{List, Malformed, Reader};
+use crate::serf::state::write::Operation;
+use crate::serf::state::{Lineage, Stored, Write};
+use crate::swim::{Address, CommandId, Identity, Instant, Name, Peer};
 
 /// Most writes that wait for the disk or for their copies.
 const PENDING_WRITES_MAX: usize = 16_384;
+/// Most flushes at a time. Each asks its own peers.
+const FLUSHES_MAX: usize = 64;
 /// Peers that receive the digests at once after a repair has found news. They probably lack it too.
 const INFORMED_PEERS: usize = 2;
 
@@ -48,36 +54,52 @@ pub(crate) struct Replica {
     fetches: Fetches,
     writer: Writer,
     copies: Copies,
-}
-
-/// A received message whose header is read.
-struct Message<'a> {
-    kind: Kind,
-    id: u64,
-    set: Set,
-    from: &'a [u8],
+    clocks: Clocks,
+    kinship: Kinship,
+    handover: Handover,
+    rounds: Rounds,
+    brought: upkeep::Brought,
+    reviews: upkeep::Reviews,
+    /// Whether the disk is known to lack values. Even a node without a cluster then needs a peer or an operator.
+    has_gaps: bool,
 }
 
 // Reading
 impl Replica {
     /// Continues from the content of the disk, if the node has one.
-    pub(crate) fn new(cx: &Context, stored: Option<Stored>) -> Self {
+    pub(crate) fn new(cx: &mut Context, stored: Option<Stored>) -> Self {
+        let writer = Writer::new(stored.as_ref().map(Storage::new));
+        let stored = stored.unwrap_or_default();
+        // A disk of version 0.1 has no lineage, and may have values of any age.
+        let lineage = stored
+            .lineage
+            .unwrap_or_else(|| Lineage { has_met: !stored.values.is_empty(), ..Lineage::default() });
+
         let mut replica = Self {
             sets: Sets::default(),
             catch_up: CatchUp::default(),
             repairs: Set::ALL.map(Repairs::new),
             fetches: Fetches::default(),
-            writer: Writer::new(stored.as_ref().map(|stored| Storage::new(stored.is_complete))),
+            writer,
             copies: Copies::default(),
+            clocks: Clocks::default(),
+            kinship: Kinship::new(cx, lineage),
+            handover: Handover::default(),
+            rounds: Rounds::default(),
+            brought: upkeep::Brought::default(),
+            reviews: upkeep::Reviews::default(),
+            has_gaps: stored.is_damaged || !(stored.is_complete || stored.values.is_empty()),
         };
-        let Some(stored) = stored else { return replica };
 
-        for entry in stored.values.into_iter().filter(|entry| is_valid(Set::Values, entry)) {
-            replica.sets.restore_value(entry);
+        replica.sets.restore_values(stored.history, stored.values);
+        replica.kinship.name_cluster(cx, replica.sets.store(Set::Values));
+        if stored.has_moved {
+            replica.kinship.settle(cx);
         }
-        if stored.is_complete && replica.sets.store(Set::Values).len() > 0 {
-            replica.catch_up.complete(Set::Values);
-        }
+        // The last run may have ended before a peer had its writes.
+        replica.handover.set_news(replica.has_values());
+        replica.catch_up.doubt_values(stored.is_complete && replica.has_values());
+
         if let Some(state) = stored.member_state
             && !state.is_empty()
             && cx.config().store_member_state
@@ -87,7 +109,12 @@ impl Replica {
         replica
     }
 
-    /// Whether the entries of a set may be taken for those of the cluster.
+    /// Whether this node has entries of shared values, or has forgotten some.
+    fn has_values(&self) -> bool {
+        self.sets.store(Set::Values).len() > 0 || self.kinship.floor() > 0
+    }
+
+    /// Whether the entries of a set may be read.
     pub(crate) fn check_caught_up(
         &self,
         cx: &Context,
@@ -96,11 +123,16 @@ impl Replica {
         set: Set,
     ) -> Result<(), StateError> {
         check_mark(cx, table)?;
-        if cluster == Cluster::None || self.catch_up.is_caught_up(set) {
+        if cluster == Cluster::None || self.catch_up.is_readable(set) {
             Ok(())
         } else {
             Err(StateError::NotCaughtUp)
         }
+    }
+
+    /// Whether the shared values are those of the cluster, and not only those of a disk.
+    pub(crate) fn is_confirmed(&self, cluster: Cluster) -> bool {
+        (cluster == Cluster::None && !self.has_gaps) || self.catch_up.is_caught_up(Set::Values)
     }
 
     /// The entry of a key that is not deleted.
@@ -122,11 +154,19 @@ impl Replica {
         self.sets.store(set).index().digest()
     }
 
-    /// Adds the sizes of the sets.
-    pub(crate) fn add_gauges(&self, gauges: Gauges) -> Gauges {
-        let values = self.sets.store(Set::Values);
-        let member_states = self.sets.store(Set::MemberStates).index().len();
-        Gauges { shared_keys: values.len(), shared_bytes: values.bytes(), member_states, ..gauges }
+    /// The current entry of a key and its former versions, newest first.
+    pub(crate) fn versions(&self, key: &Name) -> impl Iterator<Item = &Entry> + use<'_> {
+        let current = self.sets.store(Set::Values).get(key.as_bytes());
+        current.into_iter().chain(self.sets.history().of(key))
+    }
+
+    /// The deleted keys with a prefix whose last value is known: each deletion with that value.
+    pub(crate) fn deleted<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Entry, &'a Entry)> {
+        self.sets.history().keys(prefix.as_bytes()).filter_map(|key| {
+            let mut versions = self.versions(key);
+            let deletion = versions.next().filter(|entry| entry.value.is_none())?;
+            Some((deletion, versions.find(|entry| entry.value.is_some())?))
+        })
     }
 }
 
@@ -143,11 +183,20 @@ impl Replica {
         if let Err(error) = self.check_write(cx, table, cluster, &write) {
             return cx.fail(id, Failure::State(error));
         }
+        if matches!(write.operation, Operation::Flush) {
+            return self.handover.begin_flush(
+                cx,
+                self.sets.store(Set::Values).index(),
+                id,
+                write.copies(),
+                write.timeout,
+            );
+        }
         if cx.config().store_member_state || !write.is_member_state() {
             return self.writer.push(id, write);
         }
 
-        let mut batch = Batch::new(&self.sets, false);
+        let mut batch = Batch::new(&self.sets, self.stamping(cx));
         match batch.add(cx, &self.sets, id, write) {
             Ok(()) => self.apply(cx, batch),
             Err(error) => cx.fail(id, Failure::State(error)),
@@ -162,19 +211,21 @@ impl Replica {
         write: &Write,
     ) -> Result<(), StateError> {
         check_mark(cx, table)?;
-        if cx.state() == NodeState::Left {
+        if cx.state() == NodeState::Left || (self.handover.has_begun() && !write.is_member_state()) {
             return Err(StateError::Left);
         }
         if write.reads_values() {
             self.check_caught_up(cx, table, cluster, Set::Values)?;
         }
-        if self.writer.waiting() + self.copies.len() >= PENDING_WRITES_MAX {
+        let has_many_flushes =
+            matches!(write.operation, Operation::Flush) && self.handover.flushes() >= FLUSHES_MAX;
+        if has_many_flushes || self.writer.waiting() + self.copies.len() >= PENDING_WRITES_MAX {
             return Err(StateError::TooManyWrites);
         }
 
         let wanted = write.copies();
         if wanted > 1 {
-            let members = 1 + extension::readers(cx, table).take(wanted - 1).count();
+            let members = 1 + self.kinship.peers(cx, table).take(wanted - 1).count();
             if members < wanted {
                 return Err(StateError::TooFewMembers { wanted, members });
             }
@@ -182,9 +233,28 @@ impl Replica {
         Ok(())
     }
 
+    /// The stamp up to which this node takes no unknown key from a peer with a lower floor.
+    fn effective_floor(&self) -> u64 {
+        self.kinship.floor().max(self.repairs[Set::Values as usize].new_floor())
+    }
+
+    fn stamping(&self, cx: &Context) -> Stamping {
+        Stamping { date: self.clocks.date(cx.now()), floor: self.effective_floor() }
+    }
+
+    fn standing(&self, cluster: Cluster) -> Standing {
+        let is_complete = self.is_confirmed(cluster) || self.catch_up.is_readable(Set::Values);
+        Standing { is_complete, lineage: self.kinship.lineage() }
+    }
+
+    /// Follows a step of the system's clock.
+    pub(crate) fn set_clock_step(&mut self, nanos: i64) {
+        self.clocks.set_step(nanos);
+    }
+
     /// Handles [`Command::StateStored`](crate::serf::Command::StateStored).
     pub(crate) fn stored(&mut self, cx: &mut Context, result: Result<(), String>) {
-        if let Some(batch) = self.writer.end_write(cx, result) {
+        if let Some(batch) = self.writer.end_write(cx, &self.sets, result) {
             self.apply(cx, batch);
         }
     }
@@ -194,6 +264,8 @@ impl Replica {
         for entry in batch.values.into_values() {
             let is_new = self.sets.write_value(cx, entry.clone());
             if is_new {
+                self.value_added(cx, &entry);
+                self.handover.set_news(true);
                 news::spread(cx, Set::Values, &entry, None);
             }
         }
@@ -203,9 +275,15 @@ impl Replica {
         }
 
         for write in batch.writes {
-            cx.stats.state_writes += 1;
+            cx.stats.state_writes += u64::from(write.repetition.count == 0);
             self.copies.complete(cx, write);
         }
+    }
+
+    /// Passes a new entry of this node or of a peer to the parts that watch the whole store.
+    fn value_added(&mut self, cx: &mut Context, entry: &Entry) {
+        self.kinship.name_cluster(cx, self.sets.store(Set::Values));
+        self.rounds.record_entry(cx, &self.kinship, entry.stamp);
     }
 
     fn spread_own_state(&self, cx: &mut Context, previous: Option<&Entry>) {
@@ -214,29 +292,34 @@ impl Replica {
         }
     }
 
-    fn currency(&self, cluster: Cluster) -> Currency {
-        if cluster == Cluster::None {
-            Currency::Current
-        } else if !self.catch_up.is_caught_up(Set::Values) {
-            Currency::Behind
-        } else if self.catch_up.behind() != 0 || self.repairs[Set::Values as usize].is_running() {
-            // The disk has no member states, so those show whether a peer has answered.
-            Currency::Outdated
-        } else {
-            Currency::Current
-        }
+    /// Begins the handover, unless it has begun. Its end completes the command.
+    pub(crate) fn hand_over(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        cluster: Cluster,
+        command: Option<CommandId>,
+    ) {
+        self.handover.begin(cx, command);
+        self.advance_handover(cx, table, cluster);
+    }
+
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.handover.is_running()
     }
 
     /// Passes the entries that the disk still lacks to the driver, because the node ends.
     pub(crate) fn request_last_write(&mut self, cx: &mut Context, cluster: Cluster) {
-        let currency = self.currency(cluster);
-        self.writer.request_last_write(cx, &self.sets, currency);
+        let standing = self.standing(cluster);
+        self.writer.request_last_write(cx, &self.sets, standing);
     }
 
-    /// Fails all writes that wait.
+    /// Fails all commands that wait.
     pub(crate) fn cancel(&mut self, cx: &mut Context) {
         self.writer.cancel(cx);
         self.copies.cancel(cx);
+        self.handover.cancel(cx);
+        self.rounds.cancel(cx);
     }
 }
 
@@ -245,21 +328,51 @@ impl Replica {
     pub(crate) fn member_changed(&mut self, cx: &mut Context, table: &Table, name: &Name) {
         self.sets.follow_member(cx, table, name);
 
-        if table
-            .get(name.as_bytes())
-            .is_none_or(|record| !extension::is_reader(record) || record.is_unreachable())
-        {
+        let reader = table.get(name.as_bytes()).filter(|record| extension::is_reader(record));
+        if reader.is_none_or(|record| record.is_unreachable()) {
             for repairs in &mut self.repairs {
                 repairs.stop_waiting_for(cx, name);
             }
         }
+        if reader.is_none() {
+            self.clocks.remove_member(name);
+            // A foreign member that has failed still counts: without it, its peers would look like the cluster.
+            if table.status(name.as_bytes()) != Status::Failed {
+                self.kinship.remove_member(cx, name);
+            }
+            for comparison in self.handover.comparisons().chain(self.rounds.comparison()) {
+                comparison.give_up(name.as_bytes());
+            }
+        }
     }
 
-    /// Declares that this node has all state of its cluster, because the cluster begins with it.
-    pub(crate) fn found_cluster(&mut self) {
-        for set in Set::ALL {
-            self.catch_up.complete(set);
+    /// Handles a member that has left, or that an operator has removed. It precedes [`Replica::member_changed`].
+    pub(crate) fn member_left(&mut self, cx: &Context, table: &Table, member: &Identity, is_forced: bool) {
+        if mark::has_state(&member.meta) && member.name != *cx.name() {
+            self.kinship.record_leave(table, is_forced);
+            // It may have been the only other holder of some values.
+            self.handover.set_news(true);
         }
+    }
+
+    /// Handles the removal of a member that this node no longer lists.
+    pub(crate) fn unlisted_member_removed(&mut self, table: &Table) {
+        self.kinship.record_leave(table, true);
+        self.kinship.follow_size(table, false);
+    }
+
+    /// Declares that this node has all state of its cluster, because the cluster begins with it. That is not so for
+    /// the values of a disk that has been part of a larger cluster.
+    pub(crate) fn found_cluster(&mut self) {
+        self.catch_up.complete(Set::MemberStates);
+        if self.kinship.size() <= 2 && !self.has_gaps {
+            self.catch_up.complete(Set::Values);
+        }
+    }
+
+    /// Records the members that this node has joined by itself.
+    pub(crate) fn record_seeds(&mut self, seeds: &[Address]) {
+        self.kinship.record_seeds(seeds);
     }
 
     /// Announces the state that this node has had before its first peer.
@@ -270,293 +383,68 @@ impl Replica {
     /// Returns the digests for the ping of a probe, unless there is no state. If the target cannot read them, another
     /// member gets them.
     pub(crate) fn digests_for_probe(
-        &self,
+        &mut self,
         cx: &mut Context,
         table: &Table,
         target: &Identity,
     ) -> Option<Vec<u8>> {
-        if Set::ALL.iter().all(|set| self.digest(*set) == 0) || check_mark(cx, table).is_err() {
+        check_mark(cx, table).ok()?;
+        self.review(cx, table);
+
+        if !self.has_values() && self.digest(Set::MemberStates) == 0 {
             return None;
         }
         if mark::has_state(&target.meta) {
-            return Some(self.encode_digests(cx, false));
+            return Some(encode_for_path(cx, Kind::Digests, 0, false, &self.digests(cx)));
         }
 
         self.inform_peers(cx, table, 1);
         None
     }
 
-    fn inform_peers(&self, cx: &mut Context, table: &Table, count: usize) {
-        for record in extension::readers(cx, table).take(count) {
-            self.send_digests(cx, record.to_peer(), false);
+    /// Sends the digests on a stream to a member that answers no datagrams.
+    pub(crate) fn probed_by_stream(&self, cx: &mut Context, table: &Table, name: &Name) {
+        if let Some(peer) = extension::reader(cx, table, name.as_bytes())
+            && check_mark(cx, table).is_ok()
+        {
+            let message = encode_for_path(cx, Kind::Digests, 0, true, &self.digests(cx));
+            cx.send_reliably(peer, message, 0);
         }
     }
 
-    fn send_digests(&self, cx: &mut Context, to: Peer, is_reply: bool) {
-        let message = self.encode_digests(cx, is_reply);
+    fn inform_peers(&self, cx: &mut Context, table: &Table, count: usize) {
+        for record in extension::readers(cx, table).take(count) {
+            self.send_digests(cx, record.to_peer(), 0);
+        }
+    }
+
+    /// With an ID, the peer replies in any case.
+    fn send_digests(&self, cx: &mut Context, to: Peer, id: u64) {
+        let message = encode_for_path(cx, Kind::Digests, id, false, &self.digests(cx));
         cx.send(to, message);
     }
 
-    fn encode_digests(&self, cx: &Context, is_reply: bool) -> Vec<u8> {
-        let digests = Digests {
+    fn digests(&self, cx: &Context) -> Digests {
+        Digests {
             values: self.digest(Set::Values),
             member_states: self.digest(Set::MemberStates),
             behind: self.catch_up.behind(),
-            is_reply,
-        };
-        encode(cx, Kind::Digests, 0, Set::Values, &digests)
-    }
-}
-
-// Messages
-impl Replica {
-    /// Handles a message about state. `body` is at its body.
-    pub(crate) fn receive(
-        &mut self,
-        cx: &mut Context,
-        table: &Table,
-        kind: Kind,
-        header: Header<'_>,
-        body: &mut Reader<'_>,
-    ) -> Result<(), Malformed> {
-        let Some(set) = Set::ALL.into_iter().find(|set| *set as u8 == header.set) else {
-            return Err(Malformed::OutOfRange(header.set.into()));
-        };
-        let message = Message { kind, id: header.id, set, from: header.from };
-
-        // Gossip may arrive before the join of its sender.
-        match kind {
-            Kind::Entry => self.receive_entry(cx, table, &message, WireEntry::read(body)?),
-            Kind::Step => self.receive_step(cx, table, &message, &Step::read(body)?),
-            Kind::Notice => {
-                let Notice { key, stamp } = Notice::read(body)?;
-                self.want(cx, table, &message, key, stamp);
-            }
-            _ => {
-                if let Some(peer) = extension::reader(cx, table, header.from) {
-                    self.receive_from_member(cx, table, &message, peer, body)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn receive_from_member(
-        &mut self,
-        cx: &mut Context,
-        table: &Table,
-        message: &Message<'_>,
-        peer: Peer,
-        body: &mut Reader<'_>,
-    ) -> Result<(), Malformed> {
-        match message.kind {
-            Kind::Digests => self.receive_digests(cx, peer, Digests::read(body)?),
-            Kind::SumsRequest => {
-                let sums = pack(self.sets.store(message.set).index().sums());
-                let reply = encode(cx, Kind::Sums, message.id, message.set, &Sums { sums: &sums });
-                cx.send_reliably(peer, reply, 0);
-            }
-            Kind::Sums => self.receive_sums(cx, table, message, Sums::read(body)?)?,
-            Kind::Pull => self.receive_pull(cx, message, peer, Pull::read(body)?)?,
-            Kind::Page => self.receive_page(cx, table, message, Page::read(body)?)?,
-            Kind::Copy => self.receive_copy(cx, table, message.id, peer, WireEntry::read(body)?),
-            Kind::Copied => self.copies.record_copy(cx, message.id, message.from.into()),
-            other => return Err(Malformed::UnknownSerfKind(other as u8)),
-        }
-        Ok(())
-    }
-
-    /// Merges the entry of a peer, and passes the result to the other parts.
-    fn merge(&mut self, cx: &mut Context, table: &Table, set: Set, entry: &Entry) -> Merged {
-        let merged = self.sets.merge(cx, table, set, entry.clone());
-        match merged {
-            Merged::New if set == Set::Values => self.writer.mark_dirty(cx.now(), entry.key.clone()),
-            Merged::Refuted => self.spread_own_state(cx, None),
-            _ => {}
-        }
-        merged
-    }
-
-    fn receive_entry(
-        &mut self,
-        cx: &mut Context,
-        table: &Table,
-        message: &Message<'_>,
-        entry: WireEntry<'_>,
-    ) {
-        let entry = entry.to_entry();
-        match self.merge(cx, table, message.set, &entry) {
-            Merged::New => news::spread(cx, message.set, &entry, None),
-            Merged::UnknownOwner => self.want(cx, table, message, entry.key.as_bytes(), entry.stamp),
-            _ => {}
+            date: self.clocks.own_date(cx.now()),
+            is_partial: self.kinship.floor() > 0 && !self.catch_up.is_readable(Set::Values),
+            is_volatile: self.handover.has_begun() || self.writer.is_storing(),
+            size: self.catch_up.size(),
+            ..Digests::default()
         }
     }
 
-    fn receive_step(&mut self, cx: &mut Context, table: &Table, message: &Message<'_>, step: &Step<'_>) {
-        let stored = self.sets.store(Set::MemberStates).get(step.owner);
-        let Some(previous) = stored.filter(|stored| stored.stamp == step.previous).cloned() else {
-            return self.want(
-                cx,
-                table,
-                &Message { set: Set::MemberStates, ..*message },
-                step.owner,
-                step.stamp,
-            );
-        };
-        let Some(entry) = news::apply_step(&previous, step) else {
-            return refuse(
-                cx,
-                format_args!(
-                    "change of the state of '{}' refused: it is invalid or too large",
-                    LoggedName(step.owner)
-                ),
-            );
-        };
-
-        if self.merge(cx, table, Set::MemberStates, &entry) == Merged::New {
-            news::spread(cx, Set::MemberStates, &entry, Some(&previous));
-        }
-    }
-
-    /// Plans to fetch an entry from the sender of a message, unless this node has that version.
-    fn want(&mut self, cx: &Context, table: &Table, message: &Message<'_>, key: &[u8], stamp: u64) {
-        let is_known = self.sets.store(message.set).get(key).is_some_and(|stored| stored.stamp >= stamp);
-        if is_known || key.len() + message.from.len() > cx.queues.room() {
-            return;
-        }
-
-        // The join of the sender or of the owner is probably on its way.
-        let is_early =
-            !table.is_present(message.from) || (message.set == Set::MemberStates && !table.is_present(key));
-        let due = if is_early { cx.now() + cx.config().gossip.gossip_interval } else { cx.now() };
-        self.fetches.want(message.set, key.into(), Wanted { stamp, holder: message.from.into(), due });
-    }
-
-    fn receive_digests(&mut self, cx: &mut Context, peer: Peer, digests: Digests) {
-        let mut differs = false;
-        for set in Set::ALL {
-            let is_behind = digests.is_behind(set);
-            let is_equal = digests.of(set) == self.digest(set);
-            let repairs = &mut self.repairs[set as usize];
-
-            if is_equal {
-                repairs.record_agreement();
-            }
-            if is_equal || digests.of(set) == 0 {
-                self.catch_up.record_source(set, &peer, is_behind);
-            } else if repairs.may_begin(cx, !self.catch_up.is_caught_up(set)) {
-                repairs.begin(cx, Source { peer: peer.clone(), is_behind });
-            }
-            differs |= !is_equal;
-        }
-
-        if !digests.is_reply && (differs || digests.behind != 0) {
-            self.send_digests(cx, peer, true);
-        }
-    }
-
-    fn receive_sums(
-        &mut self,
-        cx: &mut Context,
-        table: &Table,
-        message: &Message<'_>,
-        sums: Sums<'_>,
-    ) -> Result<(), Malformed> {
-        let repairs = &mut self.repairs[message.set as usize];
-        if !repairs.awaits(Kind::Sums, message.id) {
-            cx.stats.state_outdated += 1;
-            return Ok(());
-        }
-        let Some(sums) = unpack(sums.sums, BUCKETS).filter(|sums| sums.len() == BUCKETS) else {
-            repairs.abort(cx);
-            return Err(Malformed::Truncated);
-        };
-
-        let completed = repairs.receive_sums(cx, self.sets.store(message.set).index(), &sums);
-        self.end_repair(cx, table, message.set, completed);
-        Ok(())
-    }
-
-    fn receive_pull(
-        &self,
-        cx: &mut Context,
-        message: &Message<'_>,
-        peer: Peer,
-        pull: Pull<'_>,
-    ) -> Result<(), Malformed> {
-        let bounds = unpack(pull.spans, 2 * BUCKETS).ok_or(Malformed::TooLong(pull.spans.len()))?;
-        let mut known = unpack(pull.known, COMPARED_MAX).ok_or(Malformed::TooLong(pull.known.len()))?;
-        known.sort_unstable();
-        let spans: Vec<Span> =
-            bounds.as_chunks().0.iter().map(|&[first, last]| Span { first, last }).collect();
-
-        let page = self.sets.store(message.set).page(&spans, &known);
-        let entries: Vec<_> = page.entries.into_iter().map(WireEntry::of).collect();
-        let page = Page { entries: List::of(&entries), next: page.next.unwrap_or_default() };
-        let reply = encode(cx, Kind::Page, message.id, message.set, &page);
-        cx.send_reliably(peer, reply, 0);
-        Ok(())
-    }
-
-    fn receive_page(
-        &mut self,
-        cx: &mut Context,
-        table: &Table,
-        message: &Message<'_>,
-        page: Page<'_>,
-    ) -> Result<(), Malformed> {
-        let set = message.set;
-        if page.entries.len() > PAGE_ENTRIES {
-            return Err(Malformed::TooLong(page.entries.len()));
-        }
-        let next = if page.next == 0 { None } else { Some(page.next) };
-        let is_fetched = self.fetches.end(set, message.id, next);
-        if !is_fetched && !self.repairs[set as usize].awaits(Kind::Page, message.id) {
-            cx.stats.state_outdated += 1;
-            return Ok(());
-        }
-
-        let mut has_news = false;
-        for entry in page.entries.iter().map(WireEntry::to_entry) {
-            let is_new = self.merge(cx, table, set, &entry) == Merged::New;
-            has_news |= is_new;
-            // A repair finds old entries, which most peers have.
-            if is_new && is_fetched {
-                news::spread(cx, set, &entry, None);
-            }
-        }
-
-        if !is_fetched {
-            let completed =
-                self.repairs[set as usize].receive_page(cx, self.sets.store(set).index(), next, has_news);
-            self.end_repair(cx, table, set, completed);
-        }
-        Ok(())
-    }
-
-    fn end_repair(&mut self, cx: &mut Context, table: &Table, set: Set, completed: Option<Completed>) {
-        let Some(Completed { source, has_news }) = completed else { return };
-        self.catch_up.record_source(set, &source.peer, source.is_behind);
-        if has_news {
-            self.inform_peers(cx, table, INFORMED_PEERS);
-        }
-    }
-
-    fn receive_copy(&mut self, cx: &mut Context, table: &Table, id: u64, peer: Peer, entry: WireEntry<'_>) {
-        let entry = entry.to_entry();
-        match self.merge(cx, table, Set::Values, &entry) {
-            Merged::New => news::spread(cx, Set::Values, &entry, None),
-            Merged::Known => {}
-            _ => return,
-        }
-        self.writer.confirm(cx, Confirmation { to: peer, id, key: entry.key });
-    }
-
-    /// Handles a request of this node that was not delivered.
-    pub(crate) fn request_failed(&mut self, cx: &mut Context, id: u64) {
-        self.fetches.request_failed(id);
-        for repairs in &mut self.repairs {
-            repairs.request_failed(cx, id);
+    fn ask_for_date(&mut self, cx: &mut Context, table: &Table, name: &Name) {
+        let peer = extension::reader(cx, table, name.as_bytes());
+        let knows_dates =
+            table.get(name.as_bytes()).is_some_and(|record| mark::has_lineage(&record.identity().meta));
+        if let Some(peer) = peer.filter(|_| knows_dates)
+            && let Some(id) = self.clocks.begin_question(cx, name)
+        {
+            self.send_digests(cx, peer, id);
         }
     }
 }
@@ -564,7 +452,13 @@ impl Replica {
 // Deadlines
 impl Replica {
     /// Does all work that is due. It runs after each input.
-    pub(crate) fn advance(&mut self, cx: &mut Context, table: &Table, cluster: Cluster) {
+    pub(crate) fn advance(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        cluster: Cluster,
+        unlisted: impl Fn(&Context) -> Unlisted,
+    ) {
         for repairs in &mut self.repairs {
             if cx.is_due(repairs.due()) {
                 repairs.abort(cx);
@@ -574,24 +468,67 @@ impl Replica {
         self.fetches.begin_due(cx, table, &self.sets);
 
         if self.catch_up.behind() != 0 {
-            self.catch_up(cx, table, cluster);
+            self.catch_up(cx, table, cluster, unlisted);
         }
+        self.kinship.set_caught_up(cx, self.catch_up.is_caught_up(Set::Values));
+        if self.clocks.take_survey() {
+            for record in extension::readers(cx, table).take(SURVEYED) {
+                self.ask_for_date(cx, table, record.name());
+            }
+        }
+        self.advance_rounds(cx, table, cluster);
 
-        let currency = self.currency(cluster);
-        if let Some(batch) = self.writer.advance(cx, &self.sets, currency) {
-            self.apply(cx, batch);
+        for (id, write) in self.copies.take_repeated() {
+            self.writer.push(id, write);
         }
-        self.copies.run_due_attempts(cx, table, self.sets.store(Set::Values));
+        if let Some(batch) = self.writer.advance(cx, &self.sets, self.standing(cluster), self.stamping(cx)) {
+            self.apply(cx, batch);
+            self.advance_rounds(cx, table, cluster);
+        }
+        self.copies.run_due_attempts(cx, table, &self.kinship, self.sets.store(Set::Values));
+
+        if self.handover.has_begun() || self.handover.flushes() > 0 {
+            self.advance_handover(cx, table, cluster);
+        }
     }
 
-    fn catch_up(&mut self, cx: &mut Context, table: &Table, cluster: Cluster) {
+    fn catch_up(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        cluster: Cluster,
+        unlisted: impl Fn(&Context) -> Unlisted,
+    ) {
         // No peer would answer a node without the mark.
         let cluster = if check_mark(cx, table).is_ok() { cluster } else { Cluster::Incomplete };
         self.catch_up.schedule(cx.now(), cluster);
+        if !cx.is_due(self.catch_up.next_round()) {
+            return;
+        }
 
         let is_repairing = self.repairs.iter().any(Repairs::is_running);
-        for peer in self.catch_up.begin_due_round(cx, table, is_repairing) {
-            self.send_digests(cx, peer, false);
+        let unlisted = unlisted(cx);
+        for peer in self.catch_up.begin_due_round(cx, table, &self.kinship, unlisted, is_repairing) {
+            self.send_digests(cx, peer, 0);
+        }
+    }
+
+    fn advance_handover(&mut self, cx: &mut Context, table: &Table, cluster: Cluster) {
+        if self.writer.is_idle() {
+            let has_values = self.sets.store(Set::Values).len() > 0 && check_mark(cx, table).is_ok();
+            self.handover.record_idle_writer(cx, self.sets.store(Set::Values).index(), has_values);
+        }
+
+        let digest = self.digest(Set::Values);
+        let mut asked = Vec::new();
+        for comparison in self.handover.comparisons() {
+            asked.extend(comparison.ask(cx, table, &self.kinship, digest));
+        }
+        self.handover.advance(cx, table, &self.kinship, self.is_confirmed(cluster));
+
+        // Version 0.1 begins a repair only after digests.
+        for peer in asked {
+            self.send_digests(cx, peer, 0);
         }
     }
 
@@ -604,6 +541,9 @@ impl Replica {
             self.catch_up.next_round(),
             self.writer.due(),
             self.copies.next_attempt(),
+            self.handover.next_deadline(),
+            self.rounds.next_deadline(),
+            self.reviews.next(),
         ];
         deadlines.into_iter().flatten().min()
     }

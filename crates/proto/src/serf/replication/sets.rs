@@ -2,16 +2,20 @@
 //!
 //! The state of a member is one entry: its key is the member's name, and its value the whole [`MemberState`].
 
+use alloc::vec::Vec;
 use core::fmt;
 
 use crate::serf::context::Context;
 use crate::serf::event::Event;
 use crate::serf::mark;
 use crate::serf::members::table::Table;
+use crate::serf::replication::arrivals::Arrivals;
 use crate::serf::replication::store::Store;
+use crate::serf::state::History;
 use crate::serf::state::entry::{Entry, is_plausible, next_stamp};
 use crate::serf::state::limits::{
-    CEILING_FACTOR, MEMBER_STATES_BYTES_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX, VALUE_MAX,
+    CEILING_FACTOR, DELETION_BYTES_MAX, DELETIONS_MAX, MEMBER_STATES_BYTES_MAX, SHARED_BYTES_MAX,
+    SHARED_KEYS_MAX, VALUE_MAX,
 };
 use crate::serf::state::member_state::{self, MemberState, check_key};
 use crate::swim::{LoggedName, Name, Severity, Topic};
@@ -44,15 +48,27 @@ pub(super) enum Merged {
 
 /// The shared values, and the states of the members. The state of a member that is gone is hidden.
 #[derive(Debug, Default)]
-pub(super) struct Sets([Store; 2]);
+pub(super) struct Sets {
+    stores: [Store; 2],
+    history: History,
+    arrivals: Arrivals,
+}
 
 impl Sets {
     pub(super) fn store(&self, set: Set) -> &Store {
-        &self.0[set as usize]
+        &self.stores[set as usize]
     }
 
     fn store_mut(&mut self, set: Set) -> &mut Store {
-        &mut self.0[set as usize]
+        &mut self.stores[set as usize]
+    }
+
+    pub(super) fn arrivals(&self) -> &Arrivals {
+        &self.arrivals
+    }
+
+    pub(super) fn history(&self) -> &History {
+        &self.history
     }
 
     /// The state of a member, also if it is hidden.
@@ -95,16 +111,22 @@ impl Sets {
 
         let store = self.store(set);
         let stored = store.get(entry.key.as_bytes());
-        let keys = store.len() + usize::from(stored.is_none());
-        let bytes = store.bytes() + entry.size() - stored.map_or(0, Entry::size);
-        let has_room = match set {
-            Set::Values => {
-                keys <= CEILING_FACTOR * SHARED_KEYS_MAX && bytes <= CEILING_FACTOR * SHARED_BYTES_MAX
+        let before = store.usage();
+        let after = before.after(stored, Some(entry));
+        let exceeds = |before: usize, after: usize, max: usize| after > before.max(CEILING_FACTOR * max);
+        let is_full = match (set, &entry.value) {
+            (Set::MemberStates, _) => after.bytes > before.bytes.max(MEMBER_STATES_BYTES_MAX),
+            (Set::Values, Some(_)) => {
+                exceeds(before.keys, after.keys, SHARED_KEYS_MAX)
+                    || exceeds(before.bytes, after.bytes, SHARED_BYTES_MAX)
             }
-            Set::MemberStates => bytes <= MEMBER_STATES_BYTES_MAX,
+            (Set::Values, None) => {
+                stored.is_none()
+                    && (exceeds(before.deletions, after.deletions, DELETIONS_MAX)
+                        || exceeds(before.deletion_bytes, after.deletion_bytes, DELETION_BYTES_MAX))
+            }
         };
-        let grows = keys > store.len() || bytes > store.bytes();
-        if grows && !has_room { Some("the memory for replicated state is full") } else { None }
+        is_full.then_some("the memory for replicated state is full")
     }
 
     /// Peers have a state of this node from before a restart, or a false one.
@@ -128,11 +150,40 @@ impl Sets {
         is_new
     }
 
-    /// Stores a shared value from the disk, without an event.
-    pub(super) fn restore_value(&mut self, entry: Entry) {
-        if self.store(Set::Values).is_news(&entry) {
-            self.store_mut(Set::Values).insert(entry);
+    /// Stores the shared values from the disk, without events.
+    pub(super) fn restore_values(&mut self, history: Vec<Entry>, values: Vec<Entry>) {
+        for entry in history.into_iter().filter(|entry| is_valid(Set::Values, entry)) {
+            self.history.add(entry);
         }
+        for entry in values.into_iter().filter(|entry| is_valid(Set::Values, entry)) {
+            if self.store(Set::Values).is_news(&entry)
+                && let Some(old) = self.store_mut(Set::Values).insert(entry)
+            {
+                self.history.add(old);
+            }
+        }
+    }
+
+    /// Removes the entries of these keys. Returns those that had a value.
+    pub(super) fn remove_values(&mut self, cx: &mut Context, keys: &[Name], date: u64) -> Vec<Entry> {
+        let mut dropped = Vec::new();
+        for key in keys {
+            let Some(entry) = self.store_mut(Set::Values).remove(key) else { continue };
+            if entry.value.is_none() {
+                cx.stats.deletions_forgotten += 1;
+                if self.history.of(key).next().is_some() {
+                    self.history.add(entry);
+                }
+                continue;
+            }
+
+            cx.stats.values_dropped += 1;
+            cx.outbox.push(Event::ValueChanged(key.clone()));
+            self.history.add(entry.clone());
+            self.history.add(Entry::new(key.clone(), date, 0, None));
+            dropped.push(entry);
+        }
+        dropped
     }
 
     /// Stores the state of this node from the disk, without an event.
@@ -150,13 +201,15 @@ impl Sets {
     }
 
     fn insert_value(&mut self, cx: &mut Context, entry: Entry) {
-        let Entry { key, flags, value, .. } = entry.clone();
-        let has_changed = match self.store_mut(Set::Values).insert(entry) {
-            Some(old) => old.value != value || old.flags != flags,
-            None => value.is_some(),
-        };
+        self.arrivals.record(cx.now(), &entry);
+        let old = self.store_mut(Set::Values).insert(entry.clone());
+        let has_changed =
+            old.as_ref().map_or_else(|| entry.value.is_some(), |old| !old.has_content_of(&entry));
         if has_changed {
-            cx.outbox.push(Event::ValueChanged(key));
+            cx.outbox.push(Event::ValueChanged(entry.key));
+            if let Some(old) = old {
+                self.history.add(old);
+            }
         }
     }
 
@@ -183,7 +236,9 @@ impl Sets {
         let has_changed = if is_owner(table, name) {
             store.set_visible(name, table.is_present(name.as_bytes()))
         } else {
-            store.remove(name)
+            let was_visible = store.index().contains(name);
+            store.remove(name);
+            was_visible
         };
         if has_changed {
             cx.outbox.push(Event::MemberStateChanged(name.clone()));

@@ -5,34 +5,61 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use core::{iter, mem};
 
-use crate::serf::replication::store::Store;
-use crate::serf::state::Stored;
+use crate::serf::replication::sets::{Set, Sets};
+use crate::serf::state::{Entry, Lineage, Stored};
 use crate::swim::{Instant, Name};
 
 /// Most entries of peers in one write.
 const ENTRIES_PER_WRITE: usize = 4096;
+/// Most bytes of the versions that were replaced before they were stored. Further ones are only in memory.
+const REPLACED_BYTES_MAX: usize = 1 << 20;
 /// Entries of peers wait this long, so that one write takes several of them.
 const DELAY: Duration = Duration::from_millis(100);
 /// The pause after a failed write.
 const RETRY: Duration = Duration::from_secs(5);
+
+/// What a node has to store beside its entries.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Standing {
+    /// Whether the node has all values that its cluster had at some time.
+    pub(super) is_complete: bool,
+    pub(super) lineage: Lineage,
+}
 
 /// The state of the driver's disk.
 #[derive(Debug, Default)]
 pub(super) struct Storage {
     /// The keys whose entries of peers are not stored yet.
     dirty: BTreeSet<Name>,
-    /// The dirty keys in the running write. `None` if no write is running.
-    writing: Option<Vec<Name>>,
-    /// Whether the running write has [`Stored::is_complete`].
-    is_completing: bool,
+    /// The former entries of dirty keys, for the history.
+    replaced: Vec<Entry>,
+    replaced_bytes: usize,
+    /// `Some` if the disk has entries that the node has removed, with the values among them.
+    dropped: Option<Vec<Entry>>,
+    writing: Option<RunningWrite>,
     is_complete: bool,
-    /// The time of the next write for dirty keys alone.
+    lineage: Lineage,
+    /// The time of the next write without a write of this node.
     due: Option<Instant>,
 }
 
+/// What a write changes, or what is due again after its failure.
+#[derive(Debug)]
+struct RunningWrite {
+    /// Sorted.
+    keys: Vec<Name>,
+    dropped: Option<Vec<Entry>>,
+    is_complete: bool,
+    lineage: Option<Lineage>,
+}
+
 impl Storage {
-    pub(super) fn new(is_complete: bool) -> Self {
-        Self { is_complete, ..Self::default() }
+    pub(super) fn new(stored: &Stored) -> Self {
+        Self {
+            is_complete: stored.is_complete,
+            lineage: stored.lineage.unwrap_or_default(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn is_writing(&self) -> bool {
@@ -41,12 +68,31 @@ impl Storage {
 
     /// Whether the disk may lack the current entry of this key.
     pub(super) fn lacks(&self, key: &Name) -> bool {
-        self.dirty.contains(key) || self.writing.as_ref().is_some_and(|keys| keys.binary_search(key).is_ok())
+        self.dirty.contains(key)
+            || self.writing.as_ref().is_some_and(|write| write.keys.binary_search(key).is_ok())
     }
 
-    pub(super) fn mark_dirty(&mut self, now: Instant, key: Name) {
-        self.dirty.insert(key);
+    /// The keys whose current entries the disk may lack.
+    pub(super) fn lacking(&self) -> impl Iterator<Item = &Name> {
+        self.dirty.iter().chain(self.writing.iter().flat_map(|write| &write.keys))
+    }
+
+    /// Records that the entry of a peer has replaced `old`.
+    pub(super) fn mark_dirty(&mut self, now: Instant, key: Name, old: Option<Entry>) {
+        let was_dirty = !self.dirty.insert(key);
+        if let Some(old) =
+            old.filter(|old| was_dirty && self.replaced_bytes + old.size() <= REPLACED_BYTES_MAX)
+        {
+            self.replaced_bytes += old.size();
+            self.replaced.push(old);
+        }
         self.due.get_or_insert(now + DELAY);
+    }
+
+    /// Lets the next write replace the whole content, because the node has removed entries.
+    pub(super) fn record_removal(&mut self, now: Instant, dropped: Vec<Entry>) {
+        self.dropped.get_or_insert_default().extend(dropped);
+        self.hurry(now);
     }
 
     /// Lets the next write begin at once, because a peer waits for it.
@@ -54,11 +100,18 @@ impl Storage {
         self.due = Some(now);
     }
 
-    /// Schedules a write that only records that the disk is complete.
-    pub(super) fn record_completion(&mut self, now: Instant) {
-        if !self.is_complete {
+    /// Schedules a write if the standing of a node with values differs from the stored one.
+    pub(super) fn record_standing(&mut self, now: Instant, sets: &Sets, standing: Standing) {
+        let is_completed = standing.is_complete && !self.is_complete && has_values(sets, standing);
+        if is_completed {
             self.due.get_or_insert(now);
+        } else if self.changed_lineage(standing).is_some() {
+            self.due.get_or_insert(now + DELAY);
         }
+    }
+
+    fn changed_lineage(&self, standing: Standing) -> Option<Lineage> {
+        Some(standing.lineage).filter(|lineage| lineage.cluster != 0 && *lineage != self.lineage)
     }
 
     /// The time of the next write without a write of this node.
@@ -66,41 +119,93 @@ impl Storage {
         if self.is_writing() { None } else { self.due }
     }
 
-    /// Begins a write. Adds dirty entries to what this node has written itself.
-    pub(super) fn begin_write(&mut self, values: &Store, mut addition: Stored, is_caught_up: bool) -> Stored {
-        let keys: Vec<Name> = iter::from_fn(|| self.dirty.pop_first()).take(ENTRIES_PER_WRITE).collect();
-        addition.values.extend(keys.iter().filter_map(|key| values.get(key.as_bytes())).cloned());
-        // A node without values may be about to join a cluster that has some.
-        let has_values = values.len() > 0 || !addition.values.is_empty();
-        addition.is_complete = is_caught_up && has_values && self.dirty.is_empty();
+    /// Begins a write. Adds what the disk lacks to what this node has written itself.
+    pub(super) fn begin_write(&mut self, sets: &Sets, own: Stored, standing: Standing) -> Stored {
+        let keys_max = if self.dropped.is_some() { usize::MAX } else { ENTRIES_PER_WRITE };
+        let keys: Vec<Name> = iter::from_fn(|| self.dirty.pop_first()).take(keys_max).collect();
+        let dropped = self.dropped.take();
+
+        let mut addition = self.addition(sets, &keys, dropped.clone(), standing);
+        addition.is_complete |= standing.is_complete && !own.values.is_empty() && self.dirty.is_empty();
+        addition.values.extend(own.values);
+        addition.member_state = own.member_state;
 
         if self.dirty.is_empty() {
             self.due = None;
         }
-        self.is_completing = addition.is_complete;
-        self.writing = Some(keys);
+        let Stored { is_complete, lineage, .. } = addition;
+        self.writing = Some(RunningWrite { keys, dropped, is_complete, lineage });
         addition
     }
 
-    /// Takes all entries that the disk may lack, also those of a running write. `None` if there are none.
-    pub(super) fn last_write(&mut self, values: &Store, is_caught_up: bool) -> Option<Stored> {
-        if self.dirty.is_empty() {
+    /// Takes all that the disk may lack, also the content of a running write. `None` if there is nothing.
+    pub(super) fn last_write(&mut self, sets: &Sets, own: &[Entry], standing: Standing) -> Option<Stored> {
+        if self.dirty.is_empty() && self.dropped.is_none() && self.changed_lineage(standing).is_none() {
             return None;
         }
 
         self.due = None;
-        let keys = mem::take(&mut self.dirty).into_iter().chain(self.writing.iter().flatten().cloned());
-        let values = keys.filter_map(|key| values.get(key.as_bytes()).cloned()).collect();
-        Some(Stored { values, is_complete: is_caught_up, ..Stored::default() })
+        let keys: Vec<Name> = self.lacking().cloned().collect();
+        self.dirty.clear();
+        // If a running replacement fails, the disk must not get its floor alone.
+        let is_replacing = self.writing.as_ref().is_some_and(|write| write.dropped.is_some());
+        let dropped = self.dropped.take().or_else(|| is_replacing.then(Vec::new));
+
+        let mut addition = self.addition(sets, &keys, dropped, standing);
+        if addition.is_whole {
+            addition.values.extend_from_slice(own);
+        }
+        self.lineage = standing.lineage;
+        Some(addition)
+    }
+
+    fn addition(
+        &mut self,
+        sets: &Sets,
+        keys: &[Name],
+        dropped: Option<Vec<Entry>>,
+        standing: Standing,
+    ) -> Stored {
+        let store = sets.store(Set::Values);
+        let mut addition = Stored {
+            values: mem::take(&mut self.replaced),
+            is_complete: standing.is_complete && has_values(sets, standing) && self.dirty.is_empty(),
+            lineage: self.changed_lineage(standing),
+            ..Stored::default()
+        };
+        self.replaced_bytes = 0;
+
+        let Some(dropped) = dropped else {
+            addition.values.extend(keys.iter().filter_map(|key| store.get(key.as_bytes())).cloned());
+            return addition;
+        };
+        Stored {
+            values: store.with_prefix(b"").cloned().collect(),
+            history: sets.history().iter().cloned().collect(),
+            lineage: Some(standing.lineage),
+            is_whole: true,
+            dropped,
+            ..addition
+        }
     }
 
     pub(super) fn end_write(&mut self, now: Instant, is_stored: bool) {
-        let keys = self.writing.take().unwrap_or_default();
+        let Some(write) = self.writing.take() else { return };
         if is_stored {
-            self.is_complete |= self.is_completing;
-        } else {
-            self.dirty.extend(keys);
-            self.due = Some(now + RETRY);
+            self.is_complete = write.is_complete || (self.is_complete && write.dropped.is_none());
+            self.lineage = write.lineage.unwrap_or(self.lineage);
+            return;
         }
+
+        self.dirty.extend(write.keys);
+        if let Some(dropped) = write.dropped {
+            self.dropped.get_or_insert_default().splice(..0, dropped);
+        }
+        self.due = Some(now + RETRY);
     }
+}
+
+/// A node that has never had a value may be about to join a cluster that has some.
+fn has_values(sets: &Sets, standing: Standing) -> bool {
+    sets.store(Set::Values).len() > 0 || standing.lineage.floor > 0
 }

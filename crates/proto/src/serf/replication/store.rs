@@ -20,7 +20,41 @@ pub(super) const COMPARED_MAX: usize = 4096;
 pub(super) struct Store {
     entries: BTreeMap<Name, Entry>,
     index: Index,
-    bytes: usize,
+    usage: Usage,
+}
+
+/// The room that entries take.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Usage {
+    /// The keys that have a value.
+    pub(super) keys: usize,
+    pub(super) bytes: usize,
+    pub(super) deletions: usize,
+    pub(super) deletion_bytes: usize,
+}
+
+impl Usage {
+    /// The usage after an entry has replaced another one.
+    pub(super) fn after(mut self, old: Option<&Entry>, new: Option<&Entry>) -> Self {
+        if let Some(new) = new {
+            let (count, bytes) = self.counters_of(new);
+            *count += 1;
+            *bytes += new.size();
+        }
+        if let Some(old) = old {
+            let (count, bytes) = self.counters_of(old);
+            *count -= 1;
+            *bytes -= old.size();
+        }
+        self
+    }
+
+    fn counters_of(&mut self, entry: &Entry) -> (&mut usize, &mut usize) {
+        match entry.value {
+            Some(_) => (&mut self.keys, &mut self.bytes),
+            None => (&mut self.deletions, &mut self.deletion_bytes),
+        }
+    }
 }
 
 /// The entries that a peer lacks, as far as one message has room.
@@ -51,9 +85,8 @@ impl Store {
         self.entries.len()
     }
 
-    /// The bytes of all keys and values.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn usage(&self) -> Usage {
+        self.usage
     }
 
     /// Whether an entry is newer than the stored one of its key.
@@ -64,18 +97,19 @@ impl Store {
     /// Stores an entry, in place of the one with its key. Returns that one.
     pub(super) fn insert(&mut self, entry: Entry) -> Option<Entry> {
         self.index.insert(&entry);
-        self.bytes += entry.size();
+        self.usage = self.usage.after(None, Some(&entry));
 
         let old = self.entries.insert(entry.key.clone(), entry)?;
-        self.bytes -= old.size();
+        self.usage = self.usage.after(Some(&old), None);
         Some(old)
     }
 
-    /// Removes an entry. Returns whether it was visible.
-    pub(super) fn remove(&mut self, key: &Name) -> bool {
-        let Some(old) = self.entries.remove(key) else { return false };
-        self.bytes -= old.size();
-        self.index.remove(key)
+    /// Removes an entry, and returns it.
+    pub(super) fn remove(&mut self, key: &Name) -> Option<Entry> {
+        let old = self.entries.remove(key)?;
+        self.usage = self.usage.after(Some(&old), None);
+        self.index.remove(key);
+        Some(old)
     }
 
     /// Hides an entry, or shows it again. Returns whether that is a change.
@@ -104,7 +138,7 @@ impl Store {
             }
             if known.binary_search(&indexed.hash).is_err() {
                 let entry = &self.entries[indexed.key];
-                bytes += entry.size();
+                bytes += entry.size() + entry.writer.as_bytes().len();
                 page.entries.push(entry);
             }
         }

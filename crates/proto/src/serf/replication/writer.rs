@@ -1,20 +1,25 @@
 //! Passes the writes of this node, and the entries of peers, to the driver's disk.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
+use core::time::Duration;
 
 use crate::serf::command::Failure;
 use crate::serf::context::Context;
 use crate::serf::event::Event;
 use crate::serf::extension::Kind;
-use crate::serf::replication::batch::Batch;
-use crate::serf::replication::messages::encode;
+use crate::serf::replication::batch::{Batch, Stamping};
+use crate::serf::replication::index::bucket_of;
+use crate::serf::replication::messages::{Copied, encode};
 use crate::serf::replication::sets::{Set, Sets};
-use crate::serf::replication::storage::Storage;
+use crate::serf::replication::storage::{Standing, Storage};
+use crate::serf::replication::store::Store;
 use crate::serf::state::Stored;
 use crate::serf::state::Write;
+use crate::serf::state::entry::{Entry, position};
 use crate::serf::state::error::StateError;
 use crate::swim::{CommandId, Instant, Name, Peer};
 
@@ -32,22 +37,15 @@ pub(super) struct Writer {
     confirmations: Vec<Confirmation>,
 }
 
-/// How the values of this node relate to those of its cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Currency {
-    /// The node has not caught up.
-    Behind,
-    /// The node has caught up, but its values are those of its disk, or a repair is running.
-    Outdated,
-    Current,
-}
-
 /// The reply to a peer that waits for the copy of an entry.
 #[derive(Debug)]
 pub(super) struct Confirmation {
     pub(super) to: Peer,
     pub(super) id: u64,
     pub(super) key: Name,
+    pub(super) wants_stream: bool,
+    /// The stamp up to which this node takes no unknown key.
+    pub(super) floor: u64,
 }
 
 impl Writer {
@@ -64,15 +62,43 @@ impl Writer {
         self.waiting.push((id, write));
     }
 
+    /// Whether all writes of this node are in effect, or have failed.
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.storing.as_ref().is_none_or(|batch| batch.writes.is_empty())
+    }
+
+    /// Whether the disk may lack entries of peers.
+    pub(super) fn is_storing(&self) -> bool {
+        self.storage.as_ref().is_some_and(|storage| storage.lacking().next().is_some())
+    }
+
     /// Records that the entry of a peer has replaced the one of this key.
-    pub(super) fn mark_dirty(&mut self, now: Instant, key: Name) {
+    pub(super) fn mark_dirty(&mut self, now: Instant, key: Name, old: Option<Entry>) {
         if let Some(storage) = &mut self.storage {
-            storage.mark_dirty(now, key);
+            storage.mark_dirty(now, key, old);
         }
     }
 
+    /// Records that the node has removed entries. Returns false if there is no disk that saves the dropped values.
+    pub(super) fn record_removal(&mut self, now: Instant, dropped: Vec<Entry>) -> bool {
+        self.storage.as_mut().map(|storage| storage.record_removal(now, dropped)).is_some()
+    }
+
+    /// Returns the buckets with entries up to a stamp that the disk lacks, and stores them at once.
+    pub(super) fn hurry_unstored(&mut self, now: Instant, values: &Store, until: u64) -> Vec<u8> {
+        let Some(storage) = &mut self.storage else { return Vec::new() };
+        let lacking = storage.lacking().filter_map(|key| values.get(key.as_bytes()));
+        let buckets: BTreeSet<u8> = (lacking.filter(|entry| entry.stamp <= until))
+            .map(|entry| bucket_of(position(entry.key.as_bytes())) as u8)
+            .collect();
+        if !buckets.is_empty() {
+            storage.hurry(now);
+        }
+        buckets.into_iter().collect()
+    }
+
     /// Confirms a copy, as soon as it is on the disk.
-    pub(super) fn confirm(&mut self, cx: &mut Context, confirmation: Confirmation) {
+    pub(super) fn confirm(&mut self, cx: &mut Context, sets: &Sets, confirmation: Confirmation) {
         match &mut self.storage {
             Some(storage) if storage.lacks(&confirmation.key) => {
                 if self.confirmations.len() < CONFIRMATIONS_MAX {
@@ -80,7 +106,7 @@ impl Writer {
                     self.confirmations.push(confirmation);
                 }
             }
-            _ => confirmation.send(cx),
+            _ => confirmation.send(cx, sets),
         }
     }
 
@@ -89,22 +115,24 @@ impl Writer {
     }
 
     /// Checks the waiting writes, and requests a write to the disk if one is due. Returns the batch if it needs none.
-    pub(super) fn advance(&mut self, cx: &mut Context, sets: &Sets, currency: Currency) -> Option<Batch> {
-        let is_caught_up = currency != Currency::Behind;
-        let values = sets.store(Set::Values);
+    pub(super) fn advance(
+        &mut self,
+        cx: &mut Context,
+        sets: &Sets,
+        standing: Standing,
+        stamping: Stamping,
+    ) -> Option<Batch> {
         if let Some(storage) = &mut self.storage {
             if storage.is_writing() {
                 return None;
             }
-            if is_caught_up && values.len() > 0 {
-                storage.record_completion(cx.now());
-            }
+            storage.record_standing(cx.now(), sets, standing);
         }
         if self.waiting.is_empty() && !cx.is_due(self.due()) {
             return None;
         }
 
-        let mut batch = Batch::new(sets, currency == Currency::Current);
+        let mut batch = Batch::new(sets, stamping);
         for (id, write) in mem::take(&mut self.waiting) {
             if let Err(error) = batch.add(cx, sets, id, write) {
                 cx.fail(id, Failure::State(error));
@@ -114,21 +142,22 @@ impl Writer {
 
         let mut addition = Stored { member_state: batch.member_state.clone(), ..Stored::default() };
         addition.values.extend(batch.values.values().cloned());
-        // A write that changes nothing confirms the entry of a peer, so that one must be on the disk, too.
-        let unchanged = batch.unchanged.iter().filter(|key| storage.lacks(key));
-        addition.values.extend(unchanged.filter_map(|key| values.get(key.as_bytes())).cloned());
-
         if addition == Stored::default() && !cx.is_due(storage.due()) {
             return Some(batch);
         }
-        let addition = storage.begin_write(values, addition, is_caught_up);
+        let addition = storage.begin_write(sets, addition, standing);
         cx.outbox.push(Event::StoreState(Box::new(addition)));
         self.storing = Some(batch);
         None
     }
 
     /// Ends a write to the disk. Returns its batch if that is stored.
-    pub(super) fn end_write(&mut self, cx: &mut Context, result: Result<(), String>) -> Option<Batch> {
+    pub(super) fn end_write(
+        &mut self,
+        cx: &mut Context,
+        sets: &Sets,
+        result: Result<(), String>,
+    ) -> Option<Batch> {
         let storage = self.storage.as_mut()?;
         let batch = self.storing.take()?;
         storage.end_write(cx.now(), result.is_ok());
@@ -145,15 +174,16 @@ impl Writer {
         for confirmation in
             self.confirmations.extract_if(.., |confirmation| !storage.lacks(&confirmation.key))
         {
-            confirmation.send(cx);
+            confirmation.send(cx, sets);
         }
         Some(batch)
     }
 
     /// Requests a write of the entries of peers that are not stored yet, without waiting for a running one.
-    pub(super) fn request_last_write(&mut self, cx: &mut Context, sets: &Sets, currency: Currency) {
+    pub(super) fn request_last_write(&mut self, cx: &mut Context, sets: &Sets, standing: Standing) {
         let Some(storage) = &mut self.storage else { return };
-        if let Some(addition) = storage.last_write(sets.store(Set::Values), currency != Currency::Behind) {
+        let own: Vec<Entry> = self.storing.iter().flat_map(|batch| batch.values.values()).cloned().collect();
+        if let Some(addition) = storage.last_write(sets, &own, standing) {
             cx.outbox.push(Event::StoreState(Box::new(addition)));
         }
     }
@@ -168,8 +198,14 @@ impl Writer {
 }
 
 impl Confirmation {
-    fn send(self, cx: &mut Context) {
-        let message = encode(cx, Kind::Copied, self.id, Set::Values, &true);
-        cx.send(self.to, message);
+    /// A key without an entry is below the floor. The writer then stamps above that.
+    fn send(self, cx: &mut Context, sets: &Sets) {
+        let (stamp, age) = match sets.store(Set::Values).get(self.key.as_bytes()) {
+            Some(entry) => (entry.stamp, sets.arrivals().age(cx.now(), entry)),
+            None => (self.floor.max(cx.values_header.floor).saturating_add(1), Duration::MAX),
+        };
+        let version = Copied { stamp, age: u64::try_from(age.as_micros()).unwrap_or(u64::MAX) };
+        let message = encode(cx, Kind::Copied, self.id, Set::Values, &version);
+        cx.send_any_size(self.to, message, self.wants_stream);
     }
 }

@@ -3,10 +3,15 @@
 use alloc::sync::Arc;
 use core::hash::Hasher;
 
+use crate::serf::state::limits::WRITER_MAX;
 use crate::swim::{Instant, Name};
 
 /// No clock gives a higher stamp. Only a faulty peer does.
-const CLOCK_STAMP_MAX: u64 = u64::MAX / 2;
+pub(crate) const CLOCK_STAMP_MAX: u64 = u64::MAX / 2;
+/// 73 minutes of stamps. A block has room for any date in milliseconds until the year 2109.
+const BLOCK: u64 = 1 << 42;
+/// Within a block, a date that is up to this many milliseconds behind the last one counts on from it.
+const BLOCK_SKEW: u64 = 60_000;
 
 /// One version of a shared value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,14 +24,34 @@ pub struct Entry {
     pub stamp: u64,
     /// A number that the writer stores with the value.
     pub flags: u64,
-    /// The value. `None` if the key is deleted: such an entry never expires, so that no old copy revives the key.
+    /// The value. `None` if the key is deleted: such an entry stays until no old copy can revive the key.
     pub value: Option<Arc<[u8]>>,
+    /// The name of the node that has written it. Empty if that is not known.
+    pub writer: Name,
+    /// The date of the write by the writer's clock, in nanoseconds. It differs from the stamp after a wrong clock.
+    pub time: u64,
 }
 
 impl Entry {
     /// Creates an entry, for a driver that reads it from its disk.
     pub fn new(key: Name, stamp: u64, flags: u64, value: Option<Arc<[u8]>>) -> Self {
-        Self { key, stamp, flags, value }
+        Self { key, stamp, flags, value, writer: Name::default(), time: stamp }
+    }
+
+    /// Sets who has written the entry, and when. Neither decides which version wins. A name of more than
+    /// [`WRITER_MAX`] bytes is cut.
+    #[must_use]
+    pub fn with_origin(self, writer: Name, time: u64) -> Self {
+        let writer = match writer.as_bytes().split_at_checked(WRITER_MAX) {
+            Some((start, [_, ..])) => start.into(),
+            _ => writer,
+        };
+        Self { writer, time, ..self }
+    }
+
+    /// Whether a reader sees no difference between two versions of a key.
+    pub(crate) fn has_content_of(&self, other: &Self) -> bool {
+        self.value == other.value && self.flags == other.flags
     }
 
     /// Whether this version replaces another one of the same key. All nodes compare alike, so the order in which
@@ -49,7 +74,7 @@ impl Entry {
         self.value.as_deref().unwrap_or_default()
     }
 
-    /// A hash of all fields. It is the same on every node.
+    /// A hash of all fields but the origin, which nodes of version 0.1 drop. It is the same on every node.
     pub(crate) fn hash(&self) -> u64 {
         let key = self.key.as_bytes();
         let lengths =
@@ -73,7 +98,22 @@ fn hash(parts: &[&[u8]]) -> u64 {
     hasher.finish()
 }
 
-/// The stamp of a write that replaces `previous`. A wrong clock affects only the keys that it has written.
+/// The stamp of a shared value that is written at `date`, and must win against the stamp `above`.
+///
+/// A stamp from a clock that was far ahead stays with its key. The writes after it have their dates in the low bits,
+/// so the last one still wins, also if their nodes have not seen each other.
+pub(crate) fn value_stamp(date: u64, above: u64) -> u64 {
+    let date = date.min(CLOCK_STAMP_MAX);
+    let next = above.saturating_add(1);
+    if above < date + BLOCK || above > CLOCK_STAMP_MAX - 2 * BLOCK {
+        return date.max(next);
+    }
+
+    let dated = above - above % BLOCK + date / 1_000_000 % BLOCK;
+    if dated + BLOCK_SKEW > above { dated.max(next) } else { dated + BLOCK }
+}
+
+/// The stamp of a member state that replaces `previous`.
 pub(crate) fn next_stamp(now: Instant, previous: Option<&Entry>) -> u64 {
     let after_previous = previous.map_or(1, |entry| entry.stamp.saturating_add(1));
     now.as_nanos().min(CLOCK_STAMP_MAX).max(after_previous)
@@ -109,6 +149,20 @@ mod tests {
     #[test]
     fn hash_is_siphash_2_4() {
         assert_eq!(position(b""), 0x1e92_4b9d_7377_00d7);
+    }
+
+    #[test]
+    fn writes_after_a_stamp_from_the_future_are_ordered_by_their_dates() {
+        const SECOND: u64 = 1_000_000_000;
+        let today = 1_800_000_000 * SECOND;
+        for wrong in (1..100).map(|days| today + days * 86_399 * SECOND) {
+            let first = value_stamp(today, wrong);
+            let second = value_stamp(today + SECOND, first);
+            let unaware = value_stamp(today + 2 * SECOND, wrong);
+
+            assert!(wrong < first && first < second && second < unaware, "{wrong}");
+            assert_eq!(value_stamp(today - SECOND, unaware), unaware + 1);
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use alloc::string::String;
 use crate::serf::state::limits::{
     KEY_MAX, MEMBER_STATE_BYTES_MAX, MEMBER_STATE_KEYS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX, VALUE_MAX,
 };
+use crate::serf::state::status::Obstacle;
 
 /// Why replicated state cannot be read or written. Nothing was changed, unless the variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -16,7 +17,7 @@ pub enum StateError {
     /// The node cannot announce that it takes part, so no peer sends it any state.
     #[error("this node exchanges no state: it needs Serf protocol 3 or later, and at most 509 bytes of tags")]
     Unmarked,
-    /// The node has left its cluster, so no peer would take the write from it.
+    /// The node has left its cluster or is ending, so no peer would take the write from it.
     #[error("this node has left its cluster")]
     Left,
     /// The key has this many bytes: none, or more than [`KEY_MAX`].
@@ -26,9 +27,7 @@ pub enum StateError {
     #[error("a value of {0} bytes is too long: the limit is {VALUE_MAX} bytes")]
     ValueTooLong(usize),
     /// A new key would exceed [`SHARED_KEYS_MAX`].
-    #[error(
-        "the cluster has reached its limit of {SHARED_KEYS_MAX} keys, including deleted ones: reuse keys, and do not use them as a queue"
-    )]
+    #[error("the cluster has reached its limit of {SHARED_KEYS_MAX} keys: delete some")]
     TooManyKeys,
     /// The shared keys and values would have this many bytes, more than [`SHARED_BYTES_MAX`].
     #[error(
@@ -67,4 +66,21 @@ pub enum StateError {
         /// The number of confirmed copies, including that of this node.
         confirmed: usize,
     },
+    /// The key is new, and the node remembers [`DELETIONS_MAX`](super::DELETIONS_MAX) deleted keys.
+    #[error(
+        "too many deleted keys are not forgotten yet, so new keys must wait; existing keys can be changed and deleted"
+    )]
+    TooManyDeletions,
+    /// The node is ending, and no member that stays has confirmed that it has the values of this node.
+    #[error("no member has taken over the shared values of this node, so its latest writes may be lost")]
+    NotHandedOver,
+    /// No live member has the values of another cluster.
+    #[error("no live member has the values of another cluster")]
+    NoForeignCluster,
+    /// Most members have the values of this node, so it does not discard them.
+    #[error("most members have the values of this node: discard those of the other side, or merge them")]
+    NotApart,
+    /// The deleted keys were not forgotten.
+    #[error("the deleted keys are not forgotten: {0}")]
+    NotForgotten(Obstacle),
 }

@@ -4,10 +4,18 @@
 pub const KEY_MAX: usize = 512;
 /// Most bytes of a shared value.
 pub const VALUE_MAX: usize = 64 << 10;
-/// Most keys of shared values. A deleted key still counts.
+/// Most keys of shared values. Deleted keys do not count.
 pub const SHARED_KEYS_MAX: usize = 100_000;
-/// Most bytes of all shared keys and values together.
+/// Most bytes of all shared keys and values together. Deleted keys do not count.
 pub const SHARED_BYTES_MAX: usize = 16 << 20;
+/// While a node remembers this many deleted keys, it writes no new key. The cluster forgets old ones at half of it.
+pub const DELETIONS_MAX: usize = 250_000;
+/// The same for the bytes of the deleted keys.
+pub const DELETION_BYTES_MAX: usize = 16 << 20;
+/// A [restore](super::Write::restoring) may exceed the quotas by this factor, as a healed partition can.
+pub const RESTORE_FACTOR: usize = CEILING_FACTOR;
+/// Most bytes of the name in [`Entry::writer`](super::Entry::writer).
+pub const WRITER_MAX: usize = 255;
 /// Most bytes of the keys and values in the state of one member.
 pub const MEMBER_STATE_BYTES_MAX: usize = 64 << 10;
 /// Most keys in the state of one member.

@@ -10,16 +10,24 @@
 
 pub(super) mod entry;
 pub(super) mod error;
+mod history;
 pub(super) mod limits;
+mod lineage;
 pub(super) mod member_state;
+mod status;
 mod stored;
 pub(super) mod write;
 
 pub use entry::Entry;
 pub use error::StateError;
+#[doc(hidden)]
+pub use history::History;
 pub use limits::{
-    KEY_MAX, MEMBER_STATE_BYTES_MAX, MEMBER_STATE_KEYS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX, VALUE_MAX,
+    DELETION_BYTES_MAX, DELETIONS_MAX, KEY_MAX, MEMBER_STATE_BYTES_MAX, MEMBER_STATE_KEYS_MAX,
+    RESTORE_FACTOR, SHARED_BYTES_MAX, SHARED_KEYS_MAX, VALUE_MAX, WRITER_MAX,
 };
+pub use lineage::Lineage;
 pub use member_state::MemberState;
+pub use status::{Decision, Obstacle, Status};
 pub use stored::Stored;
 pub use write::Write;

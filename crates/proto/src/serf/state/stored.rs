@@ -3,7 +3,9 @@
 use alloc::vec::Vec;
 
 use crate::serf::state::entry::Entry;
+use crate::serf::state::lineage::Lineage;
 use crate::serf::state::member_state::MemberState;
+use crate::swim::Name;
 
 /// The content of a disk, or an addition to it.
 ///
@@ -13,10 +15,27 @@ use crate::serf::state::member_state::MemberState;
 #[non_exhaustive]
 pub struct Stored {
     /// Shared values and deletions. Of several with one key, the one that [supersedes](Entry::supersedes) the
-    /// others counts.
+    /// others counts, and the others are former versions.
     pub values: Vec<Entry>,
     /// The state of this node, if it has changed. The last one counts.
     pub member_state: Option<MemberState>,
     /// Whether the disk now has all values of the cluster, as of some time. It counts if any addition has it.
     pub is_complete: bool,
+    /// Former versions of values, oldest first. They never count as values. Only at the start, and with `is_whole`.
+    pub history: Vec<Entry>,
+    /// The cluster that the values belong to, if that has changed. The last one counts.
+    pub lineage: Option<Lineage>,
+    /// Whether this addition replaces all values, the history and `is_complete`, all at once or not at all. A driver
+    /// that only adds it keeps deletions for ever, and must not keep `lineage`.
+    pub is_whole: bool,
+    /// With `is_whole`: values that the node has given up, and that may exist nowhere else. The driver saves them for
+    /// the operator before it replaces the content.
+    pub dropped: Vec<Entry>,
+    /// At the start: the name that the node had with this disk, if it has another one now. The node removes that member.
+    pub former_name: Option<Name>,
+    /// At the start: whether the label or the keys differ from those of the last run. The values then belong to another
+    /// cluster, even if the node has written them alone.
+    pub has_moved: bool,
+    /// At the start: whether the disk has lost records. A node without a cluster then does not vouch for its values.
+    pub is_damaged: bool,
 }

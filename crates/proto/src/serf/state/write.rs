@@ -5,6 +5,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::swim::Instant;
+
 /// How long a write waits for its copies by default.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -21,18 +23,32 @@ pub struct Write {
     pub(crate) flags: u64,
     copies: usize,
     pub(crate) timeout: Duration,
+    pub(crate) is_restore: bool,
+    pub(crate) repetition: Repetition,
+}
+
+/// What a write knows from its earlier attempts.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Repetition {
+    pub(crate) count: u32,
+    /// When the first attempt took effect.
+    pub(crate) began: Option<Instant>,
+    /// The stamp of the last attempt.
+    pub(crate) stamp: u64,
+    /// The stamp that it has lost against.
+    pub(crate) above: u64,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) enum Operation {
     Value { key: String, value: Option<Arc<[u8]>> },
     DeletePrefix(String),
+    Flush,
     MemberState(Vec<(String, Option<Vec<u8>>)>),
 }
 
 impl Write {
-    /// Sets a shared value. Writing the value that the key has sends nothing, unless the write waits for copies or
-    /// the node knows that its values may be outdated.
+    /// Sets a shared value. The value that the key has is written too, but reports no change.
     pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
         Self::new(Operation::Value { key: key.into(), value: Some(value.into().into()) })
     }
@@ -52,8 +68,22 @@ impl Write {
         Self::new(Operation::MemberState(changes.into_iter().collect()))
     }
 
-    fn new(operation: Operation) -> Self {
-        Self { operation, flags: 0, copies: 1, timeout: COPIES_TIMEOUT }
+    /// Changes nothing, but waits until its [copies](Write::with_copies) have all values and deletions that this node
+    /// has now. The [timeout](Write::with_timeout) begins again whenever a member has got further.
+    pub fn flush() -> Self {
+        Self::new(Operation::Flush)
+    }
+
+    pub(crate) fn new(operation: Operation) -> Self {
+        let repetition = Repetition::default();
+        Self { operation, flags: 0, copies: 1, timeout: COPIES_TIMEOUT, is_restore: false, repetition }
+    }
+
+    /// Lets a [`Write::put`] exceed the quotas by [`RESTORE_FACTOR`](super::RESTORE_FACTOR), so that a cluster takes
+    /// whatever it has held.
+    #[must_use]
+    pub fn restoring(self) -> Self {
+        Self { is_restore: true, ..self }
     }
 
     /// Stores a number with the value of a [`Write::put`]. Default: 0.
@@ -77,7 +107,7 @@ impl Write {
 
     /// The number of members that must have the write.
     pub(crate) fn copies(&self) -> usize {
-        if matches!(self.operation, Operation::Value { .. }) { self.copies } else { 1 }
+        if matches!(self.operation, Operation::Value { .. } | Operation::Flush) { self.copies } else { 1 }
     }
 
     pub(crate) fn is_member_state(&self) -> bool {

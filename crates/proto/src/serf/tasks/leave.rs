@@ -4,6 +4,7 @@
 //! before, but this node waits for it only up to a timeout.
 
 use alloc::vec::Vec;
+use core::mem;
 
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
@@ -22,6 +23,8 @@ pub(crate) enum LeaveEnd {
 #[derive(Debug, Default)]
 pub(crate) struct PendingLeave {
     commands: Vec<CommandId>,
+    /// Whether the leave intent has spread, and the gossip layer has yet to leave.
+    has_intent_ended: bool,
     /// When the propagation delay is over. None until it begins.
     propagated_at: Option<Instant>,
 }
@@ -30,6 +33,15 @@ impl PendingLeave {
     /// Adds a command that is completed when this node has left.
     pub(crate) fn add_command(&mut self, id: CommandId) {
         self.commands.push(id);
+    }
+
+    pub(crate) fn end_intent(&mut self) {
+        self.has_intent_ended = true;
+    }
+
+    /// Returns true once after [`PendingLeave::end_intent`].
+    pub(crate) fn take_intent_end(&mut self) -> bool {
+        mem::take(&mut self.has_intent_ended)
     }
 
     pub(crate) fn begin_propagation(&mut self, cx: &Context) {

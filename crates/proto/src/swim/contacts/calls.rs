@@ -104,6 +104,14 @@ impl Contacts {
         }
     }
 
+    /// Ends all calls to a member that an operator has removed, also as a seed. Returns whether it was being called.
+    pub(crate) fn dismiss_member(&mut self, name: &[u8]) -> bool {
+        let Some(addr) = self.list.member(name).map(|peer| peer.addr.clone()) else { return false };
+        self.list.mark_known(&addr);
+        self.forget_member(name);
+        true
+    }
+
     pub(crate) fn members(&self, reason: ContactReason) -> impl Iterator<Item = &Peer> {
         self.list.members(reason)
     }
@@ -130,6 +138,21 @@ impl Contacts {
             }
             SeedCommand::Forget => self.forget_list(list),
         }
+    }
+
+    /// The fixed seeds that have never answered.
+    pub(crate) fn unanswered_seeds(&self) -> impl Iterator<Item = &Peer> {
+        self.list.unanswered_seeds()
+    }
+
+    /// The join lists with a name that does not resolve.
+    pub(crate) fn unresolved_lists(&self) -> usize {
+        self.schedules.values().filter(|schedule| schedule.has_unresolved_name()).count()
+    }
+
+    /// Whether the first attempt with a join list has not ended, so that its silent seeds are not known yet.
+    pub(crate) fn is_trying_seeds(&self) -> bool {
+        self.schedules.values().any(JoinSchedule::is_untried)
     }
 
     fn record_found(

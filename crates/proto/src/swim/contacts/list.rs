@@ -59,6 +59,10 @@ impl ContactList {
         self.members.values().filter(move |contact| contact.reason == reason).map(|contact| &contact.peer)
     }
 
+    pub(super) fn member(&self, name: &[u8]) -> Option<&Peer> {
+        self.members.get(name).map(|contact| &contact.peer)
+    }
+
     pub(super) fn insert_member(&mut self, now: Instant, name: &Name, addr: &Address, reason: ContactReason) {
         let mut contact = Contact::new(Peer::new(addr.clone(), name.clone()), reason, now);
         contact.may_ping = has_usable_name(&contact.peer);
@@ -156,6 +160,12 @@ impl ContactList {
 
     pub(super) fn has_seeds(&self, list: ListId, is_wanted: impl Fn(&Contact) -> bool) -> bool {
         self.seeds.iter().any(|seed| seed.list == list && is_wanted(&seed.contact))
+    }
+
+    /// The fixed seeds that have never answered.
+    pub(super) fn unanswered_seeds(&self) -> impl Iterator<Item = &Peer> {
+        let contacts = self.seeds.iter().map(|seed| &seed.contact);
+        contacts.filter(|contact| contact.reason == ContactReason::Seed).map(|contact| &contact.peer)
     }
 
     /// Ends the calls to the seeds at the address of a live member.

@@ -95,6 +95,14 @@ impl JoinSchedule {
         self.settings.ignore_old
     }
 
+    pub(super) fn is_untried(&self) -> bool {
+        self.first_failures == Some(0)
+    }
+
+    pub(super) fn has_unresolved_name(&self) -> bool {
+        self.failing_since[SeedOrigin::Names as usize].is_some()
+    }
+
     fn is_remainder(&self) -> bool {
         self.settings.purpose == SeedPurpose::Remainder
     }

@@ -387,7 +387,7 @@ impl Prober {
     }
 
     /// Ends the probe without an ack. The target is unreachable, unless it answered the stream ping.
-    pub(crate) fn end_at_deadline(&mut self, env: &mut Env, members: &Members) -> ProbeEnd {
+    pub(crate) fn end_at_deadline(&mut self, env: &mut Env, cx: &mut Cx<'_>, members: &Members) -> ProbeEnd {
         let Some(probe) = self.probe.take() else { return ProbeEnd::default() };
         let name = LoggedName(members[probe.target].name.as_bytes());
 
@@ -396,6 +396,7 @@ impl Prober {
                 "Was able to connect to {name} over TCP but UDP probes failed, network may be misconfigured"
             );
             env.log(Severity::Warn, Topic::Probe, text);
+            cx.notify(Notification::AnsweredOnlyByStream(&members[probe.target]));
             return self.finish(env, &probe, -1);
         }
 
@@ -462,7 +463,7 @@ mod tests {
         assert!(prober.ask_relays(&mut env, &view, RelayChoice::Observers).is_empty());
         prober.record_nack(&requests[0].to.addr);
         prober.record_nack(&requests[0].to.addr);
-        let end = prober.end_at_deadline(&mut env, view.members());
+        let end = prober.end_at_deadline(&mut env, &mut cx(&mut ()), view.members());
 
         assert_eq!(
             end.unreachable,
@@ -480,7 +481,7 @@ mod tests {
 
         prober.attach_stream(StreamId(2));
         prober.record_stream_result(StreamId(2), &Ok(()));
-        let end = prober.end_at_deadline(&mut env, view.members());
+        let end = prober.end_at_deadline(&mut env, &mut cx(&mut ()), view.members());
 
         assert_eq!(end.unreachable, None);
         assert_eq!(end.stream, None);

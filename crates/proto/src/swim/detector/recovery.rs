@@ -6,7 +6,8 @@
 //! - A member dies after a second address has claimed its name. It may have restarted there.
 //! - This node receives an answer after a silence, in which its own accusations were lost.
 //!
-//! In the other direction, this node sends its own refutation directly to a peer that gossip does not reach.
+//! In the other direction, this node sends its own refutation directly to a peer that gossip does not reach, and
+//! the refutation of its death to each member of a small cluster.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -38,6 +39,9 @@ const REPEATED_MAX: usize = 16;
 /// Maximum number of requests per second to refute a stored state, for nodes whose address is not proven.
 /// HashiCorp's Serf has no such limit.
 const REFUTATION_REQUESTS: u32 = 16;
+/// The largest cluster in which a node tells each member of its return. With so few members, gossip repeats a message
+/// too seldom to reach all of them each time.
+const TOLD_MEMBERS_MAX: usize = 16;
 
 /// Decides which accusations and refutations are sent directly.
 #[derive(Debug)]
@@ -50,6 +54,8 @@ pub(crate) struct Recovery {
     claimants: TimeMap<Name, Address>,
     /// Limits the datagrams that input from unproven addresses causes.
     requests: Quota,
+    /// A forged accusation causes no further announcement of a return before this time.
+    next_return: Instant,
 }
 
 /// A peer that has passed on an accusation.
@@ -67,6 +73,7 @@ impl Recovery {
             last_datagram_answer: Instant::ZERO,
             claimants: TimeMap::default(),
             requests: Quota::new(REFUTATION_REQUESTS),
+            next_return: Instant::ZERO,
         }
     }
 
@@ -179,6 +186,25 @@ impl Recovery {
         Some(Outgoing { to, message, piggyback: Piggyback::Nothing })
     }
 
+    /// Returns the current claim of this node for each member of a small cluster, after it has refuted its death.
+    pub(crate) fn announce_return(&mut self, env: &Env, view: &View) -> Vec<Outgoing> {
+        if view.members().present() > TOLD_MEMBERS_MAX || env.now() < self.next_return {
+            return Vec::new();
+        }
+        self.next_return = env.now() + env.config().probe_interval;
+
+        let local = view.local();
+        let message = encode_alive(&Claim::alive(local, local.incarnation));
+        (view.members().iter())
+            .filter(|member| !member.state.is_gone() && member.name != local.name)
+            .map(|member| Outgoing {
+                to: member.peer(),
+                message: message.clone(),
+                piggyback: Piggyback::Nothing,
+            })
+            .collect()
+    }
+
     /// Stores a second address for the name of a member. Returns true if this node should check whether the
     /// member is still running.
     pub(crate) fn record_claimant(&mut self, env: &Env, view: &View, slot: Slot, claimant: Address) -> bool {
@@ -277,6 +303,18 @@ mod tests {
 
         assert_eq!(invited[0].to, Peer::new(address(9), "n1".into()));
         assert!(recovery.invite_claimants(&env, view.members()).is_empty());
+    }
+
+    #[test]
+    fn return_is_announced_to_each_member_of_a_small_cluster_once_in_an_interval() {
+        for (members, told) in [(9, 8), (17, 0)] {
+            let mut env = env();
+            let view = view(&mut env, members);
+            let mut recovery = Recovery::new();
+
+            assert_eq!(recovery.announce_return(&env, &view).len(), told);
+            assert!(recovery.announce_return(&env, &view).is_empty());
+        }
     }
 
     #[test]

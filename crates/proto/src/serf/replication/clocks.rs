@@ -1,0 +1,187 @@
+//! The date that this node stamps its writes with, and the members whose clocks are wrong.
+//!
+//! Digests carry the sender's date. A delayed message looks like a slow clock, so a difference counts only after a
+//! question with a quick reply. A node that most of its peers outvote uses their date.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use crate::serf::context::Context;
+use crate::swim::{Instant, LoggedName, Name, Severity, Topic};
+
+const SECOND: i64 = 1_000_000_000;
+/// Clocks that differ by up to this many nanoseconds count as equal.
+const TOLERANCE: u64 = 2 * SECOND as u64;
+/// A later reply measures nothing.
+const REPLY_TIME: Duration = Duration::from_secs(1);
+/// The peers that are asked when this node's own clock is in doubt.
+pub(super) const SURVEYED: usize = 8;
+/// Most peers that are remembered. Those that differ must not outvote the others by their room alone.
+const AGREEING_MAX: usize = 64;
+const DIFFERING_MAX: usize = 32;
+/// Each peer that differs is asked again in its turn, because it may send no digests.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What this node knows about clocks. Differences are in nanoseconds, and positive if the other clock is ahead.
+#[derive(Debug, Default)]
+pub(super) struct Clocks {
+    /// How far the system's date has been set since the time of the machine began.
+    step: i64,
+    /// How far most peers are from this node, if they outvote it. Else 0.
+    correction: i64,
+    agreeing: BTreeSet<Name>,
+    differing: BTreeMap<Name, i64>,
+    /// The peer and the time of each question, by its ID.
+    questions: BTreeMap<u64, (Name, Instant)>,
+    needs_survey: bool,
+    next_recheck: Instant,
+}
+
+impl Clocks {
+    /// What the clock of this node shows.
+    pub(super) fn own_date(&self, now: Instant) -> u64 {
+        now.as_nanos().saturating_add_signed(self.step)
+    }
+
+    /// The date of the cluster, as far as this node knows.
+    pub(super) fn date(&self, now: Instant) -> u64 {
+        self.own_date(now).saturating_add_signed(self.correction)
+    }
+
+    /// Follows a step of the system's clock.
+    pub(super) fn set_step(&mut self, step: i64) {
+        let change = step.saturating_sub(mem::replace(&mut self.step, step));
+        if change.unsigned_abs() > TOLERANCE / 2 {
+            // Until the peers have answered, their date is the one that this node has used.
+            let is_outvoted = self.correction != 0;
+            let correction = if is_outvoted { self.correction.saturating_sub(change) } else { 0 };
+            *self = Self { step, correction, needs_survey: true, ..Self::default() };
+        }
+    }
+
+    /// Handles the date in the digests of a peer. Returns whether to ask the peer.
+    pub(super) fn record_date(&mut self, cx: &mut Context, peer: &Name, id: u64, date: u64) -> bool {
+        let now = cx.now();
+        let difference = date.checked_signed_diff(self.own_date(now)).unwrap_or(i64::MAX);
+
+        if let Some((_, (_, asked))) = self.questions.extract_if(id..=id, |_, (name, _)| name == peer).next()
+        {
+            let round_trip = now.since(asked);
+            if round_trip <= REPLY_TIME {
+                self.record_difference(cx, peer, difference.saturating_add(round_trip.as_nanos() as i64 / 2));
+            }
+            return false;
+        }
+
+        match self.differing.get(peer) {
+            Some(known) => known.abs_diff(difference) > TOLERANCE,
+            None if difference.unsigned_abs() <= TOLERANCE => {
+                if self.agreeing.len() < AGREEING_MAX && !self.agreeing.contains(peer) {
+                    self.record_difference(cx, peer, 0);
+                }
+                false
+            }
+            None => self.differing.len() < DIFFERING_MAX,
+        }
+    }
+
+    fn record_difference(&mut self, cx: &mut Context, peer: &Name, difference: i64) {
+        self.agreeing.remove(peer);
+        let was_differing = self.differing.remove(peer).is_some();
+
+        if difference.unsigned_abs() <= TOLERANCE {
+            if self.agreeing.len() < AGREEING_MAX {
+                self.agreeing.insert(peer.clone());
+            }
+        } else if self.differing.len() < DIFFERING_MAX {
+            self.differing.insert(peer.clone(), difference);
+            if !was_differing && difference.abs_diff(self.correction) > TOLERANCE {
+                self.needs_survey |= self.differing.len() >= self.agreeing.len();
+                let (name, offset) = (LoggedName(peer.as_bytes()), Offset(difference));
+                let text =
+                    format_args!("the clock of '{name}' is {offset} that of this node: synchronize them");
+                cx.notice(Severity::Warn, Topic::Config, text);
+            }
+        }
+        self.vote(cx);
+    }
+
+    /// Takes over the date of most peers. It waits for a survey, whose first replies may all be wrong.
+    fn vote(&mut self, cx: &mut Context) {
+        if self.needs_survey || !self.questions.is_empty() {
+            return;
+        }
+
+        let mut votes: Vec<i64> = self.differing.values().copied().collect();
+        votes.resize(votes.len() + self.agreeing.len() + 1, 0);
+        votes.sort_unstable();
+        let median = votes[votes.len() / 2];
+        let supporters = votes.iter().filter(|vote| vote.abs_diff(median) <= TOLERANCE).count();
+        let correction = if 2 * supporters > votes.len() { median } else { 0 };
+
+        if correction != 0 && self.correction.abs_diff(correction) > TOLERANCE {
+            let offset = Offset(correction.saturating_neg());
+            let text = format_args!(
+                "the clock of this node is {offset} those of most peers: it stamps shared values with their date"
+            );
+            cx.notice(Severity::Warn, Topic::Config, text);
+        }
+        self.correction = correction;
+    }
+
+    /// Returns the ID of a question to a peer, unless one is running.
+    pub(super) fn begin_question(&mut self, cx: &mut Context, peer: &Name) -> Option<u64> {
+        if self.questions.len() >= DIFFERING_MAX || self.questions.values().any(|(asked, _)| asked == peer) {
+            return None;
+        }
+        let id = cx.rng.next_u64() | 1;
+        self.questions.insert(id, (peer.clone(), cx.now()));
+        Some(id)
+    }
+
+    /// Returns true once if some random peers must be asked.
+    pub(super) fn take_survey(&mut self) -> bool {
+        mem::take(&mut self.needs_survey)
+    }
+
+    /// Gives up old questions, and returns a peer to ask again.
+    pub(super) fn review(&mut self, cx: &mut Context) -> Option<Name> {
+        let now = cx.now();
+        self.questions.retain(|_, (_, asked)| now.since(*asked) <= REPLY_TIME);
+        if self.differing.is_empty() && self.correction == 0 {
+            return None;
+        }
+
+        self.vote(cx);
+        if now < self.next_recheck {
+            return None;
+        }
+        self.next_recheck = now + RECHECK_INTERVAL;
+        self.differing.keys().nth(cx.rng.below(self.differing.len())).cloned()
+    }
+
+    pub(super) fn remove_member(&mut self, name: &Name) {
+        self.agreeing.remove(name);
+        self.differing.remove(name);
+    }
+
+    /// The members that differ from the date of the cluster, each with its seconds.
+    pub(super) fn wrong<'a>(&'a self, me: &'a Name) -> impl Iterator<Item = (&'a Name, i64)> {
+        let like_me = self.agreeing.iter().chain([me]).filter(|_| self.correction != 0).map(|name| (name, 0));
+        (self.differing.iter().map(|(name, difference)| (name, *difference)).chain(like_me))
+            .map(|(name, difference)| (name, difference.saturating_sub(self.correction)))
+            .filter(|(_, difference)| difference.unsigned_abs() > TOLERANCE)
+            .map(|(name, difference)| (name, seconds(difference)))
+    }
+}
+
+fn seconds(nanos: i64) -> i64 {
+    nanos.saturating_add(nanos.signum() * SECOND / 2) / SECOND
+}
+
+/// A difference of clocks, for the log.
+#[derive(derive_more::Display)]
+#[display("{}s {}", seconds(*_0).unsigned_abs(), if *_0 > 0 { "ahead of" } else { "behind" })]
+struct Offset(i64);

@@ -1,0 +1,206 @@
+//! Waits until peers have all shared values of this node: before it ends, and on request.
+//!
+//! Gossip drops entries of a large import, and a repair ends with its source. So a node that ended at once would take
+//! confirmed writes with it.
+
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use crate::serf::command::{Failure, Outcome};
+use crate::serf::context::Context;
+use crate::serf::members::table::Table;
+use crate::serf::replication::comparison::Comparison;
+use crate::serf::replication::index::{Index, SETTLING};
+use crate::serf::replication::kinship::Kinship;
+use crate::serf::replication::messages::Question;
+use crate::serf::state::StateError;
+use crate::swim::{CommandId, Instant, Severity};
+
+/// The longest handover. Service managers wait 30 s or more for the end of a process.
+const TIME_MAX: Duration = Duration::from_secs(20);
+/// A handover ends after this time without progress.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The same if a peer has had all values since their last change.
+const SHORT_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The handover of a node, and its flushes.
+#[derive(Debug, Default)]
+pub(super) struct Handover {
+    stage: Stage,
+    commands: Vec<CommandId>,
+    /// Whether values have changed, or a member has left, since a peer last had all of them.
+    has_news: bool,
+    flushes: Vec<Flush>,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    NotBegun,
+    /// The last writes of this node are not in effect yet.
+    Draining {
+        end: Instant,
+    },
+    Comparing {
+        end: Instant,
+        comparison: Comparison,
+    },
+    Ended {
+        is_safe: bool,
+    },
+}
+
+#[derive(Debug)]
+struct Flush {
+    command: CommandId,
+    /// Including this node.
+    copies: usize,
+    patience: Duration,
+    comparison: Comparison,
+}
+
+impl Handover {
+    pub(super) fn has_begun(&self) -> bool {
+        !matches!(self.stage, Stage::NotBegun)
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self.stage, Stage::Draining { .. } | Stage::Comparing { .. })
+    }
+
+    pub(super) fn set_news(&mut self, has_news: bool) {
+        self.has_news = has_news;
+    }
+
+    pub(super) fn flushes(&self) -> usize {
+        self.flushes.len()
+    }
+
+    /// Begins the handover, unless it has begun. Its end completes the command.
+    pub(super) fn begin(&mut self, cx: &Context, command: Option<CommandId>) {
+        self.commands.extend(command);
+        if !self.has_begun() {
+            self.stage = Stage::Draining { end: cx.now() + TIME_MAX };
+        }
+    }
+
+    pub(super) fn begin_flush(
+        &mut self,
+        cx: &mut Context,
+        values: &Index,
+        command: CommandId,
+        copies: usize,
+        patience: Duration,
+    ) {
+        let comparison = compare(cx, values);
+        self.flushes.push(Flush { command, copies, patience, comparison });
+    }
+
+    /// Ends the wait for the last writes. `has_values` is false if there is nothing to hand over.
+    pub(super) fn record_idle_writer(&mut self, cx: &mut Context, values: &Index, has_values: bool) {
+        if let Stage::Draining { end } = self.stage {
+            self.stage = if has_values {
+                Stage::Comparing { end, comparison: compare(cx, values) }
+            } else {
+                Stage::Ended { is_safe: true }
+            };
+        }
+    }
+
+    /// The comparison of the handover.
+    fn comparison(&mut self) -> Option<&mut Comparison> {
+        if let Stage::Comparing { comparison, .. } = &mut self.stage { Some(comparison) } else { None }
+    }
+
+    /// That one, and those of the flushes.
+    pub(super) fn comparisons(&mut self) -> impl Iterator<Item = &mut Comparison> {
+        let own =
+            if let Stage::Comparing { comparison, .. } = &mut self.stage { Some(comparison) } else { None };
+        own.into_iter().chain(self.flushes.iter_mut().map(|flush| &mut flush.comparison))
+    }
+
+    /// Chooses peers, and ends what has succeeded or timed out.
+    pub(super) fn advance(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship, is_confirmed: bool) {
+        if let Some(is_safe) = self.find_end(cx, table, kinship, is_confirmed) {
+            self.stage = Stage::Ended { is_safe };
+            if !is_safe {
+                cx.log(Severity::Error, format_args!("{}", StateError::NotHandedOver));
+            }
+        }
+        if let Stage::Ended { is_safe } = self.stage {
+            let failed = Outcome::Failed(Failure::State(StateError::NotHandedOver));
+            for command in self.commands.drain(..) {
+                cx.complete(command, if is_safe { Outcome::Ok } else { failed.clone() });
+            }
+        }
+
+        self.flushes.retain_mut(|Flush { command, copies, patience, comparison }| {
+            comparison.add_any(cx, table, kinship, copies.saturating_sub(1));
+            let confirmed = comparison.agreed() + 1;
+            if confirmed >= *copies {
+                cx.complete(*command, Outcome::Ok);
+            } else if cx.now() >= comparison.last_progress() + *patience {
+                cx.fail(*command, Failure::State(StateError::TooFewCopies { wanted: *copies, confirmed }));
+            } else {
+                return true;
+            }
+            false
+        });
+    }
+
+    /// Returns whether the values are safe, if the handover ends now.
+    fn find_end(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        kinship: &Kinship,
+        is_confirmed: bool,
+    ) -> Option<bool> {
+        let has_news = self.has_news;
+        if let Some(comparison) = self.comparison() {
+            if comparison.agreed() > 0 {
+                return Some(true);
+            }
+            comparison.add_any(cx, table, kinship, 1);
+            // A node that has not caught up may still find its cluster.
+            if comparison.pending().is_none() && (is_confirmed || !has_news) {
+                // A cluster ends with its last members, unless this node is cut off from others.
+                let (present, failed) = kinship.count_members(table);
+                return Some(!has_news || (failed == 0 && present >= kinship.size()));
+            }
+        }
+        cx.is_due(self.timeout()).then_some(!self.has_news)
+    }
+
+    fn timeout(&self) -> Option<Instant> {
+        let patience = if self.has_news { PATIENCE } else { SHORT_PATIENCE };
+        match &self.stage {
+            Stage::Draining { end } => Some(*end),
+            Stage::Comparing { end, comparison } => Some((comparison.last_progress() + patience).min(*end)),
+            Stage::NotBegun | Stage::Ended { .. } => None,
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let own = if let Stage::Comparing { comparison, .. } = &self.stage { comparison.due() } else { None };
+        let of_flushes = (self.flushes.iter()).flat_map(|flush| {
+            [flush.comparison.due(), Some(flush.comparison.last_progress() + flush.patience)]
+        });
+        of_flushes.chain([own, self.timeout()]).flatten().min()
+    }
+
+    pub(super) fn cancel(&mut self, cx: &mut Context) {
+        let flushes = mem::take(&mut self.flushes).into_iter().map(|flush| flush.command);
+        for command in flushes.chain(self.commands.drain(..)) {
+            cx.fail(command, Failure::Shutdown);
+        }
+    }
+}
+
+/// Compares the present entries. Later ones do not count, or a key that a peer rewrites all the time would keep its bucket
+/// open. A value that a peer has only in memory does not count either: one more crash would lose it.
+fn compare(cx: &mut Context, values: &Index) -> Comparison {
+    let until = values.highest_stamp().max(SETTLING + 1);
+    Comparison::new(cx, Question { until, wants_stored: true, ..Question::default() })
+}

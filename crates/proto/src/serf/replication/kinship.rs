@@ -1,0 +1,282 @@
+//! Whether the values of a peer belong to the same cluster as those of this node.
+//!
+//! A node takes a provisional cluster ID from its first value. Of two provisional IDs the lower one wins, and a settled
+//! one wins against both. So nodes that have written alone merge by themselves. Two settled IDs exchange no values.
+//!
+//! A new node in a cluster with two IDs takes that of two thirds of the members, or else that of its seeds.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::mem;
+
+use crate::serf::context::Context;
+use crate::serf::extension::{self, Header};
+use crate::serf::mark;
+use crate::serf::member::Status;
+use crate::serf::members::table::{Record, Table};
+use crate::serf::replication::messages::Digests;
+use crate::serf::replication::store::Store;
+use crate::serf::state::Lineage;
+use crate::swim::{Address, LoggedName, Name, Severity, Topic};
+
+/// Most peers with this node's ID that are remembered. They are only counted against the foreign ones.
+const KIN_MAX: usize = 64;
+/// The floor of a former cluster whose members keep no values.
+pub(super) const DISCARDED: u64 = u64::MAX;
+
+/// The lineage of this node, and what it knows about those of its peers.
+#[derive(Debug, Default)]
+pub(super) struct Kinship {
+    lineage: Lineage,
+    kin: BTreeSet<Name>,
+    /// The members that this node exchanges no values with, and their IDs.
+    foreign: BTreeMap<Name, u64>,
+    seeds: Vec<Address>,
+    is_caught_up: bool,
+    /// Whether the ID has been settled since the peers were last told.
+    has_news: bool,
+}
+
+impl Kinship {
+    pub(super) fn new(cx: &mut Context, lineage: Lineage) -> Self {
+        let kinship = Self { lineage, ..Self::default() };
+        kinship.announce(cx);
+        kinship
+    }
+
+    pub(super) fn lineage(&self) -> Lineage {
+        self.lineage
+    }
+
+    pub(super) fn floor(&self) -> u64 {
+        self.lineage.floor
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.lineage.size as usize
+    }
+
+    pub(super) fn foreign(&self) -> impl ExactSizeIterator<Item = &Name> {
+        self.foreign.keys()
+    }
+
+    pub(super) fn is_foreign(&self, name: &Name) -> bool {
+        self.foreign.contains_key(name)
+    }
+
+    /// Whether the foreign peers are at least as many as the members of this node's own cluster.
+    pub(super) fn is_apart(&self) -> bool {
+        self.lineage.is_settled && self.foreign.len() > self.kin.len()
+    }
+
+    /// The other members that exchange values with this node, beginning at a random one.
+    pub(super) fn peers<'a>(
+        &'a self,
+        cx: &mut Context,
+        table: &'a Table,
+    ) -> impl Iterator<Item = &'a Record> + use<'a> {
+        extension::readers(cx, table).filter(|record| !self.is_foreign(record.name()))
+    }
+
+    fn announce(&self, cx: &mut Context) {
+        let Lineage { cluster, floor, is_settled, .. } = self.lineage;
+        let is_outnumbered = is_settled && self.foreign.len() >= 2 * (self.kin.len() + 1);
+        let is_contested = self.is_contested();
+        let is_shared = self.is_shared();
+        cx.values_header = Header {
+            cluster,
+            is_settled,
+            is_shared,
+            is_contested,
+            is_outnumbered,
+            floor,
+            ..Header::default()
+        };
+    }
+
+    /// Whether the ID of this node is known to be that of other running nodes too.
+    fn is_shared(&self) -> bool {
+        if self.lineage.is_settled {
+            self.is_caught_up
+        } else {
+            self.lineage.cluster != 0 && self.lineage.has_met
+        }
+    }
+
+    pub(super) fn set_caught_up(&mut self, cx: &mut Context, is_caught_up: bool) {
+        self.is_caught_up = is_caught_up;
+        self.announce(cx);
+    }
+
+    fn is_contested(&self) -> bool {
+        self.lineage.is_settled && 2 * self.foreign.len() > self.kin.len()
+    }
+
+    /// Records the members that this node has joined.
+    pub(super) fn record_seeds(&mut self, seeds: &[Address]) {
+        if !self.lineage.is_settled {
+            self.seeds = seeds.iter().take(KIN_MAX).cloned().collect();
+        }
+    }
+
+    /// Takes a provisional ID from the oldest entry, if there is none. Parts of one cluster that are upgraded apart from
+    /// each other usually find the same.
+    pub(super) fn name_cluster(&mut self, cx: &mut Context, values: &Store) -> bool {
+        if self.lineage.cluster != 0 {
+            return false;
+        }
+        let Some(oldest) = values.index().iter().min_by_key(|entry| entry.stamp) else { return false };
+
+        // The stamp makes an older cluster win, and the hash keeps two of the same moment apart.
+        self.lineage.cluster = (oldest.stamp ^ (oldest.hash >> 40)).max(1);
+        self.announce(cx);
+        true
+    }
+
+    pub(super) fn settle(&mut self, cx: &mut Context) {
+        self.has_news |= !self.lineage.is_settled;
+        self.lineage.is_settled = self.lineage.cluster != 0;
+        self.announce(cx);
+    }
+
+    /// Returns true once after the ID has been settled.
+    pub(super) fn take_news(&mut self) -> bool {
+        mem::take(&mut self.has_news)
+    }
+
+    /// Compares the ID in a message about values, and takes it over if it wins. Returns whether to exchange values.
+    pub(super) fn meet(&mut self, cx: &mut Context, table: &Table, header: &Header<'_>) -> bool {
+        let own = self.lineage;
+        if header.cluster != own.cluster || own.cluster == 0 {
+            let is_seed = || self.seeds.iter().any(|seed| table.is_member_at(seed, header.from));
+            let is_in_doubt = header.is_outnumbered || (header.is_contested && !is_seed());
+            // Version 0.1 has no ID.
+            let is_unsure = if header.cluster == 0 { self.is_apart() } else { self.is_contested() };
+            // A disk from elsewhere must not capture a cluster that has not settled its ID yet.
+            let is_capture = match (own.is_settled, header.is_settled) {
+                (true, false) => header.is_shared && !self.is_shared(),
+                (false, true) => self.is_shared() && !header.is_shared,
+                _ => false,
+            };
+            if is_in_doubt || is_unsure || is_capture || (header.is_settled && own.is_settled) {
+                return false;
+            }
+            let is_lower = header.cluster != 0 && (own.cluster == 0 || header.cluster < own.cluster);
+            if own.is_settled || !(header.is_settled || is_lower) {
+                return true;
+            }
+            self.lineage.cluster = header.cluster;
+            self.announce(cx);
+        }
+
+        if header.is_settled && !own.is_settled {
+            self.settle(cx);
+        }
+        true
+    }
+
+    /// Returns true once: when this node exchanges values for the first time.
+    pub(super) fn record_exchange(&mut self) -> bool {
+        !mem::replace(&mut self.lineage.has_met, true)
+    }
+
+    /// Records the result of [`Kinship::meet`] for the digests of a member.
+    pub(super) fn record_member(&mut self, cx: &mut Context, name: &Name, header: &Header<'_>, is_kin: bool) {
+        if is_kin {
+            self.foreign.remove(name);
+            if self.kin.len() < KIN_MAX && header.cluster != 0 && !self.kin.contains(name) {
+                self.kin.insert(name.clone());
+            }
+        } else if header.is_settled {
+            self.kin.remove(name);
+            let is_new = self.foreign.insert(name.clone(), header.cluster).is_none();
+            if is_new && self.lineage.cluster != 0 && header.cluster != self.lineage.former {
+                self.log_foreign(cx, name, header.cluster);
+            }
+        }
+        self.announce(cx);
+    }
+
+    fn log_foreign(&self, cx: &mut Context, name: &Name, theirs: u64) {
+        let (name, own) = (LoggedName(name.as_bytes()), self.lineage.cluster);
+        let text = format_args!(
+            "'{name}' has the shared values of the cluster {theirs:016x}, and this node those of {own:016x}, so they \
+             exchange none: run `serf kv discard` on the side that gives its values up, or `serf kv merge` to keep both"
+        );
+        cx.notice(Severity::Warn, Topic::Conflict, text);
+    }
+
+    pub(super) fn remove_member(&mut self, cx: &mut Context, name: &Name) {
+        self.kin.remove(name);
+        self.foreign.remove(name);
+        self.announce(cx);
+    }
+
+    /// The ID that most foreign members have.
+    pub(super) fn foreign_cluster(&self) -> Option<u64> {
+        let mut members = BTreeMap::<u64, usize>::new();
+        for cluster in self.foreign.values().filter(|cluster| **cluster != self.lineage.former) {
+            *members.entry(*cluster).or_default() += 1;
+        }
+        let (cluster, _) = members.into_iter().max_by_key(|(_, count)| *count)?;
+        self.lineage.is_settled.then_some(cluster)
+    }
+
+    /// Whether the digests of a peer say that an operator has moved this node's cluster to the peer's ID. If both
+    /// clusters were moved at once, the lower ID stays.
+    pub(super) fn must_follow(&self, header: &Header<'_>, digests: &Digests) -> bool {
+        let own = self.lineage;
+        let stays = own.former == header.cluster && own.cluster < header.cluster;
+        own.is_settled && digests.former == own.cluster && header.cluster != own.cluster && !stays
+    }
+
+    /// Takes the ID of another cluster. Its floor follows with a repair.
+    pub(super) fn move_to(&mut self, cx: &mut Context, cluster: u64, former_floor: u64) {
+        let former = self.lineage.cluster;
+        self.lineage = Lineage { cluster, floor: 0, former, former_floor, ..self.lineage };
+        self.kin.clear();
+        self.foreign.clear();
+        self.announce(cx);
+    }
+
+    /// Raises the floor. `is_merge` is true if this node has brought its own values into that floor.
+    pub(super) fn raise_floor(&mut self, cx: &mut Context, floor: u64, is_merge: bool) {
+        self.lineage.floor = floor;
+        if !is_merge {
+            // A member of the former cluster that returns now has keys whose deletions are forgotten.
+            self.lineage.former_floor = DISCARDED;
+        }
+        self.announce(cx);
+    }
+
+    /// The live members that exchange values, this node included, and the failed ones.
+    pub(super) fn count_members(&self, table: &Table) -> (usize, usize) {
+        let members = table.iter().filter(|record| mark::has_state(&record.identity().meta));
+        members.filter(|record| !self.is_foreign(record.name())).fold((0, 0), |(present, failed), record| {
+            let status = record.status();
+            (present + usize::from(status.is_present()), failed + usize::from(status == Status::Failed))
+        })
+    }
+
+    /// Follows the size of the cluster. It falls only when members leave, so the smaller part of a split cluster keeps
+    /// it, also after it has reaped the others or has restarted. `is_forced` makes this part the cluster.
+    pub(super) fn follow_size(&mut self, table: &Table, is_forced: bool) {
+        let (present, failed) = self.count_members(table);
+        if is_forced {
+            self.lineage.size = 0;
+        }
+        self.raise_size(present + failed);
+    }
+
+    pub(super) fn raise_size(&mut self, size: usize) {
+        self.lineage.size = self.lineage.size.max(u32::try_from(size).unwrap_or(u32::MAX));
+    }
+
+    /// Records that a member with state has left. In the smaller part of a split cluster that does not count: a new
+    /// member in its place would make the cluster look smaller than it is.
+    pub(super) fn record_leave(&mut self, table: &Table, is_forced: bool) {
+        if is_forced || 2 * (table.present() + 1) > self.size() {
+            self.lineage.size = self.lineage.size.saturating_sub(1);
+        }
+    }
+}

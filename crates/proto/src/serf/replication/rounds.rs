@@ -1,0 +1,228 @@
+//! The two decisions that need all live members: settling the cluster ID, and raising the floor.
+//!
+//! The member with the lowest name compares its entries up to a stamp with those of each peer. The other members learn
+//! the result from its digests.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::serf::command::{Failure, Outcome};
+use crate::serf::context::Context;
+use crate::serf::extension;
+use crate::serf::mark;
+use crate::serf::members::table::{Record, Table};
+use crate::serf::replication::comparison::{Answer, Comparison};
+use crate::serf::replication::index::{Index, SETTLING};
+use crate::serf::replication::kinship::Kinship;
+use crate::serf::replication::messages::Question;
+use crate::serf::replication::store::Store;
+use crate::serf::state::{DELETION_BYTES_MAX, Obstacle, StateError};
+use crate::swim::{CommandId, Instant, Name};
+
+/// A round ends after this time without progress. The next one waits as long.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Sums are computed from all entries, so those of this node serve the replies of this long.
+const SUMS_AGE_MAX: Duration = Duration::from_millis(50);
+/// A round is worth its traffic if it forgets this part of the deletions.
+const WORTHWHILE_PART: usize = 5;
+
+/// The running round of this node, and its part in those of others.
+#[derive(Debug, Default)]
+pub(super) struct Rounds {
+    running: Option<Round>,
+    not_before: Instant,
+    /// Why the last round has failed.
+    obstacle: Option<Obstacle>,
+    /// The highest floor that this node has agreed to. A lower one could be raised by another part of the cluster,
+    /// with deletions that the higher one lacks.
+    promised: u64,
+}
+
+#[derive(Debug)]
+struct Round {
+    comparison: Comparison,
+    /// The commands of operators. With one, the round needs no majority.
+    commands: Vec<CommandId>,
+    /// The largest size of the cluster that a member remembers.
+    size: usize,
+    own_sums: Option<(Instant, Vec<u64>)>,
+}
+
+/// A round that all live members have agreed to.
+#[derive(Debug)]
+pub(super) struct Agreed {
+    pub(super) until: u64,
+    pub(super) is_forced: bool,
+}
+
+impl Rounds {
+    pub(super) fn may_begin(&self, now: Instant) -> bool {
+        self.running.is_none() && now >= self.not_before
+    }
+
+    pub(super) fn obstacle(&self) -> Option<&Obstacle> {
+        self.obstacle.as_ref()
+    }
+
+    /// Begins a round in place of the running one.
+    pub(super) fn begin(
+        &mut self,
+        cx: &mut Context,
+        kinship: &Kinship,
+        until: u64,
+        command: Option<CommandId>,
+    ) {
+        let mut commands = self.running.take().map(|round| round.commands).unwrap_or_default();
+        commands.extend(command);
+
+        let until = if until == SETTLING { until } else { until.max(self.promised) };
+        let comparison =
+            Comparison::new(cx, Question { until, is_forced: !commands.is_empty(), ..Question::default() });
+        self.running = Some(Round { comparison, commands, size: kinship.size(), own_sums: None });
+    }
+
+    /// Returns whether this node agrees that a peer makes this stamp the floor.
+    pub(super) fn promise(&mut self, until: u64, date: u64) -> bool {
+        let is_acceptable = until == SETTLING || (self.promised..=date).contains(&until);
+        if is_acceptable {
+            self.promised = self.promised.max(until);
+        }
+        is_acceptable
+    }
+
+    /// Begins again if a new entry is within the round: the peers that have agreed may lack it.
+    pub(super) fn record_entry(&mut self, cx: &mut Context, kinship: &Kinship, stamp: u64) {
+        if let Some(until) =
+            self.comparison().map(|comparison| comparison.until()).filter(|until| stamp <= *until)
+        {
+            self.begin(cx, kinship, until, None);
+        }
+    }
+
+    pub(super) fn comparison(&mut self) -> Option<&mut Comparison> {
+        self.running.as_mut().map(|round| &mut round.comparison)
+    }
+
+    /// Handles the sums of a peer. Returns whether buckets are still open.
+    pub(super) fn record(&mut self, cx: &Context, index: &Index, answer: Answer<'_>, size: usize) -> bool {
+        let Some(round) = &mut self.running else { return false };
+        round.size = round.size.max(size);
+
+        let until = round.comparison.until();
+        round.own_sums.take_if(|(at, _)| cx.now().since(*at) > SUMS_AGE_MAX);
+        let (_, own) = round.own_sums.get_or_insert_with(|| (cx.now(), index.sums_until(until)));
+        round.comparison.record(cx, answer, own)
+    }
+
+    /// Includes the live members, and ends the round when all have agreed or none makes progress.
+    pub(super) fn advance(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship) -> Option<Agreed> {
+        let Round { comparison, commands, size, .. } = self.running.as_mut()?;
+        let until = comparison.until();
+        if let Some(pending) = comparison.pending() {
+            if cx.now() >= comparison.last_progress() + PATIENCE {
+                let obstacle = Obstacle::NotAgreed(pending.clone());
+                self.end(cx, Err(obstacle));
+            }
+            return None;
+        }
+
+        // Members may have joined or returned meanwhile.
+        let mut missing = None;
+        for record in voters(cx, table, kinship) {
+            comparison.add(cx, record.name());
+            if !comparison.has_agreed(record.name()) {
+                missing = Some(record.name().clone());
+            }
+        }
+        if comparison.pending().is_some() {
+            return None;
+        }
+
+        let is_forced = !commands.is_empty();
+        let size = if is_forced { 0 } else { *size };
+        let obstacle = missing.map(Obstacle::NotAgreed).or_else(|| find_obstacle(cx, table, kinship, size));
+        let is_overtaken = until != SETTLING && until < self.promised;
+        let obstacle = obstacle.or_else(|| is_overtaken.then(|| Obstacle::NotAgreed(cx.name().clone())));
+
+        let agreed = obstacle.is_none().then_some(Agreed { until, is_forced });
+        self.end(cx, obstacle.map_or(Ok(()), Err));
+        agreed
+    }
+
+    /// Ends the round, because the node has taken this floor or another cluster ID.
+    pub(super) fn abort(&mut self, cx: &mut Context, floor: u64) {
+        let Some(round) = self.running.take() else { return };
+        let failed = Outcome::Failed(Failure::State(StateError::NotForgotten(Obstacle::NotCaughtUp)));
+        for command in round.commands {
+            cx.complete(
+                command,
+                if floor >= round.comparison.until() { Outcome::Ok } else { failed.clone() },
+            );
+        }
+    }
+
+    fn end(&mut self, cx: &mut Context, result: Result<(), Obstacle>) {
+        let Some(round) = self.running.take() else { return };
+        for command in round.commands {
+            match result.clone() {
+                Ok(()) => cx.complete(command, Outcome::Ok),
+                Err(obstacle) => cx.fail(command, Failure::State(StateError::NotForgotten(obstacle))),
+            }
+        }
+        if result.is_err() {
+            self.not_before = cx.now() + PATIENCE;
+        }
+        self.obstacle = result.err();
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let comparison = &self.running.as_ref()?.comparison;
+        comparison.due().map(|due| due.min(comparison.last_progress() + PATIENCE))
+    }
+
+    pub(super) fn cancel(&mut self, cx: &mut Context) {
+        for command in self.running.take().into_iter().flat_map(|round| round.commands) {
+            cx.fail(command, Failure::Shutdown);
+        }
+    }
+}
+
+/// The other members that must agree.
+fn voters<'a>(
+    cx: &Context,
+    table: &'a Table,
+    kinship: &'a Kinship,
+) -> impl Iterator<Item = &'a Record> + use<'a> {
+    let me = cx.name().clone();
+    table.iter().filter(move |record| {
+        extension::is_reader(record) && *record.name() != me && !kinship.is_foreign(record.name())
+    })
+}
+
+/// The member that begins the rounds, if it is not this node.
+pub(super) fn other_initiator(cx: &Context, table: &Table, kinship: &Kinship) -> Option<Name> {
+    voters(cx, table, kinship).map(Record::name).min().filter(|lowest| *lowest < cx.name()).cloned()
+}
+
+/// What in the member list keeps a cluster of this size from a decision.
+pub(super) fn find_obstacle(cx: &Context, table: &Table, kinship: &Kinship, size: usize) -> Option<Obstacle> {
+    if let Some(record) =
+        voters(cx, table, kinship).find(|record| !mark::has_lineage(&record.identity().meta))
+    {
+        return Some(Obstacle::Outdated(record.name().clone()));
+    }
+    let (present, _) = kinship.count_members(table);
+    (2 * present <= size).then_some(Obstacle::NoMajority { present, size })
+}
+
+/// Whether the deletions take more than half of their room.
+pub(super) fn has_many_deletions(cx: &Context, values: &Store) -> bool {
+    let usage = values.usage();
+    usage.deletions > cx.config().deletions_kept || usage.deletion_bytes > DELETION_BYTES_MAX / 2
+}
+
+/// Whether enough deletions are old enough for a round.
+pub(super) fn is_worthwhile(values: &Store, until: u64) -> bool {
+    let old = values.index().iter().filter(|entry| entry.is_deleted && entry.stamp <= until).count();
+    old > values.usage().deletions / WORTHWHILE_PART
+}

@@ -1,0 +1,128 @@
+//! [`History`]: the versions of shared values that newer ones have replaced.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+
+use crate::serf::state::entry::Entry;
+use crate::serf::state::limits::{SHARED_BYTES_MAX, SHARED_KEYS_MAX};
+use crate::swim::Name;
+
+/// Most former versions of one key.
+const VERSIONS_PER_KEY: usize = 10;
+
+/// Former versions of values: 10 for each key, and together as many as a full store has. So the deletion of all keys
+/// can be undone. The oldest version is dropped first.
+#[derive(Debug, Default)]
+pub struct History {
+    /// By the order of their addition.
+    versions: BTreeMap<u64, Entry>,
+    serials: BTreeSet<(Name, u64)>,
+    next_serial: u64,
+    /// The bytes of the keys and values.
+    size: usize,
+    writer_bytes: usize,
+}
+
+impl History {
+    /// Adds the newest former version of a key. It replaces the one before if both have the same value, so repeated
+    /// writes push nothing out.
+    pub fn add(&mut self, entry: Entry) {
+        let last = self.serials_of(&entry.key).next_back();
+        let repeated = last.filter(|last| self.versions[last].has_content_of(&entry));
+        let oldest = || self.serials_of(&entry.key).nth_back(VERSIONS_PER_KEY - 1);
+        if let Some(obsolete) = repeated.or_else(oldest) {
+            self.remove(obsolete);
+        }
+
+        self.size += entry.size();
+        self.writer_bytes += entry.writer.as_bytes().len();
+        self.serials.insert((entry.key.clone(), self.next_serial));
+        self.versions.insert(self.next_serial, entry);
+        self.next_serial += 1;
+
+        while (self.len() > SHARED_KEYS_MAX || self.size > SHARED_BYTES_MAX)
+            && let Some(oldest) = self.versions.keys().next()
+        {
+            self.remove(*oldest);
+        }
+    }
+
+    fn remove(&mut self, serial: u64) {
+        let Some(entry) = self.versions.remove(&serial) else { return };
+        self.size -= entry.size();
+        self.writer_bytes -= entry.writer.as_bytes().len();
+        self.serials.remove(&(entry.key, serial));
+    }
+
+    fn serials_of(&self, key: &Name) -> impl DoubleEndedIterator<Item = u64> + use<'_> {
+        self.serials.range((key.clone(), 0)..=(key.clone(), u64::MAX)).map(|(_, serial)| *serial)
+    }
+
+    /// All versions, oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.versions.values()
+    }
+
+    /// The versions of a key, newest first.
+    pub(crate) fn of(&self, key: &Name) -> impl Iterator<Item = &Entry> + use<'_> {
+        self.serials_of(key).rev().map(|serial| &self.versions[&serial])
+    }
+
+    /// The keys with a prefix, sorted.
+    pub(crate) fn keys<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Name> {
+        let mut last = None;
+        (self.serials.range((Name::from(prefix), 0)..))
+            .map(|(key, _)| key)
+            .take_while(|key| key.as_bytes().starts_with(prefix))
+            .filter(move |key| last.replace(*key) != Some(*key))
+    }
+
+    /// The number of versions.
+    pub fn len(&self) -> usize {
+        self.versions.len()
+    }
+
+    /// Whether there is no version.
+    pub fn is_empty(&self) -> bool {
+        self.versions.is_empty()
+    }
+
+    /// The bytes of the keys, values and writers of all versions.
+    pub fn bytes(&self) -> usize {
+        self.size + self.writer_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+    use alloc::{format, vec};
+
+    use super::*;
+
+    fn version(key: &str, stamp: u64, value: &[u8]) -> Entry {
+        Entry::new(key.into(), stamp, 0, Some(value.into()))
+    }
+
+    #[test]
+    fn key_keeps_its_last_ten_different_versions() {
+        let mut history = History::default();
+        for stamp in 1..=40 {
+            history.add(version("k", stamp, &[stamp.div_ceil(2) as u8]));
+        }
+
+        let stamps: Vec<u64> = history.of(&"k".into()).map(|entry| entry.stamp).collect();
+        assert_eq!(stamps, [40, 38, 36, 34, 32, 30, 28, 26, 24, 22]);
+        assert_eq!((history.bytes(), history.keys(b"").count()), (20, 1));
+    }
+
+    #[test]
+    fn oldest_versions_make_room() {
+        let mut history = History::default();
+        for n in 0..300 {
+            history.add(version(&format!("{n:03}"), 1, &vec![0; (64 << 10) - 3]));
+        }
+
+        assert_eq!((history.len(), history.bytes()), (256, SHARED_BYTES_MAX));
+        assert_eq!(history.keys(b"").next(), Some(&"044".into()));
+    }
+}
