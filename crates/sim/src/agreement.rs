@@ -60,6 +60,8 @@ pub(crate) struct Agreement {
     losses: Vec<NodeIndex>,
     /// The values that the current process of a node has shown for a key. The last one is the current one.
     shown: BTreeMap<(NodeIndex, &'static str), Vec<Shown>>,
+    /// The stamps of the values that were written with copies. Such a write is repeated if it meets a wrong clock.
+    repeatable: BTreeMap<Arc<[u8]>, BTreeSet<(NodeIndex, u64)>>,
 }
 
 /// A value, or `None` for a key without one.
@@ -74,6 +76,10 @@ impl Agreement {
         self.losses.push(at);
     }
 
+    pub(crate) fn lost_disks(&self) -> usize {
+        self.losses.len()
+    }
+
     /// Records what a writer shows before its write.
     pub(crate) fn begin_write(&self, sim: &Sim, writer: NodeIndex, change: Change) -> Begun {
         let replaced = sim.node(writer).and_then(|node| value(node, change.key));
@@ -81,6 +87,9 @@ impl Agreement {
     }
 
     pub(crate) fn add_write(&mut self, id: CommandId, write: Begun) {
+        if let Some(value) = write.change.value.as_deref().filter(|_| write.change.copies > 1) {
+            self.repeatable.insert(value.into(), BTreeSet::new());
+        }
         self.begun.insert(id, write);
     }
 
@@ -103,9 +112,13 @@ impl Agreement {
     /// Checks that a deleted or replaced value does not return.
     fn check_value(&mut self, sim: &Sim, at: NodeIndex, key: &'static str) -> Verdict {
         let current = sim.node(at).and_then(|node| value(node, key));
+        let stamp = sim.node(at).and_then(|node| Some(node.value(key).ok()??.stamp)).unwrap_or_default();
+        let stamps = current.as_ref().and_then(|value| self.repeatable.get_mut(value));
+        let is_repetition = stamps.is_some_and(|stamps| stamps.insert((at, stamp)));
+
         let shown = self.shown.entry((at, key)).or_default();
         if shown.last() != Some(&current) {
-            let has_returned = current.is_some() && shown.contains(&current);
+            let has_returned = current.is_some() && shown.contains(&current) && !is_repetition;
             ensure!(!has_returned, [at], "{at} shows a former value of '{key}' again");
             shown.push(current);
         }
@@ -140,7 +153,7 @@ impl Agreement {
         let [(first, reference), _, ..] = live[..] else { return Ok(()) };
 
         for &(at, node) in &live {
-            let is_caught_up = node.value(KEYS[0]).is_ok() && node.member_states().is_ok();
+            let is_caught_up = node.values_status().is_confirmed && node.member_states().is_ok();
             ensure!(is_caught_up, [at], "{at} has not caught up");
             for key in KEYS {
                 let shown = value(node, key);

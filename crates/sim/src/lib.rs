@@ -17,6 +17,7 @@ mod check;
 mod digest;
 mod disk;
 mod hostile;
+mod lifetime;
 pub mod measure;
 mod network;
 pub mod parallel;

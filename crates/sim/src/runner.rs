@@ -14,6 +14,7 @@ use serfdom_proto::swim::{CommandId, Instant, Name, Notice, Severity, Suppressed
 
 use crate::agreement::Agreement;
 use crate::check::{Checker, Verdict, Violation, ensure};
+use crate::lifetime;
 use crate::queue::Queue;
 use crate::scenario::{Action, FORMED, Scenario};
 use crate::{Attack, Base, Claim, Fault, NodeIndex, Number, RawMessage, Sim};
@@ -60,6 +61,10 @@ struct Runner<'a> {
     later: Queue<(Later, NodeIndex, u32)>,
     /// The last number that made a tag, a payload or a name unique.
     serial: u32,
+    /// The nodes that another name has replaced.
+    replacements: usize,
+    /// How often the nodes have needed an operator to agree on their values.
+    decisions: usize,
     network_is_healthy: bool,
     /// When the last fault of a node ends.
     faults_end: Instant,
@@ -86,6 +91,8 @@ pub fn run_scenario(scenario: &Scenario, tracer: Option<Tracer<'_>>) -> Result<C
         agreement: state::uses_state(scenario.seed).then(Agreement::default),
         later: Queue::EMPTY,
         serial: 0,
+        replacements: 0,
+        decisions: 0,
         network_is_healthy: true,
         faults_end: Instant::ZERO,
         quiet: None,
@@ -131,7 +138,8 @@ impl Runner<'_> {
         self.await_state()?;
         self.outages(scenario)?;
         self.exercise(scenario)?;
-        self.rest(scenario)
+        self.rest(scenario)?;
+        if self.agreement.is_some() { lifetime::run(scenario, self.tracer) } else { Ok(()) }
     }
 
     /// Runs up to a time, with the steps that follow from earlier actions.
@@ -322,6 +330,7 @@ impl Runner<'_> {
             }
             Replace(at) => {
                 let name = format!("r{:04}", self.serial());
+                self.replacements += 1;
                 self.sim.kill(at);
                 self.wipe(at);
                 self.start(at, name.as_str().into())?;

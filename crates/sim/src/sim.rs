@@ -243,6 +243,12 @@ impl Sim {
         self.testbed.set_clock(at, clock);
     }
 
+    /// Sets the date of a running node's host, as NTP or an operator does: it is this many nanoseconds ahead of the
+    /// clock that the process has started with.
+    pub fn step_clock(&mut self, at: NodeIndex, nanos: i64) {
+        self.drive(|testbed| testbed.with_machine(at, |node, _| node.set_clock_step(nanos)));
+    }
+
     /// Sets the firewall of a node's host. It stays across restarts.
     pub fn set_firewall(&mut self, at: NodeIndex, firewall: Firewall) {
         self.testbed.set_firewall(at, firewall);

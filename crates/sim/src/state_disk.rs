@@ -1,9 +1,10 @@
 //! The disk on which a node keeps its replicated state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::time::Duration;
 
-use serfdom_proto::serf::state::{Entry, MemberState, Stored};
+use serfdom_proto::serf::state::{Entry, History, Lineage, MemberState, Stored};
 use serfdom_proto::swim::{Name, Rng};
 
 use crate::disk::WRITE_TIME;
@@ -20,6 +21,14 @@ pub struct StateDisk {
     values: BTreeMap<Name, Entry>,
     member_state: Option<MemberState>,
     is_complete: bool,
+    history: History,
+    lineage: Option<Lineage>,
+    dropped: Vec<Entry>,
+    forgotten: BTreeSet<Name>,
+    /// What the driver finds out at the next start.
+    former_name: Option<Name>,
+    has_moved: bool,
+    is_damaged: bool,
     pending: Option<Stored>,
 }
 
@@ -31,6 +40,13 @@ impl StateDisk {
             values: BTreeMap::new(),
             member_state: None,
             is_complete: false,
+            history: History::default(),
+            lineage: None,
+            dropped: Vec::new(),
+            forgotten: BTreeSet::new(),
+            former_name: content.former_name.clone(),
+            has_moved: content.has_moved,
+            is_damaged: content.is_damaged,
             pending: None,
         };
         disk.add(content);
@@ -50,6 +66,32 @@ impl StateDisk {
     /// Replaces the disk with an empty one. The node must be down.
     pub fn erase(&mut self) {
         *self = Self::new(Stored::default());
+    }
+
+    /// The values that the node has [given up](Stored::dropped).
+    pub fn dropped(&self) -> &[Entry] {
+        &self.dropped
+    }
+
+    /// Whether the disk has had a deletion of this key, and has forgotten it.
+    pub(crate) fn has_forgotten(&self, key: &str) -> bool {
+        self.forgotten.contains(key.as_bytes())
+    }
+
+    /// What a start would read now.
+    pub fn content(&self) -> Stored {
+        let mut content = Stored::default();
+        content.values = self.values.values().cloned().collect();
+        content.member_state = self.member_state.clone();
+        content.is_complete = self.is_complete;
+        content.history = self.history.iter().cloned().collect();
+        content.lineage = self.lineage;
+        content
+    }
+
+    /// Replaces the disk with one that has this content, such as a backup. The node must be down.
+    pub fn restore(&mut self, content: Stored) {
+        *self = Self::new(content);
     }
 
     pub(crate) fn start_write(&mut self, addition: Stored) {
@@ -75,17 +117,31 @@ impl StateDisk {
             self.add(cut_off(interrupted, rng));
         }
 
-        let mut content = Stored::default();
-        content.values = self.values.values().cloned().collect();
-        content.member_state = self.member_state.clone();
-        content.is_complete = self.is_complete;
+        let mut content = self.content();
+        content.former_name = self.former_name.take();
+        content.has_moved = mem::take(&mut self.has_moved);
+        content.is_damaged = mem::take(&mut self.is_damaged);
         content
     }
 
     fn add(&mut self, addition: Stored) {
+        if addition.is_whole {
+            let deletions = mem::take(&mut self.values).into_values().filter(|entry| entry.value.is_none());
+            self.forgotten.extend(deletions.map(|entry| entry.key));
+            self.history = History::default();
+            self.is_complete = false;
+        }
+        self.dropped.extend(addition.dropped);
+        self.lineage = addition.lineage.or(self.lineage);
+
+        for entry in addition.history {
+            self.history.add(entry);
+        }
         for entry in addition.values {
-            if self.values.get(&entry.key).is_none_or(|stored| entry.supersedes(stored)) {
-                self.values.insert(entry.key.clone(), entry);
+            if self.values.get(&entry.key).is_none_or(|stored| entry.supersedes(stored))
+                && let Some(former) = self.values.insert(entry.key.clone(), entry)
+            {
+                self.history.add(former);
             }
         }
         if addition.member_state.is_some() {
@@ -95,12 +151,17 @@ impl StateDisk {
     }
 }
 
-/// A random first part of an addition. The values are written first.
+/// A random first part of an addition. The values are written first. A replacement is atomic.
 fn cut_off(mut addition: Stored, rng: &mut Rng) -> Stored {
+    if addition.is_whole {
+        return if rng.below(2) == 0 { addition } else { Stored::default() };
+    }
+
     let written = rng.below(addition.values.len() + 2);
     if written <= addition.values.len() {
         addition.values.truncate(written);
         addition.member_state = None;
+        addition.lineage = None;
         addition.is_complete = false;
     }
     addition

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use serfdom_proto::serf::Command;
-use serfdom_proto::serf::state::Write;
+use serfdom_proto::serf::state::{Decision, Write};
+use serfdom_proto::serf::{Command, Node};
 use serfdom_proto::swim::{Instant, Rng};
 
 use super::{Runner, SECOND};
@@ -134,6 +134,35 @@ impl Runner<'_> {
 
     /// Waits until all live nodes agree on the state. They must list each other already.
     pub(super) fn await_state(&mut self) -> Verdict {
+        let verdict = self.await_state_by_itself();
+        let Some((at, decision)) = verdict.is_err().then(|| self.find_decision()).flatten() else {
+            return verdict;
+        };
+
+        self.trace_note(at, format_args!("an operator decides: {decision:?}"));
+        self.command(at, |id| Command::Decide { id, decision })?;
+        self.await_state()
+    }
+
+    /// What the manual asks of an operator, in the two cases in which nodes must not go on by themselves.
+    fn find_decision(&mut self) -> Option<(NodeIndex, Decision)> {
+        let agreement = self.agreement.as_ref()?;
+        let live = self.live_nodes();
+        let status = |at: &NodeIndex| self.sim.node(*at).map(Node::values_status).unwrap_or_default();
+
+        // A node without its disk can begin a cluster of its own, with one that has never had a value.
+        let apart = live.iter().find(|at| status(at).is_apart).filter(|_| agreement.lost_disks() > 0);
+        let has_majority = 2 * live.len() > self.sim.node_count() + self.replacements;
+        let waiting =
+            live.first().filter(|_| !has_majority && live.iter().all(|at| !status(at).is_confirmed));
+
+        self.decisions += 1;
+        let decision =
+            apart.map(|at| (*at, Decision::Merge)).or_else(|| waiting.map(|at| (*at, Decision::Accept)));
+        decision.filter(|_| self.decisions <= self.sim.node_count())
+    }
+
+    fn await_state_by_itself(&mut self) -> Verdict {
         let deadline = self.sim.now() + AGREEMENT;
         while let Some(agreement) = &self.agreement {
             let verdict = agreement.check_at_rest(&self.sim);

@@ -129,7 +129,10 @@ fn endless_entries_stop_at_four_times_the_quota() {
 
     assert!(node(sim, 0).gauges().shared_bytes <= 4 * SHARED_BYTES_MAX);
     assert_eq!(node(sim, 0).stats().state_refused, 1100 - 1023);
-    assert_eq!(log(sim, 0, Duration::ZERO).len(), 10, "the rate limit of the log");
+    let (refusals, others): (Vec<_>, Vec<_>) =
+        log(sim, 0, Duration::ZERO).into_iter().partition(|line| line.contains("refused"));
+    assert_eq!(refusals.len(), 10, "the rate limit of the log");
+    assert!(matches!(&others[..], [line] if line.starts_with("the shared values take")), "{others:?}");
 
     put(sim, 0, "k", "honest");
     write(sim, 0, Write::delete_prefix("flood/")).unwrap();

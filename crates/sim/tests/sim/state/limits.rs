@@ -2,14 +2,14 @@
 
 use serfdom_proto::serf::Config;
 use serfdom_proto::serf::state::{
-    Entry, KEY_MAX, MEMBER_STATE_KEYS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX, StateError, Stored, VALUE_MAX,
-    Write,
+    DELETIONS_MAX, Entry, KEY_MAX, MEMBER_STATE_KEYS_MAX, Obstacle, SHARED_BYTES_MAX, StateError, Stored,
+    VALUE_MAX, Write,
 };
 use serfdom_sim::Sim;
 
 use crate::state::{
     SECOND, await_agreement, begin_write, cluster, cluster_with_disks, heal, newcomer, node, own_key, put,
-    write,
+    status, write,
 };
 
 #[test]
@@ -54,20 +54,42 @@ fn halves_that_have_each_filled_the_quota_of_bytes_agree() {
 }
 
 #[test]
-fn deleted_keys_count_towards_the_quota_and_reach_a_latecomer() {
+fn deleted_keys_have_a_room_of_their_own_and_reach_a_latecomer() {
     let mut stored = Stored::default();
-    stored.values = (0..SHARED_KEYS_MAX).map(|n| Entry::new(n.to_string().into(), 1, 0, None)).collect();
+    stored.is_complete = true;
+    stored.values = (1..DELETIONS_MAX).map(|n| Entry::new(n.to_string().into(), 1, 0, None)).collect();
     let sim = &mut Sim::new(1);
     sim.add(Config { stored_state: Some(stored), ..Sim::lan(0) }).unwrap();
+    put(sim, 0, "live", "v");
+    write(sim, 0, Write::delete("0")).unwrap();
 
-    assert_eq!(write(sim, 0, Write::put("new", "v")), Err(StateError::TooManyKeys));
+    assert_eq!(write(sim, 0, Write::put("new", "v")), Err(StateError::TooManyDeletions));
+    put(sim, 0, "live", "changed");
+    write(sim, 0, Write::delete("live")).unwrap();
     put(sim, 0, "7", "reused");
 
     sim.add(newcomer(1)).unwrap();
     put(sim, 1, "new", "v");
     sim.join(1, 0);
     await_agreement(sim, 3 * SECOND);
-    assert_eq!(node(sim, 1).gauges().shared_keys, SHARED_KEYS_MAX + 1);
+    assert_eq!(node(sim, 1).gauges().shared_keys, DELETIONS_MAX + 2);
+}
+
+#[test]
+fn full_room_for_deletions_is_free_again_after_their_retention() {
+    let mut stored = Stored::default();
+    stored.is_complete = true;
+    stored.values = (0..DELETIONS_MAX).map(|n| Entry::new(n.to_string().into(), 1, 0, None)).collect();
+    let sim = &mut Sim::new(1);
+    sim.add(Config { stored_state: Some(stored), deletion_retention: 5 * SECOND, ..Sim::lan(0) }).unwrap();
+    sim.run(SECOND / 2);
+    assert_eq!(write(sim, 0, Write::put("new", "v")), Err(StateError::TooManyDeletions));
+    assert_eq!(status(sim, 0).obstacle, Some(Obstacle::TooRecent(5 * SECOND)));
+
+    sim.run(6 * SECOND);
+
+    put(sim, 0, "new", "v");
+    assert_eq!(sim.state_disk(0).content().values.len(), 1);
 }
 
 #[test]

@@ -2,17 +2,24 @@
 
 mod bad_input;
 mod catching_up;
+mod clocks;
+mod clusters;
 mod disks;
 mod forged;
+mod forgetting;
+mod handover;
+mod history;
 mod limits;
 mod mixed;
+mod paths;
 mod requests;
 mod restarts;
+mod waits;
 mod writes;
 
 use std::time::Duration;
 
-use serfdom_proto::serf::state::{StateError, Stored, Write};
+use serfdom_proto::serf::state::{Decision, StateError, Status, Stored, Write};
 use serfdom_proto::serf::{Command, Config, Event, Failure, Node, Outcome};
 use serfdom_proto::swim::CommandId;
 use serfdom_sim::{Link, NodeIndex, Sim};
@@ -80,6 +87,22 @@ fn begin_write(sim: &mut Sim, at: NodeIndex, write: Write) -> CommandId {
 #[track_caller]
 fn write(sim: &mut Sim, at: NodeIndex, write: Write) -> Result<(), StateError> {
     let id = begin_write(sim, at, write);
+    state_result(sim, id)
+}
+
+#[track_caller]
+fn decide(sim: &mut Sim, at: NodeIndex, decision: Decision) -> Result<(), StateError> {
+    let id = sim.command(at, |id| Command::Decide { id, decision });
+    state_result(sim, id)
+}
+
+#[track_caller]
+fn status(sim: &Sim, at: NodeIndex) -> Status {
+    node(sim, at).values_status()
+}
+
+#[track_caller]
+fn state_result(sim: &mut Sim, id: CommandId) -> Result<(), StateError> {
     match outcome(sim, id) {
         Outcome::Ok => Ok(()),
         Outcome::Failed(Failure::State(error)) => Err(error),

@@ -9,8 +9,8 @@ use serfdom_proto::wire::swim::{self, Accusation, Alive, Kind};
 use serfdom_sim::{Link, RawMessage, Sim, Stall};
 
 use crate::state::{
-    MS, SECOND, YEAR, await_agreement, begin_write, cluster, forged, formed, heal, node, put, register,
-    registered, repairs, restart, value, write,
+    MS, SECOND, YEAR, await_agreement, begin_write, cluster, forged, formed, heal, node, own_key, put,
+    register, registered, repairs, restart, value, write,
 };
 
 #[test]
@@ -28,16 +28,22 @@ fn small_write_reaches_all_nodes_by_gossip_with_one_event_each() {
 }
 
 #[test]
-fn repeated_write_changes_nothing() {
+fn repeated_write_reports_no_change() {
     let sim = &mut cluster(2);
     put(sim, 0, "k", "v");
     register(sim, 0, "k", "v");
-    let digests = node(sim, 0).state_digests();
-
+    let [_, member_states] = node(sim, 0).state_digests();
     sim.run(SECOND);
-    put(sim, 1, "k", "v");
-    register(sim, 0, "k", "v");
-    assert!(sim.nodes().all(|node| node.state_digests() == digests));
+
+    begin_write(sim, 1, Write::put("k", "v"));
+    begin_write(sim, 0, own_key("k", "v"));
+
+    let until = sim.now() + SECOND;
+    while let Some((_, event)) = sim.advance(until) {
+        assert!(!matches!(event, Event::ValueChanged(_) | Event::MemberStateChanged(_)), "{event:?}");
+    }
+    assert!(sim.nodes().all(|node| node.state_digests()[1] == member_states));
+    assert_eq!(node(sim, 0).value("k").unwrap().unwrap().writer, sim.name(1));
 }
 
 #[test]
@@ -60,6 +66,9 @@ fn prefix_selects_the_listed_and_the_deleted_keys() {
 #[test]
 fn large_values_and_states_are_fetched_without_a_repair() {
     let sim = &mut cluster(20);
+    // The first value of a cluster also settles its ID, with digests.
+    put(sim, 0, "first", "v");
+    sim.run(SECOND);
     let large = "v".repeat(VALUE_MAX);
     for key in ["a", "b", "c", "d", "e", "f"] {
         put(sim, 0, key, &large);

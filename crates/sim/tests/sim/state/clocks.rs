@@ -1,0 +1,108 @@
+//! Which write is the last one, also with wrong clocks.
+
+use std::time::Duration;
+
+use serfdom_proto::serf::state::Write;
+use serfdom_sim::Sim;
+
+use crate::state::{MS, SECOND, YEAR, await_agreement, cluster, heal, node, put, status, value, write};
+
+fn nanos(time: Duration) -> i64 {
+    time.as_nanos() as i64
+}
+
+/// Node 0 writes apart from the others, and a second later node 1 does.
+fn write_on_both_sides(sim: &mut Sim, first: Write, second: Write) {
+    sim.network.partitions.insert(0, 1);
+    write(sim, 0, first).unwrap();
+    sim.run(SECOND);
+    write(sim, 1, second).unwrap();
+    sim.run(10 * SECOND);
+    heal(sim);
+}
+
+#[test]
+fn last_write_wins_also_if_it_repeats_what_its_node_has() {
+    let sim = &mut cluster(3);
+    put(sim, 0, "k", "on");
+    await_agreement(sim, SECOND);
+    write_on_both_sides(sim, Write::put("k", "off"), Write::put("k", "on"));
+    assert_eq!(value(sim, 0, "k"), Some("on"));
+
+    for deletion in [Write::delete("k"), Write::delete_prefix("k")] {
+        write(sim, 1, deletion.clone()).unwrap();
+        await_agreement(sim, SECOND);
+        write_on_both_sides(sim, Write::put("k", "back"), deletion);
+        assert_eq!(value(sim, 0, "k"), None);
+    }
+}
+
+#[test]
+fn write_with_copies_is_in_effect_after_a_missed_write_of_a_fast_clock() {
+    let sim = &mut cluster(3);
+    sim.network.partitions.insert(2, 1);
+    sim.step_clock(0, nanos(60 * SECOND));
+    put(sim, 0, "k", "fast");
+    sim.run(300 * MS);
+    sim.network.heal();
+    assert_eq!((value(sim, 1, "k"), value(sim, 2, "k")), (Some("fast"), None));
+
+    write(sim, 2, Write::put("k", "confirmed").with_copies(3)).unwrap();
+
+    assert_eq!([0, 1, 2].map(|at| value(sim, at, "k")), [Some("confirmed"); 3]);
+}
+
+#[test]
+fn writes_follow_a_clock_that_is_corrected() {
+    let sim = &mut cluster(2);
+    // Node 1 has started an hour behind.
+    sim.step_clock(0, nanos(3600 * SECOND));
+    sim.step_clock(1, nanos(3600 * SECOND));
+
+    write_on_both_sides(sim, Write::put("k", "first"), Write::put("k", "second"));
+
+    assert_eq!(value(sim, 0, "k"), Some("second"));
+    assert_eq!(status(sim, 0).wrong_clocks, []);
+}
+
+#[test]
+fn wrong_clock_is_named_and_outvoted() {
+    let sim = &mut cluster(3);
+    sim.step_clock(0, nanos(YEAR));
+    sim.run(2 * SECOND);
+
+    for at in 0..3 {
+        assert_eq!(status(sim, at).wrong_clocks, [(sim.name(0), YEAR.as_secs() as i64)], "{at}");
+    }
+    write_on_both_sides(sim, Write::put("k", "first"), Write::put("k", "second"));
+    assert_eq!(value(sim, 0, "k"), Some("second"));
+
+    sim.step_clock(0, 0);
+    assert!(sim.until(10 * SECOND, SECOND, |sim| sim.nodes().all(|node| node.gauges().wrong_clocks == 0)));
+}
+
+#[test]
+fn stamp_from_a_wrong_clock_does_not_decide_between_later_writes() {
+    let sim = &mut cluster(2);
+    sim.step_clock(0, nanos(YEAR));
+    put(sim, 0, "k", "future");
+    sim.step_clock(0, 0);
+    await_agreement(sim, SECOND);
+
+    write_on_both_sides(sim, Write::put("k", "z is first"), Write::put("k", "a is second"));
+
+    assert_eq!(value(sim, 0, "k"), Some("a is second"));
+    assert!(node(sim, 0).value("k").unwrap().unwrap().time < sim.now().as_nanos());
+}
+
+#[test]
+fn stalled_node_blames_no_clock() {
+    let sim = &mut cluster(3);
+    put(sim, 0, "k", "v");
+    sim.stall_for(1, serfdom_sim::Stall::Frozen, 3 * SECOND);
+
+    for _ in 0..100 {
+        sim.run(100 * MS);
+        assert!(sim.nodes().all(|node| node.gauges().wrong_clocks == 0));
+    }
+}
