@@ -2,7 +2,7 @@
 //!
 //! It counts nanoseconds since the Unix epoch, but it reads the system's date only once in a process. So it is
 //! monotonic. A common epoch lets nodes with synchronized clocks coordinate their probes, so that each member is
-//! probed once per interval. The clock advances with [`Runtime::now`], so it follows a runtime on virtual time.
+//! probed once per interval. Stamps of shared values add the [`step`] of the date since then. The clock advances with [`Runtime::now`], so it follows a runtime on virtual time.
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -61,6 +61,16 @@ pub(crate) fn system_time(at: Instant) -> Option<std::time::Instant> {
         return Some(ORIGIN.system.checked_sub(ORIGIN.machine.since(at)).unwrap_or(ORIGIN.system));
     }
     ORIGIN.system.checked_add(at.since(ORIGIN.machine))
+}
+
+/// How far the system's date is ahead of the clock of the machines, in nanoseconds. `None` if the thread was
+/// interrupted while it read the clocks.
+pub(crate) fn step() -> Option<i64> {
+    // Virtual time is no step, so this reads the real clock.
+    let before = std::time::Instant::now();
+    let date = Instant::ZERO + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let is_exact = before.elapsed() < Duration::from_micros(200);
+    date.as_nanos().checked_signed_diff(machine_time(before).as_nanos()).filter(|_| is_exact)
 }
 
 /// Converts past times of a machine to dates.

@@ -67,7 +67,15 @@ pub struct Config {
     /// The directory in which the node stores the shared values and its own member state. A write is on the disk
     /// before it is confirmed. A missing directory is created, for this user only. Nodes cannot share one. Without
     /// it, which is the default, the state is only in memory.
+    ///
+    /// The directory records the name of its node. A copy that starts under another name and without join
+    /// addresses ignores the members of the snapshot, so it stays apart from the cluster of the original.
     pub data_dir: Option<PathBuf>,
+    /// Whether the node starts although its data directory or its snapshot file is damaged, or cannot be written. It
+    /// then keeps a damaged file aside, starts with what it can read, and gets the rest from its peers. Writes of
+    /// state fail until the disk works again. [`crate::Serf::data_dir_problems`] reports all this. A newer format,
+    /// and a directory that another node uses, still fail the start. Off by default.
+    pub survives_bad_disk: bool,
     /// Whether a node that has left rejoins the members in its snapshot at the next start. Off by default.
     pub rejoin_after_leave: bool,
     /// Called after every iteration of the driver loop with the current statistics. None by default.
@@ -201,6 +209,7 @@ impl Config {
             keyring_file: None,
             snapshot_path: None,
             data_dir: None,
+            survives_bad_disk: false,
             rejoin_after_leave: false,
             metrics: None,
             transitions: None,

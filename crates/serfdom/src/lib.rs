@@ -119,6 +119,9 @@ pub use node::join::{JoinFailure, JoinFailures, Joined};
 pub use node::membership::Membership;
 pub use node::serf::Serf;
 pub use node::serf::event::Event;
+#[doc(hidden)]
+pub use node::serf::files::is_copied_data_dir;
+pub use node::serf::files::read_data_dir;
 pub use node::serf::key_manager::KeyManager;
 pub use node::serf::member_list::MemberWatch;
 pub use node::serf::member_updates::{MemberUpdate, MemberUpdates};
@@ -126,7 +129,7 @@ pub use node::serf::query_event::QueryEvent;
 pub use node::serf::query_responses::QueryResponses;
 pub use node::serf::request::Request;
 pub use node::serf::state::member_states::{MemberStateChange, MemberStateWatch, MemberStates};
-pub use node::serf::state::values::{SharedValue, SharedValues, ValueChange, ValueWatch};
+pub use node::serf::state::values::{SharedValue, SharedValues, ValueChange, ValueVersion, ValueWatch};
 pub use node::subscription::Events;
 pub use resolve::{AddressError, JoinAddress, ResolveError, Resolver, SocketResolver, SystemResolver};
 #[cfg(feature = "config")]

@@ -146,6 +146,7 @@ impl<H: EventHandler> EventLoop<H> {
 
         for burst in 1..=bursts {
             let is_finished = self.with_machine(|this, machine| {
+                this.handler.before_turn(machine);
                 let received = this.feed(machine, &mut pending);
                 let is_finished = received == Received::All || burst == bursts;
                 if is_finished {

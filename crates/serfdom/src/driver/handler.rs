@@ -15,6 +15,9 @@ pub(crate) trait EventHandler: Sized + Send + 'static {
 
     fn on_event(&mut self, event: <Self::Machine as Machine>::Event) -> Effect<Self>;
 
+    /// Called before the inputs of every iteration of the event loop.
+    fn before_turn(&mut self, _machine: &mut Self::Machine) {}
+
     /// Called after every iteration of the event loop, when all output of the machine is handled.
     fn after_turn(&mut self, _machine: &mut Self::Machine, _driver: DriverStats) {}
 

@@ -40,6 +40,8 @@ pub struct Row {
     /// Whether the agent takes zero as a value, instead of leaving the default.
     pub zero_is_value: bool,
     pub(super) effect: Effect,
+    /// Whether the range is enforced. It always is in `gossip`.
+    is_strict: bool,
 }
 
 /// The code that evaluates a value in an agent.
@@ -100,6 +102,7 @@ pub(super) const fn agent(key: &'static str, value_type: ValueType, help: &'stat
         // Otherwise `false` could not replace an earlier `true`.
         zero_is_value: matches!(value_type, ValueType::Boolean),
         effect: Effect::Ignored,
+        is_strict: false,
     }
 }
 
@@ -161,6 +164,10 @@ impl Row {
 
     pub(super) const fn for_commands(self) -> Self {
         Self { is_for_commands: true, ..self }
+    }
+
+    pub(super) const fn strict(self) -> Self {
+        Self { is_strict: true, ..self }
     }
 
     pub(super) const fn zero_is_value(self) -> Self {
@@ -233,6 +240,6 @@ impl Row {
     }
 
     pub(super) fn rules(&self) -> Rules {
-        if self.is_gossip() { Rules::Strict } else { Rules::Lenient }
+        if self.is_strict || self.is_gossip() { Rules::Strict } else { Rules::Lenient }
     }
 }

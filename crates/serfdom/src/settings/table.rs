@@ -91,6 +91,7 @@ const fn ms(n: u64) -> Duration {
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 fn assign<T>(field: &mut T, value: T) -> Result<(), ValueError> {
     *field = value;
@@ -267,6 +268,8 @@ pub static GROUPS: &[Group] = &[
             "how long failed members stay listed; see [Partitions](failures.md#partitions)"),
         node("tombstone_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.tombstone_timeout),
             "how long members that left stay listed"),
+        node("deletion_retention", Time(ms(1000), YEAR, |c| &mut c.deletion_retention),
+            "least time for which the deletion of a [shared value](values.md) is remembered").strict(),
     ] },
     Group { title: "Log and metrics", rows: &[
         agent("log_level", Type::Text, "lowest level to print: `trace`, `debug`, `info`, `warn`, `err`")

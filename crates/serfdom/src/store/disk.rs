@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 
 use crate::store::files;
 use crate::store::files::access::copy_access;
+use crate::store::files::aside::{is_same_file, keep_aside};
+use crate::store::files::rename::rename;
+use crate::store::files::sync::{sync_directory, sync_file};
 
 /// A file system. Appended data survives the process. Only synced data under a synced name survives a power
 /// failure.
@@ -22,6 +25,12 @@ pub(crate) trait Disk {
     /// is [`io::ErrorKind::Unsupported`] if this process cannot create such a file, as when `like` has
     /// another owner.
     fn create(&mut self, path: &Path, like: &Self::File) -> io::Result<Self::File>;
+    /// Creates a file to append to, which only this user can access. Fails if it exists.
+    fn create_private(&mut self, path: &Path) -> io::Result<Self::File>;
+    /// The length of an open file. `None` if `path` no longer leads to it.
+    fn len_at(&mut self, path: &Path, file: &Self::File) -> io::Result<Option<u64>>;
+    /// Gives a file the further name `PATH.LABEL-N`, and returns it. The file must not be written afterwards.
+    fn keep_aside(&mut self, path: &Path, label: &str) -> io::Result<PathBuf>;
     fn truncate(&mut self, file: &mut Self::File, len: u64) -> io::Result<()>;
     /// Waits until the content of a file is on the disk.
     fn sync(&mut self, file: &mut Self::File) -> io::Result<()>;
@@ -68,16 +77,36 @@ impl Disk for FileSystem {
         Err(error)
     }
 
+    fn create_private(&mut self, path: &Path) -> io::Result<File> {
+        files::create_private(path)
+    }
+
+    fn len_at(&mut self, path: &Path, file: &File) -> io::Result<Option<u64>> {
+        let named = match fs::metadata(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            named => named?,
+        };
+
+        let open = file.metadata()?;
+        let has_same_len = named.len() == open.len();
+        let is_same = is_same_file(&named, &open).unwrap_or(has_same_len);
+        Ok(is_same.then_some(open.len()))
+    }
+
+    fn keep_aside(&mut self, path: &Path, label: &str) -> io::Result<PathBuf> {
+        keep_aside(path, label)
+    }
+
     fn truncate(&mut self, file: &mut File, len: u64) -> io::Result<()> {
         file.set_len(len)
     }
 
     fn sync(&mut self, file: &mut File) -> io::Result<()> {
-        file.sync_all()
+        sync_file(file)
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        rename(from, to)
     }
 
     fn remove(&mut self, path: &Path) -> io::Result<()> {
@@ -85,13 +114,22 @@ impl Disk for FileSystem {
     }
 
     fn sync_name(&mut self, path: &Path) -> io::Result<()> {
-        files::sync_directory(path)
+        sync_directory(path)
     }
 
     fn try_lock(&mut self, file: &File) -> bool {
         // On other systems than Unix, a lock would also prevent other processes from reading.
         !cfg!(unix) || !matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock))
     }
+}
+
+/// Opens a file only for reading.
+pub(super) fn open_read_only(path: &Path) -> io::Result<File> {
+    // Opening a pipe would wait for its writer.
+    if !fs::metadata(path)?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    File::open(path)
 }
 
 /// What the operator can do about a failed write.

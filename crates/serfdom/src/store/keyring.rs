@@ -58,6 +58,9 @@ pub(crate) enum KeyringWriteError {
     Interrupted,
 }
 
+/// Receives the keys after each successful write. It may block.
+pub(crate) type KeyObserver = Arc<dyn Fn(&[Key]) + Send + Sync>;
+
 /// Keys that wait for the disk.
 struct Change {
     keys: Vec<Key>,
@@ -73,13 +76,13 @@ pub(crate) struct KeyringWriter {
 
 impl KeyringWriter {
     /// Starts the task. It first removes the temporary files of killed processes.
-    pub(crate) fn start(path: PathBuf, runtime: &Arc<dyn Runtime>) -> Self {
+    pub(crate) fn start(path: PathBuf, observer: Option<KeyObserver>, runtime: &Arc<dyn Runtime>) -> Self {
         let (changes, queue) = mpsc::channel(WAITING_MAX);
         let (flush, guard) = Flush::new("keyring");
 
         let task_runtime = runtime.clone();
         runtime.spawn(Box::pin(async move {
-            write_changes(&path, queue, &*task_runtime).await;
+            write_changes(&path, observer, queue, &*task_runtime).await;
             drop(guard);
         }));
 
@@ -103,13 +106,26 @@ impl KeyringWriter {
     }
 }
 
-async fn write_changes(path: &Path, mut queue: mpsc::Receiver<Change>, runtime: &dyn Runtime) {
+async fn write_changes(
+    path: &Path,
+    observer: Option<KeyObserver>,
+    mut queue: mpsc::Receiver<Change>,
+    runtime: &dyn Runtime,
+) {
     let file = path.to_owned();
     unblock(runtime, move || files::remove_leftovers(&file)).await;
 
     while let Some(Change { keys, on_written }) = queue.recv().await {
-        let file = path.to_owned();
-        let result = match unblock(runtime, move || write_keyring(&file, &keys)).await {
+        let (file, observer) = (path.to_owned(), observer.clone());
+        let write = move || -> io::Result<()> {
+            write_keyring(&file, &keys)?;
+            if let Some(observer) = observer {
+                observer(&keys);
+            }
+            Ok(())
+        };
+
+        let result = match unblock(runtime, write).await {
             Some(Ok(())) => Ok(()),
             Some(Err(error)) => Err(KeyringWriteError::Io { path: path.to_owned(), error }),
             None => Err(KeyringWriteError::Interrupted),
@@ -144,7 +160,7 @@ mod tests {
         let directory = Directory::new();
         let path = directory.path().join("keyring");
         let runtime = runtime::current().unwrap();
-        let writer = KeyringWriter::start(path.clone(), &runtime);
+        let writer = KeyringWriter::start(path.clone(), None, &runtime);
         let flush = writer.flush();
 
         let key = Key::new(&[0; 16]).unwrap();
@@ -161,7 +177,7 @@ mod tests {
     async fn callback_receives_the_error_of_a_write() {
         let directory = Directory::new();
         let path = directory.path().join("missing/keyring");
-        let writer = KeyringWriter::start(path.clone(), &runtime::current().unwrap());
+        let writer = KeyringWriter::start(path.clone(), None, &runtime::current().unwrap());
 
         let (sender, result) = oneshot::channel();
         writer.write(Vec::new(), |written| drop(sender.send(written)));

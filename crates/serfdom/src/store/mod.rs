@@ -4,6 +4,7 @@
 //! caller passes a callback with each write, and the writer calls it with the result.
 
 mod disk;
+pub(crate) mod failure;
 #[doc(hidden)]
 pub mod files;
 pub(crate) mod flush;

@@ -194,6 +194,10 @@ impl Disk for World {
     }
 
     fn create(&mut self, path: &Path, _like: &Open) -> io::Result<Open> {
+        self.create_private(path)
+    }
+
+    fn create_private(&mut self, path: &Path) -> io::Result<Open> {
         self.plain(Step::Create)?;
         let state = &mut *self.0.borrow_mut();
         if state.names.contains_key(path) {
@@ -202,6 +206,23 @@ impl Disk for World {
         state.files.push(Content::default());
         state.names.insert(path.to_owned(), state.files.len() - 1);
         Ok(Open { world: self.clone(), at: state.files.len() - 1, read: 0 })
+    }
+
+    fn len_at(&mut self, path: &Path, file: &Open) -> io::Result<Option<u64>> {
+        let state = self.0.borrow();
+        let len = state.files[file.at].bytes.len() as u64;
+        Ok((state.names.get(path) == Some(&file.at)).then_some(len))
+    }
+
+    fn keep_aside(&mut self, path: &Path, label: &str) -> io::Result<PathBuf> {
+        self.plain(Step::Create)?;
+        let names = &mut self.0.borrow_mut().names;
+        let at = *names.get(path).ok_or(ErrorKind::NotFound)?;
+
+        let mut numbered = (1..100).map(|number| path.with_added_extension(format!("{label}-{number}")));
+        let aside = numbered.find(|aside| names.get(aside).is_none_or(|other| *other == at)).unwrap();
+        names.insert(aside.clone(), at);
+        Ok(aside)
     }
 
     fn truncate(&mut self, file: &mut Open, len: u64) -> io::Result<()> {

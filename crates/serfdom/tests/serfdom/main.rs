@@ -8,6 +8,7 @@ mod cluster;
 mod combinations;
 mod conditions;
 mod data_dir;
+mod data_dir_faults;
 mod events;
 mod examples;
 mod faulty;

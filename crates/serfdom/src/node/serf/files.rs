@@ -1,18 +1,20 @@
 //! The files of a Serf node: opened at the start, and written while it runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use serfdom_proto::serf::snapshot::{Replay, Snapshot};
+use serfdom_proto::serf::snapshot::Snapshot;
 use serfdom_proto::serf::state::Stored;
 
 use crate::config::Config;
 use crate::node::error::StartError;
+use crate::node::serf::Serf;
+use crate::node::serf::state::values::SharedValue;
 use crate::runtime::{self, Runtime};
 use crate::store::flush::Flush;
 use crate::store::keyring::KeyringWriter;
 use crate::store::snapshot::SnapshotWriter;
-use crate::store::state::{self, DataDir, StateWriter};
+use crate::store::state::{self, Claimant, DataDir, DataDirError, OnDamage, Options, Problems, StateWriter};
 
 /// The files of a node that is starting.
 #[derive(Default)]
@@ -24,6 +26,7 @@ pub(super) struct OpenFiles {
     data_dir: Option<DataDir>,
     /// The content of the data directory.
     stored_state: Option<Stored>,
+    problems: Problems,
 }
 
 /// The writers of the files that a node has.
@@ -41,18 +44,69 @@ pub(super) async fn open(config: &Config) -> Result<OpenFiles, StartError> {
     // This comes first, so that a second node with the same settings does not touch the snapshot.
     if let Some(path) = &config.data_dir {
         let runtime = config.runtime.clone().map_or_else(runtime::current, Ok)?;
-        let (directory, content) = state::open(path, &*runtime).await?;
+        let (directory, content) = state::open(path, options(config), &*runtime).await?;
+        files.problems.add_data_dir(directory.path(), directory.failure());
+        files.problems.has_lock = directory.is_locked();
         files.data_dir = Some(directory);
         files.stored_state = Some(content);
     }
 
-    if let Some(path) = &config.snapshot_path {
-        let replay = Replay::new(config.rejoin_after_leave);
-        let (writer, content) = SnapshotWriter::open(path.clone(), replay).await?;
+    let has_foreign_snapshot = files.data_dir.as_ref().is_some_and(DataDir::has_foreign_snapshot);
+    if !has_foreign_snapshot && let Some(path) = &config.snapshot_path {
+        let opening = SnapshotWriter::open(path.clone(), config.rejoin_after_leave, config.survives_bad_disk);
+        let (writer, content) = opening.await?;
+        files.problems.add_snapshot(path, writer.failure());
         files.snapshot = Some(writer);
         files.restored = Some(content);
     }
     Ok(files)
+}
+
+fn options(config: &Config) -> Options {
+    Options {
+        on_damage: if config.survives_bad_disk { OnDamage::KeepAside } else { OnDamage::Fail },
+        claimant: claimant(config),
+        snapshot_path: config.snapshot_path.clone(),
+    }
+}
+
+fn claimant(config: &Config) -> Claimant {
+    Claimant {
+        name: config.serf.gossip.name.clone(),
+        bind: config.bind.to_string(),
+        label: config.serf.gossip.label.clone(),
+        keys: config.serf.gossip.keys.clone(),
+        has_join_addresses: config.serf.awaits_join || !config.join.is_empty(),
+    }
+}
+
+/// Reads the shared values in a [data directory](Config::data_dir), sorted by key. It takes no lock and changes
+/// nothing, so a node may be running. It blocks while it reads.
+///
+/// Of a damaged file, it returns the values before the damage, and the damage. Later writes may have changed or
+/// deleted those values. A directory that has only some of the values has [`DataDirError::Incomplete`] as its damage.
+///
+/// # Errors
+/// The directory has no state file, or that cannot be opened, or has a newer format.
+pub fn read_data_dir(path: &Path) -> Result<(Vec<SharedValue>, Option<DataDirError>), DataDirError> {
+    let (stored, damage) = state::read(path)?;
+    let has_gaps = !stored.is_complete && !stored.values.is_empty();
+    let damage = damage.or_else(|| has_gaps.then(|| DataDirError::Incomplete { path: path.to_owned() }));
+    Ok((stored.values.into_iter().filter_map(SharedValue::of).collect(), damage))
+}
+
+/// Whether the data directory is a copy of that of a node with another name. It changes nothing. Call it before
+/// the start, which makes this node the owner of the directory.
+pub fn is_copied_data_dir(config: &Config) -> bool {
+    config.data_dir.as_ref().is_some_and(|path| state::is_copy(path, &claimant(config)))
+}
+
+impl Serf {
+    /// Whether the start has locked the data directory. With [`Config::survives_bad_disk`], a node may run without.
+    #[doc(hidden)]
+    pub fn has_locked_data_dir(&self) -> bool {
+        self.inner.problems.has_lock
+    }
 }
 
 impl OpenFiles {
@@ -66,14 +120,19 @@ impl OpenFiles {
         self.stored_state.take()
     }
 
+    pub(super) fn problems(&self) -> Problems {
+        self.problems.clone()
+    }
+
     pub(super) fn has_keyring(&self) -> bool {
         self.keyring_path.is_some()
     }
 
     /// Starts the tasks that write the keyring and the state. Call it when the start of the node can no longer fail.
     pub(super) fn into_writers(self, runtime: &Arc<dyn Runtime>) -> FileWriters {
-        let keyring = self.keyring_path.map(|path| KeyringWriter::start(path, runtime));
         let state = self.data_dir.map(|directory| StateWriter::start(directory, runtime));
+        let observer = state.as_ref().map(StateWriter::key_observer);
+        let keyring = self.keyring_path.map(|path| KeyringWriter::start(path, observer, runtime));
         FileWriters { snapshot: self.snapshot, keyring, state }
     }
 }

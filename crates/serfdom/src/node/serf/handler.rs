@@ -8,7 +8,7 @@ use serfdom_proto::serf::{self, Command, Node, Outcome, QueryKey, Readiness};
 use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::watch;
 
-use crate::clock::Clock;
+use crate::clock::{self, Clock};
 use crate::condition::TransitionObserver;
 use crate::driver::Driver;
 use crate::driver::diagnostics::DriverStats;
@@ -27,6 +27,9 @@ use crate::node::serf::subscribers::Subscribers;
 use crate::node::serf::types::TypeFilter;
 use crate::stats::{MetricsObserver, MetricsSnapshot, Stats};
 use crate::store::keyring::KeyringWriter;
+
+/// A smaller change of the system's date, in nanoseconds, is an error of the measurement.
+const CLOCK_STEP_MIN: u64 = 1_000_000;
 
 /// The callbacks of the program.
 pub(super) struct Observers {
@@ -49,6 +52,8 @@ pub(crate) struct SerfHandler {
     observers: Observers,
     files: FileWriters,
     clock: Clock,
+    /// The step of the system's date that the node knows of, in nanoseconds.
+    clock_step: i64,
 }
 
 impl SerfHandler {
@@ -74,6 +79,7 @@ impl SerfHandler {
             observers,
             files,
             clock,
+            clock_step: 0,
         }
     }
 
@@ -196,6 +202,13 @@ impl EventHandler for SerfHandler {
             _ => {}
         }
         Effect::None
+    }
+
+    fn before_turn(&mut self, node: &mut Node) {
+        if let Some(step) = clock::step().filter(|step| step.abs_diff(self.clock_step) >= CLOCK_STEP_MIN) {
+            self.clock_step = step;
+            node.set_clock_step(step);
+        }
     }
 
     fn after_turn(&mut self, node: &mut Node, driver: DriverStats) {

@@ -1,7 +1,7 @@
 //! [`Serf`], the handle to a node of a Serf cluster.
 
 pub(crate) mod event;
-mod files;
+pub(crate) mod files;
 mod handler;
 mod joiner;
 pub(crate) mod key_manager;
@@ -56,6 +56,7 @@ use crate::node::subscription::Events;
 use crate::runtime::timeout;
 use crate::stats::Stats;
 use crate::store::flush::Flush;
+use crate::store::state::Problems;
 
 /// A node of a Serf cluster: members with tags and state, shared values, user events, queries and requests, on top
 /// of the gossip of [`Membership`](crate::Membership).
@@ -108,6 +109,7 @@ struct Inner<I, A> {
     types: TypeFilter,
     /// One for each file of the node.
     flushes: Vec<Flush>,
+    problems: Problems,
     /// Capacity of each subscriber's queue.
     event_queue: usize,
 }
@@ -211,6 +213,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// answering peers until it is [shut down](Serf::shutdown) or dropped. This takes at most two
     /// `broadcast_timeout`s and one `leave_propagate_delay`. A second call waits for the first.
     ///
+    /// A node with shared values [hands them over](Serf::hand_over) first, and only logs if that fails.
+    ///
     /// # Errors
     /// The node has shut down.
     pub async fn leave(&self) -> Result<(), Error> {
@@ -218,15 +222,38 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         Ok(())
     }
 
+    /// Waits until a member that stays has all [shared values](Serf::values) of this node, and refuses further writes
+    /// of them. That usually takes milliseconds, and at most 20 s. [`Serf::leave`] and [`Serf::shutdown`] call it too;
+    /// call it before them to learn its result. A second call returns the result of the first.
+    ///
+    /// # Errors
+    /// [`StateError::NotHandedOver`](crate::StateError::NotHandedOver) if the latest values may exist only on this node,
+    /// which is no error for the last member of a cluster. Or the node has shut down.
+    pub async fn hand_over(&self) -> Result<(), Error> {
+        self.execute(|id| Command::HandOver { id }).await?;
+        Ok(())
+    }
+
     /// Stops the node, and waits until its port is free, and its files are written and released. The wait
     /// for each file is limited to five seconds. Unless the node left before, peers consider it failed.
     /// Pending calls return [`Error::Closed`]. The last state of the node can still be read.
+    ///
+    /// A node with shared values [hands them over](Serf::hand_over) first. Dropping the node does not.
     pub async fn shutdown(&self) {
+        // The node logs a failure.
+        let _ = self.hand_over().await;
         self.inner.driver.shutdown().await;
 
         for flush in &self.inner.flushes {
             flush.wait(&**self.inner.endpoint.runtime()).await;
         }
+    }
+
+    /// The current problems of [`Config::data_dir`] and [`Config::snapshot_path`], for an operator: a failing disk,
+    /// and files that were kept aside and still exist. Each text has a path and a remedy. This call lists the
+    /// directory, so it blocks while the disk does.
+    pub fn data_dir_problems(&self) -> Vec<String> {
+        self.inner.problems.list()
     }
 
     /// Waits until the node has stopped, because of a [`Serf::shutdown`] or a fault.
@@ -529,7 +556,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// # Errors
     /// The node has shut down, or it [exchanges no state](crate::StateError::Unmarked).
     pub async fn caught_up(&self) -> Result<(), Error> {
-        for subject in [Subject::Values(String::new()), Subject::MemberStates] {
+        for subject in [Subject::Confirmation, Subject::MemberStates] {
             SerfHandler::watch(&self.inner.driver, subject).next(|_, _| Ok(())).await?;
         }
         Ok(())

@@ -73,6 +73,7 @@ fn run<I: Identity, A: NodeAddress>(
     // Begins the recording, so that a reader misses no change of the first turn.
     node.take_changed_members();
 
+    let problems = files.problems();
     let writers = files.into_writers(endpoint.runtime());
     let flushes = writers.flushes();
 
@@ -98,6 +99,7 @@ fn run<I: Identity, A: NodeAddress>(
         key_lock: RwLock::new(()),
         types,
         flushes,
+        problems,
         event_queue: config.event_queue,
     };
     Ok((Serf { inner: Arc::new(inner) }, events))

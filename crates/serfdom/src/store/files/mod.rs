@@ -2,8 +2,11 @@
 #![cfg_attr(not(unix), allow(unused_variables, unused_mut, reason = "modes and owners exist only on Unix"))]
 
 pub(super) mod access;
+pub(super) mod aside;
 #[cfg(target_os = "linux")]
 mod attributes;
+pub(super) mod rename;
+pub(super) mod sync;
 mod temporary;
 
 use std::fs::{self, File, OpenOptions};
@@ -13,6 +16,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 pub use self::access::keep_owner;
+pub use self::aside::set_aside;
+use self::sync::{directory_of, sync_directory, sync_if_supported};
 pub use self::temporary::TemporaryFile;
 
 /// The text between the name of a file and the process ID, in the name of its temporary file.
@@ -28,7 +33,8 @@ const LINKS_MAX: usize = 40;
 /// the file has another owner, or it is a mount point.
 ///
 /// # Errors
-/// The file cannot be written. Only a file that is overwritten in place may then be written in part.
+/// The file cannot be written. Only a file that is overwritten in place may then be written in part. If the
+/// directory cannot be synced, the file has the new content, but may lose it in a power failure.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let path = follow_links(path)?;
     if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
@@ -118,6 +124,7 @@ pub fn allows_overwrite(kind: ErrorKind) -> bool {
 /// # Errors
 /// The file cannot be opened, written or synced. It may then be written in part.
 pub fn overwrite(path: &Path, content: &[u8]) -> io::Result<()> {
+    let is_new = !path.exists();
     // Truncates last, so that a full disk does not lose blocks that the file already has.
     let mut file = with_mode(0o600).write(true).create(true).truncate(false).open(path)?;
     if !file.metadata()?.is_file() {
@@ -131,7 +138,9 @@ pub fn overwrite(path: &Path, content: &[u8]) -> io::Result<()> {
     if file.metadata()?.len() > len {
         file.set_len(len)?;
     }
-    sync(&file)
+    sync_if_supported(&file)?;
+
+    if is_new { sync_directory(path) } else { Ok(()) }
 }
 
 /// Reserves space, so that a full disk fails a write before its first byte. Not all file systems can do this.
@@ -161,31 +170,6 @@ pub(crate) fn with_mode(mode: u32) -> OpenOptions {
     #[cfg(unix)]
     options.mode(mode);
     options
-}
-
-/// Waits until the name of a file is on the disk, so that it survives a power failure. Only Unix supports
-/// this.
-pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    // A writable directory may not be readable.
-    match File::open(directory_of(path)) {
-        Ok(directory) if cfg!(unix) => sync(&directory),
-        _ => Ok(()),
-    }
-}
-
-/// Waits until a file or directory is on the disk, if its file system supports that.
-fn sync(file: &File) -> io::Result<()> {
-    match file.sync_all() {
-        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
-        result => result,
-    }
-}
-
-fn directory_of(path: &Path) -> &Path {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    }
 }
 
 #[cfg(all(test, unix))]

@@ -1,11 +1,13 @@
 //! New files that are meant to take the place of another.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use super::access::copy_access;
-use super::{create_private, sync, sync_directory};
+use super::rename::rename;
+use super::sync::{sync_directory, sync_file, sync_if_supported};
+use super::{allows_overwrite, create_private};
 
 /// A new file that is meant to take the place of another. Dropping it removes the file, unless it has been
 /// renamed.
@@ -31,7 +33,7 @@ impl TemporaryFile {
         let temporary = Self { path, file };
 
         writer.write_all(content)?;
-        writer.sync_all()?;
+        sync_file(&writer)?;
         Ok(temporary)
     }
 
@@ -58,18 +60,21 @@ impl TemporaryFile {
 
         let old = File::open(old).or_else(|_| OpenOptions::new().write(true).open(old))?;
         copy_access(&old, &self.file)?;
-        sync(&self.file)
+        sync_if_supported(&self.file)
     }
 
     /// Renames the file atomically, replacing an existing one.
     ///
     /// # Errors
-    /// The system rejects the new name, for example because it is on another file system.
+    /// The system rejects the new name, for example because it is on another file system. Or the directory
+    /// cannot be synced: the file then has its new name, and [`allows_overwrite`] is false for the error.
     pub fn rename(&self, to: &Path) -> io::Result<()> {
-        fs::rename(&self.path, to)?;
-        // Even if this fails, the file has its old or its new content after a power failure.
-        let _ = sync_directory(to);
-        Ok(())
+        rename(&self.path, to)?;
+
+        match sync_directory(to) {
+            Err(error) if allows_overwrite(error.kind()) => Err(io::Error::other(error)),
+            result => result,
+        }
     }
 
     /// Removes the temporary files that killed processes have left in a directory. `is_temporary` selects
@@ -93,5 +98,15 @@ impl Drop for TemporaryFile {
 }
 
 fn is_locked(path: &Path) -> bool {
-    File::open(path).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+    let Ok(reader) = File::open(path) else { return false };
+    match reader.try_lock() {
+        Ok(()) => false,
+        Err(TryLockError::WouldBlock) => true,
+        Err(TryLockError::Error(error)) if error.kind() == ErrorKind::Unsupported => false,
+        // NFS locks only a file that is open for writing. Such a file cannot be executed, so this comes second.
+        Err(TryLockError::Error(_)) => match OpenOptions::new().write(true).open(path) {
+            Ok(writer) => matches!(writer.try_lock(), Err(TryLockError::WouldBlock)),
+            Err(_) => true,
+        },
+    }
 }

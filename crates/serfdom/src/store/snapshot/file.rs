@@ -43,6 +43,8 @@ pub(super) struct SnapshotFile<D: Disk> {
     is_torn: bool,
     is_shared: bool,
     is_recovered: bool,
+    /// Whether the name of the file is known to be on the disk.
+    is_name_synced: bool,
 }
 
 impl<D: Disk> SnapshotFile<D> {
@@ -54,15 +56,15 @@ impl<D: Disk> SnapshotFile<D> {
         let is_new = !disk.exists(&path);
         let mut file = disk.open(&path).map_err(StepError::at("open"))?;
         let path = disk.target(&path);
-        if is_new {
-            // The content would be lost in a power failure if the file name was not on the disk.
-            let _ = disk.sync_name(&path);
-        }
+        // The content would be lost in a power failure if the file name was not on the disk. The next sync tries
+        // again.
+        let is_name_synced = if is_new { disk.sync_name(&path).is_ok() } else { !is_recovered };
 
         let snapshot = read(&mut file, replay).map_err(StepError::at("read"))?;
         let is_shared = !disk.try_lock(&file);
         let whole = if is_shared { None } else { Some(snapshot.whole) };
-        let mut opened = Self { disk, file, path, whole, is_torn: false, is_shared, is_recovered };
+        let mut opened =
+            Self { disk, file, path, whole, is_torn: false, is_shared, is_recovered, is_name_synced };
 
         // The incomplete line is not just terminated, because a part of a line may look like a complete one.
         if snapshot.torn > 0 {
@@ -92,6 +94,7 @@ impl<D: Disk> SnapshotFile<D> {
                 self.append(lines).map_err(StepError::at("write"))?;
                 if *sync {
                     self.disk.sync(&mut self.file).map_err(StepError::at("sync"))?;
+                    self.sync_name()?;
                 }
                 Ok(())
             }
@@ -146,7 +149,16 @@ impl<D: Disk> SnapshotFile<D> {
         self.file = new;
         self.whole = Some(content.len() as u64);
         self.is_torn = false;
-        self.disk.sync_name(&self.path).map_err(StepError::at("sync the directory of"))
+        self.is_name_synced = false;
+        self.sync_name()
+    }
+
+    fn sync_name(&mut self) -> Result<(), StepError> {
+        if !self.is_name_synced {
+            self.disk.sync_name(&self.path).map_err(StepError::at("sync the directory of"))?;
+            self.is_name_synced = true;
+        }
+        Ok(())
     }
 
     /// Writes the content to the file `new` at the path `temporary`, and gives it the name of the snapshot.
@@ -199,7 +211,7 @@ fn recover_rewrite(disk: &mut impl Disk, path: &Path) -> bool {
     disk.rename(&temporary, path).is_ok()
 }
 
-fn read(file: &mut impl Read, mut replay: Replay) -> io::Result<Snapshot> {
+pub(super) fn read(file: &mut impl Read, mut replay: Replay) -> io::Result<Snapshot> {
     let mut buffer = vec![0; READ_BUFFER];
     loop {
         match file.read(&mut buffer) {

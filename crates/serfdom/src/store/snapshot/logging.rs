@@ -87,10 +87,14 @@ impl FailureLog {
     }
 }
 
-fn log_failure(path: &Path, StepError { step, error }: &StepError) {
-    let remedy = remedy(error);
-    let failure = format!("failed to {step} snapshot {}: {}", path.display(), error_text::errno(error));
-    log::error!(target: "serf", "{failure}; {remedy}. The node retries; data is lost only if it stops first");
+pub(super) fn log_failure(path: &Path, failure: &StepError) {
+    let failure = describe(path, failure);
+    log::error!(target: "serf", "{failure}. The node retries; data is lost only if it stops first");
+}
+
+/// What has failed, and what the operator can do.
+pub(super) fn describe(path: &Path, StepError { step, error }: &StepError) -> String {
+    format!("failed to {step} snapshot {}: {}; {}", path.display(), error_text::errno(error), remedy(error))
 }
 
 #[cfg(test)]

@@ -7,21 +7,23 @@
 
 mod file;
 mod logging;
+mod slot;
 #[cfg(test)]
 mod tests;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::mpsc;
 use std::{io, thread};
 
-use serfdom_proto::serf::snapshot::{Replay, Snapshot, Write};
+use serfdom_proto::serf::snapshot::{Snapshot, Write};
 use tokio::sync::oneshot;
 
 use crate::error_text;
-use crate::store::disk::FileSystem;
+use crate::store::failure::LastFailure;
 use crate::store::flush::Flush;
-use crate::store::snapshot::file::{SnapshotFile, StepError};
-use crate::store::snapshot::logging::{FailureLog, log_content};
+use crate::store::snapshot::file::StepError;
+use crate::store::snapshot::logging::FailureLog;
+use crate::store::snapshot::slot::Slot;
 
 /// The snapshot file cannot be opened or read. It was not changed.
 #[derive(Debug, thiserror::Error)]
@@ -47,18 +49,25 @@ pub(crate) struct SnapshotWriter {
     /// It needs no limit: the state machine has at most one pending write, and one more at the end.
     writes: mpsc::Sender<PendingWrite>,
     flush: Flush,
+    failure: LastFailure,
 }
 
 impl SnapshotWriter {
-    /// Starts the thread, which opens the file and feeds it to `replay`. Logs problems with its content.
-    pub(crate) async fn open(path: PathBuf, replay: Replay) -> Result<(Self, Snapshot), SnapshotError> {
+    /// Starts the thread, which opens and reads the file. Logs problems with its content.
+    /// With `survives_bad_disk`, a file that cannot be opened or read is no error.
+    pub(crate) async fn open(
+        path: PathBuf,
+        rejoin_after_leave: bool,
+        survives_bad_disk: bool,
+    ) -> Result<(Self, Snapshot), SnapshotError> {
         let (writes, queue) = mpsc::channel();
         let (opening, opened) = oneshot::channel();
         let (flush, guard) = Flush::new("snapshot");
 
-        let thread_path = path.clone();
+        let failure = LastFailure::default();
+        let slot = Slot::new(path.clone(), rejoin_after_leave, survives_bad_disk, failure.clone());
         let spawned = thread::Builder::new().name("serf-snapshot".to_owned()).spawn(move || {
-            run_thread(&thread_path, replay, opening, queue);
+            run_thread(slot, opening, queue);
             drop(guard);
         });
         if let Err(error) = spawned {
@@ -66,7 +75,7 @@ impl SnapshotWriter {
         }
 
         match opened.await {
-            Ok(Ok(snapshot)) => Ok((Self { writes, flush }, snapshot)),
+            Ok(Ok(snapshot)) => Ok((Self { writes, flush, failure }, snapshot)),
             Ok(Err(StepError { step, error })) => Err(SnapshotError { path, step, error }),
             // The thread has panicked.
             Err(_) => Err(SnapshotError { path, step: "read", error: io::ErrorKind::Interrupted.into() }),
@@ -79,6 +88,10 @@ impl SnapshotWriter {
         let _ = self.writes.send(PendingWrite { write, on_written: Box::new(on_written) });
     }
 
+    pub(crate) fn failure(&self) -> LastFailure {
+        self.failure.clone()
+    }
+
     pub(crate) fn flush(&self) -> Flush {
         self.flush.clone()
     }
@@ -86,26 +99,22 @@ impl SnapshotWriter {
 
 /// Opens the file and sends its content to `opening`. Then writes until the [`SnapshotWriter`] is dropped.
 fn run_thread(
-    path: &Path,
-    replay: Replay,
+    mut slot: Slot,
     opening: oneshot::Sender<Result<Snapshot, StepError>>,
     queue: mpsc::Receiver<PendingWrite>,
 ) {
-    let (mut file, snapshot) = match SnapshotFile::open(FileSystem, path, replay) {
-        Ok(opened) => opened,
-        Err(error) => {
-            let _ = opening.send(Err(error));
-            return;
-        }
-    };
-    log_content(path, &file, &snapshot);
+    let opened = slot.open();
+    let has_failed = opened.is_err();
     // If the start was cancelled, the queue is closed too.
-    let _ = opening.send(Ok(snapshot));
+    let _ = opening.send(opened);
+    if has_failed {
+        return;
+    }
 
     let mut log = FailureLog::default();
     for PendingWrite { write, on_written } in queue {
-        let result = file.write(&write);
-        log.record(file.path(), &result);
+        let result = slot.write(&write);
+        log.record(slot.path(), &result);
         on_written(result.map_err(|failure| failure.error));
     }
 }

@@ -1,31 +1,61 @@
 //! The records of a state file that no later one has made obsolete.
 
 use std::collections::BTreeMap;
+use std::io::{BufReader, Read};
 
-use serfdom_proto::serf::state::{Entry, MemberState, Stored};
+use serfdom_proto::serf::state::{Entry, History, Lineage, MemberState, Stored};
 use serfdom_proto::swim::Name;
 
-use crate::store::state::format::Record;
+use crate::store::state::format::{self, ENTRY_OVERHEAD, End, ReadError, Record, Tail};
+
+/// Size of the buffer for reading, in bytes.
+const BUFFER: usize = 64 << 10;
 
 /// The sum of all records. It shares the bytes of its keys and values with the node.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     entries: BTreeMap<Name, Entry>,
+    /// The bytes of the records of `entries`.
+    entries_len: u64,
+    history: History,
+    lineage: Option<Lineage>,
     member_state: Option<MemberState>,
     is_complete: bool,
-    encoded_len: u64,
 }
 
 impl Contents {
+    /// Reads a file up to its end, or up to an error.
+    pub(super) fn read(file: impl Read) -> (Self, Result<End, ReadError>) {
+        let mut contents = Self::default();
+        let end = format::read(BufReader::with_capacity(BUFFER, file), |record| contents.add(record));
+
+        // The unread part may have had confirmed writes.
+        if !matches!(end, Ok(End { tail: Tail::Empty | Tail::Cut, .. })) {
+            contents.is_complete = false;
+        }
+        (contents, end)
+    }
+
     /// The records of an addition that change anything, in the order for the file.
     pub(super) fn news(&self, addition: Stored) -> Vec<Record> {
-        let records = in_order(addition.values.into_iter(), addition.member_state, addition.is_complete);
-        records.filter(|record| self.is_news(record)).collect()
+        records_of(addition).filter(|record| self.is_news(record)).collect()
+    }
+
+    /// The contents after an addition with [`Stored::is_whole`].
+    pub(super) fn replaced_by(&self, whole: Stored) -> Self {
+        let mut new =
+            Self { lineage: self.lineage, member_state: self.member_state.clone(), ..Self::default() };
+        for record in records_of(whole) {
+            new.add(record);
+        }
+        new
     }
 
     fn is_news(&self, record: &Record) -> bool {
         match record {
             Record::Entry(entry) => self.entries.get(&entry.key).is_none_or(|old| entry.supersedes(old)),
+            Record::Former(_) => true,
+            Record::Lineage(lineage) => self.lineage.as_ref() != Some(lineage),
             Record::MemberState(state) => self.member_state.as_ref() != Some(state),
             Record::Complete => !self.is_complete,
         }
@@ -36,43 +66,67 @@ impl Contents {
             return;
         }
 
-        self.encoded_len += record.encoded_len();
-        let obsolete = match record {
-            Record::Entry(entry) => self.entries.insert(entry.key.clone(), entry).map(Record::Entry),
-            Record::MemberState(state) => self.member_state.replace(state).map(Record::MemberState),
-            Record::Complete => {
-                self.is_complete = true;
-                None
+        let len = record.encoded_len();
+        match record {
+            Record::Entry(entry) => {
+                self.entries_len += len;
+                if let Some(former) = self.entries.insert(entry.key.clone(), entry) {
+                    self.entries_len -= Record::Entry(former.clone()).encoded_len();
+                    self.history.add(former);
+                }
             }
-        };
-        self.encoded_len -= obsolete.map_or(0, |record| record.encoded_len());
+            Record::Former(entry) => {
+                self.history.add(entry);
+            }
+            Record::Lineage(lineage) => self.lineage = Some(lineage),
+            Record::MemberState(state) => self.member_state = Some(state),
+            Record::Complete => self.is_complete = true,
+        }
     }
 
-    /// The records of a file without obsolete ones.
+    /// Returns whether there was one.
+    pub(super) fn drop_member_state(&mut self) -> bool {
+        self.member_state.take().is_some()
+    }
+
+    /// The records of a file without obsolete ones. Damage spares the first ones, so the history comes late.
     pub(super) fn records(&self) -> impl Iterator<Item = Record> {
-        in_order(self.entries.values().cloned(), self.member_state.clone(), self.is_complete)
+        let lineage = self.lineage.map(Record::Lineage);
+        let entries = self.entries.values().cloned().map(Record::Entry);
+        let member_state = self.member_state.clone().map(Record::MemberState);
+        let history = self.history.iter().cloned().map(Record::Former);
+        let complete = self.is_complete.then_some(Record::Complete);
+        lineage.into_iter().chain(entries).chain(member_state).chain(history).chain(complete)
     }
 
     /// The bytes of all [`Contents::records`].
     pub(super) fn encoded_len(&self) -> u64 {
-        self.encoded_len
+        let history = self.history.len() * ENTRY_OVERHEAD + self.history.bytes();
+        let others = [
+            self.lineage.map(Record::Lineage),
+            self.member_state.clone().map(Record::MemberState),
+            self.is_complete.then_some(Record::Complete),
+        ];
+        self.entries_len + history as u64 + others.iter().flatten().map(Record::encoded_len).sum::<u64>()
     }
 
     pub(super) fn to_stored(&self) -> Stored {
         let mut stored = Stored::default();
         stored.values = self.entries.values().cloned().collect();
+        stored.history = self.history.iter().cloned().collect();
+        stored.lineage = self.lineage;
         stored.member_state = self.member_state.clone();
         stored.is_complete = self.is_complete;
         stored
     }
 }
 
-/// [`Record::Complete`] comes last, because a crash may keep only the first records.
-fn in_order(
-    entries: impl Iterator<Item = Entry>,
-    member_state: Option<MemberState>,
-    is_complete: bool,
-) -> impl Iterator<Item = Record> {
-    let complete = is_complete.then_some(Record::Complete);
-    entries.map(Record::Entry).chain(member_state.map(Record::MemberState)).chain(complete)
+/// The records that describe the values come after them, because a crash may keep only the first records.
+fn records_of(addition: Stored) -> impl Iterator<Item = Record> {
+    let history = addition.history.into_iter().map(Record::Former);
+    let entries = addition.values.into_iter().map(Record::Entry);
+    let member_state = addition.member_state.map(Record::MemberState);
+    let lineage = addition.lineage.map(Record::Lineage);
+    let complete = addition.is_complete.then_some(Record::Complete);
+    history.chain(entries).chain(member_state).chain(lineage).chain(complete)
 }

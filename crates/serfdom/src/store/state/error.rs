@@ -29,7 +29,7 @@ pub enum DataDirError {
     },
     /// A later version of Serfdom has written the state file.
     #[error(
-        "{} has format {version}, and this program reads format {VERSION}: run a newer program, or {MOVE_AWAY}",
+        "{} has format {version}, and this program reads formats up to {VERSION}: run a newer program, or {MOVE_AWAY}",
         .path.display()
     )]
     #[non_exhaustive]
@@ -50,6 +50,13 @@ pub enum DataDirError {
         /// What is invalid.
         reason: &'static str,
     },
+    /// The directory may lack values. Only [`read_data_dir`](crate::read_data_dir) reports this; a node starts.
+    #[error("{} may lack values: its node has not caught up, or has lost records", .path.display())]
+    #[non_exhaustive]
+    Incomplete {
+        /// The directory.
+        path: PathBuf,
+    },
 }
 
 const MOVE_AWAY: &str = "move the file away, and the node gets the shared values from its peers";
@@ -58,6 +65,14 @@ impl DataDirError {
     /// The function that adds a path to an error, for `map_err`.
     pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Io { path: path.to_owned(), error }
+    }
+
+    /// The error as that of a write.
+    pub(super) fn into_io(self) -> io::Error {
+        match self {
+            Self::Io { error, .. } => error,
+            other => io::Error::other(other),
+        }
     }
 
     pub(super) fn of_file(path: PathBuf, error: ReadError) -> Self {

@@ -8,35 +8,47 @@
 
 mod contents;
 mod directory;
+mod dropped;
 mod error;
 mod file;
 mod format;
+mod lock;
 mod logging;
+mod owner;
+mod problems;
 #[cfg(test)]
 mod tests;
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use serfdom_proto::serf::state::Stored;
+use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::mpsc;
 
-pub(crate) use self::directory::DataDir;
+pub(crate) use self::directory::{DataDir, Options, is_copy, read};
 pub use self::error::DataDirError;
+pub(crate) use self::file::OnDamage;
+pub(crate) use self::owner::Claimant;
+pub(crate) use self::problems::Problems;
 use crate::mutex::Mutex;
 use crate::runtime::{Runtime, unblock};
-use crate::store::disk::FileSystem;
+use crate::store::failure::LastFailure;
 use crate::store::flush::Flush;
-use crate::store::state::file::StateFile;
+use crate::store::keyring::KeyObserver;
 use crate::store::state::logging::{FailureLog, describe};
 
 /// Opens a data directory, and returns it with its content.
-pub(crate) async fn open(path: &Path, runtime: &dyn Runtime) -> Result<(DataDir, Stored), DataDirError> {
+pub(crate) async fn open(
+    path: &Path,
+    options: Options,
+    runtime: &dyn Runtime,
+) -> Result<(DataDir, Stored), DataDirError> {
     let owned_path = path.to_owned();
     let opened = unblock(runtime, move || {
-        let directory = DataDir::open(&owned_path)?;
-        let stored = directory.state.to_stored();
+        let directory = DataDir::open(&owned_path, options)?;
+        let stored = directory.to_stored();
         Ok((directory, stored))
     });
     opened.await.unwrap_or_else(|| Err(DataDirError::at(path)(ErrorKind::Interrupted.into())))
@@ -53,6 +65,7 @@ struct PendingWrite {
 pub(crate) struct StateWriter {
     /// It needs no limit: the state machine has at most one pending write.
     writes: mpsc::UnboundedSender<PendingWrite>,
+    directory: Weak<Mutex<DataDir>>,
     flush: Flush,
 }
 
@@ -61,13 +74,17 @@ impl StateWriter {
         let (writes, queue) = mpsc::unbounded_channel();
         let (flush, guard) = Flush::new("state file");
 
+        let failure = directory.failure();
+        let directory = Arc::new(Mutex::new(directory));
+        let writer = Self { writes, directory: Arc::downgrade(&directory), flush };
+
         let task_runtime = runtime.clone();
         runtime.spawn(Box::pin(async move {
-            write_additions(directory, queue, &*task_runtime).await;
+            write_additions(directory, queue, failure, &*task_runtime).await;
             drop(guard);
         }));
 
-        Self { writes, flush }
+        writer
     }
 
     /// Queues an addition. Calls `on_written` when it is on the disk, or with the reason why it is not.
@@ -80,41 +97,65 @@ impl StateWriter {
         let _ = self.writes.send(PendingWrite { addition, on_written: Box::new(on_written) });
     }
 
+    /// Records changed keys in the directory. Otherwise a rotation would look like a move to another cluster.
+    pub(crate) fn key_observer(&self) -> KeyObserver {
+        let directory = self.directory.clone();
+        Arc::new(move |keys: &[Key]| {
+            if let Some(directory) = directory.upgrade() {
+                directory.lock().set_keys(keys);
+            }
+        })
+    }
+
     pub(crate) fn flush(&self) -> Flush {
         self.flush.clone()
     }
 }
 
 async fn write_additions(
-    directory: DataDir,
+    directory: Arc<Mutex<DataDir>>,
     mut queue: mpsc::UnboundedReceiver<PendingWrite>,
+    failure: LastFailure,
     runtime: &dyn Runtime,
 ) {
-    let path = directory.state.path().to_owned();
-    let directory = Arc::new(Mutex::new(directory));
+    let path = directory.lock().state_path();
     let mut failures = FailureLog::default();
+    let started_at = runtime.now();
+
+    // The first addition repeats this, and reports a failure.
+    let _ = change(&directory, runtime, DataDir::claim).await;
 
     while let Some(PendingWrite { addition, on_written }) = queue.recv().await {
-        let result = change(&directory, runtime, |file| file.add(addition)).await;
-        let result = result.map_err(|error| describe("write", &path, &error));
+        let add = |directory: &mut DataDir| directory.add(addition).map(|()| directory.is_rewrite_due());
+        let result = change(&directory, runtime, add).await;
+        let is_rewrite_due = matches!(result, Ok(true));
+
+        let result = result.map(drop).map_err(|error| describe("write", &path, &error));
         failures.record(&path, &result, runtime.now());
+        failure.set(result.clone().err());
         on_written(result);
 
-        let is_rewrite_due = directory.lock().state.is_rewrite_due();
-        if is_rewrite_due && let Err(error) = change(&directory, runtime, StateFile::rewrite).await {
+        if is_rewrite_due && let Err(error) = change(&directory, runtime, DataDir::rewrite).await {
             let failure = describe("rewrite", &path, &error);
             log::warn!(target: "serf", "{failure}. The file keeps its content, and grows until then");
         }
     }
+
+    let uptime = runtime.now().saturating_duration_since(started_at);
+    let close = move |directory: &mut DataDir| {
+        directory.close(uptime);
+        Ok(())
+    };
+    let _ = change(&directory, runtime, close).await;
 }
 
-/// Changes the state file without blocking the node.
-async fn change(
+/// Changes the directory without blocking the node.
+async fn change<T: Send + 'static>(
     directory: &Arc<Mutex<DataDir>>,
     runtime: &dyn Runtime,
-    work: impl FnOnce(&mut StateFile<FileSystem>) -> io::Result<()> + Send + 'static,
-) -> io::Result<()> {
+    work: impl FnOnce(&mut DataDir) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let directory = directory.clone();
-    let result = unblock(runtime, move || work(&mut directory.lock().state)).await;
+    let result = unblock(runtime, move || work(&mut directory.lock())).await;
     result.unwrap_or_else(|| Err(ErrorKind::Interrupted.into()))
 }

@@ -1,9 +1,9 @@
 //! Shared values: keys that every member can read and write.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use serfdom_proto::serf::state::{Entry, StateError, Write};
+use serfdom_proto::serf::state::{Decision, Entry, StateError, Status, Write};
 use serfdom_proto::serf::{Command, Node};
 use serfdom_proto::swim::Name;
 
@@ -17,7 +17,7 @@ use crate::node::serf::state::watch::{Subject, Unread, Watch};
 /// Any member puts and deletes keys, and the last write wins. There are no locks and no transactions, and both sides
 /// of a partition can write. Every Serfdom member has all values, so reads are local and immediate. The
 /// [limits](crate::proto::serf::state#constants) are 512 bytes for a key, 64 KiB for a value, and 100,000 keys and
-/// 16 MiB together. A deleted key still counts, so keys cannot serve as a queue.
+/// 16 MiB together. Deleted keys have a room of their own, until the cluster forgets them.
 ///
 /// ```
 /// use serfdom::Serf;
@@ -39,6 +39,7 @@ pub struct SharedValues<'a> {
     flags: u64,
     copies: usize,
     timeout: Option<Duration>,
+    is_restore: bool,
 }
 
 /// A shared value with its key.
@@ -52,8 +53,38 @@ pub struct SharedValue {
     /// The number that the writer has set with [`SharedValues::with_flags`].
     pub flags: u64,
     /// Orders the versions of this key. It is the writer's time in nanoseconds since 1970, or more if the former
-    /// version had that stamp already. The writer reads the date once, and does not follow later steps of its clock.
+    /// version had that stamp already.
     pub stamp: u64,
+    /// The name of the node that has written it. `None` if it was written or passed on by Serfdom 0.1.
+    pub writer: Option<String>,
+    /// When it was written, by the clock of its writer.
+    pub time: SystemTime,
+}
+
+/// A value that a key has or has had, or its deletion.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ValueVersion {
+    /// The key.
+    pub key: String,
+    /// `None` for a deletion.
+    pub value: Option<SharedValue>,
+    /// See [`SharedValue::writer`].
+    pub writer: Option<String>,
+    /// See [`SharedValue::time`].
+    pub time: SystemTime,
+}
+
+impl ValueVersion {
+    fn of(entry: Entry) -> Self {
+        let (writer, time) = origin(&entry);
+        Self { key: key_text(&entry.key), writer, time, value: SharedValue::of(entry) }
+    }
+}
+
+fn origin(entry: &Entry) -> (Option<String>, SystemTime) {
+    let writer = Some(entry.writer.to_string()).filter(|name| !name.is_empty());
+    (writer, UNIX_EPOCH + Duration::from_nanos(entry.time))
 }
 
 impl SharedValue {
@@ -63,8 +94,10 @@ impl SharedValue {
     }
 
     /// `None` for a deleted key.
-    fn of(entry: Entry) -> Option<Self> {
-        Some(Self { key: key_text(&entry.key), bytes: entry.value?, flags: entry.flags, stamp: entry.stamp })
+    pub(crate) fn of(entry: Entry) -> Option<Self> {
+        let (writer, time) = origin(&entry);
+        let Entry { key, stamp, flags, value, .. } = entry;
+        Some(Self { key: key_text(&key), bytes: value?, flags, stamp, writer, time })
     }
 }
 
@@ -75,7 +108,7 @@ fn key_text(key: &Name) -> String {
 
 impl<'a> SharedValues<'a> {
     pub(crate) fn new(driver: &'a Driver<SerfHandler>) -> Self {
-        Self { driver, flags: 0, copies: 1, timeout: None }
+        Self { driver, flags: 0, copies: 1, timeout: None, is_restore: false }
     }
 
     /// Lets a put or a delete wait until this many members have it, this node included. A member with a data directory
@@ -97,8 +130,14 @@ impl<'a> SharedValues<'a> {
         Self { flags, ..self }
     }
 
+    /// Lets a put exceed the quotas fourfold. A healed partition can leave that much, so a restore may need it.
+    #[must_use]
+    pub fn restoring(self) -> Self {
+        Self { is_restore: true, ..self }
+    }
+
     /// Sets a value. Returns when this node has it, and has stored it in its data directory if it has one. Writing the
-    /// value that the key has wakes no watch. Without copies, it normally sends nothing.
+    /// value that the key has wakes no watch.
     ///
     /// # Errors
     /// A [`StateError`]: the write exceeds a limit, the disk has refused it, or it has too few copies. Or the node has
@@ -116,7 +155,7 @@ impl<'a> SharedValues<'a> {
     }
 
     /// Deletes the keys with this prefix that this node has. A key that a peer writes at the same time stays. The call
-    /// does not wait for copies.
+    /// does not wait for copies; [`SharedValues::flush`] does.
     ///
     /// # Errors
     /// This node has not [caught up](crate::Serf::caught_up), the disk has refused the write, or the node has shut down.
@@ -124,8 +163,20 @@ impl<'a> SharedValues<'a> {
         self.write(Write::delete_prefix(prefix)).await
     }
 
+    /// Waits until its [copies](SharedValues::with_copies) have stored all values and deletions that this node has now.
+    /// After many writes, that is cheaper than copies for each. The timeout begins again with each progress.
+    ///
+    /// # Errors
+    /// Too few members are alive, or have confirmed in time. Or the node has shut down.
+    pub async fn flush(self) -> Result<(), Error> {
+        self.write(Write::flush()).await
+    }
+
     async fn write(self, write: Write) -> Result<(), Error> {
         let mut write = write.with_flags(self.flags).with_copies(self.copies);
+        if self.is_restore {
+            write = write.restoring();
+        }
         if let Some(timeout) = self.timeout {
             write = write.with_timeout(timeout);
         }
@@ -156,6 +207,82 @@ impl<'a> SharedValues<'a> {
         let entries: Vec<Entry> =
             self.driver.read(|node| node.values(prefix).map(|entries| entries.cloned().collect()))?;
         Ok(entries.into_iter().filter_map(SharedValue::of).collect())
+    }
+
+    /// The versions of a key that this node has seen, newest first: the current one, and up to 10 former ones. A data
+    /// directory keeps them across restarts. To go back, put a former value again.
+    ///
+    /// # Panics
+    /// If a [callback](crate::Serf#callbacks) of this node calls it.
+    pub fn history(self, key: &str) -> Vec<ValueVersion> {
+        let entries: Vec<Entry> = self.driver.read(|node| node.value_versions(key).cloned().collect());
+        entries.into_iter().map(ValueVersion::of).collect()
+    }
+
+    /// The deleted keys that begin with `prefix` and whose last value this node has: each deletion with that value.
+    /// The keys of one [`SharedValues::delete_prefix`] have the same time.
+    ///
+    /// # Errors
+    /// See [`SharedValues::get`].
+    ///
+    /// # Panics
+    /// If a [callback](crate::Serf#callbacks) of this node calls it.
+    pub fn deleted(self, prefix: &str) -> Result<Vec<(ValueVersion, SharedValue)>, StateError> {
+        let pairs: Vec<(Entry, Entry)> = self.driver.read(|node| {
+            let pairs = node.deleted_values(prefix)?;
+            Ok::<_, StateError>(pairs.map(|(deletion, value)| (deletion.clone(), value.clone())).collect())
+        })?;
+        let convert = |(deletion, value)| Some((ValueVersion::of(deletion), SharedValue::of(value)?));
+        Ok(pairs.into_iter().filter_map(convert).collect())
+    }
+
+    /// How far the values of this node can be trusted, and how much room they take.
+    ///
+    /// # Panics
+    /// If a [callback](crate::Serf#callbacks) of this node calls it.
+    pub fn status(self) -> Status {
+        self.driver.read(Node::values_status)
+    }
+
+    /// Stops waiting for the [silent members and seeds](Status::awaited). The values of this node and of its live peers
+    /// then count as those of the cluster.
+    ///
+    /// # Errors
+    /// The node has shut down, or exchanges no state.
+    pub async fn accept(self) -> Result<(), Error> {
+        self.decide(Decision::Accept).await
+    }
+
+    /// Merges the values of this node's cluster into those of the [foreign members](Status::foreign). The last write
+    /// of each key wins.
+    ///
+    /// # Errors
+    /// No live member is foreign, or the node has shut down.
+    pub async fn merge(self) -> Result<(), Error> {
+        self.decide(Decision::Merge).await
+    }
+
+    /// Gives up the values of this node's cluster, and takes those of the [foreign members](Status::foreign). Each node
+    /// saves its former values in its data directory.
+    ///
+    /// # Errors
+    /// This node is not [apart](Status::is_apart), or has shut down.
+    pub async fn discard(self) -> Result<(), Error> {
+        self.decide(Decision::Discard).await
+    }
+
+    /// Forgets the deletions that are older than their retention now, also if most members are down. Those members
+    /// give up the keys that only they have when they return. If they have forgotten deletions too, keys can return.
+    ///
+    /// # Errors
+    /// [`StateError::NotForgotten`] with the obstacle, or the node has shut down.
+    pub async fn forget_deletions(self) -> Result<(), Error> {
+        self.decide(Decision::Forget).await
+    }
+
+    async fn decide(self, decision: Decision) -> Result<(), Error> {
+        self.driver.requests().execute(|id| Command::Decide { id, decision }).await?;
+        Ok(())
     }
 
     /// Follows the values whose keys begin with `prefix`.

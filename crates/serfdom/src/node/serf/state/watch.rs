@@ -21,13 +21,16 @@ use crate::node::error::Error;
 pub(crate) enum Subject {
     /// The shared values with this prefix.
     Values(String),
+    /// Only the moment at which the values are those of the cluster, and not just those of the disk.
+    Confirmation,
     MemberStates,
 }
 
 impl Subject {
     fn check_caught_up(&self, node: &Node) -> Result<(), StateError> {
         match self {
-            Self::Values(_) => node.value("").map(drop),
+            Self::Confirmation if node.awaits_values() => Err(StateError::NotCaughtUp),
+            Self::Values(_) | Self::Confirmation => node.value("").map(drop),
             Self::MemberStates => node.member_state(b"").map(drop),
         }
     }

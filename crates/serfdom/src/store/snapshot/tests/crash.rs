@@ -23,6 +23,20 @@ fn read(text: &str) -> Snapshot {
     replay.finish()
 }
 
+#[test]
+fn sync_fails_until_the_name_of_a_new_file_is_on_the_disk() {
+    let world = World::default();
+    let fault = Fault { kind: std::io::ErrorKind::Other, after: 0 };
+    world.fail(move |step, _| (step == Step::SyncName).then_some(fault));
+    let mut file = open(&world);
+    assert!(file.write(&append(BEGIN, true)).is_err());
+
+    world.heal();
+    file.write(&append("", true)).unwrap();
+
+    assert!(world.after_power_loss().iter().all(|left| left.file(PATH).is_some()));
+}
+
 const BEGIN: &str = "alive: me 127.0.0.1:1\nclock: 5\n";
 
 /// A sequence of writes of every kind. An empty entry is a rewrite of the file.

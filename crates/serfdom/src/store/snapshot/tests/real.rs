@@ -113,7 +113,7 @@ fn path_that_is_not_a_regular_file_is_rejected() {
 async fn writer_reads_the_file_and_reports_each_write() {
     let directory = Directory::new();
     let path = directory.write("snap", "clock: 5\n");
-    let (writer, snapshot) = SnapshotWriter::open(path.clone(), Replay::new(false)).await.unwrap();
+    let (writer, snapshot) = SnapshotWriter::open(path.clone(), false, false).await.unwrap();
     assert_eq!(snapshot.member_clock, 5);
 
     let (sender, result) = tokio::sync::oneshot::channel();
@@ -121,6 +121,23 @@ async fn writer_reads_the_file_and_reports_each_write() {
 
     within(result).await.unwrap().unwrap();
     assert_eq!(fs::read_to_string(&path).unwrap(), "clock: 5\nclock: 6\n");
+}
+
+#[tokio::test]
+async fn writer_that_survives_a_bad_disk_opens_the_file_at_a_later_write() {
+    let directory = Directory::new();
+    let path = directory.path().join("missing/snap");
+    assert!(SnapshotWriter::open(path.clone(), false, false).await.is_err());
+
+    let (writer, _) = SnapshotWriter::open(path.clone(), false, true).await.unwrap();
+    assert!(writer.failure().get().is_some());
+    fs::create_dir(directory.path().join("missing")).unwrap();
+
+    let (sender, result) = tokio::sync::oneshot::channel();
+    writer.write(append("clock: 6\n", true), |written| drop(sender.send(written)));
+
+    within(result).await.unwrap().unwrap();
+    assert_eq!((fs::read_to_string(&path).unwrap().as_str(), writer.failure().get()), ("clock: 6\n", None));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use serfdom_proto::serf::state::Stored;
 use serfdom_proto::swim::Rng;
 
-use super::{PATH, history, open, sum, value, values};
+use super::{PATH, additions, incomplete, open, sum, value, values, whole};
 use crate::store::state::file::REWRITE_MIN;
 use crate::store::testing::{Fault, Step, World};
 
@@ -15,10 +15,10 @@ fn full(after: usize) -> Fault {
     Fault { kind: ErrorKind::StorageFull, after }
 }
 
-/// Writes [`history`] with a rewrite in between, until a step fails. Returns the number of confirmed additions.
-fn write_history(world: &World) -> usize {
+/// Writes [`additions`] with a rewrite in between, until a step fails. Returns the number of confirmed additions.
+fn write_additions(world: &World) -> usize {
     let mut file = open(world);
-    for (confirmed, addition) in history().into_iter().enumerate() {
+    for (confirmed, addition) in additions().into_iter().enumerate() {
         if confirmed == 7 {
             let _ = file.rewrite();
         }
@@ -26,24 +26,28 @@ fn write_history(world: &World) -> usize {
             return confirmed;
         }
     }
-    history().len()
+    additions().len()
 }
 
 #[test]
 fn confirmed_additions_survive_a_kill_or_a_power_failure_at_any_byte() {
-    let history = history();
+    let additions = additions();
     let (opened, finished) = (World::default(), World::default());
     open(&opened);
-    write_history(&finished);
+    write_additions(&finished);
 
     for fuel in opened.spent()..=finished.spent() {
         let world = World::default();
         world.stop_after(fuel);
-        let confirmed = write_history(&world);
+        let confirmed = write_additions(&world);
 
-        let allowed = [sum(&history[..confirmed]), sum(&history[..history.len().min(confirmed + 1)])];
-        for left in world.after_power_loss().into_iter().chain([world.after_kill()]) {
-            assert!(allowed.contains(&open(&left).to_stored()), "stopped after {fuel}");
+        let allowed = [sum(&additions[..confirmed]), sum(&additions[..additions.len().min(confirmed + 1)])];
+        assert!(allowed.contains(&open(&world.after_kill()).to_stored()), "stopped after {fuel}");
+
+        // Zeros end the claim of completeness.
+        let allowed = allowed.map(incomplete);
+        for left in world.after_power_loss() {
+            assert!(allowed.contains(&incomplete(open(&left).to_stored())), "stopped after {fuel}");
             assert_eq!(left.file(REWRITTEN), None);
         }
     }
@@ -66,7 +70,7 @@ fn full_disk_keeps_nothing_of_an_addition_and_accepts_it_later() {
 
         world.heal();
         file.add(second.clone()).unwrap();
-        assert_eq!(open(&world.after_kill()).to_stored(), second);
+        assert_eq!(open(&world.after_kill()).to_stored(), sum(&[first.clone(), second.clone()]));
     }
 }
 
@@ -76,10 +80,10 @@ fn file_opens_on_a_full_disk() {
     world.fail(|step, _| matches!(step, Step::Append | Step::Sync).then(|| full(0)));
 
     let mut file = open(&world);
-    assert!(file.add(history().remove(0)).is_err());
+    assert!(file.add(additions().remove(0)).is_err());
 
     world.heal();
-    file.add(history().remove(0)).unwrap();
+    file.add(additions().remove(0)).unwrap();
 }
 
 #[test]
@@ -128,31 +132,57 @@ fn randomly_failing_disk_loses_no_confirmed_addition() {
 #[test]
 fn known_addition_writes_nothing() {
     let world = World::default();
-    write_history(&world);
+    write_additions(&world);
     let mut file = open(&world);
     let spent = world.spent();
 
-    file.add(sum(&history())).unwrap();
+    let mut known = sum(&additions());
+    known.history.clear();
+    file.add(known).unwrap();
     file.add(Stored::default()).unwrap();
 
     assert_eq!(world.spent(), spent);
 }
 
-/// Twenty of these exceed [`REWRITE_MIN`].
+#[test]
+fn whole_addition_replaces_all_values_or_none() {
+    let mut expected = values([value("only", 20, b"new")]);
+    expected.member_state = sum(&additions()).member_state;
+
+    for failing in [Step::Create, Step::Append, Step::Sync, Step::Rename, Step::SyncName] {
+        let world = World::default();
+        write_additions(&world);
+        let mut file = open(&world);
+
+        world.fail(move |step, _| (step == failing).then(|| full(3)));
+        file.add(whole(expected.values.clone())).unwrap_err();
+        assert_eq!(file.to_stored(), sum(&additions()), "{failing:?}");
+        assert_eq!(open(&world.after_kill()).to_stored(), sum(&additions()), "{failing:?}");
+
+        world.heal();
+        file.add(whole(expected.values.clone())).unwrap();
+        for left in world.after_power_loss() {
+            assert_eq!(open(&left).to_stored(), expected, "{failing:?}");
+        }
+    }
+}
+
+/// Twenty of these exceed [`REWRITE_MIN`]. The values differ, because the history merges equal ones.
 fn large(key: u64, stamp: u64) -> Stored {
-    values([value(&format!("k{key:02}"), stamp, &[7; REWRITE_MIN as usize / 20])])
+    values([value(&format!("k{key:02}"), stamp, &[stamp as u8; REWRITE_MIN as usize / 20])])
 }
 
 #[test]
 fn rewrite_is_due_when_more_than_half_is_obsolete() {
     let world = World::default();
     let mut file = open(&world);
-    for stamp in 0..60 {
-        file.add(large(stamp % 30, stamp)).unwrap();
+    // The value and its ten former versions are not obsolete.
+    for stamp in 1..=22 {
+        file.add(large(0, stamp)).unwrap();
         assert!(!file.is_rewrite_due());
     }
 
-    file.add(large(0, 60)).unwrap();
+    file.add(large(0, 23)).unwrap();
     assert!(file.is_rewrite_due());
     let before = world.file(PATH).unwrap().len();
     file.rewrite().unwrap();
@@ -176,6 +206,6 @@ fn failed_rewrite_loses_nothing_and_is_repeated_after_further_additions() {
         }
     }
 
-    assert_eq!((attempts, world.file(REWRITTEN)), (vec![20, 40], None));
-    assert_eq!(open(&world.after_kill()).to_stored(), large(0, 45));
+    assert_eq!((attempts, world.file(REWRITTEN)), (vec![23, 43], None));
+    assert_eq!(open(&world.after_kill()).to_stored().values, large(0, 45).values);
 }

@@ -1,21 +1,22 @@
 //! Tests of the state file: its bytes, a simulated file system with faults, and the real one.
 
 mod bytes;
+mod directory;
 mod faults;
 mod real;
 
 use std::path::Path;
 
-use serfdom_proto::serf::state::{Entry, MemberState, Stored};
+use serfdom_proto::serf::state::{Entry, History, Lineage, MemberState, Stored};
 
-use crate::store::state::file::StateFile;
+use crate::store::state::file::{OnDamage, StateFile};
 use crate::store::testing::World;
 
 /// Path of the state file in the simulated file system.
 const PATH: &str = "/state.log";
 
 fn open(world: &World) -> StateFile<World> {
-    StateFile::open(world.clone(), Path::new(PATH)).expect("it opens")
+    StateFile::open(world.clone(), Path::new(PATH), OnDamage::Fail).expect("it opens")
 }
 
 fn value(key: &str, stamp: u64, value: &[u8]) -> Entry {
@@ -44,8 +45,35 @@ fn complete() -> Stored {
     stored
 }
 
+/// A settled cluster ID, a floor, and a size of 3.
+fn lineage() -> Stored {
+    let numbers = [0x18fa_e277_0a77_6276_u64, 2, 0, u64::MAX].map(u64::to_le_bytes);
+    let mut stored = Stored::default();
+    stored.lineage =
+        Some(Lineage::from_bytes(&[numbers.as_flattened(), &[3, 0, 0, 0, 3]].concat()).expect("valid"));
+    stored
+}
+
+fn former(entry: Entry) -> Stored {
+    let mut stored = Stored::default();
+    stored.history.push(entry);
+    stored
+}
+
+/// The additions of `compatibility/formats/state-2.bin`. Each is one record.
+fn additions() -> Vec<Stored> {
+    let mut additions = additions_of_format_1();
+    additions.extend([
+        values([value("color", 7, b"green").with_origin("web-1".into(), 6)]),
+        former(value("forgotten", 8, b"once").with_origin("db".into(), 8)),
+        former(deletion("forgotten", 9).with_origin("db".into(), 9)),
+        lineage(),
+    ]);
+    additions
+}
+
 /// The additions of `compatibility/formats/state-1.bin`. Each is one record.
-fn history() -> Vec<Stored> {
+fn additions_of_format_1() -> Vec<Stored> {
     vec![
         values([value("color", 1, b"red")]),
         member_state(b"\xa4role\xa3web"),
@@ -62,14 +90,36 @@ fn history() -> Vec<Stored> {
 /// The content of a file after some additions.
 fn sum(additions: &[Stored]) -> Stored {
     let mut sum = Stored::default();
+    let mut history = History::default();
+
     for addition in additions {
+        for entry in &addition.history {
+            history.add(entry.clone());
+        }
         for entry in &addition.values {
-            sum.values.retain(|old| old.key != entry.key);
+            if let Some(at) = sum.values.iter().position(|old| old.key == entry.key) {
+                history.add(sum.values.remove(at));
+            }
             sum.values.push(entry.clone());
         }
+        sum.lineage = addition.lineage.or(sum.lineage);
         sum.member_state = addition.member_state.clone().or(sum.member_state);
         sum.is_complete |= addition.is_complete;
     }
+
     sum.values.sort_by(|a, b| a.key.cmp(&b.key));
+    sum.history = history.iter().cloned().collect();
     sum
+}
+
+/// An addition that replaces all values.
+fn whole(entries: impl IntoIterator<Item = Entry>) -> Stored {
+    let mut stored = values(entries);
+    stored.is_whole = true;
+    stored
+}
+
+fn incomplete(mut stored: Stored) -> Stored {
+    stored.is_complete = false;
+    stored
 }
