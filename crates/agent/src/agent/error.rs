@@ -43,7 +43,7 @@ pub enum StartError {
         /// The limit that the tags exceed.
         source: TagsError,
     },
-    /// The file with the registered services cannot be read. The agent has not changed it.
+    /// The file with the registered services cannot be read, or has a newer format. The agent has not changed it.
     #[error(
         "Failed to restore the services: {reason}\n    (restore a backup, or move {} away and register the services again)",
         path.display()
@@ -93,7 +93,7 @@ pub enum ReloadError {
     Tags(#[from] TagsError),
 }
 
-/// Why other members may report a node as failed, although it has tried to leave.
+/// Why a leave is not complete. Other members may report the node as failed, or lack its shared values.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveError {
@@ -103,6 +103,9 @@ pub enum LeaveError {
     /// The node has rejected the leave, or has shut down.
     #[error(transparent)]
     Node(#[from] serfdom::Error),
+    /// No member that stays has confirmed the shared values of the node. It has tried to leave all the same.
+    #[error("shared values may be lost, because no other member has confirmed them")]
+    NotHandedOver,
 }
 
 fn node_message(error: &serfdom::StartError) -> String {

@@ -232,12 +232,22 @@ impl Agent {
     /// Leaves the cluster, so that the other members do not report this node as failed. Call [`Self::shutdown`]
     /// afterwards.
     ///
+    /// It first waits up to 20 s until another member has all shared values of this node.
+    ///
     /// # Errors
     ///
-    /// The node has shut down, or the leave has not reached other members in time.
+    /// The node has shut down, no member has confirmed the values, or the leave has not reached other members in time.
     pub async fn leave(&mut self) -> Result<(), LeaveError> {
         self.stop_tasks().await;
 
+        let handed_over = self.core.hand_over().await;
+        let left = self.announce_leave().await;
+        handed_over.map_err(|_| LeaveError::NotHandedOver)?;
+        left
+    }
+
+    /// The leave after the hand-over of the values.
+    pub(crate) async fn announce_leave(&mut self) -> Result<(), LeaveError> {
         let node = &self.config.node.serf;
         let limit = LEAVE_TIMEOUT_MIN.max(node.broadcast_timeout + node.leave_propagate_delay);
         let left = timeout(limit, self.core.leave()).await.map_err(|_| LeaveError::TimedOut(limit))?;
@@ -248,6 +258,8 @@ impl Agent {
     }
 
     /// Stops the agent. Its addresses are free afterwards. Without [`Self::leave`], members report the node as failed.
+    ///
+    /// It waits up to 20 s until another member has all shared values of this node, and logs an error otherwise.
     ///
     /// It completes updates of templates that have begun. Event handlers that are running continue on their own.
     /// Tasks on the runtime still read their output, and that of processes that scripts have left in the background.
@@ -281,6 +293,10 @@ impl Agent {
 
     pub(crate) fn config(&self) -> &Config {
         &self.config
+    }
+
+    pub(crate) fn core(&self) -> &Arc<Core> {
+        &self.core
     }
 
     pub(crate) fn plan_reload(&self, loaded: Loaded) -> Result<Plan, Diagnostic> {
@@ -325,6 +341,8 @@ impl Agent {
     /// Like [`Self::shutdown`], but waits for running event handlers until `end_of_wait` completes.
     pub(crate) async fn shutdown_with_scripts(mut self, end_of_wait: impl Future<Output = ()>) {
         self.stop_tasks().await;
+        // It has logged its error.
+        let _ = self.core.hand_over().await;
 
         log::info!(target: "agent", "requesting serf shutdown");
         let is_expected = matches!(self.stop_reason, Some(StopReason::Left | StopReason::NodeClosed));

@@ -167,6 +167,7 @@ impl Starting {
         node_config.serf.tags = local.first_tags();
         // Health must change on a full disk too, and must not return from the last run.
         node_config.serf.store_member_state = false;
+        node_config.survives_bad_disk = true;
         node_config.serf.accepts_calls = true;
         node_config.serf.keys_locked = participant.starts_locked();
         let (serf, events) = Serf::start(node_config).await?;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::address::HostNames;
-use super::diagnostic::Diagnostic;
+use super::diagnostic::{Diagnostic, Kind};
 use super::evaluated::Config;
 use super::profile::Profile;
 use super::sources::Sources;
@@ -57,6 +57,12 @@ pub fn cluster_config(sources: &Sources) -> Result<(Profile, serfdom::Config), D
 impl Loaded {
     pub(crate) fn errors(&self) -> impl Iterator<Item = &Diagnostic> {
         self.diagnostics.iter().filter(|diagnostic| diagnostic.is_error())
+    }
+
+    /// Adds a diagnostic about a key, with the location where it was set last.
+    pub(crate) fn report(&mut self, kind: Kind, key: &str, text: impl fmt::Display, remedy: &str) {
+        let location = self.config.values.location(key).cloned();
+        self.diagnostics.push(Diagnostic::new(kind, location, key, text, remedy));
     }
 
     /// The first error, which prevents the agent from starting.

@@ -39,15 +39,23 @@ pub(super) fn load(path: &Path) -> Result<TagsFile, String> {
         Err(error) if error.source.kind() == io::ErrorKind::NotFound => return Ok(TagsFile::default()),
         file => file.map_err(|error| format!("Failed to read tags file: {error}"))?,
     };
-    let tags: Option<BTreeMap<String, Option<String>>> = serde_json::from_str(&file.text)
-        .map_err(|error| format!("Failed to decode tags file: {}", describe(&file.text, &error)))?;
-    let tags: Tags =
-        tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect();
+    let tags = decode(&file.text)?;
 
     let doubt = normalize::warning("tags", &serde_json::json!(tags));
     let warnings = [file.warning().map(str::to_owned), members::duplicate_warning(&file.text), doubt];
     let warnings = warnings.into_iter().flatten().map(|text| format!("{}: {text}", path.display())).collect();
     Ok(TagsFile { tags, warnings })
+}
+
+fn decode(text: &str) -> Result<Tags, String> {
+    let tags: Option<BTreeMap<String, Option<String>>> = serde_json::from_str(text)
+        .map_err(|error| format!("Failed to decode tags file: {}", describe(text, &error)))?;
+    Ok(tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect())
+}
+
+/// Why the content of a file is invalid. A file that cannot be read may be intact, so it has no damage.
+pub(crate) fn damage(path: &Path) -> Option<String> {
+    decode(&files::read_text(path).ok()?.text).err()
 }
 
 /// Writes the tags to a file; see [`serfdom::files::replace`]. The error is the text for the operator.

@@ -192,8 +192,7 @@ impl Cluster for LiveCatalog {
     }
 
     async fn settled(&self) {
-        // Templates also read values.
-        self.wait_for(Readiness::HasState).await;
+        self.wait_for(Readiness::HasMemberStates).await;
         self.current().await;
     }
 }

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use serfdom::Serf;
 use serfdom_proto::wire::tags;
 
+use crate::model::confirmation::{UNCONFIRMED_KEY, Unconfirmed};
 use crate::model::handlers::EventHandlers;
 use crate::support::shell::program;
 
@@ -82,6 +83,14 @@ fn node(serf: &Serf) -> Section {
     section.add("encrypted", gauges.encrypted);
     if let Some(resets) = gauges.coordinate_resets {
         section.add("coordinate_resets", resets);
+    }
+
+    // An agent that is not behind has exactly the keys of HashiCorp's agent.
+    if let Some(wait) = Unconfirmed::of(serf) {
+        section.add(UNCONFIRMED_KEY, wait);
+    }
+    if let Some(lag) = serf.values().status().lag {
+        section.add("values_lag_seconds", lag.as_secs());
     }
     section
 }

@@ -5,24 +5,29 @@
 
 pub(crate) mod availability;
 pub(crate) mod catalog;
+pub(crate) mod data_dir;
 pub(crate) mod health;
 pub(crate) mod info;
 pub(crate) mod join;
 pub(crate) mod keys;
+pub(crate) mod leave;
 pub(crate) mod local;
 pub(crate) mod member_filter;
 pub(crate) mod peers;
 pub(crate) mod queries;
+pub(crate) mod readiness;
 pub(crate) mod rendering;
 pub(crate) mod summary;
 pub(crate) mod values;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use log::Level;
 use serfdom::{Condition, Coordinate, Events, Member, Name, NodeState, QueryResponses, Serf};
 use serfdom_client::message::{DoctorResponse, HistoryResponse};
 use tokio::sync::{Mutex, watch};
+use tokio::task::spawn_blocking;
 
 use self::availability::LocalAvailability;
 use self::catalog::LiveCatalog;
@@ -31,6 +36,7 @@ use self::join::JoinError;
 use self::keys::participant::Participant;
 use self::keys::rotation::Rotations;
 use self::keys::{KeyCommand, KeyError, KeyOutcome};
+use self::leave::HandOver;
 use self::local::handle::LocalNode;
 use self::member_filter::{Filter, FilterMatcher, MatchError};
 use self::queries::ClientQuery;
@@ -66,6 +72,8 @@ pub(crate) struct Core {
     event_handlers: watch::Sender<EventHandlers>,
     /// The lock allows one run at a time, which limits the number of sockets.
     doctor: Mutex<Doctor>,
+    data_dir: Option<PathBuf>,
+    hand_over: HandOver,
     is_stop_requested: watch::Sender<bool>,
 }
 
@@ -116,6 +124,8 @@ impl Core {
             templates: NamedTemplates::new(&config.templates),
             event_handlers: watch::Sender::new(config.event_handlers.clone()),
             doctor: Mutex::new(Doctor::new(config, retry_join)),
+            data_dir: config.node.data_dir.clone(),
+            hand_over: HandOver::default(),
             is_stop_requested: watch::Sender::new(false),
         }
     }
@@ -153,8 +163,15 @@ impl Core {
     /// Examines one address, or the members if it is empty. Also reports recent faults of the local node.
     pub(crate) async fn diagnose(&self, address: &str) -> DoctorResponse {
         let doctor = self.doctor.lock().await;
+
+        let mut disk_problems = None;
+        if let Some(directory) = self.data_dir.clone() {
+            let serf = self.serf.clone();
+            disk_problems = spawn_blocking(move || data_dir::problems(&serf, &directory)).await.ok();
+        }
+
         // Boxed, because each caller would otherwise reserve the memory for all probes.
-        Box::pin(doctor::examine(&doctor, &self.serf, &self.telemetry, address)).await
+        Box::pin(doctor::examine(&doctor, &self.serf, &self.telemetry, address, disk_problems)).await
     }
 
     // Members
@@ -221,12 +238,6 @@ impl Core {
             }
         };
         result.inspect_err(|error| log::warn!(target: "agent", "failed to remove node: {error}"))
-    }
-
-    /// Makes the local node leave its cluster. The agent runs on until [`Self::request_stop`].
-    pub(crate) async fn leave(&self) -> Result<(), serfdom::Error> {
-        log::info!(target: "agent", "requesting graceful leave from Serf");
-        self.serf.leave().await
     }
 
     pub(crate) fn request_stop(&self) {

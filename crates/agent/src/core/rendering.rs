@@ -42,7 +42,9 @@ impl NamedTemplates {
     pub(super) async fn render(&self, name: &str, catalog: &Arc<LiveCatalog>) -> Result<String, RenderError> {
         let template = self.by_name.borrow().get(name).cloned();
         let template = template.ok_or_else(|| RenderError::UnknownName(name.to_owned()))?;
-        catalog.wait_for(Readiness::HasState).await;
+        if template.may_use_values() {
+            catalog.wait_for(Readiness::HasState).await;
+        }
         let wanted =
             if template.may_use_services() { Readiness::HasMemberStates } else { Readiness::HasMembers };
         catalog.complete(wanted).await?;

@@ -27,6 +27,10 @@ pub(crate) struct Summary {
     members_revision: String,
     /// Changes with the shared values. Compare it only for equality, and not across a restart of the agent.
     values_revision: String,
+    /// Whether the agent has caught up with the shared values of its cluster.
+    values_confirmed: bool,
+    /// For how many seconds the agent has failed to fetch newer shared values of its peers, or `null`.
+    values_lag_seconds: Option<u64>,
 }
 
 impl Core {
@@ -42,6 +46,7 @@ impl Core {
             Readiness::HasMembers => Some("services"),
             _ => None,
         };
+        let values = self.serf.values().status();
 
         Summary {
             node: self.name().to_string(),
@@ -51,6 +56,8 @@ impl Core {
             cut_off: gauges.cut_off,
             members_revision: format!("{:x}", hash_members(&self.serf)),
             values_revision: self.values.version().number().to_string(),
+            values_confirmed: values.is_confirmed,
+            values_lag_seconds: values.lag.map(|lag| lag.as_secs()),
         }
     }
 }

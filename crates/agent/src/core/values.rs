@@ -1,14 +1,20 @@
 //! The shared values, as clients read and write them.
 
+pub(crate) mod error;
+pub(crate) mod history;
+mod status;
 pub(crate) mod versions;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use serfdom::proto::serf::Readiness;
-use serfdom::{Error, Serf, SharedValues};
-use serfdom_client::remote::values::{Change, Value, check_key};
+use serfdom::{Error, Failure, Serf, SharedValue, SharedValues, StateError};
+use serfdom_client::remote::values::{self, Change, Status, check_key};
 
+use self::error::ValueError;
+use self::history::DeletedValue;
 use self::versions::{Version, Versions};
 use super::Core;
 use crate::config::Config;
@@ -17,6 +23,9 @@ use crate::support::text::logged_name;
 const NO_DATA_DIR: &str = "this agent keeps the shared values only in memory, so an outage of all nodes loses them; \
     set data_dir or -data-dir";
 
+/// Maximum wait for the copies of all values. A restored backup can have 64 MiB.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Writes shared values. [`Core::settled_values`] reads them.
 pub(crate) struct ValueStore {
     serf: Serf,
@@ -24,6 +33,15 @@ pub(crate) struct ValueStore {
     must_warn: AtomicBool,
     /// `None` until a client has asked for a version.
     versions: Mutex<Option<Versions>>,
+}
+
+/// A way out of a trouble that the node does not take by itself, because it can lose or revive values.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Decision {
+    Accept,
+    Merge,
+    Discard,
+    Forget,
 }
 
 impl ValueStore {
@@ -36,15 +54,69 @@ impl ValueStore {
     }
 
     /// Puts or deletes a key, and waits until `copies` members have that. Returns a warning for the client.
-    pub(crate) async fn write(&self, change: &Change, copies: usize) -> Result<Option<&'static str>, Error> {
-        let values = self.serf.values().with_copies(copies);
-        match change.value() {
-            Some(value) => values.with_flags(value.flags).put(&value.key, &*value.bytes).await?,
-            None => values.delete(change.key()).await?,
-        }
+    pub(crate) async fn write(
+        &self,
+        change: &Change,
+        copies: usize,
+    ) -> Result<Option<&'static str>, ValueError> {
+        self.write_to(self.serf.values().with_copies(copies), change).await
+    }
+
+    /// Like [`Self::write`], with the larger quotas of a restore.
+    pub(crate) async fn restore(
+        &self,
+        change: &Change,
+        copies: usize,
+    ) -> Result<Option<&'static str>, ValueError> {
+        self.write_to(self.serf.values().with_copies(copies).restoring(), change).await
+    }
+
+    async fn write_to(
+        &self,
+        values: SharedValues<'_>,
+        change: &Change,
+    ) -> Result<Option<&'static str>, ValueError> {
+        let result = match change.value() {
+            Some(value) => values.with_flags(value.flags).put(&value.key, &*value.bytes).await,
+            None => values.delete(change.key()).await,
+        };
+        self.explained(result)?;
 
         log::debug!(target: "agent", "wrote a shared value: key={}", logged_name(change.key().as_bytes()));
         Ok(self.take_warning())
+    }
+
+    /// Fails if fewer than `copies` members can keep the values. It waits for none of them.
+    pub(crate) async fn check_copies(&self, copies: usize) -> Result<(), ValueError> {
+        match self.serf.values().with_copies(copies).with_timeout(Duration::ZERO).flush().await {
+            Err(Error::Failed(Failure::State(StateError::TooFewCopies { .. }))) => Ok(()),
+            result => self.explained(result),
+        }
+    }
+
+    /// Waits until `copies` members have stored all values and deletions of this node.
+    pub(crate) async fn flush(&self, copies: usize) -> Result<(), ValueError> {
+        let result = self.serf.values().with_copies(copies).with_timeout(FLUSH_TIMEOUT).flush().await;
+        self.explained(result)
+    }
+
+    /// Executes an operator's decision, and logs it.
+    pub(crate) async fn decide(&self, decision: Decision) -> Result<(), ValueError> {
+        let values = self.serf.values();
+        let (result, command) = match decision {
+            Decision::Accept => (values.accept().await, "accept"),
+            Decision::Merge => (values.merge().await, "merge"),
+            Decision::Discard => (values.discard().await, "discard"),
+            Decision::Forget => (values.forget_deletions().await, "forget"),
+        };
+        self.explained(result)?;
+
+        log::info!(target: "agent", "executed a command for the shared values: command={command}");
+        Ok(())
+    }
+
+    fn explained<T>(&self, result: Result<T, impl Into<Error>>) -> Result<T, ValueError> {
+        result.map_err(|error| ValueError::of(&self.serf, error))
     }
 
     /// The version that includes all writes so far.
@@ -81,21 +153,45 @@ impl Core {
     }
 
     /// `None` if the key does not exist.
-    pub(crate) async fn value(&self, key: &str) -> Result<Option<Value>, Error> {
-        check_key(key)?;
-        Ok(self.settled_values().await.get(key)?.map(Value::from))
+    pub(crate) async fn value(&self, key: &str) -> Result<Option<SharedValue>, ValueError> {
+        check_key(key).map_err(ValueError::State)?;
+        let value = self.settled_values().await.get(key);
+        self.values().explained(value)
     }
 
     /// The values whose keys begin with `prefix`, sorted by key.
-    pub(crate) async fn list_values(&self, prefix: &str) -> Result<Vec<Value>, Error> {
-        Ok(self.settled_values().await.list(prefix)?.into_iter().map(Value::from).collect())
+    pub(crate) async fn list_values(&self, prefix: &str) -> Result<Vec<SharedValue>, ValueError> {
+        let values = self.settled_values().await.list(prefix);
+        self.values().explained(values)
+    }
+
+    /// The versions of a key. The current one is first.
+    pub(crate) async fn value_history(&self, key: &str) -> Result<Vec<values::Version>, ValueError> {
+        let versions = history::versions_of(self.settled_values().await, key);
+        self.values().explained(versions)
+    }
+
+    /// The keys of the latest deletion under `prefix`, or of all deletions within `since` before now.
+    pub(crate) async fn deleted_values(
+        &self,
+        prefix: &str,
+        since: Option<Duration>,
+    ) -> Result<Vec<DeletedValue>, ValueError> {
+        let deleted = history::deleted_under(self.settled_values().await, prefix, since).await;
+        self.values().explained(deleted)
+    }
+
+    /// The status after the same wait as that of a read, so that it also applies to the next read.
+    pub(crate) async fn value_status(&self) -> Status {
+        self.serf.wait_for_readiness(Readiness::HasState).await;
+        status::status_of(&self.serf)
     }
 
     /// Deletes the keys that begin with `prefix`. Returns their number.
-    pub(crate) async fn delete_values(&self, prefix: &str) -> Result<usize, Error> {
-        let values = self.settled_values().await;
-        let count = values.list(prefix)?.len();
-        values.delete_prefix(prefix).await?;
+    pub(crate) async fn delete_values(&self, prefix: &str) -> Result<usize, ValueError> {
+        let count = self.list_values(prefix).await?.len();
+        let result = self.serf.values().delete_prefix(prefix).await;
+        self.values().explained(result)?;
 
         log::info!(target: "agent", "deleted shared values: prefix={} keys={count}", logged_name(prefix.as_bytes()));
         Ok(count)

@@ -9,6 +9,8 @@ const SAME_KEY: &str = "Set the same 'encrypt_key' on both nodes, or compare `se
 const SAME_LABEL: &str = "Set the same 'gossip.label' on both nodes.";
 const GOSSIP_PORT: &str = "Use the port of its -bind, which is 7946 by default.";
 const CHECK_LOAD: &str = "Check the load, the CPU limit and the swap of its machine.";
+const RESOLVE_FOREIGN: &str =
+    "`serf kv discard` there drops its values, and `serf kv merge` combines both sets.";
 const ADVERTISE_THERE: &str = "Set -advertise on that node to an address that all members can reach.";
 
 /// Defines [`Fault`] from rows of `VARIANT: CODE, PROBLEM, REMEDY;`. The texts are format strings.
@@ -99,4 +101,26 @@ faults! {
         "Set -bind on this node to an address of the network, or to 0.0.0.0.";
     ClockJumped { ago: u64, seconds: i64 }: "clock-jump", "Its system clock jumped by {seconds:+}s, {ago}s ago.",
         "Do not suspend the machine, and let NTP adjust the clock gradually.";
+    WrongClock { seconds: i64 }: "wrong-clock", "Its system clock differs by {seconds:+}s from those of the cluster.",
+        "Correct the clock of its machine, and let NTP keep it right.";
+    ForeignValues: "foreign-values", "Its shared values belong to another cluster, so none are exchanged with it.",
+        "Run `serf kv status` on that node. {RESOLVE_FOREIGN}";
+    Apart { members: usize }: "foreign-values",
+        "Its shared values belong to another cluster than those of {members} member(s), so none are exchanged with them.",
+        "Run `serf kv status` on both sides, and choose the node with the wrong values. {RESOLVE_FOREIGN}";
+    Unconfirmed { awaited: String }: "values-unconfirmed",
+        "It has not caught up with the shared values, and waits for {awaited}. Its handlers and templates for values wait too.",
+        "Start those members, remove lost ones with `serf force-leave NAME`, or take its values with `serf kv accept`.";
+    ValuesLag { seconds: u64 }: "values-behind", "It has failed to fetch newer shared values for {seconds}s.",
+        "Allow TCP to the gossip port of the members, and compare `serf kv status` on both sides.";
+    ValuesFull { used: usize, max: usize, unit: &'static str }: "values-full",
+        "The shared values use {used} of {max} {unit}.",
+        "Delete values that are no longer needed. `serf kv status` shows the use.";
+    ManyDeletions { count: usize, bytes: usize, obstacle: String }: "many-deletions",
+        "Its {count} deleted keys with {bytes} bytes use more than half of their budget: {obstacle}.",
+        "Remove that cause, or run `serf kv forget`. At the limit, new keys are rejected.";
+    ValuesDropped { count: u64 }: "values-dropped", "It has dropped {count} shared value(s) that its cluster does not have.",
+        "With a data directory, its log names a file with them. Restore those that you need with `serf kv import`.";
+    DataDir { problem: String }: "data-dir", "Its data directory has a fault: {problem}.",
+        "Run `serf doctor` again afterwards.";
 }

@@ -4,6 +4,7 @@
 mod fault;
 mod probe;
 mod sources;
+mod values;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -83,12 +84,15 @@ pub async fn examine_without_agent(config: &Config, address: &str) -> DoctorResp
     doctor.examine(address).await
 }
 
-/// Examines one address, or the members if it is empty. Also reports recent faults of the local node.
+/// Examines one address, or the members if it is empty. Also reports faults of the local node and of the values.
+///
+/// `disk_problems` is `None` without a data directory.
 pub(crate) async fn examine(
     configured: &Doctor,
     serf: &Serf,
     telemetry: &Telemetry,
     address: &str,
+    disk_problems: Option<Vec<String>>,
 ) -> DoctorResponse {
     let members = serf.members();
     let [live, failed] = [Status::Alive, Status::Failed].map(|status| {
@@ -113,6 +117,27 @@ pub(crate) async fn examine(
     {
         faults.push(Fault::AwaitsState);
     }
+
+    if address.is_empty() {
+        faults.extend(values::unconfirmed(serf).await);
+    }
+    let status = serf.values().status();
+    faults.extend(values::of_store(&status));
+
+    // With a data directory, the deletion of the file with the values ends this finding.
+    if status.dropped > 0 && disk_problems.as_ref().is_none_or(|problems| !problems.is_empty()) {
+        faults.push(Fault::ValuesDropped { count: status.dropped });
+    }
+    faults.extend(disk_problems.into_iter().flatten().map(|problem| Fault::DataDir { problem }));
+
+    for (name, fault) in values::of_members(&status) {
+        let Some(member) = serf.member(name.clone()) else { continue };
+        let place = member.addr.to_string();
+        if address.is_empty() || address == place || address.as_bytes() == name.as_bytes() {
+            report.findings.push(fault.finding(name.as_bytes(), place));
+        }
+    }
+
     let Node { name, address } = &doctor.local;
     report.findings.splice(0..0, faults.iter().map(|fault| fault.finding(name, address)));
     report

@@ -3,6 +3,7 @@
 pub(crate) mod availability;
 pub(crate) mod catalog;
 pub(crate) mod changes;
+pub(crate) mod confirmation;
 pub(crate) mod document;
 pub(crate) mod events;
 pub(crate) mod handlers;

@@ -4,13 +4,14 @@
 
 pub(crate) mod banner;
 mod console;
+mod ready;
 mod reload;
 mod start;
 
 use std::future::pending;
 
 use futures_util::FutureExt;
-use futures_util::future::OptionFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use log::Level::{Error, Info};
 use serfdom::JoinFailure;
 
@@ -19,16 +20,17 @@ use self::start::ProcessError;
 use crate::agent::error::LeaveError;
 use crate::agent::{Agent, StopReason};
 use crate::config::Sources;
+use crate::core::leave::NotHandedOver;
 use crate::support::logging::{Log, stdout};
 use crate::support::platform::{Signal, SignalKind, open_files, systemd};
 
-/// Exit code after an error, or after a signal that ended the agent without a leave.
+/// Exit code after an error, after a signal that ended the agent without a leave, or if shared values may be lost.
 const FAILURE: u8 = 1;
 /// Exit code after a leave, or if the node shut down by itself.
 const SUCCESS: u8 = 0;
 
 /// Runs an agent as `serf agent` does, until it ends. Returns the exit code: 0 if the node has left or shut down by
-/// itself, otherwise 1.
+/// itself, otherwise 1. It is also 1 if no peer has confirmed the shared values of an agent without a data directory.
 ///
 /// It installs the logger and the signal handlers of the process, and prints to standard output. So a process can call
 /// it only once, and not from a runtime. [`Agent::start`] has none of these effects.
@@ -102,12 +104,16 @@ impl Process {
     /// Handles signals until the agent has to end. An operator need not wait for a join that cannot succeed.
     async fn run_until_end(&mut self) -> End {
         let mut first_join = Some(join_and_report(&self.agent, &self.log).boxed());
+        let mut start_report: Option<BoxFuture<'static, ()>> = None;
         loop {
             tokio::select! {
                 Some(result) = OptionFuture::from(first_join.as_mut()) => {
                     first_join = None;
                     match result {
-                        Ok(unreached) => self.agent.keep_joined(unreached),
+                        Ok(unreached) => {
+                            self.agent.keep_joined(unreached);
+                            start_report = Some(ready::report(self.agent.core().clone()).boxed());
+                        }
                         Err(error @ serfdom::Error::NotJoined(_)) => {
                             console::print(Error, error.to_string());
                             return End::NotJoined;
@@ -116,6 +122,7 @@ impl Process {
                         Err(_) => {}
                     }
                 }
+                Some(()) = OptionFuture::from(start_report.as_mut()) => start_report = None,
                 reason = self.agent.stopped() => return match reason {
                     StopReason::Left | StopReason::NodeClosed => End::Immediate(SUCCESS),
                     StopReason::JoinFailed => End::Immediate(FAILURE),
@@ -153,6 +160,20 @@ impl Process {
         self.agent.stop_tasks().await;
         systemd::send("STOPPING=1").await;
 
+        if matches!(end, End::Graceful) {
+            console::print(Info, "Gracefully shutting down agent...");
+        }
+
+        let handed_over = tokio::select! {
+            biased;
+            handed_over = self.agent.core().hand_over() => handed_over,
+            // A shutdown would wait for the hand-over again.
+            () = next_stop_signal(&mut self.signals) => {
+                log::warn!(target: "agent", "exiting before another member has confirmed the shared values");
+                return FAILURE;
+            }
+        };
+
         let code = match end {
             End::Graceful => self.leave().await,
             End::Immediate(code) => code,
@@ -160,15 +181,14 @@ impl Process {
         };
 
         self.agent.shutdown_with_scripts(end_of_wait_for_scripts(&mut self.signals)).await;
-        code
+        if matches!(handed_over, Err(NotHandedOver::Lost)) { FAILURE } else { code }
     }
 
     /// Leaves the cluster. Gives up after a timeout, or at the next signal. Returns the exit code.
     async fn leave(&mut self) -> u8 {
-        console::print(Info, "Gracefully shutting down agent...");
         let left = tokio::select! {
             biased;
-            left = self.agent.leave() => left,
+            left = self.agent.announce_leave() => left,
             Some(_) = self.signals.recv() => return FAILURE,
         };
 
@@ -181,7 +201,7 @@ impl Process {
     }
 }
 
-/// Joins `start_join`, and reports that the agent is ready. Returns the addresses that have not answered.
+/// Joins `start_join`, and releases the log. Returns the addresses that have not answered.
 fn join_and_report(
     agent: &Agent,
     log: &Log,
@@ -193,7 +213,6 @@ fn join_and_report(
 
     let join = agent.join_at_start();
     let is_log_json = config.is_log_json;
-    let node = agent.node().clone();
     let log = log.clone();
     async move {
         let mut unreached = Vec::new();
@@ -207,8 +226,18 @@ fn join_and_report(
             stdout::write("\n==> Log data will now stream in as it occurs:\n\n");
         }
         log.release();
-        systemd::ready(&node).await;
         Ok(unreached)
+    }
+}
+
+/// Completes at the next signal other than SIGHUP. A late reload must not cost values.
+async fn next_stop_signal(signals: &mut Signal) {
+    loop {
+        match signals.recv().await {
+            Some(SignalKind::Hangup) => {}
+            Some(_) => return,
+            None => return pending().await,
+        }
     }
 }
 

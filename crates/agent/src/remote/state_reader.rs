@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serfdom::StateError;
 use serfdom_client::Client;
@@ -10,11 +11,16 @@ use serfdom_client::remote::wire::name;
 use serfdom_client::remote::{CallError, call};
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
+use crate::model::confirmation::UNCONFIRMED_KEY;
+use crate::support::text::printable;
 use crate::templates::{SharedState, Template, Texts};
 
 /// The reason that no template can see, because it lacks the name of the function.
 const UNREQUESTED: &str = "they were not requested";
+/// Time between two requests while the values of the agent are not confirmed.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Reads the services and the shared values of an agent, for [`Snapshot::with_state`](crate::templates::Snapshot).
 #[derive(derive_more::Debug)]
@@ -61,15 +67,29 @@ impl StateReader {
 impl ValueCopy {
     async fn start(client: &Client) -> Result<Self, CallError> {
         let mut values = values::watch(client, "").await?;
-        let (sender, latest) = watch::channel(Err(StateError::NotCaughtUp.to_string()));
-        if values.was_caught_up() {
+        // A watch also returns the values of an old data directory.
+        let mut wait = unconfirmed(client).await?;
+
+        let reason = wait.clone().unwrap_or_else(|| StateError::NotCaughtUp.to_string());
+        let (sender, latest) = watch::channel(Err(reason));
+        if wait.is_none() && values.was_caught_up() {
             let changes = values.changed().await?;
             sender.send_modify(|texts| apply(texts, changes));
         }
 
         // A lost connection also fails the next request for the members.
         let mut task = JoinSet::new();
+        let client = client.clone();
         task.spawn(async move {
+            while let Some(reason) = wait {
+                sender.send_modify(|texts| *texts = Err(reason));
+                sleep(POLL_INTERVAL).await;
+                wait = match unconfirmed(&client).await {
+                    Ok(wait) => wait,
+                    Err(error) => return sender.send_modify(|texts| *texts = Err(error.to_string())),
+                };
+            }
+
             loop {
                 match values.changed().await {
                     Ok(changes) => sender.send_modify(|texts| apply(texts, changes)),
@@ -79,6 +99,13 @@ impl ValueCopy {
         });
         Ok(Self { latest, _task: task })
     }
+}
+
+/// What the agent waits for. `None` if its values are confirmed, or it is of a version that does not report that.
+async fn unconfirmed(client: &Client) -> Result<Option<String>, CallError> {
+    let stats = client.stats().await?;
+    let reason = stats.get("serf").and_then(|section| section.get(UNCONFIRMED_KEY));
+    Ok(reason.map(|reason| printable(&reason.to_string())))
 }
 
 fn apply(copy: &mut Result<Arc<Texts>, String>, changes: Vec<Change>) {

@@ -19,7 +19,7 @@ use crate::telemetry::Telemetry;
 use crate::templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 
 const TARGET: &str = "agent.template";
-/// How long an agent that stops waits for updates that have begun. The systemd unit allows 30 s for the whole stop.
+/// How long an agent that stops waits for updates that have begun. The systemd unit allows 60 s for the whole stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One lock for each file, by its path.

@@ -69,6 +69,18 @@ fn table(p: &mut Page, reading: &Reading) {
     // Replicated state
     p.gauge("serf_shared_keys", "Keys of shared values, including deleted ones.").value(gauges.shared_keys);
     p.gauge("serf_shared_bytes", "Size of the shared keys and values.").value(gauges.shared_bytes);
+    p.gauge("serf_deleted_keys", "Deleted keys that are not forgotten yet.").value(gauges.deleted_keys);
+    p.gauge("serf_deleted_bytes", "Size of the deleted keys that are not forgotten yet.").value(gauges.deleted_bytes);
+    p.counter("serf_deletions_forgotten_total", "Deleted keys that this node has forgotten.")
+        .value(serf.deletions_forgotten);
+    p.gauge("serf_values_confirmed", "1 if the node has caught up with the shared values, otherwise 0.")
+        .value(u8::from(gauges.values_confirmed));
+    p.gauge("serf_values_lag_seconds", "Time for which the node has failed to fetch newer shared values.")
+        .value(gauges.values_lag.as_secs_f64());
+    p.counter("serf_values_dropped_total", "Live shared values that this node has dropped.").value(serf.values_dropped);
+    p.gauge("serf_foreign_members", "Live members with the shared values of another cluster.")
+        .value(gauges.foreign_members);
+    p.gauge("serf_wrong_clocks", "Members whose clock differs from those of the cluster.").value(gauges.wrong_clocks);
     p.gauge("serf_member_states", "Live members that have set a state.").value(gauges.member_states);
     p.counter("serf_state_writes_total", "Writes of this node to shared values and to the state of its services.")
         .value(serf.state_writes);

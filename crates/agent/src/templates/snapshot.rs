@@ -9,6 +9,7 @@ use serfdom::{Serf, SharedValue};
 use super::query::{InstanceRow, MemberRow, Query, Row, Text};
 use super::usage::{Rendering, Usage};
 use crate::model::catalog::{AWAITS_SERVICES, Catalog};
+use crate::model::confirmation::Unconfirmed;
 use crate::model::node::Node;
 use crate::model::outages::{Outages, withdrawn};
 use crate::model::selector::Selector;
@@ -31,6 +32,8 @@ pub struct Snapshot {
 enum Values {
     /// Each key is read when the template uses it.
     Node(Serf),
+    /// The node could read only its data directory, whose values may be outdated.
+    Unconfirmed(Unconfirmed),
     Copy(Arc<SharedState>),
 }
 
@@ -75,7 +78,11 @@ impl Snapshot {
 
     pub(crate) fn of_node(catalog: Arc<Catalog>, serf: Serf) -> Self {
         let services_error = check_services(&catalog).err();
-        Self { catalog, services_error, values: Values::Node(serf), rendering: None }
+        let values = match Unconfirmed::of(&serf) {
+            Some(wait) => Values::Unconfirmed(wait),
+            None => Values::Node(serf),
+        };
+        Self { catalog, services_error, values, rendering: None }
     }
 
     /// Makes the snapshot record what it is asked for.
@@ -152,6 +159,7 @@ impl Values {
                 let value = serf.values().get(key).map_err(|error| error.to_string())?;
                 Ok(value.as_ref().map(text_of))
             }
+            Self::Unconfirmed(wait) => Err(wait.to_string()),
             Self::Copy(state) => Ok(state.values.as_ref().map_err(String::clone)?.get(key).cloned()),
         }
     }
@@ -162,6 +170,7 @@ impl Values {
                 let values = serf.values().list(prefix).map_err(|error| error.to_string())?;
                 Ok(values.iter().map(|value| (value.key.clone(), text_of(value))).collect())
             }
+            Self::Unconfirmed(wait) => Err(wait.to_string()),
             Self::Copy(state) => {
                 let all = state.values.as_ref().map_err(String::clone)?;
                 let selected = all.iter().filter(|(key, _)| key.starts_with(prefix));

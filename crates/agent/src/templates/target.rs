@@ -79,7 +79,9 @@ impl Candidate {
         }
 
         let updated = self.update_target();
-        if updated.is_err() && is_marked_here {
+        // The sync of the directory can fail after the target has changed.
+        let is_renamed = matches!(&self.form, Form::Replacement(file) if !file.path().exists());
+        if updated.is_err() && is_marked_here && !is_renamed {
             let _ = clear_pending(&self.target);
         }
         updated.map_err(FileError::of("write", &self.target))

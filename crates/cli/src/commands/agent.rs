@@ -2,6 +2,7 @@
 
 mod setting_flags;
 
+use serfdom_agent::command_line::check_data_dir;
 use serfdom_agent::config::{HostNames, Sources, load};
 
 use self::setting_flags::{FlagTable, sets};
@@ -85,7 +86,7 @@ pub(crate) const COMMAND: Command = Command {
     flags: FLAGS.as_slice(),
     connects: false,
     prefix: "==> ",
-    failure: "The agent could not start, or exited without leaving the cluster.",
+    failure: "The agent could not start, exited without leaving the cluster, or may have lost shared values.",
     examples: &[
         ("serf agent -node=web-1 -tag role=web -join=10.0.0.7", "Run a node with a tag and join a cluster."),
         ("serf agent -config-dir=/etc/serf", "Run as a service."),
@@ -98,7 +99,8 @@ pub(crate) const COMMAND: Command = Command {
 fn run(flags: &Flags, out: &mut Output) -> Result {
     let sources = sources(flags)?;
     if flags.is_on("check-config") {
-        let loaded = load(&sources, HostNames::Skip);
+        let mut loaded = load(&sources, HostNames::Skip);
+        check_data_dir(&mut loaded);
         out.line(trimmed(&out.escape_block(loaded.to_string().as_bytes())));
         return exit_code(loaded.error().is_none());
     }

@@ -9,7 +9,10 @@ pub(crate) const COMMAND: Command = Command {
         The command takes no name. On a terminal, it rejects all but that of the agent's node.",
     flags: &[FORMAT],
     document: r#"{"left": true}"#,
-    output: "The command returns when the leave has reached other members. The agent then exits.",
+    output: "The command returns when another member has all shared values of this node, and the leave has reached \
+        other members. The agent then exits.",
+    failure: "The agent was not reached, or the leave has failed. Or no member has confirmed the shared values within \
+        20 s: the agent then leaves and exits all the same.",
     examples: &[("serf leave", "Remove this machine from the cluster.")],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN

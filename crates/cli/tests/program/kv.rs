@@ -1,5 +1,7 @@
 //! Shared values: `serf kv` and `/v1/kv`.
 
+mod recovery;
+
 use std::fs::File;
 use std::process::{Child, Command, Output};
 
@@ -109,7 +111,7 @@ fn bad_input_is_explained_on_standard_error_and_changes_nothing() {
     for (arguments, error) in [
         (&["lsit"][..], "Did you mean 'list'?"),
         (&["set", "k", "w"], "Did you mean 'put'?"),
-        (&["get", "k", "-copies=2"], "-copies is only for put and delete, not for get."),
+        (&["get", "k", "-copies=2"], "-copies is only for put, delete, import and revert, not for get."),
         (&["put", "k"], "Write `serf kv put KEY VALUE"),
         (&["put", "k", "two", "words"], "Put it in quotes"),
         (&["put", "k", "-x"], "Write -- before"),
@@ -121,6 +123,18 @@ fn bad_input_is_explained_on_standard_error_and_changes_nothing() {
         (&["delete", "-prefix", ""], "The prefix is empty"),
         (&["delete", "-prefix"], "The prefix is empty"),
         (&["delete", "-all", "k"], "takes no key"),
+        (&["delete", "-all", "-copies=2"], "Nothing was changed"),
+        (&["history", "unknown"], "no version of the key"),
+        (&["revert", "k"], "no earlier version"),
+        (&["revert", "k", "-to=1"], "the versions 0 to 0"),
+        (&["revert", "k", "-since=1h"], "needs -prefix or -all"),
+        (&["revert", "-prefix", ""], "The prefix is empty"),
+        (&["revert", "-all"], "import a backup"),
+        (&["import", "-replace", "values.json", ""], "The prefix is empty"),
+        (&["export", "-data-dir="], "-data-dir is empty"),
+        (&["export", "-data-dir=missing"], "missing"),
+        (&["forget", "k"], "Write `serf kv forget"),
+        (&["merge"], "Error: "),
     ] {
         assert_fails(&agent, arguments, error);
     }
@@ -200,7 +214,7 @@ fn agent_that_has_not_caught_up_gives_errors_instead_of_empty_answers() {
         assert_eq!(http::get(&address, url).status, 503);
     }
     let _watch = Watch::start(&agent, &[]);
-    wait_for(&agent, "errors", "the values follow when it has.\n");
+    until("the watch warns", || agent.read("errors").contains("the values follow when it has").then_some(()));
 
     let seed = InProcess::start("seed", json!({"bind": seed_address}));
     kv(&seed, &["put", "k", "v"]);
@@ -244,7 +258,7 @@ fn http_reads_and_writes_bare_values() {
         (&format!("PUT /v1/kv/{}", "k".repeat(513)), "", 400),
         ("PUT /v1/kv/k?cas=0", "", 400),
         ("PUT /v1/kv/k?acquire=a", "", 400),
-        ("PUT /v1/kv/k?copies=2", "", 400),
+        ("PUT /v1/kv/k?copies=2", "", 503),
         ("DELETE /v1/kv/k?recurse", "", 400),
         ("GET /v1/kv/k?index=1", "", 400),
         ("GET /v1/kv/", "", 400),
@@ -258,5 +272,7 @@ fn http_reads_and_writes_bare_values() {
 
     assert_eq!(send("DELETE /v1/kv/k", "").status, 200);
     assert_eq!(send("GET /v1/kv/k", "").status, 404);
-    assert!(send("GET /v1/kv?prefix=a/", "").body.contains(r#""value":"<p>","flags":7}"#));
+    assert!(
+        send("GET /v1/kv?prefix=a/", "").body.contains(r#""value":"<p>","flags":7,"writer":"a","time":""#)
+    );
 }

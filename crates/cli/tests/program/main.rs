@@ -44,4 +44,5 @@ mod template_targets;
 mod terminal;
 mod text_input;
 mod unreachable;
+mod value_safety;
 mod warnings;

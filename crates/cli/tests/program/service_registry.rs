@@ -233,17 +233,27 @@ fn stored_command_is_never_run() {
 }
 
 #[test]
-fn damaged_or_newer_file_stops_the_start_and_is_kept() {
-    for (content, error) in
-        [("", "is damaged"), (r#"{"format": 1}"#, "is damaged"), (r#"{"format": 2}"#, "has format 2")]
-    {
+fn newer_file_stops_the_start_and_is_kept() {
+    let content = r#"{"format": 2}"#;
+    let mut agent = configured("a", &json!({"data_dir": "."}));
+    agent.write("services.json", content);
+    agent.spawn(&[]);
+
+    assert_eq!(agent.exit_code(), Some(1));
+    assert!(agent.log().contains("services.json has format 2"));
+    assert_eq!(agent.read("services.json"), content);
+}
+
+#[test]
+fn damaged_file_does_not_stop_the_start() {
+    for content in ["", r#"{"format": 0}"#, r#"{"format": 1}"#] {
         let mut agent = configured("a", &json!({"data_dir": "."}));
         agent.write("services.json", content);
-        agent.spawn(&[]);
+        agent.start(&[]);
 
-        assert_eq!(agent.exit_code(), Some(1));
-        assert!(agent.log().contains(&format!("services.json {error}")));
-        assert_eq!(agent.read("services.json"), content);
+        agent.wait_log("services.json is damaged");
+        agent.wait_log("services.json.damaged-");
+        succeed(&agent, "services", &["register", "-name=web", "-port=80"]);
     }
 }
 

@@ -260,6 +260,23 @@ fn agent_is_not_ready_until_it_has_joined() {
 }
 
 #[test]
+fn start_waits_for_the_cluster_with_a_status_but_not_for_good() {
+    let seed = crate::harness::host::free_address();
+    let mut agent = Agent::new(Program::Ours, "first", &[&format!("-retry-join={seed}")]);
+    let manager = Manager::of(&mut agent);
+    agent.start(&[]);
+
+    let status = manager.next();
+    assert!(status.starts_with("STATUS=Waiting: the agent has not reached its cluster"), "{status}");
+    let ready = manager.next();
+    assert!(ready.starts_with("READY=1\n") && ready.contains("; not ready: "), "{ready}");
+
+    let other = Agent::started(Program::Ours, "other", &[]);
+    other.join(&agent);
+    while manager.next() != "STATUS=Members: 2 alive, 0 failed, 0 left" {}
+}
+
+#[test]
 fn watchdog_is_notified_repeatedly() {
     let mut agent = Agent::new(Program::Ours, "watched", &[]);
     let manager = Manager::of(&mut agent);

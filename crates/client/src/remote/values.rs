@@ -18,23 +18,31 @@
 //! ```
 
 mod document;
+mod fallback;
+mod history;
 mod reader;
+mod status;
 
 use serde::{Deserialize, Serialize};
 
-// The agent's OpenAPI document needs its schema.
+pub use self::document::{Change, Value, Version, check_key};
+// The agent and the commands share the hidden items.
 #[doc(hidden)]
-pub use self::document::ValueDocument;
-pub use self::document::{Change, Value, check_key};
-pub use self::reader::{Watch, list, watch};
+pub use self::document::{NumberedVersion, ValueDocument, ValueHistory};
+use self::fallback::call_or;
+pub use self::history::{Reverted, history, preview_revert, revert_prefix};
+pub use self::reader::{Watch, list, list_versions, watch};
+#[doc(hidden)]
+pub use self::status::describe_wait;
+pub use self::status::{Status, accept, discard, forget_deletions, merge, status};
 use super::call::{CallError, call};
-use super::wire::{KeyRequest, PrefixRequest, WriteRequest, name};
+use super::wire::{CopiesRequest, KeyRequest, PrefixRequest, WriteRequest, name};
 use crate::{Client, REQUEST_BYTES_MAX};
 
 /// Maximum size of the values of one request, in bytes of JSON. The rest of the request has the remainder.
 const BATCH_BYTES_MAX: usize = REQUEST_BYTES_MAX - 1024;
 
-/// The result of [`put_batch`].
+/// The result of [`put_batch`] and [`restore_batch`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct Written {
@@ -65,6 +73,15 @@ pub async fn get(client: &Client, key: &str) -> Result<Option<Value>, CallError>
     call(client, name::VALUES_GET, &KeyRequest { key: key.to_owned() }).await
 }
 
+/// Like [`get`], with the writer and the time of the value. The result is no deletion.
+///
+/// # Errors
+///
+/// See [`get`].
+pub async fn get_version(client: &Client, key: &str) -> Result<Option<Version>, CallError> {
+    call_or(client, name::VALUES_GET_VERSION, name::VALUES_GET, &KeyRequest { key: key.to_owned() }).await
+}
+
 /// Puts or deletes a key, and waits until `copies` members have that, the agent included. Returns a warning for the
 /// operator, such as that the agent has no data directory.
 ///
@@ -73,8 +90,7 @@ pub async fn get(client: &Client, key: &str) -> Result<Option<Value>, CallError>
 /// The write exceeds a limit, or the disk has refused it. After too few copies or a failed connection, the write may
 /// be in effect.
 pub async fn write(client: &Client, change: &Change, copies: usize) -> Result<Option<String>, CallError> {
-    let document = change.value().map_or_else(|| change.clone().into(), ValueDocument::in_base64);
-    let request = WriteRequest { changes: vec![document], copies };
+    let request = WriteRequest { changes: vec![ValueDocument::of_write(change)], copies };
 
     let written: Written = call(client, name::VALUES_WRITE, &request).await?;
     match written.rejected {
@@ -90,9 +106,26 @@ pub async fn write(client: &Client, change: &Change, copies: usize) -> Result<Op
 ///
 /// The connection has failed. The agent may have written any of the values in the request.
 pub async fn put_batch(client: &Client, values: &[Value]) -> Result<Written, CallError> {
+    let request = first_batch(values.iter().map(ValueDocument::in_base64));
+    call(client, name::VALUES_WRITE, &request).await
+}
+
+/// Like [`put_batch`], for the changes that restore a backup. They may exceed the quotas by
+/// [`RESTORE_FACTOR`](serfdom::proto::serf::state::RESTORE_FACTOR), except on an agent of Serfdom 0.1.
+///
+/// # Errors
+///
+/// See [`put_batch`].
+pub async fn restore_batch(client: &Client, changes: &[Change]) -> Result<Written, CallError> {
+    let request = first_batch(changes.iter().map(ValueDocument::of_write));
+    call_or(client, name::VALUES_RESTORE, name::VALUES_WRITE, &request).await
+}
+
+/// The request for as many documents as fit.
+fn first_batch(documents: impl Iterator<Item = ValueDocument>) -> WriteRequest<ValueDocument> {
     let mut changes = Vec::new();
     let mut size = 0;
-    for document in values.iter().map(ValueDocument::in_base64) {
+    for document in documents {
         size += serde_json::to_vec(&document).map_or(0, |json| json.len()) + ",".len();
         if size > BATCH_BYTES_MAX && !changes.is_empty() {
             break;
@@ -100,7 +133,25 @@ pub async fn put_batch(client: &Client, values: &[Value]) -> Result<Written, Cal
         changes.push(document);
     }
 
-    call(client, name::VALUES_WRITE, &WriteRequest { changes, copies: 1 }).await
+    WriteRequest { changes, copies: 1 }
+}
+
+/// Checks that the cluster has enough live members for a [`flush`] with these copies.
+///
+/// # Errors
+///
+/// It has too few, the agent does not have the call, or the connection has failed.
+pub async fn check_copies(client: &Client, copies: usize) -> Result<(), CallError> {
+    call(client, name::VALUES_CHECK_COPIES, &CopiesRequest { copies }).await
+}
+
+/// Waits at most a minute until `copies` members, the agent included, have stored all that the agent has now.
+///
+/// # Errors
+///
+/// Too few members are alive or have confirmed in time, the agent does not have the call, or the connection has failed.
+pub async fn flush(client: &Client, copies: usize) -> Result<(), CallError> {
+    call(client, name::VALUES_FLUSH, &CopiesRequest { copies }).await
 }
 
 /// Deletes the keys that begin with `prefix`, and returns their number. The empty prefix deletes all keys.

@@ -36,6 +36,21 @@ pub mod name {
     pub const VALUES_DELETE_PREFIX: &str = "values-delete-prefix";
     pub const VALUES_OPEN: &str = "values-open";
     pub const VALUES_NEXT: &str = "values-next";
+    // Released clients and agents reject unknown fields, so each variant of a call above has a name of its own.
+    pub const VALUES_GET_VERSION: &str = "values-get-version";
+    pub const VALUES_OPEN_VERSIONS: &str = "values-open-versions";
+    pub const VALUES_RESTORE: &str = "values-restore";
+
+    pub const VALUES_HISTORY: &str = "values-history";
+    pub const VALUES_REVERT_PREFIX: &str = "values-revert-prefix";
+    pub const VALUES_CHECK_COPIES: &str = "values-check-copies";
+    pub const VALUES_FLUSH: &str = "values-flush";
+
+    pub const VALUES_STATUS: &str = "values-status";
+    pub const VALUES_ACCEPT: &str = "values-accept";
+    pub const VALUES_MERGE: &str = "values-merge";
+    pub const VALUES_DISCARD: &str = "values-discard";
+    pub const VALUES_FORGET: &str = "values-forget";
 }
 
 /// How long a member waits for its handlers in [`name::QUERIES_PROGRESS`]. Short calls notice a restart of its agent.
@@ -79,14 +94,14 @@ pub struct Drain {
     pub drained: bool,
 }
 
-/// The body of [`name::VALUES_GET`].
+/// The body of [`name::VALUES_GET`], [`name::VALUES_GET_VERSION`] and [`name::VALUES_HISTORY`].
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyRequest {
     pub key: String,
 }
 
-/// The body of [`name::VALUES_WRITE`].
+/// The body of [`name::VALUES_WRITE`] and [`name::VALUES_RESTORE`].
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct WriteRequest<T> {
@@ -101,13 +116,33 @@ pub struct PrefixRequest {
     pub prefix: String,
 }
 
-/// The body of [`name::VALUES_OPEN`].
+/// The body of [`name::VALUES_REVERT_PREFIX`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct RevertRequest {
+    pub prefix: String,
+    /// Selects all deletions within this time before now. `None` selects the latest one.
+    pub since: Option<Duration>,
+    pub is_dry_run: bool,
+}
+
+/// The body of [`name::VALUES_CHECK_COPIES`] and [`name::VALUES_FLUSH`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct CopiesRequest {
+    pub copies: usize,
+}
+
+/// The body of [`name::VALUES_OPEN`] and [`name::VALUES_OPEN_VERSIONS`].
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct OpenRequest {
     pub prefix: String,
     /// Whether changes follow the current values.
     pub is_watch: bool,
+    /// Whether the values of a list have their writer and time. It travels as the name of the call.
+    #[serde(skip)]
+    pub has_versions: bool,
 }
 
 /// The result of [`name::VALUES_OPEN`].

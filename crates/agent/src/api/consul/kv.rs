@@ -10,14 +10,15 @@ use base64ct::{Base64, Encoding};
 use bytes::Bytes;
 use serde::Serialize;
 use serfdom::proto::serf::state::KEY_MAX;
-use serfdom::{Error, Failure, Serf, SharedValue, StateError};
+use serfdom::{Error, Serf, SharedValue, StateError};
 use serfdom_client::remote::values::{Change, Value, check_key};
 
 use super::blocking::{Answer, Source};
-use super::error::{ApiError, ApiResult, bad_request, server_error};
+use super::error::{ApiError, ApiResult, bad_request};
 use super::refusals::check_unconditional;
 use super::request::Context;
 use crate::core::Core;
+use crate::core::values::error::ValueError;
 use crate::core::values::versions::{ChangedKeys, Version};
 use crate::support::text::quote;
 
@@ -139,7 +140,8 @@ impl Source for Values {
 
     async fn state(core: &Arc<Core>) -> ApiResult<State> {
         // Any read fails while the node has not caught up.
-        core.settled_values().await.get("").map_err(state_error)?;
+        let read = core.settled_values().await.get("");
+        read.map_err(|error| value_error(ValueError::of(core.node(), error)))?;
         Ok(State { serf: core.node().clone(), version: core.values().version() })
     }
 
@@ -155,7 +157,7 @@ impl Source for Values {
     }
 
     fn answer(state: &State, query: &Query) -> ApiResult<Answer> {
-        query.answer(&state.serf).map_err(state_error)
+        query.answer(&state.serf).map_err(|error| value_error(ValueError::of(&state.serf, error)))
     }
 
     fn is_own_index(core: &Core, query: &Query, index: u64) -> bool {
@@ -209,21 +211,21 @@ fn cut_keys<'a>(values: &'a [SharedValue], prefix: &str, separator: &str) -> Vec
     keys
 }
 
-fn value_error(error: Error) -> ApiError {
-    match error {
-        Error::Failed(Failure::State(error)) => state_error(error),
-        _ => server_error(error.to_string()),
-    }
-}
-
 /// Clients retry after 500, so only errors that can pass get it.
-fn state_error(error: StateError) -> ApiError {
+fn value_error(error: ValueError) -> ApiError {
     let status = match error {
-        StateError::KeyLength(_) => StatusCode::BAD_REQUEST,
-        StateError::ValueTooLong(_) | StateError::TooManyBytes(_) | StateError::TooManyKeys => {
-            StatusCode::PAYLOAD_TOO_LARGE
-        }
+        ValueError::State(StateError::KeyLength(_)) => StatusCode::BAD_REQUEST,
+        ValueError::State(
+            StateError::ValueTooLong(_)
+            | StateError::TooManyBytes(_)
+            | StateError::TooManyKeys
+            | StateError::TooManyDeletions,
+        ) => StatusCode::PAYLOAD_TOO_LARGE,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     (status, error.to_string())
+}
+
+fn state_error(error: StateError) -> ApiError {
+    value_error(ValueError::State(error))
 }

@@ -44,7 +44,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
     title = "Serf agent",
     version = "1",
     description = "Members, services, shared values, events, queries and metrics of one agent. If `rpc_auth` is \
-                   set, all paths except `/healthz` and `/v1/openapi.json` require it as a bearer token."
+                   set, all paths except `/healthz`, `/readyz` and `/v1/openapi.json` require it as a bearer token."
 ))]
 struct Description;
 
@@ -73,6 +73,7 @@ pub(super) fn router() -> Router {
         .routes(routes!(deprecated::deprecated_stats))
         .route_layer(from_fn(authorize::<BODY_MAX>))
         .routes(routes!(status::health))
+        .routes(routes!(status::ready))
         .split_for_parts();
 
     let token = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));

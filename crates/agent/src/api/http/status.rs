@@ -1,4 +1,4 @@
-//! The state of the agent: statistics, summary, metrics and health.
+//! The state of the agent: statistics, summary, metrics, health and readiness.
 
 use std::collections::BTreeMap;
 
@@ -75,6 +75,27 @@ fn health_in(state: NodeState) -> ApiResult<Health> {
         NodeState::Left => Err(unavailable("the node has left")),
         NodeState::Shutdown => Err(unavailable("the node is shut down")),
     }
+}
+
+#[derive(serde::Serialize, utoipa::ToSchema)]
+pub(super) struct Ready {
+    /// Always `ready`.
+    status: &'static str,
+    /// For how many seconds the agent has failed to fetch newer shared values of its peers, or `null`.
+    values_lag_seconds: Option<u64>,
+}
+
+/// Check whether the agent has caught up
+///
+/// The status is 200 while the agent has the members, services and shared values of its cluster, and is not stopping.
+/// Otherwise it is 503, with the reason and a remedy.
+#[utoipa::path(get, path = "/readyz", security(()),
+    responses((status = 200, description = "Clients can rely on the agent.", body = Ready)))]
+pub(super) async fn ready(cx: Context) -> ApiResult<Json<Ready>> {
+    cx.core().check_ready().map_err(unavailable)?;
+
+    let lag = cx.core().node().values().status().lag;
+    Ok(Json(Ready { status: "ready", values_lag_seconds: lag.map(|lag| lag.as_secs()) }))
 }
 
 #[cfg(test)]

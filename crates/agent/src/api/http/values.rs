@@ -12,17 +12,20 @@ use axum::routing::any;
 use axum_extra::extract::Query;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
-use serfdom::{Error, Failure, StateError};
-use serfdom_client::remote::values::{Change, Value, ValueDocument};
+use serfdom::{SharedValue, StateError};
+use serfdom_client::remote::values::{Change, Value, ValueDocument, ValueHistory};
 use tokio::task::yield_now;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::connection::Context;
-use super::error::{ApiError, ApiResult, bad_request, node_error, try_later, unavailable};
+use super::error::{ApiError, ApiResult, bad_request, node_error, unavailable};
 use super::parameters::{NoParameters, not_empty};
+use crate::core::values::error::ValueError;
+use crate::core::values::history::with_origin;
 use crate::support::text::quote;
+use crate::support::time_text::rfc3339;
 
 /// A list is sent in pieces of about this many bytes. The node waits while the agent encodes a piece.
 const PIECE_BYTES: usize = 256 << 10;
@@ -40,6 +43,7 @@ pub(super) fn routes() -> OpenApiRouter {
         .route("/v1/kv/{*key}", methods)
         .route("/v1/kv/", any(empty_key))
         .routes(routes!(list_values))
+        .routes(routes!(value_history))
 }
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -48,6 +52,15 @@ pub(super) fn routes() -> OpenApiRouter {
 struct ListParameters {
     /// The text that the keys begin with. Default: all keys.
     prefix: String,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct HistoryParameters {
+    /// The key.
+    #[param(min_length = 1)]
+    key: String,
 }
 
 /// Shared values, sorted by key.
@@ -96,7 +109,8 @@ struct WrittenValue {
 
 /// List shared values
 ///
-/// Returns the same document as `serf kv export`. The status is 503 until the agent has caught up with its cluster.
+/// Returns the same document as `serf kv list -format=json`. The status is 503 until the agent has caught up with its
+/// cluster.
 #[utoipa::path(get, path = "/v1/kv", params(ListParameters),
     responses((status = 200, description = "The values, sorted by key.", body = SharedValueList)))]
 async fn list_values(cx: Context, Query(parameters): Query<ListParameters>) -> ApiResult {
@@ -115,7 +129,7 @@ async fn list_values(cx: Context, Query(parameters): Query<ListParameters>) -> A
 }
 
 /// Encodes the next values of a list, which come with their positions. Empty at the end of the list.
-fn next_piece(values: &mut impl Iterator<Item = (usize, Value)>) -> Vec<u8> {
+fn next_piece(values: &mut impl Iterator<Item = (usize, SharedValue)>) -> Vec<u8> {
     let mut piece = Vec::new();
     while piece.len() < PIECE_BYTES
         && let Some((position, value)) = values.next()
@@ -123,7 +137,7 @@ fn next_piece(values: &mut impl Iterator<Item = (usize, Value)>) -> Vec<u8> {
         if position > 0 {
             piece.push(b',');
         }
-        serde_json::to_writer(&mut piece, &value).expect("the output is in memory");
+        serde_json::to_writer(&mut piece, &with_origin(value)).expect("the output is in memory");
     }
     piece
 }
@@ -135,7 +149,10 @@ fn next_piece(values: &mut impl Iterator<Item = (usize, Value)>) -> Vec<u8> {
     params(("key" = String, Path, description = "The key. It may contain slashes.")),
     responses((status = 200, description = "The bytes of the value.", body = ValueBytes,
         content_type = "application/octet-stream",
-        headers(("x-serf-flags" = String, description = "The number that the writer has stored with the value.")))))]
+        headers(("x-serf-flags" = String, description = "The number that the writer has stored with the value."),
+            ("x-serf-time" = String, description = "The date of the write by RFC 3339, in UTC."),
+            ("x-serf-writer" = String,
+                description = "The percent-encoded name of the member that has written the value. Absent if it is unknown.")))))]
 async fn get_value(cx: Context, Path(key): Path<String>, _: Query<NoParameters>) -> ApiResult {
     let Some(value) = cx.core().value(&key).await.map_err(value_error)? else {
         return Err((StatusCode::NOT_FOUND, format!("the key {} does not exist", quote(key.as_bytes()))));
@@ -143,13 +160,45 @@ async fn get_value(cx: Context, Path(key): Path<String>, _: Query<NoParameters>)
 
     // Other members write the values. A browser must not render them.
     let content_type = [(CONTENT_TYPE, "application/octet-stream")];
-    Ok((content_type, [("x-serf-flags", value.flags)], Bytes::from_owner(value.bytes)).into_response())
+    let details = [("x-serf-flags", value.flags.to_string()), ("x-serf-time", rfc3339(value.time))];
+    let writer = value.writer.map(|writer| [("x-serf-writer", percent_encoded(&writer))]);
+    Ok((content_type, details, writer, Bytes::from_owner(value.bytes)).into_response())
+}
+
+/// A name can have any bytes, and a header only visible ASCII.
+fn percent_encoded(name: &str) -> String {
+    let mut text = String::new();
+    for byte in name.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            text.push(char::from(byte));
+        } else {
+            text += &format!("%{byte:02X}");
+        }
+    }
+    text
+}
+
+/// List the versions of a shared value
+///
+/// Returns the same document as `serf kv history -format=json`. The status is 404 if the agent has no version of the
+/// key, and 503 until it has caught up with its cluster.
+#[utoipa::path(get, path = "/v1/kv-history", params(HistoryParameters),
+    responses((status = 200, description = "The versions that this agent has seen.", body = ValueHistory)))]
+async fn value_history(cx: Context, Query(parameters): Query<HistoryParameters>) -> ApiResult {
+    let key = parameters.key;
+    let versions = cx.core().value_history(&key).await.map_err(value_error)?;
+    if versions.is_empty() {
+        let message = format!("this agent has no version of the key {}", quote(key.as_bytes()));
+        return Err((StatusCode::NOT_FOUND, message));
+    }
+    Ok(Json(ValueHistory::new(&key, versions)).into_response())
 }
 
 /// Write a shared value
 ///
-/// The body is the value, whatever its content type, with at most 64 KiB. The last write wins. The status is 504 if too
-/// few members have confirmed their copies in time; the write is then in effect.
+/// The body is the value, whatever its content type, with at most 64 KiB. The last write wins. The status is 413 if the
+/// cluster is full, and 503 if fewer members than `copies` are alive. It is 504 if too few members have confirmed their
+/// copies in time; the write is then in effect.
 #[utoipa::path(put, path = "/v1/kv/{key}",
     params(("key" = String, Path, description = "The key. It may contain slashes."), WriteParameters),
     request_body(content = Option<ValueBytes>, content_type = "application/octet-stream"),
@@ -161,7 +210,7 @@ async fn put_value(
     headers: HeaderMap,
     body: Bytes,
 ) -> ApiResult {
-    let mut value = Value::new(key, body).map_err(state_error)?;
+    let mut value = Value::new(key, body).map_err(ValueError::State).map_err(value_error)?;
     value.flags = parameters.flags.unwrap_or_default();
     write(&cx, Change::Put(value), &parameters, &headers).await
 }
@@ -201,21 +250,43 @@ async fn write(cx: &Context, change: Change, parameters: &WriteParameters, heade
     Ok(Json(WrittenValue { key: change.key().to_owned(), warning }).into_response())
 }
 
-fn value_error(error: Error) -> ApiError {
+fn value_error(error: ValueError) -> ApiError {
     match error {
-        Error::Failed(Failure::State(error)) => state_error(error),
-        _ => node_error(error),
+        ValueError::NotCaughtUp(_) => unavailable(error),
+        ValueError::State(ref cause) => (status_of(cause), error.to_string()),
+        ValueError::Node(error) => node_error(error),
     }
 }
 
-fn state_error(error: StateError) -> ApiError {
-    let status = match error {
-        StateError::NotCaughtUp => return try_later("the agent has not caught up with its cluster yet"),
-        StateError::TooManyWrites | StateError::Left | StateError::Unmarked => return unavailable(error),
-        StateError::ValueTooLong(_) | StateError::TooManyBytes(_) => StatusCode::PAYLOAD_TOO_LARGE,
+fn status_of(error: &StateError) -> StatusCode {
+    match error {
+        StateError::TooManyWrites
+        | StateError::Left
+        | StateError::Unmarked
+        | StateError::TooFewMembers { .. } => StatusCode::SERVICE_UNAVAILABLE,
+        StateError::ValueTooLong(_)
+        | StateError::TooManyBytes(_)
+        | StateError::TooManyKeys
+        | StateError::TooManyDeletions => StatusCode::PAYLOAD_TOO_LARGE,
         StateError::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
         StateError::TooFewCopies { .. } => StatusCode::GATEWAY_TIMEOUT,
         _ => StatusCode::BAD_REQUEST,
-    };
-    (status, error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_store_is_no_fault_of_the_request() {
+        for error in [StateError::TooManyKeys, StateError::TooManyDeletions] {
+            assert_eq!(value_error(ValueError::State(error)).0, StatusCode::PAYLOAD_TOO_LARGE);
+        }
+    }
+
+    #[test]
+    fn any_name_of_a_writer_fits_into_a_header() {
+        assert_eq!(percent_encoded("web-1.a %\r\n\u{e9}"), "web-1.a%20%25%0D%0A%C3%A9");
+    }
 }

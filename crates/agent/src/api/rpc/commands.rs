@@ -63,7 +63,7 @@ pub(super) async fn join(core: &Core, seq: u64, request: JoinRequest) -> Vec<u8>
 
 pub(super) async fn leave(core: &Core, seq: u64) -> Vec<u8> {
     log::info!(target: "agent.ipc", "Graceful leave triggered");
-    let left = core.leave().await;
+    let left = core.hand_over_and_leave().await;
     if let Err(error) = &left {
         log::error!(target: "agent.ipc", "leave failed: {error}");
     }

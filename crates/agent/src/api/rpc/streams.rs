@@ -28,6 +28,7 @@ use super::records::event_record;
 use crate::api::connection_limit::{LimitReached, Resource, Slot};
 use crate::core::NoLog;
 use crate::core::queries::{ClientQuery, InternalQuery};
+use crate::core::values::error::ValueError;
 use crate::model::events::EventFilter;
 use crate::support::logging::{Watch, parse_level};
 
@@ -68,6 +69,8 @@ pub(super) enum StreamError {
     MonitorExists,
     #[error(transparent)]
     NoLog(#[from] NoLog),
+    #[error(transparent)]
+    Values(#[from] ValueError),
     #[error("too many queries: the limit is {QUERIES_MAX}")]
     ClientQueryLimit,
     #[error("too many queries: {0}")]

@@ -29,8 +29,17 @@ pub(super) fn load_tags(collector: &mut Collector, settings: &Settings, tags: &m
     }
 
     let path = Path::new(&settings.tags_file);
+    let loaded = tags::load(path);
+    if loaded.is_err()
+        && is_in_data_dir(collector, path)
+        && let Some(error) = tags::damage(path)
+    {
+        let effect = "the agent will keep the file aside, and start without its tags and its drain";
+        return collector.report(Kind::Warning, "tags_file", error, effect);
+    }
+
     let remedy = "it must be a readable file with an object of strings, such as {\"role\": \"web\"}";
-    let Some(file) = collector.ok_or_report(Kind::Setup, "tags_file", tags::load(path), remedy) else {
+    let Some(file) = collector.ok_or_report(Kind::Setup, "tags_file", loaded, remedy) else {
         return;
     };
     *tags = file.tags;
@@ -104,7 +113,8 @@ pub(super) fn set_default_snapshot(node: &mut serfdom::Config) {
     }
 }
 
-/// Checks that the agent can write to the data directory, or create it with its parents.
+/// Checks that the agent can write to the data directory, or create it with its parents. A directory that exists
+/// may be on a disk that has failed, so it only causes a warning.
 pub(super) fn validate_data_dir(collector: &mut Collector) {
     let data_dir: String = collector.values().get("data_dir");
     if data_dir.is_empty() {
@@ -121,8 +131,13 @@ pub(super) fn validate_data_dir(collector: &mut Collector) {
 
     if let Err(error) = access {
         let text = format!("cannot use {} for the node's data: {}", path.display(), os_error(&error));
-        let remedy = "set a directory that the agent's user can write to, or create";
-        collector.report(Kind::Start, "data_dir", text, remedy);
+        if path.is_dir() {
+            let effect = "the agent will start, but reject writes of values and registrations until it can write there";
+            collector.report(Kind::Warning, "data_dir", text, effect);
+        } else {
+            let remedy = "set a directory that the agent's user can write to, or create";
+            collector.report(Kind::Start, "data_dir", text, remedy);
+        }
     }
 }
 
@@ -136,7 +151,9 @@ pub(super) fn validate_snapshot(collector: &mut Collector, node: &serfdom::Confi
     if let Err(error) = validate_file(path).map_err(FileError::of("open", path)) {
         let text = format!("Failed to setup snapshot: failed to open snapshot: {error}");
         if is_in_data_dir && collector.values().location("snapshot_path").is_none() {
-            collector.report(Kind::Start, "data_dir", text, "the agent's user must own the files in it");
+            let effect =
+                "the agent will start, but store no members; its user must own the files in the directory";
+            collector.report(Kind::Warning, "data_dir", text, effect);
         } else {
             collector.report(Kind::Start, "snapshot_path", text, "create its directory, or set another file");
         }

@@ -17,6 +17,7 @@ use super::actions::{Target, WriteError};
 use super::error::{NoRoomForDrain, ReadError, TagsError};
 use super::stored::Stored;
 use super::tags::LocalTags;
+use super::unused::UnusedFile;
 use crate::checks::all_failing;
 use crate::config::{self, Config};
 use crate::support::files::{self, FileError};
@@ -30,20 +31,24 @@ pub(super) struct Files {
     services: Option<PathBuf>,
     tags: Option<PathBuf>,
     drain: Option<PathBuf>,
+    /// Whether the data directory is a copy of another node's.
+    is_copy: bool,
 }
 
 impl Files {
     pub(super) fn of(config: &Config) -> Self {
         let services = config.node.data_dir.as_ref().map(|directory| directory.join(SERVICES_NAME));
+        let is_copy = serfdom::is_copied_data_dir(&config.node);
         if !config.settings.tags_file.is_empty() {
-            return Self { services, tags: Some(PathBuf::from(&config.settings.tags_file)), drain: None };
+            let tags = Some(PathBuf::from(&config.settings.tags_file));
+            return Self { services, tags, drain: None, is_copy };
         }
 
         let mut drain = config.node.snapshot_path.clone();
         if let Some(path) = &mut drain {
             path.as_mut_os_string().push(DRAIN_SUFFIX);
         }
-        Self { services, tags: None, drain }
+        Self { services, tags: None, drain, is_copy }
     }
 
     pub(super) fn targets(&self) -> Vec<Target> {
@@ -58,10 +63,20 @@ impl Files {
     // Reading
 
     /// The tags of the configuration, which has read the tags file, with the drain of the last run.
-    pub(super) fn read_tags(&self, config: &Config) -> Result<LocalTags, NoRoomForDrain> {
+    pub(super) fn read_tags(
+        &self,
+        config: &Config,
+        unused: &mut Vec<UnusedFile>,
+    ) -> Result<LocalTags, NoRoomForDrain> {
+        let is_in_data_dir = |path: &Path| config.node.data_dir.as_deref() == Some(files::directory_of(path));
         let tags = config.node.serf.tags.clone();
         let checks = all_failing(&config.checks);
-        if self.tags.is_some() {
+        if let Some(path) = &self.tags {
+            if is_in_data_dir(path)
+                && let Some(error) = config::tags::damage(path)
+            {
+                unused.push(UnusedFile::damaged(path, &error));
+            }
             return Ok(LocalTags::from_file(tags, checks));
         }
 
@@ -69,6 +84,11 @@ impl Files {
         if let Some(path) = &self.drain
             && path.is_file()
         {
+            if self.is_copy && is_in_data_dir(path) {
+                unused.push(UnusedFile::copied(path));
+                return Ok(tags);
+            }
+
             tags.restore_drain().map_err(|source| NoRoomForDrain { path: path.clone(), source })?;
             if !config.services.is_empty() && !tags.allows_services() {
                 return Err(NoRoomForDrain { path: path.clone(), source: TagsError::NoRoomForServices });
@@ -78,14 +98,19 @@ impl Files {
         Ok(tags)
     }
 
-    /// A missing file has no services.
-    pub(super) fn read_services(&self) -> Result<Stored, ReadError> {
+    /// A missing, damaged or copied file has no services. One that cannot be read, or has a newer format, is an error.
+    pub(super) fn read_services(&self, unused: &mut Vec<UnusedFile>) -> Result<Stored, ReadError> {
         let Some(path) = &self.services else { return Ok(Stored::default()) };
-        match files::read_text(path) {
-            Ok(file) => Stored::decode(&file.text, path),
-            Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(Stored::default()),
-            Err(error) => Err(ReadError::File(error)),
+
+        match read_services(path) {
+            Err(error @ ReadError::Damaged { .. }) => {
+                unused.push(UnusedFile::damaged(path, &error.to_string()))
+            }
+            Err(error) => return Err(error),
+            Ok(_) if self.is_copy && path.exists() => unused.push(UnusedFile::copied(path)),
+            Ok(stored) => return Ok(stored),
         }
+        Ok(Stored::default())
     }
 
     // Writing
@@ -114,6 +139,19 @@ impl Files {
             _ => Ok(()),
         })
         .await
+    }
+}
+
+/// Checks that the services in a data directory can be read.
+pub(crate) fn check_services(data_dir: &Path) -> Result<(), ReadError> {
+    read_services(&data_dir.join(SERVICES_NAME)).map(drop)
+}
+
+fn read_services(path: &Path) -> Result<Stored, ReadError> {
+    match files::read_text(path) {
+        Ok(file) => Stored::decode(&file.text, path),
+        Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(Stored::default()),
+        Err(error) => Err(ReadError::File(error)),
     }
 }
 

@@ -10,6 +10,7 @@
 //! | `task` | makes the attempts of checks, writes, and waits for deadlines |
 //! | `shared` | `Local` behind a mutex, so that clients read it without a wait |
 //! | `files` | reads and writes the three files |
+//! | `unused` | renames a damaged or copied file |
 //! | `state` | `Local`: coordinates the parts below |
 //! | `tags` | the tags, and their limits |
 //! | `node_checks` | the checks of the node, and the tag `failing` |
@@ -21,7 +22,7 @@
 
 mod actions;
 pub(crate) mod error;
-mod files;
+pub(crate) mod files;
 pub(crate) mod handle;
 mod node_checks;
 pub(crate) mod replies;
@@ -34,3 +35,4 @@ mod tags;
 pub(crate) mod task;
 #[cfg(test)]
 mod testing;
+mod unused;

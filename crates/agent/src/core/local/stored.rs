@@ -72,7 +72,10 @@ impl Stored {
         let damaged = |source| ReadError::Damaged { path: path.to_owned(), source };
 
         let Header { format } = serde_json::from_str(text).map_err(damaged)?;
-        if format != FORMAT {
+        if format == 0 {
+            return Err(damaged(serde::de::Error::custom("there is no format 0")));
+        }
+        if format > FORMAT {
             return Err(ReadError::Format { path: path.to_owned(), found: format, known: FORMAT });
         }
         serde_json::from_str(text).map_err(damaged)

@@ -18,6 +18,7 @@ use super::handle::LocalNode;
 use super::shared::{Shared, Work};
 use super::state::{Local, Restored};
 use super::tags::LocalTags;
+use super::unused::UnusedFile;
 use crate::checks::Check;
 use crate::config::Config;
 use crate::history::History;
@@ -29,10 +30,14 @@ use crate::telemetry::Telemetry;
 pub(crate) struct RestoredTags {
     files: Files,
     tags: LocalTags,
+    unused: Vec<UnusedFile>,
 }
 
 /// The second step: the checks run, but the node does not. Nothing is written. Dropping this stops the checks.
-pub(crate) struct StartingNode(Worker);
+pub(crate) struct StartingNode {
+    worker: Worker,
+    unused: Vec<UnusedFile>,
+}
 
 /// The task of a node that runs. Dropping this stops it, and the checks.
 pub(crate) struct LocalTask {
@@ -50,7 +55,9 @@ struct Worker {
 impl RestoredTags {
     pub(crate) fn read(config: &Config) -> Result<Self, NoRoomForDrain> {
         let files = Files::of(config);
-        Ok(Self { tags: files.read_tags(config)?, files })
+        let mut unused = Vec::new();
+        let tags = files.read_tags(config, &mut unused)?;
+        Ok(Self { files, tags, unused })
     }
 
     /// Starts the checks of the node, of the configured services, and of those that the last run has stored.
@@ -60,8 +67,8 @@ impl RestoredTags {
         telemetry: Telemetry,
         history: History,
     ) -> Result<StartingNode, ReadError> {
-        let Self { files, tags } = self;
-        let restored = Restored { files: files.targets(), tags, stored: files.read_services()? };
+        let Self { files, tags, mut unused } = self;
+        let restored = Restored { files: files.targets(), tags, stored: files.read_services(&mut unused)? };
         let local = Local::new(config, restored, telemetry, history, Instant::now());
 
         let shared = Arc::new(Shared::new(local));
@@ -72,34 +79,37 @@ impl RestoredTags {
                 worker.start_check(key, check);
             }
         }
-        Ok(StartingNode(worker))
+        Ok(StartingNode { worker, unused })
     }
 }
 
 impl StartingNode {
     /// Whether a check makes attempts, so that [`Self::first_results`] may take time.
     pub(crate) fn has_attempts(&self) -> bool {
-        !self.0.attempts.is_empty()
+        !self.worker.attempts.is_empty()
     }
 
     /// Waits until no check fails only for lack of a result.
     pub(crate) async fn first_results(&self) {
-        self.0.shared.first_results().await;
+        self.worker.shared.first_results().await;
     }
 
     /// The checks that fail only for lack of a result. Those of services are named `ID/NAME`.
     pub(crate) fn pending(&self) -> Vec<String> {
-        self.0.shared.read(|local| local.pending().collect())
+        self.worker.shared.read(|local| local.pending().collect())
     }
 
     /// The tags with which the node must start.
     pub(crate) fn first_tags(&self) -> Tags {
-        self.0.shared.change(|local, _| local.first_tags())
+        self.worker.shared.change(|local, _| local.first_tags())
     }
 
-    /// Announces the services on a node that has just started, and has locked the data directory.
+    /// Announces the services on a node that has just started.
     pub(crate) async fn attach(self, serf: &Serf) -> LocalTask {
-        let Self(worker) = self;
+        let Self { worker, unused } = self;
+        for file in unused {
+            file.set_aside(serf.has_locked_data_dir());
+        }
         worker.shared.change(Local::attach);
 
         let (has_stopped_checks, receiver) = watch::channel(false);

@@ -211,7 +211,7 @@ pub(crate) mod systemd {
     pub(crate) fn has_manager() -> bool {
         false
     }
-    pub(crate) async fn ready(_: &serfdom::Serf) {}
+    pub(crate) async fn ready(_: &serfdom::Serf, _: tokio::sync::watch::Receiver<String>) {}
     pub(crate) async fn reloading() {}
     pub(crate) async fn reloaded() {}
     pub(crate) async fn send(_: &str) {}

@@ -3,16 +3,25 @@
 
 use std::convert::Infallible;
 use std::mem;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serfdom::proto::serf::Readiness;
 use serfdom::{Error, Failure, Serf};
 use serfdom_client::remote::values::Change;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::timeout;
 
 use crate::core::catalog::LiveCatalog;
+use crate::model::confirmation::Unconfirmed;
 use crate::model::handlers::EventHandler;
+
+/// A handler that has waited this long for the values logs the reason. A peer usually sends them much sooner.
+const FIRST_WARNING_AFTER: Duration = Duration::from_secs(2);
+/// Time between further warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The input of one run.
 pub(super) struct ValuesEvent {
@@ -147,9 +156,25 @@ impl Follower {
 
     /// The values of the data directory may be outdated, and an agent without any state only seems to be alone.
     async fn wait_for_cluster(&self) -> Result<(), Error> {
-        self.serf.caught_up().await?;
+        self.caught_up().await?;
         self.catalog.wait_for(Readiness::HasState).await;
-        self.serf.caught_up().await
+        self.caught_up().await
+    }
+
+    /// Waits until the values are confirmed, and logs why that takes long.
+    async fn caught_up(&self) -> Result<(), Error> {
+        let mut caught_up = pin!(self.serf.caught_up());
+        let mut pause = FIRST_WARNING_AFTER;
+        loop {
+            if let Ok(result) = timeout(pause, &mut caught_up).await {
+                return result;
+            }
+
+            if let Some(wait) = Unconfirmed::of(&self.serf) {
+                log::warn!(target: "agent", "script '{}' has not run: {wait}", self.handler.script);
+                pause = WARNING_INTERVAL;
+            }
+        }
     }
 
     fn matches_local_node(&self) -> bool {

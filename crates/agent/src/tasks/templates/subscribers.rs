@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serfdom::proto::serf::Readiness;
 use serfdom::{NodeState, Serf};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -27,6 +28,7 @@ pub(super) struct Subscribers {
 pub(super) struct RecordedCluster {
     catalog: Arc<LiveCatalog>,
     usage: Arc<Usage>,
+    may_use_values: bool,
 }
 
 impl Subscribers {
@@ -40,8 +42,9 @@ impl Subscribers {
         let (changed, changes) = watch::channel(());
 
         self.groups.push((usage.clone(), changed));
-        self.may_use_values |= templates.iter().any(Template::may_use_values);
-        (RecordedCluster { catalog: catalog.clone(), usage }, changes)
+        let may_use_values = templates.iter().any(Template::may_use_values);
+        self.may_use_values |= may_use_values;
+        (RecordedCluster { catalog: catalog.clone(), usage, may_use_values }, changes)
     }
 
     /// Notifies all groups at once, and then after changes. Ends when the node leaves.
@@ -82,6 +85,10 @@ impl Subscribers {
         let mut is_first = true;
         loop {
             let next_change = catalog.next_change();
+            if is_first {
+                // A watch also returns the values of an old data directory. It has the same errors.
+                let _ = serf.caught_up().await;
+            }
             let Ok(changes) = values.changed().await else {
                 let _ = tokio::join!(next_change, sleep(CHANGE_INTERVAL));
                 continue;
@@ -124,6 +131,9 @@ impl Cluster for RecordedCluster {
     }
 
     async fn settled(&self) {
+        if self.may_use_values {
+            self.catalog.wait_for(Readiness::HasState).await;
+        }
         Cluster::settled(&*self.catalog).await;
     }
 }

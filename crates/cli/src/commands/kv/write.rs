@@ -7,7 +7,8 @@ use serfdom::proto::serf::state::VALUE_MAX;
 use serfdom::text::quote;
 use serfdom_client::remote::values::{self, Change, Value};
 
-use super::{argument, call_failed, optional_argument, utf8, valid_key, wrong_arguments};
+use super::bulk::{check_copies, print_keys, wait_for_copies, with_progress};
+use super::{argument, call_failed, copies, selected_prefix, utf8, valid_key, wrong_arguments};
 use crate::commands::input::read_file_or_stdin;
 use crate::commands::{Failure, Result, connect, counted, info};
 use crate::flags::Flags;
@@ -33,38 +34,50 @@ pub(super) async fn put(flags: &Flags, out: &mut Output) -> Result {
 }
 
 pub(super) async fn delete(flags: &Flags, out: &mut Output) -> Result {
-    if flags.is_on("prefix") || flags.is_on("all") {
-        return delete_prefix(flags, out).await;
+    let copies = copies(flags)?;
+    if let Some(prefix) = selected_prefix(flags)? {
+        return delete_prefix(flags, prefix, copies, out).await;
     }
 
     let key = valid_key(argument(flags)?)?;
-    write(flags, &Change::Delete(key.to_owned()), copies(flags)?).await?;
+    if flags.is_on("dry-run") {
+        let agent = connect(flags).await?;
+        check_copies(&agent, copies).await?;
+        let value = values::get(&agent, key).await.map_err(call_failed)?;
+        report_dry_run(Vec::from_iter(value), out);
+        return Ok(());
+    }
+    write(flags, &Change::Delete(key.to_owned()), copies).await?;
 
     out.report(format!("Deleted {}", quote(key.as_bytes())), &json!({"key": key, "deleted": true}));
     Ok(())
 }
 
-async fn delete_prefix(flags: &Flags, out: &mut Output) -> Result {
-    let usage = |message: &str| Err(Failure::Usage(message.into()));
-    if flags.given("copies").is_some() {
-        return usage("-copies is only for a single key.");
-    }
-    let prefix = match (flags.is_on("all"), optional_argument(flags)?) {
-        (true, None) if !flags.is_on("prefix") => "",
-        (true, _) => return usage("-all deletes all keys, so it takes no key and no prefix."),
-        // An unset variable in a script must not delete everything.
-        (false, None | Some("")) => return usage("The prefix is empty. To delete all keys, write -all."),
-        (false, Some(prefix)) => prefix,
-    };
-
+async fn delete_prefix(flags: &Flags, prefix: &str, copies: usize, out: &mut Output) -> Result {
     let agent = connect(flags).await?;
-    let count = values::delete_prefix(&agent, prefix).await.map_err(call_failed)?;
+    check_copies(&agent, copies).await?;
+    if flags.is_on("dry-run") {
+        report_dry_run(values::list(&agent, prefix).await.map_err(call_failed)?, out);
+        return Ok(());
+    }
+
+    let count =
+        with_progress("Deleting", values::delete_prefix(&agent, prefix)).await.map_err(call_failed)?;
+    wait_for_copies(&agent, copies).await?;
 
     out.report(
         format!("Deleted {}", counted(count as u64, "key")),
         &json!({"prefix": prefix, "keys": count}),
     );
     Ok(())
+}
+
+fn report_dry_run(selected: Vec<Value>, out: &mut Output) {
+    let keys: Vec<_> = selected.into_iter().map(|value| value.key).collect();
+    print_keys(out, "delete", &keys);
+
+    let text = format!("Would delete {}", counted(keys.len() as u64, "key"));
+    out.report(text, &json!({"dry_run": true, "keys": keys.len(), "delete": keys}));
 }
 
 async fn write(flags: &Flags, change: &Change, copies: usize) -> Result {
@@ -96,16 +109,6 @@ fn bytes(flags: &Flags) -> Result<Vec<u8>> {
         note("the value ends with a line break, which is kept. `printf %s` writes none.");
     }
     Ok(bytes)
-}
-
-fn copies(flags: &Flags) -> Result<usize> {
-    let given = flags.integer("copies");
-    match usize::try_from(given) {
-        Ok(copies @ 1..) => Ok(copies),
-        _ => Err(Failure::Usage(format!(
-            "-copies={given} is invalid: it counts the agent, so write at least 1."
-        ))),
-    }
 }
 
 fn value_flags(flags: &Flags) -> Result<u64> {

@@ -39,6 +39,19 @@ pub enum Change {
     Delete(String),
 }
 
+/// A value or a deletion, with its writer and time. In JSON it is a [`Change`] with `writer` and `time`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(into = "ValueDocument", try_from = "ValueDocument")]
+#[non_exhaustive]
+pub struct Version {
+    /// The value or the deletion.
+    pub change: Change,
+    /// The name of the member that has written it. `None` if the write has passed through Serfdom 0.1.
+    pub writer: Option<String>,
+    /// The date of the write by RFC 3339, in UTC. `None` from an agent of Serfdom 0.1, and for a forgotten deletion.
+    pub time: Option<String>,
+}
+
 /// A shared value.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema))]
@@ -60,6 +73,59 @@ pub struct ValueDocument {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "utoipa", schema(ignore))]
     deleted: Option<bool>,
+    /// The name of the member that has written the value. Absent if it is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    writer: Option<String>,
+    /// The date of the write by RFC 3339, in UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
+}
+
+/// The versions of a key that the agent has seen.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema))]
+pub struct ValueHistory {
+    /// The key.
+    key: String,
+    /// The newest version is first.
+    versions: Vec<NumberedVersion>,
+}
+
+/// A value or a deletion in the history of a key.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema))]
+pub struct NumberedVersion {
+    /// 0 for the current version, 1 for the one before it, and so on.
+    number: usize,
+    /// Whether this version is a deletion, which has no value.
+    deleted: bool,
+    /// The value, if it is text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    /// Any other value, in padded standard base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+    /// The number that the writer has stored with the value. Absent if it is 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "utoipa", schema(format = "uint64"))]
+    flags: Option<u64>,
+    /// The name of the member that has written this version. Absent if it is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    writer: Option<String>,
+    /// The date of the write by RFC 3339, in UTC. Absent for a forgotten deletion.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
+}
+
+impl ValueHistory {
+    /// Numbers versions whose newest one is first.
+    pub fn new(key: &str, versions: Vec<Version>) -> Self {
+        let numbered = |(number, version): (usize, Version)| {
+            let ValueDocument { value, value_base64, flags, deleted, writer, time, .. } = version.into();
+            NumberedVersion { number, deleted: deleted.is_some(), value, value_base64, flags, writer, time }
+        };
+        Self { key: key.to_owned(), versions: versions.into_iter().enumerate().map(numbered).collect() }
+    }
 }
 
 /// Why a document is no value. Serde passes on only the text.
@@ -150,6 +216,12 @@ impl From<ValueChange> for Change {
     }
 }
 
+impl From<Change> for Version {
+    fn from(change: Change) -> Self {
+        Self { change, writer: None, time: None }
+    }
+}
+
 impl Display for Value {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         write!(out, "{}\t{}", Escaped(self.key.as_bytes()), Escaped(&self.bytes))
@@ -186,6 +258,11 @@ impl ValueDocument {
         Self { value_base64: Some(Base64::encode_string(&value.bytes)), ..Self::without_bytes(value) }
     }
 
+    /// A change in a request.
+    pub(super) fn of_write(change: &Change) -> Self {
+        change.value().map_or_else(|| change.clone().into(), Self::in_base64)
+    }
+
     fn without_bytes(value: &Value) -> Self {
         Self { key: value.key.clone(), flags: (value.flags != 0).then_some(value.flags), ..Self::default() }
     }
@@ -209,11 +286,27 @@ impl From<Change> for ValueDocument {
     }
 }
 
+impl From<Version> for ValueDocument {
+    fn from(version: Version) -> Self {
+        Self { writer: version.writer, time: version.time, ..Self::from(version.change) }
+    }
+}
+
+impl TryFrom<ValueDocument> for Version {
+    type Error = InvalidValue;
+
+    fn try_from(mut document: ValueDocument) -> Result<Self, InvalidValue> {
+        let (writer, time) = (document.writer.take(), document.time.take());
+        Ok(Self { change: Change::try_from(document)?, writer, time })
+    }
+}
+
 impl TryFrom<ValueDocument> for Value {
     type Error = InvalidValue;
 
     fn try_from(document: ValueDocument) -> Result<Self, InvalidValue> {
-        let ValueDocument { key, value, value_base64, flags, deleted } = document;
+        // The writer and the time are ignored, so that a list can be imported.
+        let ValueDocument { key, value, value_base64, flags, deleted, .. } = document;
         check_key(&key).map_err(InvalidValue::Key)?;
         let invalid = |fault| InvalidValue::Content { key: key.clone(), fault };
 

@@ -3,7 +3,10 @@
 //! The client opens a reader, which belongs to its connection, and then requests one page after another. So a list
 //! shows one moment whatever its size, and a slow client loses no change: the node merges them until the next request.
 
-use super::document::{Change, Value};
+use serde::de::DeserializeOwned;
+
+use super::document::{Change, Value, Version};
+use super::fallback::call_or;
 use crate::Client;
 use crate::remote::call::{CallError, call};
 use crate::remote::wire::{NextRequest, OpenRequest, Opened, Page, name};
@@ -26,6 +29,17 @@ pub async fn list(client: &Client, prefix: &str) -> Result<Vec<Value>, CallError
     Ok(changes.iter().filter_map(Change::value).cloned().collect())
 }
 
+/// Like [`list`], with the writer and the time of each value. The result has no deletions.
+///
+/// # Errors
+///
+/// See [`list`].
+pub async fn list_versions(client: &Client, prefix: &str) -> Result<Vec<Version>, CallError> {
+    let request = OpenRequest { prefix: prefix.to_owned(), is_watch: false, has_versions: true };
+    let opened: Opened = call_or(client, name::VALUES_OPEN_VERSIONS, name::VALUES_OPEN, &request).await?;
+    read_pages(client, opened.reader).await
+}
+
 /// Follows the values whose keys begin with `prefix`.
 ///
 /// # Errors
@@ -37,8 +51,8 @@ pub async fn watch(client: &Client, prefix: &str) -> Result<Watch, CallError> {
 
 impl Watch {
     async fn open(client: &Client, prefix: &str, is_watch: bool) -> Result<Self, CallError> {
-        let opened: Opened =
-            call(client, name::VALUES_OPEN, &OpenRequest { prefix: prefix.to_owned(), is_watch }).await?;
+        let request = OpenRequest { prefix: prefix.to_owned(), is_watch, has_versions: false };
+        let opened: Opened = call(client, name::VALUES_OPEN, &request).await?;
         Ok(Self { client: client.clone(), reader: opened.reader, was_caught_up: opened.is_caught_up })
     }
 
@@ -54,14 +68,18 @@ impl Watch {
     ///
     /// The agent has stopped, or the connection has failed.
     pub async fn changed(&mut self) -> Result<Vec<Change>, CallError> {
-        let mut changes = Vec::new();
-        loop {
-            let page: Page<Change> =
-                call(&self.client, name::VALUES_NEXT, &NextRequest { reader: self.reader }).await?;
-            changes.extend(page.changes);
-            if !page.has_more {
-                return Ok(changes);
-            }
+        read_pages(&self.client, self.reader).await
+    }
+}
+
+/// Requests pages until the reader has no further one ready.
+async fn read_pages<T: DeserializeOwned>(client: &Client, reader: u64) -> Result<Vec<T>, CallError> {
+    let mut changes = Vec::new();
+    loop {
+        let page: Page<T> = call(client, name::VALUES_NEXT, &NextRequest { reader }).await?;
+        changes.extend(page.changes);
+        if !page.has_more {
+            return Ok(changes);
         }
     }
 }

@@ -65,6 +65,8 @@ interface SharedValue {
   key: string;
   value?: string;
   value_base64?: string;
+  writer?: string;
+  time: string;
 }
 
 /** Each route that returns a list has one of these keys. */

@@ -6,11 +6,12 @@ use serfdom_client::remote::keys::Options;
 use serfdom_client::remote::services::{Selection, ServiceSettings};
 use serfdom_client::remote::values::Change;
 use serfdom_client::remote::wire::{
-    Drain, KeyRequest, MemberCall, NextRequest, OpenRequest, PrefixRequest, Report, WaitRequest,
-    WatchRequest, WriteRequest, name,
+    CopiesRequest, Drain, KeyRequest, MemberCall, NextRequest, OpenRequest, PrefixRequest, Report,
+    RevertRequest, WaitRequest, WatchRequest, WriteRequest, name,
 };
 
 use crate::api::call::{InvalidCall, decode};
+use crate::core::values::Decision;
 
 /// A call, by the way in which it runs.
 #[derive(Debug)]
@@ -52,6 +53,14 @@ pub(in crate::api::rpc) enum AgentCall {
     GetValue(KeyRequest),
     WriteValues(WriteRequest<Change>),
     DeleteValues(PrefixRequest),
+    GetVersion(KeyRequest),
+    ValueHistory(KeyRequest),
+    RestoreValues(WriteRequest<Change>),
+    RevertValues(RevertRequest),
+    CheckCopies(CopiesRequest),
+    FlushValues(CopiesRequest),
+    ValueStatus,
+    Decide(Decision),
 }
 
 /// A call that follows the handlers of a query, or the return of members to service.
@@ -97,6 +106,23 @@ impl Call {
             name::VALUES_DELETE_PREFIX => Self::Agent(AgentCall::DeleteValues(decode(body)?)),
             name::VALUES_OPEN => Self::OpenReader(decode(body)?),
             name::VALUES_NEXT => Self::NextPage(decode(body)?),
+
+            name::VALUES_GET_VERSION => Self::Agent(AgentCall::GetVersion(decode(body)?)),
+            name::VALUES_OPEN_VERSIONS => {
+                let request: OpenRequest = decode(body)?;
+                Self::OpenReader(OpenRequest { has_versions: true, ..request })
+            }
+            name::VALUES_HISTORY => Self::Agent(AgentCall::ValueHistory(decode(body)?)),
+            name::VALUES_RESTORE => Self::Agent(AgentCall::RestoreValues(decode(body)?)),
+            name::VALUES_REVERT_PREFIX => Self::Agent(AgentCall::RevertValues(decode(body)?)),
+            name::VALUES_CHECK_COPIES => Self::Agent(AgentCall::CheckCopies(decode(body)?)),
+            name::VALUES_FLUSH => Self::Agent(AgentCall::FlushValues(decode(body)?)),
+
+            name::VALUES_STATUS => Self::Agent(AgentCall::ValueStatus),
+            name::VALUES_ACCEPT => Self::Agent(AgentCall::Decide(Decision::Accept)),
+            name::VALUES_MERGE => Self::Agent(AgentCall::Decide(Decision::Merge)),
+            name::VALUES_DISCARD => Self::Agent(AgentCall::Decide(Decision::Discard)),
+            name::VALUES_FORGET => Self::Agent(AgentCall::Decide(Decision::Forget)),
 
             _ => return Err(InvalidCall::Unknown(name.to_owned())),
         })

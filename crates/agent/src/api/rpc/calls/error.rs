@@ -6,6 +6,7 @@ use crate::core::catalog::Incomplete;
 use crate::core::health::NoHealth;
 use crate::core::keys::rotation::RotationError;
 use crate::core::local::error::RegistryError;
+use crate::core::values::error::ValueError;
 use crate::model::selection::UnknownService;
 
 /// The result of a call in JSON.
@@ -28,6 +29,15 @@ pub(in crate::api::rpc) enum CallFailure {
     Registry(#[from] RegistryError),
     #[error(transparent)]
     Node(#[from] serfdom::Error),
+    #[error(transparent)]
+    Values(#[from] ValueError),
+    #[error("{cause}. {count} of {total} keys are back, and it is safe to repeat the command")]
+    PartlyReverted { cause: ValueError, count: usize, total: usize },
+    #[error(
+        "the key '{key}' is back after a later deletion, so the deletion at {time} may be intended; nothing was \
+         changed. To undo it too, add -since, and check the keys with -dry-run"
+    )]
+    AlreadyReverted { key: String, time: String },
     /// The thread that builds a large result has not completed.
     #[error(transparent)]
     Thread(#[from] JoinError),

@@ -36,8 +36,18 @@ pub(super) async fn execute(core: &Core, call: AgentCall) -> Outcome {
         AgentCall::Report(report) => services::report(core, report).await,
         AgentCall::Drain(drain) => services::drain(core, drain).await,
 
-        AgentCall::GetValue(request) => Ok(encode(&core.value(&request.key).await?)),
+        AgentCall::GetValue(request) => values::get(core, &request.key).await,
         AgentCall::WriteValues(request) => Ok(encode(&values::write_all(core, request).await)),
         AgentCall::DeleteValues(request) => Ok(encode(&core.delete_values(&request.prefix).await?)),
+        AgentCall::GetVersion(request) => values::get_version(core, &request.key).await,
+        AgentCall::ValueHistory(request) => Ok(encode(&core.value_history(&request.key).await?)),
+        AgentCall::RestoreValues(request) => Ok(encode(&values::restore_all(core, request).await)),
+        AgentCall::RevertValues(request) => values::revert_prefix(core, request).await,
+        AgentCall::CheckCopies(request) => {
+            values::confirmation(core.values().check_copies(request.copies).await)
+        }
+        AgentCall::FlushValues(request) => values::confirmation(core.values().flush(request.copies).await),
+        AgentCall::ValueStatus => Ok(encode(&core.value_status().await)),
+        AgentCall::Decide(decision) => values::confirmation(core.values().decide(decision).await),
     }
 }

@@ -1,13 +1,15 @@
 //! The agent's side of lists and watches of shared values. A reader belongs to a connection, and returns pages.
 
-use std::collections::VecDeque;
+use std::iter;
 
 use serfdom::{Error, StateError, ValueWatch};
-use serfdom_client::remote::values::Change;
+use serfdom_client::remote::values::{Change, Version};
 use serfdom_client::remote::wire::{OpenRequest, Opened, Page};
 
 use crate::api::call::encode;
 use crate::core::Core;
+use crate::core::values::error::ValueError;
+use crate::core::values::history::with_origin;
 
 /// A page ends when it has this many bytes. The node waits while the agent encodes a page.
 const PAGE_BYTES: usize = 256 << 10;
@@ -16,7 +18,8 @@ const CHANGE_OVERHEAD: usize = 32;
 
 /// The agent's side of a list or a watch.
 pub(in crate::api::rpc) struct Reader {
-    unsent: VecDeque<Change>,
+    /// The values are converted page by page, so that the node never waits for a whole list.
+    unsent: Box<dyn ExactSizeIterator<Item = Version> + Send + Sync>,
     /// `None` for a list.
     watch: Option<ValueWatch>,
 }
@@ -27,41 +30,51 @@ impl Reader {
         core: &Core,
         number: u64,
         request: OpenRequest,
-    ) -> Result<(Self, Vec<u8>), Error> {
-        let OpenRequest { prefix, is_watch } = request;
-        let mut reader = Self { unsent: VecDeque::new(), watch: None };
+    ) -> Result<(Self, Vec<u8>), ValueError> {
+        let OpenRequest { prefix, is_watch, has_versions } = request;
+        let mut reader = Self { unsent: Box::new(iter::empty()), watch: None };
         let mut opened = Opened { reader: number, is_caught_up: true };
 
         if is_watch {
             let values = core.settled_values().await;
             opened.is_caught_up = values.get(&prefix) != Err(StateError::NotCaughtUp);
             reader.watch = Some(values.watch(prefix));
+        } else if has_versions {
+            let values = core.list_values(&prefix).await?;
+            reader.unsent = Box::new(values.into_iter().map(with_origin));
         } else {
             let values = core.list_values(&prefix).await?;
-            reader.unsent = values.into_iter().map(Change::Put).collect();
+            reader.unsent =
+                Box::new(values.into_iter().map(|value| Version::from(Change::Put(value.into()))));
         }
         Ok((reader, encode(&opened)))
     }
 
     pub(in crate::api::rpc) async fn next_page(&mut self) -> Result<Vec<u8>, Error> {
-        if let (true, Some(watch)) = (self.unsent.is_empty(), &mut self.watch) {
+        if let (true, Some(watch)) = (self.unsent.len() == 0, &mut self.watch) {
             let changes = watch.changed().await?;
-            self.unsent = changes.into_iter().map(Change::from).collect();
+            self.unsent = Box::new(changes.into_iter().map(Change::from).map(Version::from));
         }
 
         let mut changes = Vec::new();
         let mut size = 0;
         while size < PAGE_BYTES
-            && let Some(change) = self.unsent.pop_front()
+            && let Some(version) = self.unsent.next()
         {
-            size +=
-                CHANGE_OVERHEAD + change.key().len() + change.value().map_or(0, |value| value.bytes.len());
-            changes.push(change);
+            size += encoded_size(&version);
+            changes.push(version);
         }
-        Ok(encode(&Page { changes, has_more: !self.unsent.is_empty() }))
+        Ok(encode(&Page { changes, has_more: self.unsent.len() > 0 }))
     }
 
     pub(in crate::api::rpc) fn has_ended(&self) -> bool {
-        self.watch.is_none() && self.unsent.is_empty()
+        self.watch.is_none() && self.unsent.len() == 0
     }
+}
+
+/// An estimate in bytes, without escapes.
+fn encoded_size(version: &Version) -> usize {
+    let value = version.change.value().map_or(0, |value| value.bytes.len());
+    let origin: usize = version.writer.iter().chain(&version.time).map(String::len).sum();
+    CHANGE_OVERHEAD + version.change.key().len() + value + origin
 }

@@ -54,7 +54,7 @@ async fn dropped_registration_is_completed() {
     while announced(&serf).services.is_empty() {
         states.changed().await.expect("the node runs");
     }
-    let stored = Files::of(&config).read_services().expect("valid");
+    let stored = Files::of(&config).read_services(&mut Vec::new()).expect("valid");
     assert_eq!(stored.registered, [settings("web", 80, json!([]))]);
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 use serfdom::{Event, Events, NodeState, Serf};
 use socket2::{Domain, SockAddr, Socket, Type};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -33,16 +33,16 @@ fn manager_socket() -> Option<OsString> {
 }
 
 /// Reports the end of the start. Afterwards the manager also receives the number of members and watchdog
-/// messages.
-pub(crate) async fn ready(serf: &Serf) {
+/// messages. `note` is the end of the status line.
+pub(crate) async fn ready(serf: &Serf, note: watch::Receiver<String>) {
     if !has_manager() {
         return;
     }
 
     IS_READY.store(true, Relaxed);
     let changes = serf.subscribe();
-    send(&format!("READY=1\n{}", status(serf))).await;
-    tokio::spawn(report_members(serf.clone(), changes));
+    send(&format!("READY=1\n{}", status(serf, &note))).await;
+    tokio::spawn(report_status(serf.clone(), changes, note));
 
     if let Some(limit) = sd_notify::watchdog_enabled()
         && !limit.is_zero()
@@ -51,11 +51,17 @@ pub(crate) async fn ready(serf: &Serf) {
     }
 }
 
-async fn report_members(serf: Serf, mut changes: Events) {
-    while let Some(change) = changes.recv().await {
-        if matches!(change, Event::Member(_)) {
-            send(&status(&serf)).await;
+async fn report_status(serf: Serf, mut changes: Events, mut note: watch::Receiver<String>) {
+    loop {
+        tokio::select! {
+            change = changes.recv() => match change {
+                Some(Event::Member(_)) => {}
+                Some(_) => continue,
+                None => return,
+            },
+            Ok(()) = note.changed() => {}
         }
+        send(&status(&serf, &note)).await;
     }
 }
 
@@ -125,8 +131,8 @@ fn notify(socket: OsString, message: &str) -> io::Result<()> {
 }
 
 /// The line that the manager shows for the service.
-fn status(serf: &Serf) -> String {
+fn status(serf: &Serf, note: &watch::Receiver<String>) -> String {
     let gauges = serf.stats().gauges;
     let alive = gauges.members.saturating_sub(gauges.failed + gauges.left);
-    format!("STATUS=Members: {alive} alive, {} failed, {} left", gauges.failed, gauges.left)
+    format!("STATUS=Members: {alive} alive, {} failed, {} left{}", gauges.failed, gauges.left, *note.borrow())
 }

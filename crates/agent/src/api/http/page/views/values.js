@@ -7,7 +7,7 @@ import { Form } from "../forms.js";
 import * as parts from "../parts.js";
 import { href } from "../router.js";
 import { redraw, store } from "../store.js";
-import { groupBy, plural, printable, printableLines } from "../text.js";
+import { age, clock, groupBy, plural, printable, printableLines } from "../text.js";
 
 const PREVIEW_MAX = 80;
 
@@ -120,7 +120,14 @@ function valuePanel(entry, key) {
 
   const text = entry.value === undefined ? `binary, base64: ${entry.value_base64}` : printableLines(entry.value);
   const content = text ? h("pre.value", null, text) : parts.empty("The value is empty");
-  return parts.panel("Value", null, name, content, h("div.actions.body", null, actions(entry), form.status()));
+  const controls = h("div.actions.body", null, actions(entry), form.status());
+  return parts.panel("Value", null, name, content, origin(entry), controls);
+}
+
+/** The writer and the time of a value. @param {SharedValue} entry */
+function origin({ writer, time }) {
+  const date = h("time", { title: new Date(time).toString() }, `${clock(time)} · ${age(time)}`);
+  return h("div.body.muted", null, "Written", writer && [" by ", parts.memberLink(writer)], " at ", date);
 }
 
 /** @param {SharedValue} entry */

@@ -1,0 +1,55 @@
+//! The files that a start does not use. They are kept under another name.
+
+use std::path::{Path, PathBuf};
+
+use crate::support::text::os_error;
+
+/// The new name of a damaged file is `NAME.damaged-N`. The node reports such files as problems of its directory.
+const DAMAGED_LABEL: &str = "damaged";
+
+/// A file whose content the agent has ignored.
+pub(super) struct UnusedFile {
+    path: PathBuf,
+    label: &'static str,
+    reason: String,
+}
+
+impl UnusedFile {
+    /// `error` names the file or its kind.
+    pub(super) fn damaged(path: &Path, error: &str) -> Self {
+        Self { path: path.to_owned(), label: DAMAGED_LABEL, reason: error.to_owned() }
+    }
+
+    pub(super) fn copied(path: &Path) -> Self {
+        let reason = format!("{} belongs to the node whose data directory was copied", path.display());
+        Self { path: path.to_owned(), label: "copied", reason }
+    }
+
+    /// Renames the file, and logs that. Without the lock of the data directory it only logs: another agent may use it.
+    pub(super) fn set_aside(self, has_lock: bool) {
+        let Self { path, label, reason } = self;
+        let place = match has_lock.then(|| serfdom::files::set_aside(&path, label)) {
+            Some(Ok(kept)) => format!("kept it as {}", kept.display()),
+            Some(Err(error)) => format!("cannot rename it: {}", os_error(&error)),
+            None => "cannot rename it without the lock of the directory".to_owned(),
+        };
+        log::warn!(target: "agent", "{reason}; starting without the file, and {place}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::support::files::testing::Directory;
+
+    #[test]
+    fn file_is_renamed_only_with_the_lock() {
+        let directory = Directory::new();
+        let path = directory.write("services.json", "");
+
+        for has_lock in [false, true] {
+            UnusedFile::damaged(&path, "it is empty").set_aside(has_lock);
+            assert_eq!(path.exists(), !has_lock);
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The state of the shared values as a document for clients.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use serfdom::Serf;
+use serfdom_client::remote::values::Status;
+
+use crate::support::text::lossy;
+use crate::support::time_text::rfc3339;
+
+pub(super) fn status_of(serf: &Serf) -> Status {
+    let node = serf.values().status();
+    let mut status = Status::default();
+
+    status.confirmed = node.is_confirmed;
+    status.readable = node.is_readable;
+    status.awaited = node.awaited;
+    status.lag_seconds = node.lag.map(|lag| lag.as_secs());
+
+    status.cluster = node.cluster.map(|id| format!("{id:016x}"));
+    status.foreign = node.foreign.iter().map(|name| lossy(name.as_bytes())).collect();
+    status.apart = node.is_apart;
+
+    status.keys = node.keys;
+    status.bytes = node.bytes;
+    status.deletions = node.deletions;
+    status.deletion_bytes = node.deletion_bytes;
+    status.forgotten_until =
+        node.forgotten_until.map(|nanos| rfc3339(UNIX_EPOCH + Duration::from_nanos(nanos)));
+    status.obstacle = node.obstacle.map(|obstacle| obstacle.to_string());
+
+    status.wrong_clocks =
+        node.wrong_clocks.iter().map(|(name, seconds)| (lossy(name.as_bytes()), *seconds)).collect();
+    status.dropped = node.dropped;
+    status.data_dir_problems = serf.data_dir_problems();
+    status
+}

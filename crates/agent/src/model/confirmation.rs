@@ -1,0 +1,55 @@
+//! Whether the shared values of a node are those of its cluster. Those of an old data directory may not be.
+
+use std::fmt;
+
+use serfdom::{Serf, StateError};
+
+use crate::support::text::{list, logged_name};
+
+/// The key in the section `serf` of `serf info` that exists only while the values are not confirmed.
+pub(crate) const UNCONFIRMED_KEY: &str = "values_unconfirmed";
+
+/// The commands that end the wait.
+pub(crate) const WAYS_OUT: &str = "start the members that are down, remove lost ones with `serf force-leave NAME`, \
+    or take this node's values with `serf kv accept`";
+
+/// The node has not caught up with the values of its cluster. The text names what it waits for, and the ways out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Unconfirmed {
+    /// Silent members and seeds.
+    awaited: Vec<String>,
+}
+
+impl Unconfirmed {
+    /// `None` if the values are confirmed, or the node exchanges none.
+    pub(crate) fn of(serf: &Serf) -> Option<Self> {
+        let status = serf.values().status();
+        if status.is_confirmed || !exchanges_state(serf) {
+            return None;
+        }
+        Some(Self { awaited: status.awaited })
+    }
+
+    /// The silent members and seeds, as words.
+    pub(crate) fn awaited(&self) -> String {
+        if self.awaited.is_empty() {
+            return "a peer with the values".to_owned();
+        }
+        list(self.awaited.iter().map(|name| logged_name(name.as_bytes())))
+    }
+}
+
+impl fmt::Display for Unconfirmed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "this node has not caught up with its cluster yet, and waits for {}: {WAYS_OUT}",
+            self.awaited()
+        )
+    }
+}
+
+/// False with an old protocol version, or with tags that leave no room for the mark.
+pub(crate) fn exchanges_state(serf: &Serf) -> bool {
+    !matches!(serf.values().get(""), Err(StateError::Unmarked))
+}

@@ -1,0 +1,91 @@
+//! What the verbs for many keys have in common: progress, checks, copies and the lines of a dry run.
+
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use serfdom_client::Client;
+use serfdom_client::remote::values::{self, Status, describe_wait};
+use tokio::time::timeout;
+
+use super::{call_failed, reason};
+use crate::commands::Result;
+use crate::output::{Output, error_line, escape_control};
+
+/// Long work reports its progress at this interval.
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Waits for one long call, and reports the time that has passed.
+pub(super) async fn with_progress<T>(activity: &str, work: impl Future<Output = T>) -> T {
+    let start = Instant::now();
+    let mut work = pin!(work);
+    loop {
+        match timeout(PROGRESS_INTERVAL, work.as_mut()).await {
+            Ok(result) => return result,
+            Err(_) => error_line(&format!("{activity} ({} s)...", start.elapsed().as_secs())),
+        }
+    }
+}
+
+/// Fails unless the agent's values are confirmed. `None` from an agent of Serfdom 0.1.
+pub(super) async fn confirmed_status(agent: &Client) -> Result<Option<Status>> {
+    let status = values::status(agent).await.map_err(call_failed)?;
+    if let Some(status) = &status
+        && !status.confirmed
+    {
+        let wait = describe_wait(&status.awaited);
+        return Err(format!("Error: the agent has not caught up with its cluster yet: {wait}").into());
+    }
+    Ok(status)
+}
+
+/// Why confirmed values may differ from those of the other members.
+pub(super) fn doubt(status: &Status) -> Option<&'static str> {
+    if status.apart {
+        Some("at least half of the live members have the values of another cluster")
+    } else {
+        status.lag_seconds.is_some().then_some("the agent lags behind its peers")
+    }
+}
+
+/// Fails before the first write if [`wait_for_copies`] cannot succeed.
+pub(super) async fn check_copies(agent: &Client, copies: usize) -> Result {
+    if copies > 1 {
+        let result = values::check_copies(agent, copies).await;
+        result.map_err(|error| format!("Error: {}\nNothing was changed.", reason(&error)))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn wait_for_copies(agent: &Client, copies: usize) -> Result {
+    if copies > 1 {
+        let activity = format!("Waiting for {copies} copies");
+        let result = with_progress(&activity, values::flush(agent, copies)).await;
+        result.map_err(|error| format!("Error: {}\nThe agent itself has all changes.", reason(&error)))?;
+    }
+    Ok(())
+}
+
+/// Prints a line for each key: the action, a tab and the key.
+pub(super) fn print_keys(out: &mut Output, action: &str, keys: &[String]) {
+    if !keys.is_empty() {
+        let lines: Vec<_> = keys.iter().map(|key| format!("{action}\t{}", escape_control(key))).collect();
+        out.line_unless_json(lines.join("\n"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn agent_that_lags_or_is_apart_is_doubted() {
+        for (lag_seconds, apart, is_doubted) in
+            [(None, false, false), (Some(5), false, true), (None, true, true)]
+        {
+            let mut status = Status::default();
+            status.lag_seconds = lag_seconds;
+            status.apart = apart;
+            assert_eq!(doubt(&status).is_some(), is_doubted);
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! `serf kv history` and `revert`.
+
+use std::time::Duration;
+
+use serde_json::json;
+use serfdom::text::quote;
+use serfdom_client::Client;
+use serfdom_client::remote::values::{self, ValueHistory, Version};
+
+use super::bulk::{check_copies, confirmed_status, print_keys, wait_for_copies, with_progress};
+use super::read::{row, time_and_writer};
+use super::{argument, call_failed, copies, selected_prefix, valid_key};
+use crate::commands::{Failure, Result, connect, counted, info};
+use crate::flags::Flags;
+use crate::output::{Output, escape_control};
+use crate::table::for_people;
+
+pub(super) async fn history(flags: &Flags, out: &mut Output) -> Result {
+    let key = valid_key(argument(flags)?)?;
+    let agent = connect(flags).await?;
+    let versions = versions_of(&agent, key).await?;
+
+    if out.is_json {
+        out.report("", &ValueHistory::new(key, versions));
+    } else if out.is_terminal {
+        let mut rows: Vec<_> = versions.iter().map(row).collect();
+        for (number, cells) in rows.iter_mut().enumerate() {
+            // All rows have the same key.
+            cells[0] = number.to_string().into();
+        }
+        out.line(for_people(&["VERSION", "TIME", "WRITER", "VALUE"], &rows, out.colours));
+    } else {
+        for (number, version) in versions.iter().enumerate() {
+            let [time, writer] = time_and_writer(version).map(escape_control);
+            out.line(format!("{number}\t{time}\t{writer}\t{}", version.change));
+        }
+    }
+    Ok(())
+}
+
+/// At least one version. The current one is first.
+async fn versions_of(agent: &Client, key: &str) -> Result<Vec<Version>> {
+    let versions = values::history(agent, key).await.map_err(call_failed)?;
+    if versions.is_empty() {
+        return Err(format!("Error: this agent has no version of the key {}", quote(key.as_bytes())).into());
+    }
+    Ok(versions)
+}
+
+pub(super) async fn revert(flags: &Flags, out: &mut Output) -> Result {
+    match selected_prefix(flags)? {
+        Some(_) if flags.given("to").is_some() => Err(Failure::Usage("-to is only for a single key.".into())),
+        Some(prefix) => revert_prefix(flags, prefix, out).await,
+        None if flags.given("since").is_some() => Err(Failure::Usage("-since needs -prefix or -all.".into())),
+        None => revert_key(flags, out).await,
+    }
+}
+
+async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
+    let key = valid_key(argument(flags)?)?;
+    let copies = copies(flags)?;
+    let agent = connect(flags).await?;
+    confirmed_status(&agent).await?;
+    check_copies(&agent, copies).await?;
+
+    let versions = versions_of(&agent, key).await?;
+    let number = chosen_version(flags, &versions)?;
+    let change = &versions[number].change;
+
+    let is_dry_run = flags.is_on("dry-run");
+    if !is_dry_run && let Some(warning) = values::write(&agent, change, copies).await.map_err(call_failed)? {
+        info::warn(&warning);
+    }
+
+    let verb = if is_dry_run { "Would revert" } else { "Reverted" };
+    let content = match change.value() {
+        Some(value) => counted(value.bytes.len() as u64, "byte"),
+        None => "a deletion".to_owned(),
+    };
+    let text = format!("{verb} {} to version {number} ({content})", quote(key.as_bytes()));
+    let deleted = change.value().is_none();
+    out.report(text, &json!({"dry_run": is_dry_run, "key": key, "version": number, "deleted": deleted}));
+    Ok(())
+}
+
+/// The position of the version to go back to.
+fn chosen_version(flags: &Flags, versions: &[Version]) -> Result<usize> {
+    if flags.given("to").is_none() {
+        // A repeated write is a version too, but going back to it would change nothing.
+        let number = versions.iter().position(|version| version.change != versions[0].change);
+        let missing =
+            "Error: this agent has no earlier version of the key that differs; another member may have one";
+        return number.ok_or_else(|| missing.into());
+    }
+
+    let given = flags.integer("to");
+    match usize::try_from(given) {
+        Ok(number) if number < versions.len() => Ok(number),
+        _ => Err(format!(
+            "Error: there is no version {given}; `serf kv history KEY` lists the versions 0 to {}",
+            versions.len() - 1
+        )
+        .into()),
+    }
+}
+
+async fn revert_prefix(flags: &Flags, prefix: &str, out: &mut Output) -> Result {
+    let copies = copies(flags)?;
+    let since = since(flags)?;
+    let is_dry_run = flags.is_on("dry-run");
+    let agent = connect(flags).await?;
+    confirmed_status(&agent).await?;
+    check_copies(&agent, copies).await?;
+
+    let result = if is_dry_run {
+        values::preview_revert(&agent, prefix, since).await
+    } else {
+        with_progress("Restoring", values::revert_prefix(&agent, prefix, since)).await
+    };
+    let reverted = result.map_err(call_failed)?;
+    let Some(time) = &reverted.time else {
+        return Err(nothing_to_restore(prefix, since));
+    };
+    if let Some(warning) = &reverted.warning {
+        info::warn(warning);
+    }
+
+    let mut document = json!({"dry_run": is_dry_run, "prefix": prefix, "keys": reverted.count, "time": time});
+    if is_dry_run {
+        print_keys(out, "restore", &reverted.keys);
+        if reverted.count > reverted.keys.len() {
+            out.line_unless_json(format!("and {} more", reverted.count - reverted.keys.len()));
+        }
+        document["restore"] = json!(reverted.keys);
+    } else {
+        wait_for_copies(&agent, copies).await?;
+    }
+
+    let verb = if is_dry_run { "Would restore" } else { "Restored" };
+    let when = if since.is_some() { "since" } else { "at" };
+    let keys = counted(reverted.count as u64, "key");
+    out.report(format!("{verb} {keys}, deleted {when} {}", escape_control(time)), &document);
+    Ok(())
+}
+
+fn since(flags: &Flags) -> Result<Option<Duration>> {
+    if flags.given("since").is_none() {
+        return Ok(None);
+    }
+
+    let since = flags.duration("since").to_std();
+    if since.is_zero() {
+        return Err(Failure::Usage("-since needs a positive duration, such as 10m.".into()));
+    }
+    Ok(Some(since))
+}
+
+fn nothing_to_restore(prefix: &str, since: Option<Duration>) -> Failure {
+    let within = if since.is_some() { " within that time" } else { "" };
+    format!(
+        "Error: this agent has no value of a key that begins with {} and was deleted{within}. Try another member, or \
+         import a backup",
+        quote(prefix.as_bytes())
+    )
+    .into()
+}

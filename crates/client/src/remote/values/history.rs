@@ -1,0 +1,64 @@
+//! The earlier versions of shared values.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::document::Version;
+use crate::Client;
+use crate::remote::call::{CallError, call};
+use crate::remote::wire::{KeyRequest, RevertRequest, name};
+
+/// The result of [`revert_prefix`] and [`preview_revert`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Reverted {
+    /// The number of keys.
+    pub count: usize,
+    /// The first 1,000 of them, sorted.
+    pub keys: Vec<String>,
+    /// The date of the earliest of their deletions by RFC 3339, in UTC. `None` without keys.
+    pub time: Option<String>,
+    /// A warning for the operator, such as that the agent has no data directory.
+    pub warning: Option<String>,
+}
+
+/// The versions of a key that the agent has seen. The current one is first. Empty for an unknown key.
+///
+/// # Errors
+///
+/// The key is invalid, the agent has not caught up with its cluster or does not have the call, or the connection has
+/// failed.
+pub async fn history(client: &Client, key: &str) -> Result<Vec<Version>, CallError> {
+    call(client, name::VALUES_HISTORY, &KeyRequest { key: key.to_owned() }).await
+}
+
+/// Writes the last values of deleted keys that begin with `prefix`: those of the latest deletion, or with `since` those
+/// of all deletions within that time before now.
+///
+/// # Errors
+///
+/// The agent has not caught up with its cluster, rejects a write or does not have the call, or the connection has
+/// failed. Some keys may be back then, and a further call writes the others.
+pub async fn revert_prefix(
+    client: &Client,
+    prefix: &str,
+    since: Option<Duration>,
+) -> Result<Reverted, CallError> {
+    let request = RevertRequest { prefix: prefix.to_owned(), since, is_dry_run: false };
+    call(client, name::VALUES_REVERT_PREFIX, &request).await
+}
+
+/// The keys that [`revert_prefix`] would write.
+///
+/// # Errors
+///
+/// The agent has not caught up with its cluster or does not have the call, or the connection has failed.
+pub async fn preview_revert(
+    client: &Client,
+    prefix: &str,
+    since: Option<Duration>,
+) -> Result<Reverted, CallError> {
+    let request = RevertRequest { prefix: prefix.to_owned(), since, is_dry_run: true };
+    call(client, name::VALUES_REVERT_PREFIX, &request).await
+}

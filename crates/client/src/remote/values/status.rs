@@ -1,0 +1,110 @@
+//! The state of an agent's values, and the calls that end its troubles.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serfdom::text::printable;
+
+use super::fallback::is_unknown_call;
+use crate::Client;
+use crate::remote::call::{CallError, call};
+use crate::remote::wire::name;
+
+/// The state of an agent's values. Returned by [`status`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Status {
+    /// Whether the values are those of the cluster.
+    pub confirmed: bool,
+    /// Whether reads succeed: the values are confirmed, or from a complete data directory.
+    pub readable: bool,
+    /// Until the values are confirmed: the names of silent members and the addresses of silent seeds, at most 16.
+    pub awaited: Vec<String>,
+    /// For how long the agent has differed from its peers, and could not repair that. `None` below 5 s.
+    pub lag_seconds: Option<u64>,
+    /// The cluster ID in 16 hex digits. `None` until it is settled.
+    pub cluster: Option<String>,
+    /// The live members with the values of another cluster. The agent exchanges no values with them.
+    pub foreign: Vec<String>,
+    /// Whether at least half of the live members are foreign.
+    pub apart: bool,
+    /// The number of live keys.
+    pub keys: usize,
+    /// The bytes of the live keys and their values.
+    pub bytes: usize,
+    /// The number of deletions that the agent keeps.
+    pub deletions: usize,
+    /// The bytes of their keys.
+    pub deletion_bytes: usize,
+    /// Deletions up to this date are forgotten. It is in the form of RFC 3339, in UTC.
+    pub forgotten_until: Option<String>,
+    /// Why deletions are not forgotten, although they take more than half of their budget.
+    pub obstacle: Option<String>,
+    /// The members whose date is this many seconds ahead of the cluster's. A negative number is a date behind it.
+    pub wrong_clocks: BTreeMap<String, i64>,
+    /// The number of live values that the agent has dropped since its start.
+    pub dropped: u64,
+    /// The troubles of the data directory, each with its path and remedy.
+    pub data_dir_problems: Vec<String>,
+}
+
+/// What an agent without confirmed values waits for, and the ways out. The text continues a sentence about the agent.
+pub fn describe_wait(awaited: &[String]) -> String {
+    let subject = if awaited.is_empty() { "a peer".to_owned() } else { printable(&awaited.join(", ")) };
+    format!(
+        "it waits for {subject}. Try again later, or run `serf force-leave NAME` for each member that is gone for \
+         good. `serf kv accept` ends the wait, and takes this agent's values for those of the cluster"
+    )
+}
+
+/// The state of the agent's values. `None` from an agent of Serfdom 0.1.
+///
+/// # Errors
+///
+/// The connection has failed.
+pub async fn status(client: &Client) -> Result<Option<Status>, CallError> {
+    match call(client, name::VALUES_STATUS, &()).await {
+        Err(error) if is_unknown_call(&error) => Ok(None),
+        result => result,
+    }
+}
+
+/// Ends the agent's wait for silent members and seeds. Its values then count as those of the cluster.
+///
+/// # Errors
+///
+/// The agent does not have the call, or the connection has failed.
+pub async fn accept(client: &Client) -> Result<(), CallError> {
+    call(client, name::VALUES_ACCEPT, &()).await
+}
+
+/// Merges the values of the agent's cluster with those of the [foreign](Status::foreign) one. The last write of each
+/// key wins.
+///
+/// # Errors
+///
+/// No member is foreign, the agent does not have the call, or the connection has failed.
+pub async fn merge(client: &Client) -> Result<(), CallError> {
+    call(client, name::VALUES_MERGE, &()).await
+}
+
+/// Replaces the values of the agent's cluster by those of the [foreign](Status::foreign) one. Each node puts its former
+/// values into a file in its data directory.
+///
+/// # Errors
+///
+/// The agent is not [apart](Status::apart) or does not have the call, or the connection has failed.
+pub async fn discard(client: &Client) -> Result<(), CallError> {
+    call(client, name::VALUES_DISCARD, &()).await
+}
+
+/// Forgets old deletions now, also without a majority. A part of the cluster that is cut off may then lose writes to a
+/// file.
+///
+/// # Errors
+///
+/// A member prevents it, the agent does not have the call, or the connection has failed.
+pub async fn forget_deletions(client: &Client) -> Result<(), CallError> {
+    call(client, name::VALUES_FORGET, &()).await
+}
