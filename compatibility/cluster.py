@@ -73,8 +73,8 @@ def observe(program: Program, baseline: Sections | None) -> Sections:
         sections["RPC"] = set(rpc_responses(web, db))
         sections["commands"].update(commands(web))
         sections["variables"] = {*command_variables(web), *script_variables(program)}
-        if b"READY=1" in systemd.recv(4096):
-            sections["variables"].add("variable NOTIFY_SOCKET: receives READY=1")
+        until("the agent has sent READY=1", lambda: b"READY=1" in systemd.recv(4096))
+        sections["variables"].add("variable NOTIFY_SOCKET: receives READY=1")
         sections["events"] = set(events(web, db))
 
         sections["Prometheus"] = set(metrics.prometheus(get(web, "/metrics")))

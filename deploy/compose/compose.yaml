@@ -6,6 +6,8 @@ x-serf: &serf
   # Docker restarts the agent after a crash, after `serf leave`, and after a restart of the machine, but not after
   # `docker compose stop`.
   restart: unless-stopped
+  # Docker's 10 s could end the hand-over of the shared values.
+  stop_grace_period: 1m
   # The settings of all agents. Flags below set what differs.
   volumes: ["./serf.json:/etc/serf/serf.json:ro"]
   networks: [gossip]

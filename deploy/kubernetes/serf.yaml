@@ -44,7 +44,7 @@ metadata:
   labels: { app.kubernetes.io/name: serf }
 spec:
   serviceName: serf-seeds
-  # At least 2: a single pod has no other to join, so it does not become ready.
+  # A single pod has no other to join. It becomes ready only after `serf kv accept`.
   replicas: 3
   # By default, the second pod would wait until the first is ready, and the first for the second.
   podManagementPolicy: Parallel
@@ -59,8 +59,8 @@ spec:
       automountServiceAccountToken: false
       # The variables of Services would begin with SERF_, as settings do.
       enableServiceLinks: false
-      # A leave takes up to 6 s.
-      terminationGracePeriodSeconds: 30
+      # 20 s to hand the shared values over, 6 s for the leave, and 20 s for templates.
+      terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
         runAsUser: 65534
@@ -111,10 +111,10 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # It fails until the agent has the members of its cluster and their services.
+          # It fails until the agent has the members of its cluster, their services and the shared values.
           readinessProbe:
-            exec: { command: [serf, services] }
-            periodSeconds: 10
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 5
             timeoutSeconds: 5
           # No limit for the CPU: a throttled agent answers late, and its peers suspect it.
           resources:
