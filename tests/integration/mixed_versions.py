@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A cluster of the program and of a released one, with the commands of both; then a rolling upgrade. See README.md."""
+"""A cluster of the program and of a released one, with the commands of both; then rolling upgrades. See README.md."""
 
 import itertools
 import json
@@ -7,6 +7,9 @@ import os
 import signal
 import subprocess
 import sys
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from agents import Agent, await_members
@@ -27,6 +30,10 @@ SETTINGS = {
 LARGE = "x" * 5000
 TEMPLATE = '{% for s in all_services() %}{{ s.id }} {{ s.status }}\n{% endfor %}{{ kv_list("") | tojson }}'
 READS = ["members", "services", "services jobs", "checks", "checks -cluster", "kv list", "keys -list"]
+# Each agent confirms this many puts, and a deletion, in each stage of the upgrade under writes.
+PUTS_PER_STAGE = 5
+# The writer deletes the sixth key from the end of its confirmed puts. With two or three agents up, another one has written it.
+DELETION_DISTANCE = 6
 
 
 class Client:
@@ -49,6 +56,77 @@ class Client:
             output = error.stdout
         lines = map(json.loads, output.splitlines())
         return {it["node"]: (it["status"], it.get("exit_code"), it.get("response", it.get("output"))) for it in lines}
+
+
+class Writer:
+    """Puts unique keys through the agents in turn, and deletes some through other agents. Records what they confirm."""
+
+    def __init__(self, agents: list[Agent]) -> None:
+        self.agents = agents
+        self.stop = threading.Event()
+        # The keys of all confirmed puts, in their order.
+        self.written: list[str] = []
+        # A key whose last command has failed is in neither collection: that command may be in effect.
+        self.stored: dict[str, str] = {}
+        self.deleted: set[str] = set()
+        # The confirmed commands of each agent.
+        self.puts: Counter[Agent] = Counter()
+        self.deletions: Counter[Agent] = Counter()
+
+    def run(self) -> None:
+        for number in itertools.count():
+            if self.stop.is_set():
+                return
+
+            agent = self.agents[number % len(self.agents)]
+            self.put(agent, f"key/{number}", f"value-{number}")
+            if number % 2 and len(self.written) >= DELETION_DISTANCE:
+                self.delete(agent, self.written[-DELETION_DISTANCE])
+
+    def put(self, agent: Agent, key: str, value: str) -> None:
+        if succeeds(agent, f"kv put {key} {value}"):
+            self.written.append(key)
+            self.stored[key] = value
+            self.puts[agent] += 1
+
+    def delete(self, agent: Agent, key: str) -> None:
+        # Only an agent that has the value is certain to stamp the deletion above it.
+        if not succeeds(agent, f"kv get {key}"):
+            return
+
+        self.stored.pop(key, None)
+        if succeeds(agent, f"kv delete {key}"):
+            self.deleted.add(key)
+            self.deletions[agent] += 1
+
+    def await_progress(self, agents: list[Agent]) -> None:
+        puts, deletions = self.puts.copy(), self.deletions.copy()
+
+        def has_progressed(agent: Agent) -> bool:
+            return self.puts[agent] >= puts[agent] + PUTS_PER_STAGE and self.deletions[agent] > deletions[agent]
+
+        for agent in agents:
+            until(f"confirmed writes at {agent.name}", partial(has_progressed, agent))
+
+    def await_confirmed_writes(self) -> None:
+        """Waits until all agents have the writes that were confirmed before the call."""
+        stored, deleted = self.stored.copy(), self.deleted.copy()
+
+        def faults(agent: Agent) -> dict[str, list[str]]:
+            found = {key: value["value"] for key, value in values(agent).items()}
+            lost = [key for key in stored if found.get(key) != stored[key] and key in self.stored]
+            return {"lost": lost, "revived": sorted(deleted & found.keys())}
+
+        for agent in self.agents:
+            until(f"the confirmed writes at {agent.name}", partial(faults, agent), {"lost": [], "revived": []})
+
+
+def succeeds(agent: Agent, arguments: str) -> bool:
+    try:
+        agent.command(arguments)
+    except subprocess.CalledProcessError:
+        return False
+    return True
 
 
 def instances(agent, service):
@@ -105,9 +183,22 @@ def use_values(client, agents):
         client.command(f"kv -copies={len(agents)} {arguments}")
 
     wanted = [{"key": f"{prefix}large", "value": LARGE}, {"key": f"{prefix}small", "value": "on", "flags": 7}]
-    assert client.json(f"kv list {prefix}")["values"] == wanted
+    assert includes(client.json(f"kv list {prefix}")["values"], wanted)
     for agent in agents:
         until(f"the values at {agent.name}", lambda it=agent: json.loads(it.command(f"kv export {prefix}"))["values"], wanted)
+
+
+def use_export_and_import(client: Client, agents: list[Agent]) -> None:
+    prefix = f"{client.name}-imported/"
+    wanted = [{"key": f"{prefix}lines", "value": "één\ntwo\n", "flags": 7}, {"key": f"{prefix}text", "value": "on"}]
+    write("import.json", json.dumps({"values": wanted}))
+    client.command("kv import import.json")
+
+    assert client.command(f"kv get {prefix}text") == "on"
+    assert includes(client.json(f"kv get {prefix}lines"), wanted[0])
+    assert json.loads(client.command(f"kv export {prefix}"))["values"] == wanted
+    for agent in agents:
+        until(f"the import at {agent.name}", lambda it=agent: json.loads(it.command(f"kv export {prefix}"))["values"], wanted)
 
 
 def use_events_and_queries(client, agents):
@@ -171,9 +262,49 @@ def upgrade(agent, program, stop, agents):
 
 
 def use_everything(client, agents):
-    for step in [use_members, use_services, use_values, use_events_and_queries, rotate]:
+    for step in [use_members, use_services, use_values, use_export_and_import, use_events_and_queries, rotate]:
         step(client, agents)
     print(f"ok: {client.name}")
+
+
+def upgrade_under_writes(old: str, new: str) -> None:
+    """A cluster of its own is upgraded agent by agent, and then killed. No confirmed write is lost."""
+    agents = [Agent(old, number, {"data_dir": "data"}) for number in [11, 12, 13]]
+    for agent in agents:
+        agent.start()
+        agent.command(f"join {agents[0].ip}")
+    await_members(agents)
+
+    writer = Writer(agents)
+    with ThreadPoolExecutor(1) as pool:
+        writing = pool.submit(writer.run)
+        try:
+            writer.await_progress(agents)
+            for agent in agents:
+                agent.stop(signal.SIGTERM)
+                writer.await_progress([other for other in agents if other is not agent])
+
+                agent.program = new
+                agent.start()
+                await_members(agents)
+                writer.await_progress(agents)
+                writer.await_confirmed_writes()
+
+            for agent in agents:
+                agent.stop(signal.SIGKILL)
+        finally:
+            writer.stop.set()
+            writing.result()
+
+    for agent in agents:
+        agent.launch()
+    await_members(agents)
+    until("equal values at all agents", lambda: all(values(agent) == values(agents[0]) for agent in agents[1:]))
+    writer.await_confirmed_writes()
+
+    for agent in agents:
+        agent.stop()
+    print(f"ok: {len(writer.stored)} values and {len(writer.deleted)} deletions outlast an upgrade under writes, and SIGKILL")
 
 
 def test(new):
@@ -200,6 +331,8 @@ def test(new):
     for agent, stop in zip(agents, [signal.SIGKILL, signal.SIGTERM], strict=False):
         upgrade(agent, new, stop, agents)
         use_everything(Client(f"upgraded-after-{stop.name}", new, agent), agents)
+
+    upgrade_under_writes(programs["old"], new)
 
 
 if __name__ == "__main__":

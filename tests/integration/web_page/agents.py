@@ -70,7 +70,9 @@ class Agent:
         until("a write", lambda: bool(self.request(f"PUT v1/kv/{urllib.parse.quote(key, safe='')}?flags={flags}", value)))
 
     def values(self):
-        return {item.pop("key"): item for item in json.loads(self.request("GET v1/kv"))["values"]}
+        """The values by key, without their writers and times."""
+        items = json.loads(self.request("GET v1/kv"))["values"]
+        return {item["key"]: {name: item[name] for name in item.keys() - {"key", "writer", "time"}} for item in items}
 
 
 def behind_relay(name, join, **config):
