@@ -190,14 +190,14 @@ impl Life<'_> {
                 self.sim.kill(at);
             }
             5 | 6 => self.start(at),
-            7 => _ = self.backups.insert(at, self.sim.state_disk(at).content()),
-            8 => {
+            7 if self.has_cluster_disk(at) => _ = self.backups.insert(at, self.sim.state_disk(at).content()),
+            8 if self.can_spare_disk(at) => {
                 if let Some(backup) = self.backups.get(&at).cloned() {
                     self.note(at, format_args!("gets an old disk"));
                     self.replace_disk(at, backup, false);
                 }
             }
-            9 if self.sim.is_live(at) => return self.leave_under_writes(at),
+            9 if self.sim.is_live(at) && self.can_spare_disk(at) => return self.leave_under_writes(at),
             _ => {
                 let step = CLOCK_STEPS[self.rng.below(CLOCK_STEPS.len())];
                 self.note(at, format_args!("its clock is {step} s ahead; all others are right"));
@@ -207,6 +207,15 @@ impl Life<'_> {
             }
         }
         Ok(())
+    }
+
+    fn has_cluster_disk(&self, at: NodeIndex) -> bool {
+        self.sim.state_disk(at).is_complete()
+    }
+
+    /// Most nodes keep a disk of the cluster. Otherwise the new ones are a majority, and rightly begin another cluster.
+    fn can_spare_disk(&self, at: NodeIndex) -> bool {
+        2 * (0..self.nodes).filter(|other| *other != at && self.has_cluster_disk(*other)).count() > self.nodes
     }
 
     fn start(&mut self, at: NodeIndex) {

@@ -43,7 +43,7 @@ messages! {
         /// The cluster ID of the sender's values.
         pub(crate) cluster: u64 = C if is_set,
         pub(crate) is_settled: bool = E if is_set,
-        /// For a settled ID: whether the sender has caught up. For another one: whether it has exchanged values.
+        /// Whether the sender has caught up with other nodes that have its ID.
         pub(crate) is_shared: bool = H if is_set,
         /// Whether a third of the members or more have another ID than the sender.
         pub(crate) is_contested: bool = A if is_set,

@@ -638,11 +638,16 @@ impl Gossip {
         let own = self.view.local().incarnation;
         let has_missed_refutation = accusation.incarnation < own;
         self.apply_dead(cx, accusation, evidence);
-        if self.view.local().incarnation > own {
+        self.announce_return(cx, own);
+        self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
+    }
+
+    /// Tells the members directly if this node has refuted a claim since it had the incarnation `before`.
+    fn announce_return(&mut self, cx: &mut Cx<'_>, before: u32) {
+        if self.view.local().incarnation > before {
             let refutations = self.recovery.announce_return(&self.env, &self.view);
             self.send_all(cx, refutations);
         }
-        self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
     }
 
     fn answer_accusation(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>, peer: AccusingPeer<'_>) {
@@ -1292,6 +1297,7 @@ impl Gossip {
 
         let me = self.env.config().name.clone();
         let known_before = self.view.members().known();
+        let own = self.view.local().incarnation;
         let mut merged = Merged::Completely;
         for node in state.nodes() {
             let Some(claim) = record_claim(self.env.config(), &node) else { continue };
@@ -1308,6 +1314,7 @@ impl Gossip {
             }
         }
 
+        self.announce_return(cx, own);
         if push_pull::has_joined_larger_cluster(known_before, self.view.members()) {
             // The members of the joined cluster list each other already, so broadcasts about them are not
             // urgent.

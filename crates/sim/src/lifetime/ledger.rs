@@ -98,7 +98,7 @@ impl Ledger {
             let holders =
                 (0..nodes).filter(|at| *at != lost && version_on(sim, *at, name, key) == key.latest).count();
             if is_forgotten && 2 * holders < nodes {
-                key.promised = key.promised.min(key.latest - 1);
+                key.promised = 0;
             }
         }
     }

@@ -346,6 +346,7 @@ fn scenarios_with_a_late_recovery_break_no_rule() {
         (8_425_510, "a refutation that gossip does not bring to the caller"),
         (9_646_459, "a member that has failed only for a node behind a rejecting firewall"),
         (2243, "the refutation of a death that gossip does not bring to one member"),
+        (11_001_224, "the same after a push/pull"),
     ] {
         let result = run_scenario(&Scenario::draw(seed, 9), None);
         assert!(result.is_ok(), "seed {seed}, with {cause}: {result:?}");

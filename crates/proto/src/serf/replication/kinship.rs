@@ -96,11 +96,7 @@ impl Kinship {
 
     /// Whether the ID of this node is known to be that of other running nodes too.
     fn is_shared(&self) -> bool {
-        if self.lineage.is_settled {
-            self.is_caught_up
-        } else {
-            self.lineage.cluster != 0 && self.lineage.has_met
-        }
+        self.is_caught_up && self.lineage.cluster != 0 && (self.lineage.is_settled || self.lineage.has_met)
     }
 
     pub(super) fn set_caught_up(&mut self, cx: &mut Context, is_caught_up: bool) {

@@ -186,7 +186,8 @@ impl Recovery {
         Some(Outgoing { to, message, piggyback: Piggyback::Nothing })
     }
 
-    /// Returns the current claim of this node for each member of a small cluster, after it has refuted its death.
+    /// Returns the current claim of this node for each member of a small cluster, after it has refuted its death, or
+    /// its record in the list of a peer.
     pub(crate) fn announce_return(&mut self, env: &Env, view: &View) -> Vec<Outgoing> {
         if view.members().present() > TOLD_MEMBERS_MAX || env.now() < self.next_return {
             return Vec::new();

@@ -55,6 +55,7 @@ pub(super) struct Reviews {
 pub(super) struct Brought {
     keys: BTreeSet<Name>,
     at: Instant,
+    date: u64,
 }
 
 impl Reviews {
@@ -155,9 +156,9 @@ impl Replica {
 
     /// Raises the floor, and removes those of these keys that are below it.
     pub(super) fn take_floor(&mut self, cx: &mut Context, floor: u64, unknown: BTreeSet<Name>) {
-        // The clock may have been wrong at that time.
+        // The clock may have been wrong at that time, or may be now.
         let date = Instant::from_nanos(self.clocks.date(cx.now())) - cx.now().since(self.brought.at);
-        if floor > date.as_nanos() {
+        if floor > date.as_nanos().min(self.brought.date) {
             self.brought = Brought::default();
         }
         let brought = &self.brought.keys;
@@ -296,7 +297,7 @@ impl Replica {
 
     pub(super) fn bring_all_keys(&mut self, cx: &Context) {
         let keys = self.sets.store(Set::Values).with_prefix(b"").map(|entry| entry.key.clone()).collect();
-        self.brought = Brought { keys, at: cx.now() };
+        self.brought = Brought { keys, at: cx.now(), date: self.clocks.date(cx.now()) };
     }
 }
 
