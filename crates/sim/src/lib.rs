@@ -17,7 +17,6 @@ mod check;
 mod digest;
 mod disk;
 mod hostile;
-mod lifetime;
 pub mod measure;
 mod network;
 pub mod parallel;

@@ -1,5 +1,6 @@
 //! Runs a scenario and checks the rules, both during the run and after its last action.
 
+mod lifetime;
 mod outage;
 mod state;
 
@@ -14,7 +15,6 @@ use serfdom_proto::swim::{CommandId, Instant, Name, Notice, Severity, Suppressed
 
 use crate::agreement::Agreement;
 use crate::check::{Checker, Verdict, Violation, ensure};
-use crate::lifetime;
 use crate::queue::Queue;
 use crate::scenario::{Action, FORMED, Scenario};
 use crate::{Attack, Base, Claim, Fault, NodeIndex, Number, RawMessage, Sim};

@@ -6,7 +6,7 @@ use core::{fmt, mem};
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::config::Config;
 use crate::serf::event::Event;
-use crate::serf::extension::Header;
+use crate::serf::extension_header::Header;
 use crate::serf::member::NodeState;
 use crate::serf::output::broadcast::{QueueKind, Queues, depth_max};
 use crate::serf::output::outbox::Outbox;

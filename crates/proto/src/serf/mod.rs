@@ -36,6 +36,7 @@ mod delivery;
 mod event;
 mod events;
 mod extension;
+mod extension_header;
 mod flapping;
 mod joins;
 mod keys;

@@ -15,8 +15,8 @@ use serfdom_proto::serf::{self, Command, Config, Event, Node, Outcome, Status};
 use serfdom_proto::swim::{CommandId, Instant, Notice, Rng, Severity, Suppressed, Topic};
 
 use self::ledger::Ledger;
+use super::{TraceEvent, Tracer};
 use crate::check::{Verdict, Violation, ensure};
-use crate::runner::{TraceEvent, Tracer};
 use crate::{NodeIndex, Scenario, Sim, random};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ struct Life<'a> {
 }
 
 /// Runs the life that belongs to the seed of a scenario.
-pub(crate) fn run(scenario: &Scenario, tracer: Tracer<'_>) -> Verdict {
+pub(super) fn run(scenario: &Scenario, tracer: Tracer<'_>) -> Verdict {
     let mut rng = random(scenario.seed, 0x6c69_6665, 0);
     let nodes = 3 + rng.below(3);
     let has_foreign = rng.below(3) == 0 && !scenario.forgetful;
