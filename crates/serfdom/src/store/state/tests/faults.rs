@@ -148,6 +148,7 @@ fn known_addition_writes_nothing() {
 fn whole_addition_replaces_all_values_or_none() {
     let mut expected = values([value("only", 20, b"new")]);
     expected.member_state = sum(&additions()).member_state;
+    expected.lineage = sum(&additions()).lineage;
 
     for failing in [Step::Create, Step::Append, Step::Sync, Step::Rename, Step::SyncName] {
         let world = World::default();
