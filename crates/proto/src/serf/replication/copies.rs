@@ -34,6 +34,8 @@ const REPETITIONS_MAX: u32 = 3;
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     waiting: BTreeMap<u64, Waiting>,
+    /// Their keys, each with the ID.
+    keys: BTreeSet<(Name, u64)>,
     /// When each of them asks further members.
     attempts: TimeMap<u64>,
     /// The writes that must be stamped again.
@@ -65,12 +67,29 @@ impl Copies {
         let (Some(entry), 2..) = (entry, wanted) else { return cx.complete(command, Outcome::Ok) };
 
         let id = cx.rng.next_u64();
+        self.keys.insert((entry.key.clone(), id));
         let end = cx.now() + timeout;
         let began = repetition.began.unwrap_or_else(|| cx.now());
         let (holders, repetitions) = (BTreeSet::new(), repetition.count);
         self.waiting
             .insert(id, Waiting { command, entry, wanted, holders, began, end, attempts: 0, repetitions });
         self.attempts.set(id, cx.now());
+    }
+
+    /// Lets the waiting writes of a key stand for a later one of this node, so that their repetition does not undo it.
+    pub(super) fn record_own_write(&mut self, entry: &Entry) {
+        for (_, id) in self.keys.range((entry.key.clone(), 0)..=(entry.key.clone(), u64::MAX)) {
+            if let Some(waiting) = self.waiting.get_mut(id) {
+                waiting.entry = entry.clone();
+            }
+        }
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Waiting> {
+        let waiting = self.waiting.remove(&id)?;
+        self.keys.remove(&(waiting.entry.key.clone(), id));
+        self.attempts.cancel(id);
+        Some(waiting)
     }
 
     /// Records the version that a member has stored.
@@ -83,15 +102,15 @@ impl Copies {
         waiting.holders.insert(holder);
         if waiting.missing() == 0 {
             cx.complete(waiting.command, Outcome::Ok);
-            self.waiting.remove(&id);
-            self.attempts.cancel(id);
+            self.remove(id);
         }
     }
 
     fn repeat(&mut self, cx: &Context, id: u64, above: u64) {
-        let may_repeat = |_: &u64, waiting: &mut Waiting| waiting.repetitions < REPETITIONS_MAX;
-        let Some((_, waiting)) = self.waiting.extract_if(id..=id, may_repeat).next() else { return };
-        self.attempts.cancel(id);
+        if self.waiting.get(&id).is_some_and(|waiting| waiting.repetitions >= REPETITIONS_MAX) {
+            return;
+        }
+        let Some(waiting) = self.remove(id) else { return };
 
         let Entry { key, stamp, flags, value, .. } = waiting.entry;
         let mut write = Write::new(Operation::Value { key: key.to_string(), value })
@@ -128,7 +147,7 @@ impl Copies {
                 let error =
                     StateError::TooFewCopies { wanted: waiting.wanted, confirmed: waiting.holders.len() + 1 };
                 cx.fail(waiting.command, Failure::State(error));
-                self.waiting.remove(&id);
+                self.remove(id);
                 continue;
             }
 

@@ -202,9 +202,12 @@ impl Kinship {
         cx.notice(Severity::Warn, Topic::Conflict, text);
     }
 
-    pub(super) fn remove_member(&mut self, cx: &mut Context, name: &Name) {
+    /// A foreign member that has failed still counts: without it, this node could look like the whole cluster.
+    pub(super) fn remove_member(&mut self, cx: &mut Context, name: &Name, has_failed: bool) {
         self.kin.remove(name);
-        self.foreign.remove(name);
+        if !has_failed {
+            self.foreign.remove(name);
+        }
         self.announce(cx);
     }
 

@@ -262,6 +262,7 @@ impl Replica {
     /// Puts writes into effect, and gossips them.
     fn apply(&mut self, cx: &mut Context, batch: Batch) {
         for entry in batch.values.into_values() {
+            self.copies.record_own_write(&entry);
             let is_new = self.sets.write_value(cx, entry.clone());
             if is_new {
                 self.value_added(cx, &entry);
@@ -336,10 +337,7 @@ impl Replica {
         }
         if reader.is_none() {
             self.clocks.remove_member(name);
-            // A foreign member that has failed still counts: without it, its peers would look like the cluster.
-            if table.status(name.as_bytes()) != Status::Failed {
-                self.kinship.remove_member(cx, name);
-            }
+            self.kinship.remove_member(cx, name, table.status(name.as_bytes()) == Status::Failed);
             for comparison in self.handover.comparisons().chain(self.rounds.comparison()) {
                 comparison.give_up(name.as_bytes());
             }

@@ -5,7 +5,10 @@ use std::time::Duration;
 use serfdom_proto::serf::state::Write;
 use serfdom_sim::Sim;
 
-use crate::state::{MS, SECOND, YEAR, await_agreement, cluster, heal, node, put, status, value, write};
+use crate::state::{
+    MS, SECOND, YEAR, await_agreement, begin_write, cluster, heal, node, put, state_result, status, value,
+    write,
+};
 
 fn nanos(time: Duration) -> i64 {
     time.as_nanos() as i64
@@ -105,4 +108,20 @@ fn stalled_node_blames_no_clock() {
         sim.run(100 * MS);
         assert!(sim.nodes().all(|node| node.gauges().wrong_clocks == 0));
     }
+}
+
+#[test]
+fn repetition_does_not_undo_a_later_write_of_its_node() {
+    let sim = &mut cluster(2);
+    sim.network.partitions.insert(0, 1);
+    sim.step_clock(1, nanos(60 * SECOND));
+    put(sim, 1, "k", "fast");
+    sim.run(100 * MS);
+    let first = begin_write(sim, 0, Write::put("k", "first").with_copies(2));
+    put(sim, 0, "k", "second");
+
+    sim.network.heal();
+
+    assert_eq!(state_result(sim, first), Ok(()));
+    assert_eq!([0, 1].map(|at| value(sim, at, "k")), [Some("second"); 2]);
 }
