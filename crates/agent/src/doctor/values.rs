@@ -58,9 +58,10 @@ pub(super) async fn unconfirmed(serf: &Serf) -> Option<Fault> {
     Unconfirmed::of(serf)?;
     let phase = serf.wait_for_readiness(Readiness::HasState).await;
 
-    // Without members and without values, the findings about the join explain it better.
+    // Without values and without a silent member, the findings about the join or the network name the cause.
     let status = serf.values().status();
-    if status.is_apart || (phase < Readiness::HasMembers && !status.is_readable) {
+    let has_other_cause = phase < Readiness::HasMembers || status.awaited.is_empty();
+    if status.is_apart || (has_other_cause && !status.is_readable) {
         return None;
     }
     Unconfirmed::of(serf).map(|wait| Fault::Unconfirmed { awaited: wait.awaited() })
