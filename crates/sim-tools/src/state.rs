@@ -56,6 +56,8 @@ impl State {
                 let write = self.spread(sim);
 
                 self.write(sim, 0, "before");
+                // The first values settle the cluster ID. Its streams would count as those of a push/pull.
+                sim.run(Duration::from_secs(5));
                 let used = rest(sim, REST);
                 Run { unused, write, used, repair: self.partition(sim) }
             },
