@@ -177,7 +177,7 @@ impl Core {
         prefix: &str,
         since: Option<Duration>,
     ) -> Result<Vec<DeletedValue>, ValueError> {
-        let deleted = history::deleted_under(self.settled_values().await, prefix, since).await;
+        let deleted = history::deleted_under(self.settled_values().await, prefix, since);
         self.values().explained(deleted)
     }
 

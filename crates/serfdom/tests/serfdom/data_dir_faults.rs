@@ -113,8 +113,9 @@ async fn copy_under_another_name_stays_apart_and_shows_its_values() {
 
     for _ in 0..2 {
         let node = start(rescue.clone()).await;
-        // Virtual time, in which a node would have rejoined.
-        tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+        // A node that rejoins would return from this only with its peer.
+        node.caught_up().await.unwrap();
+        assert!(!node.stats().gauges.rejoining);
 
         assert_eq!(node.members().len(), 1);
         assert_eq!(keys(&node), ["a", "b"]);

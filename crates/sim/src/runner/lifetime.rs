@@ -249,7 +249,7 @@ impl Life<'_> {
         self.note(at, format_args!("leaves"));
         let is_handed_over = self.execute(at, |id| Command::HandOver { id })?;
 
-        // A node that lists nobody is the last of its cluster.
+        // A node that lists no live peer is the last of its cluster.
         let has_peer = (0..self.nodes).any(|peer| peer != at && self.sim.status(at, peer) == Status::Alive);
         self.execute(at, |id| Command::Leave { id })?;
         self.replace_disk(at, Stored::default(), is_handed_over && has_peer);

@@ -51,24 +51,20 @@ pub(super) fn versions_of(values: SharedValues<'_>, key: &str) -> Result<Vec<Ver
 }
 
 /// The keys of the latest deletion under a prefix, or of all deletions within `since` before now. Sorted by key.
-pub(super) async fn deleted_under(
+pub(super) fn deleted_under(
     values: SharedValues<'_>,
     prefix: &str,
     since: Option<Duration>,
 ) -> Result<Vec<DeletedValue>, StateError> {
-    let mut deleted = Vec::new();
-    for (deletion, value) in values.deleted(prefix)? {
-        let time = time_of_removal(values, &deletion);
-        deleted.push(DeletedValue { value: value.into(), time });
-        consume_budget().await;
-    }
+    let pairs = values.deleted(prefix)?.into_iter();
+    let mut deleted: Vec<_> =
+        pairs.map(|(deletion, value)| DeletedValue { value: value.into(), time: deletion.time }).collect();
 
     let start = match since {
         Some(since) => SystemTime::now().checked_sub(since),
         None => deleted.iter().map(|deleted| deleted.time).max(),
     };
     deleted.retain(|deleted| start.is_none_or(|start| deleted.time >= start));
-    deleted.sort_unstable_by(|a, b| a.value.key.cmp(&b.value.key));
     Ok(deleted)
 }
 
@@ -86,11 +82,4 @@ pub(crate) async fn revived_after(
         consume_budget().await;
     }
     None
-}
-
-/// A key can be deleted again. Only the first of those deletions has removed its value.
-fn time_of_removal(values: SharedValues<'_>, deletion: &ValueVersion) -> SystemTime {
-    let history = values.history(&deletion.key);
-    let first = history.iter().take_while(|version| version.value.is_none()).last();
-    first.map_or(deletion.time, |first| first.time)
 }

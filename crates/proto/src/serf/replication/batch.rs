@@ -125,7 +125,11 @@ impl Batch {
         }
         check_room(self.usage, previous, &entry, if write.is_restore { RESTORE_FACTOR } else { 1 })?;
 
-        let entry = entry.with_origin(cx.name().clone(), self.stamping.date);
+        let entry = match previous {
+            // A repeated deletion keeps the origin of the first, which has removed the value.
+            Some(previous) if previous.value.is_none() && entry.value.is_none() => previous.clone(),
+            _ => entry.with_origin(cx.name().clone(), self.stamping.date),
+        };
         Ok(self.insert(sets, entry, write.repetition.above))
     }
 
@@ -151,7 +155,7 @@ impl Batch {
         };
         let mut deletions: Vec<Entry> = live.into_iter().map(deletion).collect();
         if deleted.len() <= RENEWED_MAX {
-            // They keep their origin, so that the undoing of this deletion leaves them alone.
+            // They keep their origin too, so undoing this deletion does not bring their keys back.
             deletions.extend(deleted.into_iter().cloned());
         }
 

@@ -18,7 +18,7 @@ use crate::serf::replication::batch::Accepted;
 use crate::serf::replication::kinship::Kinship;
 use crate::serf::replication::messages::{Copied, WireEntry, encode_for_path};
 use crate::serf::replication::store::Store;
-use crate::serf::state::entry::Entry;
+use crate::serf::state::entry::{Entry, is_plausible};
 use crate::serf::state::error::StateError;
 use crate::serf::state::write::{Operation, Repetition, Write};
 use crate::swim::{CommandId, Instant, Name, TimeMap};
@@ -34,18 +34,25 @@ const REPETITIONS_MAX: u32 = 3;
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     waiting: BTreeMap<u64, Waiting>,
-    /// Their keys, each with the ID.
-    keys: BTreeSet<(Name, u64)>,
-    /// When each of them asks further members.
+    keys: BTreeMap<Name, WaitingKey>,
+    /// When each write asks further members.
     attempts: TimeMap<u64>,
     /// The writes that must be stamped again.
     repeated: Vec<(CommandId, Write)>,
 }
 
+/// A key with waiting writes.
+#[derive(Debug)]
+struct WaitingKey {
+    writes: usize,
+    /// The last write of this node. A repetition has its value, so that it undoes no later write.
+    latest: Entry,
+}
+
 #[derive(Debug)]
 struct Waiting {
     command: CommandId,
-    entry: Entry,
+    key: Name,
     wanted: usize,
     /// The other members that have the entry.
     holders: BTreeSet<Name>,
@@ -67,36 +74,59 @@ impl Copies {
         let (Some(entry), 2..) = (entry, wanted) else { return cx.complete(command, Outcome::Ok) };
 
         let id = cx.rng.next_u64();
-        self.keys.insert((entry.key.clone(), id));
+        let key = entry.key.clone();
+        self.keys.entry(key.clone()).or_insert(WaitingKey { writes: 0, latest: entry }).writes += 1;
+
         let end = cx.now() + timeout;
         let began = repetition.began.unwrap_or_else(|| cx.now());
         let (holders, repetitions) = (BTreeSet::new(), repetition.count);
         self.waiting
-            .insert(id, Waiting { command, entry, wanted, holders, began, end, attempts: 0, repetitions });
+            .insert(id, Waiting { command, key, wanted, holders, began, end, attempts: 0, repetitions });
         self.attempts.set(id, cx.now());
     }
 
-    /// Lets the waiting writes of a key stand for a later one of this node, so that their repetition does not undo it.
+    /// Records a write of this node that has taken effect.
     pub(super) fn record_own_write(&mut self, entry: &Entry) {
-        for (_, id) in self.keys.range((entry.key.clone(), 0)..=(entry.key.clone(), u64::MAX)) {
-            if let Some(waiting) = self.waiting.get_mut(id) {
-                waiting.entry = entry.clone();
-            }
+        if let Some(key) = self.keys.get_mut(&entry.key) {
+            key.latest = entry.clone();
         }
     }
 
     fn remove(&mut self, id: u64) -> Option<Waiting> {
         let waiting = self.waiting.remove(&id)?;
-        self.keys.remove(&(waiting.entry.key.clone(), id));
         self.attempts.cancel(id);
+
+        match self.keys.get_mut(&waiting.key) {
+            Some(key) if key.writes > 1 => key.writes -= 1,
+            _ => drop(self.keys.remove(&waiting.key)),
+        }
         Some(waiting)
     }
 
     /// Records the version that a member has stored.
-    pub(super) fn record_copy(&mut self, cx: &mut Context, id: u64, holder: Name, version: Copied) {
+    pub(super) fn record_copy(
+        &mut self,
+        cx: &mut Context,
+        values: &Store,
+        id: u64,
+        holder: Name,
+        version: Copied,
+    ) {
         let Some(waiting) = self.waiting.get_mut(&id) else { return };
-        if waiting.is_outbid(cx.now(), version) {
-            return self.repeat(cx, id, version.stamp);
+        let latest = &self.keys[&waiting.key].latest;
+
+        let is_earlier = Duration::from_micros(version.age) >= cx.now().since(waiting.began);
+        // A third version on this node may be a reaction to the write.
+        let is_replaced = values
+            .get(waiting.key.as_bytes())
+            .is_some_and(|current| current.stamp != latest.stamp && current.stamp != version.stamp);
+        if version.stamp > latest.stamp && is_earlier && !is_replaced {
+            // A stamp above an implausible one would be refused by all members.
+            if waiting.repetitions < REPETITIONS_MAX && is_plausible(cx.now(), version.stamp) {
+                let latest = latest.clone();
+                self.repeat(cx, id, latest, version.stamp);
+            }
+            return;
         }
 
         waiting.holders.insert(holder);
@@ -106,13 +136,10 @@ impl Copies {
         }
     }
 
-    fn repeat(&mut self, cx: &Context, id: u64, above: u64) {
-        if self.waiting.get(&id).is_some_and(|waiting| waiting.repetitions >= REPETITIONS_MAX) {
-            return;
-        }
+    fn repeat(&mut self, cx: &Context, id: u64, latest: Entry, above: u64) {
         let Some(waiting) = self.remove(id) else { return };
 
-        let Entry { key, stamp, flags, value, .. } = waiting.entry;
+        let Entry { key, stamp, flags, value, .. } = latest;
         let mut write = Write::new(Operation::Value { key: key.to_string(), value })
             .with_flags(flags)
             .with_copies(waiting.wanted)
@@ -172,14 +199,9 @@ impl Waiting {
         self.wanted.saturating_sub(self.holders.len() + 1)
     }
 
-    /// Whether a version wins against this write, although a member has had it before.
-    fn is_outbid(&self, now: Instant, version: Copied) -> bool {
-        version.stamp > self.entry.stamp && Duration::from_micros(version.age) >= now.since(self.began)
-    }
-
     /// The key may have a newer entry by now. The replies show whether that is as good.
     fn send(&self, cx: &mut Context, table: &Table, kinship: &Kinship, values: &Store, id: u64) {
-        let Some(entry) = values.get(self.entry.key.as_bytes()) else { return };
+        let Some(entry) = values.get(self.key.as_bytes()) else { return };
         let wants_stream = self.attempts >= FIRST_STREAM_ATTEMPT && self.attempts % 2 == 1;
         let message = encode_for_path(cx, Kind::Copy, id, wants_stream, &WireEntry::of(entry));
 

@@ -28,9 +28,11 @@ pub(super) const DISCARDED: u64 = u64::MAX;
 #[derive(Debug, Default)]
 pub(super) struct Kinship {
     lineage: Lineage,
+    /// The live peers with the ID of this node.
     kin: BTreeSet<Name>,
     /// The members that this node exchanges no values with, and their IDs.
     foreign: BTreeMap<Name, u64>,
+    /// The members that this node has joined, before its ID was settled.
     seeds: Vec<Address>,
     is_caught_up: bool,
     /// Whether the ID has been settled since the peers were last told.
@@ -117,16 +119,15 @@ impl Kinship {
 
     /// Takes a provisional ID from the oldest entry, if there is none. Parts of one cluster that are upgraded apart from
     /// each other usually find the same.
-    pub(super) fn name_cluster(&mut self, cx: &mut Context, values: &Store) -> bool {
+    pub(super) fn name_cluster(&mut self, cx: &mut Context, values: &Store) {
         if self.lineage.cluster != 0 {
-            return false;
+            return;
         }
-        let Some(oldest) = values.index().iter().min_by_key(|entry| entry.stamp) else { return false };
+        let Some(oldest) = values.index().iter().min_by_key(|entry| entry.stamp) else { return };
 
         // The stamp makes an older cluster win, and the hash keeps two of the same moment apart.
         self.lineage.cluster = (oldest.stamp ^ (oldest.hash >> 40)).max(1);
         self.announce(cx);
-        true
     }
 
     pub(super) fn settle(&mut self, cx: &mut Context) {

@@ -261,13 +261,12 @@ impl Replica {
 
     /// Puts writes into effect, and gossips them.
     fn apply(&mut self, cx: &mut Context, batch: Batch) {
-        for entry in batch.values.into_values() {
-            self.copies.record_own_write(&entry);
+        for entry in batch.values.values() {
             let is_new = self.sets.write_value(cx, entry.clone());
             if is_new {
-                self.value_added(cx, &entry);
+                self.value_added(cx, entry);
                 self.handover.set_news(true);
-                news::spread(cx, Set::Values, &entry, None);
+                news::spread(cx, Set::Values, entry, None);
             }
         }
         if let Some(state) = batch.member_state {
@@ -278,6 +277,9 @@ impl Replica {
         for write in batch.writes {
             cx.stats.state_writes += u64::from(write.repetition.count == 0);
             self.copies.complete(cx, write);
+        }
+        for entry in batch.values.values() {
+            self.copies.record_own_write(entry);
         }
     }
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 use serfdom_proto::serf::state::{SHARED_BYTES_MAX, VALUE_MAX, Write};
 use serfdom_sim::{NodeIndex, RawMessage, Sim, random};
 
-use crate::state::forged::{self, MEMBER_STATES, VALUES, entry, member_state};
+use crate::state::forged::{self, Field, MEMBER_STATES, VALUES, entry, member_state};
 use crate::state::{
-    MS, SECOND, agrees, await_agreement, cluster, log, node, put, register, registered, value, write,
+    MS, SECOND, agrees, await_agreement, cluster, cluster_with_disks, log, node, put, register, registered,
+    value, write,
 };
 
 fn send(sim: &mut Sim, to: NodeIndex, message: &[u8]) {
@@ -194,4 +195,18 @@ fn merging_gives_one_result_in_any_order() {
         });
         assert!(results[0].2[0] != 0 && results.iter().all(|result| *result == results[0]), "seed {seed}");
     }
+}
+
+#[test]
+fn false_size_of_the_cluster_does_not_reach_the_disk() {
+    let sim = &mut cluster_with_disks(2);
+    put(sim, 0, "k", "v");
+    sim.run(3 * SECOND);
+    let lineage = sim.state_disk(0).content().lineage;
+
+    send(sim, 0, &forged::message(0x80, VALUES, &[("N", Field::Number(u32::MAX.into()))]));
+    sim.run(SECOND);
+
+    assert!(lineage.is_some());
+    assert_eq!(sim.state_disk(0).content().lineage, lineage);
 }

@@ -38,6 +38,7 @@ fn keys_of_a_deleted_prefix_have_one_time_and_their_last_values() {
     }
     write(sim, 0, Write::delete("a/1")).unwrap();
     write(sim, 0, Write::delete_prefix("a/")).unwrap();
+    write(sim, 0, Write::delete("a/1")).unwrap();
     await_agreement(sim, SECOND);
 
     let deleted: Vec<_> = node(sim, 0).deleted_values("").unwrap().collect();

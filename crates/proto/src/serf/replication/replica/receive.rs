@@ -76,7 +76,13 @@ impl Replica {
             (Kind::Copy, Some(peer)) => self.receive_copy(cx, table, &message, peer, WireEntry::read(body)?),
             (Kind::Copied, _) => {
                 let version = Copied::read(body).unwrap_or_default();
-                self.copies.record_copy(cx, header.id, header.from.into(), version);
+                self.copies.record_copy(
+                    cx,
+                    self.sets.store(Set::Values),
+                    header.id,
+                    header.from.into(),
+                    version,
+                );
             }
             (other, _) => return Err(Malformed::UnknownSerfKind(other as u8)),
         }
@@ -241,14 +247,16 @@ impl Replica {
         // A peer with a lower floor has missed what this node has forgotten, and this node refuses its old keys.
         let is_behind = digests.is_behind(Set::Values) || header.floor < floor;
         let is_counting = digests.is_behind(Set::Values) && digests.date != 0 && digests.size == 0;
-        let size = (!is_counting).then_some(digests.size as usize);
 
-        if !digests.is_behind(Set::Values) {
-            self.kinship.raise_size(digests.size as usize);
+        // No cluster is larger than the member limit, and a false size would stay on the disk.
+        let peer_size = (digests.size as usize).min(cx.config().gossip.limits.max_members);
+        if !digests.is_behind(Set::Values) && !self.catch_up.is_caught_up(Set::Values) {
+            self.kinship.raise_size(peer_size);
         }
         if is_equal && !digests.is_volatile {
             self.handover.set_news(false);
         }
+        let size = (!is_counting).then_some(peer_size);
         self.compare(
             cx,
             Set::Values,

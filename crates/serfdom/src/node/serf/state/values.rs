@@ -219,7 +219,7 @@ impl<'a> SharedValues<'a> {
         entries.into_iter().map(ValueVersion::of).collect()
     }
 
-    /// The deleted keys that begin with `prefix` and whose last value this node has: each deletion with that value.
+    /// The deleted keys that begin with `prefix` and whose last value this node has, sorted: each deletion with that value.
     /// The keys of one [`SharedValues::delete_prefix`] have the same time.
     ///
     /// # Errors
