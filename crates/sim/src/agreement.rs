@@ -60,7 +60,8 @@ pub(crate) struct Agreement {
     losses: Vec<NodeIndex>,
     /// The values that the current process of a node has shown for a key. The last one is the current one.
     shown: BTreeMap<(NodeIndex, &'static str), Vec<Shown>>,
-    /// The stamps of the values that were written with copies. Such a write is repeated if it meets a wrong clock.
+    /// The stamps of the values that were written with copies. Such a write is repeated if it meets a wrong clock,
+    /// with the last value that its node has written meanwhile.
     repeatable: BTreeMap<Arc<[u8]>, BTreeSet<(NodeIndex, u64)>>,
 }
 
@@ -87,7 +88,12 @@ impl Agreement {
     }
 
     pub(crate) fn add_write(&mut self, id: CommandId, write: Begun) {
-        if let Some(value) = write.change.value.as_deref().filter(|_| write.change.copies > 1) {
+        let waits = |other: &Begun| {
+            (other.writer, other.change.key) == (write.writer, write.change.key) && other.change.copies > 1
+        };
+        if let Some(value) = write.change.value.as_deref()
+            && self.begun.values().chain([&write]).any(waits)
+        {
             self.repeatable.insert(value.into(), BTreeSet::new());
         }
         self.begun.insert(id, write);

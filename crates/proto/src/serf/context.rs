@@ -14,7 +14,8 @@ use crate::serf::output::streams::{StreamMessage, Streams};
 use crate::serf::stats::Stats;
 use crate::serf::tags::Tags;
 use crate::swim::{
-    Address, CommandId, Instant, Name, Notice, Origin, Peer, Rng, Severity, Suppressed, Topic, TopicLimiter,
+    Address, CommandId, Instant, Name, Notice, Origin, Peer, Readers, Rng, Severity, Suppressed, Topic,
+    TopicLimiter,
 };
 use crate::wire::Malformed;
 
@@ -28,6 +29,7 @@ pub(crate) struct Datagram {
 /// A change of the replicated state, for gossip.
 #[derive(Debug)]
 pub(crate) struct StateGossip {
+    pub(crate) readers: Readers,
     /// The message replaces a queued one with the same subject.
     pub(crate) subject: Option<Name>,
     pub(crate) message: Vec<u8>,
@@ -184,8 +186,8 @@ impl Context {
     }
 
     /// Queues a message for gossip among the members that exchange state.
-    pub(crate) fn gossip_state(&mut self, subject: Option<Name>, message: Vec<u8>) {
-        self.state_gossip.push(StateGossip { subject, message });
+    pub(crate) fn gossip_state(&mut self, gossip: StateGossip) {
+        self.state_gossip.push(gossip);
     }
 
     pub(crate) fn take_state_gossip(&mut self) -> Vec<StateGossip> {

@@ -1128,6 +1128,10 @@ impl Delegate for Layer {
         mark::has_state(&member.meta)
     }
 
+    fn reads_parts(&self, member: &Identity) -> bool {
+        mark::has_state(&member.meta) && mark::has_lineage(&member.meta)
+    }
+
     fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {
         self.replica.digests_for_probe(&mut self.cx, self.members.table(), target)
     }

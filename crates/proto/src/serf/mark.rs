@@ -20,7 +20,7 @@ const REACHABILITY: u8 = 1;
 const STATE: u8 = 2;
 /// The node is an agent, whose requests are the calls of other agents.
 const CALLS: u8 = 4;
-/// The node knows cluster IDs, and forgets deletions.
+/// The node knows cluster IDs, forgets deletions, and keeps the further parts of member states.
 const LINEAGE: u8 = 8;
 /// In older versions of the Serf protocol, all bytes of the meta data are the role.
 const MARK_SINCE: u8 = 3;
@@ -70,7 +70,7 @@ pub(super) fn has_state(meta: &[u8]) -> bool {
     has(meta, STATE)
 }
 
-/// Whether a member with this meta data knows cluster IDs, and forgets deletions.
+/// Whether a member with this meta data knows cluster IDs, forgets deletions, and keeps the further parts of member states.
 pub(super) fn has_lineage(meta: &[u8]) -> bool {
     has(meta, LINEAGE)
 }

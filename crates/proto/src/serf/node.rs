@@ -287,7 +287,8 @@ impl Node {
 
     /// Hashes of all shared values, and of the states of all live members. Nodes that agree have the same digests.
     pub fn state_digests(&self) -> [u64; 2] {
-        [Set::Values, Set::MemberStates].map(|set| self.layer.replica().digest(set))
+        let digest = |set| self.layer.replica().digest(set);
+        [digest(Set::Values), digest(Set::MemberStates).wrapping_add(digest(Set::Parts))]
     }
 
     /// Timeout of queries that do not set one. It grows with the number of members.
@@ -726,7 +727,7 @@ impl Node {
             self.gossip.send_user(&datagram.to, &datagram.message);
         }
         for change in self.cx_mut().take_state_gossip() {
-            self.gossip.gossip_state(now, change.subject, &change.message);
+            self.gossip.gossip_state(now, change.readers, change.subject, &change.message);
         }
         while let Some((message, stream)) = self.cx_mut().streams.open_next() {
             let id = self.tasks.insert(Task::Stream(stream), None);

@@ -104,6 +104,12 @@ pub trait Delegate {
         false
     }
 
+    /// Whether it also reads the further parts of member states.
+    #[doc(hidden)]
+    fn reads_parts(&self, member: &Identity) -> bool {
+        false
+    }
+
     /// A message for the target of a probe, which travels in the datagram of the ping.
     fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {
         None

@@ -53,7 +53,7 @@ use crate::swim::reachability::verdicts::Verdicts;
 use crate::swim::rng::Rng;
 use crate::swim::stats::Stats;
 use crate::swim::time::Instant;
-use crate::swim::timer::Timer;
+use crate::swim::timer::{Readers, Timer};
 use crate::wire::codecs::Codecs;
 use crate::wire::error::Malformed;
 use crate::wire::msgpack::Reader;
@@ -103,7 +103,8 @@ pub struct Gossip {
     observations: Observations,
     verdicts: Verdicts,
     reports: SelectiveGossip,
-    state_gossip: SelectiveGossip,
+    /// One for each of the [`Readers`].
+    state_gossip: [SelectiveGossip; 2],
     streams: Streams,
     joins: Joins,
     push_pulls: PushPullSchedule,
@@ -161,7 +162,8 @@ impl Gossip {
             observations: Observations::new(),
             verdicts: Verdicts::default(),
             reports: SelectiveGossip::new(Timer::Reports, Order::NewestFirst),
-            state_gossip: SelectiveGossip::new(Timer::StateGossip, Order::OldestFirst),
+            state_gossip: [Readers::OfState, Readers::OfParts]
+                .map(|readers| SelectiveGossip::new(Timer::StateGossip(readers), Order::OldestFirst)),
             streams: Streams::default(),
             joins: Joins::default(),
             push_pulls: PushPullSchedule::default(),
@@ -258,7 +260,7 @@ impl Gossip {
                 self.send_all(cx, accusation);
             }
             Timer::Reports => self.send_reports(cx),
-            Timer::StateGossip => self.send_state_gossip(cx),
+            Timer::StateGossip(readers) => self.send_state_gossip(cx, readers),
             Timer::Suspicion(slot) => self.expire_suspicion(cx, slot, due),
             Timer::GossipTick => self.run_gossip_round(cx, Phase::Repair),
             Timer::UrgentGossip => self.run_gossip_round(cx, Phase::Urgent),
@@ -465,10 +467,16 @@ impl Gossip {
     }
 
     /// Gossips a message of the layer above among the members that [read state](Delegate::reads_state).
-    pub(crate) fn gossip_state(&mut self, now: Instant, subject: Option<Name>, message: &[u8]) {
+    pub(crate) fn gossip_state(
+        &mut self,
+        now: Instant,
+        readers: Readers,
+        subject: Option<Name>,
+        message: &[u8],
+    ) {
         self.env.set_time(now);
         let message = [&[Kind::User as u8], message].concat();
-        self.state_gossip.push(&mut self.env, &self.link, subject, &message);
+        self.state_gossip[readers as usize].push(&mut self.env, &self.link, subject, &message);
     }
 
     /// Declares that another member has left, as if it had announced that itself.
@@ -591,10 +599,15 @@ impl Gossip {
         self.disseminator.end_round(&self.env, round);
     }
 
-    fn send_state_gossip(&mut self, cx: &Cx<'_>) {
-        let is_reader =
-            |slot, member: &Member| cx.delegate.reads_state(member) && !self.verdicts.contains(slot);
-        let datagrams = self.state_gossip.run_round(&mut self.env, &self.view, &self.link, is_reader);
+    fn send_state_gossip(&mut self, cx: &Cx<'_>, readers: Readers) {
+        let reads = |member: &Member| match readers {
+            Readers::OfState => cx.delegate.reads_state(member),
+            Readers::OfParts => cx.delegate.reads_parts(member),
+        };
+        let is_reader = |slot, member: &Member| reads(member) && !self.verdicts.contains(slot);
+
+        let gossip = &mut self.state_gossip[readers as usize];
+        let datagrams = gossip.run_round(&mut self.env, &self.view, &self.link, is_reader);
         self.send_selective(&datagrams);
     }
 

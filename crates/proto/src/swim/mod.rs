@@ -102,3 +102,4 @@ pub(crate) use log::TopicLimiter;
 pub(crate) use machine::EVENTS_KEPT;
 pub(crate) use quota::Quota;
 pub(crate) use seeds::ListId;
+pub(crate) use timer::Readers;

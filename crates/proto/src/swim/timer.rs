@@ -30,7 +30,7 @@ pub(crate) enum Timer {
     /// The next round with reports of unreachable members.
     Reports,
     /// The next round with changes of the replicated state.
-    StateGossip,
+    StateGossip(Readers),
     Suspicion(Slot),
     GossipTick,
     /// The next urgent round, which does not wait for the gossip tick.
@@ -55,10 +55,17 @@ impl Timer {
             Self::Relay(_) | Self::Check(_) | Self::Ping(_) => Reason::Ack,
             Self::ProbeRepeat | Self::Inquiry(_) | Self::Observation(_) => Reason::Ack,
             Self::Suspicion(_) | Self::Verdict(_) | Self::Claimants => Reason::Suspicion,
-            Self::GossipTick | Self::UrgentGossip | Self::Reports | Self::StateGossip => Reason::Gossip,
+            Self::GossipTick | Self::UrgentGossip | Self::Reports | Self::StateGossip(_) => Reason::Gossip,
             Self::PushPull => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
             Self::Command(_) | Self::JoinAgain(_) | Self::JoinRetry(_) => Reason::Command,
         }
     }
+}
+
+/// The members among which a change of the replicated state is gossiped. Each group has its own queue and rounds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Readers {
+    OfState,
+    OfParts,
 }

@@ -112,8 +112,12 @@ impl Runner<'_> {
                 self.trace_note(at, format_args!("write {serial} {verb} '{key}' with {copies} copies"));
                 self.write_value(at, Change { key, value, copies })?;
             } else {
-                self.trace_note(at, format_args!("write {serial} {verb} '{key}' in the member state"));
-                let write = Write::member_state([(key.to_owned(), value)]);
+                let part = (copies - 1) as u8;
+                self.trace_note(
+                    at,
+                    format_args!("write {serial} {verb} '{key}' in part {part} of the member state"),
+                );
+                let write = Write::member_state_parts([(part, key.to_owned(), value)]);
                 self.command(at, |id| Command::Write { id, write })?;
             }
         }

@@ -4,6 +4,7 @@
 //! during one write to the disk form the next batch.
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -47,8 +48,8 @@ pub(super) struct Batch {
     pub(super) writes: Vec<Accepted>,
     /// The new entries.
     pub(super) values: BTreeMap<Name, Entry>,
-    /// The new state of this node.
-    pub(super) member_state: Option<MemberState>,
+    /// The changed parts of the state of this node, by number.
+    pub(super) parts: BTreeMap<u8, MemberState>,
     /// The room that the shared values take after the batch.
     usage: Usage,
     stamping: Stamping,
@@ -57,7 +58,7 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn new(sets: &Sets, stamping: Stamping) -> Self {
         let usage = sets.store(Set::Values).usage();
-        Self { writes: Vec::new(), values: BTreeMap::new(), member_state: None, usage, stamping }
+        Self { writes: Vec::new(), values: BTreeMap::new(), parts: BTreeMap::new(), usage, stamping }
     }
 
     /// Checks a write, and adds it. An error changes nothing.
@@ -79,13 +80,7 @@ impl Batch {
                 None
             }
             Operation::MemberState(changes) => {
-                let before =
-                    self.member_state.clone().unwrap_or_else(|| sets.member_state(cx.name().as_bytes()));
-                let after =
-                    before.changed(changes.iter().map(|(key, value)| (key.as_str(), value.as_deref())))?;
-                if after != before {
-                    self.member_state = Some(after);
-                }
+                self.change_parts(cx, sets, changes)?;
                 None
             }
             Operation::Flush => None,
@@ -93,6 +88,29 @@ impl Batch {
 
         let repetition = write.repetition;
         self.writes.push(Accepted { id, entry, copies: write.copies(), timeout: write.timeout, repetition });
+        Ok(())
+    }
+
+    fn change_parts(
+        &mut self,
+        cx: &Context,
+        sets: &Sets,
+        changes: &[(u8, String, Option<Vec<u8>>)],
+    ) -> Result<(), StateError> {
+        let mut by_part = BTreeMap::<u8, Vec<_>>::new();
+        for (number, key, value) in changes {
+            by_part.entry(*number).or_default().push((key.as_str(), value.as_deref()));
+        }
+
+        let mut changed = Vec::new();
+        for (number, changes) in by_part {
+            let before = self.parts.get(&number).cloned().unwrap_or_else(|| sets.own_part(cx, number));
+            let after = before.changed(changes)?;
+            if after != before {
+                changed.push((number, after));
+            }
+        }
+        self.parts.extend(changed);
         Ok(())
     }
 

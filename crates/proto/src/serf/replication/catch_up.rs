@@ -12,7 +12,7 @@ use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::extension;
-use crate::serf::members::table::Table;
+use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::kinship::Kinship;
 use crate::serf::replication::repair::Source;
 use crate::serf::replication::sets::Set;
@@ -46,14 +46,14 @@ pub(crate) enum Cluster {
 /// The progress of this node's catching up.
 #[derive(Debug, Default)]
 pub(super) struct CatchUp {
-    is_caught_up: [bool; 2],
+    is_caught_up: [bool; 3],
     /// Whether the node has had all values of its cluster at an earlier time.
     was_complete: bool,
     /// Whether an operator has given up the silent members and seeds.
     is_accepted: bool,
     /// For each set, the peers that had not caught up either, and whose entries this node has. Each has the size of
     /// the cluster that it knows of: a new node lacks that.
-    consulted: [BTreeMap<Name, usize>; 2],
+    consulted: [BTreeMap<Name, usize>; 3],
     /// The members and seeds that this node knew of in its last round.
     size: Option<usize>,
     rounds: u32,
@@ -68,7 +68,12 @@ impl CatchUp {
 
     /// Whether the entries of a set may be read.
     pub(super) fn is_readable(&self, set: Set) -> bool {
-        self.is_caught_up(set) || (set == Set::Values && self.was_complete)
+        match set {
+            Set::Values => self.is_caught_up(set) || self.was_complete,
+            Set::MemberStates | Set::Parts => {
+                self.is_caught_up(Set::MemberStates) && self.is_caught_up(Set::Parts)
+            }
+        }
     }
 
     /// Declares that the values must be compared with the cluster again. They stay readable if they are complete.
@@ -148,7 +153,11 @@ impl CatchUp {
         self.rounds = self.rounds.saturating_add(1);
 
         let mut peers = Vec::new();
-        for set in Set::ALL.into_iter().filter(|set| !self.is_caught_up(*set)).collect::<Vec<_>>() {
+        for set in [Set::Values, Set::MemberStates] {
+            if self.is_caught_up(set) {
+                continue;
+            }
+
             let consulted = &self.consulted[set as usize];
             let unconsulted = extension::readers(cx, table).filter(|record| {
                 !consulted.contains_key(record.name())
@@ -158,11 +167,11 @@ impl CatchUp {
 
             // The state of a failed member is hidden, so it cannot be missing.
             if chosen.is_empty()
-                && (set == Set::MemberStates || self.is_accepted || self.has_majority(unlisted))
+                && (set == Set::MemberStates || self.is_accepted || self.has_majority(kinship, unlisted))
             {
                 self.complete(set);
             } else if peers.is_empty() {
-                // One reply has the digests of both sets.
+                // One reply has the digests of all sets.
                 peers = chosen;
                 if peers.is_empty() {
                     // A consulted peer may have caught up meanwhile.
@@ -170,12 +179,39 @@ impl CatchUp {
                 }
             }
         }
+
+        self.ask_for_parts(cx, table, &mut peers, peers_max);
         peers
+    }
+
+    /// Only some members may keep parts. If the round has none of them, this adds some.
+    fn ask_for_parts(&mut self, cx: &mut Context, table: &Table, peers: &mut Vec<Peer>, peers_max: usize) {
+        if self.is_caught_up(Set::Parts) {
+            return;
+        }
+        let consulted = &self.consulted[Set::Parts as usize];
+        let is_source = |record: &Record| {
+            extension::is_reader(record)
+                && Set::Parts.is_kept_by(record)
+                && !record.is_unreachable()
+                && !consulted.contains_key(record.name())
+        };
+
+        if !table.iter().any(|record| is_source(record) && record.name() != cx.name()) {
+            self.complete(Set::Parts);
+        } else if !peers.iter().filter_map(|peer| table.get(peer.name())).any(is_source) {
+            let sources = extension::readers(cx, table).filter(|record| is_source(record));
+            peers.extend(sources.take(peers_max).map(Record::to_peer));
+        }
     }
 
     /// Whether this node and the consulted peers outnumber those that may have further values. Otherwise they are
     /// probably cut off from their cluster, or have started before it.
-    fn has_majority(&self, unlisted: Unlisted) -> bool {
+    fn has_majority(&self, kinship: &Kinship, unlisted: Unlisted) -> bool {
+        // New nodes that cannot tell which cluster is theirs must not begin a further one.
+        if !kinship.lineage().is_settled && kinship.foreign().len() > 0 {
+            return false;
+        }
         let Some(own) = self.size else { return false };
         let consulted = &self.consulted[Set::Values as usize];
         let of_peers = consulted.values().max().map_or(0, |size| size.saturating_sub(unlisted.dismissed));

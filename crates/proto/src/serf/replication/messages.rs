@@ -17,11 +17,12 @@ use crate::wire::{List, Value};
 pub(crate) const MESSAGE_MAX: usize = 512 << 10;
 
 messages! {
-    /// The digests of both sets.
+    /// The digests of all sets.
     #[derive(Copy)]
     pub(super) struct Digests {
         pub(super) values: u64 = V if is_set,
         pub(super) member_states: u64 = M if is_set,
+        pub(super) parts: u64 = X if is_set,
         /// One bit for each set with which the sender has not caught up. Such a sender always gets a reply.
         pub(super) behind: u8 = B if is_set,
         pub(super) is_reply: bool = R if is_set,
@@ -73,10 +74,10 @@ messages! {
         pub(super) is_forced: bool = F if is_set,
     }
 
-    /// The changes between two states of a member, whose whole state does not fit into a datagram.
+    /// The changes between two versions of a part of a member state, which does not fit into a datagram.
     #[derive(Copy)]
     pub(super) struct Step<'a> {
-        pub(super) owner: &'a [u8] = K,
+        pub(super) key: &'a [u8] = K,
         pub(super) previous: u64 = P,
         pub(super) stamp: u64 = T,
         /// Only the key, the value and the deletion of each are used.
@@ -127,6 +128,7 @@ impl Digests {
         match set {
             Set::Values => self.values,
             Set::MemberStates => self.member_states,
+            Set::Parts => self.parts,
         }
     }
 
@@ -178,7 +180,7 @@ impl<'a> WireEntry<'a> {
 pub(super) fn encode<'a>(cx: &Context, kind: Kind, id: u64, set: Set, body: &impl Value<'a>) -> Vec<u8> {
     match set {
         Set::Values => encode_for_path(cx, kind, id, false, body),
-        Set::MemberStates => extension::encode(cx, kind, id, set as u8, body),
+        Set::MemberStates | Set::Parts => extension::encode(cx, kind, id, set as u8, body),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `index`, `store`, `sets` | the entries, their digests, and the rules for merging |
+//! | `index`, `store`, `sets`, `parts` | the entries, their digests, and the rules for merging |
 //! | `messages`, `news` | the messages, and the gossip about a changed entry |
 //! | `fetch`, `repair`, `catch_up` | getting what gossip has not brought, and knowing when that is done |
 //! | `batch`, `storage`, `writer`, `copies`, `arrivals` | the way of a write: checks, disk, further members |
@@ -24,6 +24,7 @@ mod index;
 mod kinship;
 pub(super) mod messages;
 mod news;
+mod parts;
 mod repair;
 pub(super) mod replica;
 mod rounds;

@@ -2,13 +2,13 @@
 
 use alloc::vec::Vec;
 
-use crate::serf::context::Context;
+use crate::serf::context::{Context, StateGossip};
 use crate::serf::extension::Kind;
 use crate::serf::replication::messages::{Notice, Step, WireEntry, encode};
 use crate::serf::replication::sets::Set;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::member_state::MemberState;
-use crate::swim::Name;
+use crate::swim::{Name, Readers};
 use crate::wire::List;
 
 /// Gossips an entry that this node has just stored. `previous` is the member state that it has replaced.
@@ -17,33 +17,38 @@ pub(super) fn spread(cx: &mut Context, set: Set, entry: &Entry, previous: Option
     if entry.size() < room {
         let message = encode(cx, Kind::Entry, 0, set, &WireEntry::of(entry));
         if message.len() <= room {
-            return cx.gossip_state(Some(subject(set, entry)), message);
+            return gossip(cx, set, Some(subject(set, entry)), message);
         }
     }
 
     // A step has no subject: a receiver needs all steps, so none may replace another.
-    if let Some(step) = previous.map(|previous| encode_step(cx, entry, previous))
+    if let Some(step) = previous.map(|previous| encode_step(cx, set, entry, previous))
         && step.len() <= room
     {
-        return cx.gossip_state(None, step);
+        return gossip(cx, set, None, step);
     }
 
     let notice = encode(cx, Kind::Notice, 0, set, &Notice { key: entry.key.as_bytes(), stamp: entry.stamp });
-    cx.gossip_state(Some(subject(set, entry)), notice);
+    gossip(cx, set, Some(subject(set, entry)), notice);
 }
 
-fn encode_step(cx: &Context, entry: &Entry, previous: &Entry) -> Vec<u8> {
+fn gossip(cx: &mut Context, set: Set, subject: Option<Name>, message: Vec<u8>) {
+    let readers = if set == Set::Parts { Readers::OfParts } else { Readers::OfState };
+    cx.gossip_state(StateGossip { readers, subject, message });
+}
+
+fn encode_step(cx: &Context, set: Set, entry: &Entry, previous: &Entry) -> Vec<u8> {
     let before = MemberState::of(previous.value.as_ref());
     let after = MemberState::of(entry.value.as_ref());
     let changes: Vec<_> = after.changes_since(&before).into_iter().map(WireEntry::of_change).collect();
 
     let step = Step {
-        owner: entry.key.as_bytes(),
+        key: entry.key.as_bytes(),
         previous: previous.stamp,
         stamp: entry.stamp,
         changes: List::of(&changes),
     };
-    encode(cx, Kind::Step, 0, Set::MemberStates, &step)
+    encode(cx, Kind::Step, 0, set, &step)
 }
 
 /// The state of a member after a step. `None` if the step is invalid, or exceeds a limit.

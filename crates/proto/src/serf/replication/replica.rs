@@ -25,6 +25,7 @@ use crate::serf::replication::handover::Handover;
 use crate::serf::replication::kinship::Kinship;
 use crate::serf::replication::messages::{Digests, encode_for_path};
 use crate::serf::replication::news;
+use crate::serf::replication::parts::place_of;
 use crate::serf::replication::repair::Repairs;
 use crate::serf::replication::rounds::Rounds;
 pub(crate) use crate::serf::replication::sets::Set;
@@ -50,7 +51,7 @@ const INFORMED_PEERS: usize = 2;
 pub(crate) struct Replica {
     sets: Sets,
     catch_up: CatchUp,
-    repairs: [Repairs; 2],
+    repairs: [Repairs; 3],
     fetches: Fetches,
     writer: Writer,
     copies: Copies,
@@ -269,9 +270,10 @@ impl Replica {
                 news::spread(cx, Set::Values, entry, None);
             }
         }
-        if let Some(state) = batch.member_state {
-            let previous = self.sets.write_own_state(cx, &state);
-            self.spread_own_state(cx, previous.as_ref());
+        for (number, part) in batch.parts {
+            let previous = self.sets.write_own_part(cx, number, &part);
+            let (set, key) = place_of(cx.name(), number);
+            self.spread_stored(cx, set, &key, previous.as_ref());
         }
 
         for write in batch.writes {
@@ -289,9 +291,9 @@ impl Replica {
         self.rounds.record_entry(cx, &self.kinship, entry.stamp);
     }
 
-    fn spread_own_state(&self, cx: &mut Context, previous: Option<&Entry>) {
-        if let Some(own) = self.sets.store(Set::MemberStates).get(cx.name().as_bytes()) {
-            news::spread(cx, Set::MemberStates, own, previous);
+    fn spread_stored(&self, cx: &mut Context, set: Set, key: &Name, previous: Option<&Entry>) {
+        if let Some(entry) = self.sets.store(set).get(key.as_bytes()) {
+            news::spread(cx, set, entry, previous);
         }
     }
 
@@ -365,6 +367,7 @@ impl Replica {
     /// the values of a disk that has been part of a larger cluster.
     pub(crate) fn found_cluster(&mut self) {
         self.catch_up.complete(Set::MemberStates);
+        self.catch_up.complete(Set::Parts);
         if self.kinship.size() <= 2 && !self.has_gaps {
             self.catch_up.complete(Set::Values);
         }
@@ -377,7 +380,11 @@ impl Replica {
 
     /// Announces the state that this node has had before its first peer.
     pub(crate) fn joined(&self, cx: &mut Context) {
-        self.spread_own_state(cx, None);
+        let name = cx.name().clone();
+        self.spread_stored(cx, Set::MemberStates, &name, None);
+        for key in self.sets.part_keys(&name) {
+            self.spread_stored(cx, Set::Parts, &key, None);
+        }
     }
 
     /// Returns the digests for the ping of a probe, unless there is no state. If the target cannot read them, another
@@ -391,7 +398,7 @@ impl Replica {
         check_mark(cx, table).ok()?;
         self.review(cx, table);
 
-        if !self.has_values() && self.digest(Set::MemberStates) == 0 {
+        if !self.has_values() && self.digest(Set::MemberStates) == 0 && self.digest(Set::Parts) == 0 {
             return None;
         }
         if mark::has_state(&target.meta) {
@@ -428,6 +435,7 @@ impl Replica {
         Digests {
             values: self.digest(Set::Values),
             member_states: self.digest(Set::MemberStates),
+            parts: self.digest(Set::Parts),
             behind: self.catch_up.behind(),
             date: self.clocks.own_date(cx.now()),
             is_partial: self.kinship.floor() > 0 && !self.catch_up.is_readable(Set::Values),
@@ -533,10 +541,11 @@ impl Replica {
     }
 
     pub(crate) fn next_deadline(&self, now: Instant) -> Option<Instant> {
-        let [values, member_states] = &self.repairs;
+        let [values, member_states, parts] = &self.repairs;
         let deadlines = [
             values.due(),
             member_states.due(),
+            parts.due(),
             self.fetches.next_deadline(now),
             self.catch_up.next_round(),
             self.writer.due(),

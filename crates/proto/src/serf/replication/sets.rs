@@ -1,6 +1,6 @@
-//! The two sets of entries, and the rules by which the entries of peers are merged.
+//! The sets of entries, and the rules by which the entries of peers are merged.
 //!
-//! The state of a member is one entry: its key is the member's name, and its value the whole [`MemberState`].
+//! Each part of the state of a member is one entry, whose value is a whole [`MemberState`].
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -8,8 +8,9 @@ use core::fmt;
 use crate::serf::context::Context;
 use crate::serf::event::Event;
 use crate::serf::mark;
-use crate::serf::members::table::Table;
+use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::arrivals::Arrivals;
+use crate::serf::replication::parts::{owner_of, place_of, prefix_of};
 use crate::serf::replication::store::Store;
 use crate::serf::state::History;
 use crate::serf::state::entry::{Entry, is_plausible, next_stamp};
@@ -25,10 +26,18 @@ use crate::swim::{LoggedName, Name, Severity, Topic};
 pub(crate) enum Set {
     Values = 0,
     MemberStates = 1,
+    /// The further parts of member states.
+    Parts = 2,
 }
 
 impl Set {
-    pub(super) const ALL: [Self; 2] = [Self::Values, Self::MemberStates];
+    pub(super) const ALL: [Self; 3] = [Self::Values, Self::MemberStates, Self::Parts];
+
+    /// Whether a member has this set. Version 0.1 would log each message about parts.
+    pub(super) fn is_kept_by(self, member: &Record) -> bool {
+        let meta = &member.identity().meta;
+        mark::has_state(meta) && (self != Self::Parts || mark::has_lineage(meta))
+    }
 }
 
 /// What the entry of a peer has done.
@@ -49,7 +58,7 @@ pub(super) enum Merged {
 /// The shared values, and the states of the members. The state of a member that is gone is hidden.
 #[derive(Debug, Default)]
 pub(super) struct Sets {
-    stores: [Store; 2],
+    stores: [Store; 3],
     history: History,
     arrivals: Arrivals,
 }
@@ -71,9 +80,28 @@ impl Sets {
         &self.history
     }
 
-    /// The state of a member, also if it is hidden.
+    /// The state of a member with all its parts, also if it is hidden.
     pub(super) fn member_state(&self, name: &[u8]) -> MemberState {
-        MemberState::of(self.store(Set::MemberStates).get(name).and_then(|entry| entry.value.as_ref()))
+        let state = self.part_at(Set::MemberStates, name);
+        let store = self.store(Set::Parts);
+        if store.len() == 0 {
+            return state;
+        }
+
+        let prefix = prefix_of(name);
+        let part =
+            |entry: &Entry| (entry.key.as_bytes()[prefix.len()], MemberState::of(entry.value.as_ref()));
+        state.with_parts(store.with_prefix(&prefix).map(part))
+    }
+
+    /// One part of the state of this node.
+    pub(super) fn own_part(&self, cx: &Context, number: u8) -> MemberState {
+        let (set, key) = place_of(cx.name(), number);
+        self.part_at(set, key.as_bytes())
+    }
+
+    fn part_at(&self, set: Set, key: &[u8]) -> MemberState {
+        MemberState::of(self.store(set).get(key).and_then(|entry| entry.value.as_ref()))
     }
 
     /// Merges an entry of a peer.
@@ -82,7 +110,8 @@ impl Sets {
             cx.stats.state_outdated += 1;
             return Merged::Known;
         }
-        if set == Set::MemberStates && !is_owner(table, &entry.key) {
+        let owner = owner_of(set, entry.key.as_bytes()).map(|(owner, _)| Name::from(owner));
+        if owner.as_ref().is_some_and(|owner| !is_owner(table, set, owner)) {
             return Merged::UnknownOwner;
         }
         if let Some(defect) = self.find_defect(cx, set, &entry) {
@@ -90,13 +119,10 @@ impl Sets {
             return Merged::Refused;
         }
 
-        match set {
-            Set::Values => self.insert_value(cx, entry),
-            Set::MemberStates if cx.is_me(entry.key.as_bytes()) => return self.refute(cx, &entry),
-            Set::MemberStates => {
-                let is_present = table.is_present(entry.key.as_bytes());
-                self.insert_member_state(cx, entry, is_present);
-            }
+        match owner {
+            None => self.insert_value(cx, entry),
+            Some(owner) if cx.is_me(owner.as_bytes()) => return self.refute(cx, set, entry),
+            Some(owner) => self.insert_part(cx, set, &owner, entry, table.is_present(owner.as_bytes())),
         }
         Merged::New
     }
@@ -115,7 +141,7 @@ impl Sets {
         let after = before.after(stored, Some(entry));
         let exceeds = |before: usize, after: usize, max: usize| after > before.max(CEILING_FACTOR * max);
         let is_full = match (set, &entry.value) {
-            (Set::MemberStates, _) => after.bytes > before.bytes.max(MEMBER_STATES_BYTES_MAX),
+            (Set::MemberStates | Set::Parts, _) => after.bytes > before.bytes.max(MEMBER_STATES_BYTES_MAX),
             (Set::Values, Some(_)) => {
                 exceeds(before.keys, after.keys, SHARED_KEYS_MAX)
                     || exceeds(before.bytes, after.bytes, SHARED_BYTES_MAX)
@@ -130,14 +156,14 @@ impl Sets {
     }
 
     /// Peers have a state of this node from before a restart, or a false one.
-    fn refute(&mut self, cx: &mut Context, claimed: &Entry) -> Merged {
+    fn refute(&mut self, cx: &mut Context, set: Set, claimed: Entry) -> Merged {
         cx.stats.state_refuted += 1;
         let text = format_args!("peers have a former or false state of this node: replacing it");
         cx.notice(Severity::Info, Topic::Refute, text);
 
-        let value = Some(self.member_state(claimed.key.as_bytes()).to_shared());
-        let stamp = next_stamp(cx.now(), Some(claimed));
-        self.insert_member_state(cx, Entry::new(cx.name().clone(), stamp, 0, value), true);
+        let value = Some(self.part_at(set, claimed.key.as_bytes()).to_shared());
+        let stamp = next_stamp(cx.now(), Some(&claimed));
+        self.insert_part(cx, set, &cx.name().clone(), Entry::new(claimed.key, stamp, 0, value), true);
         Merged::Refuted
     }
 
@@ -192,11 +218,19 @@ impl Sets {
         self.store_mut(Set::MemberStates).insert(entry);
     }
 
-    /// Replaces the state of this node. Returns the entry that it had before.
-    pub(super) fn write_own_state(&mut self, cx: &mut Context, state: &MemberState) -> Option<Entry> {
-        let previous = self.store(Set::MemberStates).get(cx.name().as_bytes()).cloned();
+    /// Replaces a part of the state of this node. Returns the entry that it had before.
+    pub(super) fn write_own_part(
+        &mut self,
+        cx: &mut Context,
+        number: u8,
+        part: &MemberState,
+    ) -> Option<Entry> {
+        let name = cx.name().clone();
+        let (set, key) = place_of(&name, number);
+
+        let previous = self.store(set).get(key.as_bytes()).cloned();
         let stamp = next_stamp(cx.now(), previous.as_ref());
-        self.insert_member_state(cx, Entry::new(cx.name().clone(), stamp, 0, Some(state.to_shared())), true);
+        self.insert_part(cx, set, &name, Entry::new(key, stamp, 0, Some(part.to_shared())), true);
         previous
     }
 
@@ -213,41 +247,61 @@ impl Sets {
         }
     }
 
-    fn insert_member_state(&mut self, cx: &mut Context, entry: Entry, is_visible: bool) {
-        let name = entry.key.clone();
-        let has_changed = self.member_state(name.as_bytes()).as_bytes() != entry.bytes();
+    fn insert_part(&mut self, cx: &mut Context, set: Set, owner: &Name, entry: Entry, is_visible: bool) {
+        let key = entry.key.clone();
+        let has_changed = self.part_at(set, key.as_bytes()).as_bytes() != entry.bytes();
 
-        let store = self.store_mut(Set::MemberStates);
+        let store = self.store_mut(set);
         store.insert(entry);
-        store.set_visible(&name, is_visible);
+        store.set_visible(&key, is_visible);
         if has_changed && is_visible {
-            cx.outbox.push(Event::MemberStateChanged(name));
+            cx.outbox.push(Event::MemberStateChanged(owner.clone()));
         }
+    }
+
+    /// The keys of the further parts of a member, also of those that have become empty.
+    pub(super) fn part_keys(&self, name: &Name) -> Vec<Name> {
+        let store = self.store(Set::Parts);
+        if store.len() == 0 {
+            return Vec::new();
+        }
+        store.with_prefix(&prefix_of(name.as_bytes())).map(|entry| entry.key.clone()).collect()
     }
 
     /// Shows, hides or drops the state of a member after a change of the table. A member that was declared failed
     /// by mistake gets its state back without a transfer.
     pub(super) fn follow_member(&mut self, cx: &mut Context, table: &Table, name: &Name) {
-        let store = self.store_mut(Set::MemberStates);
-        if store.get(name.as_bytes()).is_none() || cx.is_me(name.as_bytes()) {
+        if cx.is_me(name.as_bytes()) {
             return;
         }
 
-        let has_changed = if is_owner(table, name) {
-            store.set_visible(name, table.is_present(name.as_bytes()))
-        } else {
-            let was_visible = store.index().contains(name);
-            store.remove(name);
-            was_visible
-        };
+        let mut has_changed = self.follow_owner(table, Set::MemberStates, name, name);
+        for key in self.part_keys(name) {
+            has_changed |= self.follow_owner(table, Set::Parts, name, &key);
+        }
         if has_changed {
             cx.outbox.push(Event::MemberStateChanged(name.clone()));
         }
     }
+
+    /// Returns whether the entry of this key has appeared or disappeared.
+    fn follow_owner(&mut self, table: &Table, set: Set, owner: &Name, key: &Name) -> bool {
+        let store = self.store_mut(set);
+        if store.get(key.as_bytes()).is_none() {
+            return false;
+        }
+        if is_owner(table, set, owner) {
+            return store.set_visible(key, table.is_present(owner.as_bytes()));
+        }
+
+        let was_visible = store.index().contains(key);
+        store.remove(key);
+        was_visible
+    }
 }
 
-fn is_owner(table: &Table, name: &Name) -> bool {
-    table.get(name.as_bytes()).is_some_and(|record| mark::has_state(&record.identity().meta))
+fn is_owner(table: &Table, set: Set, name: &Name) -> bool {
+    table.get(name.as_bytes()).is_some_and(|record| set.is_kept_by(record))
 }
 
 /// Whether the key and the value of an entry are within their limits.
@@ -257,7 +311,10 @@ pub(super) fn is_valid(set: Set, entry: &Entry) -> bool {
             let has_valid_key = str::from_utf8(entry.key.as_bytes()).is_ok_and(|key| check_key(key).is_ok());
             has_valid_key && entry.bytes().len() <= VALUE_MAX
         }
-        Set::MemberStates => entry.value.as_deref().is_some_and(member_state::is_valid),
+        Set::MemberStates | Set::Parts => {
+            owner_of(set, entry.key.as_bytes()).is_some()
+                && entry.value.as_deref().is_some_and(member_state::is_valid)
+        }
     }
 }
 

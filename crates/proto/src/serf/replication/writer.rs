@@ -140,7 +140,7 @@ impl Writer {
         }
         let Some(storage) = &mut self.storage else { return Some(batch) };
 
-        let mut addition = Stored { member_state: batch.member_state.clone(), ..Stored::default() };
+        let mut addition = Stored { member_state: batch.parts.get(&0).cloned(), ..Stored::default() };
         addition.values.extend(batch.values.values().cloned());
         if addition == Stored::default() && !cx.is_due(storage.due()) {
             return Some(batch);

@@ -16,13 +16,13 @@ pub const DELETION_BYTES_MAX: usize = 16 << 20;
 pub const RESTORE_FACTOR: usize = CEILING_FACTOR;
 /// Most bytes of the name in [`Entry::writer`](super::Entry::writer).
 pub const WRITER_MAX: usize = 255;
-/// Most bytes of the keys and values in the state of one member.
+/// Most bytes of the keys and values in the state of one member, and in each of its further parts.
 pub const MEMBER_STATE_BYTES_MAX: usize = 64 << 10;
-/// Most keys in the state of one member.
+/// Most keys in the state of one member, and in each of its further parts.
 pub const MEMBER_STATE_KEYS_MAX: usize = 4096;
 
 /// Entries of peers may exceed the quotas by this factor. The parts of a split cluster can each fill them, and
 /// must still agree afterwards.
 pub(crate) const CEILING_FACTOR: usize = 4;
-/// Most bytes of the states of all members: 10,000 members with 25 KiB each.
+/// Most bytes of the states of all members: 10,000 members with 25 KiB each. Their further parts have as many.
 pub(crate) const MEMBER_STATES_BYTES_MAX: usize = 256 << 20;

@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::{fmt, iter};
 
 use crate::serf::state::error::StateError;
@@ -10,8 +11,15 @@ use crate::serf::state::limits::{KEY_MAX, MEMBER_STATE_BYTES_MAX, MEMBER_STATE_K
 use crate::wire::{Dialect, Reader, Writer};
 
 /// The keys and values that a member has set, sorted by key. Cloning does not copy them.
+///
+/// A member that needs more room has further [parts](MemberState::part). The methods for keys and bytes read only
+/// the first map.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct MemberState(Arc<[u8]>);
+pub struct MemberState {
+    encoded: Arc<[u8]>,
+    /// Those that are not empty, sorted by number.
+    parts: Arc<[(u8, MemberState)]>,
+}
 
 /// A key with its new value, or with `None` if it is removed.
 pub(crate) type Change<'a> = (&'a str, Option<&'a [u8]>);
@@ -29,32 +37,54 @@ impl MemberState {
 
     /// Iterates over the keys and values, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        let mut reader = Reader::new(&self.0);
+        let mut reader = Reader::new(&self.encoded);
         iter::from_fn(move || read_pair(&mut reader))
     }
 
-    /// Whether the member has set no key.
+    /// Whether the member has set no key, in any part.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.encoded.is_empty() && self.parts.is_empty()
+    }
+
+    /// A further map of the member, with a number from 1 to 255. `None` if it is empty. Part 0 is the state itself.
+    ///
+    /// Each part has the limits of a state. It travels alone, so a change costs time and traffic only for its own part.
+    /// Members of version 0.1 receive only part 0, and no disk stores the others.
+    pub fn part(&self, number: u8) -> Option<&Self> {
+        if number == 0 {
+            return if self.encoded.is_empty() { None } else { Some(self) };
+        }
+        let position = self.parts.binary_search_by_key(&number, |(number, _)| *number).ok()?;
+        Some(&self.parts[position].1)
+    }
+
+    /// Iterates over the [parts](MemberState::part) from 1 on that are not empty, each with its number.
+    pub fn further_parts(&self) -> impl ExactSizeIterator<Item = (u8, &Self)> {
+        self.parts.iter().map(|(number, part)| (*number, part))
     }
 
     /// The encoded state, for a driver that stores it: each key and value as a MessagePack string.
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.encoded
     }
 
     /// Reads the result of [`MemberState::as_bytes`]. Returns `None` if it is invalid, or exceeds a limit.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        if is_valid(bytes) { Some(Self(bytes.into())) } else { None }
+        if is_valid(bytes) { Some(Self::of(Some(&bytes.into()))) } else { None }
     }
 
     /// Wraps bytes that are known to be valid.
     pub(crate) fn of(bytes: Option<&Arc<[u8]>>) -> Self {
-        Self(bytes.cloned().unwrap_or_default())
+        Self { encoded: bytes.cloned().unwrap_or_default(), parts: Arc::default() }
+    }
+
+    /// The parts must be sorted by number.
+    pub(crate) fn with_parts(self, parts: impl Iterator<Item = (u8, Self)>) -> Self {
+        Self { parts: parts.filter(|(_, part)| !part.is_empty()).collect(), ..self }
     }
 
     pub(crate) fn to_shared(&self) -> Arc<[u8]> {
-        self.0.clone()
+        self.encoded.clone()
     }
 
     /// Returns the state after the changes. The last change of a key counts.
@@ -62,43 +92,56 @@ impl MemberState {
         &'a self,
         changes: impl IntoIterator<Item = Change<'a>>,
     ) -> Result<Self, StateError> {
-        let mut map: BTreeMap<&str, &[u8]> = self.iter().collect();
-        for (key, value) in changes {
-            check_key(key)?;
-            match value {
-                Some(value) => map.insert(key, value),
-                None => map.remove(key),
-            };
-        }
+        let changes: BTreeMap<&str, Option<&[u8]>> = changes.into_iter().collect();
+        changes.keys().try_for_each(|key| check_key(key))?;
 
-        let keys = map.len();
-        let bytes = map.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let kept = self.iter().map(|(key, value)| (key, Some(value)));
+        let merged = merge_by_key(kept, changes.into_iter());
+        let pairs: Vec<_> = merged.filter_map(|(key, old, new)| Some((key, new.or(old)??))).collect();
+
+        let keys = pairs.len();
+        let bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
         if keys > MEMBER_STATE_KEYS_MAX || bytes > MEMBER_STATE_BYTES_MAX {
             return Err(StateError::MemberStateTooLarge { keys, bytes });
         }
 
-        let mut encoded = Vec::new();
+        let mut encoded = Vec::with_capacity(self.encoded.len());
         let mut writer = Writer::new(&mut encoded, Dialect::Gossip);
-        for (key, value) in map {
+        for (key, value) in pairs {
             writer.str(key.as_bytes());
             writer.str(value);
         }
-        Ok(Self(encoded.into()))
+        Ok(Self::of(Some(&encoded.into())))
     }
 
-    /// The changes that lead from `previous` to this state.
-    pub(crate) fn changes_since<'a>(&'a self, previous: &'a Self) -> Vec<Change<'a>> {
-        let mut before: BTreeMap<&str, &[u8]> = previous.iter().collect();
-
-        let mut changes = Vec::new();
-        for (key, value) in self.iter() {
-            if before.remove(key) != Some(value) {
-                changes.push((key, Some(value)));
-            }
+    /// The keys whose value differs from that in `previous`, sorted. Each has its new value, or `None` if it is removed.
+    pub fn changes_since<'a>(&'a self, previous: &'a Self) -> Vec<(&'a str, Option<&'a [u8]>)> {
+        if Arc::ptr_eq(&self.encoded, &previous.encoded) {
+            return Vec::new();
         }
-        changes.extend(before.into_keys().map(|key| (key, None)));
-        changes
+        let merged = merge_by_key(previous.iter(), self.iter());
+        merged.filter(|(_, old, new)| old != new).map(|(key, _, new)| (key, new)).collect()
     }
+}
+
+/// Pairs the values of two lists that are sorted by key.
+fn merge_by_key<'a, T>(
+    left: impl Iterator<Item = (&'a str, T)>,
+    right: impl Iterator<Item = (&'a str, T)>,
+) -> impl Iterator<Item = (&'a str, Option<T>, Option<T>)> {
+    let (mut left, mut right) = (left.peekable(), right.peekable());
+    iter::from_fn(move || {
+        let order = match (left.peek(), right.peek()) {
+            (Some((left, _)), Some((right, _))) => left.cmp(right),
+            (Some(_), None) => Ordering::Less,
+            (None, _) => Ordering::Greater,
+        };
+        let left = left.next_if(|_| order.is_le());
+        let right = right.next_if(|_| order.is_ge());
+
+        let key = left.as_ref().or(right.as_ref())?.0;
+        Some((key, left.map(|(_, value)| value), right.map(|(_, value)| value)))
+    })
 }
 
 impl fmt::Debug for MemberState {
@@ -107,7 +150,7 @@ impl fmt::Debug for MemberState {
         for (key, value) in self.iter() {
             map.entry(&key, &format_args!("b\"{}\"", value.escape_ascii()));
         }
-        map.finish()
+        map.entries(self.further_parts()).finish()
     }
 }
 
@@ -162,7 +205,7 @@ mod tests {
 
         let changes = after.changes_since(&before);
 
-        assert_eq!(changes, [("b", Some(&b""[..])), ("d", Some(b"4")), ("c", None)]);
+        assert_eq!(changes, [("b", Some(&b""[..])), ("c", None), ("d", Some(b"4"))]);
         assert_eq!(before.changed(changes), Ok(after.clone()));
         assert_eq!(format!("{after:?}"), r#"{"a": b"2", "b": b"", "d": b"4"}"#);
     }

@@ -41,10 +41,14 @@ pub(crate) struct Repetition {
 
 #[derive(Debug, Clone)]
 pub(crate) enum Operation {
-    Value { key: String, value: Option<Arc<[u8]>> },
+    Value {
+        key: String,
+        value: Option<Arc<[u8]>>,
+    },
     DeletePrefix(String),
     Flush,
-    MemberState(Vec<(String, Option<Vec<u8>>)>),
+    /// Each change has the number of its part.
+    MemberState(Vec<(u8, String, Option<Vec<u8>>)>),
 }
 
 impl Write {
@@ -65,6 +69,12 @@ impl Write {
 
     /// Sets keys in the state of this node, or removes those with `None`. Peers see all of these changes at once.
     pub fn member_state(changes: impl IntoIterator<Item = (String, Option<Vec<u8>>)>) -> Self {
+        Self::member_state_parts(changes.into_iter().map(|(key, value)| (0, key, value)))
+    }
+
+    /// Like [`Write::member_state`], with the number of a [part](super::MemberState::part) for each key. Peers see the
+    /// changes of one part at once.
+    pub fn member_state_parts(changes: impl IntoIterator<Item = (u8, String, Option<Vec<u8>>)>) -> Self {
         Self::new(Operation::MemberState(changes.into_iter().collect()))
     }
 

@@ -11,6 +11,7 @@ mod handover;
 mod history;
 mod limits;
 mod mixed;
+mod parts;
 mod paths;
 mod requests;
 mod restarts;

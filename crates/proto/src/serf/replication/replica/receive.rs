@@ -14,6 +14,7 @@ use crate::serf::replication::messages::{
     unpack,
 };
 use crate::serf::replication::news;
+use crate::serf::replication::parts::owner_of;
 use crate::serf::replication::repair::{Completed, Source};
 use crate::serf::replication::sets::{Merged, Set, refuse};
 use crate::serf::replication::store::{COMPARED_MAX, PAGE_ENTRIES};
@@ -124,7 +125,7 @@ impl Replica {
                 self.value_added(cx, entry);
                 self.handover.set_news(true);
             }
-            Merged::Refuted => self.spread_own_state(cx, None),
+            Merged::Refuted => self.spread_stored(cx, message.set, &entry.key, None),
             _ => {}
         }
         merged
@@ -153,23 +154,24 @@ impl Replica {
     }
 
     fn receive_step(&mut self, cx: &mut Context, table: &Table, message: &Message<'_>, step: &Step<'_>) {
-        let message = &Message { set: Set::MemberStates, ..*message };
-        let stored = self.sets.store(Set::MemberStates).get(step.owner);
+        let set = if message.set == Set::Parts { Set::Parts } else { Set::MemberStates };
+        let message = &Message { set, ..*message };
+        let stored = self.sets.store(set).get(step.key);
         let Some(previous) = stored.filter(|stored| stored.stamp == step.previous).cloned() else {
-            return self.want(cx, table, message, step.owner, step.stamp);
+            return self.want(cx, table, message, step.key, step.stamp);
         };
         let Some(entry) = news::apply_step(&previous, step) else {
             return refuse(
                 cx,
                 format_args!(
                     "change of the state of '{}' refused: it is invalid or too large",
-                    LoggedName(step.owner)
+                    LoggedName(step.key)
                 ),
             );
         };
 
         if self.merge(cx, table, message, &entry) == Merged::New {
-            news::spread(cx, Set::MemberStates, &entry, Some(&previous));
+            news::spread(cx, set, &entry, Some(&previous));
         }
     }
 
@@ -182,7 +184,7 @@ impl Replica {
 
         // The join of the sender or of the owner is probably on its way.
         let is_early = !table.is_present(message.header.from)
-            || (message.set == Set::MemberStates && !table.is_present(key));
+            || owner_of(message.set, key).is_some_and(|(owner, _)| !table.is_present(owner));
         let due = if is_early { cx.now() + cx.config().gossip.gossip_interval } else { cx.now() };
         self.fetches.want(message.set, key.into(), Wanted { stamp, holder: message.header.from.into(), due });
     }
@@ -211,19 +213,19 @@ impl Replica {
         if is_kin {
             self.compare_values(cx, header, &peer, &digests);
         }
-        let source = Source {
-            peer: peer.clone(),
-            is_behind: digests.is_behind(Set::MemberStates),
-            size: Some(0),
-            new_floor: 0,
-        };
-        self.compare(cx, Set::MemberStates, digests.member_states, source);
+        let is_kept = |set: &Set| table.get(header.from).is_some_and(|record| set.is_kept_by(record));
+        for set in [Set::MemberStates, Set::Parts].into_iter().filter(is_kept) {
+            let source =
+                Source { peer: peer.clone(), is_behind: digests.is_behind(set), size: Some(0), new_floor: 0 };
+            self.compare(cx, set, digests.of(set), source);
+        }
 
         let lineage = self.kinship.lineage();
         let has_other_lineage = digests.date != 0
             && (header.cluster, header.is_settled, header.floor)
                 != (lineage.cluster, lineage.is_settled, lineage.floor);
-        let differs = has_other_lineage || Set::ALL.iter().any(|set| digests.of(*set) != own.of(*set));
+        let differs = has_other_lineage
+            || Set::ALL.into_iter().filter(is_kept).any(|set| digests.of(set) != own.of(set));
         if digests.is_reply || !(differs || digests.behind != 0 || header.id != 0) {
             return;
         }

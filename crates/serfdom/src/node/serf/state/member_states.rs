@@ -17,8 +17,9 @@ type WithState<I, A> = (Member<I, A>, MemberState);
 
 /// The states of all members. Returned by [`Serf::member_states`](crate::Serf::member_states).
 ///
-/// Each member owns a map of up to 4,096 keys and 64 KiB. Every Serfdom member has all maps, so reads are local and
-/// immediate. A state disappears when its member fails or leaves, and returns with it. Unlike a tag, it causes no
+/// Each member owns a map of up to 4,096 keys and 64 KiB, and further [parts](MemberState::part) if it needs more.
+/// Every Serfdom member has all maps, so reads are local and immediate.
+/// A state disappears when its member fails or leaves, and returns with it. Unlike a tag, it causes no
 /// member event, and HashiCorp's agents do not see it.
 ///
 /// ```
@@ -80,6 +81,20 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
         changes: impl IntoIterator<Item = (String, Option<Vec<u8>>)>,
     ) -> Result<(), Error> {
         let write = Write::member_state(changes);
+        self.driver.requests().execute(|id| Command::Write { id, write }).await?;
+        Ok(())
+    }
+
+    /// Like [`MemberStates::update`], with the number of a [part](MemberState::part) for each key. Peers see the changes
+    /// of one part at once.
+    ///
+    /// # Errors
+    /// See [`MemberStates::set`]. No part has changed then.
+    pub async fn update_parts(
+        self,
+        changes: impl IntoIterator<Item = (u8, String, Option<Vec<u8>>)>,
+    ) -> Result<(), Error> {
+        let write = Write::member_state_parts(changes);
         self.driver.requests().execute(|id| Command::Write { id, write }).await?;
         Ok(())
     }

@@ -1,0 +1,55 @@
+//! The keys of the entries that have the parts of member states.
+//!
+//! Part 0 is in [`Set::MemberStates`], with the member's name as its key. The key of a further part has the length of
+//! that name in two bytes, the name, and the number. So the parts of one member are adjacent, and sorted by number.
+
+use alloc::vec::Vec;
+
+use crate::serf::replication::sets::Set;
+use crate::swim::Name;
+
+/// The set and the key of a part.
+pub(super) fn place_of(owner: &Name, number: u8) -> (Set, Name) {
+    if number == 0 {
+        return (Set::MemberStates, owner.clone());
+    }
+
+    let mut key = prefix_of(owner.as_bytes());
+    key.push(number);
+    (Set::Parts, key[..].into())
+}
+
+/// What the keys of all further parts of a member begin with.
+pub(super) fn prefix_of(owner: &[u8]) -> Vec<u8> {
+    let length = u16::try_from(owner.len()).unwrap_or(u16::MAX);
+    [&length.to_be_bytes(), owner].concat()
+}
+
+/// The name of the member and the number of the part. `None` for a shared value, and for an invalid key.
+pub(super) fn owner_of(set: Set, key: &[u8]) -> Option<(&[u8], u8)> {
+    match (set, key) {
+        (Set::MemberStates, owner) => Some((owner, 0)),
+        (Set::Parts, [high, low, owner @ .., number @ 1..=u8::MAX])
+            if usize::from(u16::from_be_bytes([*high, *low])) == owner.len() =>
+        {
+            Some((owner, *number))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_has_its_owner_and_its_number() {
+        for number in [0, 1, 255] {
+            let (set, key) = place_of(&"ab".into(), number);
+            assert_eq!(owner_of(set, key.as_bytes()), Some((&b"ab"[..], number)));
+        }
+        for key in [&b""[..], b"\0\0", b"\0\x02ab\0", b"\0\x01ab\x01"] {
+            assert_eq!(owner_of(Set::Parts, key), None, "{key:?}");
+        }
+    }
+}
