@@ -11,6 +11,7 @@ import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
 
 from agents import Agent, await_members
 from harness import isolate, until, write
@@ -248,6 +249,25 @@ def compare_reads(clients):
         assert client.command("render state.j2") == released.command("render state.j2")
 
 
+def use_many_services(owner: Agent, agents: list[Agent], old: str) -> None:
+    """Old agents see what fits into 64 KiB, also after the owner has had more."""
+
+    def await_count(wanted: int, wanted_by_old: int) -> None:
+        for agent in agents:
+            count = wanted_by_old if agent.program == old else wanted
+            until(f"the large services at {agent.name}", lambda it=agent: len(instances(it, "large")), count)
+
+    services = [{"name": "large", "id": f"large-{number}", "port": 80, "tags": ["x" * 6000]} for number in range(20)]
+    write("large.json", json.dumps(services))
+    owner.command("services register large.json")
+    await_count(20, 10)
+
+    for number in range(12):
+        owner.command(f"services deregister large-{number}")
+    await_count(8, 8)
+    print("ok: services beyond the first part of a member state")
+
+
 def upgrade(agent, program, stop, agents):
     """Only the agent's own files have its registrations, its key and the addresses of its peers."""
     jobs, stored = instances(agent, "jobs"), values(agent)
@@ -323,6 +343,9 @@ def test(new):
     for client in clients:
         use_everything(client, agents)
     compare_reads(clients)
+    use_many_services(agents[-1], agents, programs["old"])
+    errors = [line for agent in agents[:2] for line in Path(f"{agent.name}.log").read_text().splitlines() if "out of range" in line]
+    assert not errors, errors
 
     exclude(clients[0], agents, Agent(new, 5, SETTINGS))
     exclude(clients[-1], agents, Agent(programs["old"], 6, SETTINGS))

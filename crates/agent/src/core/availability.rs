@@ -1,5 +1,7 @@
 //! Whether this node is in service, from its own state. Other members receive that state with a delay.
 
+use std::sync::Arc;
+
 use futures_util::future::join_all;
 use serfdom::Serf;
 use serfdom_client::remote::queries::Availability;
@@ -81,7 +83,9 @@ async fn attempt_of_service(id: String, check: ServiceCheck) -> Option<Failure> 
 /// `None` if the check was removed during its attempt.
 fn result_of<'a>(announcement: &'a mut Announcement, failure: &Failure) -> Option<&'a mut CheckResult> {
     let results = match &failure.service {
-        Some(id) => &mut announcement.services.iter_mut().find(|service| service.id == *id)?.checks[..],
+        Some(id) => {
+            &mut Arc::make_mut(announcement.services.iter_mut().find(|service| service.id == *id)?).checks[..]
+        }
         None => &mut announcement.node_checks[..],
     };
     results.iter_mut().find(|result| result.name == failure.check)

@@ -6,7 +6,7 @@ use std::path::Path;
 use serfdom::{DataDirError, Serf};
 
 use super::local::error::ReadError;
-use super::local::files::check_services;
+use super::local::service_files::check_services;
 use crate::config::{Kind, Loaded};
 
 const KEY: &str = "data_dir";
@@ -44,7 +44,8 @@ pub fn check_data_dir(loaded: &mut Loaded) {
             loaded.report(Kind::Start, KEY, error, "")
         }
         Err(error) => {
-            let effect = "the agent will keep the file aside, and start without its registered services";
+            let effect =
+                "the agent will keep the file aside, and start without the services that it has lost";
             loaded.report(Kind::Warning, KEY, error, effect);
         }
     }

@@ -36,7 +36,7 @@ impl Core {
             return Ok(local_items(&member, self.local.announcement(), &self.history));
         }
         let state = self.serf.member_states().get(name).ok().flatten().unwrap_or_default();
-        Ok(items(&member, Announcement::decode(&state).0))
+        Ok(items(&member, Announcement::decode(&state)))
     }
 
     /// Returns a function that lists the failing checks and the drains of the live members, sorted by member. It
@@ -70,7 +70,7 @@ impl Core {
 
 /// The items of a member, or none if all is well. That saves decoding the tags of most members.
 fn items_if_affected(member: &Member, state: Option<&MemberState>) -> Vec<HealthItem> {
-    let announcement = state.map(|state| Announcement::decode(state).0).unwrap_or_default();
+    let announcement = state.map(Announcement::decode).unwrap_or_default();
 
     let verdict = verdict_of_meta(member) | announcement.verdict();
     if verdict.is_empty() { Vec::new() } else { items(member, announcement) }

@@ -1,6 +1,7 @@
 //! How the changes of what members announce become entries: their services, and the checks and drains of those.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use compact_str::CompactString;
 use serfdom::{MemberState, Name};
@@ -27,44 +28,54 @@ struct CheckKey {
 /// The result of [`compare`].
 pub(super) struct Comparison {
     pub(super) entries: Vec<Entry>,
+    /// It lacks the services.
     pub(super) announcement: Announcement,
     /// The argument for the next comparison.
     pub(super) announced: Announced,
 }
 
 impl Announced {
-    pub(super) fn decode(&self) -> Announcement {
-        Announcement::decode(&self.state).0
+    /// The checks of the node, and the reason of its drain.
+    pub(super) fn of_node(&self) -> Announcement {
+        Announcement::decode_node(&self.state)
+    }
+
+    /// The argument for [`compare`]. It takes the failing checks along, which may be many.
+    pub(super) fn take(&mut self) -> Self {
+        Self { state: self.state.clone(), failing: mem::take(&mut self.failing) }
     }
 }
 
-/// Compares the state of a member with its previous one.
-pub(super) fn compare(node: &Name, previous: Option<&Announced>, state: MemberState) -> Comparison {
+/// Compares the state of a member with its previous one. It reads only the services that have changed.
+pub(super) fn compare(node: &Name, previous: Option<Announced>, state: MemberState) -> Comparison {
     // A join lists all services of a cluster. They have a limit of their own, and so replace no later change.
     let topic = if previous.is_some() { Topic::Service } else { Topic::FirstServices };
-    let nothing = Announced::default();
-    let previous = previous.unwrap_or(&nothing);
+    let Announced { state: previous, mut failing } = previous.unwrap_or_default();
 
-    let before = previous.decode();
-    let (after, _problems) = Announcement::decode(&state);
+    let before = Announcement::decode_changes(&state, &previous);
+    let after = Announcement::decode_changes(&previous, &state);
     let mut removed: BTreeMap<_, _> = before.services.iter().map(|service| (&service.id, service)).collect();
 
     let mut entries = Vec::new();
-    let mut failing = BTreeSet::new();
     for service in &after.services {
-        let old = removed.remove(&service.id);
+        let old = removed.remove(&service.id).map(AsRef::as_ref);
         if old.is_none_or(|old| is_moved(old, service)) {
             entries.push(registration(node, service, topic));
         }
 
-        entries.extend(check_entries(node, service, &previous.failing, &mut failing));
+        entries.extend(check_entries(node, service, &mut failing));
         entries.extend(drain_entry(node, old, service));
     }
     for service in removed.into_values() {
+        take_failing(&mut failing, service);
         entries.push(Entry::of_service(node, service, Change::ServiceDeregistered, Topic::Service));
     }
 
-    Comparison { entries, announcement: after, announced: Announced { state, failing } }
+    Comparison {
+        entries,
+        announcement: Announcement::decode_node(&state),
+        announced: Announced { state, failing },
+    }
 }
 
 /// Whether clients find the service under another name or at another endpoint.
@@ -82,13 +93,20 @@ fn registration(node: &Name, service: &Service, topic: Topic) -> Entry {
     Entry { reason: reason.into(), ..Entry::of_service(node, service, Change::ServiceRegistered, topic) }
 }
 
-/// Adds the failing checks of a service to `failing`. A failing check that is removed ends as passing, with a reason.
-fn check_entries(
-    node: &Name,
-    service: &Service,
-    failed_before: &BTreeSet<CheckKey>,
-    failing: &mut BTreeSet<CheckKey>,
-) -> Vec<Entry> {
+/// Removes the checks of a service from `failing`, and returns them.
+fn take_failing(failing: &mut BTreeSet<CheckKey>, service: &Service) -> BTreeSet<CheckKey> {
+    let first = CheckKey { service_id: service.id.clone(), name: CompactString::default() };
+    let taken: BTreeSet<_> =
+        failing.range(first..).take_while(|key| key.service_id == service.id).cloned().collect();
+    for key in &taken {
+        failing.remove(key);
+    }
+    taken
+}
+
+/// Updates the checks of a service in `failing`. A failing check that is removed ends as passing, with a reason.
+fn check_entries(node: &Name, service: &Service, failing: &mut BTreeSet<CheckKey>) -> Vec<Entry> {
+    let failed_before = take_failing(failing, service);
     let key = |name: &str| CheckKey { service_id: service.id.clone(), name: name.into() };
     let entry = |name: &str, change| {
         let mut entry = Entry::of_service(node, service, change, Topic::ServiceCheck);
@@ -107,8 +125,7 @@ fn check_entries(
         }
     }
 
-    let of_service = failed_before.range(key("")..).take_while(|key| key.service_id == service.id);
-    for key in of_service.filter(|key| !failing.contains(key)) {
+    for key in failed_before.iter().filter(|key| !failing.contains(key)) {
         let is_removed = service.checks.iter().all(|check| check.name != key.name);
         let reason = if is_removed { "the check was removed" } else { "" };
         entries.push(Entry { reason: reason.into(), ..entry(&key.name, Change::ServicePassing) });

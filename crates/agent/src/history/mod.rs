@@ -114,8 +114,8 @@ impl History {
     }
 
     fn record_state(&self, node: &Name, member_state: MemberState) {
-        let previous = self.state().announced.get(node).cloned();
-        let Comparison { entries, announcement, announced } = compare(node, previous.as_ref(), member_state);
+        let previous = self.state().announced.get_mut(node).map(Announced::take);
+        let Comparison { entries, announcement, announced } = compare(node, previous, member_state);
 
         let mut state = self.state();
         state.announced.insert(node.clone(), announced);
@@ -212,7 +212,7 @@ impl State {
         if matches!(entry.change, Change::CheckFailing | Change::Drained)
             && let Some(announced) = self.announced.get(&entry.subject.node)
         {
-            complete(entry, &announced.decode());
+            complete(entry, &announced.of_node());
         }
     }
 

@@ -50,8 +50,11 @@ mod tests {
     fn member(tags: &[(&str, &str)], services: &[Service]) -> Availability {
         let tags = tags.iter().map(|&(key, value)| (key.into(), value.into())).collect();
         let node = Node::new("a".into(), [10, 0, 0, 1].into(), Status::Alive, tags);
-        let announcement =
-            Announcement { services: services.into(), node_checks: Vec::new(), drain_reason: String::new() };
+        let announcement = Announcement {
+            services: services.iter().cloned().map(Into::into).collect(),
+            node_checks: Vec::new(),
+            drain_reason: String::new(),
+        };
         availability_of(&node.with_announcement(announcement))
     }
 

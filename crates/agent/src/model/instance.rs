@@ -1,7 +1,6 @@
 //! An instance: a service together with its member. Both decide whether it receives traffic.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use serfdom::Status;
 use serfdom_client::remote::health::HealthStatus::{
@@ -26,11 +25,6 @@ impl<'a> Instance<'a> {
     pub(crate) fn all_of(node: &'a Node) -> impl Iterator<Item = Self> {
         let services = if node.status == Status::Left { &[] } else { &node.services[..] };
         services.iter().map(move |service| Self { node, service, is_withdrawn: false })
-    }
-
-    /// It is that of the member if the service has a host name.
-    pub(crate) fn ip(&self) -> IpAddr {
-        self.service.address.unwrap_or(self.node.ip)
     }
 
     /// The host name, or else the IP address.

@@ -1,6 +1,9 @@
 //! A member as service discovery sees it.
 
+use std::cmp::Ordering;
+use std::iter;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use serfdom::{Member, Name, Status, Tags};
 use serfdom_client::remote::health::{HealthStatus, Verdict};
@@ -30,8 +33,8 @@ pub(crate) struct Node {
     pub(crate) tags: TextMap,
     /// Present if the member is unreachable. Service discovery applies it to each selection. Event handlers ignore it.
     pub(crate) outage: Option<Box<Outage>>,
-    /// The announced services sorted by ID, and then the one of the tags.
-    pub(crate) services: Box<[Service]>,
+    /// The announced services sorted by ID, and then the one of the tags. Versions share those that have not changed.
+    pub(crate) services: Box<[Arc<Service>]>,
     /// The checks of the node, if it announces them.
     announced_checks: Box<[CheckResult]>,
     /// Why the node is drained. It may be empty, and counts only while the node is drained.
@@ -56,7 +59,7 @@ impl Node {
             status,
             tagged,
             outage: None,
-            services: Service::of_tags(&tags).into_iter().collect(),
+            services: Service::of_tags(&tags).into_iter().map(Arc::new).collect(),
             announced_checks: Box::default(),
             drain_reason: Box::default(),
             tags,
@@ -72,7 +75,7 @@ impl Node {
             while services.iter().any(|service| service.id == of_tags.id) {
                 of_tags.id.push_str(".tag");
             }
-            services.push(of_tags);
+            services.push(Arc::new(of_tags));
         }
         Self {
             services: services.into(),
@@ -90,6 +93,45 @@ impl Node {
             node_checks: self.announced_checks.to_vec(),
             drain_reason: self.drain_reason.to_string(),
         }
+    }
+
+    /// Whether two versions of a node are equal apart from their services.
+    pub(crate) fn has_member_of(&self, other: &Self) -> bool {
+        let Self {
+            id,
+            name,
+            hostname,
+            ip,
+            status,
+            tagged,
+            tags,
+            outage,
+            services: _,
+            announced_checks,
+            drain_reason,
+        } = self;
+        (id, name, hostname, ip, status)
+            == (&other.id, &other.name, &other.hostname, &other.ip, &other.status)
+            && (tagged, tags, outage) == (&other.tagged, &other.tags, &other.outage)
+            && (announced_checks, drain_reason) == (&other.announced_checks, &other.drain_reason)
+    }
+
+    /// The services of an older version and of this one, paired by ID. A shared service takes no time to compare.
+    pub(crate) fn services_since<'a>(
+        &'a self,
+        older: &'a Self,
+    ) -> impl Iterator<Item = [Option<&'a Arc<Service>>; 2]> {
+        let (mut old, mut new) = (older.services.iter().peekable(), self.services.iter().peekable());
+        iter::from_fn(move || {
+            let order = match (old.peek(), new.peek()) {
+                (Some(old), Some(new)) if Arc::ptr_eq(old, new) => Ordering::Equal,
+                (Some(old), Some(new)) => (old.is_from_tags, &old.id).cmp(&(new.is_from_tags, &new.id)),
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+                (None, None) => return None,
+            };
+            Some([old.next_if(|_| order.is_le()), new.next_if(|_| order.is_ge())])
+        })
     }
 
     pub(crate) fn is_alive(&self) -> bool {

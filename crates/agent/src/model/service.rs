@@ -2,6 +2,7 @@
 
 pub(crate) mod announcement;
 pub(crate) mod details;
+pub(crate) mod placement;
 #[cfg(test)]
 mod tests;
 

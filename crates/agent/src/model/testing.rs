@@ -51,7 +51,10 @@ pub(crate) fn catalog_with_outages(lines: &[impl AsRef<str>], unreachable: &[&st
 pub(crate) fn node(line: &str) -> Node {
     let mut parts = line.split(" | ");
     let node = Node::of(&member(parts.next().expect("a member"))).expect("an address");
-    node.with_announcement(Announcement { services: parts.map(service).collect(), ..Announcement::default() })
+    node.with_announcement(Announcement {
+        services: parts.map(service).map(Arc::new).collect(),
+        ..Announcement::default()
+    })
 }
 
 /// Creates a service from `NAME PORT`, and any of `failing`, `drained`, `id=`, `address=`, `weight=`, `tag=` and

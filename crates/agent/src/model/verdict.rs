@@ -43,7 +43,7 @@ impl Announcement {
     pub(crate) fn verdict(&self) -> Verdict {
         let of_checks =
             Verdict::default().with(Failing, self.node_checks.iter().any(|check| check.is_failing));
-        self.services.iter().map(Service::verdict).fold(of_checks, BitOr::bitor)
+        self.services.iter().map(|service| service.verdict()).fold(of_checks, BitOr::bitor)
     }
 }
 

@@ -80,7 +80,7 @@ pub fn parse(text: &str) -> Result<Vec<Definition>, InvalidFile> {
 pub fn validate(settings: &ServiceSettings) -> Result<(), String> {
     let written = Written::Native(settings.clone());
     let service = Validated::new(written, Origin::Client).map_err(|error| error.to_string())?;
-    check_size([&service], Vec::new()).map_err(|error| error.to_string())
+    check_size([&service], &[]).map_err(|(_, error)| error.to_string())
 }
 
 /// The services as written.

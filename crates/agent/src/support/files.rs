@@ -31,13 +31,22 @@ impl FileError {
 
 /// Reads a file. Fails if it has more than [`SIZE_MAX`] bytes.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
+    read_up_to(path, SIZE_MAX)
+}
+
+/// Reads a file that the agent has written, whatever its size. Only a device has the limit.
+pub(crate) fn read_own(path: &Path) -> Result<Vec<u8>, FileError> {
+    read_up_to(path, SIZE_MAX + path.metadata().map_or(0, |metadata| metadata.len()))
+}
+
+fn read_up_to(path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
     let file = File::open(path).map_err(FileError::of("open", path))?;
 
     let mut content = Vec::new();
-    file.take(SIZE_MAX + 1).read_to_end(&mut content).map_err(FileError::of("read", path))?;
+    file.take(max + 1).read_to_end(&mut content).map_err(FileError::of("read", path))?;
 
-    if content.len() as u64 > SIZE_MAX {
-        let source = io::Error::other(format!("the file is larger than {SIZE_MAX} bytes"));
+    if content.len() as u64 > max {
+        let source = io::Error::other(format!("the file is larger than {max} bytes"));
         return Err(FileError { step: "read", path: path.to_owned(), source });
     }
     Ok(content)

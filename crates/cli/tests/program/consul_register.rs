@@ -70,6 +70,72 @@ fn registration_reaches_peers_and_survives_a_restart_as_it_came() {
     assert_eq!(get(&api, "/v1/agent/checks").json(), checks);
 }
 
+/// What Nomad registers for one allocation behind Traefik.
+fn nomad_service(number: usize) -> Value {
+    let router = format!("traefik.http.routers.shop-{number}");
+    json!({
+        "ID": format!("_nomad-task-{number:08x}-7c1e-4b0a-9d3f-5a6b7c8d9e0f-group-shop-http"),
+        "Name": format!("shop-{}", number % 100),
+        "Address": "127.0.0.9",
+        "Port": 20_000 + number,
+        "Tags": [
+            "traefik.enable=true",
+            format!("{router}.rule=Host(`shop-{number}.example`)"),
+            format!("{router}.entrypoints=websecure"),
+            format!("{router}.tls.certresolver=letsencrypt"),
+        ],
+        "Meta": {"external-source": "nomad"},
+        "Check": {"CheckID": format!("_nomad-check-{number:040x}"), "TTL": "1h", "Status": "passing"},
+    })
+}
+
+#[cfg(unix)]
+#[test]
+fn two_thousand_services_reach_a_peer_and_survive_a_crash_and_a_stop() {
+    let (mut a, (b, peer)) = (agent("a"), InProcess::with_consul("b", json!({})));
+    let flags = [
+        &format!("-data-dir={}", a.path("data").display()),
+        &format!("-retry-join={}", b.gossip),
+        "-log-level=warn",
+    ];
+    let wait_count = |url: &str, count: usize| {
+        until(&format!("{url} has {count}"), || {
+            (get(&peer, url).json().as_array()?.len() == count).then_some(())
+        });
+    };
+    a.start(&flags);
+    let api = address(&a, "Consul");
+
+    for number in 0..2001 {
+        put(&api, "service/register", &nomad_service(number));
+    }
+    put(
+        &api,
+        &format!("service/deregister/{}", nomad_service(0)["ID"].as_str().expect("text")),
+        &Value::Null,
+    );
+    put(&api, &format!("check/fail/_nomad-check-{:040x}", 1999), &Value::Null);
+    wait_count("/v1/health/service/shop-99?passing", 19);
+    wait_count("/v1/health/state/any", 2002);
+    assert!(run(&b, "services", "shop-7").1.contains("127.0.0.9:21907"));
+
+    // This write follows that of the failure.
+    put(&api, "maintenance?enable=true&reason=kernel", &Value::Null);
+    let checks = get(&api, "/v1/agent/checks").json();
+    assert!(a.path("data/services.log").exists());
+    a.kill();
+    a.start(&flags);
+    let api = address(&a, "Consul");
+    assert!(get(&api, "/v1/agent/checks").json() == checks);
+
+    put(&api, "maintenance?enable=false", &Value::Null);
+    put(&api, "service/register", &nomad_service(2099));
+    wait_count("/v1/health/service/shop-99?passing", 20);
+    a.signal("-INT");
+    assert_eq!(a.exit_code(), Some(0));
+    assert!(a.read("data/services.json").contains("shop-2099") && !a.path("data/services.log").exists());
+}
+
 #[cfg(unix)]
 #[test]
 fn service_files_load_and_an_invalid_one_fails_a_reload_with_its_line() {

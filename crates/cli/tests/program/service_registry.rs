@@ -46,9 +46,10 @@ fn file_check() -> Value {
     json!({"run": "test -e $DIR/up || { echo no socket; exit 1; }", "every": "100ms", "falls": 1, "rises": 1})
 }
 
-/// A service that takes more than half of the member state.
+/// A service that takes more than half of a part of the member state. The three IDs select the same part.
 fn large(name: &str) -> Value {
-    json!({"name": name, "port": 80, "meta": {"text": "x".repeat(40_000)}})
+    let id = json!({"web": "web", "api": "api-163", "db": "db-271"});
+    json!({"name": name, "id": id[name], "port": 80, "meta": {"text": "x".repeat(40_000)}})
 }
 
 fn register(agent: &Agent, service: &Value) -> Output {

@@ -186,6 +186,26 @@ fn services_file_of_format_1_has_all_that_consul_clients_have_registered() {
     assert_eq!(agent.read("services.json"), content);
 }
 
+#[test]
+fn services_log_of_format_1_has_all_changes_and_is_merged() {
+    let mut agent = configured("a", &json!({"data_dir": ".", "consul_addr": ":0"}));
+    agent.write("services.log", &fixture("../../formats/services-log-1.jsonl"));
+    agent.write("snapshot.drained", "");
+
+    for _ in 0..2 {
+        agent.start(&[]);
+        assert_eq!((&instance(&agent, "api")["weight"], instance(&agent, "gone")), (&json!(3), Value::Null));
+        assert_eq!(instance(&agent, "job")["checks"][0]["error"], "slow");
+        let web = instance(&agent, "web");
+        assert_eq!([&web["meta"]["city"], &web["checks"][0]["error"]], ["Zürich", "no database"]);
+
+        let stored: Value = serde_json::from_str(&agent.read("services.json")).expect("JSON");
+        assert_eq!([&stored["drain_reasons"]["web"], &stored["node_drain_reason"]], ["upgrade", "kernel"]);
+        assert!(!agent.path("services.log").exists());
+        agent.kill();
+    }
+}
+
 /// The value of each key that the agent evaluates, and of each number, duration and switch of the node.
 fn values(config: &mut Config) -> Map<String, Value> {
     let Value::Object(mut values) = json!(config.settings) else { panic!("the settings are an object") };

@@ -84,7 +84,7 @@ impl Source for Members {
     type Query = Arc<(Route, Options)>;
     /// The node has the coordinates.
     type State = (Arc<Catalog>, Serf);
-    /// The services of the members that have changed, in lower case. The guard affects only these services.
+    /// The services that have changed, or whose member has, in lower case. The guard affects only these services.
     type Changes = HashSet<String>;
 
     fn next_change(core: &Core) -> impl Future<Output = Result<(), serfdom::Error>> + Send + 'static {
@@ -101,9 +101,17 @@ impl Source for Members {
             return None;
         }
 
-        let slots = after.changes_since(before);
-        let nodes = slots.into_iter().flat_map(|slot| [before.at(slot), after.at(slot)]).flatten();
-        Some(nodes.flat_map(|node| &node.services).map(|service| service.lower_name()).collect())
+        let mut names = HashSet::new();
+        for slot in after.changes_since(before) {
+            let changed: Vec<_> = match (before.at(slot), after.at(slot)) {
+                (Some(old), Some(new)) if new.has_member_of(old) => {
+                    new.services_since(old).filter(|[old, new]| old != new).flatten().flatten().collect()
+                }
+                (old, new) => old.into_iter().chain(new).flat_map(|node| &node.services).collect(),
+            };
+            names.extend(changed.into_iter().map(|service| service.lower_name()));
+        }
+        Some(names)
     }
 
     fn concerns(services: &Self::Changes, query: &Self::Query) -> bool {

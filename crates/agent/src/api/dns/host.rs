@@ -26,8 +26,8 @@ pub(super) struct Host {
     pub(super) weight: u16,
     pub(super) is_unreachable: bool,
     pub(super) port: Port,
-    /// The position of its service in the node. `None` for a member.
-    pub(super) service: Option<u16>,
+    /// `None` for a member.
+    pub(super) service: Option<Arc<Service>>,
 }
 
 /// The targets of the SRV records of a host. Both are the address of an instance if that is a host name.
@@ -57,7 +57,7 @@ pub(super) enum Port {
 
 impl Host {
     pub(super) fn service(&self) -> Option<&Service> {
-        Some(&self.node.services[usize::from(self.service?)])
+        self.service.as_deref()
     }
 
     /// The port for a name that begins with `_PORT_NAME._tcp`.

@@ -9,7 +9,6 @@ use domain::base::Name;
 use super::host::{ADDRESS_LABEL, Host, Names, Port, address_label};
 use super::index::{Edit, HostId, HostList, Index, PairIndex};
 use crate::model::catalog::{Catalog, RoundTrips, Slot, round_trip};
-use crate::model::instance::Instance;
 use crate::model::node::Node;
 use crate::model::outages::withdrawn;
 use crate::model::service::{SERVICE_TAG, Service, WEIGHT_DEFAULT};
@@ -154,17 +153,47 @@ impl Zone {
             self.by_slot.resize_with(slot + 1, Box::default);
         }
 
-        // In reverse, so that the new hosts get the same numbers.
-        for &id in std::mem::take(&mut self.by_slot[slot]).iter().rev() {
-            if let Some(host) = self.hosts[id as usize].take() {
-                self.indexes.edit(Edit::Remove, id, &host);
-                self.counts.edit(Edit::Remove, &host);
-                self.free_hosts.push(id);
-            }
+        let old = std::mem::take(&mut self.by_slot[slot]);
+        let node = node.filter(|node| node.is_alive());
+        if let (Some(&member), Some(node)) = (old.first(), &node)
+            && node.has_member_of(&self.host(member).node)
+        {
+            self.by_slot[slot] = self.change_instances(member, &old[1..], node).into();
+            return;
         }
-        if let Some(node) = node.filter(|node| node.is_alive()) {
+
+        // In reverse, so that the new hosts get the same numbers.
+        for &id in old.iter().rev() {
+            self.remove(id);
+        }
+        if let Some(node) = node {
             self.by_slot[slot] = self.add_hosts(&node).into();
         }
+    }
+
+    /// Replaces only the hosts whose service has changed. Returns all hosts of the member.
+    fn change_instances(&mut self, member: HostId, instances: &[HostId], node: &Arc<Node>) -> Vec<HostId> {
+        // Its entry for the tag `service` depends on the services. It gets the same number.
+        let older = self.remove(member);
+        let member = Host { node: node.clone(), ..older.clone() };
+        let mut ids = vec![self.add(member.clone())];
+
+        let mut instances = instances.iter().copied().peekable();
+        for [old, new] in node.services_since(&older.node) {
+            let id = instances.next_if(|&id| self.host(id).service.as_ref() == old);
+            if old != new {
+                if let Some(id) = id {
+                    self.remove(id);
+                }
+                ids.extend(new.and_then(|service| self.add_instance(&member, service)));
+            } else if let Some(id) = id
+                && let Some(host) = &mut self.hosts[id as usize]
+            {
+                host.node = node.clone();
+                ids.push(id);
+            }
+        }
+        ids
     }
 
     /// Adds a member and its instances, unless its name does not fit into a DNS name.
@@ -184,27 +213,27 @@ impl Zone {
         };
 
         let mut ids = vec![self.add(member.clone())];
-        let is_node_warning = node.checks().any(|check| check.is_warning);
-        for (position, instance) in (0..).zip(Instance::all_of(node)) {
-            let service = instance.service;
-            // The member stands for the service of its tags.
-            if service.is_from_tags || !instance.is_in_service() {
-                continue;
-            }
-            let Some(names) = self.names_of(service, &member) else { continue };
-
-            let is_warning = is_node_warning || service.is_warning();
-            ids.push(self.add(Host {
-                node: node.clone(),
-                names,
-                ip: if service.host().is_some() { None } else { Some(instance.ip()) },
-                weight: if is_warning { service.warning_weight() } else { service.weight },
-                port: Port::Fixed(service.port()),
-                service: Some(position),
-                ..member
-            }));
-        }
+        ids.extend(node.services.iter().filter_map(|service| self.add_instance(&member, service)));
         ids
+    }
+
+    fn add_instance(&mut self, member: &Host, service: &Arc<Service>) -> Option<HostId> {
+        let node = &member.node;
+        // The member stands for the service of its tags.
+        if service.is_from_tags || !node.verdict_of(service).is_in_service() {
+            return None;
+        }
+
+        let is_warning = service.is_warning() || node.checks().any(|check| check.is_warning);
+        Some(self.add(Host {
+            node: node.clone(),
+            names: self.names_of(service, member)?,
+            ip: if service.host().is_some() { None } else { Some(service.address.unwrap_or(node.ip)) },
+            weight: if is_warning { service.warning_weight() } else { service.weight },
+            port: Port::Fixed(service.port()),
+            service: Some(service.clone()),
+            ..*member
+        }))
     }
 
     /// The names of an instance on this member.
@@ -242,6 +271,14 @@ impl Zone {
         self.counts.edit(Edit::Add, &host);
         self.hosts[id as usize] = Some(host);
         id
+    }
+
+    fn remove(&mut self, id: HostId) -> Host {
+        let host = self.hosts[id as usize].take().expect("the slots have only hosts that exist");
+        self.indexes.edit(Edit::Remove, id, &host);
+        self.counts.edit(Edit::Remove, &host);
+        self.free_hosts.push(id);
+        host
     }
 
     pub(super) fn host(&self, id: HostId) -> &Host {
@@ -295,7 +332,9 @@ impl Zone {
         }
 
         let ranked = hosts.iter().map(|&id| match self.host(id) {
-            host if host.is_unreachable => ((host.node.name.as_str(), host.service, id), host.node.rank()),
+            host if host.is_unreachable => {
+                ((host.node.name.as_str(), host.service().map(|it| &it.id), id), host.node.rank())
+            }
             _ => (("", None, id), None),
         });
         let mut withdrawn: Vec<_> = withdrawn(ranked).into_iter().map(|(_, _, id)| id).collect();

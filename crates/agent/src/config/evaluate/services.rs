@@ -12,9 +12,7 @@ use crate::checks::{Check, all_failing};
 use crate::config::collector::Collector;
 use crate::config::consul::directory;
 use crate::config::diagnostic::{Kind, Location};
-use crate::config::service::admission::{
-    all_passing, allow_services, check_ids_are_free, check_node, check_size,
-};
+use crate::config::service::admission::{CheckIds, all_passing, allow_services, check_node, check_size};
 use crate::config::service::{Definition, Written};
 
 /// Where a service is written.
@@ -33,6 +31,7 @@ pub(super) fn evaluate(
 
     let mut services = Vec::new();
     let mut places = Vec::new();
+    let mut check_ids = CheckIds::default();
     let mut index_of_id = BTreeMap::new();
     for (index, (place, service)) in written.iter().enumerate() {
         let first = *index_of_id.entry(service.id()).or_insert(index);
@@ -48,9 +47,10 @@ pub(super) fn evaluate(
             let (other, id) = (written[first].0.describe(collector), service.id());
             place
                 .reject(collector, format!("the service at {other} has the ID '{id}' too; set another 'id'"));
-        } else if let Err(problem) = check_ids_are_free(&service, &services) {
+        } else if let Err(problem) = check_ids.check(&service) {
             place.reject(collector, problem);
         } else {
+            check_ids.add(&service);
             services.push(service);
             places.push(place);
         }
@@ -62,12 +62,8 @@ pub(super) fn evaluate(
         first.reject(collector, problem);
     }
 
-    let check_first = |count: usize| check_size(&services[..count], all_passing(node_checks));
-    if let Err(problem) = check_first(services.len()) {
-        // The error is at the first service that does not fit.
-        let counts: Vec<usize> = (1..services.len()).collect();
-        let fitting = counts.partition_point(|&count| check_first(count).is_ok());
-        places[fitting].reject(collector, problem);
+    if let Err((position, problem)) = check_size(&services, &all_passing(node_checks)) {
+        places[position].reject(collector, problem);
     }
     services
 }

@@ -1,6 +1,9 @@
 //! What a node needs to have a valid service: a member state, room in it, and free IDs.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serfdom::Tags;
+use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 use serfdom_proto::wire::tags::encode_pairs;
 
@@ -8,12 +11,14 @@ use super::Definition;
 use crate::checks::Check;
 use crate::checks::service::ServiceCheck;
 use crate::model::health::with_failing;
-use crate::model::service::announcement::{Announcement, TooLarge};
+use crate::model::service::announcement::{node_records, part_of, service_record};
 use crate::model::service::{CheckResult, Service};
 use crate::support::text::logged_name;
 
 /// Maximum size of the tags of a node with services, in bytes. Three bytes after them announce that it has a state.
 const TAGS_MAX: usize = META_MAX - 3;
+/// Maximum number of the services of a node.
+const SERVICES_MAX: usize = 10_000;
 
 /// Why a node cannot have a service, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +38,37 @@ pub(crate) enum AdmissionError {
     TooLarge(#[from] TooLarge),
 }
 
+/// The services of a node do not fit into its member state.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum TooLarge {
+    #[error("the node would have more than {SERVICES_MAX} services; remove some, or run a second agent")]
+    Count,
+    #[error(
+        "the service would take {0} bytes, and the limit is {MEMBER_STATE_BYTES_MAX}; shorten its tags and metadata"
+    )]
+    Service(usize),
+    #[error(
+        "the service '{id}' and those that share its part of the member state would take {bytes} bytes, and the limit \
+         is {MEMBER_STATE_BYTES_MAX}; give it another ID, shorten tags and metadata, or remove services"
+    )]
+    Part { id: String, bytes: usize },
+}
+
+/// The room that services take in the member state, in each state of their checks and drains.
+#[derive(Default)]
+pub(crate) struct Room {
+    services: usize,
+    /// Bytes by the number of the part.
+    parts: BTreeMap<u8, usize>,
+}
+
+/// The [`Definition::check_ids`] of some services.
+#[derive(Default)]
+pub(crate) struct CheckIds {
+    /// For each ID of a check, the IDs of its services, each with whether it reserves the ID.
+    owners: BTreeMap<String, BTreeSet<(String, bool)>>,
+}
+
 /// Checks that a node can announce services. `has_room` is the result of [`allow_services`].
 pub(crate) fn check_node(protocol: u8, has_room: bool) -> Result<(), AdmissionError> {
     if protocol == PROTOCOL_VERSION_MIN {
@@ -47,38 +83,118 @@ pub(crate) fn allow_services(tags: &Tags, checks: &str) -> bool {
     fit(tags) && fit(&with_failing(tags, checks))
 }
 
-/// Checks that a service shares no ID of a check with another one, if one of them reserves it.
-pub(crate) fn check_ids_are_free<'a>(
-    definition: &Definition,
-    others: impl IntoIterator<Item = &'a Definition>,
-) -> Result<(), AdmissionError> {
-    for other in others.into_iter().filter(|other| definition.reserves_check_ids || other.reserves_check_ids)
-    {
-        if let Some(id) = other.check_ids.iter().find(|id| definition.check_ids.contains(id)) {
-            return Err(AdmissionError::CheckIdTaken { service: other.id().to_owned(), check: id.clone() });
+impl CheckIds {
+    pub(crate) fn add(&mut self, definition: &Definition) {
+        for check in &definition.check_ids {
+            let owner = (definition.id().to_owned(), definition.reserves_check_ids);
+            self.owners.entry(check.clone()).or_default().insert(owner);
         }
     }
-    Ok(())
+
+    pub(crate) fn remove(&mut self, definition: &Definition) {
+        for check in &definition.check_ids {
+            let Some(owners) = self.owners.get_mut(check) else { continue };
+            owners.retain(|(service, _)| service != definition.id());
+            if owners.is_empty() {
+                self.owners.remove(check);
+            }
+        }
+    }
+
+    /// The ID of the first service that has this check.
+    pub(crate) fn owner(&self, check: &str) -> Option<&str> {
+        self.owners.get(check)?.first().map(|(service, _)| service.as_str())
+    }
+
+    /// Checks that a service shares no ID of a check with another one, if one of them reserves it.
+    pub(crate) fn check(&self, definition: &Definition) -> Result<(), AdmissionError> {
+        for check in &definition.check_ids {
+            for (service, reserves) in self.owners.get(check).into_iter().flatten() {
+                if service != definition.id() && (*reserves || definition.reserves_check_ids) {
+                    return Err(AdmissionError::CheckIdTaken {
+                        service: service.clone(),
+                        check: check.clone(),
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
-/// Checks that these services, and the checks of the node, fit into its member state.
+impl Room {
+    pub(crate) fn add(&mut self, definition: &Definition) {
+        let (part, bytes) = need_of(definition);
+        *self.parts.entry(part).or_default() += bytes;
+        self.services += 1;
+    }
+
+    pub(crate) fn remove(&mut self, definition: &Definition) {
+        let (part, bytes) = need_of(definition);
+        *self.parts.entry(part).or_default() -= bytes;
+        self.services -= 1;
+    }
+
+    /// Checks that a service fits, in place of the one with its ID.
+    pub(crate) fn check(
+        &self,
+        definition: &Definition,
+        replaced: Option<&Definition>,
+        node_checks: &[CheckResult],
+    ) -> Result<(), TooLarge> {
+        if replaced.is_none() && self.services >= SERVICES_MAX {
+            return Err(TooLarge::Count);
+        }
+        let (part, own) = need_of(definition);
+        if own > MEMBER_STATE_BYTES_MAX {
+            return Err(TooLarge::Service(own));
+        }
+
+        let mut bytes = own + self.parts.get(&part).copied().unwrap_or_default();
+        bytes -= replaced.map_or(0, |replaced| need_of(replaced).1);
+        for (key, record) in node_records(node_checks.iter().map(largest).collect(), "", true) {
+            if let Some(record) = record
+                && part_of(&key) == part
+            {
+                bytes += key.len() + record.len();
+            }
+        }
+
+        if bytes > MEMBER_STATE_BYTES_MAX {
+            return Err(TooLarge::Part { id: definition.id().to_owned(), bytes });
+        }
+        Ok(())
+    }
+}
+
+/// The part of a service, and the most bytes that it takes there without errors and reasons.
+fn need_of(definition: &Definition) -> (u8, usize) {
+    let result = |check: &ServiceCheck| {
+        largest(&CheckResult { details: check.details.clone(), ..passing(&check.name) })
+    };
+    let checks = definition.checks.iter().map(result).collect();
+
+    let service = Service { checks, is_drained: true, ..definition.service.clone() };
+    let (key, record) = service_record(definition.id(), Some(service));
+    (part_of(&key), key.len() + record.map_or(0, |record| record.len()))
+}
+
+fn largest(check: &CheckResult) -> CheckResult {
+    CheckResult { is_failing: true, error: String::new(), ..check.clone() }
+}
+
+/// Checks that these services, and the checks of the node, fit into its member state. The error has the position of the
+/// first service that does not.
 pub(crate) fn check_size<'a>(
     definitions: impl IntoIterator<Item = &'a Definition>,
-    node_checks: Vec<CheckResult>,
-) -> Result<(), TooLarge> {
-    let announced = |definition: &Definition| {
-        let result =
-            |check: &ServiceCheck| CheckResult { details: check.details.clone(), ..passing(&check.name) };
-        let checks = definition.checks.iter().map(result).collect();
-        Service { checks, ..definition.service.clone() }
-    };
-
-    let announcement = Announcement {
-        services: definitions.into_iter().map(announced).collect(),
-        node_checks,
-        ..Announcement::default()
-    };
-    announcement.check_size()
+    node_checks: &[CheckResult],
+) -> Result<(), (usize, TooLarge)> {
+    let mut room = Room::default();
+    for (position, definition) in definitions.into_iter().enumerate() {
+        room.check(definition, None, node_checks).map_err(|error| (position, error))?;
+        room.add(definition);
+    }
+    Ok(())
 }
 
 /// The results of these checks while they pass.

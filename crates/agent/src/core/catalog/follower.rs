@@ -1,15 +1,16 @@
 //! Applies the changes of members to the catalog.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom::proto::serf::Readiness;
-use serfdom::{MemberUpdate, MemberUpdates, Serf};
+use serfdom::{MemberState, MemberUpdate, MemberUpdates, Name, Serf};
 
 use super::warnings::Warnings;
 use crate::model::catalog::{Catalog, Editor};
 use crate::model::node::Node;
 use crate::model::outages::Outage;
-use crate::model::service::announcement::Announcement;
+use crate::model::service::announcement::Problems;
 
 /// The members of one step. A step then takes about a millisecond.
 const STEP: usize = 64;
@@ -19,6 +20,8 @@ pub(super) struct Follower {
     updates: MemberUpdates,
     editor: Editor,
     warnings: Warnings,
+    /// The state from which the editor has the services of a member, and its problems. Empty states are left out.
+    states: BTreeMap<Name, (MemberState, Problems)>,
     /// The catalog after the last step.
     latest: Arc<Catalog>,
 }
@@ -26,7 +29,13 @@ pub(super) struct Follower {
 impl Follower {
     pub(super) fn new(serf: &Serf, warnings: Warnings) -> Self {
         let mut editor = Editor::new(serf.name().to_string());
-        Self { updates: serf.member_updates(), latest: editor.catalog(), editor, warnings }
+        Self {
+            updates: serf.member_updates(),
+            latest: editor.catalog(),
+            editor,
+            warnings,
+            states: BTreeMap::new(),
+        }
     }
 
     pub(super) fn updates(&self) -> &MemberUpdates {
@@ -53,13 +62,21 @@ impl Follower {
     }
 
     fn apply(&mut self, update: MemberUpdate) {
+        let (previous, mut problems) = self.states.remove(&update.name).unwrap_or_default();
         let Some(mut node) = update.member.as_ref().and_then(Node::of) else {
             self.warnings.set_announcement(&update.name, &[]);
             return self.editor.remove(&update.name);
         };
 
-        let (announcement, problems) = Announcement::decode(&update.state);
-        self.warnings.set_announcement(&update.name, if node.is_alive() { &problems } else { &[] });
+        let mut announcement = self.editor.node(&update.name).map(Node::announcement).unwrap_or_default();
+        announcement.follow(&previous, &update.state, &mut problems);
+
+        let warnings: Vec<_> =
+            if node.is_alive() { problems.values().cloned().collect() } else { Vec::new() };
+        self.warnings.set_announcement(&update.name, &warnings);
+        if !update.state.is_empty() {
+            self.states.insert(update.name, (update.state, problems));
+        }
 
         if !update.is_silent {
             node.outage = update.condition.as_ref().and_then(Outage::of).map(Box::new);

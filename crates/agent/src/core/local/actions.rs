@@ -1,10 +1,12 @@
 //! The work that follows from a change of the local node.
 
+use std::collections::BTreeSet;
+
 use serfdom::Tags;
 
 use super::stored::Stored;
 use crate::checks::Check;
-use crate::model::service::announcement::Announcement;
+use crate::model::service::announcement::Records;
 
 /// One piece of work for the task.
 #[derive(Debug)]
@@ -36,14 +38,14 @@ pub(super) enum Target {
     Tags,
 }
 
-/// The whole content of a target.
+/// The content of a target. Of the services, it has only those that have changed since the last successful write.
 #[derive(Debug)]
 pub(super) enum Write {
     ServicesFile(Stored),
     TagsFile(Tags),
     /// Whether the file must exist.
     DrainFile(bool),
-    MemberState(Announcement),
+    MemberState(Records),
     Tags(Tags),
 }
 
@@ -62,8 +64,10 @@ pub(super) enum WriteError {
 pub(super) struct Effects {
     /// The largest change of the announcement.
     pub(super) announcement: Change,
-    /// Whether the content of `services.json` may have changed.
-    pub(super) is_unsaved: bool,
+    /// The IDs of the services whose announcement has changed.
+    pub(super) unannounced: BTreeSet<String>,
+    /// The IDs of the services whose stored state may have changed.
+    pub(super) unsaved: BTreeSet<String>,
     /// The checks to start and to stop.
     pub(super) checks: Vec<Action>,
 }
@@ -94,6 +98,15 @@ impl Write {
 impl Effects {
     pub(super) fn announce(&mut self, change: Change) {
         self.announcement = self.announcement.max(change);
+    }
+
+    pub(super) fn announce_service(&mut self, id: &str, change: Change) {
+        self.announce(change);
+        self.unannounced.insert(id.to_owned());
+    }
+
+    pub(super) fn save_service(&mut self, id: &str) {
+        self.unsaved.insert(id.to_owned());
     }
 
     pub(super) fn start_check(&mut self, service: Option<&str>, check: &Check) {

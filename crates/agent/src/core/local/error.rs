@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use serfdom::proto::serf::TagsTooLong;
 
 use crate::config::service::InvalidDefinition;
-use crate::config::service::admission::AdmissionError;
-use crate::model::service::announcement::TooLarge;
+use crate::config::service::admission::{AdmissionError, TooLarge};
 use crate::support::files::FileError;
 use crate::support::text::{list, logged_name, printable};
 
@@ -103,7 +102,7 @@ pub(crate) struct NoRoomForDrain {
     pub(crate) source: TagsError,
 }
 
-/// `services.json` exists, but cannot be used.
+/// `services.json` or `services.log` exists, but cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error(transparent)]

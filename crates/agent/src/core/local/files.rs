@@ -2,19 +2,20 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `services.json` in the data directory | the registered services, the drains of services, and reports |
+//! | `services.json` and `services.log` in the data directory | the registered services, the drains of services, and reports |
 //! | `tags_file` | the tags, with the drain of the node |
 //! | without `tags_file`, the snapshot's path with `.drained` | none that is read: it exists while the node is drained |
 
 use std::fs;
-use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use serfdom::Tags;
 use tokio::task::spawn_blocking;
 
 use super::actions::{Target, WriteError};
 use super::error::{NoRoomForDrain, ReadError, TagsError};
+use super::service_files::ServiceFiles;
 use super::stored::Stored;
 use super::tags::LocalTags;
 use super::unused::UnusedFile;
@@ -22,13 +23,14 @@ use crate::checks::all_failing;
 use crate::config::{self, Config};
 use crate::support::files::{self, FileError};
 
-const SERVICES_NAME: &str = "services.json";
 const DRAIN_SUFFIX: &str = ".drained";
 const DRAIN_CONTENT: &str = "The node starts drained while this file exists. `serf drain off` removes it.\n";
 
 /// The paths of the files that this agent has. A write of another file does nothing.
 pub(super) struct Files {
-    services: Option<PathBuf>,
+    data_dir: Option<PathBuf>,
+    /// `None` without a data directory, and until they are read.
+    services: Option<Arc<Mutex<ServiceFiles>>>,
     tags: Option<PathBuf>,
     drain: Option<PathBuf>,
     /// Whether the data directory is a copy of another node's.
@@ -37,23 +39,23 @@ pub(super) struct Files {
 
 impl Files {
     pub(super) fn of(config: &Config) -> Self {
-        let services = config.node.data_dir.as_ref().map(|directory| directory.join(SERVICES_NAME));
+        let data_dir = config.node.data_dir.clone();
         let is_copy = serfdom::is_copied_data_dir(&config.node);
         if !config.settings.tags_file.is_empty() {
             let tags = Some(PathBuf::from(&config.settings.tags_file));
-            return Self { services, tags, drain: None, is_copy };
+            return Self { data_dir, services: None, tags, drain: None, is_copy };
         }
 
         let mut drain = config.node.snapshot_path.clone();
         if let Some(path) = &mut drain {
             path.as_mut_os_string().push(DRAIN_SUFFIX);
         }
-        Self { services, tags: None, drain, is_copy }
+        Self { data_dir, services: None, tags: None, drain, is_copy }
     }
 
     pub(super) fn targets(&self) -> Vec<Target> {
         let paths = [
-            (Target::ServicesFile, &self.services),
+            (Target::ServicesFile, &self.data_dir),
             (Target::TagsFile, &self.tags),
             (Target::DrainFile, &self.drain),
         ];
@@ -98,31 +100,35 @@ impl Files {
         Ok(tags)
     }
 
-    /// A missing, damaged or copied file has no services. One that cannot be read, or has a newer format, is an error.
-    pub(super) fn read_services(&self, unused: &mut Vec<UnusedFile>) -> Result<Stored, ReadError> {
-        let Some(path) = &self.services else { return Ok(Stored::default()) };
+    pub(super) fn read_services(&mut self, unused: &mut Vec<UnusedFile>) -> Result<Stored, ReadError> {
+        let Some(data_dir) = &self.data_dir else { return Ok(Stored::default()) };
 
-        match read_services(path) {
-            Err(error @ ReadError::Damaged { .. }) => {
-                unused.push(UnusedFile::damaged(path, &error.to_string()))
-            }
-            Err(error) => return Err(error),
-            Ok(_) if self.is_copy && path.exists() => unused.push(UnusedFile::copied(path)),
-            Ok(stored) => return Ok(stored),
-        }
-        Ok(Stored::default())
+        let files = ServiceFiles::open(data_dir, self.is_copy, unused)?;
+        let stored = files.stored().clone();
+        self.services = Some(Arc::new(Mutex::new(files)));
+        Ok(stored)
     }
 
     // Writing
 
-    /// Only the agent's user can read the file: checks may have secrets.
-    pub(super) async fn write_services(&self, stored: Stored) -> Result<(), WriteError> {
-        on_blocking_thread(self.services.clone(), move |path| {
-            let text = serde_json::to_string_pretty(&stored).map_err(io::Error::from);
-            let replaced = text.and_then(|text| serfdom::files::replace(path, (text + "\n").as_bytes()));
-            replaced.map_err(FileError::of("write", path))
-        })
-        .await
+    pub(super) async fn write_services(&self, change: Stored) -> Result<(), WriteError> {
+        self.with_services(|files| files.write(change)).await
+    }
+
+    /// Merges `services.log` into `services.json`. A failure loses nothing, and is logged.
+    pub(super) async fn merge_services(&self) {
+        if let Err(error) = self.with_services(ServiceFiles::merge).await {
+            log::warn!(target: "agent", "failed to store the services in one file: {error}");
+        }
+    }
+
+    async fn with_services(
+        &self,
+        write: impl FnOnce(&mut ServiceFiles) -> Result<(), FileError> + Send + 'static,
+    ) -> Result<(), WriteError> {
+        let Some(files) = self.services.clone() else { return Ok(()) };
+        let write = move |_: &Path| write(&mut files.lock().unwrap_or_else(PoisonError::into_inner));
+        on_blocking_thread(self.data_dir.clone(), write).await
     }
 
     pub(super) async fn write_tags(&self, tags: Tags) -> Result<(), WriteError> {
@@ -139,19 +145,6 @@ impl Files {
             _ => Ok(()),
         })
         .await
-    }
-}
-
-/// Checks that the services in a data directory can be read.
-pub(crate) fn check_services(data_dir: &Path) -> Result<(), ReadError> {
-    read_services(&data_dir.join(SERVICES_NAME)).map(drop)
-}
-
-fn read_services(path: &Path) -> Result<Stored, ReadError> {
-    match files::read_text(path) {
-        Ok(file) => Stored::decode(&file.text, path),
-        Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(Stored::default()),
-        Err(error) => Err(ReadError::File(error)),
     }
 }
 

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::actions::Target;
 use super::error::{NoRoomAfterReload, RegistryError, TagsError};
+use super::files::Files;
 use super::replies::{Changed, ServiceResult, TagsResult};
 use super::services::{Report, Services};
 use super::shared::Shared;
@@ -32,6 +33,7 @@ use crate::model::service::announcement::Announcement;
 #[derive(Clone)]
 pub(crate) struct LocalNode {
     shared: Arc<Shared>,
+    files: Arc<Files>,
     serf: Serf,
     /// It is closed when the task has ended.
     has_stopped_checks: watch::Receiver<bool>,
@@ -46,8 +48,13 @@ pub(crate) struct Registered {
 }
 
 impl LocalNode {
-    pub(super) fn new(shared: Arc<Shared>, serf: Serf, has_stopped_checks: watch::Receiver<bool>) -> Self {
-        Self { shared, serf, has_stopped_checks }
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        files: Arc<Files>,
+        serf: Serf,
+        has_stopped_checks: watch::Receiver<bool>,
+    ) -> Self {
+        Self { shared, files, serf, has_stopped_checks }
     }
 
     // Reading
@@ -178,6 +185,9 @@ impl LocalNode {
 
         let _ = self.has_stopped_checks.clone().wait_for(|has_stopped| *has_stopped).await;
         self.receive(saved).await;
+        if self.serf.has_locked_data_dir() {
+            self.files.merge_services().await;
+        }
     }
 
     /// Waits until the member state has all changes. A failure is logged, and the write is repeated.

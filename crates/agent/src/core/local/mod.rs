@@ -9,7 +9,8 @@
 //! | `handle` | `LocalNode`: the calls of clients and of the agent |
 //! | `task` | makes the attempts of checks, writes, and waits for deadlines |
 //! | `shared` | `Local` behind a mutex, so that clients read it without a wait |
-//! | `files` | reads and writes the three files |
+//! | `files` | reads and writes the files |
+//! | `service_files` | `services.json` and its log |
 //! | `unused` | renames a damaged or copied file |
 //! | `state` | `Local`: coordinates the parts below |
 //! | `tags` | the tags, and their limits |
@@ -18,15 +19,16 @@
 //! | `schedule` | when each file and each announcement is written |
 //! | `replies` | the clients that wait for those writes |
 //! | `actions` | the work that `Local` returns |
-//! | `stored` | the format of `services.json` |
+//! | `stored` | the formats of `services.json` and its log |
 
 mod actions;
 pub(crate) mod error;
-pub(crate) mod files;
+mod files;
 pub(crate) mod handle;
 mod node_checks;
 pub(crate) mod replies;
 mod schedule;
+pub(crate) mod service_files;
 pub(crate) mod services;
 mod shared;
 mod state;

@@ -1,10 +1,11 @@
 //! The services of this node: those of the configuration, and those that clients register.
 
 mod entry;
+mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::mem;
 
@@ -12,23 +13,23 @@ use serfdom::duration::GoDuration;
 use tokio::time::Instant;
 
 use self::entry::Entry;
+use self::table::Table;
 use super::actions::{Change, Effects};
 use super::error::{InvalidChange, RegistryError};
-use super::stored::Stored;
+use super::stored::{Stored, StoredService};
 use crate::checks::Check;
 use crate::checks::outcome::Outcome;
 use crate::checks::service::{Origin, ServiceCheck, public_line};
-use crate::checks::state::{State, log_result};
-use crate::config::service::Definition;
-use crate::config::service::admission::{AdmissionError, check_ids_are_free, check_size};
+use crate::checks::state::log_result;
+use crate::config::service::admission::AdmissionError;
+use crate::config::service::{Definition, Written};
 use crate::model::service::{CheckResult, CheckStatus, Service};
 use crate::support::text::logged_name;
 use crate::telemetry::Telemetry;
 
 /// The services, and the rules for their changes. It logs and counts each change.
 pub(crate) struct Services {
-    /// By ID.
-    entries: BTreeMap<String, Entry>,
+    entries: Table,
     effects: Effects,
     telemetry: Telemetry,
 }
@@ -44,7 +45,7 @@ pub(super) enum Report<'a> {
 
 impl Services {
     pub(super) fn new(telemetry: Telemetry) -> Self {
-        Self { entries: BTreeMap::new(), effects: Effects::default(), telemetry }
+        Self { entries: Table::default(), effects: Effects::default(), telemetry }
     }
 
     pub(super) fn take_effects(&mut self) -> Effects {
@@ -54,7 +55,7 @@ impl Services {
     // Reading
 
     pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.len() == 0
     }
 
     /// Whether a service has exactly this definition.
@@ -78,66 +79,50 @@ impl Services {
 
     /// The ID of the service that has this one of [`Definition::check_ids`], and the position of the check.
     pub(crate) fn find_check(&self, id: &str) -> Result<(String, usize), RegistryError> {
-        for (service, entry) in &self.entries {
-            if let Some(index) = entry.definition.check_ids.iter().position(|other| other == id) {
-                return Ok((service.clone(), index));
-            }
-        }
-        Err(RegistryError::UnknownCheck(id.to_owned()))
+        let find = |entry: &Entry| {
+            let index = entry.definition.check_ids.iter().position(|other| other == id)?;
+            Some((entry.definition.id().to_owned(), index))
+        };
+        self.entries
+            .owner_of_check(id)
+            .and_then(find)
+            .ok_or_else(|| RegistryError::UnknownCheck(id.to_owned()))
     }
 
-    /// The services as other members see them.
-    pub(super) fn announced(&self) -> Vec<Service> {
-        self.entries.values().map(Entry::announced).collect()
+    /// A service as other members see it.
+    pub(super) fn announced(&self, id: &str) -> Option<Service> {
+        self.entries.get(id).map(Entry::announced)
+    }
+
+    pub(super) fn all_announced(&self) -> impl Iterator<Item = Service> {
+        self.entries.iter().map(Entry::announced)
     }
 
     /// The checks of the services that are neither drained nor failing, each with the ID of its service.
     pub(super) fn checks_in_service(&self) -> Vec<(String, ServiceCheck)> {
         let mut checks = Vec::new();
-        for (id, entry) in &self.entries {
-            if !entry.is_drained && !entry.is_failing() {
-                checks.extend(entry.checks.iter().map(|running| (id.clone(), running.check.clone())));
-            }
+        for entry in self.entries.iter().filter(|entry| !entry.is_drained && !entry.is_failing()) {
+            let id = entry.definition.id();
+            checks.extend(entry.checks.iter().map(|running| (id.to_owned(), running.check.clone())));
         }
         checks
     }
 
     /// The earliest time at which a report expires, or a service is removed.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.entries.values().filter_map(Entry::next_deadline).min()
+        self.entries.deadlines().next().map(|(time, _)| *time)
     }
 
-    /// What must survive a restart.
-    pub(super) fn stored(&self) -> Stored {
-        let mut stored = Stored::default();
-        for (id, entry) in &self.entries {
-            if entry.is_registered() {
-                stored.insert(&entry.definition);
-            }
-            if entry.is_drained {
-                stored.drained.insert(id.clone());
-            }
-            if !entry.drain_reason.is_empty() {
-                stored.drain_reasons.insert(id.clone(), entry.drain_reason.clone());
-            }
-
-            for running in entry.checks.iter().filter(|running| running.ttl().is_some()) {
-                let (name, outcome) = (running.check.name.clone(), running.state.outcome());
-                if outcome.status == CheckStatus::Failing {
-                    stored.failing.entry(id.clone()).or_default().insert(name, outcome.output);
-                } else if outcome.status == CheckStatus::Warning || running.keeps_report() {
-                    stored.reports.entry(id.clone()).or_default().insert(name, outcome.into());
-                }
-            }
-        }
-        stored
+    /// What must survive a restart of a service. It is empty for an unknown ID.
+    pub(super) fn stored(&self, id: &str) -> StoredService {
+        self.entries.get(id).map(Entry::stored).unwrap_or_default()
     }
 
     /// The checks that fail only for lack of a result, as `ID/NAME`.
     pub(super) fn pending(&self) -> impl Iterator<Item = String> {
-        self.entries.iter().flat_map(|(id, entry)| {
+        self.entries.undecided().flat_map(|entry| {
             let pending = entry.checks.iter().filter(|running| !running.state.is_decided());
-            pending.map(move |running| format!("{id}/{}", running.check.name))
+            pending.map(|running| format!("{}/{}", entry.definition.id(), running.check.name))
         })
     }
 
@@ -146,9 +131,9 @@ impl Services {
         &'a self,
         configured: &'a [Definition],
     ) -> impl Iterator<Item = &'a Definition> {
-        let registered = self.entries.values().filter(|entry| entry.is_registered());
-        let is_free = |kept: &&Definition| configured.iter().all(|other| other.id() != kept.id());
-        registered.map(|entry| &entry.definition).filter(is_free)
+        let taken: BTreeSet<&str> = configured.iter().map(Definition::id).collect();
+        let registered = self.entries.iter().filter(|entry| entry.is_registered());
+        registered.map(|entry| &entry.definition).filter(move |kept| !taken.contains(kept.id()))
     }
 
     /// Checks that the ID of a registration is free or registered, and that the member state has room.
@@ -161,133 +146,104 @@ impl Services {
         if self.entries.get(id).is_some_and(|entry| !entry.is_registered()) {
             return Err(RegistryError::Configured(id.to_owned()));
         }
-
-        let others = self.entries.values().map(|entry| &entry.definition).filter(|other| other.id() != id);
-        check_ids_are_free(definition, others.clone())?;
-        check_size(others.chain([definition]), node_checks.to_vec()).map_err(AdmissionError::from)?;
-        Ok(())
+        Ok(self.entries.admit(definition, node_checks)?)
     }
 
     // Services
 
     /// Replaces the configured services. One of them replaces a registered service with its ID.
     pub(super) fn configure(&mut self, definitions: Vec<Definition>, now: Instant) {
-        let stored = self.stored();
-
-        let is_listed = |id: &str| definitions.iter().any(|definition| definition.id() == id);
-        let is_removed = |(id, entry): &(&String, &Entry)| !entry.is_registered() && !is_listed(id);
-        let removed: Vec<String> = self.entries.iter().filter(is_removed).map(|(id, _)| id.clone()).collect();
-        for id in removed {
+        let listed: BTreeSet<&str> = definitions.iter().map(Definition::id).collect();
+        for id in self.ids(|entry| !entry.is_registered() && !listed.contains(entry.definition.id())) {
             self.remove(&id);
             log::info!(target: "agent", "removed service '{id}': it is not in the configuration");
         }
 
         for definition in definitions {
-            match self.entries.get(definition.id()) {
+            let id = definition.id().to_owned();
+            match self.entries.get(&id) {
                 Some(entry) if entry.definition == definition => continue,
-                Some(entry) if entry.is_registered() => log_replacement(definition.id()),
+                Some(entry) if entry.is_registered() => log_replacement(&id),
                 _ => {}
             }
+
+            let stored = self.stored(&id);
             self.insert(definition, now);
+            if self.stored(&id) != stored {
+                self.effects.save_service(&id);
+            }
         }
-        self.effects.is_unsaved |= self.stored() != stored;
+    }
+
+    fn ids(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<String> {
+        self.entries
+            .iter()
+            .filter(|entry| is_wanted(entry))
+            .map(|entry| entry.definition.id().to_owned())
+            .collect()
     }
 
     /// Adds what the last run has stored. `node` is whether the node can announce services.
     ///
-    /// A registration that is invalid, or does not fit beside the configuration, is left out.
+    /// A registration that is invalid, or does not fit beside the configuration, is left out. Returns their IDs.
     pub(super) fn restore(
         &mut self,
         stored: &Stored,
         node: &Result<(), AdmissionError>,
         node_checks: &[CheckResult],
         now: Instant,
-    ) {
-        self.restore_registrations(stored, node, node_checks, now);
-        self.restore_drains(stored);
-        self.restore_reports(stored);
+    ) -> Vec<String> {
+        let mut omitted = Vec::new();
+        for (id, service) in &stored.services {
+            if let Some(written) = service.registration() {
+                let restored = node.as_ref().map_err(ToString::to_string);
+                if let Err(problem) =
+                    restored.and_then(|()| self.restore_registration(written, node_checks, now))
+                {
+                    log_omission(id, problem);
+                    omitted.push(id.clone());
+                }
+            }
 
-        // Otherwise a service that returns later would get the state of its predecessor.
-        let is_gone = |id: &String| !self.entries.contains_key(id);
-        self.effects.is_unsaved |=
-            stored.drained.iter().chain(stored.failing.keys()).chain(stored.reports.keys()).any(is_gone);
+            if self.entries.change(id, |entry| entry.restore(service)).is_some() {
+                self.update_metrics(id);
+                if service.is_drained {
+                    log::info!(target: "agent", "restored the drain of service '{id}'; `serf drain -service={id} off` ends it");
+                }
+            } else if service.has_state() {
+                // Otherwise a service that returns later would get the state of its predecessor.
+                self.effects.save_service(id);
+            }
+        }
+        omitted
     }
 
-    fn restore_registrations(
+    /// The error is a text for the log.
+    fn restore_registration(
         &mut self,
-        stored: &Stored,
-        node: &Result<(), AdmissionError>,
+        written: Written,
         node_checks: &[CheckResult],
         now: Instant,
-    ) {
-        let mut definitions = Vec::new();
-        for written in stored.services() {
-            let id = written.id();
-            if self.entries.contains_key(id) {
-                log_replacement(id);
-                self.effects.is_unsaved = true;
-                continue;
-            }
-            if let Err(problem) = node {
-                log_omission(id, problem);
-                continue;
-            }
-            match Definition::new(written.clone(), Origin::Client) {
-                Ok(definition) => definitions.push(definition),
-                Err(problem) => log_omission(id, problem),
-            }
+    ) -> Result<(), String> {
+        if self.entries.get(written.id()).is_some() {
+            log_replacement(written.id());
+            self.effects.save_service(written.id());
+            return Ok(());
         }
 
-        // One test for all is enough, unless the configuration has grown.
-        let configured = self.entries.values().map(|entry| &entry.definition);
-        let all_fit = check_size(configured.chain(&definitions), node_checks.to_vec()).is_ok();
-        for definition in definitions {
-            if !all_fit && let Err(error) = self.check_registration(&definition, node_checks) {
-                log_omission(definition.id(), error);
-                continue;
-            }
-            log::info!(target: "agent", "restored the registered service '{}'", definition.id());
-            self.insert(definition, now);
-        }
-    }
+        let definition = Definition::new(written, Origin::Client).map_err(|error| error.to_string())?;
+        self.entries.admit(&definition, node_checks).map_err(|error| error.to_string())?;
 
-    fn restore_drains(&mut self, stored: &Stored) {
-        for id in &stored.drained {
-            let Some(entry) = self.entries.get_mut(id) else { continue };
-            entry.is_drained = true;
-            entry.drain_reason =
-                stored.drain_reasons.get(id).map(|reason| public_line(reason)).unwrap_or_default();
-            log::info!(target: "agent", "restored the drain of service '{id}'; `serf drain -service={id} off` ends it");
-        }
-    }
-
-    fn restore_reports(&mut self, stored: &Stored) {
-        for (id, errors) in &stored.failing {
-            for (name, error) in errors {
-                self.restore_report(id, name, &Outcome::new(CheckStatus::Failing, error));
-            }
-        }
-        for (id, reports) in &stored.reports {
-            for (name, report) in reports {
-                self.restore_report(id, name, &report.outcome());
-            }
-        }
-    }
-
-    fn restore_report(&mut self, id: &str, name: &str, outcome: &Outcome) {
-        let Some(entry) = self.entries.get_mut(id) else { return };
-        for running in &mut entry.checks {
-            if running.check.name == name && running.ttl().is_some() {
-                running.state = State::of(&Outcome::new(outcome.status, public_line(&outcome.output)));
-            }
-        }
-        self.update_metrics(id);
+        log::info!(target: "agent", "restored the registered service '{}'", definition.id());
+        self.insert(definition, now);
+        Ok(())
     }
 
     /// Grants each check its whole `ttl` and `remove_after` from this time on.
     pub(super) fn restart_clocks(&mut self, now: Instant) {
-        for running in self.entries.values_mut().flat_map(|entry| &mut entry.checks) {
-            running.restart_clocks(now);
+        for id in self.ids(|_| true) {
+            self.entries
+                .change(&id, |entry| entry.checks.iter_mut().for_each(|running| running.restart_clocks(now)));
         }
     }
 
@@ -311,7 +267,6 @@ impl Services {
         self.registered(id)?;
 
         self.remove(id);
-        self.effects.is_unsaved = true;
         log::info!(target: "agent", "deregistered service '{id}'");
         Ok(())
     }
@@ -323,7 +278,7 @@ impl Services {
         is_drained: bool,
         reason: &str,
     ) -> Result<(), RegistryError> {
-        let entry = self.entries.get_mut(id).ok_or_else(|| RegistryError::Unknown(id.to_owned()))?;
+        let entry = self.entry(id)?;
         let reason = match public_line(reason) {
             _ if !is_drained => String::new(),
             reason if reason.is_empty() => entry.drain_reason.clone(),
@@ -337,11 +292,13 @@ impl Services {
             let verb = if is_drained { "drained" } else { "ended the drain of" };
             log::info!(target: "agent", "{verb} service '{id}'");
         }
-        entry.is_drained = is_drained;
-        entry.drain_reason = reason;
+        self.entries.change(id, |entry| {
+            entry.is_drained = is_drained;
+            entry.drain_reason = reason;
+        });
 
-        self.effects.announce(Change::Status);
-        self.effects.is_unsaved = true;
+        self.effects.announce_service(id, Change::Status);
+        self.effects.save_service(id);
         Ok(())
     }
 
@@ -359,8 +316,8 @@ impl Services {
             self.effects.start_check(Some(&id), check);
         }
 
-        self.entries.insert(id.clone(), entry);
-        self.effects.announce(Change::Status);
+        self.entries.insert(entry);
+        self.effects.announce_service(&id, Change::Status);
         self.update_metrics(&id);
     }
 
@@ -370,7 +327,10 @@ impl Services {
             self.effects.stop_check(Some(id), &check.name);
         }
 
-        self.effects.announce(Change::Status);
+        if entry.stored() != StoredService::default() {
+            self.effects.save_service(id);
+        }
+        self.effects.announce_service(id, Change::Status);
         self.update_metrics(id);
     }
 
@@ -425,8 +385,8 @@ impl Services {
 
     /// Fails the checks whose report has expired, and removes the services whose check has failed for too long.
     pub(super) fn handle_deadlines(&mut self, now: Instant) {
-        let is_due = |(_, entry): &(&String, &Entry)| entry.next_deadline().is_some_and(|time| time <= now);
-        let due: Vec<String> = self.entries.iter().filter(is_due).map(|(id, _)| id.clone()).collect();
+        let due = self.entries.deadlines().take_while(|(time, _)| *time <= now);
+        let due: Vec<String> = due.map(|(_, id)| id.clone()).collect();
         for id in due {
             self.handle_deadlines_of(&id, now);
         }
@@ -438,7 +398,6 @@ impl Services {
             let (name, time) = (&check.name, GoDuration::from(check.remove_after.unwrap_or_default()));
             log::warn!(target: "agent", "removed service '{id}': its check '{name}' has failed for {time}");
             self.remove(id);
-            self.effects.is_unsaved = true;
             return;
         }
 
@@ -446,24 +405,24 @@ impl Services {
         for (index, error) in errors.into_iter().enumerate() {
             let Some(error) = error else { continue };
             self.record(id, index, Err(error).into(), now);
-            if let Some(entry) = self.entries.get_mut(id) {
-                entry.checks[index].forget_report();
-            }
+            self.entries.change(id, |entry| entry.checks[index].forget_report());
         }
     }
 
     fn record(&mut self, id: &str, index: usize, outcome: Outcome, now: Instant) {
-        let Some(entry) = self.entries.get_mut(id) else { return };
-        let running = &mut entry.checks[index];
-        let name = running.check.name.clone();
+        let Some(running) = self.entries.get(id).map(|entry| &entry.checks[index]) else { return };
+        let (name, has_ttl) = (running.check.name.clone(), running.ttl().is_some());
 
         let before = running.state.result(&name);
-        let has_changed = running.record(&outcome, now);
-        let after = running.state.result(&name);
+        let has_changed =
+            self.entries.change(id, |entry| entry.checks[index].record(&outcome, now)) == Some(true);
+        let after = self.entries[id].checks[index].state.result(&name);
 
-        self.effects.is_unsaved |= has_changed && running.ttl().is_some();
+        if has_changed && has_ttl {
+            self.effects.save_service(id);
+        }
         if after != before {
-            self.effects.announce(if has_changed { Change::Status } else { Change::Text });
+            self.effects.announce_service(id, if has_changed { Change::Status } else { Change::Text });
         }
 
         let is_warning = outcome.status == CheckStatus::Warning;
@@ -490,7 +449,9 @@ impl Services {
 
         self.telemetry.count(|agent| {
             agent.services = self.entries.len() as u64;
-            agent.service_checks.retain(|(service, name), _| service != id || is_kept(name));
+            // No ID has a zero byte, so this is the first key of any later service.
+            let own = (id.to_owned(), String::new())..(format!("{id}\0"), String::new());
+            agent.service_checks.extract_if(own, |(_, name), _| !is_kept(name)).for_each(drop);
             for running in checks {
                 let key = (id.to_owned(), running.check.name.clone());
                 agent.service_checks.entry(key).or_default().set_failing(running.state.is_failing());

@@ -4,6 +4,7 @@
 //! only when a file has them: registrations, and tags with `tags_file`. They wait in a queue for their file. All other
 //! changes continue meanwhile, and take precedence: the stored change is rejected if they leave no room for it.
 
+mod backlog;
 mod queue;
 mod service_changes;
 mod tag_changes;
@@ -11,12 +12,14 @@ mod tag_changes;
 mod tests;
 
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom::Tags;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use self::backlog::Backlog;
 use self::queue::Queue;
 use self::service_changes::{ServiceChange, StoringService};
 use self::tag_changes::StoringTags;
@@ -39,7 +42,7 @@ use crate::config::service::admission::{
     AdmissionError, all_passing, allow_services, check_node, check_size,
 };
 use crate::history::History;
-use crate::model::service::announcement::Announcement;
+use crate::model::service::announcement::{Announcement, Records, node_records, service_record};
 use crate::telemetry::Telemetry;
 
 /// The delay of a change of only an error's text, which is gossiped to all members, and of a write that has failed.
@@ -60,6 +63,8 @@ pub(super) struct Local {
     storing_tags: Option<StoringTags>,
     service_changes: Queue<ServiceChange, Option<String>, RegistryError>,
     storing_service: Option<StoringService>,
+    unsaved: Backlog,
+    unannounced: Backlog,
     schedule: Schedule,
     replies: Replies,
     actions: Vec<Action>,
@@ -105,6 +110,8 @@ impl Local {
             storing_tags: None,
             service_changes: Queue::default(),
             storing_service: None,
+            unsaved: Backlog::default(),
+            unannounced: Backlog::default(),
             schedule: Schedule::new(files),
             replies: Replies::default(),
             actions: Vec::new(),
@@ -112,7 +119,9 @@ impl Local {
 
         let node = local.check_node();
         local.services.configure(config.services.clone(), now);
-        local.services.restore(&stored, &node, &local.node_checks.results(), now);
+        let omitted = local.services.restore(&stored, &node, &local.node_checks.results(), now);
+        // They stay in the file until its next write, in case the operator corrects the configuration.
+        local.unsaved.add(omitted);
         local
     }
 
@@ -154,7 +163,7 @@ impl Local {
     /// The services and the checks of the node, with all changes that are in effect.
     pub(super) fn announcement(&self) -> Announcement {
         Announcement {
-            services: self.services.announced(),
+            services: self.services.all_announced().map(Arc::new).collect(),
             node_checks: self.node_checks.results(),
             drain_reason: self.drain_reason.clone(),
         }
@@ -163,12 +172,6 @@ impl Local {
     /// The checks that fail only for lack of a result. Those of services are named `ID/NAME`.
     pub(super) fn pending(&self) -> impl Iterator<Item = String> {
         self.node_checks.pending().chain(self.services.pending())
-    }
-
-    fn stored(&self) -> Stored {
-        let mut stored = self.services.stored();
-        stored.node_drain_reason.clone_from(&self.drain_reason);
-        stored
     }
 
     fn check_node(&self) -> Result<(), AdmissionError> {
@@ -195,8 +198,8 @@ impl Local {
         check_node(self.protocol, allow_services(&tags, &all_failing(&plan.checks)))?;
 
         let count = registered.len();
-        check_size(plan.services.iter().chain(registered), all_passing(&plan.checks))
-            .map_err(|source| NoRoomAfterReload::Size { registered: count, source })
+        check_size(plan.services.iter().chain(registered), &all_passing(&plan.checks))
+            .map_err(|(_, source)| NoRoomAfterReload::Size { registered: count, source })
     }
 
     /// Applies a reload that [`Self::check_reload`] has accepted. The reply follows the announcement of the tags.
@@ -241,7 +244,8 @@ impl Local {
 
         if self.phase != Phase::Starting {
             for target in self.schedule.due(now) {
-                self.begin_write(self.content_of(target), now);
+                let content = self.take_content(target);
+                self.begin_write(content, now);
             }
         }
         mem::take(&mut self.actions)
@@ -264,6 +268,11 @@ impl Local {
         let must_succeed = target != Target::ServicesFile || !self.is_storing_only_a_registration();
         let Some(ended) = self.schedule.end(target, result.is_err() && must_succeed) else { return };
         self.replies.end_write(ended.id, result);
+        match target {
+            Target::ServicesFile => self.unsaved.end_write(result.is_err()),
+            Target::MemberState => self.unannounced.end_write(result.is_err()),
+            Target::TagsFile | Target::DrainFile | Target::Tags => {}
+        }
 
         match result {
             Err(error) if must_succeed => self.handle_failure(target, error, ended.was_failing, now),
@@ -322,8 +331,11 @@ impl Local {
                 Change::Status => self.schedule.request(Target::MemberState, now),
             }
 
+            self.unannounced.add(effects.unannounced);
+
             // A check whose status changes often must not keep a full disk busy.
-            if effects.is_unsaved {
+            if !effects.unsaved.is_empty() && self.schedule.has(Target::ServicesFile) {
+                self.unsaved.add(effects.unsaved);
                 let delay =
                     if self.schedule.is_failing(Target::ServicesFile) { DELAY } else { Duration::ZERO };
                 self.schedule.request(Target::ServicesFile, now + delay);
@@ -334,14 +346,27 @@ impl Local {
         }
     }
 
-    fn content_of(&self, target: Target) -> Write {
+    fn take_content(&mut self, target: Target) -> Write {
         match target {
-            Target::ServicesFile => Write::ServicesFile(self.stored()),
+            Target::ServicesFile => Write::ServicesFile(self.take_unsaved()),
             Target::TagsFile => Write::TagsFile(self.tags.saved().clone()),
             Target::DrainFile => Write::DrainFile(self.stores_drain),
-            Target::MemberState => Write::MemberState(self.announcement()),
+            Target::MemberState => Write::MemberState(self.take_unannounced()),
             Target::Tags => Write::Tags(self.tags.announced()),
         }
+    }
+
+    fn take_unsaved(&mut self) -> Stored {
+        let services = self.unsaved.begin_write().iter().map(|id| (id.clone(), self.services.stored(id)));
+        Stored { services: services.collect(), node_drain_reason: self.drain_reason.clone() }
+    }
+
+    fn take_unannounced(&mut self) -> Records {
+        let mut records =
+            node_records(self.node_checks.results(), &self.drain_reason, !self.services.is_empty());
+        let ids = self.unannounced.begin_write().iter();
+        records.extend(ids.map(|id| service_record(id, self.services.announced(id))));
+        records
     }
 
     fn begin_write(&mut self, write: Write, now: Instant) {

@@ -1,6 +1,9 @@
-//! The content of `services.json`: the registered services as written, and what else must survive a restart.
+//! What must survive a restart: the registered services as written, drains and reports. [`Document`] is the format of
+//! `services.json`. A line of `services.log` is a [`Stored`] with the services that have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::ops::Not;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -10,33 +13,41 @@ use crate::checks::outcome::Outcome;
 use crate::config::ServiceSettings;
 use crate::config::consul::definition::ConsulService;
 use crate::config::consul::status::ConsulStatus;
-use crate::config::service::{Definition, Written};
+use crate::config::service::Written;
+use crate::model::service::CheckStatus;
 
-/// The format that this program writes, and the newest that it reads.
+/// The format of both files that this program writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 
-/// The content of the file.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+/// The stored state of the node, or a change of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Stored {
-    format: u32,
-    /// The services that clients have registered.
-    pub(super) registered: Vec<ServiceSettings>,
-    /// The services that clients have registered through Consul's API.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    consul: Vec<ConsulService>,
-    /// The IDs of the drained services, configured ones too.
-    pub(super) drained: BTreeSet<String>,
-    /// The errors of the failing `ttl` checks, by ID and name. No attempt could find them again.
-    pub(super) failing: BTreeMap<String, BTreeMap<String, String>>,
-    /// The last reports for the other `ttl` checks, by ID and name, unless a registration has the same result.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) reports: BTreeMap<String, BTreeMap<String, StoredReport>>,
-    /// The reasons of the drains that have one, by ID.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) drain_reasons: BTreeMap<String, String>,
+    /// By ID, configured ones too. In a change, an empty one is removed.
+    pub(super) services: BTreeMap<String, StoredService>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) node_drain_reason: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct StoredService {
+    /// What a client has registered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    registered: Option<ServiceSettings>,
+    /// What a client has registered through Consul's API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consul: Option<ConsulService>,
+    #[serde(rename = "drained", skip_serializing_if = "Not::not")]
+    pub(super) is_drained: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) drain_reason: String,
+    /// The errors of the failing `ttl` checks, by name. No attempt could find them again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) failing: BTreeMap<String, String>,
+    /// The last reports for the other `ttl` checks, by name, unless a registration has the same result.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) reports: BTreeMap<String, StoredReport>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -45,68 +56,149 @@ pub(super) struct StoredReport {
     output: String,
 }
 
-/// The part of the file that all formats have.
-#[derive(Deserialize)]
-struct Header {
+/// The content of `services.json`. It has each field of [`StoredService`] for all services.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    format: u32,
+    registered: Vec<ServiceSettings>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    consul: Vec<ConsulService>,
+    drained: BTreeSet<String>,
+    failing: BTreeMap<String, BTreeMap<String, String>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    reports: BTreeMap<String, BTreeMap<String, StoredReport>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    drain_reasons: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    node_drain_reason: String,
+}
+
+/// The part of `services.json` that all formats have, and the first line of `services.log`.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Header {
     format: u32,
 }
 
-impl Default for Stored {
-    fn default() -> Self {
-        Self {
-            format: FORMAT,
-            registered: Vec::new(),
-            consul: Vec::new(),
-            drained: BTreeSet::new(),
-            failing: BTreeMap::new(),
-            reports: BTreeMap::new(),
-            drain_reasons: BTreeMap::new(),
-            node_drain_reason: String::new(),
+impl Header {
+    pub(super) const CURRENT: Self = Self { format: FORMAT };
+
+    /// Checks that this program reads the format of the file at `path`.
+    pub(super) fn check(json: &[u8], path: &Path) -> Result<(), ReadError> {
+        let damaged = |source| ReadError::Damaged { path: path.to_owned(), source };
+
+        match serde_json::from_slice::<Self>(json).map_err(damaged)?.format {
+            0 => Err(damaged(serde::de::Error::custom("there is no format 0"))),
+            1..=FORMAT => Ok(()),
+            found => Err(ReadError::Format { path: path.to_owned(), found, known: FORMAT }),
         }
     }
 }
 
 impl Stored {
-    /// Reads the text of the file at `path`.
+    /// Reads the text of `services.json`.
     pub(super) fn decode(text: &str, path: &Path) -> Result<Self, ReadError> {
-        let damaged = |source| ReadError::Damaged { path: path.to_owned(), source };
+        Header::check(text.as_bytes(), path)?;
+        let document: Document = serde_json::from_str(text)
+            .map_err(|source| ReadError::Damaged { path: path.to_owned(), source })?;
 
-        let Header { format } = serde_json::from_str(text).map_err(damaged)?;
-        if format == 0 {
-            return Err(damaged(serde::de::Error::custom("there is no format 0")));
+        let mut stored = Self { node_drain_reason: document.node_drain_reason, ..Self::default() };
+        let native = document.registered.into_iter().map(Written::Native);
+        for written in native.chain(document.consul.into_iter().map(Written::Consul)) {
+            stored.service(written.id().to_owned()).set_registration(&written);
         }
-        if format > FORMAT {
-            return Err(ReadError::Format { path: path.to_owned(), found: format, known: FORMAT });
+        for id in document.drained {
+            stored.service(id).is_drained = true;
         }
-        serde_json::from_str(text).map_err(damaged)
+        for (id, reason) in document.drain_reasons {
+            stored.service(id).drain_reason = reason;
+        }
+        for (id, errors) in document.failing {
+            stored.service(id).failing = errors;
+        }
+        for (id, reports) in document.reports {
+            stored.service(id).reports = reports;
+        }
+        Ok(stored)
     }
 
-    /// The registered services of both formats.
-    pub(super) fn services(&self) -> impl Iterator<Item = Written> {
-        let native = self.registered.iter().cloned().map(Written::Native);
-        native.chain(self.consul.iter().cloned().map(Written::Consul))
-    }
+    /// The text of `services.json`.
+    pub(super) fn encode(&self) -> serde_json::Result<String> {
+        let mut document = Document {
+            format: FORMAT,
+            node_drain_reason: self.node_drain_reason.clone(),
+            ..Document::default()
+        };
 
-    /// Adds a service, or replaces the one with its ID.
-    pub(super) fn set(&mut self, definition: &Definition) {
-        let id = definition.id();
-        self.registered.retain(|settings| settings.effective_id() != id);
-        self.consul.retain(|service| service.id != id);
-        self.insert(definition);
-    }
-
-    /// Adds a service whose ID is free. The lists stay sorted by ID.
-    pub(super) fn insert(&mut self, definition: &Definition) {
-        let id = definition.id();
-        match &definition.written {
-            Written::Native(settings) => {
-                let index = self.registered.partition_point(|other| other.effective_id() < id);
-                self.registered.insert(index, settings.clone());
+        for (id, service) in self.services.clone() {
+            document.registered.extend(service.registered);
+            document.consul.extend(service.consul);
+            if !service.failing.is_empty() {
+                document.failing.insert(id.clone(), service.failing);
             }
-            Written::Consul(service) => {
-                let index = self.consul.partition_point(|other| other.id.as_str() < id);
-                self.consul.insert(index, service.clone());
+            if !service.reports.is_empty() {
+                document.reports.insert(id.clone(), service.reports);
             }
+            if !service.drain_reason.is_empty() {
+                document.drain_reasons.insert(id.clone(), service.drain_reason);
+            }
+            if service.is_drained {
+                document.drained.insert(id);
+            }
+        }
+        Ok(serde_json::to_string_pretty(&document)? + "\n")
+    }
+
+    fn service(&mut self, id: String) -> &mut StoredService {
+        self.services.entry(id).or_default()
+    }
+
+    /// Whether a change would have no effect.
+    pub(super) fn has(&self, change: &Self) -> bool {
+        let empty = StoredService::default();
+        self.node_drain_reason == change.node_drain_reason
+            && change.services.iter().all(|(id, service)| self.services.get(id).unwrap_or(&empty) == service)
+    }
+
+    /// Applies a change. Returns the change that undoes it.
+    pub(super) fn apply(&mut self, change: Self) -> Self {
+        let node_drain_reason = mem::replace(&mut self.node_drain_reason, change.node_drain_reason);
+
+        let mut services = BTreeMap::new();
+        for (id, service) in change.services {
+            let old = if service == StoredService::default() {
+                self.services.remove(&id)
+            } else {
+                self.services.insert(id.clone(), service)
+            };
+            services.insert(id, old.unwrap_or_default());
+        }
+        Self { services, node_drain_reason }
+    }
+}
+
+impl StoredService {
+    pub(super) fn registration(&self) -> Option<Written> {
+        self.consul.clone().map(Written::Consul).or_else(|| self.registered.clone().map(Written::Native))
+    }
+
+    pub(super) fn set_registration(&mut self, written: &Written) {
+        (self.registered, self.consul) = match written {
+            Written::Native(settings) => (Some(settings.clone()), None),
+            Written::Consul(service) => (None, Some(service.clone())),
+        };
+    }
+
+    /// Whether it has a drain or a report.
+    pub(super) fn has_state(&self) -> bool {
+        self.is_drained || !self.failing.is_empty() || !self.reports.is_empty()
+    }
+
+    /// The last report for the `ttl` check of this name.
+    pub(super) fn outcome(&self, name: &str) -> Option<Outcome> {
+        match self.reports.get(name) {
+            Some(report) => Some(Outcome::new(report.status.into(), &report.output)),
+            None => self.failing.get(name).map(|error| Outcome::new(CheckStatus::Failing, error)),
         }
     }
 }
@@ -114,11 +206,5 @@ impl Stored {
 impl From<Outcome> for StoredReport {
     fn from(outcome: Outcome) -> Self {
         Self { status: outcome.status.into(), output: outcome.output }
-    }
-}
-
-impl StoredReport {
-    pub(super) fn outcome(&self) -> Outcome {
-        Outcome::new(self.status.into(), &self.output)
     }
 }

@@ -22,7 +22,8 @@ use super::unused::UnusedFile;
 use crate::checks::Check;
 use crate::config::Config;
 use crate::history::History;
-use crate::model::service::announcement::{Announcement, is_record};
+use crate::model::service::announcement::Records;
+use crate::model::service::placement::place;
 use crate::model::tags::fit;
 use crate::telemetry::Telemetry;
 
@@ -67,7 +68,7 @@ impl RestoredTags {
         telemetry: Telemetry,
         history: History,
     ) -> Result<StartingNode, ReadError> {
-        let Self { files, tags, mut unused } = self;
+        let Self { mut files, tags, mut unused } = self;
         let restored = Restored { files: files.targets(), tags, stored: files.read_services(&mut unused)? };
         let local = Local::new(config, restored, telemetry, history, Instant::now());
 
@@ -110,10 +111,13 @@ impl StartingNode {
         for file in unused {
             file.set_aside(serf.has_locked_data_dir());
         }
+        if serf.has_locked_data_dir() {
+            worker.files.merge_services().await;
+        }
         worker.shared.change(Local::attach);
 
         let (has_stopped_checks, receiver) = watch::channel(false);
-        let node = LocalNode::new(worker.shared.clone(), serf.clone(), receiver);
+        let node = LocalNode::new(worker.shared.clone(), worker.files.clone(), serf.clone(), receiver);
         let mut task = JoinSet::new();
         task.spawn(worker.run(serf.clone(), has_stopped_checks));
 
@@ -186,7 +190,7 @@ async fn write(content: Write, files: Arc<Files>, serf: &Serf) -> (Target, Resul
         Write::ServicesFile(stored) => files.write_services(stored).await,
         Write::TagsFile(tags) => files.write_tags(tags).await,
         Write::DrainFile(is_drained) => files.write_drain(is_drained).await,
-        Write::MemberState(announcement) => announce(&announcement, serf).await.map_err(WriteError::from),
+        Write::MemberState(records) => announce(&records, serf).await.map_err(WriteError::from),
         // Only checks that a reload has removed can exceed the room. The removal of their names announces all tags.
         Write::Tags(tags) if !fit(&tags) => Ok(()),
         Write::Tags(tags) => serf.set_tags(tags).await.map_err(WriteError::from),
@@ -194,18 +198,7 @@ async fn write(content: Write, files: Arc<Files>, serf: &Serf) -> (Target, Resul
     (target, result)
 }
 
-/// Writes the records that differ from those of the member state.
-async fn announce(announcement: &Announcement, serf: &Serf) -> Result<(), serfdom::Error> {
-    let records = announcement.encode();
-    let current = serf.member_states().local();
-
-    let removed = current.iter().filter(|(key, _)| is_record(key) && !records.contains_key(*key));
-    let mut changes: Vec<_> = removed.map(|(key, _)| (key.to_owned(), None)).collect();
-    for (key, record) in records {
-        if current.get(&key) != Some(&record) {
-            changes.push((key, Some(record)));
-        }
-    }
-
-    if changes.is_empty() { Ok(()) } else { serf.member_states().update(changes).await }
+async fn announce(records: &Records, serf: &Serf) -> Result<(), serfdom::Error> {
+    let changes = place(&serf.member_states().local(), records);
+    if changes.is_empty() { Ok(()) } else { serf.member_states().update_parts(changes).await }
 }

@@ -12,28 +12,35 @@ pub(super) struct UnusedFile {
     path: PathBuf,
     label: &'static str,
     reason: String,
+    /// What the agent starts without.
+    loss: &'static str,
 }
 
 impl UnusedFile {
     /// `error` names the file or its kind.
     pub(super) fn damaged(path: &Path, error: &str) -> Self {
-        Self { path: path.to_owned(), label: DAMAGED_LABEL, reason: error.to_owned() }
+        Self { path: path.to_owned(), label: DAMAGED_LABEL, reason: error.to_owned(), loss: "the file" }
     }
 
     pub(super) fn copied(path: &Path) -> Self {
         let reason = format!("{} belongs to the node whose data directory was copied", path.display());
-        Self { path: path.to_owned(), label: "copied", reason }
+        Self { path: path.to_owned(), label: "copied", reason, loss: "the file" }
+    }
+
+    /// For a file whose intact lines are used.
+    pub(super) fn in_part(self) -> Self {
+        Self { loss: "its damaged lines", ..self }
     }
 
     /// Renames the file, and logs that. Without the lock of the data directory it only logs: another agent may use it.
     pub(super) fn set_aside(self, has_lock: bool) {
-        let Self { path, label, reason } = self;
+        let Self { path, label, reason, loss } = self;
         let place = match has_lock.then(|| serfdom::files::set_aside(&path, label)) {
             Some(Ok(kept)) => format!("kept it as {}", kept.display()),
             Some(Err(error)) => format!("cannot rename it: {}", os_error(&error)),
             None => "cannot rename it without the lock of the directory".to_owned(),
         };
-        log::warn!(target: "agent", "{reason}; starting without the file, and {place}");
+        log::warn!(target: "agent", "{reason}; starting without {loss}, and {place}");
     }
 }
 

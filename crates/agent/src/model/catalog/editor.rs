@@ -50,6 +50,11 @@ impl Editor {
         }
     }
 
+    pub(crate) fn node(&self, id: &Name) -> Option<&Node> {
+        let position = self.catalog.position(id).ok()?;
+        Some(self.catalog.node(self.catalog.order[position]))
+    }
+
     /// Adds or replaces a node.
     pub(crate) fn insert(&mut self, mut node: Node) {
         let position = match self.catalog.position(&node.id) {

@@ -1,44 +1,40 @@
 //! What an agent announces in its member state. `src/README.md` describes the format.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serfdom::MemberState;
-use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 
 use super::details::Details;
 use super::{CheckResult, CheckStatus, InvalidService, Service, Strictness};
+use crate::model::names::stable_hash;
 use crate::support::text::{logged_name, printable};
 
 /// The key of a service is this prefix and its ID.
 const SERVICE_PREFIX: &str = "serfdom:service:";
 /// The key of the checks of the node.
-const CHECKS_KEY: &str = "serfdom:checks";
+pub(super) const CHECKS_KEY: &str = "serfdom:checks";
 /// The key of the reason why the node is drained.
 const DRAIN_KEY: &str = "serfdom:drain";
 /// Maximum length of the error of a check in bytes. With it, most services still fit into one datagram.
 pub(crate) const ERROR_MAX: usize = 256;
 
-/// The keys and values of a member state.
-pub(crate) type Records = BTreeMap<String, Vec<u8>>;
+/// Changed records by key. `None` removes one.
+pub(crate) type Records = BTreeMap<String, Option<Vec<u8>>>;
+/// What is wrong with each record that a reader leaves out, by key.
+pub(crate) type Problems = BTreeMap<String, String>;
 
 /// The services of a member, and the results of the checks of its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Announcement {
     /// Sorted by ID.
-    pub(crate) services: Vec<Service>,
+    pub(crate) services: Vec<Arc<Service>>,
     pub(crate) node_checks: Vec<CheckResult>,
     /// Why the node is drained. It may be empty.
     pub(crate) drain_reason: String,
 }
-
-/// The services of a node do not fit into its member state.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the services of this node would take {0} bytes, and the limit is {MEMBER_STATE_BYTES_MAX}; shorten their tags \
-     and metadata, or remove services"
-)]
-pub(crate) struct TooLarge(usize);
 
 /// Why the record of a member's service is left out.
 #[derive(Debug, thiserror::Error)]
@@ -52,119 +48,181 @@ enum InvalidRecord {
 }
 
 impl Announcement {
-    /// Reads the state of a member. Also returns what is wrong with each record that it leaves out.
-    pub(crate) fn decode(state: &MemberState) -> (Self, Vec<String>) {
+    /// Reads the state of a member. It leaves out invalid records.
+    pub(crate) fn decode(state: &MemberState) -> Self {
+        Self::decode_changes(&MemberState::default(), state)
+    }
+
+    /// Reads only the records of a state that differ from those of another one.
+    pub(crate) fn decode_changes(other: &MemberState, state: &MemberState) -> Self {
         let mut announcement = Self::default();
-        let mut problems = Vec::new();
-
-        for (key, value) in state.iter() {
-            if let Some(id) = key.strip_prefix(SERVICE_PREFIX) {
-                match decode_service(id, value) {
-                    Ok(service) => announcement.services.push(service),
-                    Err(problem) => {
-                        problems
-                            .push(format!("service '{}' is ignored: {problem}", logged_name(id.as_bytes())));
-                    }
-                }
-            } else if key == CHECKS_KEY {
-                match serde_json::from_slice(value) {
-                    Ok(checks) => announcement.node_checks = checks,
-                    Err(_) => problems.push("the results of its checks are malformed".to_owned()),
-                }
-            } else if key == DRAIN_KEY {
-                match serde_json::from_slice(value) {
-                    Ok(reason) => announcement.drain_reason = reason,
-                    Err(_) => problems.push("the reason of its drain is malformed".to_owned()),
-                }
-            }
-        }
-        (announcement, problems)
+        announcement.follow(other, state, &mut Problems::new());
+        announcement
     }
 
-    /// Checks that the announcement fits in each state of its checks and drains.
-    pub(crate) fn check_size(&self) -> Result<(), TooLarge> {
-        let mut largest = self.without_errors();
-        for service in &mut largest.services {
-            service.is_drained = true;
+    /// Reads a state without its services.
+    pub(crate) fn decode_node(state: &MemberState) -> Self {
+        let mut announcement = Self::default();
+        for key in [CHECKS_KEY, DRAIN_KEY] {
+            let _ = announcement.apply(key, further_record(state, key).or_else(|| state.get(key)));
         }
-        for check in largest.checks_mut() {
-            check.is_failing = true;
-        }
-
-        let bytes = size(&largest.records());
-        if bytes > MEMBER_STATE_BYTES_MAX { Err(TooLarge(bytes)) } else { Ok(()) }
+        announcement
     }
 
-    /// The records of the member state. Errors are shortened. They and reasons are left out if it has no room.
-    pub(crate) fn encode(&self) -> Records {
-        let mut fitting = self.without_errors();
-        if size(&fitting.records()) > MEMBER_STATE_BYTES_MAX {
-            fitting.remove_reasons();
+    /// Turns the announcement and the problems of one state into those of a later one. Other services stay shared.
+    pub(crate) fn follow(&mut self, before: &MemberState, after: &MemberState, problems: &mut Problems) {
+        for (key, record) in changed_records(before, after) {
+            match self.apply(key, record) {
+                Ok(()) => problems.remove(key),
+                Err(problem) => problems.insert(key.to_owned(), problem),
+            };
         }
-        let mut room = MEMBER_STATE_BYTES_MAX.saturating_sub(size(&fitting.records()));
+    }
 
-        for (check, original) in fitting.checks_mut().zip(self.checks()) {
-            if original.status() == CheckStatus::Passing && original.details.is_none() {
-                continue;
-            }
-            let error = &original.error[..original.error.floor_char_boundary(ERROR_MAX)];
-            let complete = CheckResult { error: error.to_owned(), ..check.clone() };
-
-            if let Some(left) = room.checked_sub(json(&complete).len() - json(check).len()) {
-                room = left;
-                *check = complete;
-            }
+    /// An invalid record has the effect of a missing one.
+    pub(crate) fn apply(&mut self, key: &str, record: Option<&[u8]>) -> Result<(), String> {
+        if let Some(id) = key.strip_prefix(SERVICE_PREFIX) {
+            let ignored = |problem| format!("service '{}' is ignored: {problem}", logged_name(id.as_bytes()));
+            self.apply_service(id, record).map_err(ignored)
+        } else if key == CHECKS_KEY {
+            decode_into(&mut self.node_checks, record)
+                .map_err(|_| "the results of its checks are malformed".into())
+        } else if key == DRAIN_KEY {
+            decode_into(&mut self.drain_reason, record)
+                .map_err(|_| "the reason of its drain is malformed".into())
+        } else {
+            Ok(())
         }
-        fitting.records()
+    }
+
+    fn apply_service(&mut self, id: &str, record: Option<&[u8]>) -> Result<(), InvalidRecord> {
+        let position = self.services.partition_point(|service| service.id.as_str() < id);
+        if self.services.get(position).is_some_and(|service| service.id == id) {
+            self.services.remove(position);
+        }
+
+        if let Some(record) = record {
+            self.services.insert(position, Arc::new(decode_service(id, record)?));
+        }
+        Ok(())
     }
 
     /// The part of the announcement that decides which instances are available.
-    pub(crate) fn without_errors(&self) -> Self {
-        let mut copy = self.clone();
-        for check in copy.checks_mut() {
-            check.error.clear();
-        }
-        copy
-    }
-
-    fn remove_reasons(&mut self) {
-        self.drain_reason.clear();
+    pub(crate) fn without_errors(mut self) -> Self {
+        clear_errors(&mut self.node_checks);
         for service in &mut self.services {
-            let Some(details) = &mut service.details else { continue };
-            details.drain_reason.clear();
-            if **details == Details::default() {
-                service.details = None;
+            if service.checks.iter().any(|check| !check.error.is_empty()) {
+                clear_errors(&mut Arc::make_mut(service).checks);
             }
         }
-    }
-
-    /// A node without services announces its checks only while one fails, so it has no state at rest.
-    fn records(&self) -> Records {
-        let record = |service: &Service| (format!("{SERVICE_PREFIX}{}", service.id), json(service));
-        let mut records: Records = self.services.iter().map(record).collect();
-
-        let is_failing = self.node_checks.iter().any(|check| check.is_failing);
-        if !self.node_checks.is_empty() && (is_failing || !records.is_empty()) {
-            records.insert(CHECKS_KEY.to_owned(), json(&self.node_checks));
-        }
-        if !self.drain_reason.is_empty() {
-            records.insert(DRAIN_KEY.to_owned(), json(&self.drain_reason));
-        }
-        records
-    }
-
-    fn checks(&self) -> impl Iterator<Item = &CheckResult> {
-        self.node_checks.iter().chain(self.services.iter().flat_map(|service| &service.checks))
-    }
-
-    fn checks_mut(&mut self) -> impl Iterator<Item = &mut CheckResult> {
-        self.node_checks.iter_mut().chain(self.services.iter_mut().flat_map(|service| &mut service.checks))
+        self
     }
 }
 
-/// Whether a key of the member state is one of [`Announcement::encode`]. A program that embeds the agent may set others.
-pub(crate) fn is_record(key: &str) -> bool {
+/// The key and the record of a service. Its errors are shortened.
+pub(crate) fn service_record(id: &str, service: Option<Service>) -> (String, Option<Vec<u8>>) {
+    let encode = |mut service: Service| {
+        shorten_errors(&mut service.checks);
+        json(&service)
+    };
+    (service_key(id), service.map(encode))
+}
+
+pub(crate) fn service_key(id: &str) -> String {
+    format!("{SERVICE_PREFIX}{id}")
+}
+
+/// The records of the node. Without services it announces its checks only while one fails, so it has no state at rest.
+pub(crate) fn node_records(mut checks: Vec<CheckResult>, drain_reason: &str, has_services: bool) -> Records {
+    shorten_errors(&mut checks);
+    let has_checks = !checks.is_empty() && (has_services || checks.iter().any(|check| check.is_failing));
+
+    Records::from([
+        (CHECKS_KEY.to_owned(), has_checks.then(|| json(&checks))),
+        (DRAIN_KEY.to_owned(), (!drain_reason.is_empty()).then(|| json(&drain_reason))),
+    ])
+}
+
+/// A record without errors and reasons. `None` if nothing is left.
+pub(super) fn without_texts(key: &str, record: &[u8]) -> Option<Vec<u8>> {
+    if key == CHECKS_KEY {
+        let mut checks: Vec<CheckResult> = serde_json::from_slice(record).ok()?;
+        clear_errors(&mut checks);
+        return Some(json(&checks));
+    }
+
+    let mut service: Service = serde_json::from_slice(record).ok()?;
+    clear_errors(&mut service.checks);
+    if let Some(details) = &mut service.details {
+        details.drain_reason.clear();
+    }
+    service.details.take_if(|details| **details == Details::default());
+    Some(json(&service))
+}
+
+/// Whether a key of the member state is one of the agent. A program that embeds the agent may set others.
+pub(super) fn is_record(key: &str) -> bool {
     key.starts_with(SERVICE_PREFIX) || key == CHECKS_KEY || key == DRAIN_KEY
+}
+
+/// The further part that has the record of a key. All versions must agree on it.
+pub(crate) fn part_of(key: &str) -> u8 {
+    1 + (stable_hash(&[key.as_bytes()]) % 255) as u8
+}
+
+fn further_record<'a>(state: &'a MemberState, key: &str) -> Option<&'a [u8]> {
+    state.part(part_of(key))?.get(key)
+}
+
+/// The keys whose record may differ, each with its record in `after`. One in a further part wins against its copy.
+fn changed_records<'a>(
+    before: &'a MemberState,
+    after: &'a MemberState,
+) -> BTreeMap<&'a str, Option<&'a [u8]>> {
+    let mut records = BTreeMap::new();
+    for (key, copy) in after.changes_since(before) {
+        records.insert(key, further_record(after, key).or(copy));
+    }
+    if before.further_parts().len() + after.further_parts().len() == 0 {
+        return records;
+    }
+
+    for number in 1..=u8::MAX {
+        let changes = match (before.part(number), after.part(number)) {
+            (Some(before), Some(after)) => after.changes_since(before),
+            (Some(before), None) => before.iter().map(|(key, _)| (key, None)).collect(),
+            (None, Some(after)) => after.iter().map(|(key, record)| (key, Some(record))).collect(),
+            (None, None) => continue,
+        };
+        for (key, record) in changes.into_iter().filter(|(key, _)| part_of(key) == number) {
+            records.insert(key, record.or_else(|| after.get(key)));
+        }
+    }
+    records
+}
+
+fn clear_errors(checks: &mut [CheckResult]) {
+    for check in checks {
+        check.error.clear();
+    }
+}
+
+fn shorten_errors(checks: &mut [CheckResult]) {
+    for check in checks {
+        let is_shown = check.status() != CheckStatus::Passing || check.details.is_some();
+        check.error.truncate(if is_shown { check.error.floor_char_boundary(ERROR_MAX) } else { 0 });
+    }
+}
+
+fn decode_into<T: Default + DeserializeOwned>(
+    field: &mut T,
+    record: Option<&[u8]>,
+) -> serde_json::Result<()> {
+    *field = T::default();
+    if let Some(record) = record {
+        *field = serde_json::from_slice(record)?;
+    }
+    Ok(())
 }
 
 fn decode_service(id: &str, record: &[u8]) -> Result<Service, InvalidRecord> {
@@ -185,8 +243,4 @@ fn shortened(error: &serde_json::Error) -> String {
 
 fn json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("all keys are strings")
-}
-
-fn size(records: &Records) -> usize {
-    records.iter().map(|(key, value)| key.len() + value.len()).sum()
 }

@@ -1,10 +1,11 @@
 //! The rules for services, their announcement, and the status of their instances.
 
+use std::sync::Arc;
+
 use serfdom::MemberState;
-use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 
-use super::announcement::{Announcement, ERROR_MAX, Records};
+use super::announcement::{Announcement, Problems, Records, node_records, service_record};
 use super::{CheckResult, Service, Strictness};
 use crate::model::document::{instance_document, service_documents};
 use crate::model::instance::Instance;
@@ -15,10 +16,18 @@ fn state(records: &Records) -> MemberState {
     let mut bytes = Vec::new();
     let mut writer = Writer::new(&mut bytes, Dialect::Gossip);
     for (key, value) in records {
+        let Some(value) = value else { continue };
         writer.str(key.as_bytes());
         writer.str(value);
     }
     MemberState::from_bytes(&bytes).expect("within the limits")
+}
+
+fn encode(announcement: &Announcement) -> MemberState {
+    let Announcement { services, node_checks, drain_reason } = announcement;
+    let mut records = node_records(node_checks.clone(), drain_reason, !services.is_empty());
+    records.extend(services.iter().map(|service| service_record(&service.id, Some(Service::clone(service)))));
+    state(&records)
 }
 
 fn check(name: &str, error: &str) -> CheckResult {
@@ -67,17 +76,19 @@ fn invalid_fields_are_named() {
 fn format_of_the_records_does_not_change() {
     let announcement = Announcement {
         drain_reason: String::new(),
-        services: vec![service("web 80 id=w address=10.0.0.9 weight=2 tag=v2 team=shop drained failing")],
+        services: vec![
+            service("web 80 id=w address=10.0.0.9 weight=2 tag=v2 team=shop drained failing").into(),
+        ],
         node_checks: vec![check("disk", "")],
     };
     let web = r#"{"id":"w","name":"web","port":80,"address":"10.0.0.9","weight":2,"tags":["v2"],"meta":{"team":"shop"},"drained":true,"checks":[{"name":"http","failing":true,"error":"refused"}]}"#;
     let records = Records::from([
-        ("serfdom:checks".into(), br#"[{"name":"disk"}]"#.into()),
-        ("serfdom:service:w".into(), web.into()),
+        ("serfdom:checks".into(), Some(br#"[{"name":"disk"}]"#.into())),
+        ("serfdom:service:w".into(), Some(web.into())),
     ]);
 
-    assert_eq!(announcement.encode(), records);
-    assert_eq!(Announcement::decode(&state(&records)), (announcement, Vec::new()));
+    assert_eq!(encode(&announcement), state(&records));
+    assert_eq!(Announcement::decode(&state(&records)), announcement);
 }
 
 #[test]
@@ -90,40 +101,25 @@ fn invalid_records_of_a_peer_are_left_out_and_unknown_fields_are_ignored() {
         ("serfdom:service:c", r#"{"id":"c","name":"c\nserver x","port":80,"weight":1}"#),
         ("serfdom:service:d\n", r#"{"id":"d","name":"d","port":"\n","weight":1}"#),
     ];
-    let records = records.map(|(key, value)| (key.into(), value.into())).into();
+    let records = records.map(|(key, value)| (key.into(), Some(value.into()))).into();
 
-    let (announcement, problems) = Announcement::decode(&state(&records));
+    let (mut announcement, mut problems) = (Announcement::default(), Problems::new());
+    announcement.follow(&MemberState::default(), &state(&records), &mut problems);
 
-    assert_eq!(announcement.services, [service("a 80")]);
+    assert_eq!(announcement.services, [Arc::new(service("a 80"))]);
     assert_eq!(problems.len(), 4);
-    assert!(problems.iter().all(|problem| !problem.contains('\n')), "{problems:?}");
+    assert!(problems.values().all(|problem| !problem.contains('\n')), "{problems:?}");
+
+    announcement.follow(&state(&records), &MemberState::default(), &mut problems);
+    assert_eq!((announcement, problems), Default::default());
 }
 
 #[test]
 fn node_without_services_announces_its_checks_only_while_one_fails() {
     let of = |error| Announcement { node_checks: vec![check("disk", error)], ..Announcement::default() };
 
-    assert!(of("").encode().is_empty());
-    assert_eq!(Announcement::decode(&state(&of("full").encode())).0, of("full"));
-}
-
-#[test]
-fn services_that_fit_also_fit_when_all_fail_with_long_errors() {
-    let of = |count: usize, error: &str| {
-        let service = |n| Service { checks: [check("http", error)].into(), ..service(&format!("s{n} 80")) };
-        Announcement { services: (0..count).map(service).collect(), ..Announcement::default() }
-    };
-    let count = (400..).step_by(10).take_while(|count| of(*count, "").check_size().is_ok()).last();
-    let count = count.expect("400 services fit");
-
-    let records = of(count, &"\"ü".repeat(500)).encode();
-
-    assert!(
-        records.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() <= MEMBER_STATE_BYTES_MAX
-    );
-    let services = Announcement::decode(&state(&records)).0.services;
-    assert!(services.len() == count && services.iter().all(Service::is_failing));
-    assert!(services.iter().any(|service| service.checks[0].error.len() == ERROR_MAX));
+    assert!(encode(&of("")).is_empty());
+    assert_eq!(Announcement::decode(&encode(&of("full"))), of("full"));
 }
 
 #[test]
@@ -152,7 +148,7 @@ fn node_affects_all_its_services_and_a_service_only_itself() {
 fn announced_result_of_a_node_check_overrides_the_slower_tag() {
     let with = |tag: &str, error| {
         let announcement = Announcement {
-            services: vec![service("web 80")],
+            services: vec![service("web 80").into()],
             node_checks: vec![check("disk", error)],
             ..Announcement::default()
         };

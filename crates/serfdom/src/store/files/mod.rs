@@ -10,7 +10,7 @@ pub(super) mod sync;
 mod temporary;
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Seek, SeekFrom, Write};
 #[cfg(unix)]
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -46,6 +46,31 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
         Err(error) if allows_overwrite(error.kind()) => overwrite(&path, content),
         result => result,
     }
+}
+
+/// Adds bytes to the end of a file, and waits until they are on the disk.
+///
+/// # Errors
+/// The file is missing, or cannot be written or synced. It then gets its former length, if that is possible.
+pub fn append(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).open(path)?;
+    let length = file.seek(SeekFrom::End(0))?;
+
+    let result = file.write_all(content).and_then(|()| sync_if_supported(&file));
+    result.inspect_err(|_| drop(file.set_len(length)))
+}
+
+/// Removes a file, so that it does not return after a power failure. A missing file is no error.
+///
+/// # Errors
+/// The file cannot be removed, or its directory cannot be synced.
+pub fn remove(path: &Path) -> io::Result<()> {
+    // A read-only file system reports itself before the missing name.
+    if fs::symlink_metadata(path).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        return Ok(());
+    }
+    fs::remove_file(path)?;
+    sync_directory(path)
 }
 
 /// Like [`replace`], but an existing file loses the permissions `revoked`.

@@ -129,10 +129,12 @@ fn host_names_missing_ports_and_warnings_apply_in_both_domains() {
         "a 10.0.0.1 alive | db 1 | db 2 id=db2 tag=two | mixed 3 | mixed 4 id=m2 | job 0 | slow 5 weight=9",
     );
     for (position, host) in [(0, "db.example.test"), (1, "db.example.test."), (2, "m.example.test")] {
-        node.services[position].details = Some(Box::new(Details { host: host.into(), ..Details::default() }));
+        Arc::make_mut(&mut node.services[position]).details =
+            Some(Box::new(Details { host: host.into(), ..Details::default() }));
     }
-    node.services[5].details = Some(Box::new(Details { warning_weight: Some(2), ..Details::default() }));
-    node.services[5].checks = [CheckResult { is_warning: true, ..CheckResult::default() }].into();
+    let slow = Arc::make_mut(&mut node.services[5]);
+    slow.details = Some(Box::new(Details { warning_weight: Some(2), ..Details::default() }));
+    slow.checks = [CheckResult { is_warning: true, ..CheckResult::default() }].into();
 
     let mut editor = Editor::new("a".into());
     editor.insert(node);

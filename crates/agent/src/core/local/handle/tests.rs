@@ -6,7 +6,6 @@ use tokio::time::advance;
 
 use super::*;
 use crate::config::Config;
-use crate::core::local::files::Files;
 use crate::core::local::state::DELAY;
 use crate::core::local::task::{LocalTask, RestoredTags};
 use crate::core::local::testing::{config, history, settings, telemetry};
@@ -21,7 +20,7 @@ async fn running(config: &Config) -> (LocalTask, Serf) {
 }
 
 fn announced(serf: &Serf) -> Announcement {
-    Announcement::decode(&serf.member_states().local()).0
+    Announcement::decode(&serf.member_states().local())
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,7 +54,7 @@ async fn dropped_registration_is_completed() {
         states.changed().await.expect("the node runs");
     }
     let stored = Files::of(&config).read_services(&mut Vec::new()).expect("valid");
-    assert_eq!(stored.registered, [settings("web", 80, json!([]))]);
+    assert_eq!(stored.services["web"].registration(), Some(Written::Native(settings("web", 80, json!([])))));
 }
 
 #[tokio::test]

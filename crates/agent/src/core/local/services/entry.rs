@@ -8,11 +8,12 @@ use tokio::time::Instant;
 
 use crate::checks::Check;
 use crate::checks::outcome::Outcome;
-use crate::checks::service::{Kind, OnRegistration, Origin, ServiceCheck};
+use crate::checks::service::{Kind, OnRegistration, Origin, ServiceCheck, public_line};
 use crate::checks::state::State;
 use crate::config::service::Definition;
 use crate::core::local::error::InvalidChange;
-use crate::model::service::{CheckResult, Service};
+use crate::core::local::stored::StoredService;
+use crate::model::service::{CheckResult, CheckStatus, Service};
 
 pub(super) struct Entry {
     pub(super) definition: Definition,
@@ -96,6 +97,40 @@ impl Entry {
             service.details.get_or_insert_default().drain_reason.clone_from(&self.drain_reason);
         }
         service
+    }
+
+    /// What must survive a restart.
+    pub(super) fn stored(&self) -> StoredService {
+        let mut stored = StoredService::default();
+        if self.is_registered() {
+            stored.set_registration(&self.definition.written);
+        }
+        stored.is_drained = self.is_drained;
+        stored.drain_reason.clone_from(&self.drain_reason);
+
+        for running in self.checks.iter().filter(|running| running.ttl().is_some()) {
+            let (name, outcome) = (running.check.name.clone(), running.state.outcome());
+            if outcome.status == CheckStatus::Failing {
+                stored.failing.insert(name, outcome.output);
+            } else if outcome.status == CheckStatus::Warning || running.keeps_report() {
+                stored.reports.insert(name, outcome.into());
+            }
+        }
+        stored
+    }
+
+    /// Takes the drain and the reports from the last run.
+    pub(super) fn restore(&mut self, stored: &StoredService) {
+        if stored.is_drained {
+            self.is_drained = true;
+            self.drain_reason = public_line(&stored.drain_reason);
+        }
+
+        for running in self.checks.iter_mut().filter(|running| running.ttl().is_some()) {
+            if let Some(outcome) = stored.outcome(&running.check.name) {
+                running.state = State::of(&Outcome::new(outcome.status, public_line(&outcome.output)));
+            }
+        }
     }
 
     /// The positions of the checks that a report is for: the one with this name, or all that have a `ttl`.

@@ -4,7 +4,6 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::config::consul::json;
-use crate::config::service::Written;
 use crate::core::local::actions::Action;
 use crate::core::local::testing::{self, SECOND, telemetry};
 
@@ -38,7 +37,7 @@ fn ttl_check_passes_from_its_registration_until_the_last_report_expires() {
 
     table.handle_deadlines(start + 19 * SECOND);
     assert_eq!(errors(&table), ["no report within 10s"]);
-    assert_eq!(table.entries["web"].next_deadline(), None);
+    assert_eq!(table.next_deadline(), None);
 }
 
 #[test]
@@ -52,9 +51,9 @@ fn service_is_removed_after_a_failure_without_interruption() {
     }
 
     table.handle_deadlines(start + 15 * SECOND);
-    assert_eq!(table.entries["web"].next_deadline(), Some(start + 16 * SECOND));
+    assert_eq!(table.next_deadline(), Some(start + 16 * SECOND));
     table.handle_deadlines(start + 16 * SECOND);
-    assert!(table.entries.is_empty());
+    assert!(table.is_empty() && table.next_deadline().is_none());
 }
 
 #[test]
@@ -142,8 +141,9 @@ fn restored_report_of_a_consul_client_prevents_the_removal() {
     first_run.report_check("service:web", &Outcome::new(CheckStatus::Passing, ""), start).expect("known");
 
     let mut table = table();
-    table.restore(&first_run.stored(), &Ok(()), &[], start);
+    let stored = Stored { services: [("web".into(), first_run.stored("web"))].into(), ..Stored::default() };
+    table.restore(&stored, &Ok(()), &[], start);
     table.restart_clocks(start);
 
-    assert_eq!(table.entries["web"].next_deadline(), Some(start + 600 * SECOND));
+    assert_eq!(table.next_deadline(), Some(start + 600 * SECOND));
 }

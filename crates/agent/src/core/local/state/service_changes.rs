@@ -10,7 +10,7 @@ use crate::core::local::actions::{Target, Write, WriteError};
 use crate::core::local::error::RegistryError;
 use crate::core::local::replies::{Client, Reply, ServiceResult, Volatile};
 use crate::core::local::services::{Report, Services};
-use crate::core::local::stored::Stored;
+use crate::core::local::stored::StoredService;
 
 /// The reason why a change does not survive a restart, for an agent without a data directory.
 const NO_DATA_DIR: &str = "set data_dir to keep it";
@@ -27,8 +27,8 @@ pub(super) enum ServiceChange {
 /// The registration that the running write of the file has.
 pub(super) struct StoringService {
     definition: Definition,
-    /// The content of the write.
-    stored: Stored,
+    /// What the write has of the service.
+    stored: StoredService,
     /// Whether the write has further changes.
     has_other_changes: bool,
     client: oneshot::Sender<ServiceResult>,
@@ -155,29 +155,33 @@ impl Local {
 
         // The write also has the other changes so far.
         self.take_effects(now);
-        let mut stored = self.stored();
-        stored.set(&definition);
+        let mut stored = self.services.stored(definition.id());
+        stored.set_registration(&definition.written);
+        let mut changes = self.take_unsaved();
+        changes.services.insert(definition.id().to_owned(), stored.clone());
 
         let has_other_changes = self.schedule.is_outdated(Target::ServicesFile);
-        self.begin_write(Write::ServicesFile(stored.clone()), now);
+        self.begin_write(Write::ServicesFile(changes), now);
         self.storing_service = Some(StoringService { definition, stored, has_other_changes, client });
     }
 
-    /// `stored` is the content of the file, which has the registration.
+    /// `stored` is what the file has of the service.
     fn end_registration(
         &mut self,
         definition: Definition,
-        stored: &Stored,
+        stored: &StoredService,
         client: oneshot::Sender<ServiceResult>,
         now: Instant,
     ) {
+        let id = definition.id().to_owned();
         // A reload or longer tags may have taken the ID or the room meanwhile.
         match self.admit(definition) {
             Ok(definition) => self.add_service(definition, client, now),
             Err(error) => _ = client.send(Err(error)),
         }
 
-        if self.stored() != *stored {
+        if self.services.stored(&id) != *stored {
+            self.unsaved.add([id]);
             self.schedule.request(Target::ServicesFile, now);
         }
     }

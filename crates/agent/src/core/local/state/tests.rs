@@ -22,6 +22,9 @@ struct Bench {
     running: BTreeMap<Target, Write>,
     /// The last successful write of each target.
     written: BTreeMap<Target, Write>,
+    /// The sums of the successful writes.
+    stored: Stored,
+    announcement: Announcement,
 }
 
 impl Bench {
@@ -32,7 +35,14 @@ impl Bench {
 
         let mut local = Local::new(&config(&json!({})), restored, telemetry(), history(), now);
         local.attach(now);
-        let mut bench = Self { local, now, running: BTreeMap::new(), written: BTreeMap::new() };
+        let mut bench = Self {
+            local,
+            now,
+            running: BTreeMap::new(),
+            written: BTreeMap::new(),
+            stored: Stored::default(),
+            announcement: Announcement::default(),
+        };
         bench.settle();
         bench
     }
@@ -49,7 +59,18 @@ impl Bench {
 
     fn succeed(&mut self, target: Target) {
         self.running();
-        self.written.insert(target, self.running.remove(&target).expect("a running write"));
+        let write = self.running.remove(&target).expect("a running write");
+        match &write {
+            Write::ServicesFile(change) => drop(self.stored.apply(change.clone())),
+            Write::MemberState(records) => {
+                for (key, record) in records {
+                    self.announcement.apply(key, record.as_deref()).expect("a valid record");
+                }
+            }
+            _ => {}
+        }
+
+        self.written.insert(target, write);
         self.local.end_write(target, &Ok(()), self.now);
     }
 
@@ -82,22 +103,13 @@ impl Bench {
         self.local.reload(&plan, self.now).expect("there is room");
     }
 
-    fn stored(&self) -> &Stored {
-        let Write::ServicesFile(stored) = &self.written[&ServicesFile] else { panic!("another write") };
-        stored
-    }
-
     fn stored_ids(&self) -> Vec<&str> {
-        self.stored().registered.iter().map(|settings| settings.effective_id()).collect()
-    }
-
-    fn announcement(&self) -> &Announcement {
-        let Write::MemberState(announcement) = &self.written[&MemberState] else { panic!("another write") };
-        announcement
+        let registered = self.stored.services.iter().filter(|(_, service)| service.registration().is_some());
+        registered.map(|(id, _)| id.as_str()).collect()
     }
 
     fn announced_ids(&self) -> Vec<&str> {
-        self.announcement().services.iter().map(|service| service.id.as_str()).collect()
+        self.announcement.services.iter().map(|service| service.id.as_str()).collect()
     }
 
     fn tag_keys(&self, target: Target) -> Vec<&str> {
@@ -121,14 +133,14 @@ fn unused_node_writes_no_file_and_has_no_deadline() {
     let bench = Bench::new(&[ServicesFile, DrainFile]);
 
     assert_eq!(Vec::from_iter(bench.written.keys()), [&MemberState]);
-    assert!(bench.announcement().encode().is_empty());
+    assert_eq!(bench.announcement, Announcement::default());
     assert_eq!(bench.local.next_deadline(), None);
 }
 
 #[test]
 fn starting_node_writes_nothing() {
     let mut stored = Stored::default();
-    stored.drained.insert("gone".into());
+    stored.services.entry("gone".into()).or_default().is_drained = true;
     let tags = LocalTags::from_configuration(Tags::new(), String::new());
     let restored = Restored { files: vec![ServicesFile], tags, stored };
 
@@ -204,11 +216,11 @@ fn reports_and_tags_pass_a_disk_that_hangs() {
     bench.succeed(Target::Tags);
 
     assert!(reply(report).is_ok() && reply(tag).is_ok());
-    assert!(bench.announcement().services[0].is_failing());
+    assert!(bench.announcement.services[0].is_failing());
 
     bench.settle();
     assert_eq!(bench.stored_ids(), ["db", "web"]);
-    assert_eq!(bench.stored().failing["web"]["ttl"], "down");
+    assert_eq!(bench.stored.services["web"].failing["ttl"], "down");
 }
 
 #[test]
@@ -251,7 +263,7 @@ fn reload_takes_the_id_of_a_registration_that_is_being_stored() {
 
     assert!(matches!(reply(client), Err(RegistryError::Configured(_))));
     assert!(bench.stored_ids().is_empty());
-    assert_eq!(bench.announcement().services[0].port, 81);
+    assert_eq!(bench.announcement.services[0].port, 81);
 }
 
 #[test]
@@ -311,12 +323,12 @@ fn drain_and_its_reason_are_one_change() {
             .change_tags(TagChange { set, drain_reason: Some("kernel".into()), delete: vec![] }, bench.now),
     );
     bench.settle();
-    assert_eq!([&bench.announcement().drain_reason, &bench.stored().node_drain_reason], ["kernel"; 2]);
+    assert_eq!([&bench.announcement.drain_reason, &bench.stored.node_drain_reason], ["kernel"; 2]);
 
     let end = TagChange { delete: vec!["drained".into()], ..TagChange::default() };
     drop(bench.local.change_tags(end, bench.now));
     bench.settle();
-    assert_eq!([&bench.announcement().drain_reason, &bench.stored().node_drain_reason], [""; 2]);
+    assert_eq!([&bench.announcement.drain_reason, &bench.stored.node_drain_reason], [""; 2]);
     assert!(matches!(bench.written[&DrainFile], Write::DrainFile(false)));
 }
 
@@ -410,7 +422,7 @@ fn change_that_a_full_disk_has_delayed_is_written_when_the_disk_recovers() {
     bench.local.report(Report::OfService { id: "web", check: None, result: Err("down".into()) }, bench.now);
     bench.settle();
 
-    assert_eq!(bench.stored().failing["web"]["ttl"], "down");
+    assert_eq!(bench.stored.services["web"].failing["ttl"], "down");
 }
 
 #[test]
@@ -424,4 +436,37 @@ fn tags_of_a_reload_follow_its_member_state() {
 
     bench.succeed(MemberState);
     assert_eq!(bench.running(), [MemberState, Target::Tags]);
+}
+
+#[test]
+fn writes_have_only_the_services_that_have_changed() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    for name in ["a", "b", "c"] {
+        bench.register(name);
+        bench.settle();
+    }
+
+    let (Write::ServicesFile(stored), Write::MemberState(records)) =
+        (&bench.written[&ServicesFile], &bench.written[&MemberState])
+    else {
+        panic!("other writes")
+    };
+    assert_eq!(Vec::from_iter(stored.services.keys()), ["c"]);
+    assert_eq!(records.values().flatten().count(), 1);
+    assert_eq!([bench.stored_ids(), bench.announced_ids()], [["a", "b", "c"]; 2]);
+}
+
+#[test]
+fn change_in_the_failed_write_of_a_registration_is_written_again() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    bench.register("web");
+    bench.settle();
+
+    bench.local.set_drain("web", true, "", bench.now);
+    bench.register("db");
+    bench.fail(ServicesFile);
+    bench.now += DELAY;
+    bench.settle();
+
+    assert_eq!((bench.stored_ids(), bench.stored.services["web"].is_drained), (vec!["web"], true));
 }

@@ -1,0 +1,215 @@
+//! `services.json`, and `services.log` with the changes since its last write. With the log, a change takes the same
+//! work with any number of services.
+//!
+//! The log has a header and then one change in each line. A change replaces whole services, so it does no harm if the
+//! document has it already. Only the agent's user can read the files: checks may have secrets.
+
+#[cfg(test)]
+mod tests;
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serfdom::text::decode;
+
+use super::error::ReadError;
+use super::stored::{Header, Stored};
+use super::unused::UnusedFile;
+use crate::support::files::{self, FileError};
+
+const DOCUMENT_NAME: &str = "services.json";
+const LOG_NAME: &str = "services.log";
+/// A document of up to one block is written whole, without a log.
+const WHOLE_MAX: u64 = 4 << 10;
+/// The log is merged into the document when it is longer than that, and than this many bytes.
+const MERGED_MIN: u64 = 256 << 10;
+
+/// The two files, and what they have together.
+pub(super) struct ServiceFiles {
+    document: PathBuf,
+    log: PathBuf,
+    stored: Stored,
+    /// `None` until the first write, and after a failed one.
+    lengths: Option<Lengths>,
+    /// Whether the document may differ from `stored`.
+    is_outdated: bool,
+}
+
+/// The bytes that this process has written to each file.
+#[derive(Clone, Copy)]
+struct Lengths {
+    document: u64,
+    /// 0 without a log.
+    log: u64,
+}
+
+/// The readable content of both files.
+#[derive(Default)]
+struct Content {
+    stored: Stored,
+    has_log: bool,
+    damage: Vec<ReadError>,
+}
+
+impl ServiceFiles {
+    /// A missing, damaged or copied file has no services. One that cannot be read, or has a newer format, is an error.
+    pub(super) fn open(
+        data_dir: &Path,
+        is_copy: bool,
+        unused: &mut Vec<UnusedFile>,
+    ) -> Result<Self, ReadError> {
+        let (document, log) = (data_dir.join(DOCUMENT_NAME), data_dir.join(LOG_NAME));
+        let mut content = read(&document, &log)?;
+
+        if is_copy {
+            content = Content::default();
+            unused.extend(
+                [&document, &log]
+                    .into_iter()
+                    .filter(|path| path.exists())
+                    .map(|path| UnusedFile::copied(path)),
+            );
+        }
+        for error in &content.damage {
+            let file = UnusedFile::damaged(error.path(), &error.to_string());
+            unused.push(if error.path() == log { file.in_part() } else { file });
+        }
+        Ok(Self { document, log, stored: content.stored, lengths: None, is_outdated: content.has_log })
+    }
+
+    pub(super) fn stored(&self) -> &Stored {
+        &self.stored
+    }
+
+    /// Stores a change. After an error, the next write removes whatever the files have of it.
+    pub(super) fn write(&mut self, change: Stored) -> Result<(), FileError> {
+        if self.stored.has(&change) && (self.lengths.is_some() || !self.is_outdated) {
+            return Ok(());
+        }
+        self.is_outdated = true;
+
+        if let Some(lengths) = self.lengths.take()
+            && self.takes_line(lengths)
+        {
+            let log = self.append(lengths.log, &change).map_err(FileError::of("write", &self.log))?;
+            self.lengths = Some(Lengths { log, ..lengths });
+            self.stored.apply(change);
+            return Ok(());
+        }
+
+        let undo = self.stored.apply(change);
+        self.merge().inspect_err(|_| drop(self.stored.apply(undo)))
+    }
+
+    /// Makes the document complete, and removes the log.
+    pub(super) fn merge(&mut self) -> Result<(), FileError> {
+        if !self.is_outdated {
+            return Ok(());
+        }
+        self.lengths = None;
+
+        let text = self.stored.encode().map_err(io::Error::from);
+        let replace =
+            |text: String| serfdom::files::replace(&self.document, text.as_bytes()).map(|()| text.len());
+        let length = text.and_then(replace).map_err(FileError::of("write", &self.document))?;
+        // A log that survives a power failure could undo the last change.
+        serfdom::files::remove(&self.log).map_err(FileError::of("remove", &self.log))?;
+
+        self.lengths = Some(Lengths { document: length as u64, log: 0 });
+        self.is_outdated = false;
+        Ok(())
+    }
+
+    /// Whether the next change belongs into the log. Not if another program has removed or changed a file.
+    fn takes_line(&self, Lengths { document, log }: Lengths) -> bool {
+        let length = |path| fs::metadata(path).map_or(0, |metadata| metadata.len());
+        document > WHOLE_MAX
+            && log <= document.max(MERGED_MIN)
+            && (length(&self.document), length(&self.log)) == (document, log)
+    }
+
+    /// Returns the new length of the log.
+    fn append(&self, length: u64, change: &Stored) -> io::Result<u64> {
+        let mut lines = line(change)?;
+        if length == 0 {
+            lines.splice(..0, line(&Header::CURRENT)?);
+            serfdom::files::replace(&self.log, &lines)?;
+        } else {
+            serfdom::files::append(&self.log, &lines)?;
+        }
+        Ok(length + lines.len() as u64)
+    }
+}
+
+/// Checks that the services in a data directory can be read.
+pub(crate) fn check_services(data_dir: &Path) -> Result<(), ReadError> {
+    let content = read(&data_dir.join(DOCUMENT_NAME), &data_dir.join(LOG_NAME))?;
+    content.damage.into_iter().next().map_or(Ok(()), Err)
+}
+
+fn line(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut line = serde_json::to_vec(value)?;
+    line.push(b'\n');
+    Ok(line)
+}
+
+fn read(document: &Path, log: &Path) -> Result<Content, ReadError> {
+    // The log is first, because a running agent may merge it in between.
+    let lines = read_if_present(log)?;
+    let mut content = Content { has_log: lines.is_some(), ..Content::default() };
+
+    if let Some(bytes) = read_if_present(document)? {
+        let result = Stored::decode(&decode(&bytes).text, document).map(|stored| content.stored = stored);
+        content.note_damage(result)?;
+    }
+    if let Some(lines) = lines {
+        let result = replay(&lines, log, &mut content.stored);
+        content.note_damage(result)?;
+    }
+    Ok(content)
+}
+
+impl Content {
+    /// Returns each other error.
+    fn note_damage(&mut self, result: Result<(), ReadError>) -> Result<(), ReadError> {
+        match result {
+            Err(error @ ReadError::Damaged { .. }) => self.damage.push(error),
+            other => other?,
+        }
+        Ok(())
+    }
+}
+
+/// Applies all lines that are intact. The error is about the first other one.
+fn replay(log: &[u8], path: &Path, stored: &mut Stored) -> Result<(), ReadError> {
+    let log = log.strip_prefix("\u{feff}".as_bytes()).unwrap_or(log);
+    let mut lines = (1..).zip(log.split_inclusive(|byte| *byte == b'\n'));
+
+    let mut result = Header::check(lines.next().map_or(&[][..], |(_, line)| line), path);
+    if matches!(result, Err(ReadError::Format { .. })) {
+        return result;
+    }
+
+    for (number, line) in lines.filter(|(_, line)| !line.trim_ascii().is_empty()) {
+        match serde_json::from_slice(line) {
+            Ok(change) => drop(stored.apply(change)),
+            // A crash has interrupted the last write, so no client has a confirmation of it.
+            Err(_) if !line.ends_with(b"\n") && !line.contains(&0) => {}
+            Err(_) => {
+                let source = serde::de::Error::custom(format_args!("line {number} is no change of services"));
+                result = result.and(Err(ReadError::Damaged { path: path.to_owned(), source }));
+            }
+        }
+    }
+    result
+}
+
+fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>, ReadError> {
+    match files::read_own(path) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(ReadError::File(error)),
+    }
+}

@@ -1,0 +1,31 @@
+//! The services that a target lacks.
+
+use std::collections::BTreeSet;
+use std::mem;
+
+/// The IDs of the services that have changed since the last successful write of a target.
+#[derive(Default)]
+pub(super) struct Backlog {
+    waiting: BTreeSet<String>,
+    /// Those of the running write.
+    writing: BTreeSet<String>,
+}
+
+impl Backlog {
+    pub(super) fn add(&mut self, ids: impl IntoIterator<Item = String>) {
+        self.waiting.extend(ids);
+    }
+
+    /// Returns the IDs for a write.
+    pub(super) fn begin_write(&mut self) -> &BTreeSet<String> {
+        self.writing = mem::take(&mut self.waiting);
+        &self.writing
+    }
+
+    pub(super) fn end_write(&mut self, has_failed: bool) {
+        let written = mem::take(&mut self.writing);
+        if has_failed {
+            self.waiting.extend(written);
+        }
+    }
+}

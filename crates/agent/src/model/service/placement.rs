@@ -1,0 +1,152 @@
+//! Which parts of its member state have the records of this node.
+//!
+//! While all records fit, part 0 has them. Otherwise each is in the part that its key selects, and part 0 has copies
+//! of as many as fit, for agents of version 0.1. The copies lack errors and reasons.
+
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use serfdom::MemberState;
+use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
+
+use super::announcement::{CHECKS_KEY, Records, is_record, part_of, without_texts};
+
+/// The number of a part, a key, and its new value.
+pub(crate) type PartChange = (u8, String, Option<Vec<u8>>);
+
+type Record<'a> = Option<Cow<'a, [u8]>>;
+
+/// The changes of the member state that put these records into effect. The work does not grow beyond that for a full
+/// part 0, except once, when the records no longer fit into it.
+pub(crate) fn place(state: &MemberState, records: &Records) -> Vec<PartChange> {
+    let mut changes: Vec<_> = records.iter().map(|(key, record)| (key.as_str(), record.as_deref())).collect();
+
+    let is_split = state.further_parts().any(|(_, part)| part.iter().any(|(key, _)| is_record(key)));
+    if !is_split {
+        let mut first = Draft::of(state, 0);
+        for &(key, record) in &changes {
+            first.set(key, record.map(Cow::Borrowed));
+        }
+        if first.fits() {
+            return first.into_changes().collect();
+        }
+
+        let unchanged = state.iter().filter(|(key, _)| is_record(key) && !records.contains_key(*key));
+        changes.extend(unchanged.map(|(key, record)| (key, Some(record))));
+    }
+
+    let mut parts = BTreeMap::new();
+    for &(key, record) in &changes {
+        let number = part_of(key);
+        parts.entry(number).or_insert_with(|| Draft::of(state, number)).set(key, record.map(Cow::Borrowed));
+    }
+    for part in parts.values_mut().filter(|part| !part.fits()) {
+        part.remove_texts();
+    }
+
+    let copies = copy_to_first_part(state, changes);
+    parts.into_values().chain([copies]).flat_map(Draft::into_changes).collect()
+}
+
+fn copy_to_first_part<'a>(
+    state: &'a MemberState,
+    mut changes: Vec<(&'a str, Option<&'a [u8]>)>,
+) -> Draft<'a> {
+    let mut first = Draft::of(state, 0);
+    let bytes_before = first.bytes;
+
+    // A service that old agents see keeps its place.
+    changes.sort_by_key(|(key, _)| !first.records.contains_key(key));
+    for &(key, _) in &changes {
+        first.set(key, None);
+    }
+    for &(key, record) in &changes {
+        if let Some(record) = record {
+            first.add_copy(key, record);
+        }
+    }
+
+    if first.bytes < bytes_before {
+        let all = state.further_parts().flat_map(|(_, part)| part.iter());
+        for (key, record) in all.filter(|(key, _)| is_record(key)) {
+            let has_no_copy = !first.records.contains_key(key) && !first.replaced.contains_key(key);
+            if has_no_copy && !first.add_copy(key, record) {
+                break;
+            }
+        }
+    }
+    first
+}
+
+/// One part with changes.
+struct Draft<'a> {
+    number: u8,
+    records: BTreeMap<&'a str, Cow<'a, [u8]>>,
+    /// The sum of the keys and the records.
+    bytes: usize,
+    /// What the part has had for each key that was set.
+    replaced: BTreeMap<&'a str, Record<'a>>,
+}
+
+impl<'a> Draft<'a> {
+    fn of(state: &'a MemberState, number: u8) -> Self {
+        let pairs = state.part(number).into_iter().flat_map(MemberState::iter);
+        let records: BTreeMap<_, _> = pairs.map(|(key, record)| (key, Cow::Borrowed(record))).collect();
+        let bytes = records.iter().map(|(key, record)| key.len() + record.len()).sum();
+        Self { number, records, bytes, replaced: BTreeMap::new() }
+    }
+
+    fn fits(&self) -> bool {
+        self.bytes <= MEMBER_STATE_BYTES_MAX
+    }
+
+    fn set(&mut self, key: &'a str, record: Record<'a>) {
+        let size = |record: &Record<'_>| record.as_ref().map_or(0, |record| key.len() + record.len());
+
+        self.bytes += size(&record);
+        let old = match record {
+            Some(record) => self.records.insert(key, record),
+            None => self.records.remove(key),
+        };
+        self.bytes -= size(&old);
+        self.replaced.entry(key).or_insert(old);
+    }
+
+    /// Returns whether the copy has room. Without the checks of the node, a failing service would look available. So
+    /// they take the room of services.
+    fn add_copy(&mut self, key: &'a str, record: &[u8]) -> bool {
+        self.set(key, without_texts(key, record).map(Cow::Owned));
+        while key == CHECKS_KEY
+            && !self.fits()
+            && let Some(&service) = self.records.keys().rfind(|other| is_record(other) && **other != key)
+        {
+            self.set(service, None);
+        }
+
+        let fits = self.fits();
+        if !fits {
+            self.set(key, None);
+        }
+        fits
+    }
+
+    /// Admission has reserved room for what remains.
+    fn remove_texts(&mut self) {
+        let records = self.records.iter().filter(|(key, _)| is_record(key));
+        let shortened: Vec<_> = records.map(|(key, record)| (*key, without_texts(key, record))).collect();
+        for (key, record) in shortened {
+            self.set(key, record.map(Cow::Owned));
+        }
+    }
+
+    fn into_changes(self) -> impl Iterator<Item = PartChange> {
+        let Self { number, mut records, replaced, .. } = self;
+        replaced.into_iter().filter_map(move |(key, old)| {
+            let new = records.remove(key);
+            (new != old).then(|| (number, key.to_owned(), new.map(Cow::into_owned)))
+        })
+    }
+}
