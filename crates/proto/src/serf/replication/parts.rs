@@ -1,12 +1,40 @@
-//! The keys of the entries that have the parts of member states.
+//! The parts of member states: the keys of their entries, and their lists for readers.
 //!
 //! Part 0 is in [`Set::MemberStates`], with the member's name as its key. The key of a further part has the length of
 //! that name in two bytes, the name, and the number. So the parts of one member are adjacent, and sorted by number.
 
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::serf::replication::sets::Set;
+use crate::serf::state::member_state::{MemberState, Parts};
 use crate::swim::Name;
+
+/// The further parts of each member that has some. Readers share a list until it changes.
+#[derive(Debug, Default)]
+pub(super) struct PartLists(BTreeMap<Name, Parts>);
+
+impl PartLists {
+    pub(super) fn get(&self, owner: &[u8]) -> Option<Parts> {
+        self.0.get(owner).cloned()
+    }
+
+    pub(super) fn set(&mut self, owner: &Name, number: u8, part: MemberState) {
+        let parts = Arc::make_mut(self.0.entry(owner.clone()).or_default());
+        let position = parts.partition_point(|(other, _)| *other < number);
+        let replaced = usize::from(parts.get(position).is_some_and(|(other, _)| *other == number));
+        parts.splice(position..position + replaced, (!part.is_empty()).then_some((number, part)));
+
+        if parts.is_empty() {
+            self.remove(owner);
+        }
+    }
+
+    pub(super) fn remove(&mut self, owner: &Name) {
+        self.0.remove(owner);
+    }
+}
 
 /// The set and the key of a part.
 pub(super) fn place_of(owner: &Name, number: u8) -> (Set, Name) {

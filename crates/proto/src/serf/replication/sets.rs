@@ -10,7 +10,7 @@ use crate::serf::event::Event;
 use crate::serf::mark;
 use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::arrivals::Arrivals;
-use crate::serf::replication::parts::{owner_of, place_of, prefix_of};
+use crate::serf::replication::parts::{PartLists, owner_of, place_of, prefix_of};
 use crate::serf::replication::store::Store;
 use crate::serf::state::History;
 use crate::serf::state::entry::{Entry, is_plausible, next_stamp};
@@ -59,6 +59,7 @@ pub(super) enum Merged {
 #[derive(Debug, Default)]
 pub(super) struct Sets {
     stores: [Store; 3],
+    part_lists: PartLists,
     history: History,
     arrivals: Arrivals,
 }
@@ -82,16 +83,7 @@ impl Sets {
 
     /// The state of a member with all its parts, also if it is hidden.
     pub(super) fn member_state(&self, name: &[u8]) -> MemberState {
-        let state = self.part_at(Set::MemberStates, name);
-        let store = self.store(Set::Parts);
-        if store.len() == 0 {
-            return state;
-        }
-
-        let prefix = prefix_of(name);
-        let part =
-            |entry: &Entry| (entry.key.as_bytes()[prefix.len()], MemberState::of(entry.value.as_ref()));
-        state.with_parts(store.with_prefix(&prefix).map(part))
+        self.part_at(Set::MemberStates, name).with_parts(self.part_lists.get(name))
     }
 
     /// One part of the state of this node.
@@ -250,6 +242,9 @@ impl Sets {
     fn insert_part(&mut self, cx: &mut Context, set: Set, owner: &Name, entry: Entry, is_visible: bool) {
         let key = entry.key.clone();
         let has_changed = self.part_at(set, key.as_bytes()).as_bytes() != entry.bytes();
+        if let Some((_, number @ 1..)) = owner_of(set, key.as_bytes()) {
+            self.part_lists.set(owner, number, MemberState::of(entry.value.as_ref()));
+        }
 
         let store = self.store_mut(set);
         store.insert(entry);
@@ -278,6 +273,9 @@ impl Sets {
         let mut has_changed = self.follow_owner(table, Set::MemberStates, name, name);
         for key in self.part_keys(name) {
             has_changed |= self.follow_owner(table, Set::Parts, name, &key);
+        }
+        if !is_owner(table, Set::Parts, name) {
+            self.part_lists.remove(name);
         }
         if has_changed {
             cx.outbox.push(Event::MemberStateChanged(name.clone()));

@@ -17,9 +17,11 @@ use crate::wire::{Dialect, Reader, Writer};
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct MemberState {
     encoded: Arc<[u8]>,
-    /// Those that are not empty, sorted by number.
-    parts: Arc<[(u8, MemberState)]>,
+    parts: Option<Parts>,
 }
+
+/// The further parts that are not empty, sorted by number. There is at least one.
+pub(crate) type Parts = Arc<Vec<(u8, MemberState)>>;
 
 /// A key with its new value, or with `None` if it is removed.
 pub(crate) type Change<'a> = (&'a str, Option<&'a [u8]>);
@@ -27,7 +29,8 @@ pub(crate) type Change<'a> = (&'a str, Option<&'a [u8]>);
 impl MemberState {
     /// Returns the value of a key. This takes time in proportion to the number of keys.
     pub fn get(&self, key: &str) -> Option<&[u8]> {
-        self.iter().find(|(other, _)| *other == key).map(|(_, value)| value)
+        let (found, value) = pairs(&self.encoded).find(|(other, _)| *other >= key.as_bytes())?;
+        (found == key.as_bytes()).then_some(value)
     }
 
     /// Returns the value of a key, if it is UTF-8.
@@ -37,13 +40,12 @@ impl MemberState {
 
     /// Iterates over the keys and values, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        let mut reader = Reader::new(&self.encoded);
-        iter::from_fn(move || read_pair(&mut reader))
+        pairs(&self.encoded).map_while(|(key, value)| Some((str::from_utf8(key).ok()?, value)))
     }
 
     /// Whether the member has set no key, in any part.
     pub fn is_empty(&self) -> bool {
-        self.encoded.is_empty() && self.parts.is_empty()
+        self.encoded.is_empty() && self.parts.is_none()
     }
 
     /// A further map of the member, with a number from 1 to 255. `None` if it is empty. Part 0 is the state itself.
@@ -54,13 +56,14 @@ impl MemberState {
         if number == 0 {
             return if self.encoded.is_empty() { None } else { Some(self) };
         }
-        let position = self.parts.binary_search_by_key(&number, |(number, _)| *number).ok()?;
-        Some(&self.parts[position].1)
+        let parts = self.parts.as_ref()?;
+        let position = parts.binary_search_by_key(&number, |(number, _)| *number).ok()?;
+        Some(&parts[position].1)
     }
 
     /// Iterates over the [parts](MemberState::part) from 1 on that are not empty, each with its number.
     pub fn further_parts(&self) -> impl ExactSizeIterator<Item = (u8, &Self)> {
-        self.parts.iter().map(|(number, part)| (*number, part))
+        self.parts.as_deref().map_or(&[][..], Vec::as_slice).iter().map(|(number, part)| (*number, part))
     }
 
     /// The encoded state, for a driver that stores it: each key and value as a MessagePack string.
@@ -75,12 +78,11 @@ impl MemberState {
 
     /// Wraps bytes that are known to be valid.
     pub(crate) fn of(bytes: Option<&Arc<[u8]>>) -> Self {
-        Self { encoded: bytes.cloned().unwrap_or_default(), parts: Arc::default() }
+        Self { encoded: bytes.cloned().unwrap_or_default(), parts: None }
     }
 
-    /// The parts must be sorted by number.
-    pub(crate) fn with_parts(self, parts: impl Iterator<Item = (u8, Self)>) -> Self {
-        Self { parts: parts.filter(|(_, part)| !part.is_empty()).collect(), ..self }
+    pub(crate) fn with_parts(self, parts: Option<Parts>) -> Self {
+        Self { parts, ..self }
     }
 
     pub(crate) fn to_shared(&self) -> Arc<[u8]> {
@@ -95,8 +97,8 @@ impl MemberState {
         let changes: BTreeMap<&str, Option<&[u8]>> = changes.into_iter().collect();
         changes.keys().try_for_each(|key| check_key(key))?;
 
-        let kept = self.iter().map(|(key, value)| (key, Some(value)));
-        let merged = merge_by_key(kept, changes.into_iter());
+        let kept = pairs(&self.encoded).map(|(key, value)| (key, Some(value)));
+        let merged = merge_by_key(kept, changes.into_iter().map(|(key, value)| (key.as_bytes(), value)));
         let pairs: Vec<_> = merged.filter_map(|(key, old, new)| Some((key, new.or(old)??))).collect();
 
         let keys = pairs.len();
@@ -108,7 +110,7 @@ impl MemberState {
         let mut encoded = Vec::with_capacity(self.encoded.len());
         let mut writer = Writer::new(&mut encoded, Dialect::Gossip);
         for (key, value) in pairs {
-            writer.str(key.as_bytes());
+            writer.str(key);
             writer.str(value);
         }
         Ok(Self::of(Some(&encoded.into())))
@@ -119,16 +121,38 @@ impl MemberState {
         if Arc::ptr_eq(&self.encoded, &previous.encoded) {
             return Vec::new();
         }
-        let merged = merge_by_key(previous.iter(), self.iter());
-        merged.filter(|(_, old, new)| old != new).map(|(key, _, new)| (key, new)).collect()
+
+        let [old, new] = without_common_start(&previous.encoded, &self.encoded);
+        let changed = merge_by_key(pairs(old), pairs(new)).filter(|(_, old, new)| old != new);
+        changed.filter_map(|(key, _, new)| Some((str::from_utf8(key).ok()?, new))).collect()
     }
+}
+
+/// The keys and values of a valid state.
+fn pairs(encoded: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut reader = Reader::new(encoded);
+    iter::from_fn(move || Some((reader.str().ok()?, reader.str().ok()?)))
+}
+
+/// Two states without the pairs that both begin with. Most changes concern one key, and this halves the reading.
+fn without_common_start<'a>(old: &'a [u8], new: &'a [u8]) -> [&'a [u8]; 2] {
+    const CHUNK: usize = 256;
+    let common = CHUNK
+        * old.chunks_exact(CHUNK).zip(new.chunks_exact(CHUNK)).take_while(|(old, new)| old == new).count();
+
+    let mut reader = Reader::new(&old[..common]);
+    let mut start = 0;
+    while reader.str().is_ok() && reader.str().is_ok() {
+        start = common - reader.rest().len();
+    }
+    [&old[start..], &new[start..]]
 }
 
 /// Pairs the values of two lists that are sorted by key.
 fn merge_by_key<'a, T>(
-    left: impl Iterator<Item = (&'a str, T)>,
-    right: impl Iterator<Item = (&'a str, T)>,
-) -> impl Iterator<Item = (&'a str, Option<T>, Option<T>)> {
+    left: impl Iterator<Item = (&'a [u8], T)>,
+    right: impl Iterator<Item = (&'a [u8], T)>,
+) -> impl Iterator<Item = (&'a [u8], Option<T>, Option<T>)> {
     let (mut left, mut right) = (left.peekable(), right.peekable());
     iter::from_fn(move || {
         let order = match (left.peek(), right.peek()) {
@@ -208,6 +232,19 @@ mod tests {
         assert_eq!(changes, [("b", Some(&b""[..])), ("c", None), ("d", Some(b"4"))]);
         assert_eq!(before.changed(changes), Ok(after.clone()));
         assert_eq!(format!("{after:?}"), r#"{"a": b"2", "b": b"", "d": b"4"}"#);
+    }
+
+    #[test]
+    fn change_of_any_key_of_a_long_state_is_found() {
+        let keys: Vec<_> = (0..100).map(|number| format!("key {number:03}")).collect();
+        let before = state(&keys.iter().map(|key| (key.as_str(), "a value")).collect::<Vec<_>>());
+
+        for change in
+            keys.iter().flat_map(|key| [(key.as_str(), None), (key.as_str(), Some(&b"another"[..]))])
+        {
+            let after = before.changed([change]).unwrap();
+            assert_eq!((after.changes_since(&before), after.get(change.0)), (vec![change], change.1));
+        }
     }
 
     #[test]
