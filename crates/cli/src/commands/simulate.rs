@@ -71,10 +71,10 @@ pub(crate) const COMMAND: Command = Command {
     "all": {"mean": 0.006582, "min": 0.005377, "max": 0.007788}
   },
   "rest": {
-    "seconds": 60.0, "datagrams_per_second": 2.451417, "bytes_per_second": 417.948583, "push_pull_bytes": 4193.0,
+    "seconds": 60.0, "datagrams_per_second": 2.451417, "bytes_per_second": 426.107917, "push_pull_bytes": 4193.0,
     "push_pull_interval_seconds": 90.0, "failed_probes": 0, "false_failure_reports": 0, "members_reported_failed": 0
   },
-  "digest": "cf23b03e31e30508"
+  "digest": "dbd5969b14cdf117"
 }"#,
     output: "crash and event: seconds until the first, half, 99 % (p99) and all other members detected the failure or \
         received the event, as mean, minimum and maximum of all runs. A value is null if a run timed out: after 10 \
