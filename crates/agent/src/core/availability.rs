@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
 use serfdom::Serf;
 use serfdom_client::remote::queries::Availability;
 use tokio::sync::Mutex;
@@ -14,6 +15,9 @@ use crate::model::availability::availability_of;
 use crate::model::node::Node;
 use crate::model::service::CheckResult;
 use crate::model::service::announcement::Announcement;
+
+/// Most attempts of the checks of services that one test makes at a time.
+const ATTEMPTS_MAX: usize = 256;
 
 pub(crate) struct LocalAvailability {
     serf: Serf,
@@ -47,7 +51,9 @@ impl LocalAvailability {
 
         let of_node = join_all(self.local.node_checks().into_iter().map(attempt_of_node));
         let service_checks = self.local.checks_in_service().into_iter();
-        let of_services = join_all(service_checks.map(|(id, check)| attempt_of_service(id, check)));
+        let attempts =
+            stream::iter(service_checks.map(|(id, check)| attempt_of_service(id, check)).collect::<Vec<_>>());
+        let of_services = attempts.buffer_unordered(ATTEMPTS_MAX).collect::<Vec<_>>();
         let (of_node, of_services) = tokio::join!(of_node, of_services);
 
         let mut announcement = self.local.announcement();

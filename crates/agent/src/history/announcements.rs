@@ -7,7 +7,7 @@ use compact_str::CompactString;
 use serfdom::{MemberState, Name};
 
 use super::entry::{Change, Entry, Topic, shortened, shortened_error};
-use crate::model::service::announcement::Announcement;
+use crate::model::service::announcement::{Announcement, part_of, service_key};
 use crate::model::service::{CheckResult, Service};
 
 /// The last state of a member that has announced something.
@@ -49,17 +49,23 @@ impl Announced {
 /// Compares the state of a member with its previous one. It reads only the services that have changed.
 pub(super) fn compare(node: &Name, previous: Option<Announced>, state: MemberState) -> Comparison {
     // A join lists all services of a cluster. They have a limit of their own, and so replace no later change.
-    let topic = if previous.is_some() { Topic::Service } else { Topic::FirstServices };
+    let is_first = previous.is_none();
     let Announced { state: previous, mut failing } = previous.unwrap_or_default();
+    // The further parts of a new member arrive one by one.
+    let is_in_new_part = |service: &Service| {
+        let number = part_of(&service_key(&service.id));
+        previous.part(number).is_none() && state.part(number).is_some()
+    };
 
-    let before = Announcement::decode_changes(&state, &previous);
-    let after = Announcement::decode_changes(&previous, &state);
+    let [before, after] = Announcement::decode_changes(&previous, &state);
     let mut removed: BTreeMap<_, _> = before.services.iter().map(|service| (&service.id, service)).collect();
 
     let mut entries = Vec::new();
     for service in &after.services {
         let old = removed.remove(&service.id).map(AsRef::as_ref);
         if old.is_none_or(|old| is_moved(old, service)) {
+            let topic =
+                if is_first || is_in_new_part(service) { Topic::FirstServices } else { Topic::Service };
             entries.push(registration(node, service, topic));
         }
 

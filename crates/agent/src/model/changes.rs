@@ -1,4 +1,4 @@
-//! The changes of instances from one catalog to the next. The work depends on the members that have changed, not on
+//! The changes of instances from one catalog to the next. The work depends on the services that have changed, not on
 //! the size of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +13,7 @@ use super::instance::Instance;
 use super::node::Node;
 use super::outages::{Rank, withdrawn};
 use super::selection::{Errors, document, selects};
+use super::service::Service;
 
 /// Follows the selected instances through the versions of a catalog.
 pub(crate) struct ChangeTracker {
@@ -70,24 +71,38 @@ impl ChangeTracker {
         let mut slots = catalog.changes_since(&before.catalog);
 
         for &slot in &slots {
-            if let Some(node) = before.catalog.at(slot) {
-                before.in_service(node).for_each(|instance| self.remove(slot, &instance));
-            }
-            if let Some(node) = catalog.at(slot) {
-                before.in_service(node).for_each(|instance| self.add(slot, &instance));
-            }
+            let [old, new] = [&before.catalog, &catalog].map(|catalog| catalog.at(slot).map(Arc::as_ref));
+            let [removed, added] = Node::changed_services(old, new);
+            before
+                .selected(old, removed)
+                .filter(Instance::is_in_service)
+                .for_each(|it| self.remove(slot, &it));
+            before.selected(new, added).filter(Instance::is_in_service).for_each(|it| self.add(slot, &it));
         }
 
         // The guard can change instances whose member has not changed.
         let withdrawn: BTreeSet<_> = self.groups.values().flat_map(Group::withdrawn).collect();
-        slots.extend(withdrawn.symmetric_difference(&before.withdrawn).map(|key| key.slot));
+        let guarded: BTreeSet<_> =
+            withdrawn.symmetric_difference(&before.withdrawn).map(|key| key.slot).collect();
+        slots.extend(&guarded);
 
         let after = View { catalog, selection: before.selection.clone(), errors: before.errors, withdrawn };
         let after = Arc::new(after);
         self.view = after.clone();
 
         places(&slots, &before.catalog, &after.catalog).into_iter().flat_map(move |places| {
-            ChangeDocument::between(&before.documents(places.before), &after.documents(places.after))
+            let nodes = [before.node(places.before), after.node(places.after)];
+            let is_guarded =
+                [places.before, places.after].iter().flatten().any(|slot| guarded.contains(slot));
+            let [old, new] = if is_guarded {
+                nodes.map(Node::all_services)
+            } else {
+                Node::changed_services(nodes[0], nodes[1])
+            };
+            ChangeDocument::between(
+                &before.documents(places.before, old),
+                &after.documents(places.after, new),
+            )
         })
     }
 
@@ -128,18 +143,23 @@ fn places(slots: &[Slot], before: &Catalog, after: &Catalog) -> Vec<Places> {
 }
 
 impl View {
-    fn selected<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = Instance<'a>> {
-        Instance::all_of(node).filter(|instance| selects(&self.selection, instance.service))
+    fn node(&self, slot: Option<Slot>) -> Option<&Node> {
+        self.catalog.at(slot?).map(Arc::as_ref)
     }
 
-    fn in_service<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = Instance<'a>> {
-        self.selected(node).filter(Instance::is_in_service)
+    fn selected<'a>(
+        &'a self,
+        node: Option<&'a Node>,
+        services: Vec<&'a Service>,
+    ) -> impl Iterator<Item = Instance<'a>> {
+        let instances = node.map(|node| Instance::of(node, services)).into_iter().flatten();
+        instances.filter(|instance| selects(&self.selection, instance.service))
     }
 
-    /// The selected instances of the member in a slot.
-    fn documents(&self, slot: Option<Slot>) -> Vec<InstanceDocument> {
+    /// The selected instances of these services of the member in a slot.
+    fn documents(&self, slot: Option<Slot>, services: Vec<&Service>) -> Vec<InstanceDocument> {
+        let instances = self.selected(self.node(slot), services);
         let Some(slot) = slot else { return Vec::new() };
-        let instances = self.catalog.at(slot).into_iter().flat_map(|node| self.selected(node));
 
         let guarded = |instance: Instance<'_>| {
             let mut document = document(&instance, self.errors);

@@ -1,6 +1,7 @@
 //! An instance: a service together with its member. Both decide whether it receives traffic.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serfdom::Status;
 use serfdom_client::remote::health::HealthStatus::{
@@ -23,8 +24,16 @@ pub(crate) struct Instance<'a> {
 impl<'a> Instance<'a> {
     /// The instances of a member, without the guard. A member that has left has none.
     pub(crate) fn all_of(node: &'a Node) -> impl Iterator<Item = Self> {
-        let services = if node.status == Status::Left { &[] } else { &node.services[..] };
-        services.iter().map(move |service| Self { node, service, is_withdrawn: false })
+        Self::of(node, node.services.iter().map(Arc::as_ref))
+    }
+
+    /// Like [`Self::all_of`], for some of its services.
+    pub(crate) fn of(
+        node: &'a Node,
+        services: impl IntoIterator<Item = &'a Service>,
+    ) -> impl Iterator<Item = Self> {
+        let services = (node.status != Status::Left).then_some(services).into_iter().flatten();
+        services.map(move |service| Self { node, service, is_withdrawn: false })
     }
 
     /// The host name, or else the IP address.

@@ -87,12 +87,37 @@ impl Node {
 
     /// The argument of [`Self::with_announcement`].
     pub(crate) fn announcement(&self) -> Announcement {
-        let services = self.services.iter().filter(|service| !service.is_from_tags);
+        let of_tags = self.services.last().is_some_and(|service| service.is_from_tags);
         Announcement {
-            services: services.cloned().collect(),
+            services: self.services[..self.services.len() - usize::from(of_tags)].to_vec(),
             node_checks: self.announced_checks.to_vec(),
             drain_reason: self.drain_reason.to_string(),
         }
+    }
+
+    /// The services whose instances differ between two versions of a node: those of the older one, and of the newer.
+    pub(crate) fn changed_services<'a>(
+        older: Option<&'a Self>,
+        newer: Option<&'a Self>,
+    ) -> [Vec<&'a Service>; 2] {
+        let (Some(older), Some(newer)) = (older, newer) else {
+            return [older, newer].map(Self::all_services);
+        };
+        if !newer.has_member_of(older) {
+            return [Some(older), Some(newer)].map(Self::all_services);
+        }
+
+        let mut changed = [Vec::new(), Vec::new()];
+        for [old, new] in newer.services_since(older).filter(|pair| !is_unchanged(*pair)) {
+            changed[0].extend(old.map(Arc::as_ref));
+            changed[1].extend(new.map(Arc::as_ref));
+        }
+        changed
+    }
+
+    /// None without a node.
+    pub(crate) fn all_services(node: Option<&Self>) -> Vec<&Service> {
+        node.iter().flat_map(|node| &node.services).map(Arc::as_ref).collect()
     }
 
     /// Whether two versions of a node are equal apart from their services.
@@ -167,4 +192,9 @@ impl Node {
         let names = tag.into_iter().flat_map(|names| names.split(','));
         names.filter(|name| self.announced_checks.iter().all(|check| check.name != *name))
     }
+}
+
+/// Whether a pair of [`Node::services_since`] is one service. `==` would read all fields of a shared one.
+pub(crate) fn is_unchanged(pair: [Option<&Arc<Service>>; 2]) -> bool {
+    matches!(pair, [Some(old), Some(new)] if Arc::ptr_eq(old, new) || old == new)
 }

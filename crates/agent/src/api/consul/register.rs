@@ -57,6 +57,11 @@ async fn show_service(cx: Context, Path(id): Path<String>) -> ApiResult {
         return Err((StatusCode::NOT_IMPLEMENTED, text.to_owned()));
     }
 
+    if let Some(service) = cx.core().local().service(&id) {
+        return Ok(cx.json(&ServiceObject::single(&service)));
+    }
+
+    // The tags of the member may describe it.
     let node = local_node(&cx)?;
     match node.services.iter().find(|service| service.id == id) {
         Some(service) => Ok(cx.json(&ServiceObject::single(service))),
@@ -86,9 +91,10 @@ fn local_node(cx: &Context) -> ApiResult<Node> {
 
 async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
     let replaces = cx.flag("replace-existing-checks")?;
-    let mut service = json::service(parse(&body)?, &mut Vec::new()).map_err(rejection)?;
+    let service = json::service(parse(&body)?, &mut Vec::new()).map_err(rejection)?;
 
     let with_earlier_checks = move |services: &Services| {
+        let mut service = service.clone();
         if !replaces && let Ok(earlier) = registered(services, &service.id) {
             service.keep_checks_of(earlier);
         }
@@ -124,7 +130,7 @@ async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
 
     let with_check = move |services: &Services| {
         let mut service = registered(services, &service)?.clone();
-        service.set_check(check);
+        service.set_check(check.clone());
         definition(service)
     };
     cx.core().local().define(with_check).await.map(drop).map_err(registry_error)

@@ -16,6 +16,8 @@ use super::selection::{Options, View, missing_argument};
 use super::{catalog, health};
 use crate::core::Core;
 use crate::model::catalog::Catalog;
+use crate::model::node::Node;
+use crate::model::service::Service;
 
 pub(super) fn catalog_routes() -> Router {
     let service = async |cx: Context, Path(name): Path<String>| {
@@ -103,13 +105,8 @@ impl Source for Members {
 
         let mut names = HashSet::new();
         for slot in after.changes_since(before) {
-            let changed: Vec<_> = match (before.at(slot), after.at(slot)) {
-                (Some(old), Some(new)) if new.has_member_of(old) => {
-                    new.services_since(old).filter(|[old, new]| old != new).flatten().flatten().collect()
-                }
-                (old, new) => old.into_iter().chain(new).flat_map(|node| &node.services).collect(),
-            };
-            names.extend(changed.into_iter().map(|service| service.lower_name()));
+            let [old, new] = [before, after].map(|catalog| catalog.at(slot).map(Arc::as_ref));
+            names.extend(Node::changed_services(old, new).into_iter().flatten().map(Service::lower_name));
         }
         Some(names)
     }

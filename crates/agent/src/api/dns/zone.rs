@@ -9,7 +9,7 @@ use domain::base::Name;
 use super::host::{ADDRESS_LABEL, Host, Names, Port, address_label};
 use super::index::{Edit, HostId, HostList, Index, PairIndex};
 use crate::model::catalog::{Catalog, RoundTrips, Slot, round_trip};
-use crate::model::node::Node;
+use crate::model::node::{Node, is_unchanged};
 use crate::model::outages::withdrawn;
 use crate::model::service::{SERVICE_TAG, Service, WEIGHT_DEFAULT};
 
@@ -180,8 +180,8 @@ impl Zone {
 
         let mut instances = instances.iter().copied().peekable();
         for [old, new] in node.services_since(&older.node) {
-            let id = instances.next_if(|&id| self.host(id).service.as_ref() == old);
-            if old != new {
+            let id = instances.next_if(|&id| is_unchanged([self.host(id).service.as_ref(), old]));
+            if !is_unchanged([old, new]) {
                 if let Some(id) = id {
                     self.remove(id);
                 }

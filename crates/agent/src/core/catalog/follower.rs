@@ -14,6 +14,8 @@ use crate::model::service::announcement::Problems;
 
 /// The members of one step. A step then takes about a millisecond.
 const STEP: usize = 64;
+/// Most invalid records of one member that are logged and counted.
+const WARNINGS_MAX: usize = 256;
 
 /// A catalog, and its position in the changes of the node.
 pub(super) struct Follower {
@@ -71,8 +73,11 @@ impl Follower {
         let mut announcement = self.editor.node(&update.name).map(Node::announcement).unwrap_or_default();
         announcement.follow(&previous, &update.state, &mut problems);
 
-        let warnings: Vec<_> =
-            if node.is_alive() { problems.values().cloned().collect() } else { Vec::new() };
+        let warnings: Vec<_> = if node.is_alive() {
+            problems.values().take(WARNINGS_MAX).cloned().collect()
+        } else {
+            Vec::new()
+        };
         self.warnings.set_announcement(&update.name, &warnings);
         if !update.state.is_empty() {
             self.states.insert(update.name, (update.state, problems));

@@ -23,6 +23,7 @@ use crate::config::ServiceSettings;
 use crate::config::reload::Plan;
 use crate::config::service::{Definition, Written};
 use crate::model::health::{DRAINED, DRAINED_TAG};
+use crate::model::service::Service;
 use crate::model::service::announcement::Announcement;
 
 /// The tags, drains, services and checks of this node. Clones share them.
@@ -64,6 +65,11 @@ impl LocalNode {
         self.shared.read(Local::announcement)
     }
 
+    /// One service of [`Self::announcement`].
+    pub(crate) fn service(&self, id: &str) -> Option<Service> {
+        self.shared.read(|local| local.services().announced(id))
+    }
+
     pub(crate) fn node_checks(&self) -> Vec<Check> {
         self.shared.read(|local| local.node_checks().to_vec())
     }
@@ -91,16 +97,17 @@ impl LocalNode {
     /// Adds a service, or replaces the registered one with its ID. A drain stays, and so do the states of equal checks.
     pub(crate) async fn register(&self, settings: ServiceSettings) -> Result<Registered, RegistryError> {
         let id = settings.effective_id().to_owned();
-        let warning =
-            self.define(|_| Ok(Definition::new(Written::Native(settings), Origin::Client)?)).await?;
+        let warning = self
+            .define(move |_| Ok(Definition::new(Written::Native(settings.clone()), Origin::Client)?))
+            .await?;
         Ok(Registered { id, warning })
     }
 
-    /// Registers the service that `define` returns. No other registration changes the services in between. Returns a
+    /// Registers the service that `define` returns. No other registration changes that service in between. Returns a
     /// warning if a restart undoes that.
     pub(crate) async fn define(
         &self,
-        define: impl FnOnce(&Services) -> Result<Definition, RegistryError> + Send + 'static,
+        define: impl Fn(&Services) -> Result<Definition, RegistryError> + Send + 'static,
     ) -> Result<Option<String>, RegistryError> {
         self.request_services(|local, now| local.register(Box::new(define), now)).await
     }

@@ -1,8 +1,8 @@
 //! `services.json`, and `services.log` with the changes since its last write. With the log, a change takes the same
 //! work with any number of services.
 //!
-//! The log has a header and then one change in each line. A change replaces whole services, so it does no harm if the
-//! document has it already. Only the agent's user can read the files: checks may have secrets.
+//! The log has a header and then one change in each line. The header names its document by a hash, because version 0.1 or an
+//! operator may replace that alone. Only the agent's user can read the files: checks may have secrets.
 
 #[cfg(test)]
 mod tests;
@@ -17,13 +17,15 @@ use serfdom::text::decode;
 use super::error::ReadError;
 use super::stored::{Header, Stored};
 use super::unused::UnusedFile;
+use crate::model::names::stable_hash;
 use crate::support::files::{self, FileError};
 
 const DOCUMENT_NAME: &str = "services.json";
 const LOG_NAME: &str = "services.log";
 /// A document of up to one block is written whole, without a log.
 const WHOLE_MAX: u64 = 4 << 10;
-/// The log is merged into the document when it is longer than that, and than this many bytes.
+/// The log is merged into the document when it has this many times its length, and [`MERGED_MIN`] bytes.
+const MERGED_FACTOR: u64 = 4;
 const MERGED_MIN: u64 = 256 << 10;
 
 /// The two files, and what they have together.
@@ -33,6 +35,8 @@ pub(super) struct ServiceFiles {
     stored: Stored,
     /// `None` until the first write, and after a failed one.
     lengths: Option<Lengths>,
+    /// Of the document that this process has written.
+    hash: u64,
     /// Whether the document may differ from `stored`.
     is_outdated: bool,
 }
@@ -50,6 +54,8 @@ struct Lengths {
 struct Content {
     stored: Stored,
     has_log: bool,
+    /// Whether the log follows another document, and is not used.
+    is_log_outdated: bool,
     damage: Vec<ReadError>,
 }
 
@@ -72,11 +78,21 @@ impl ServiceFiles {
                     .map(|path| UnusedFile::copied(path)),
             );
         }
+        if content.is_log_outdated {
+            unused.push(UnusedFile::outdated(&log, &document));
+        }
         for error in &content.damage {
             let file = UnusedFile::damaged(error.path(), &error.to_string());
             unused.push(if error.path() == log { file.in_part() } else { file });
         }
-        Ok(Self { document, log, stored: content.stored, lengths: None, is_outdated: content.has_log })
+        Ok(Self {
+            document,
+            log,
+            stored: content.stored,
+            lengths: None,
+            hash: 0,
+            is_outdated: content.has_log,
+        })
     }
 
     pub(super) fn stored(&self) -> &Stored {
@@ -84,8 +100,8 @@ impl ServiceFiles {
     }
 
     /// Stores a change. After an error, the next write removes whatever the files have of it.
-    pub(super) fn write(&mut self, change: Stored) -> Result<(), FileError> {
-        if self.stored.has(&change) && (self.lengths.is_some() || !self.is_outdated) {
+    pub(super) fn write(&mut self, mut change: Stored) -> Result<(), FileError> {
+        if !self.stored.reduce(&mut change) && (self.lengths.is_some() || !self.is_outdated) {
             return Ok(());
         }
         self.is_outdated = true;
@@ -110,14 +126,14 @@ impl ServiceFiles {
         }
         self.lengths = None;
 
-        let text = self.stored.encode().map_err(io::Error::from);
-        let replace =
-            |text: String| serfdom::files::replace(&self.document, text.as_bytes()).map(|()| text.len());
-        let length = text.and_then(replace).map_err(FileError::of("write", &self.document))?;
+        let replace = |text: String| serfdom::files::replace(&self.document, text.as_bytes()).map(|()| text);
+        let text = self.stored.encode().map_err(io::Error::from).and_then(replace);
+        let text = text.map_err(FileError::of("write", &self.document))?;
         // A log that survives a power failure could undo the last change.
         serfdom::files::remove(&self.log).map_err(FileError::of("remove", &self.log))?;
 
-        self.lengths = Some(Lengths { document: length as u64, log: 0 });
+        self.lengths = Some(Lengths { document: text.len() as u64, log: 0 });
+        self.hash = hash(&text);
         self.is_outdated = false;
         Ok(())
     }
@@ -126,7 +142,7 @@ impl ServiceFiles {
     fn takes_line(&self, Lengths { document, log }: Lengths) -> bool {
         let length = |path| fs::metadata(path).map_or(0, |metadata| metadata.len());
         document > WHOLE_MAX
-            && log <= document.max(MERGED_MIN)
+            && log <= (MERGED_FACTOR * document).max(MERGED_MIN)
             && (length(&self.document), length(&self.log)) == (document, log)
     }
 
@@ -134,7 +150,7 @@ impl ServiceFiles {
     fn append(&self, length: u64, change: &Stored) -> io::Result<u64> {
         let mut lines = line(change)?;
         if length == 0 {
-            lines.splice(..0, line(&Header::CURRENT)?);
+            lines.splice(..0, line(&Header::following(self.hash))?);
             serfdom::files::replace(&self.log, &lines)?;
         } else {
             serfdom::files::append(&self.log, &lines)?;
@@ -149,6 +165,12 @@ pub(crate) fn check_services(data_dir: &Path) -> Result<(), ReadError> {
     content.damage.into_iter().next().map_or(Ok(()), Err)
 }
 
+/// An editor that only saves the file does not change it.
+fn hash(document: &str) -> u64 {
+    let bytes: Vec<u8> = document.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
+    stable_hash(&[&bytes])
+}
+
 fn line(value: &impl Serialize) -> io::Result<Vec<u8>> {
     let mut line = serde_json::to_vec(value)?;
     line.push(b'\n');
@@ -160,46 +182,57 @@ fn read(document: &Path, log: &Path) -> Result<Content, ReadError> {
     let lines = read_if_present(log)?;
     let mut content = Content { has_log: lines.is_some(), ..Content::default() };
 
+    let mut found = None;
     if let Some(bytes) = read_if_present(document)? {
-        let result = Stored::decode(&decode(&bytes).text, document).map(|stored| content.stored = stored);
-        content.note_damage(result)?;
+        let text = decode(&bytes).text;
+        if let Some(stored) = content.unless_damaged(Stored::decode(&text, document))? {
+            content.stored = stored;
+            found = Some(hash(&text));
+        }
     }
-    if let Some(lines) = lines {
-        let result = replay(&lines, log, &mut content.stored);
-        content.note_damage(result)?;
+
+    let Some(lines) = lines else { return Ok(content) };
+    let lines = lines.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&lines);
+    let mut lines = lines.split_inclusive(|byte| *byte == b'\n');
+
+    let header = content.unless_damaged(Header::decode(lines.next().unwrap_or_default(), log))?;
+    let wanted = header.as_ref().and_then(|header| header.follows);
+    content.is_log_outdated = found.is_some() && wanted.is_some() && found != wanted;
+    if !content.is_log_outdated {
+        // Each damaged file is listed once.
+        let damage = replay(lines, log, &mut content.stored).err();
+        content.damage.extend(header.and(damage));
     }
     Ok(content)
 }
 
 impl Content {
-    /// Returns each other error.
-    fn note_damage(&mut self, result: Result<(), ReadError>) -> Result<(), ReadError> {
+    /// Records damage, and returns each other error.
+    fn unless_damaged<T>(&mut self, result: Result<T, ReadError>) -> Result<Option<T>, ReadError> {
         match result {
             Err(error @ ReadError::Damaged { .. }) => self.damage.push(error),
-            other => other?,
+            other => return other.map(Some),
         }
-        Ok(())
+        Ok(None)
     }
 }
 
-/// Applies all lines that are intact. The error is about the first other one.
-fn replay(log: &[u8], path: &Path, stored: &mut Stored) -> Result<(), ReadError> {
-    let log = log.strip_prefix("\u{feff}".as_bytes()).unwrap_or(log);
-    let mut lines = (1..).zip(log.split_inclusive(|byte| *byte == b'\n'));
-
-    let mut result = Header::check(lines.next().map_or(&[][..], |(_, line)| line), path);
-    if matches!(result, Err(ReadError::Format { .. })) {
-        return result;
-    }
-
-    for (number, line) in lines.filter(|(_, line)| !line.trim_ascii().is_empty()) {
+/// Applies the intact lines after the header. The error is about the first other one.
+fn replay<'a>(
+    lines: impl Iterator<Item = &'a [u8]>,
+    path: &Path,
+    stored: &mut Stored,
+) -> Result<(), ReadError> {
+    let mut result = Ok(());
+    for (number, line) in (2..).zip(lines).filter(|(_, line)| !line.trim_ascii().is_empty()) {
         match serde_json::from_slice(line) {
             Ok(change) => drop(stored.apply(change)),
             // A crash has interrupted the last write, so no client has a confirmation of it.
             Err(_) if !line.ends_with(b"\n") && !line.contains(&0) => {}
+            Err(_) if result.is_err() => {}
             Err(_) => {
                 let source = serde::de::Error::custom(format_args!("line {number} is no change of services"));
-                result = result.and(Err(ReadError::Damaged { path: path.to_owned(), source }));
+                result = Err(ReadError::Damaged { path: path.to_owned(), source });
             }
         }
     }

@@ -90,7 +90,7 @@ impl Services {
     }
 
     /// A service as other members see it.
-    pub(super) fn announced(&self, id: &str) -> Option<Service> {
+    pub(crate) fn announced(&self, id: &str) -> Option<Service> {
         self.entries.get(id).map(Entry::announced)
     }
 
@@ -185,7 +185,8 @@ impl Services {
 
     /// Adds what the last run has stored. `node` is whether the node can announce services.
     ///
-    /// A registration that is invalid, or does not fit beside the configuration, is left out. Returns their IDs.
+    /// A registration that is invalid, or does not fit beside the configuration, is left out. Returns the IDs
+    /// of which the file has something else than this node.
     pub(super) fn restore(
         &mut self,
         stored: &Stored,
@@ -193,7 +194,6 @@ impl Services {
         node_checks: &[CheckResult],
         now: Instant,
     ) -> Vec<String> {
-        let mut omitted = Vec::new();
         for (id, service) in &stored.services {
             if let Some(written) = service.registration() {
                 let restored = node.as_ref().map_err(ToString::to_string);
@@ -201,7 +201,6 @@ impl Services {
                     restored.and_then(|()| self.restore_registration(written, node_checks, now))
                 {
                     log_omission(id, problem);
-                    omitted.push(id.clone());
                 }
             }
 
@@ -215,7 +214,9 @@ impl Services {
                 self.effects.save_service(id);
             }
         }
-        omitted
+
+        let outdated = stored.services.iter().filter(|(id, service)| self.stored(id) != **service);
+        outdated.map(|(id, _)| id.clone()).collect()
     }
 
     /// The error is a text for the log.
@@ -232,7 +233,8 @@ impl Services {
         }
 
         let definition = Definition::new(written, Origin::Client).map_err(|error| error.to_string())?;
-        self.entries.admit(&definition, node_checks).map_err(|error| error.to_string())?;
+        // The IDs of its checks are not tested: a reload may have added a service with one of them.
+        self.entries.check_room(&definition, node_checks).map_err(|error| error.to_string())?;
 
         log::info!(target: "agent", "restored the registered service '{}'", definition.id());
         self.insert(definition, now);

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use self::backlog::Backlog;
 use self::queue::Queue;
-use self::service_changes::{ServiceChange, StoringService};
+use self::service_changes::{ServiceChange, StoringServices};
 use self::tag_changes::StoringTags;
 pub(super) use self::tag_changes::TagChange;
 use super::actions::{Action, Change, CheckKey, Target, Write, WriteError};
@@ -62,7 +62,7 @@ pub(super) struct Local {
     tag_changes: Queue<TagChange, Changed, TagsError>,
     storing_tags: Option<StoringTags>,
     service_changes: Queue<ServiceChange, Option<String>, RegistryError>,
-    storing_service: Option<StoringService>,
+    storing_services: StoringServices,
     unsaved: Backlog,
     unannounced: Backlog,
     schedule: Schedule,
@@ -109,7 +109,7 @@ impl Local {
             tag_changes: Queue::default(),
             storing_tags: None,
             service_changes: Queue::default(),
-            storing_service: None,
+            storing_services: StoringServices::default(),
             unsaved: Backlog::default(),
             unannounced: Backlog::default(),
             schedule: Schedule::new(files),
@@ -119,9 +119,9 @@ impl Local {
 
         let node = local.check_node();
         local.services.configure(config.services.clone(), now);
-        let omitted = local.services.restore(&stored, &node, &local.node_checks.results(), now);
-        // They stay in the file until its next write, in case the operator corrects the configuration.
-        local.unsaved.add(omitted);
+        let outdated = local.services.restore(&stored, &node, &local.node_checks.results(), now);
+        // An omitted service stays in the file until its next write, in case the operator corrects the configuration.
+        local.unsaved.add(outdated);
         local
     }
 
@@ -265,7 +265,7 @@ impl Local {
     /// Takes the result of an [`Action::Write`].
     pub(super) fn end_write(&mut self, target: Target, result: &Result<(), WriteError>, now: Instant) {
         // A rejected registration leaves nothing to repeat.
-        let must_succeed = target != Target::ServicesFile || !self.is_storing_only_a_registration();
+        let must_succeed = target != Target::ServicesFile || !self.storing_services.has_only_registrations();
         let Some(ended) = self.schedule.end(target, result.is_err() && must_succeed) else { return };
         self.replies.end_write(ended.id, result);
         match target {
@@ -331,6 +331,10 @@ impl Local {
                 Change::Status => self.schedule.request(Target::MemberState, now),
             }
 
+            // The new text of a report causes no write, but is part of the next one.
+            if self.schedule.has(Target::ServicesFile) {
+                self.unsaved.add(effects.unannounced.iter().cloned());
+            }
             self.unannounced.add(effects.unannounced);
 
             // A check whose status changes often must not keep a full disk busy.

@@ -78,18 +78,23 @@ struct Document {
 #[derive(Deserialize, Serialize)]
 pub(super) struct Header {
     format: u32,
+    /// In the log: the hash of the `services.json` that its changes follow.
+    pub(super) follows: Option<u64>,
 }
 
 impl Header {
-    pub(super) const CURRENT: Self = Self { format: FORMAT };
+    pub(super) fn following(hash: u64) -> Self {
+        Self { format: FORMAT, follows: Some(hash) }
+    }
 
-    /// Checks that this program reads the format of the file at `path`.
-    pub(super) fn check(json: &[u8], path: &Path) -> Result<(), ReadError> {
+    /// Fails unless this program reads the format of the file at `path`.
+    pub(super) fn decode(json: &[u8], path: &Path) -> Result<Self, ReadError> {
         let damaged = |source| ReadError::Damaged { path: path.to_owned(), source };
 
-        match serde_json::from_slice::<Self>(json).map_err(damaged)?.format {
+        let header: Self = serde_json::from_slice(json).map_err(damaged)?;
+        match header.format {
             0 => Err(damaged(serde::de::Error::custom("there is no format 0"))),
-            1..=FORMAT => Ok(()),
+            1..=FORMAT => Ok(header),
             found => Err(ReadError::Format { path: path.to_owned(), found, known: FORMAT }),
         }
     }
@@ -98,7 +103,7 @@ impl Header {
 impl Stored {
     /// Reads the text of `services.json`.
     pub(super) fn decode(text: &str, path: &Path) -> Result<Self, ReadError> {
-        Header::check(text.as_bytes(), path)?;
+        Header::decode(text.as_bytes(), path)?;
         let document: Document = serde_json::from_str(text)
             .map_err(|source| ReadError::Damaged { path: path.to_owned(), source })?;
 
@@ -153,11 +158,11 @@ impl Stored {
         self.services.entry(id).or_default()
     }
 
-    /// Whether a change would have no effect.
-    pub(super) fn has(&self, change: &Self) -> bool {
+    /// Removes from a change what has no effect. Returns whether something is left.
+    pub(super) fn reduce(&self, change: &mut Self) -> bool {
         let empty = StoredService::default();
-        self.node_drain_reason == change.node_drain_reason
-            && change.services.iter().all(|(id, service)| self.services.get(id).unwrap_or(&empty) == service)
+        change.services.retain(|id, service| self.services.get(id).unwrap_or(&empty) != service);
+        !change.services.is_empty() || change.node_drain_reason != self.node_drain_reason
     }
 
     /// Applies a change. Returns the change that undoes it.

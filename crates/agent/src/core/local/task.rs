@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -26,6 +27,9 @@ use crate::model::service::announcement::Records;
 use crate::model::service::placement::place;
 use crate::model::tags::fit;
 use crate::telemetry::Telemetry;
+
+/// The time between the starts of two checks. Thousands of them would otherwise connect at once, in each interval.
+const START_PAUSE: Duration = Duration::from_millis(1);
 
 /// The first step of a start: the tags and the drain of the last run.
 pub(crate) struct RestoredTags {
@@ -51,6 +55,8 @@ struct Worker {
     files: Arc<Files>,
     /// The task of each check that makes attempts.
     attempts: BTreeMap<CheckKey, JoinSet<()>>,
+    /// The earliest time for the first attempt of the next check.
+    next_start: Instant,
 }
 
 impl RestoredTags {
@@ -73,7 +79,8 @@ impl RestoredTags {
         let local = Local::new(config, restored, telemetry, history, Instant::now());
 
         let shared = Arc::new(Shared::new(local));
-        let mut worker = Worker { shared, files: Arc::new(files), attempts: BTreeMap::new() };
+        let mut worker =
+            Worker { shared, files: Arc::new(files), attempts: BTreeMap::new(), next_start: Instant::now() };
         for action in worker.shared.poll().actions {
             // A starting node has no other work.
             if let Action::StartCheck(key, check) = action {
@@ -164,8 +171,11 @@ impl Worker {
     }
 
     fn start_check(&mut self, key: CheckKey, check: Box<Check>) {
+        let start = self.next_start.max(Instant::now());
+        self.next_start = start + START_PAUSE;
+
         let mut task = JoinSet::new();
-        task.spawn(make_attempts(self.shared.clone(), key.clone(), check));
+        task.spawn(make_attempts(self.shared.clone(), key.clone(), check, start));
         self.attempts.insert(key, task);
     }
 
@@ -178,7 +188,8 @@ impl Worker {
     }
 }
 
-async fn make_attempts(shared: Arc<Shared>, key: CheckKey, check: Box<Check>) {
+async fn make_attempts(shared: Arc<Shared>, key: CheckKey, check: Box<Check>, start: Instant) {
+    sleep_until(start).await;
     check
         .repeat(|outcome| shared.change(|local, now| local.record_attempt(&key, &check, outcome, now)))
         .await;

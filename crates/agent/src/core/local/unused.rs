@@ -12,30 +12,37 @@ pub(super) struct UnusedFile {
     path: PathBuf,
     label: &'static str,
     reason: String,
-    /// What the agent starts without.
-    loss: &'static str,
+    /// Whether its intact lines are used. It then also keeps its name, until they are stored elsewhere.
+    is_used_in_part: bool,
 }
 
 impl UnusedFile {
     /// `error` names the file or its kind.
     pub(super) fn damaged(path: &Path, error: &str) -> Self {
-        Self { path: path.to_owned(), label: DAMAGED_LABEL, reason: error.to_owned(), loss: "the file" }
+        Self { path: path.to_owned(), label: DAMAGED_LABEL, reason: error.to_owned(), is_used_in_part: false }
     }
 
     pub(super) fn copied(path: &Path) -> Self {
         let reason = format!("{} belongs to the node whose data directory was copied", path.display());
-        Self { path: path.to_owned(), label: "copied", reason, loss: "the file" }
+        Self { path: path.to_owned(), label: "copied", reason, is_used_in_part: false }
     }
 
-    /// For a file whose intact lines are used.
+    pub(super) fn outdated(log: &Path, document: &Path) -> Self {
+        let reason = format!("{} has changes of an earlier {}", log.display(), document.display());
+        Self { path: log.to_owned(), label: "outdated", reason, is_used_in_part: false }
+    }
+
     pub(super) fn in_part(self) -> Self {
-        Self { loss: "its damaged lines", ..self }
+        Self { is_used_in_part: true, ..self }
     }
 
     /// Renames the file, and logs that. Without the lock of the data directory it only logs: another agent may use it.
     pub(super) fn set_aside(self, has_lock: bool) {
-        let Self { path, label, reason, loss } = self;
-        let place = match has_lock.then(|| serfdom::files::set_aside(&path, label)) {
+        let Self { path, label, reason, is_used_in_part } = self;
+        let loss = if is_used_in_part { "its damaged lines" } else { "the file" };
+        let keep = if is_used_in_part { serfdom::files::keep_aside } else { serfdom::files::set_aside };
+
+        let place = match has_lock.then(|| keep(&path, label)) {
             Some(Ok(kept)) => format!("kept it as {}", kept.display()),
             Some(Err(error)) => format!("cannot rename it: {}", os_error(&error)),
             None => "cannot rename it without the lock of the directory".to_owned(),

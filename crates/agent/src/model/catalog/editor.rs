@@ -9,7 +9,7 @@ use serfdom::proto::serf::Readiness;
 use super::Catalog;
 use super::slots::Slot;
 use crate::model::names::{Candidate, hostname_of, make_unique, stable_hash};
-use crate::model::node::Node;
+use crate::model::node::{Node, is_unchanged};
 
 /// The latest catalog, and what only its changes need.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Editor {
         let slot = self.catalog.order[position];
         let old = self.catalog.node(slot);
         node.hostname.clone_from(&old.hostname);
-        if *old == node {
+        if node.has_member_of(old) && node.services_since(old).all(is_unchanged) {
             return;
         }
 

@@ -50,21 +50,26 @@ enum InvalidRecord {
 impl Announcement {
     /// Reads the state of a member. It leaves out invalid records.
     pub(crate) fn decode(state: &MemberState) -> Self {
-        Self::decode_changes(&MemberState::default(), state)
+        let mut announcement = Self::default();
+        announcement.follow(&MemberState::default(), state, &mut Problems::new());
+        announcement
     }
 
-    /// Reads only the records of a state that differ from those of another one.
-    pub(crate) fn decode_changes(other: &MemberState, state: &MemberState) -> Self {
-        let mut announcement = Self::default();
-        announcement.follow(other, state, &mut Problems::new());
-        announcement
+    /// Reads only the records that differ between two states: as they were, and as they are.
+    pub(crate) fn decode_changes(before: &MemberState, after: &MemberState) -> [Self; 2] {
+        let (mut old, mut new) = (Self::default(), Self::default());
+        for (key, record) in changed_records(before, after) {
+            let _ = old.apply(key, record_of(before, key));
+            let _ = new.apply(key, record);
+        }
+        [old, new]
     }
 
     /// Reads a state without its services.
     pub(crate) fn decode_node(state: &MemberState) -> Self {
         let mut announcement = Self::default();
         for key in [CHECKS_KEY, DRAIN_KEY] {
-            let _ = announcement.apply(key, further_record(state, key).or_else(|| state.get(key)));
+            let _ = announcement.apply(key, record_of(state, key));
         }
         announcement
     }
@@ -170,6 +175,10 @@ pub(crate) fn part_of(key: &str) -> u8 {
     1 + (stable_hash(&[key.as_bytes()]) % 255) as u8
 }
 
+fn record_of<'a>(state: &'a MemberState, key: &str) -> Option<&'a [u8]> {
+    further_record(state, key).or_else(|| state.get(key))
+}
+
 fn further_record<'a>(state: &'a MemberState, key: &str) -> Option<&'a [u8]> {
     state.part(part_of(key))?.get(key)
 }
@@ -183,15 +192,18 @@ fn changed_records<'a>(
     for (key, copy) in after.changes_since(before) {
         records.insert(key, further_record(after, key).or(copy));
     }
-    if before.further_parts().len() + after.further_parts().len() == 0 {
-        return records;
-    }
 
-    for number in 1..=u8::MAX {
-        let changes = match (before.part(number), after.part(number)) {
-            (Some(before), Some(after)) => after.changes_since(before),
-            (Some(before), None) => before.iter().map(|(key, _)| (key, None)).collect(),
-            (None, Some(after)) => after.iter().map(|(key, record)| (key, Some(record))).collect(),
+    let (mut old_parts, mut new_parts) =
+        (before.further_parts().peekable(), after.further_parts().peekable());
+    while let Some(number) =
+        old_parts.peek().into_iter().chain(new_parts.peek()).map(|(number, _)| *number).min()
+    {
+        let [old, new] =
+            [&mut old_parts, &mut new_parts].map(|parts| parts.next_if(|(other, _)| *other == number));
+        let changes = match (old, new) {
+            (Some((_, old)), Some((_, new))) => new.changes_since(old),
+            (Some((_, old)), None) => old.iter().map(|(key, _)| (key, None)).collect(),
+            (None, Some((_, new))) => new.iter().map(|(key, record)| (key, Some(record))).collect(),
             (None, None) => continue,
         };
         for (key, record) in changes.into_iter().filter(|(key, _)| part_of(key) == number) {

@@ -56,7 +56,6 @@ fn copy_to_first_part<'a>(
     mut changes: Vec<(&'a str, Option<&'a [u8]>)>,
 ) -> Draft<'a> {
     let mut first = Draft::of(state, 0);
-    let bytes_before = first.bytes;
 
     // A service that old agents see keeps its place.
     changes.sort_by_key(|(key, _)| !first.records.contains_key(key));
@@ -69,13 +68,12 @@ fn copy_to_first_part<'a>(
         }
     }
 
-    if first.bytes < bytes_before {
-        let all = state.further_parts().flat_map(|(_, part)| part.iter());
-        for (key, record) in all.filter(|(key, _)| is_record(key)) {
-            let has_no_copy = !first.records.contains_key(key) && !first.replaced.contains_key(key);
-            if has_no_copy && !first.add_copy(key, record) {
-                break;
-            }
+    // If one record has no room, the services no longer fit into the state of an old agent either.
+    let all = state.further_parts().flat_map(|(_, part)| part.iter());
+    for (key, record) in all.filter(|(key, _)| is_record(key)) {
+        let has_no_copy = !first.records.contains_key(key) && !first.replaced.contains_key(key);
+        if has_no_copy && !first.add_copy(key, record) {
+            break;
         }
     }
     first

@@ -23,7 +23,10 @@ pub fn set_aside(path: &Path, label: &str) -> io::Result<PathBuf> {
 
 /// Like [`set_aside`], but the file also keeps its name, so that it can be replaced atomically. Do not write to
 /// it afterwards: both names may refer to one file.
-pub(crate) fn keep_aside(path: &Path, label: &str) -> io::Result<PathBuf> {
+///
+/// # Errors
+/// The file can neither be linked nor copied.
+pub fn keep_aside(path: &Path, label: &str) -> io::Result<PathBuf> {
     let original = fs::metadata(path)?;
 
     // An earlier start may have failed to replace the file.

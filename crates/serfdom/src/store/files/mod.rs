@@ -16,7 +16,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 pub use self::access::keep_owner;
-pub use self::aside::set_aside;
+pub use self::aside::{keep_aside, set_aside};
 use self::sync::{directory_of, sync_directory, sync_if_supported};
 pub use self::temporary::TemporaryFile;
 

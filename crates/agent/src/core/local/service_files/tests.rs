@@ -84,7 +84,7 @@ fn crash_at_any_byte_of_the_last_line_loses_only_that() {
 }
 
 #[test]
-fn log_that_a_merge_has_left_changes_nothing() {
+fn log_of_an_earlier_document_is_not_used() {
     let directory = Directory::new();
     let mut files = with_log(&directory);
     files
@@ -93,10 +93,39 @@ fn log_that_a_merge_has_left_changes_nothing() {
     let log = fs::read(&files.log).expect("written");
 
     files.merge().expect("written");
+    files.write(change(["a"], 81)).and_then(|()| files.merge()).expect("written");
     assert!(!files.log.exists());
     directory.write(LOG_NAME, &log);
 
-    assert_eq!((open(&directory).0.stored, names(&files)), (files.stored, "ac".into()));
+    let (opened, unused) = open(&directory);
+    assert_eq!((names(&opened), opened.stored, unused), ("ac".into(), files.stored, 1));
+}
+
+#[test]
+fn log_is_used_beside_a_document_that_is_saved_again_or_damaged() {
+    let directory = Directory::new();
+    let document = fs::read_to_string(with_log(&directory).document).expect("written");
+
+    for (content, services) in
+        [(format!("\u{feff}{}", document.replace('\n', "\r\n")), 103), (String::new(), 3)]
+    {
+        directory.write(DOCUMENT_NAME, &content);
+        assert_eq!(open(&directory).0.stored.services.len(), services);
+    }
+}
+
+#[test]
+fn damaged_log_keeps_its_name_until_it_is_merged() {
+    let directory = Directory::new();
+    let log = fs::read_to_string(with_log(&directory).log).expect("written");
+    directory.write(LOG_NAME, &(log + "\0"));
+
+    let mut unused = Vec::new();
+    ServiceFiles::open(directory.path(), false, &mut unused).expect("readable");
+    unused.remove(0).set_aside(true);
+
+    assert!(directory.path().join("services.log.damaged-1").exists());
+    assert_eq!(names(&open(&directory).0), "abc");
 }
 
 #[test]

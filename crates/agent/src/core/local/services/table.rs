@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::entry::Entry;
 use crate::config::service::Definition;
-use crate::config::service::admission::{AdmissionError, CheckIds, Room};
+use crate::config::service::admission::{AdmissionError, CheckIds, Room, TooLarge};
 use crate::model::service::CheckResult;
 
 #[derive(Default)]
@@ -57,8 +57,16 @@ impl Table {
         node_checks: &[CheckResult],
     ) -> Result<(), AdmissionError> {
         self.check_ids.check(definition)?;
+        Ok(self.check_room(definition, node_checks)?)
+    }
+
+    pub(super) fn check_room(
+        &self,
+        definition: &Definition,
+        node_checks: &[CheckResult],
+    ) -> Result<(), TooLarge> {
         let replaced = self.get(definition.id()).map(|entry| &entry.definition);
-        Ok(self.room.check(definition, replaced, node_checks)?)
+        self.room.check(definition, replaced, node_checks)
     }
 
     /// Adds an entry whose ID is free.

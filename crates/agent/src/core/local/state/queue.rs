@@ -38,6 +38,11 @@ impl<C, T, E> Queue<C, T, E> {
         self.0.pop_front()
     }
 
+    /// Undoes [`Self::pop`].
+    pub(super) fn put_back(&mut self, change: C, client: oneshot::Sender<Result<T, E>>) {
+        self.0.push_front((change, client));
+    }
+
     pub(super) fn fail_all(&mut self, error: impl Fn() -> E) {
         for (_, client) in self.0.drain(..) {
             let _ = client.send(Err(error()));

@@ -1,5 +1,7 @@
 //! The changes that clients make to the services.
 
+use std::mem;
+
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -14,9 +16,12 @@ use crate::core::local::stored::StoredService;
 
 /// The reason why a change does not survive a restart, for an agent without a data directory.
 const NO_DATA_DIR: &str = "set data_dir to keep it";
+/// Most registrations in one write. The node waits while they are checked.
+const REGISTRATIONS_MAX: usize = 64;
 
-/// Returns the service to register. It sees the services after all earlier registrations, and may edit one of them.
-pub(super) type Define = Box<dyn FnOnce(&Services) -> Result<Definition, RegistryError> + Send>;
+/// Returns the service to register, and may edit an existing one. It is called again if an earlier registration may have
+/// changed its result.
+pub(super) type Define = Box<dyn Fn(&Services) -> Result<Definition, RegistryError> + Send>;
 
 /// A change that must keep its order with registrations.
 pub(super) enum ServiceChange {
@@ -24,14 +29,30 @@ pub(super) enum ServiceChange {
     Deregister(String),
 }
 
-/// The registration that the running write of the file has.
-pub(super) struct StoringService {
+/// The registrations that the running write of the file has.
+#[derive(Default)]
+pub(super) struct StoringServices {
+    /// Their IDs differ.
+    registrations: Vec<Registration>,
+    /// Whether the write has further changes.
+    has_other_changes: bool,
+}
+
+struct Registration {
     definition: Definition,
     /// What the write has of the service.
     stored: StoredService,
-    /// Whether the write has further changes.
-    has_other_changes: bool,
     client: oneshot::Sender<ServiceResult>,
+}
+
+impl StoringServices {
+    fn has(&self, id: &str) -> bool {
+        self.registrations.iter().any(|registration| registration.definition.id() == id)
+    }
+
+    pub(super) fn has_only_registrations(&self) -> bool {
+        !self.registrations.is_empty() && !self.has_other_changes
+    }
 }
 
 impl Local {
@@ -94,7 +115,8 @@ impl Local {
     }
 
     pub(super) fn end_storing_service(&mut self, result: &Result<(), WriteError>, now: Instant) {
-        if let Some(StoringService { definition, stored, client, .. }) = self.storing_service.take() {
+        for Registration { definition, stored, client } in mem::take(&mut self.storing_services).registrations
+        {
             match result {
                 Ok(()) => self.end_registration(definition, &stored, client, now),
                 Err(error) => _ = client.send(Err(RegistryError::NotSaved(error.to_string()))),
@@ -103,16 +125,11 @@ impl Local {
         self.advance_service_changes(now);
     }
 
-    pub(super) fn is_storing_only_a_registration(&self) -> bool {
-        self.storing_service.as_ref().is_some_and(|storing| !storing.has_other_changes)
-    }
-
     /// Empties the queue at the stop.
     pub(super) fn end_service_changes(&mut self, now: Instant) {
         while let Some((change, client)) = self.service_changes.pop() {
-            let storing = self.storing_service.as_ref().map(|storing| storing.definition.id());
             match change {
-                ServiceChange::Deregister(id) if storing != Some(&id) => {
+                ServiceChange::Deregister(id) if !self.storing_services.has(&id) => {
                     self.remove_service(&id, client, now)
                 }
                 _ => _ = client.send(Err(RegistryError::ShuttingDown)),
@@ -130,39 +147,65 @@ impl Local {
         receiver
     }
 
+    /// The registrations that have waited for one write share the next, unless one may depend on another.
     fn advance_service_changes(&mut self, now: Instant) {
-        while !self.schedule.is_running(Target::ServicesFile)
-            && let Some((change, client)) = self.service_changes.pop()
-        {
-            match change {
-                ServiceChange::Register(define) => self.begin_registration(define, client, now),
-                ServiceChange::Deregister(id) => self.remove_service(&id, client, now),
+        if self.schedule.is_running(Target::ServicesFile) {
+            return;
+        }
+
+        while let Some((change, client)) = self.service_changes.pop() {
+            let count = self.storing_services.registrations.len();
+            match &change {
+                ServiceChange::Register(define) if count < REGISTRATIONS_MAX => {
+                    match define(&self.services).and_then(|definition| self.admit(definition)) {
+                        Ok(definition)
+                            if self.needs_write(&definition)
+                                && !self.storing_services.has(definition.id()) =>
+                        {
+                            let mut stored = self.services.stored(definition.id());
+                            stored.set_registration(&definition.written);
+                            self.storing_services.registrations.push(Registration {
+                                definition,
+                                stored,
+                                client,
+                            });
+                        }
+                        Ok(definition) if count == 0 => self.add_service(definition, client, now),
+                        Err(error) if count == 0 => _ = client.send(Err(error)),
+                        _ => {
+                            self.service_changes.put_back(change, client);
+                            break;
+                        }
+                    }
+                }
+                ServiceChange::Deregister(id) if count == 0 => self.remove_service(id, client, now),
+                _ => {
+                    self.service_changes.put_back(change, client);
+                    break;
+                }
             }
+        }
+
+        if !self.storing_services.registrations.is_empty() {
+            self.begin_storing_services(now);
         }
     }
 
-    fn begin_registration(&mut self, define: Define, client: oneshot::Sender<ServiceResult>, now: Instant) {
-        let admitted = define(&self.services).and_then(|definition| self.admit(definition));
-        let definition = match admitted {
-            Ok(definition) => definition,
-            Err(error) => return drop(client.send(Err(error))),
-        };
+    /// An application may repeat its registration often, also on a full disk.
+    fn needs_write(&self, definition: &Definition) -> bool {
+        self.schedule.has(Target::ServicesFile) && !self.services.has(definition)
+    }
 
-        // An application may repeat its registration often, also on a full disk.
-        if !self.schedule.has(Target::ServicesFile) || self.services.has(&definition) {
-            return self.add_service(definition, client, now);
-        }
-
+    fn begin_storing_services(&mut self, now: Instant) {
         // The write also has the other changes so far.
         self.take_effects(now);
-        let mut stored = self.services.stored(definition.id());
-        stored.set_registration(&definition.written);
         let mut changes = self.take_unsaved();
-        changes.services.insert(definition.id().to_owned(), stored.clone());
+        for Registration { definition, stored, .. } in &self.storing_services.registrations {
+            changes.services.insert(definition.id().to_owned(), stored.clone());
+        }
 
-        let has_other_changes = self.schedule.is_outdated(Target::ServicesFile);
+        self.storing_services.has_other_changes = self.schedule.is_outdated(Target::ServicesFile);
         self.begin_write(Write::ServicesFile(changes), now);
-        self.storing_service = Some(StoringService { definition, stored, has_other_changes, client });
     }
 
     /// `stored` is what the file has of the service.
@@ -174,7 +217,7 @@ impl Local {
         now: Instant,
     ) {
         let id = definition.id().to_owned();
-        // A reload or longer tags may have taken the ID or the room meanwhile.
+        // A reload, longer tags or another registration may have taken the ID or the room meanwhile.
         match self.admit(definition) {
             Ok(definition) => self.add_service(definition, client, now),
             Err(error) => _ = client.send(Err(error)),

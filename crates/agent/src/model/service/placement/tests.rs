@@ -125,3 +125,19 @@ async fn readers_follow_random_changes_and_old_agents_see_all_that_fits() {
     }
     assert!(old_agent_has_lacked);
 }
+
+#[tokio::test]
+async fn removal_of_a_service_without_a_copy_lets_the_others_in() {
+    let serf = node().await;
+    let mut ids = ["x", "y"];
+    ids.sort_by_key(|id| part_of(&service_key(id)));
+    let [large, small] = ids;
+    for (id, size) in [("a", 55_000), ("b", 9000), (large, 20_000), (small, 5000)] {
+        announce(&serf, [record(service(id, size, ""))]).await;
+    }
+
+    announce(&serf, [service_record("b", None)]).await;
+    let (state, _) = announce(&serf, [service_record(large, None)]).await;
+
+    assert_eq!(Vec::from_iter(without_parts(&state).services.iter().map(|it| it.id.as_str())), ["a", small]);
+}
