@@ -175,6 +175,47 @@ def keyring_and_tags_keep_their_acls():
     assert after == before, f"{before} became {after}"
 
 
+@contextmanager
+def failing_syncs(path):
+    """Each sync of this file or directory by the second agent fails."""
+    pid = run("pgrep -n -f '^./serf agent -node=second'").strip()
+    tracer = start("strace", f"strace -f -p {pid} -P {Path(path).resolve()} -e trace=fsync -e inject=fsync:error=EIO")
+    try:
+        statuses = f"/proc/{pid}/task/*/status"
+        until("strace has all threads", lambda: run(f"grep -h TracerPid {statuses} | cut -f 2 | sort -u").strip(), str(tracer.pid))
+        yield
+    finally:
+        tracer.terminate()
+        tracer.wait()
+
+
+def failed_sync_confirms_no_change():
+    write("synced/keys", json.dumps([KEY]))
+    flags = "-data-dir=synced -keyring-file=synced/keys"
+
+    def assert_fails(command, name, arguments):
+        try:
+            command(name, arguments)
+        except subprocess.CalledProcessError as error:
+            assert "input/output error" in (error.stdout + error.stderr).lower(), error.stdout + error.stderr
+        else:
+            raise AssertionError(f"`{name} {arguments}` is confirmed")
+
+    with agent(flags) as command:
+        with failing_syncs("synced"):
+            assert_fails(command, "keys", "-install=" + base64.b64encode(bytes(16)).decode())
+            assert_fails(command, "services", "register -name=rejected-whole -port=80")
+
+        # This service makes later changes lines of the log.
+        command("services", f"register -name=large -port=80 -tag={'x' * 5000}")
+        command("services", "register -name=logged -port=80")
+        with failing_syncs("synced/services.log"):
+            assert_fails(command, "services", "register -name=rejected-line -port=80")
+
+    with agent(flags) as command:
+        assert [service["name"] for service in json.loads(command("services", "-format=json"))] == ["large", "logged"]
+
+
 def assert_compaction_keeps_access(setup):
     directory = run("mktemp -d -p .").strip()
     snapshot = Path(directory, "snapshot")
@@ -230,6 +271,7 @@ CASES = [
     systemd_verifies_the_candidate,
     nginx_does_not_include_the_candidate,
     keyring_and_tags_keep_their_acls,
+    failed_sync_confirms_no_change,
     snapshot_keeps_its_acl,
     snapshot_keeps_another_owner,
     filters_print_what_ansible_prints,
@@ -256,5 +298,5 @@ def test(serf):
 
 
 if __name__ == "__main__":
-    required = ["ansible", "ip", "nginx", "setfacl", "setfattr", "setpriv"]
+    required = ["ansible", "ip", "nginx", "setfacl", "setfattr", "setpriv", "strace"]
     sys.exit(isolate(test, "PATH/TO/serf", required, optional=["systemd-analyze"]))
