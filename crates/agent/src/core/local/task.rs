@@ -118,17 +118,19 @@ impl StartingNode {
         for file in unused {
             file.set_aside(serf.has_locked_data_dir());
         }
-        if serf.has_locked_data_dir() {
-            worker.files.merge_services().await;
-        }
         worker.shared.change(Local::attach);
 
         let (has_stopped_checks, receiver) = watch::channel(false);
-        let node = LocalNode::new(worker.shared.clone(), worker.files.clone(), serf.clone(), receiver);
+        let files = worker.files.clone();
+        let node = LocalNode::new(worker.shared.clone(), files.clone(), serf.clone(), receiver);
         let mut task = JoinSet::new();
         task.spawn(worker.run(serf.clone(), has_stopped_checks));
 
+        // The node may be joining already, so its services do not wait for the disk.
         node.announced().await;
+        if serf.has_locked_data_dir() {
+            files.merge_services().await;
+        }
         LocalTask { node, _task: task }
     }
 }
