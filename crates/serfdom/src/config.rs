@@ -64,8 +64,8 @@ pub struct Config {
     /// The snapshot file, which stores members and clocks for the next start; see [`crate::Serf::start`]. The
     /// file is created if it is missing, but its directory must exist. Nodes must not share a file.
     pub snapshot_path: Option<PathBuf>,
-    /// The directory in which the node stores the shared values and its own member state. A write is on the disk
-    /// before it is confirmed. A missing directory is created, for this user only. Nodes cannot share one. Without
+    /// The directory in which the node stores the shared values and part 0 of its own member state. A write is on
+    /// the disk before it is confirmed. A missing directory is created, for this user only. Nodes cannot share one. Without
     /// it, which is the default, the state is only in memory.
     ///
     /// The directory records the name of its node. A copy that starts under another name and without join

@@ -67,6 +67,7 @@ def values_are_browsed_and_followed(page):
     page.lists("on", selector=".value")
     other.put("flags/dark", b"off")
     page.lists("off", selector=".value")
+    page.shows(".body.muted", "Written by lb-2 at")
 
     page.fill("Search values", "V2")
     page.lists("flags/shop/cart v2", selector=".key-list a")

@@ -10,7 +10,7 @@ use crate::agents::{Agent, Program};
 use crate::drains::{configured, started};
 use crate::harness::dns::{NOERROR, SRV, ask, outcome, query};
 use crate::harness::host::{Host, form_cluster, free_address};
-use crate::harness::http::get;
+use crate::harness::http::{get, wait_metric};
 use crate::harness::in_process::InProcess;
 use crate::harness::wait::until;
 use crate::kv::kv;
@@ -132,6 +132,18 @@ fn leave_without_a_hand_over_fails_and_stops_the_agent() {
     assert!(text(&output).contains("shared values may be lost"), "{}", text(&output));
     assert_eq!(writer.exit_code(), Some(1));
     assert!(writer.log().contains("agent: shared values may be lost"));
+}
+
+#[test]
+fn deleted_prefix_shows_in_the_metrics_and_its_wait_for_copies_reports_progress() {
+    let (writer, _peer) = with_paused_peer();
+
+    let output = writer.cli("kv", &["delete", "-prefix", "-copies=2", "la"]);
+
+    assert!(!output.status.success() && text(&output).contains("(2 s)..."), "{}", text(&output));
+    for line in ["serf_deleted_keys 1", "serf_deleted_bytes 4", "serf_values_confirmed 1"] {
+        wait_metric(&address(&writer, "HTTP"), line);
+    }
 }
 
 #[test]

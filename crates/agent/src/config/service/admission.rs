@@ -205,3 +205,25 @@ pub(crate) fn all_passing(checks: &[Check]) -> Vec<CheckResult> {
 fn passing(name: &str) -> CheckResult {
     CheckResult { name: name.into(), ..CheckResult::default() }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::checks::service::Origin;
+    use crate::config::service::Written;
+
+    #[test]
+    fn full_node_takes_only_a_replacement() {
+        let settings = serde_json::from_value(json!({"name": "web", "port": 80})).expect("known keys");
+        let web = Definition::new(Written::Native(settings), Origin::Client).expect("valid");
+        let mut room = Room { services: SERVICES_MAX - 1, ..Room::default() };
+        assert_eq!(room.check(&web, None, &[]), Ok(()));
+
+        room.add(&web);
+
+        assert_eq!(room.check(&web, None, &[]), Err(TooLarge::Count));
+        assert_eq!(room.check(&web, Some(&web), &[]), Ok(()));
+    }
+}

@@ -195,12 +195,17 @@ impl Services {
         now: Instant,
     ) -> Vec<String> {
         for (id, service) in &stored.services {
-            if let Some(written) = service.registration() {
-                let restored = node.as_ref().map_err(ToString::to_string);
-                if let Err(problem) =
-                    restored.and_then(|()| self.restore_registration(written, node_checks, now))
-                {
-                    log_omission(id, problem);
+            match (service.registration(), node) {
+                (None, _) => {}
+                (Some(_), _) if self.entries.get(id).is_some() => {
+                    log_replacement(id);
+                    self.effects.save_service(id);
+                }
+                (Some(_), Err(problem)) => log_omission(id, problem),
+                (Some(written), Ok(())) => {
+                    if let Err(problem) = self.restore_registration(written, node_checks, now) {
+                        log_omission(id, problem);
+                    }
                 }
             }
 
@@ -219,22 +224,15 @@ impl Services {
         outdated.map(|(id, _)| id.clone()).collect()
     }
 
-    /// The error is a text for the log.
     fn restore_registration(
         &mut self,
         written: Written,
         node_checks: &[CheckResult],
         now: Instant,
-    ) -> Result<(), String> {
-        if self.entries.get(written.id()).is_some() {
-            log_replacement(written.id());
-            self.effects.save_service(written.id());
-            return Ok(());
-        }
-
-        let definition = Definition::new(written, Origin::Client).map_err(|error| error.to_string())?;
+    ) -> Result<(), RegistryError> {
+        let definition = Definition::new(written, Origin::Client)?;
         // The IDs of its checks are not tested: a reload may have added a service with one of them.
-        self.entries.check_room(&definition, node_checks).map_err(|error| error.to_string())?;
+        self.entries.check_room(&definition, node_checks).map_err(AdmissionError::from)?;
 
         log::info!(target: "agent", "restored the registered service '{}'", definition.id());
         self.insert(definition, now);

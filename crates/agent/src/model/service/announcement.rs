@@ -36,9 +36,20 @@ pub(crate) struct Announcement {
     pub(crate) drain_reason: String,
 }
 
+/// Why a record of a member is left out.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Problem {
+    #[error("service '{}' is ignored: {source}", logged_name(.id.as_bytes()))]
+    Service { id: String, source: InvalidRecord },
+    #[error("the results of its checks are malformed")]
+    Checks,
+    #[error("the reason of its drain is malformed")]
+    Drain,
+}
+
 /// Why the record of a member's service is left out.
 #[derive(Debug, thiserror::Error)]
-enum InvalidRecord {
+pub(crate) enum InvalidRecord {
     #[error("{}", shortened(.0))]
     Malformed(serde_json::Error),
     #[error("its record has another ID")]
@@ -79,22 +90,19 @@ impl Announcement {
         for (key, record) in changed_records(before, after) {
             match self.apply(key, record) {
                 Ok(()) => problems.remove(key),
-                Err(problem) => problems.insert(key.to_owned(), problem),
+                Err(problem) => problems.insert(key.to_owned(), problem.to_string()),
             };
         }
     }
 
     /// An invalid record has the effect of a missing one.
-    pub(crate) fn apply(&mut self, key: &str, record: Option<&[u8]>) -> Result<(), String> {
+    pub(crate) fn apply(&mut self, key: &str, record: Option<&[u8]>) -> Result<(), Problem> {
         if let Some(id) = key.strip_prefix(SERVICE_PREFIX) {
-            let ignored = |problem| format!("service '{}' is ignored: {problem}", logged_name(id.as_bytes()));
-            self.apply_service(id, record).map_err(ignored)
+            self.apply_service(id, record).map_err(|source| Problem::Service { id: id.to_owned(), source })
         } else if key == CHECKS_KEY {
-            decode_into(&mut self.node_checks, record)
-                .map_err(|_| "the results of its checks are malformed".into())
+            decode_into(&mut self.node_checks, record).map_err(|_| Problem::Checks)
         } else if key == DRAIN_KEY {
-            decode_into(&mut self.drain_reason, record)
-                .map_err(|_| "the reason of its drain is malformed".into())
+            decode_into(&mut self.drain_reason, record).map_err(|_| Problem::Drain)
         } else {
             Ok(())
         }

@@ -8,8 +8,8 @@ use serfdom_proto::serf::state::{
 use serfdom_sim::Sim;
 
 use crate::state::{
-    SECOND, await_agreement, begin_write, cluster, cluster_with_disks, heal, newcomer, node, own_key, put,
-    status, write,
+    SECOND, await_agreement, begin_write, cluster, cluster_with_disks, heal, log, newcomer, node, own_key,
+    put, status, write,
 };
 
 #[test]
@@ -82,7 +82,8 @@ fn full_room_for_deletions_is_free_again_after_their_retention() {
     stored.values = (0..DELETIONS_MAX).map(|n| Entry::new(n.to_string().into(), 1, 0, None)).collect();
     let sim = &mut Sim::new(1);
     sim.add(Config { stored_state: Some(stored), deletion_retention: 5 * SECOND, ..Sim::lan(0) }).unwrap();
-    sim.run(SECOND / 2);
+    let lines = log(sim, 0, SECOND / 2);
+    assert!(lines.iter().any(|line| line.contains("deleted keys, with")), "{lines:?}");
     assert_eq!(write(sim, 0, Write::put("new", "v")), Err(StateError::TooManyDeletions));
     assert_eq!(status(sim, 0).obstacle, Some(Obstacle::TooRecent(5 * SECOND)));
 

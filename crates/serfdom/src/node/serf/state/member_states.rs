@@ -86,7 +86,7 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
     }
 
     /// Like [`MemberStates::update`], with the number of a [part](MemberState::part) for each key. Peers see the changes
-    /// of one part at once.
+    /// of one part at once. A data directory stores only part 0.
     ///
     /// # Errors
     /// See [`MemberStates::set`]. No part has changed then.
