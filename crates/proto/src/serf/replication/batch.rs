@@ -198,7 +198,7 @@ fn check_room(
         return Err(StateError::TooManyBytes(after.bytes));
     }
 
-    let is_full =
-        before.deletions >= factor * DELETIONS_MAX || before.deletion_bytes >= factor * DELETION_BYTES_MAX;
+    // A restore gets no further room here. At the limit for entries of peers, nodes would differ, and could forget nothing.
+    let is_full = before.deletions >= DELETIONS_MAX || before.deletion_bytes >= DELETION_BYTES_MAX;
     if is_full && previous.is_none() { Err(StateError::TooManyDeletions) } else { Ok(()) }
 }

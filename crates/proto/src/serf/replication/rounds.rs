@@ -21,6 +21,8 @@ use crate::swim::{CommandId, Instant, Name};
 
 /// A round ends after this time without progress. The next one waits as long.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// A round waits a further second for this many entries. No bucket agrees until the peers have repaired from each other.
+const ENTRIES_PER_SECOND: usize = 10_000;
 /// Sums are computed from all entries, so those of this node serve the replies of this long.
 const SUMS_AGE_MAX: Duration = Duration::from_millis(50);
 /// A round is worth its traffic if it forgets this part of the deletions.
@@ -46,6 +48,7 @@ struct Round {
     /// The largest size of the cluster that a member remembers.
     size: usize,
     own_sums: Option<(Instant, Vec<u64>)>,
+    patience: Duration,
 }
 
 /// A round that all live members have agreed to.
@@ -78,7 +81,8 @@ impl Rounds {
         let until = if until == SETTLING { until } else { until.max(self.promised) };
         let comparison =
             Comparison::new(cx, Question { until, is_forced: !commands.is_empty(), ..Question::default() });
-        self.running = Some(Round { comparison, commands, size: kinship.size(), own_sums: None });
+        self.running =
+            Some(Round { comparison, commands, size: kinship.size(), own_sums: None, patience: PATIENCE });
     }
 
     /// Returns whether this node agrees that a peer makes this stamp the floor.
@@ -107,6 +111,7 @@ impl Rounds {
     pub(super) fn record(&mut self, cx: &Context, index: &Index, answer: Answer<'_>, size: usize) -> bool {
         let Some(round) = &mut self.running else { return false };
         round.size = round.size.max(size);
+        round.patience = PATIENCE + Duration::from_secs((index.len() / ENTRIES_PER_SECOND) as u64);
 
         let until = round.comparison.until();
         round.own_sums.take_if(|(at, _)| cx.now().since(*at) > SUMS_AGE_MAX);
@@ -116,10 +121,10 @@ impl Rounds {
 
     /// Includes the live members, and ends the round when all have agreed or none makes progress.
     pub(super) fn advance(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship) -> Option<Agreed> {
-        let Round { comparison, commands, size, .. } = self.running.as_mut()?;
+        let Round { comparison, commands, size, patience, .. } = self.running.as_mut()?;
         let until = comparison.until();
         if let Some(pending) = comparison.pending() {
-            if cx.now() >= comparison.last_progress() + PATIENCE {
+            if cx.now() >= comparison.last_progress() + *patience {
                 let obstacle = Obstacle::NotAgreed(pending.clone());
                 self.end(cx, Err(obstacle));
             }
@@ -176,8 +181,8 @@ impl Rounds {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let comparison = &self.running.as_ref()?.comparison;
-        comparison.due().map(|due| due.min(comparison.last_progress() + PATIENCE))
+        let Round { comparison, patience, .. } = self.running.as_ref()?;
+        comparison.due().map(|due| due.min(comparison.last_progress() + *patience))
     }
 
     pub(super) fn cancel(&mut self, cx: &mut Context) {

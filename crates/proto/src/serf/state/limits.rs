@@ -12,7 +12,7 @@ pub const SHARED_BYTES_MAX: usize = 16 << 20;
 pub const DELETIONS_MAX: usize = 250_000;
 /// The same for the bytes of the deleted keys.
 pub const DELETION_BYTES_MAX: usize = 16 << 20;
-/// A [restore](super::Write::restoring) may exceed the quotas by this factor, as a healed partition can.
+/// A [restore](super::Write::restoring) may exceed the quotas of live values by this factor, as a healed partition can.
 pub const RESTORE_FACTOR: usize = CEILING_FACTOR;
 /// Most bytes of the name in [`Entry::writer`](super::Entry::writer).
 pub const WRITER_MAX: usize = 255;

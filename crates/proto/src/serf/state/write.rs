@@ -89,7 +89,7 @@ impl Write {
         Self { operation, flags: 0, copies: 1, timeout: COPIES_TIMEOUT, is_restore: false, repetition }
     }
 
-    /// Lets a [`Write::put`] exceed the quotas by [`RESTORE_FACTOR`](super::RESTORE_FACTOR), so that a cluster takes
+    /// Lets a [`Write::put`] exceed the quotas of live values by [`RESTORE_FACTOR`](super::RESTORE_FACTOR), so that a cluster takes
     /// whatever it has held.
     #[must_use]
     pub fn restoring(self) -> Self {

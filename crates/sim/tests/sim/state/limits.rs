@@ -64,6 +64,7 @@ fn deleted_keys_have_a_room_of_their_own_and_reach_a_latecomer() {
     write(sim, 0, Write::delete("0")).unwrap();
 
     assert_eq!(write(sim, 0, Write::put("new", "v")), Err(StateError::TooManyDeletions));
+    assert_eq!(write(sim, 0, Write::put("new", "v").restoring()), Err(StateError::TooManyDeletions));
     put(sim, 0, "live", "changed");
     write(sim, 0, Write::delete("live")).unwrap();
     put(sim, 0, "7", "reused");
